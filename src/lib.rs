@@ -1,5 +1,5 @@
-//! Hopmesh on a real machine: the only impure crate. Clock, sockets, TUN, files and the operating
-//! system live here; every decision is made below, in `overlay`.
+//! The daemon and the command line. This crate uses the clock, sockets, TUN, files and the operating system. It never
+//! makes protocol decisions: those belong to `overlay`.
 
 pub mod cli;
 pub mod control;
@@ -9,12 +9,12 @@ pub mod dns;
 pub mod doctor;
 pub mod exit;
 pub mod forwarding;
-pub mod front;
 mod guests;
 pub mod health;
 pub mod io;
 pub mod metrics;
 pub mod paths;
+pub mod proxy;
 pub mod reach;
 pub mod redact;
 pub mod resolver;

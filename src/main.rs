@@ -1,4 +1,4 @@
-//! The `hopmesh` program: see `hopmesh::cli`.
+//! The `hopmesh` program. See `hopmesh::cli`.
 
 use std::process::ExitCode;
 

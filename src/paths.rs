@@ -1,33 +1,32 @@
-//! Where a network's files lie on this machine; command line and daemon must agree on it.
+//! The paths of a network's files on this machine. The command line and the daemon both use them, so that they agree.
 
 use std::path::{Path, PathBuf};
 
-/// The network that is meant when none is named.
+/// The network that a command uses if none is named.
 pub const DEFAULT_NETWORK: &str = "home";
-/// Holds a state directory a network.
+/// Contains one state directory per network.
 const STATE_ROOT: &str = "/var/lib/hopmesh";
-/// Holds a control socket a network; emptied at boot.
+/// Contains one control socket per network. Emptied at boot.
 const RUN_ROOT: &str = "/run/hopmesh";
-/// Holds a configuration a network.
+/// Contains one configuration file per network.
 const CONFIG_ROOT: &str = "/etc/hopmesh";
-/// The control socket within a state directory that was named.
+/// Name of the control socket inside a state directory that was given explicitly.
 const SOCKET_NAME: &str = "control.sock";
 
 /// The paths of one network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Paths {
-    /// Keys and what the daemon remembers; mode 0700.
+    /// Keys and other state of the daemon; mode 0700.
     pub state_dir: PathBuf,
     /// The daemon's control socket.
     pub socket: PathBuf,
-    /// The configuration that is read where none is named; need not exist.
+    /// The configuration file that is read if none is given. It need not exist.
     pub config: PathBuf,
 }
 
 impl Paths {
-    /// The paths of `network` (`None`: [`DEFAULT_NETWORK`]), which must be a valid name. A `state_dir`
-    /// that was named holds the control socket too, so that a test or a second network of the same
-    /// name needs nothing but a directory.
+    /// The paths of `network` (`None`: [`DEFAULT_NETWORK`]), which must be a valid name. An explicit `state_dir` also
+    /// contains the control socket, so that a test or a second network of the same name needs only a directory.
     #[must_use]
     pub fn new(network: Option<&str>, state_dir: Option<&Path>) -> Self {
         let network = network.unwrap_or(DEFAULT_NETWORK);

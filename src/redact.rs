@@ -1,7 +1,8 @@
-//! Takes out of a text what its reader must not learn: secrets, public addresses, hardware addresses, hosts.
+//! Masks sensitive data in a text: secrets, public IP addresses, MAC addresses and host names.
 //!
-//! Pure. The same thing gets the same mask throughout a text, so that what belongs together is still seen. Private,
-//! loopback and mesh addresses stay. **Invariant:** what looks like a secret is masked; a mask too many does no harm.
+//! This module does no I/O. The same value gets the same mask throughout a text, so that readers can still correlate
+//! it. Private, loopback and mesh addresses are kept. **Invariant:** everything that looks like a secret is masked;
+//! masking too much does no harm.
 
 mod scan;
 #[cfg(test)]
@@ -13,18 +14,18 @@ use std::net::{IpAddr, Ipv6Addr};
 use ipnet::IpNet;
 use scan::Piece;
 
-/// Begins every invite.
+/// The prefix of every invite.
 const INVITE: &str = "hopmesh1";
 
-/// What is masked besides what every text has masked.
+/// The host names to mask and the prefixes to keep, in addition to the patterns that are always masked.
 #[derive(Debug, Clone)]
 pub struct Redactor {
-    /// Hosts, in lower case, the longest first, so that none hides a part of another.
+    /// Host names in lower case. Longer names come first, so that `example` does not match the start of `example.org`.
     hosts: Vec<String>,
     mesh: Vec<IpNet>,
 }
 
-/// Masks that were given out, by kind and by what is behind them.
+/// The masks assigned so far, by kind and by hidden value.
 #[derive(Debug, Default)]
 struct Masks(BTreeMap<&'static str, BTreeMap<String, usize>>);
 
@@ -37,7 +38,7 @@ impl Masks {
 }
 
 impl Redactor {
-    /// Masks `hosts` wherever they stand, and leaves addresses in the prefixes of `mesh` alone.
+    /// Masks `hosts` wherever they occur, and keeps addresses within the prefixes of `mesh`.
     pub fn new(hosts: impl IntoIterator<Item = String>, mesh: impl IntoIterator<Item = IpNet>) -> Self {
         let is_name = |host: &String| !host.is_empty() && host.parse::<IpAddr>().is_err();
         let hosts = hosts.into_iter().map(|host| host.trim_end_matches('.').to_ascii_lowercase());
@@ -47,7 +48,7 @@ impl Redactor {
         Self { hosts, mesh: mesh.into_iter().collect() }
     }
 
-    /// `text` with masks.
+    /// Returns `text` with all sensitive data masked.
     #[must_use]
     pub fn mask(&self, text: &str) -> String {
         let mut masks = Masks::default();
@@ -72,7 +73,7 @@ impl Redactor {
         masked
     }
 
-    /// How an address is masked; `None`: it stays.
+    /// The kind of mask for an address; `None` keeps the address.
     fn kind(&self, address: IpAddr) -> Option<&'static str> {
         let address = address.to_canonical();
         if self.mesh.iter().any(|prefix| prefix.contains(&address)) {
@@ -82,7 +83,7 @@ impl Redactor {
             IpAddr::V4(ip) => {
                 let [first, second, ..] = ip.octets();
                 let is_shared = first == 100 && (64..128).contains(&second);
-                // A mask of a network, or a version of a program.
+                // A netmask, or the version number of a program.
                 let is_none = first == 0 || ip.is_broadcast() || (first == 255 && second == 255);
                 let stays = ip.is_private() || ip.is_loopback() || ip.is_link_local() || ip.is_multicast();
                 (!(stays || is_shared || is_none)).then_some("public-v4")
@@ -100,7 +101,7 @@ impl Redactor {
     }
 }
 
-/// Whether the last half was made from a hardware address (EUI-64), which it would give away.
+/// Whether the interface identifier is derived from a MAC address (EUI-64) and would reveal it.
 fn has_mac(ip: Ipv6Addr) -> bool {
     let octets = ip.octets();
     octets[11..13] == [0xff, 0xfe]

@@ -1,4 +1,4 @@
-//! Reaches a running daemon through its unix socket.
+//! Connects to a running daemon through its unix socket.
 
 use std::io;
 use std::path::Path;
@@ -7,27 +7,94 @@ use hyper_util::rt::TokioIo;
 use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint};
 
-/// A client of the daemon behind one socket.
-///
-/// It is bound to the connection it was made with: when that ends, calls fail with `UNAVAILABLE`
-/// instead of reaching whatever daemon listens there by then.
-pub type ControlClient = crate::generated::control_client::ControlClient<Channel>;
+use crate::generated::daemon_client::DaemonClient;
+use crate::generated::diagnosis_client::DiagnosisClient;
+use crate::generated::exits_client::ExitsClient;
+use crate::generated::guests_client::GuestsClient;
+use crate::generated::identity_client::IdentityClient;
+use crate::generated::membership_client::MembershipClient;
+use crate::generated::records_client::RecordsClient;
+use crate::generated::routes_client::RoutesClient;
+use crate::generated::services_client::ServicesClient;
 
-/// Why a daemon could not be reached.
+/// A client of the daemon behind one socket, with a client for each of its services.
+///
+/// The client is bound to one connection. After that connection closes, calls fail with `UNAVAILABLE` and never reach
+/// another daemon that listens on the same socket by then.
+#[derive(Debug, Clone)]
+pub struct Client(Channel);
+
+impl Client {
+    /// The state of the node, its metrics and its connectivity.
+    #[must_use]
+    pub fn diagnosis(&self) -> DiagnosisClient<Channel> {
+        DiagnosisClient::new(self.0.clone())
+    }
+
+    /// The identity behind a mesh address.
+    #[must_use]
+    pub fn identity(&self) -> IdentityClient<Channel> {
+        IdentityClient::new(self.0.clone())
+    }
+
+    /// The machines of the network, and the keys.
+    #[must_use]
+    pub fn membership(&self) -> MembershipClient<Channel> {
+        MembershipClient::new(self.0.clone())
+    }
+
+    /// Services of all nodes.
+    #[must_use]
+    pub fn services(&self) -> ServicesClient<Channel> {
+        ServicesClient::new(self.0.clone())
+    }
+
+    /// Application records of all nodes.
+    #[must_use]
+    pub fn records(&self) -> RecordsClient<Channel> {
+        RecordsClient::new(self.0.clone())
+    }
+
+    /// WireGuard clients.
+    #[must_use]
+    pub fn guests(&self) -> GuestsClient<Channel> {
+        GuestsClient::new(self.0.clone())
+    }
+
+    /// Routes to subnets.
+    #[must_use]
+    pub fn routes(&self) -> RoutesClient<Channel> {
+        RoutesClient::new(self.0.clone())
+    }
+
+    /// Routes to the internet.
+    #[must_use]
+    pub fn exits(&self) -> ExitsClient<Channel> {
+        ExitsClient::new(self.0.clone())
+    }
+
+    /// The daemon itself.
+    #[must_use]
+    pub fn daemon(&self) -> DaemonClient<Channel> {
+        DaemonClient::new(self.0.clone())
+    }
+}
+
+/// Why connecting to a daemon failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
-    /// There is no socket, or nobody listens on it.
+    /// The socket does not exist, or no process listens on it.
     #[error("no daemon is running")]
     NoDaemon,
-    /// The socket is there, but this user may not use it.
+    /// The socket exists, but this user may not use it.
     #[error("this user may not control the daemon")]
     NotPermitted,
-    /// The operating system refused in another way.
+    /// Any other error of the operating system.
     #[error("cannot reach the daemon: {0}")]
     Os(#[source] io::Error),
 }
 
-/// gRPC wants a URI where a unix socket has none; it is sent as `:authority` and read by nobody.
+/// gRPC requires a URI, but a unix socket has none. The daemon ignores this value, which is sent as `:authority`.
 const AUTHORITY: &str = "http://hopmesh";
 
 /// Connects to the daemon that listens on the unix socket at `path`.
@@ -35,7 +102,7 @@ const AUTHORITY: &str = "http://hopmesh";
 /// # Errors
 ///
 /// See [`ConnectError`].
-pub async fn connect(path: &Path) -> Result<ControlClient, ConnectError> {
+pub async fn connect(path: &Path) -> Result<Client, ConnectError> {
     let stream = UnixStream::connect(path).await.map_err(refused)?;
     let mut once = Some(TokioIo::new(stream));
     let connector = tower::service_fn(move |_| {
@@ -46,7 +113,7 @@ pub async fn connect(path: &Path) -> Result<ControlClient, ConnectError> {
         .connect_with_connector(connector)
         .await
         .map_err(|e| ConnectError::Os(io::Error::other(e)))?;
-    Ok(ControlClient::new(channel))
+    Ok(Client(channel))
 }
 
 fn refused(error: io::Error) -> ConnectError {

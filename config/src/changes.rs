@@ -1,22 +1,23 @@
-//! What is different in another configuration, and when that counts.
+//! Finds the differences between two configurations, and when each takes effect.
 
 use serde_json::Value;
 
 use crate::key::{KEYS, Key};
 use crate::settings::Settings;
 
-/// When a key counts that was changed while a node runs.
+/// When a changed key takes effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// When the configuration is read again.
+    /// As soon as the configuration is reloaded.
     AtOnce,
-    /// When the node is started again.
+    /// When the node is restarted.
     AtStart,
-    /// When a network is created or joined, and never again.
+    /// Only when a network is created or joined.
     AtJoining,
 }
 
-/// Keys, and whole tables, that a running node takes. Sockets, threads and devices of the others are made when it comes up.
+/// Tables and keys that a running node can reload. The others affect sockets, threads and devices that are created at
+/// the start.
 const AT_ONCE: [(&str, Option<&str>); 9] = [
     ("hop", None),
     ("exit", None),
@@ -31,7 +32,7 @@ const AT_ONCE: [(&str, Option<&str>); 9] = [
 const AT_JOINING: [(&str, Option<&str>); 2] = [("node", Some("name")), ("network", Some("ipv4_range"))];
 
 impl Key {
-    /// When it counts.
+    /// When a change of this key takes effect.
     #[must_use]
     pub fn effect(&self) -> Effect {
         let is_in = |list: &[(&str, Option<&str>)]| {
@@ -47,7 +48,7 @@ impl Key {
     }
 }
 
-/// The keys whose values differ, in the order of [`KEYS`]; of services, any of the keys stands for all.
+/// The keys whose values differ, in the order of [`KEYS`]. A change of any service is reported once, as a single key.
 #[must_use]
 pub fn changes(before: &Settings, after: &Settings) -> Vec<Key> {
     let values = |settings: &Settings| serde_json::to_value(settings).unwrap_or(Value::Null);
@@ -55,7 +56,7 @@ pub fn changes(before: &Settings, after: &Settings) -> Vec<Key> {
     let mut changed: Vec<Key> = Vec::new();
     for key in KEYS {
         let (table, other) = (&before[key.table], &after[key.table]);
-        // Tables of which there are many are compared whole.
+        // Arrays of tables are compared as a whole.
         let differs = if table.is_array() { table != other } else { table[key.name] != other[key.name] };
         let is_told = table.is_array() && changed.iter().any(|told| told.table == key.table);
         if differs && !is_told {

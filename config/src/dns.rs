@@ -1,4 +1,4 @@
-//! `[dns]`: names of the network for this machine's programs.
+//! `[dns]`: resolves the network's names for programs on this machine.
 
 use std::net::SocketAddr;
 
@@ -6,36 +6,37 @@ use serde::{Deserialize, Serialize};
 
 use crate::value;
 
-/// `[dns]`: the DNS server, and what the host is told of it.
+/// `[dns]`: the DNS server, and how the host uses it.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Dns {
-    /// Whether names are answered.
+    /// Whether the DNS server runs.
     pub enabled: bool,
-    /// What names end in, behind the name of the network.
+    /// The domain below which the network's own domain is.
     #[serde(deserialize_with = "value::suffix")]
     pub suffix: String,
-    /// Where names are answered. `None`: at the mesh addresses and at a loopback address of the network's own, port 53.
+    /// Addresses of the DNS server. `None`: port 53 at the mesh addresses and at a loopback address that is specific to
+    /// the network.
     #[serde(deserialize_with = "value::dns_listen")]
     pub listen: Option<Vec<SocketAddr>>,
-    /// Whether the host's resolver is told to ask there.
+    /// Whether the host's resolver is configured to use our server.
     pub host: DnsHost,
 }
 
-/// What becomes of the host's resolver.
+/// Whether to configure the host's resolver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DnsHost {
-    /// It is told to ask us for the network's names, whichever it is.
+    /// Configure any supported resolver to send us queries for the network's names.
     #[default]
     Auto,
-    /// It is left alone.
+    /// Do not change the host's resolver.
     Off,
 }
 
 impl Default for Dns {
     fn default() -> Self {
-        // What ICANN has reserved for private networks.
+        // ICANN has reserved this domain for private networks.
         Self { enabled: true, suffix: "internal".to_owned(), listen: None, host: DnsHost::Auto }
     }
 }

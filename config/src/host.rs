@@ -1,4 +1,4 @@
-//! A host and a port, as people write them: a DNS name or an address. Nothing is looked up here.
+//! A host with a port: a DNS name or an IP address. Nothing is resolved here.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -8,25 +8,25 @@ use serde::de::{Deserialize, Deserializer, Error, Visitor};
 
 use crate::value::LABEL_LENGTH_MAX;
 
-/// Longest DNS name in its text form, in bytes (RFC 1035 section 2.3.4).
+/// Maximum length of a DNS name in text form, in bytes (RFC 1035 section 2.3.4).
 pub const NAME_LENGTH_MAX: usize = 253;
 
-/// Where something may be found: `host.example:41820`, `192.0.2.1:41820` or `[2001:db8::1]:41820`.
+/// The address of a remote host: `host.example:41820`, `192.0.2.1:41820` or `[2001:db8::1]:41820`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 pub struct HostPort {
-    /// A DNS name, or an address without brackets.
+    /// A DNS name, or an IP address without brackets.
     pub host: String,
     /// The port; never 0.
     pub port: u16,
 }
 
-/// A text is no host with a port.
+/// The text is not a host with a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a host is written with its port, as host.example:41820, 192.0.2.1:41820 or [2001:db8::1]:41820")]
+#[error("expected a host with a port, such as host.example:41820, 192.0.2.1:41820 or [2001:db8::1]:41820")]
 pub struct HostPortError;
 
 impl HostPort {
-    /// The address, where it is given as one.
+    /// The IP address, if the host is not a name.
     #[must_use]
     pub fn address(&self) -> Option<IpAddr> {
         self.host.parse().ok()
@@ -52,12 +52,13 @@ impl FromStr for HostPort {
     }
 }
 
-/// An address that something can be at.
+/// The text form of an address, or `None` if no host can have it.
 fn dialled(address: IpAddr) -> Option<String> {
     (!address.is_unspecified() && !address.is_multicast()).then(|| address.to_string())
 }
 
-/// A DNS name of letters, digits and hyphens, which nobody can take for an address: its last label has a letter.
+/// Whether a text is a DNS name of letters, digits and hyphens. The last label must contain a letter or hyphen, so that
+/// the name cannot be confused with an address.
 fn is_name(text: &str) -> bool {
     let text = text.strip_suffix('.').unwrap_or(text);
     let is_label = |label: &str| {
@@ -85,7 +86,7 @@ impl<'de> Deserialize<'de> for HostPort {
     }
 }
 
-/// A visitor, so that the parser knows which element of a list was refused.
+/// A visitor, so that the parser can report the position of an invalid list element.
 struct Text;
 
 impl Visitor<'_> for Text {

@@ -1,4 +1,4 @@
-//! Every key, in words: what it takes, and which known key an unknown one was meant to be.
+//! The list of all keys with their allowed values, and suggestions for misspelt ones.
 
 use std::ops::Range;
 
@@ -6,50 +6,46 @@ use toml::de::{DeTable, DeValue};
 
 use crate::error::{self, ConfigError};
 
-/// One key of the configuration.
+/// A key of the configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Key {
-    /// The table it stands in, without brackets.
+    /// Name of the table, without brackets.
     pub table: &'static str,
-    /// The key itself.
+    /// Name of the key.
     pub name: &'static str,
-    /// What it takes, to follow the words "it takes".
+    /// The allowed values, as the end of a sentence that starts with "expected".
     pub allowed: &'static str,
 }
 
 impl std::fmt::Display for Key {
-    /// As people write it: `log.level`, and `service` for any key of one.
+    /// The usual notation, such as `log.level`. All keys of a service are shown as `service`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if self.table == LIST { f.write_str(LIST) } else { write!(f, "{}.{}", self.table, self.name) }
     }
 }
 
-/// The table that may be there several times, written `[[service]]`.
+/// The only table that can occur several times, written as `[[service]]`.
 const LIST: &str = "service";
-/// What each of these must have: nobody could guess it.
+/// The keys that each service needs, because they have no default.
 const REQUIRED: [&str; 2] = ["name", "port"];
 
 const fn key(table: &'static str, name: &'static str, allowed: &'static str) -> Key {
     Key { table, name, allowed }
 }
 
-/// Every key there is, in the order of `example.toml`.
+/// All keys, in the order of `example.toml`.
 pub const KEYS: &[Key] = &[
     key("node", "name", "one DNS label: 1 to 63 letters, digits and inner hyphens"),
     key("listen", "port", "a UDP port from 1 to 65535, or 0 to pick a free one and keep it"),
     key("stream", "enabled", "true or false"),
-    key("stream", "listen", "a TCP port from 1 to 65535, or 0 not to listen"),
+    key("stream", "listen", "a TCP port from 1 to 65535, or 0 to accept no streams"),
     key("hop", "enabled", "true or false"),
     key("hop", "max_rate", "a number of Mbit/s, or 0 for no limit"),
     key("exit", "max_rate", "a number of Mbit/s, or 0 for no limit"),
     key("interface", "name", "1 to 15 visible ASCII characters without '/', ':' and '%'"),
     key("interface", "mtu", "a number of bytes from 1280 to 65475"),
     key("interface", "workers", "a number of threads from 1 to 16"),
-    key(
-        "network",
-        "ipv4_range",
-        "an IPv4 prefix like \"10.77.0.0/16\", of length 8 to 30, with no host bits set",
-    ),
+    key("network", "ipv4_range", "an IPv4 prefix of length 8 to 30 without host bits, like \"10.77.0.0/16\""),
     key(
         "addresses",
         "advertise",
@@ -78,7 +74,7 @@ pub const KEYS: &[Key] = &[
         "at most 64 prefixes without host bits, like [\"192.168.0.0/16\", \"fd00::/8\"], or [] for none",
     ),
     key("dns", "enabled", "true or false"),
-    key("dns", "suffix", "DNS labels with dots between, at most 63 characters, like \"internal\""),
+    key("dns", "suffix", "DNS labels separated by dots, at most 62 characters, like \"internal\""),
     key("dns", "listen", "1 to 8 addresses with ports, like [\"127.0.0.1:5353\"]"),
     key("dns", "host", "\"auto\" or \"off\""),
     key("metrics", "listen", "a loopback address with a port, like \"127.0.0.1:9469\" or \"[::1]:9469\""),
@@ -90,19 +86,19 @@ pub const KEYS: &[Key] = &[
     key(
         LIST,
         "labels",
-        "at most 16 words with a text each, like { zone = \"eu\" }: a word has lower-case letters, digits, '-', '.' and '_'",
+        "at most 16 keys with text values, like { zone = \"eu\" }; keys contain lower-case letters, digits, '-', '.' and '_'",
     ),
     key(LIST, "health", "\"none\", \"tcp\", or \"http:\" and a path, like \"http:/healthz\""),
     key(LIST, "ttl_s", "a number of seconds from 5 to 3600"),
     key(LIST, "with", "at most 24 names or ids of nodes, like [\"laptop\"], or [\"any\"]"),
 ];
 
-/// A table as it is written, without the outer brackets.
+/// The name of a table as it appears in the file, without the outer brackets.
 pub(crate) fn heading(table: &'static str) -> &'static str {
     if table == LIST { "[service]" } else { table }
 }
 
-/// Finds the first table or key, in the order of the text, that does not exist, or must and does not.
+/// Returns an error for the first unknown table or key, or missing required key, in the order of the text.
 pub(crate) fn check(text: &str, document: &DeTable<'_>) -> Result<(), ConfigError> {
     let mut unknown: Vec<(usize, ConfigError)> = Vec::new();
     for (table, value) in document {
@@ -125,7 +121,7 @@ pub(crate) fn check(text: &str, document: &DeTable<'_>) -> Result<(), ConfigErro
     unknown.into_iter().min_by_key(|(at, _)| *at).map_or(Ok(()), |(_, error)| Err(error))
 }
 
-/// Keys of one table that do not exist, or must and do not, each with its place in the text.
+/// The unknown and missing keys of one table, each with its position in the text.
 fn wrong_keys(text: &str, name: &'static str, at: usize, table: &DeTable<'_>) -> Vec<(usize, ConfigError)> {
     let mut wrong = Vec::new();
     for found in table.keys() {
@@ -142,14 +138,14 @@ fn wrong_keys(text: &str, name: &'static str, at: usize, table: &DeTable<'_>) ->
     wrong
 }
 
-/// Where in the text the values of a key lie, in bytes.
+/// Positions of a key's values in the text, in bytes.
 pub(crate) fn spans(document: &DeTable<'_>, key: &Key) -> Vec<Range<usize>> {
     let tables = document.get(key.table).and_then(|value| tables_in(key.table, value.get_ref()));
     let values = tables.into_iter().flatten().filter_map(|table| table.get(key.name));
     values.map(toml::Spanned::span).collect()
 }
 
-/// What stands under a name, where it is a table, or as many tables as one likes.
+/// The tables with this name: one, or any number for `[[service]]`. Returns `None` if the value is not a table.
 fn tables_in<'d, 'i>(name: &str, value: &'d DeValue<'i>) -> Option<Vec<&'d DeTable<'i>>> {
     if name == LIST {
         value.as_array()?.iter().map(|element| element.get_ref().as_table()).collect()
@@ -161,30 +157,31 @@ fn tables_in<'d, 'i>(name: &str, value: &'d DeValue<'i>) -> Option<Vec<&'d DeTab
 fn unknown_key(line: usize, table: &'static str, name: &str) -> ConfigError {
     let here = nearest(name, keys_of(table)).map(|known| format!(": did you mean `{known}`?"));
     let elsewhere = KEYS.iter().find(|key| key.name == name);
-    let elsewhere = elsewhere.map(|key| format!(": that key stands in [{}].", heading(key.table)));
+    let elsewhere = elsewhere.map(|key| format!(": it belongs in [{}].", heading(key.table)));
     ConfigError::UnknownKey {
         line,
         key: error::shown(name),
         heading: heading(table),
-        hint: here.or(elsewhere).unwrap_or_else(no_hint),
+        suggestion: here.or(elsewhere).unwrap_or_else(no_hint),
         known: keys_of(table).map(|known| format!("`{known}`")).collect::<Vec<_>>().join(", "),
     }
 }
 
 fn unknown_table(line: usize, name: &str) -> ConfigError {
-    let hint = nearest(name, tables())
+    let suggestion = nearest(name, tables())
         .map(|known| format!(": did you mean [{}]?", heading(known)))
         .unwrap_or_else(no_hint);
     let known = tables().map(|known| format!("[{}]", heading(known))).collect::<Vec<_>>().join(", ");
-    ConfigError::UnknownTable { line, table: error::shown(name), hint, known }
+    ConfigError::UnknownTable { line, table: error::shown(name), suggestion, known }
 }
 
-/// A key before the first table.
+/// The error for a key before the first table.
 fn stray_key(line: usize, name: &str) -> ConfigError {
-    let hint = nearest(name, KEYS.iter().map(|key| key.name));
-    let hint = hint.and_then(|known| KEYS.iter().find(|key| key.name == known));
-    let hint = hint.map(|key| format!(": did you mean `{}` in [{}]?", key.name, heading(key.table)));
-    ConfigError::StrayKey { line, key: error::shown(name), hint: hint.unwrap_or_else(no_hint) }
+    let suggestion = nearest(name, KEYS.iter().map(|key| key.name));
+    let suggestion = suggestion.and_then(|known| KEYS.iter().find(|key| key.name == known));
+    let suggestion =
+        suggestion.map(|key| format!(": did you mean `{}` in [{}]?", key.name, heading(key.table)));
+    ConfigError::StrayKey { line, key: error::shown(name), suggestion: suggestion.unwrap_or_else(no_hint) }
 }
 
 fn no_hint() -> String {
@@ -200,7 +197,8 @@ fn tables() -> impl Iterator<Item = &'static str> {
     KEYS.iter().map(|key| key.table).filter(move |table| std::mem::replace(&mut last, table) != *table)
 }
 
-/// The known word that is two letters away, or a third of a long word's: two neighbours swapped are two letters.
+/// The most similar known word. It may differ by two letters, or by a third of its length if it is long. Two swapped
+/// letters count as two.
 fn nearest(wanted: &str, known: impl Iterator<Item = &'static str>) -> Option<&'static str> {
     known
         .map(|word| (distance(wanted, word), word))
@@ -209,7 +207,7 @@ fn nearest(wanted: &str, known: impl Iterator<Item = &'static str>) -> Option<&'
         .map(|(_, word)| word)
 }
 
-/// Letters to insert, delete or replace to make one word of the other (Levenshtein).
+/// Number of letters to insert, delete or replace to turn one word into the other (Levenshtein distance).
 fn distance(a: &str, b: &str) -> usize {
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.bytes().enumerate() {

@@ -1,15 +1,15 @@
-//! What the user wrote, checked: TOML configuration into [`Settings`].
+//! Parses and validates the TOML configuration, and returns [`Settings`].
 //!
-//! [`parse`] takes the text of a configuration and gives settings in which every value is already allowed, or an
-//! error that names the line, the key and what is allowed there. `example.toml` beside this crate lists every key
-//! with its default. This crate opens no file, reads no environment and depends on none of ours: who the settings
-//! are for is not its business.
+//! [`parse`] returns either settings in which every value is valid, or an error that names the line, the key and the
+//! allowed values. `example.toml` in this crate lists every key with its default. This crate must never open a file,
+//! read the environment or depend on our other crates.
 
 mod changes;
 mod dns;
 mod error;
 mod host;
 mod key;
+mod program;
 mod service;
 mod settings;
 mod value;
@@ -19,6 +19,7 @@ pub use dns::{Dns, DnsHost};
 pub use error::ConfigError;
 pub use host::{HostPort, HostPortError, NAME_LENGTH_MAX};
 pub use key::{KEYS, Key};
+pub use program::{Permission, Program};
 pub use service::{Protocol, Service};
 pub use settings::{
     Addresses, Dht, Hop, Interface, Lan, Listen, Log, LogLevel, Metrics, Network, Node, PortMapping,
@@ -34,12 +35,11 @@ pub use value::{
 
 use toml::de::DeTable;
 
-/// Checks the text of a configuration file. What it leaves out has its default; an empty text is all defaults.
+/// Parses the text of a configuration file. Missing keys have their defaults, so an empty text is valid.
 ///
 /// # Errors
 ///
-/// The first thing that is wrong, in the order: TOML syntax, unknown and missing tables and keys, values, services that
-/// are declared twice.
+/// The first error, in this order: TOML syntax, unknown or missing tables and keys, invalid values, duplicate services.
 pub fn parse(text: &str) -> Result<Settings, ConfigError> {
     let document = DeTable::parse(text).map_err(|e| error::syntax(text, &e))?;
     let document = document.get_ref();

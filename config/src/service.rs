@@ -1,4 +1,4 @@
-//! `[[service]]`: what this machine publishes, one table each.
+//! `[[service]]`: the services that this machine publishes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,56 +10,56 @@ use crate::host::HostPort;
 use crate::key::{self, KEYS};
 use crate::value;
 
-/// `[[service]]`: a service that this machine publishes while the configuration says so.
+/// `[[service]]`: a service that this machine publishes while it is in the configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Service {
-    /// Its name: one DNS label.
+    /// Name of the service: one DNS label.
     #[serde(deserialize_with = "value::name")]
     pub name: String,
-    /// The port that it listens to.
+    /// The port at which members reach the service.
     #[serde(deserialize_with = "value::port")]
     pub port: u16,
-    /// Where this machine passes on what comes to that port; `None`: it runs here.
+    /// The host and port to which this machine proxies the service. `None` if it runs on this machine.
     #[serde(default)]
     pub to: Option<HostPort>,
-    /// What it speaks.
+    /// The transport protocol.
     #[serde(default)]
     pub protocol: Protocol,
-    /// Its version, where there are several.
+    /// Version of the service, to distinguish several.
     #[serde(default, deserialize_with = "value::version")]
     pub version: Option<String>,
-    /// What it says of itself.
+    /// Additional attributes that are published with the service.
     #[serde(default, deserialize_with = "value::labels")]
     pub labels: BTreeMap<String, String>,
-    /// How its health is checked: `none`, `tcp`, or `http:` and a path. `None`: as is usual.
+    /// The health check: `none`, `tcp`, or `http:` and a path. `None` selects the default check.
     #[serde(default, deserialize_with = "value::health")]
     pub health: Option<String>,
-    /// After how many seconds without a word from this machine others forget it.
+    /// How long other nodes keep the service without a renewal from this machine, in seconds.
     #[serde(default = "ttl_s", deserialize_with = "value::ttl_s")]
     pub ttl_s: u32,
-    /// Nodes that may publish under the name as well, by name or id; `any`: all members.
+    /// Names or ids of other nodes that may publish under the same name. `any` allows all members.
     #[serde(default, deserialize_with = "value::with")]
     pub with: Vec<String>,
 }
 
-/// What a service speaks.
+/// The transport protocol of a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Protocol {
-    /// Connections.
+    /// TCP.
     #[default]
     Tcp,
-    /// Datagrams.
+    /// UDP.
     Udp,
 }
 
-/// A crash is forgotten within a minute, and renewals cost next to nothing.
+/// A crashed service disappears within a minute, and renewals cost almost nothing.
 fn ttl_s() -> u32 {
     60
 }
 
-/// Each name and version is there once.
+/// Checks that no two services have the same name and version.
 pub(crate) fn check(text: &str, document: &DeTable<'_>, services: &[Service]) -> Result<(), ConfigError> {
     let mut seen = BTreeSet::new();
     let again = services.iter().position(|service| !seen.insert(service.identity()));
@@ -73,7 +73,7 @@ pub(crate) fn check(text: &str, document: &DeTable<'_>, services: &[Service]) ->
 }
 
 impl Service {
-    /// Names and versions mean the same in either case.
+    /// Names and versions are case-insensitive.
     fn identity(&self) -> (String, Option<String>) {
         (self.name.to_ascii_lowercase(), self.version.as_ref().map(|version| version.to_ascii_lowercase()))
     }

@@ -1,4 +1,5 @@
-//! The settings: one struct a table, each field checked as it is read. The defaults are here and nowhere else.
+//! The settings: one struct per table. Values are validated as they are parsed. Defaults are defined next to the
+//! structs and nowhere else.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -12,7 +13,7 @@ use crate::host::HostPort;
 use crate::service::Service;
 use crate::value;
 
-/// What the daemon runs on, checked.
+/// The validated configuration of the daemon.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Settings {
@@ -52,22 +53,23 @@ pub struct Settings {
     pub dns: Dns,
     /// `[metrics]`
     pub metrics: Metrics,
-    /// `[[service]]`, each once
+    /// `[[service]]`, one element per table
     pub service: Vec<Service>,
 }
 
-/// `[registry]`: what this node holds of what everybody publishes.
+/// `[registry]`: how many records this node stores.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Registry {
-    /// Most records of services and of claims to their names, together: of more it holds a part.
+    /// Maximum number of records for services, their names and other programs. If the network has more, the node stores
+    /// only a shard of them.
     #[serde(deserialize_with = "value::full_replication_max")]
     pub full_replication_max: usize,
 }
 
 impl Default for Registry {
     fn default() -> Self {
-        // 50 MB of memory.
+        // About 50 MB of memory.
         Self { full_replication_max: 100_000 }
     }
 }
@@ -76,7 +78,7 @@ impl Default for Registry {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Routes {
-    /// Prefixes in which routes that an admin has approved are taken.
+    /// Prefixes within which this node accepts routes that an admin has approved.
     #[serde(deserialize_with = "value::accept")]
     pub accept: Vec<IpNet>,
 }
@@ -91,7 +93,7 @@ impl Default for Routes {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Node {
-    /// The name that this node wants in a network it creates or joins: one DNS label. `None`: the host name.
+    /// The requested name of this node when it creates or joins a network: one DNS label. `None`: the host name.
     #[serde(deserialize_with = "value::label")]
     pub name: Option<String>,
 }
@@ -104,35 +106,34 @@ pub struct Listen {
     pub port: u16,
 }
 
-/// `[stream]`: datagrams inside a WebSocket over TCP, where UDP is blocked.
+/// `[stream]`: sends datagrams through a WebSocket over TCP if UDP is blocked.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Stream {
-    /// Whether streams are used at all.
+    /// Whether streams are used.
     pub enabled: bool,
-    /// TCP port on which other nodes begin streams; where it is taken, the number of the UDP port. 0: none do.
-    pub listen: u16,
+    /// TCP port on which this node accepts streams. `None`: the same number as the UDP port. 0: accept none.
+    pub listen: Option<u16>,
 }
 
 impl Default for Stream {
     fn default() -> Self {
-        // What the narrowest networks let through, besides 80, on which proxies read along.
-        Self { enabled: true, listen: 443 }
+        Self { enabled: true, listen: None }
     }
 }
 
-/// `[hop]`: what this node carries for other members of its network.
+/// `[hop]`: relaying for other members of the network.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Hop {
-    /// Whether it does.
+    /// Whether this node relays.
     pub enabled: bool,
-    /// At most this many Mbit/s for all of them together. 0: as much as there is.
+    /// Maximum total rate in Mbit/s. 0: no limit.
     pub max_rate: u32,
 }
 
 impl Hop {
-    /// The most that is carried, in bytes a second; `None` without a limit.
+    /// The maximum rate in bytes per second. `None` without a limit.
     #[must_use]
     pub fn bytes_per_second(&self) -> Option<u64> {
         bytes_per_second(self.max_rate)
@@ -145,16 +146,16 @@ impl Default for Hop {
     }
 }
 
-/// `[exit]`: what this node forwards to the internet for other members, once it is an exit.
+/// `[exit]`: forwarding other members' internet traffic, if this node is an exit.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Exit {
-    /// At most this many Mbit/s for all of them together, each direction for itself. 0: as much as there is.
+    /// Maximum total rate in Mbit/s, for each direction separately. 0: no limit.
     pub max_rate: u32,
 }
 
 impl Exit {
-    /// The most that is forwarded, in bytes a second; `None` without a limit.
+    /// The maximum rate in bytes per second. `None` without a limit.
     #[must_use]
     pub fn bytes_per_second(&self) -> Option<u64> {
         bytes_per_second(self.max_rate)
@@ -172,40 +173,40 @@ pub struct Interface {
     /// Name of the device, at most 15 bytes. `None`: `hm-` and the name of the network.
     #[serde(deserialize_with = "value::interface_name")]
     pub name: Option<String>,
-    /// Largest packet through the device, in bytes. `None`: what the paths to other machines carry.
+    /// MTU of the device, in bytes. `None`: derived from the paths to other nodes.
     #[serde(deserialize_with = "value::mtu")]
     pub mtu: Option<u16>,
-    /// Threads that move packets. `None`: as many as there are cores, at most 4.
+    /// Number of worker threads. `None`: the number of cores, at most 4.
     #[serde(deserialize_with = "value::workers")]
     pub workers: Option<NonZeroUsize>,
 }
 
-/// `[network]`: used only when this machine creates the network.
+/// `[network]`: used only when this machine creates a network.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Network {
-    /// Where mesh IPv4 addresses come from. `None`: a range that clashes with no route of this machine.
+    /// The range of mesh IPv4 addresses. `None`: a range that does not overlap any route of this machine.
     #[serde(deserialize_with = "value::ipv4_range")]
     pub ipv4_range: Option<Ipv4Net>,
 }
 
-/// `[addresses]`: what nodes cannot find out by themselves.
+/// `[addresses]`: addresses that nodes cannot discover themselves.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Addresses {
-    /// Addresses and UDP ports at which others can dial this machine, besides those it sees itself.
+    /// Addresses and UDP ports at which this machine is reachable, in addition to those that it detects.
     #[serde(deserialize_with = "value::advertise")]
     pub advertise: Vec<SocketAddr>,
-    /// Where other members of the network may be found: asked when nobody remembered answers.
+    /// Hosts at which members may be reachable. Used when no remembered address responds.
     #[serde(deserialize_with = "value::seeds")]
     pub seeds: Vec<HostPort>,
 }
 
-/// `[session]`: the keys in use between two nodes.
+/// `[session]`: the keys between two nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Session {
-    /// Age in seconds at which a session's keys are replaced.
+    /// Age at which a session's keys are replaced, in seconds.
     #[serde(deserialize_with = "value::rekey_after_s")]
     pub rekey_after_s: u64,
 }
@@ -216,33 +217,33 @@ impl Default for Session {
     }
 }
 
-/// `[log]`: what goes to stderr or the journal.
+/// `[log]`: messages on stderr or in the journal.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Log {
-    /// The least grave thing that is written.
+    /// The least severe level that is logged.
     pub level: LogLevel,
 }
 
-/// How grave a line of the log is, gravest first.
+/// Severity of a log message, the most severe first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogLevel {
-    /// The daemon cannot go on with something.
+    /// An operation failed and the daemon cannot continue it.
     Error,
-    /// The operator has a problem, and the line says what to do about it.
+    /// A problem for the operator. The message contains the solution.
     Warn,
-    /// A state changed.
+    /// A state change.
     #[default]
     Info,
-    /// Why a state changed.
+    /// The reason for a state change.
     Debug,
-    /// Each packet.
+    /// A single packet.
     Trace,
 }
 
 impl LogLevel {
-    /// The word of the configuration, which is also that of the `tracing` crate.
+    /// The name of the level in the configuration and in the `tracing` crate.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -261,11 +262,11 @@ impl fmt::Display for LogLevel {
     }
 }
 
-/// `[lan]`: finding members on the machine's own networks.
+/// `[lan]`: discovery of members on the machine's local networks.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Lan {
-    /// Whether beacons are sent and heard.
+    /// Whether beacons are sent and received.
     pub enabled: bool,
 }
 
@@ -275,13 +276,13 @@ impl Default for Lan {
     }
 }
 
-/// `[dht]`: finding members with no address known, through BitTorrent's DHT.
+/// `[dht]`: discovery of members without a known address, through BitTorrent's DHT.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Dht {
     /// Whether the DHT is used.
     pub enabled: bool,
-    /// Nodes by which the DHT is entered. `None`: the well-known ones of BitTorrent.
+    /// DHT nodes for the bootstrap. `None`: BitTorrent's well-known ones.
     #[serde(deserialize_with = "value::bootstrap")]
     pub bootstrap: Option<Vec<HostPort>>,
 }
@@ -292,35 +293,37 @@ impl Default for Dht {
     }
 }
 
-/// `[port_mapping]`: asking the router for a port.
+/// `[port_mapping]`: port mappings on the router.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PortMapping {
-    /// Whether routers are asked for a mapping.
+    /// Whether to request a port mapping.
     pub enabled: bool,
 }
 
 impl Default for PortMapping {
     fn default() -> Self {
-        // It opens one port, ours, behind which everything is authenticated.
+        // Safe by default: it opens only our own port, on which all traffic is authenticated.
         Self { enabled: true }
     }
 }
 
-/// `[stun]`: servers of other people that say at which address they see this machine.
+/// `[stun]`: third-party servers that report this machine's public address.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Stun {
-    /// Each `host:port`, host being a DNS name, an IPv4 address, or an IPv6 address in brackets. Empty: nobody is asked.
+    /// Servers as `host:port`. The host is a DNS name, an IPv4 address, or an IPv6 address in brackets. Empty: STUN is
+    /// not used.
     #[serde(deserialize_with = "value::stun_servers")]
     pub servers: Vec<String>,
 }
 
-/// `[metrics]`: what the node counts, for Prometheus.
+/// `[metrics]`: counters for Prometheus.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Metrics {
-    /// Loopback address and TCP port at which they are given over HTTP. `None`: nowhere but at the control socket.
+    /// Loopback address and TCP port of the HTTP endpoint. `None`: metrics are only available through the control
+    /// socket.
     #[serde(deserialize_with = "value::metrics_listen")]
     pub listen: Option<SocketAddr>,
 }

@@ -1,4 +1,4 @@
-//! What each value may be. A refusal here says nothing by itself: [`crate::key::KEYS`] has the words.
+//! Validates single values. The errors here have no useful text: [`crate::key::KEYS`] contains the explanations.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -9,61 +9,60 @@ use serde::de::{Deserialize, Deserializer, Error};
 
 use crate::host::HostPort;
 
-/// Longest name of a node, in bytes: one DNS label (RFC 1035 section 2.3.4).
+/// Maximum length of a node's name, in bytes: one DNS label (RFC 1035 section 2.3.4).
 pub const LABEL_LENGTH_MAX: usize = 63;
-/// Longest name of a network interface, in bytes: Linux's `IFNAMSIZ` less the closing NUL.
+/// Maximum length of a network interface's name, in bytes: Linux's `IFNAMSIZ` without the final NUL.
 pub const INTERFACE_NAME_LENGTH_MAX: usize = 15;
-/// Smallest MTU, in bytes: the least that carries IPv6 (RFC 8200 section 5).
+/// Minimum MTU, in bytes: the smallest that IPv6 allows (RFC 8200 section 5).
 pub const MTU_MIN: u16 = 1280;
-/// Largest MTU, in bytes: what a UDP datagram over IPv4 can hold (65507), less our header and tag (32).
+/// Maximum MTU, in bytes: the payload of a UDP datagram over IPv4 (65507) less our header and tag (32).
 pub const MTU_MAX: u16 = 65475;
-/// Most threads that move packets: each has a queue, sockets and buffers.
+/// Maximum number of worker threads: each has a queue, sockets and buffers.
 pub const WORKERS_MAX: NonZeroUsize = NonZeroUsize::new(16).expect("it is not zero");
-/// Shortest prefix of an IPv4 range: a whole /8 is more than any network needs.
+/// Minimum prefix length of the IPv4 range: no network needs more than a /8.
 pub const PREFIX_LENGTH_MIN: u8 = 8;
-/// Longest prefix of an IPv4 range: the least in which two machines have an address each.
+/// Maximum prefix length of the IPv4 range: the smallest with addresses for two machines.
 pub const PREFIX_LENGTH_MAX: u8 = 30;
-/// Shortest time to a rekey, in seconds: below it, nodes far apart would do nothing else.
+/// Minimum time between rekeys, in seconds. With less, distant nodes would be permanently rekeying.
 pub const REKEY_AFTER_S_MIN: u64 = 2;
-/// Longest time to a rekey, in seconds: keys older than 180 s are refused, and a rekey needs time to succeed.
+/// Maximum time between rekeys, in seconds: keys older than 180 s are rejected, and a rekey needs time to succeed.
 pub const REKEY_AFTER_S_MAX: u64 = 120;
-/// Most addresses a node advertises by hand: others probe no more than this of one kind.
+/// Maximum number of manually advertised addresses: peers do not probe more of one kind.
 pub const ADVERTISE_LENGTH_MAX: usize = 6;
-/// Most seeds: each is resolved again and again, and asked.
+/// Maximum number of seeds: each is resolved periodically and contacted.
 pub const SEEDS_LENGTH_MAX: usize = 16;
-/// Most nodes by which the DHT is entered: each of them is asked at every start.
+/// Maximum number of DHT bootstrap nodes: each is contacted at every start.
 pub const BOOTSTRAP_LENGTH_MAX: usize = 8;
 
-/// Most STUN servers: three are enough to know a NAT by, and each is asked every 25 s.
+/// Maximum number of STUN servers: three are enough to detect the type of NAT, and each is queried every 25 s.
 pub const STUN_SERVERS_LENGTH_MAX: usize = 8;
-/// Most prefixes in which routes are taken: each route is compared with all of them.
+/// Maximum number of accepted prefixes: each route is compared with all of them.
 const ACCEPT_LENGTH_MAX: usize = 64;
-/// Most addresses where names are answered: each is two sockets.
+/// Maximum number of DNS server addresses: each needs two sockets.
 pub const DNS_LISTEN_LENGTH_MAX: usize = 8;
-/// Fewest records that a node may be told to hold: with all that members may publish each record still has two holders.
+/// Minimum of `full_replication_max`: even if members publish as much as they may, each record still has two replicas.
 const FULL_REPLICATION_MIN: usize = 1000;
-/// And most: half a gigabyte of memory.
+/// Maximum of `full_replication_max`: about half a gigabyte of memory.
 const FULL_REPLICATION_MAX: usize = 1_000_000;
-/// Longest suffix of names, in bytes: names below it must fit DNS.
-const SUFFIX_LENGTH_MAX: usize = 63;
-/// Longest version of a service, in bytes: what a record has room for beside the name.
+/// Maximum length of the DNS suffix, in bytes: names below it must not exceed DNS limits.
+const SUFFIX_LENGTH_MAX: usize = 62;
+/// Maximum length of a service's version, in bytes: the space in a record next to the name.
 pub const VERSION_LENGTH_MAX: usize = 16;
-/// Most labels of a service: each goes to every member.
+/// Maximum number of labels per service: each is sent to every member.
 pub const LABELS_LENGTH_MAX: usize = 16;
-/// Longest key of a label, in bytes: as a DNS label.
+/// Maximum length of a label's key, in bytes: that of a DNS label.
 pub const LABEL_KEY_LENGTH_MAX: usize = 63;
-/// Longest value of a label, in bytes: key and value are one string of a TXT record, which has 255.
+/// Maximum length of a label's value, in bytes: key and value share one string of a TXT record, which has at most 255.
 pub const LABEL_VALUE_LENGTH_MAX: usize = 191;
-/// Longest path of a health check, in bytes: a request stays one small segment.
+/// Maximum length of a health check's path, in bytes: the request fits one small segment.
 pub const HEALTH_PATH_LENGTH_MAX: usize = 255;
-/// Shortest time to live, in seconds: a renewal comes several times within it, to everybody.
+/// Minimum TTL of a service, in seconds: it is renewed several times within this period, and each renewal is sent to
+/// all members.
 pub const TTL_S_MIN: u32 = 5;
-/// Longest time to live, in seconds: so long a crash may lead others astray.
+/// Maximum TTL of a service, in seconds: a crashed service may remain visible for this long.
 pub const TTL_S_MAX: u32 = 3600;
-/// Most nodes that are named to share a name with; more is what `any` is for.
+/// Maximum number of nodes in `with`. For more, use `any`.
 pub const WITH_LENGTH_MAX: usize = 24;
-/// Longest DNS name, in bytes, as text (RFC 1035 section 2.3.4).
-const DNS_NAME_LENGTH_MAX: usize = 253;
 
 pub(crate) fn label<'de, D: Deserializer<'de>>(input: D) -> Result<Option<String>, D::Error> {
     let text = String::deserialize(input)?;
@@ -72,7 +71,7 @@ pub(crate) fn label<'de, D: Deserializer<'de>>(input: D) -> Result<Option<String
 
 pub(crate) fn interface_name<'de, D: Deserializer<'de>>(input: D) -> Result<Option<String>, D::Error> {
     let text = String::deserialize(input)?;
-    // Linux refuses '/', ':' and white space, and reads '%' as a pattern (net/core/dev.c, dev_valid_name).
+    // Linux rejects '/', ':' and white space, and interprets '%' as a pattern (`dev_valid_name` in net/core/dev.c).
     let inner = text.bytes().all(|b| b.is_ascii_graphic() && !b"/:%".contains(&b));
     let length = (1..=INTERFACE_NAME_LENGTH_MAX).contains(&text.len());
     allowed(inner && length && text != "." && text != "..", Some(text))
@@ -102,7 +101,7 @@ pub(crate) fn ipv4_range<'de, D: Deserializer<'de>>(input: D) -> Result<Option<I
     let range: Ipv4Net = String::deserialize(input)?.parse().map_err(Error::custom)?;
     let length = (PREFIX_LENGTH_MIN..=PREFIX_LENGTH_MAX).contains(&range.prefix_len());
     let first = range.network();
-    // 0/8 and 127/8 never leave a machine; 224/4 and 240/4 are multicast and reserved (RFC 6890).
+    // 0/8 and 127/8 never leave a machine; 224/4 is multicast and 240/4 is reserved (RFC 6890).
     let usable = !matches!(first.octets()[0], 0 | 127 | 224..);
     allowed(length && usable && first == range.addr(), Some(range))
 }
@@ -193,26 +192,19 @@ pub(crate) fn ttl_s<'de, D: Deserializer<'de>>(input: D) -> Result<u32, D::Error
 
 pub(crate) fn with<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<String>, D::Error> {
     let list = Vec::<String>::deserialize(input)?;
-    // Names are labels, and so are ids and their beginnings.
+    // Names, ids and prefixes of ids all have the form of a label.
     allowed(list.iter().all(|text| is_label(text)) && list.len() <= WITH_LENGTH_MAX, list)
 }
 
-fn is_label(text: &str) -> bool {
+pub(crate) fn is_label(text: &str) -> bool {
     let inner = text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
     let length = (1..=LABEL_LENGTH_MAX).contains(&text.len());
     inner && length && !text.starts_with('-') && !text.ends_with('-')
 }
 
-/// Whether a text is `host:port` of a machine that could be asked something.
+/// Whether a text is a valid `host:port` of a remote server.
 fn is_server(text: &str) -> bool {
-    if let Ok(address) = text.parse::<SocketAddr>() {
-        return is_dialable(&address);
-    }
-    let Some((host, port)) = text.rsplit_once(':') else { return false };
-    let is_port = port.bytes().all(|b| b.is_ascii_digit()) && port.parse::<u16>().is_ok_and(|port| port != 0);
-    // A last label of digits would be an address that is none (RFC 3696 section 2).
-    let is_name = host.split('.').all(is_label) && !host.bytes().last().is_some_and(|b| b.is_ascii_digit());
-    is_port && is_name && host.len() <= DNS_NAME_LENGTH_MAX
+    text.parse::<HostPort>().is_ok()
 }
 
 fn is_dialable(address: &SocketAddr) -> bool {

@@ -38,10 +38,12 @@ fn the_example_has_every_key_once_in_the_order_of_the_code() {
 #[test]
 fn only_what_has_no_fixed_default_is_off() {
     let off: Vec<_> = keys().into_iter().filter(|(_, _, off)| *off).map(|(_, key, _)| key).collect();
-    assert_eq!(off[..8], ["name", "name", "mtu", "workers", "ipv4_range", "bootstrap", "listen", "listen"]);
+    let expected =
+        ["name", "listen", "name", "mtu", "workers", "ipv4_range", "bootstrap", "listen", "listen"];
+    assert_eq!(off[..expected.len()], expected);
     let of_services = KEYS.iter().filter(|key| key.table == "service").map(|key| key.name);
     assert!(
-        off[8..].iter().eq(&of_services.collect::<Vec<_>>()),
+        off[expected.len()..].iter().eq(&of_services.collect::<Vec<_>>()),
         "a service is there when it is declared: {off:?}"
     );
 }
@@ -60,7 +62,7 @@ fn the_values_that_are_off_would_be_accepted() {
     assert_eq!(service.to.as_ref().map(ToString::to_string).as_deref(), Some("192.168.1.9:80"));
 }
 
-/// `Off: VALUE.` of each key is what a service has that leaves it out.
+/// `Default: VALUE.` of each key is what a service has that leaves it out.
 #[test]
 fn what_a_service_leaves_out_is_what_the_example_says() {
     let settings = parse("[[service]]\nname = 'web'\nport = 80\n").unwrap();
@@ -68,7 +70,7 @@ fn what_a_service_leaves_out_is_what_the_example_says() {
     assert_eq!((service.protocol, service.version.as_deref()), (Protocol::Tcp, None));
     assert_eq!((service.health.as_deref(), service.to.as_ref(), service.ttl_s), (None, None, 60));
     assert!(service.labels.is_empty() && service.with.is_empty());
-    for words in ["Off: \"tcp\".", "Off: \"none\"; with `to`", "Off: 60."] {
+    for words in ["Default: \"tcp\".", "Default: \"none\"; with `to`", "Default: 60."] {
         assert_eq!(EXAMPLE.matches(words).count(), 1, "{words}");
     }
 }

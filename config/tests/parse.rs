@@ -24,7 +24,7 @@ fn every_key_is_read() {
     .unwrap();
     assert_eq!(settings.node.name.as_deref(), Some("laptop-2"));
     assert_eq!(settings.listen.port, 51820);
-    assert_eq!((settings.stream.enabled, settings.stream.listen), (false, 8443));
+    assert_eq!((settings.stream.enabled, settings.stream.listen), (false, Some(8443)));
     assert_eq!((settings.hop.enabled, settings.hop.bytes_per_second()), (false, Some(6_250_000)));
     assert_eq!(settings.exit.bytes_per_second(), Some(1_000_000));
     assert_eq!(settings.interface.name.as_deref(), Some("hm0"));
@@ -57,7 +57,7 @@ fn what_is_left_out_has_its_default() {
     let settings = parse("[interface]\nname = \"hm0\"\n").unwrap();
     assert_eq!((settings.interface.mtu, settings.session.rekey_after_s), (None, 120));
     assert_eq!((settings.listen.port, settings.log.level), (0, LogLevel::Info));
-    assert_eq!((settings.stream.enabled, settings.stream.listen), (true, 443));
+    assert_eq!((settings.stream.enabled, settings.stream.listen), (true, None));
     assert_eq!((settings.hop.enabled, settings.hop.bytes_per_second()), (true, None));
     assert_eq!(settings.exit.bytes_per_second(), None);
     assert!(settings.port_mapping.enabled && settings.stun.servers.is_empty());
@@ -69,31 +69,28 @@ fn an_unknown_key_is_named_with_its_line_and_the_nearest_known_one() {
     let sentence = refusal("[node]\nname = 'a'\n\n[interface]\nmut = 1420\n");
     assert_eq!(
         sentence,
-        "line 5: there is no key `mut` in [interface]: did you mean `mtu`? It has `name`, `mtu`, `workers`"
+        "line 5: unknown key `mut` in [interface]: did you mean `mtu`? Keys of [interface]: `name`, `mtu`, `workers`"
     );
     let sentence = refusal("[session]\nfrequency = 3\n");
-    assert_eq!(sentence, "line 2: there is no key `frequency` in [session]. It has `rekey_after_s`");
+    assert_eq!(sentence, "line 2: unknown key `frequency` in [session]. Keys of [session]: `rekey_after_s`");
     let sentence = refusal("[node]\nport = 3\n");
     assert_eq!(
         sentence,
-        "line 2: there is no key `port` in [node]: that key stands in [listen]. It has `name`"
+        "line 2: unknown key `port` in [node]: it belongs in [listen]. Keys of [node]: `name`"
     );
 }
 
 #[test]
 fn an_unknown_table_is_named_with_its_line_and_the_nearest_known_one() {
     let sentence = refusal("\n[lisen]\nport = 3\n");
-    assert!(sentence.starts_with("line 2: there is no table [lisen]: did you mean [listen]? The tables are [node], [listen], [stream], [hop], [exit], [interface], [network], [addresses]"), "{sentence}");
-    assert!(refusal("[smtp]\n").starts_with("line 1: there is no table [smtp]"));
+    assert!(sentence.starts_with("line 2: unknown table [lisen]: did you mean [listen]? The tables are [node], [listen], [stream], [hop], [exit], [interface], [network], [addresses]"), "{sentence}");
+    assert!(refusal("[smtp]\n").starts_with("line 1: unknown table [smtp]"));
 }
 
 #[test]
 fn a_key_without_a_table_and_a_table_without_keys_are_explained() {
-    assert_eq!(
-        refusal("port = 1\n"),
-        "line 1: `port` stands outside of every table: did you mean `port` in [listen]?"
-    );
-    assert_eq!(refusal("zebra = 1\n"), "line 1: `zebra` stands outside of every table.");
+    assert_eq!(refusal("port = 1\n"), "line 1: `port` is not in a table: did you mean `port` in [listen]?");
+    assert_eq!(refusal("zebra = 1\n"), "line 1: `zebra` is not in a table.");
     assert_eq!(refusal("listen = 1\n"), "line 1: `listen` is a table: write [listen] and its keys below it");
     assert_eq!(
         refusal("[[listen]]\nport = 1\n"),
@@ -119,15 +116,15 @@ fn what_is_no_toml_says_where() {
 fn a_value_that_is_not_allowed_is_named_with_what_is() {
     assert_eq!(
         refusal("[listen]\n# the port\nport = 70000\n"),
-        "line 3: `port` in [listen] cannot be 70000: it takes a UDP port from 1 to 65535, or 0 to pick a free one and keep it"
+        "line 3: `port` in [listen] cannot be 70000: expected a UDP port from 1 to 65535, or 0 to pick a free one and keep it"
     );
     assert_eq!(
         refusal("listen.port = 'https'\n"),
-        "line 1: `port` in [listen] cannot be 'https': it takes a UDP port from 1 to 65535, or 0 to pick a free one and keep it"
+        "line 1: `port` in [listen] cannot be 'https': expected a UDP port from 1 to 65535, or 0 to pick a free one and keep it"
     );
     let sentence = refusal("[addresses]\nseeds = ['a.example:1', 'b.example']\n");
     assert!(
-        sentence.starts_with("line 2: `seeds` in [addresses] cannot be 'b.example': it takes"),
+        sentence.starts_with("line 2: `seeds` in [addresses] cannot be 'b.example': expected"),
         "{sentence}"
     );
     let sentence = refusal("[addresses]\nadvertise = [\n  '192.0.2.1:1',\n  'example.com:2',\n]\n");
@@ -135,7 +132,7 @@ fn a_value_that_is_not_allowed_is_named_with_what_is() {
         sentence.starts_with("line 4: `advertise` in [addresses] cannot be 'example.com:2': "),
         "{sentence}"
     );
-    assert!(sentence.contains("it takes at most 6 addresses with ports"), "{sentence}");
+    assert!(sentence.contains("expected at most 6 addresses with ports"), "{sentence}");
 }
 
 #[test]
@@ -293,13 +290,13 @@ fn services_that_are_no_list_or_are_there_twice_are_explained() {
     let sentence = refusal("[[service]]\nname = 'a'\nport = 1\nprot = 2\n");
     assert!(
         sentence.starts_with(
-            "line 4: there is no key `prot` in [[service]]: did you mean `port`? It has `name`, "
+            "line 4: unknown key `prot` in [[service]]: did you mean `port`? Keys of [[service]]: `name`, "
         ),
         "{sentence}"
     );
     assert_eq!(
         refusal("[[service]]\nname = 'a'\nport = 1\n[[service]]\nport = 2\nname = 'A'\n"),
-        "line 6: a is declared twice: give one of them another name or version"
+        "line 6: service a is defined twice: give one of them a different name or version"
     );
 }
 

@@ -1,73 +1,73 @@
-//! Candidates of one peer: where it may be dialled, and who says so.
+//! Candidates of one peer: addresses where it may be reached, by source.
 
 use crate::limits::{DIALLED_MAX, PER_SOURCE_MAX, REMEMBERED_MAX};
 use wire::Candidate;
 
-/// Who says that a peer may be dialled at an address.
+/// Source of a candidate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Source {
-    /// It was reached there before, or sent something authenticated from there.
+    /// The peer was reached there before, or sent authenticated datagrams from there.
     Remembered,
-    /// Its own member record.
+    /// The peer's member record.
     Record,
-    /// An invite, or what came with the enrolment.
+    /// An invite, or the enrolment response.
     Invite,
-    /// A hint of its own that was heard on a network that we share.
+    /// The peer's address record, received on a shared LAN.
     Lan,
-    /// A hint of its own that came by another way.
-    Hint,
+    /// The peer's address record, received another way.
+    AddressRecord,
 }
 
-/// Addresses where a peer may be dialled; bounded.
+/// Addresses where a peer may be reached; bounded.
 #[derive(Debug, Clone, Default)]
 pub struct Candidates {
     remembered: Vec<Candidate>,
     record: Vec<Candidate>,
     invite: Vec<Candidate>,
     lan: Vec<Candidate>,
-    hint: Vec<Candidate>,
+    address_record: Vec<Candidate>,
 }
 
 impl Candidates {
-    /// Takes the addresses of a source, instead of those that it gave before.
+    /// Replaces all addresses of a source.
     pub fn replace(&mut self, source: Source, candidates: &[Candidate]) {
         let (list, max) = match source {
             Source::Remembered => (&mut self.remembered, REMEMBERED_MAX),
             Source::Record => (&mut self.record, PER_SOURCE_MAX),
             Source::Invite => (&mut self.invite, PER_SOURCE_MAX),
             Source::Lan => (&mut self.lan, PER_SOURCE_MAX),
-            Source::Hint => (&mut self.hint, PER_SOURCE_MAX),
+            Source::AddressRecord => (&mut self.address_record, PER_SOURCE_MAX),
         };
         *list = candidates.iter().copied().take(max).collect();
     }
 
-    /// Puts an address where the peer was reached before all others.
+    /// Adds an address at which the peer was reached, ahead of all others.
     pub fn remember(&mut self, candidate: Candidate) {
         self.remembered.retain(|known| *known != candidate);
         self.remembered.insert(0, candidate);
         self.remembered.truncate(REMEMBERED_MAX);
     }
 
-    /// Where the peer was reached, latest first.
+    /// Addresses at which the peer was reached, latest first.
     #[must_use]
     pub fn remembered(&self) -> &[Candidate] {
         &self.remembered
     }
 
-    /// Where the peer itself says that it may be dialled.
+    /// Addresses in the peer's own member record.
     #[must_use]
     pub fn announced(&self) -> &[Candidate] {
         &self.record
     }
 
-    /// Addresses to try, each once, best first.
+    /// Addresses to try, without duplicates, best first.
     #[must_use]
     pub fn targets(&self) -> Vec<Candidate> {
         let mut targets: Vec<Candidate> = Vec::new();
-        // What is said nearby and lately comes first, and leaves room for the others.
-        let first = [(&self.remembered, 2), (&self.lan, 2), (&self.hint, 4)];
+        // Start with the most recent and the nearest sources, but leave room for the others.
+        let first = [(&self.remembered, 2), (&self.lan, 2), (&self.address_record, 4)];
         let first = first.into_iter().flat_map(|(list, count)| list.iter().take(count));
-        let others = [&self.record, &self.invite, &self.remembered, &self.lan, &self.hint];
+        let others = [&self.record, &self.invite, &self.remembered, &self.lan, &self.address_record];
         for candidate in first.chain(others.into_iter().flatten()) {
             if targets.len() < DIALLED_MAX && !targets.contains(candidate) {
                 targets.push(*candidate);
@@ -104,7 +104,7 @@ mod tests {
     fn hints_come_before_records_and_leave_room_for_them() {
         let mut candidates = Candidates::default();
         let many = |from: u8| (from..from + 8).map(candidate).collect::<Vec<_>>();
-        for (source, from) in [(Source::Record, 10), (Source::Lan, 20), (Source::Hint, 30)] {
+        for (source, from) in [(Source::Record, 10), (Source::Lan, 20), (Source::AddressRecord, 30)] {
             candidates.replace(source, &many(from));
         }
         candidates.remember(candidate(1));

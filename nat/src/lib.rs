@@ -1,11 +1,12 @@
-//! Where a peer is now: candidates, probes, the primary path.
+//! Finds and maintains the network path to each peer: candidates, probes, NAT detection, hole punching, relay routes
+//! and path MTU.
 //!
-//! [`Paths`] is the state of one peer. It never sends: it says whom to probe and when, and is told
-//! what arrived. It knows nothing of sessions or addresses inside the mesh; what it is told has been authenticated.
-//! NAT traversal and hops will live here as further kinds of candidates and paths.
+//! The crate does no I/O. Each component returns the messages to send and the next deadline, and the caller reports
+//! what arrived. It knows nothing about sessions or mesh addresses. An unauthenticated datagram never changes a path.
 
 mod candidates;
-mod ladder;
+mod escalation;
+mod hearsay;
 mod lifetime;
 mod limits;
 mod observe;
@@ -16,18 +17,18 @@ mod remote;
 mod topology;
 
 pub use candidates::{Candidates, Source};
-pub use ladder::{Attempt, Ladder, Step};
+pub use escalation::{Attempt, Escalation, Step};
 pub use lifetime::{Lifetime, LifetimeOutput};
 pub use limits::{
     CHALLENGE_TIME, HOPS_MAX, LOOK_EARLY, PROBE_ACTIVE_INTERVAL, PROBE_IDLE_INTERVAL, PROBE_TIMEOUT,
     PROBE_TIMEOUT_MIN, PROBE_TRIES,
 };
-pub use observe::{DialBack, Observations, Witness};
+pub use observe::{DialBack, Observations, Observer};
 pub use path_mtu::{Look, MTU_ASSUMED, MTU_MAX, MTU_MIN, Measured, Mtu, PathMtu, SizeProbe};
 pub use paths::{Output, Paths, Pong, Traffic, WaitReason};
 pub use punch::{
-    Punch, PunchOutput, PunchParams, PunchResult, Reason, Role, Rung, Side, Strategy, same_nat, strategy,
-    strategy_on,
+    EscalationLevel, Punch, PunchOutput, PunchParams, PunchResult, Reason, Role, Side, Strategy, is_private,
+    same_nat, strategy, strategy_on,
 };
 pub use remote::{Remote, SocketId};
 pub use topology::{Route, Topology, prefix_of};

@@ -1,12 +1,13 @@
-//! How often a mapping must be used to live: measured on a spare socket, so that the real one is never at stake.
+//! Measures how long the NAT keeps an idle mapping, and derives the keepalive interval. It uses a spare socket, so the
+//! measurement never risks the mapping in use.
 //!
 //! ```text
 //! OpenSocket ─▶ Prime, twice ─▶ Wait an interval and a margin ─▶ AskDialBack ─▶ arrived?  the interval holds, try the next
 //!                                                                             └▶ nothing?  it does not, stay below
 //! ```
 //!
-//! It sends nothing itself. The anchor that is asked must dial back from the address that the spare socket was primed with:
-//! of another one a silence would tell nothing.
+//! The module itself sends nothing. The anchor must dial back from the address that the spare socket has sent to.
+//! Packets from another address could be filtered, so their absence would prove nothing.
 
 use crate::limits::{
     KEEPALIVE_FIRST, KEEPALIVE_MARGIN, KEEPALIVES, MEASURE_PAUSE, MEASURE_RETRY, MEASURE_TIMEOUT,
@@ -14,49 +15,49 @@ use crate::limits::{
 };
 use std::time::{Duration, Instant};
 
-/// What is to be done to measure.
+/// The next action of a measurement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LifetimeOutput {
-    /// Open the spare socket, on a port of its own.
+    /// Open the spare socket on a port of its own.
     OpenSocket,
-    /// Send a ping to the anchor from the spare socket; its answer is [`Lifetime::handle_primed`].
+    /// Send a ping to the anchor from the spare socket. Report its answer to [`Lifetime::handle_primed`].
     Prime,
-    /// Ask the anchor, from the main socket, to send to the address at which it saw the spare one.
+    /// From the main socket, ask the anchor to send to the observed address of the spare socket.
     AskDialBack,
     /// Close the spare socket.
     CloseSocket,
-    /// Nothing until then.
+    /// Nothing to do until then.
     Wait(Instant),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// No spare socket.
+    /// There is no spare socket.
     Resting { until: Instant },
-    /// Pings from the spare socket, so many answered.
+    /// Pings are sent from the spare socket; `answered` counts the answers.
     Priming { answered: u32, tries: u32, next: Instant },
-    /// The spare socket is silent.
+    /// The spare socket is idle.
     Silent { until: Instant },
-    /// The anchor has been asked so often.
+    /// The anchor has been asked to dial back; `tries` counts the requests.
     Asking { tries: u32, next: Instant },
-    /// The spare socket is to be closed.
+    /// The spare socket must be closed; the next measurement starts at `until`.
     Closing { until: Instant },
 }
 
-/// The interval of keepalives, and how it is found.
+/// The keepalive interval and its measurement.
 #[derive(Debug)]
 pub struct Lifetime {
     state: State,
-    /// Position of the interval in use.
+    /// Index of the interval in use.
     held: usize,
-    /// Whether it was seen to hold.
+    /// Whether a measurement has confirmed it.
     is_proved: bool,
-    /// Position of the interval that is measured.
+    /// Index of the interval under test.
     tested: usize,
 }
 
 impl Lifetime {
-    /// 15 s for now; measures from the beginning.
+    /// Starts with an interval of 15 s and measures at once.
     #[must_use]
     pub fn new(now: Instant) -> Self {
         Self {
@@ -67,20 +68,21 @@ impl Lifetime {
         }
     }
 
-    /// How often to send something to an anchor.
+    /// Interval at which to send keepalives to an anchor.
     #[must_use]
     pub fn interval(&self) -> Duration {
         KEEPALIVES[self.held]
     }
 
-    /// What was measured in this network before; it is verified first.
+    /// Restores an interval that was measured in this network before. It is verified first.
     pub fn restore(&mut self, interval: Duration) {
         self.held = KEEPALIVES.iter().rposition(|known| *known <= interval).unwrap_or(0);
         self.tested = self.held;
         self.is_proved = false;
     }
 
-    /// We are in another network: all begins anew. The caller restores what it remembers of that one.
+    /// We have moved to another network, so the measurement starts again. The caller may then restore the interval of
+    /// that network.
     pub fn handle_local_change(&mut self, now: Instant) {
         let state = match self.state {
             State::Resting { .. } => State::Resting { until: now },
@@ -91,7 +93,7 @@ impl Lifetime {
         *self = Self { state, ..Self::new(now) };
     }
 
-    /// The anchor has answered a ping from the spare socket.
+    /// The anchor answered a ping from the spare socket.
     pub fn handle_primed(&mut self, now: Instant) {
         if let State::Priming { answered, .. } = self.state {
             self.state = if answered == 0 {
@@ -102,7 +104,7 @@ impl Lifetime {
         }
     }
 
-    /// The spare socket was dialled back (`arrived`), or the anchor says that it cannot.
+    /// The dial-back reached the spare socket (`arrived`), or the anchor reported that it cannot dial back.
     pub fn handle_dial_back(&mut self, arrived: bool, now: Instant) {
         if let State::Asking { .. } = self.state {
             if arrived {
@@ -113,7 +115,7 @@ impl Lifetime {
         }
     }
 
-    /// What is to be done now.
+    /// Returns the next action.
     pub fn poll_output(&mut self, now: Instant) -> LifetimeOutput {
         match self.state {
             State::Resting { until } if now < until => LifetimeOutput::Wait(until),
@@ -150,7 +152,7 @@ impl Lifetime {
         LifetimeOutput::AskDialBack
     }
 
-    /// The interval holds: the next one is measured, on a new socket, since this mapping has just been used.
+    /// The interval holds. The next one is tested on a new socket, because this mapping has just been refreshed.
     fn handle_alive(&mut self, now: Instant) {
         self.held = self.tested;
         self.is_proved = true;
@@ -161,7 +163,7 @@ impl Lifetime {
         }
     }
 
-    /// It does not hold: the one below, which is measured too unless it is known to hold.
+    /// The interval does not hold. Falls back to the next shorter one, and tests it unless it is confirmed.
     fn handle_dead(&mut self, now: Instant) {
         let below = self.tested.saturating_sub(1);
         if self.is_proved && self.held <= below {
@@ -179,12 +181,12 @@ impl Lifetime {
         self.state = State::Closing { until: now };
     }
 
-    /// Nothing was learnt; the same is measured later.
+    /// The measurement failed and is repeated later.
     fn give_up(&mut self, now: Instant) {
         self.state = State::Closing { until: now + MEASURE_RETRY };
     }
 
-    /// All is known. The next time what we use is verified first.
+    /// The measurement is complete. The next one starts by verifying the interval in use.
     fn rest(&mut self, now: Instant) {
         self.tested = self.held;
         self.is_proved = false;

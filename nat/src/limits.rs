@@ -2,182 +2,205 @@
 
 use std::time::Duration;
 
-/// A path that carries packets both ways is probed this often: it may have died in one direction.
+/// Probe interval for a path that carries traffic: it may have failed in one direction.
 pub const PROBE_ACTIVE_INTERVAL: Duration = Duration::from_millis(700);
-/// A path that carries packets is looked at this often; when it carried some and now brings none although we send, it is
-/// probed at once. With [`SILENCE_TIMEOUT_MIN`] the silent death of a path in use is noticed after half a second.
+/// How often the traffic counters of an active path are checked. If we still send but no longer receive, the path is
+/// probed at once. Together with [`SILENCE_TIMEOUT_MIN`], this detects a silent failure of a path in use within half a
+/// second.
 pub(crate) const LOOK_ACTIVE: Duration = Duration::from_millis(150);
-/// An answer to such a probe may take longer than the one before took twice over by this...
+/// Margin for the answer to such a probe, on top of twice the last round trip.
 pub(crate) const SILENCE_MARGIN: Duration = Duration::from_millis(100);
-/// ...and takes this long at least, unless something else comes: then the path was only slow.
+/// Minimum timeout of such a probe. If other traffic arrives meanwhile, the path was only slow.
 pub(crate) const SILENCE_TIMEOUT_MIN: Duration = Duration::from_millis(200);
-/// A path that carries nothing is looked at this often, whether it does by now: its death has to be noticed soon then.
+/// How often an idle path is checked for new traffic: once it is in use, a failure must be detected quickly.
 pub(crate) const LOOK_INTERVAL: Duration = Duration::from_millis(1500);
-/// Who is awake looks this much early whether a path carries packets: the looks at many idle peers come together, and the
-/// machine sleeps in between.
+/// A node that is awake anyway does a check of an idle path up to this much early. The checks of many idle peers then
+/// coincide, and the machine can sleep in between.
 pub const LOOK_EARLY: Duration = Duration::from_millis(600);
-/// A path that carries nothing is probed this often: Linux forgets a UDP mapping after 30 s.
+/// Probe interval for an idle path: Linux drops an idle UDP mapping after 30 s.
 pub const PROBE_IDLE_INTERVAL: Duration = Duration::from_secs(25);
-/// An answer takes at most this long; longer than any path on earth, satellites included.
+/// Maximum time to wait for an answer; longer than any round trip on earth, satellites included.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// What an answer may take longer than the one before took twice over.
+/// Margin for an answer, on top of twice the last round trip.
 pub(crate) const PROBE_MARGIN: Duration = Duration::from_millis(200);
-/// No path is suspected sooner: machines pause.
+/// Minimum time to wait for an answer, because machines pause.
 pub const PROBE_TIMEOUT_MIN: Duration = Duration::from_millis(400);
-/// A path is lost when this many probes in a row had no answer, after the first. They follow each other fast: a hop may just
-/// have learned where we are now.
+/// A path is lost after the first probe and this many retries had no answer. Retries follow each other quickly, and
+/// there are many of them because a hop may only just have learnt our new address.
 pub const PROBE_TRIES: u32 = 12;
-/// Every so many of them all addresses are probed, else only the primary path and what is kept for when it fails.
+/// Interval of retries on an idle path. It is lost after 7 s, so that a busy machine does not lose it.
+pub(crate) const PROBE_IDLE_PAUSE: Duration = Duration::from_millis(500);
+/// Every so many retries, all addresses are probed; otherwise only the primary path and its fallbacks.
 pub(crate) const PROBE_ALL_EVERY: u32 = 4;
-/// The primary path has this long to answer when the peer is heard from another address that does: longer than most
-/// round trips, short enough that a peer that has moved is followed within a second.
+/// Time for the primary path to answer when a peer sends from another address that does answer. Longer than most round
+/// trips, and short enough to follow a peer that has moved within a second.
 pub const CHALLENGE_TIME: Duration = Duration::from_millis(300);
-/// Less when it is known to be quicker: one and a half times the answer before, and this. When its answer comes later still,
-/// we have changed from one path that works to another.
+/// When the round trip is known, the limit is one and a half round trips plus this margin. If the answer arrives later
+/// still, we have merely moved from one working path to another.
 pub(crate) const CHALLENGE_MARGIN: Duration = Duration::from_millis(100);
-/// While neither has answered, and the peer is heard, both are asked again this often: an answer may have gone to where we were.
+/// While neither path has answered and the peer keeps sending, both are probed again at this interval: an answer may
+/// have gone to our previous address.
 pub(crate) const CHALLENGE_RETRY: Duration = Duration::from_millis(100);
-/// The same other address challenges the primary path at most this often: what has just been withstood may be the only way left
-/// a moment later, and traffic is to go on within a second.
+/// Minimum interval between challenges by the same address. It must be short: a path that has just lost a challenge may
+/// be the only one left a moment later, and traffic must resume within a second.
 pub(crate) const CHALLENGE_INTERVAL: Duration = Duration::from_millis(500);
-/// And so many others in the same time: an address of each family, a circuit from each side.
+/// Maximum number of challengers within [`CHALLENGE_INTERVAL`]: one address per family, and one circuit from each side.
 pub(crate) const CHALLENGERS_MAX: usize = 4;
-/// A challenger that the primary path has withstood does not challenge it again for this long, unless the path owes an
-/// answer: packets from elsewhere make it be probed soon enough.
+/// A challenger that lost to the primary path is ignored for this long, unless the primary path owes an answer. Regular
+/// probes check the primary path often enough while packets arrive from elsewhere.
 pub(crate) const WITHSTOOD_LIFE: Duration = Duration::from_secs(60);
-/// Probes that may be under way for one peer, two rounds to all targets; the oldest is forgotten first.
+/// Maximum number of outstanding probes per peer, enough for two rounds to all targets. The oldest is dropped first.
 pub(crate) const PROBES_MAX: usize = 24;
-/// Addresses remembered where a peer was once reached.
+/// Maximum number of remembered addresses at which a peer was reached.
 pub(crate) const REMEMBERED_MAX: usize = 4;
-/// Addresses of one source, the most that a record has.
+/// Maximum number of addresses per source, which is also the maximum in a record.
 pub(crate) const PER_SOURCE_MAX: usize = 8;
-/// Addresses that a handshake or a round of probes goes to: some of each source.
+/// Maximum number of addresses for a handshake or a round of probes, taken from all sources.
 pub(crate) const DIALLED_MAX: usize = 12;
-/// Addresses that a punch goes to.
+/// Datagrams sent to an unverified network before the first pause: an initiation, and its repetition to some of the
+/// addresses there. If twenty members look for a peer that announced a victim's addresses, the victim receives a
+/// hundred datagrams in the first minute.
+pub(crate) const HEARSAY_AT_ONCE: u32 = 3;
+/// The same limit for a node without other peers, which nobody can help to find this one. Two such nodes behind NATs
+/// try each other every 2 s for 30 s.
+pub(crate) const HEARSAY_ALONE: u32 = 30;
+/// The first pause. Each further pause is twice as long.
+pub(crate) const HEARSAY_PAUSE: Duration = Duration::from_secs(10);
+/// Datagrams after the first pause, the last one some hours later. After that, the peer has to connect to us.
+pub(crate) const HEARSAY_TRIES_MAX: u32 = 10;
+/// A newer address record resets these counters, at most this often.
+pub(crate) const HEARSAY_RENEW_AFTER: Duration = Duration::from_secs(60);
+/// Maximum number of networks tracked per peer; more than a peer has addresses.
+pub(crate) const HEARSAY_NETWORKS_MAX: usize = 24;
+/// Maximum number of addresses that a punch probes.
 pub(crate) const TARGETS_MAX: usize = 8;
-/// Most hops of a circuit.
+/// Maximum number of hops in a circuit.
 pub const HOPS_MAX: usize = 4;
-/// What a hop costs besides its round trips: its work, and one more node that may fail.
+/// Cost of a hop in addition to its round trips: processing, and one more node that may fail.
 pub(crate) const HOP_COST_MS: u32 = 5;
-/// What a hop costs whose circuit failed: more than any detour on earth.
+/// Additional cost of a hop whose circuit failed; more than any detour on earth.
 pub(crate) const PENALTY_MS: u32 = 2_000;
-/// How long that is remembered.
+/// How long this penalty lasts.
 pub(crate) const PENALTY_TIME: Duration = Duration::from_secs(30);
 
-// How long a packet may be on a path (`path_mtu`), after RFC 8899 section 5.1.
+// Path MTU discovery (`path_mtu`), after RFC 8899 section 5.1.
 
-/// Probes of one length without an answer after which it does not fit: MAX_PROBES. One may be lost by chance.
+/// MAX_PROBES: a length does not fit after this many unanswered probes, since a single one may be lost by chance.
 pub(crate) const MTU_PROBES_MAX: u32 = 3;
-/// A probe may take twice the round trip and this, for it is longer than what that was measured with, and machines pause.
+/// Margin for the answer to a probe, on top of twice the round trip. The probe is longer than the one that measured the
+/// round trip, and machines pause.
 pub(crate) const MTU_PROBE_MARGIN: Duration = Duration::from_millis(200);
-/// No probe is waited for longer: PROBE_TIMER.
+/// PROBE_TIMER: maximum time to wait for an answer.
 pub(crate) const MTU_PROBE_TIMEOUT_MAX: Duration = Duration::from_secs(1);
-/// Lengths nearer to each other than this, in bytes, are not told apart: half a per cent of a packet is not worth another probe.
+/// The search stops when its bounds are this close, in bytes: another probe is not worth half a per cent of a packet.
 pub(crate) const MTU_STEP: u16 = 8;
-/// A path that packets go by is tried for more this often: PMTU_RAISE_TIMER.
+/// PMTU_RAISE_TIMER: how often a path in use is tested for a larger MTU.
 pub(crate) const MTU_RAISE_INTERVAL: Duration = Duration::from_secs(600);
-/// While packets go, a packet of the whole length is known to have come through no longer ago than this: CONFIRMATION_TIMER.
+/// CONFIRMATION_TIMER: while packets are sent, full-length packets are confirmed to arrive at this interval.
 pub(crate) const MTU_CONFIRM_INTERVAL: Duration = Duration::from_secs(10);
-/// And than this, while nothing comes back: of a connection that stalls since its packets got too long nothing does.
+/// The same interval while we send but receive nothing: a connection stalls like that when its packets no longer fit.
 pub(crate) const MTU_CONFIRM_SILENT: Duration = Duration::from_secs(2);
-/// Nothing comes back when nothing has for this long.
+/// A path counts as silent when nothing was received for this long.
 pub(crate) const MTU_SILENCE: Duration = Duration::from_millis(500);
 
-// What others say that our address is (`observe`).
+// Our own address as others observe it (`observe`).
 
-/// An observation counts this long: anchors repeat theirs far more often, and a NAT that was restarted shows in time.
+/// Lifetime of an observation. Anchors repeat theirs far more often, and the restart of a NAT becomes visible in time.
 pub(crate) const OBSERVATION_LIFE: Duration = Duration::from_secs(600);
-/// Observations kept per family, of the main sockets and of the samples each; the oldest is forgotten first. A round of
-/// samples is 48.
+/// Maximum number of observations per family, for the main socket and for samples separately. The oldest is dropped
+/// first. A round of samples produces 48.
 pub(crate) const OBSERVATIONS_MAX: usize = 64;
-/// The latest votes count, one per witness and network: three anchors that are asked all the time then outvote what
-/// peers said before our address changed.
+/// Number of recent votes that count, one per observer and network. Three anchors that are queried continuously can
+/// therefore outvote peers that saw our previous address.
 pub(crate) const VOTES_MAX: usize = 5;
-/// Witnesses in different networks that must agree before an address of ours is told to everybody.
+/// Number of observers in different networks that must agree before we advertise an address as ours.
 pub(crate) const VOTES_MIN: usize = 2;
-/// Addresses that must have been asked before a mapping is called anything: two may agree by chance.
+/// Number of remote addresses needed to classify a mapping: two may agree by chance.
 pub(crate) const CLASS_MIN: usize = 3;
-/// Addresses that a single witness's word adds, per family.
+/// Maximum number of addresses per family that are based on a single observer.
 pub(crate) const TENTATIVE_MAX: usize = 4;
-/// What a dial-back showed counts this long; a NAT's filter changes when its owner changes it.
+/// Lifetime of a dial-back result. The filtering of a NAT changes only when its owner reconfigures it.
 pub(crate) const DIAL_BACK_LIFE: Duration = Duration::from_secs(1800);
-/// Fresh sockets that show whether ports come one after the other.
+/// Number of fresh sockets that shows whether ports are assigned sequentially.
 pub(crate) const SAMPLES_FEW: u16 = 4;
-/// Fresh sockets that show the bounds of a block; asked of two witnesses each, they give 48 ports.
+/// Number of fresh sockets that shows the bounds of a port block. With two observers each, they yield 48 ports.
 pub(crate) const SAMPLES_MANY: u16 = 24;
-/// Fresh sockets are asked for at most this often: each costs the NAT a mapping.
+/// Minimum interval between rounds of fresh sockets, since each socket costs the NAT a mapping.
 pub(crate) const SAMPLES_INTERVAL: Duration = Duration::from_secs(60);
-/// Where ports come one after the other, the next are only known when a few sockets have asked just before.
+/// Behind a sequential NAT, the next port can be predicted only if fresh sockets were sampled this recently.
 pub(crate) const SEQUENCE_FRESH: Duration = Duration::from_secs(3);
-/// What fresh sockets of one round learn, they learn within this time.
+/// All observations of one round of fresh sockets arrive within this time.
 pub(crate) const SAMPLES_ROUND: Duration = Duration::from_secs(1);
-/// Ports that come one after the other are at most this far apart, so many mappings do others behind the NAT open.
+/// Maximum distance between two sequential ports. It allows for mappings that other hosts behind the NAT open.
 pub(crate) const SEQUENCE_GAP_MAX: i16 = 32;
-/// A block is at most this large: of wider ones nothing is gained over all ports.
+/// Maximum size of a port block. Wider blocks have no advantage over trying all ports.
 pub(crate) const BLOCK_MAX: u32 = 16_384;
 
-// One attempt to punch (`punch`), nat/README.md section 5.
+// One hole punching attempt (`punch`).
 
-/// Openers with a low TTL are sent, for the last time, this long before the start.
+/// The last openers with a low TTL are sent this long before the start.
 pub(crate) const OPENER_LEAD: Duration = Duration::from_millis(150);
-/// Enough to leave our own NAT, not enough to reach the peer's.
+/// TTL that leaves our own NAT but does not reach the peer's.
 pub(crate) const OPENER_TTL: u8 = 2;
-/// The same behind two NATs, a home's and a provider's.
+/// The same behind two NATs, such as a home router and a carrier-grade NAT.
 pub(crate) const OPENER_TTL_DOUBLE: u8 = 4;
-/// Between openers of many sockets: the NAT makes a mapping for each.
+/// Interval between openers from many sockets, because the NAT creates a mapping for each.
 pub(crate) const OPENER_GAP: Duration = Duration::from_millis(1);
-/// Probes of every pair at each of the three paces.
+/// Number of rounds to all targets at each of the three paces.
 pub(crate) const ROUNDS_PER_PACE: u32 = 10;
-/// Between the rounds: quick while the start decides, slower for what comes late.
+/// Interval between rounds: short around the start, longer for late answers.
 pub(crate) const PACES: [Duration; 3] =
     [Duration::from_millis(50), Duration::from_millis(100), Duration::from_millis(200)];
-/// Between the probes of a spray: 400 a second, which home routers bear.
+/// Interval between probes of many ports: 400 a second, which home routers can handle.
 pub(crate) const SPRAY_GAP: Duration = Duration::from_micros(2500);
-/// Probes that a late caller may make up for at once.
+/// A caller that polls late may catch up on probes of at most this time.
 pub(crate) const CATCH_UP: Duration = Duration::from_millis(20);
-/// Sockets of the side whose ports are random: with 1,024 ports tried, 98 %.
+/// Number of sockets on the side with random ports. With 1,024 ports tried, 98 % of attempts succeed.
 pub(crate) const BIRTHDAY_SOCKETS: u16 = 256;
-/// Ports tried against them at first.
+/// Number of ports tried against them in the first attempt.
 pub(crate) const BIRTHDAY_PORTS: u16 = 1024;
-/// Ports tried when that failed.
+/// Number of ports tried after that attempt failed.
 pub(crate) const BIRTHDAY_PORTS_WIDE: u16 = 2048;
-/// Below this port NATs give none.
+/// The lowest port that NATs assign.
 pub(crate) const PORT_MIN: u16 = 1024;
-/// Ports after the last one seen that are tried against a sequential NAT.
+/// Number of ports after the last known one that are tried against a sequential NAT.
 pub(crate) const SEQUENCE_PORTS: u16 = 40;
-/// How often each of them is tried: packets are lost.
+/// How often each of them is tried, since packets get lost.
 pub(crate) const SEQUENCE_PASSES: u32 = 4;
-/// The sequential side sends with full TTL only after the other has begun: its NAT might take the first for an attack.
+/// The side behind the sequential NAT sends with full TTL only this long after the start. If it sent first, the other
+/// NAT might treat the packet as an attack.
 pub(crate) const SEQUENCE_HOLD: Duration = Duration::from_millis(300);
-/// Sockets of each side when both are sequential.
+/// Number of sockets on each side when both NATs are sequential.
 pub(crate) const SEQUENCE_SOCKETS: u16 = 25;
-/// The port that both aim at, so many after the last one seen: other traffic may take the ones before.
+/// Distance from the last known port to the port that both sides aim at. Other traffic may take the ports in between.
 pub(crate) const SEQUENCE_AIM: i16 = 20;
-/// Between probes where ports come in sequence: 200 a second, for they are few.
+/// Interval between probes of sequential ports: 200 a second, since there are few of them.
 pub(crate) const SEQUENCE_GAP: Duration = Duration::from_millis(5);
 /// How often each of these sockets sends.
 pub(crate) const SEQUENCE_ROUNDS: u32 = 10;
-/// Of two blocks, the product of their sizes up to which 98 % is reached; probes are never more than for this.
+/// The largest product of two block sizes with a success rate of 98 %. It also limits the number of probes.
 pub(crate) const BLOCK_PRODUCT: u64 = 8_000_000;
-/// Up to here the same number of probes succeeds with 62 %, which is worth it; beyond, it is not.
+/// Up to this product, the same number of probes succeeds in 62 % of attempts, which is worth the cost. Beyond it, no
+/// attempt is made.
 pub(crate) const BLOCK_PRODUCT_WEAK: u64 = 64_512 * 512;
-/// Sockets that one side of a block birthday may open.
+/// Maximum number of sockets that one side opens to search port blocks.
 pub(crate) const BLOCK_SOCKETS_MAX: u16 = 256;
-/// Sources of authenticated probes that are probed back in one attempt: a hit or two are enough.
+/// Maximum number of sources of authenticated probes that are probed back in one attempt. One or two are enough.
 pub(crate) const ANSWERED_MAX: usize = 16;
 /// How often each of them is probed.
 pub(crate) const ANSWERED_PROBES: u32 = 5;
-/// Between these probes; longer than most round trips.
+/// Interval between these probes; longer than most round trips.
 pub(crate) const ANSWERED_GAP: Duration = Duration::from_millis(200);
-/// After the last probe, answers may still come, and the peer may have started later than we.
+/// Time to wait after the last probe: answers may still arrive, and the peer may have started later.
 pub(crate) const LINGER: Duration = Duration::from_millis(1500);
 
-// Attempts one after the other (`ladder`).
+// The sequence of attempts (`escalation`).
 
-/// After the first of the easy attempts.
+/// Pause after a successful attempt, and after a failed easy one if there is a higher level to try.
 pub(crate) const EASY_PAUSE: Duration = Duration::from_secs(5);
-/// After the last of the easy ones, ever longer, for ever: networks change, and a path that has just failed often comes back soon. An
-/// attempt is some hundred probes, 13 kB; one a minute with each neighbour was two thirds of all that an idle node sent.
+/// Pauses after easy attempts without a higher level. The last pause repeats for ever, because networks change and a
+/// path that has just failed often recovers soon. An attempt is some hundred probes, 13 kB. At one a minute with each
+/// neighbour, attempts were two thirds of the traffic of an idle node.
 pub(crate) const EASY_PAUSES: [Duration; 6] = [
     Duration::from_secs(5),
     Duration::from_secs(15),
@@ -186,25 +209,26 @@ pub(crate) const EASY_PAUSES: [Duration; 6] = [
     Duration::from_secs(15 * 60),
     Duration::from_secs(60 * 60),
 ];
-/// While packets go over hops, easy attempts are no farther apart than this.
+/// Maximum pause between easy attempts while packets are relayed.
 pub(crate) const EASY_PAUSE_IN_USE: Duration = Duration::from_secs(60);
-/// After hard ones, which cost NATs hundreds of mappings.
+/// Pauses after hard attempts, which cost NATs hundreds of mappings.
 pub(crate) const HARD_PAUSES: [Duration; 4] = [
     Duration::from_secs(60),
     Duration::from_secs(5 * 60),
     Duration::from_secs(15 * 60),
     Duration::from_secs(60 * 60),
 ];
-/// An easy attempt that the peer asks for is made this long after the one before.
+/// Minimum time between our last easy attempt and one that the peer requests.
 pub(crate) const ANSWER_PAUSE: Duration = Duration::from_secs(1);
-/// A hard one may be asked for this much before we would try again: both sides count from their own end.
+/// A peer may request a hard attempt this much before our own next one is due, because each side counts from its own
+/// end of the last attempt.
 pub(crate) const ANSWER_SLACK: Duration = Duration::from_secs(10);
-/// Attempts remembered, for people who ask why.
+/// Number of past attempts kept for diagnosis.
 pub(crate) const HISTORY_MAX: usize = 16;
 
-// How long a mapping lives (`lifetime`).
+// Lifetime of NAT mappings (`lifetime`).
 
-/// Intervals of keepalives, shortest first; the first that a node uses is [`KEEPALIVE_FIRST`].
+/// Keepalive intervals, shortest first. A node starts with [`KEEPALIVE_FIRST`].
 pub(crate) const KEEPALIVES: [Duration; 6] = [
     Duration::from_secs(4),
     Duration::from_secs(8),
@@ -213,17 +237,18 @@ pub(crate) const KEEPALIVES: [Duration; 6] = [
     Duration::from_secs(55),
     Duration::from_secs(110),
 ];
-/// Position in [`KEEPALIVES`] to begin with: half of the 30 s after which Linux forgets.
+/// Index of the first interval in [`KEEPALIVES`]: half of the 30 s after which Linux drops a mapping.
 pub(crate) const KEEPALIVE_FIRST: usize = 2;
-/// A mapping must outlive an interval by this, or by a quarter of it, to be held by it.
+/// A mapping must outlive the interval by this margin, or by a quarter of the interval if that is less.
 pub(crate) const KEEPALIVE_MARGIN: Duration = Duration::from_secs(2);
-/// The spare socket is primed twice, so far apart: Linux keeps a mapping longer once packets went both ways for 2 s.
+/// The spare socket is primed twice, this far apart. Linux keeps a mapping longer once traffic in both directions has
+/// lasted 2 s.
 pub(crate) const PRIME_GAP: Duration = Duration::from_secs(3);
-/// A ping or a dial-back without result is repeated after this.
+/// An unanswered ping or dial-back request is repeated after this time.
 pub(crate) const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Tries of each before it counts as failed: packets are lost.
+/// Attempts of each before it counts as failed, since packets get lost.
 pub(crate) const MEASURE_TRIES: u32 = 3;
-/// After a measurement that could not be made: the anchor was silent, or had other things to do.
+/// Pause after a failed measurement: the anchor did not answer, or was busy.
 pub(crate) const MEASURE_RETRY: Duration = Duration::from_secs(60);
-/// After one that has come to its end.
+/// Pause after a completed measurement.
 pub(crate) const MEASURE_PAUSE: Duration = Duration::from_secs(3600);

@@ -1,8 +1,8 @@
-//! What others say that our address is, and what follows for the NAT before us.
+//! Derives our public address and the behaviour of our NAT from the observations of other nodes and servers.
 //!
-//! Every word counts little: an address is ours when witnesses in different networks agree on it, and a NAT has a class
-//! when a majority shows it. Witnesses may lie. It asks nobody itself: it says when fresh sockets are wanted, and is told
-//! who saw which of our sockets where.
+//! Observers may lie, so a single observation counts little. An address is ours if observers in different networks
+//! agree on it, and a NAT is classified by majority. The module sends nothing: it requests samples from fresh sockets,
+//! and the caller reports which observer saw which socket at which address.
 
 mod ports;
 
@@ -16,33 +16,33 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 use wire::{Candidate, Dependence, NatProfile, NodeId, Ports};
 
-/// Who says how it sees us.
+/// The source of an observation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Witness {
+pub enum Observer {
     /// A member of the network.
     Member(NodeId),
-    /// A server that anybody may ask, such as of STUN, or a node of the DHT.
+    /// A public server, such as a STUN server or a DHT node.
     Server(SocketAddr),
 }
 
-/// From where a witness sent to us without being asked there.
+/// The source address of an unsolicited datagram that an observer was asked to send to us.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DialBack {
-    /// From another port of the address that we send to.
+    /// Another port of an address to which we have sent.
     OtherPort,
-    /// From an address that we have not sent to.
+    /// An address to which we have not sent.
     OtherAddress,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Observation {
-    witness: Witness,
-    /// The witness' address that we sent to.
+    witness: Observer,
+    /// The observer's address to which we sent.
     asked: SocketAddr,
     socket: SocketId,
     observed: Candidate,
     at: Instant,
-    /// Since when it is the same: the mapping is no younger.
+    /// Time of the first identical observation. The mapping is at least this old.
     since: Instant,
 }
 
@@ -52,18 +52,18 @@ impl Observation {
     }
 }
 
-/// Observations of one family, oldest first.
+/// Observations of one address family, oldest first.
 #[derive(Debug, Default)]
 struct Family {
     /// Of the main socket.
     main: VecDeque<Observation>,
     /// Of fresh sockets.
     samples: VecDeque<Observation>,
-    /// What a majority saw last.
+    /// The address on which a majority last agreed.
     agreed: Option<Candidate>,
 }
 
-/// What others say that our address is; bounded.
+/// Observations of our own addresses; bounded.
 #[derive(Debug, Default)]
 pub struct Observations {
     v4: Family,
@@ -73,16 +73,16 @@ pub struct Observations {
 }
 
 impl Observations {
-    /// Nobody has said anything yet.
+    /// Starts without observations.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A witness that we sent to at `asked`, from a socket of ours, has seen it as `observed`.
+    /// An observer, to which we sent at `asked` from this socket, saw it as `observed`.
     pub fn insert(
         &mut self,
-        witness: Witness,
+        witness: Observer,
         asked: SocketAddr,
         socket: SocketId,
         observed: SocketAddr,
@@ -107,28 +107,29 @@ impl Observations {
         family.agreed = agreed(family, now);
     }
 
-    /// A witness was asked to dial back to our main socket; whether that arrived.
+    /// Records whether a requested dial-back to our main socket arrived.
     pub fn handle_dial_back(&mut self, from: DialBack, arrived: bool, now: Instant) {
-        // What has arrived once was let in: the next may have been lost, or never sent.
+        // One arrival proves that the NAT accepts such datagrams. A later one may have been lost, or never sent.
         let known = self.dial_backs.get(&from).filter(|(_, at)| now < *at + DIAL_BACK_LIFE);
         if arrived || known.is_none_or(|(arrived, _)| !arrived) {
             self.dial_backs.insert(from, (arrived, now));
         }
     }
 
-    /// Our own addresses or routes changed: what was seen was seen of another network.
+    /// Our own addresses or routes have changed, so all observations belong to another network.
     pub fn handle_local_change(&mut self) {
         *self = Self::default();
     }
 
-    /// Our addresses as a majority of witnesses sees them, at least two in different networks; at most one per family.
-    /// A NAT that gives another port to each mapping leaves none.
+    /// Our public addresses, at most one per family. Each is confirmed by a majority of observers, and by at least two
+    /// in different networks. Behind a NAT that assigns a port per destination, there is none.
     #[must_use]
     pub fn reflexive(&self, now: Instant) -> Vec<Candidate> {
         [&self.v6, &self.v4].into_iter().filter_map(|family| agreed(family, now)).collect()
     }
 
-    /// The same, and what single witnesses say, latest first; only for a peer that we call.
+    /// The same, plus addresses reported by single observers, latest first. Use these only in requests to a particular
+    /// peer.
     #[must_use]
     pub fn tentative(&self, now: Instant) -> Vec<Candidate> {
         let mut candidates = self.reflexive(now);
@@ -144,8 +145,8 @@ impl Observations {
         candidates
     }
 
-    /// Our IPv4 address (IPv6 where there is none) as a majority sees it, with the port that was seen last; what a peer
-    /// aims at whose NAT or ours gives ports that are not known.
+    /// Our public IPv4 address (IPv6 if there is no IPv4) according to the majority, with the latest observed port. It
+    /// is the target for a peer if either NAT assigns unpredictable ports.
     #[must_use]
     pub fn public(&self, now: Instant) -> Option<Candidate> {
         let family = self.profiled(now);
@@ -153,14 +154,14 @@ impl Observations {
         agreed(family, now).or_else(|| self.latest(family, ip, now).map(|latest| latest.observed))
     }
 
-    /// The port that our NAT gave last, where ports come one after the other.
+    /// The latest port of a sequential NAT; `None` for other NATs.
     #[must_use]
     pub fn predicted(&self, now: Instant) -> Option<u16> {
         let family = self.profiled(now);
-        let ip = agreed_ip(family, now)?;
+        let ip = believed_ip(family, now)?;
         let Ports::Sequential { step } = self.ports(family, now) else { return None };
         let latest = self.latest(family, ip, now)?;
-        // Of a round of samples, answers may have overtaken others.
+        // Answers within one round of samples may have been reordered.
         let round = all(family, ip, now).filter(|other| other.since + SAMPLES_ROUND >= latest.since);
         let farther = |best: u16, port: u16| {
             let ahead = port.wrapping_sub(best).cast_signed();
@@ -169,17 +170,18 @@ impl Observations {
         Some(round.map(|observation| observation.address().port()).fold(latest.address().port(), farther))
     }
 
-    /// How the NAT before us behaves. `local`: our own addresses, with the main socket's port.
+    /// The behaviour of our NAT. `local` lists our own addresses with the port of the main socket.
     #[must_use]
     pub fn profile(&self, local: &[SocketAddr], now: Instant) -> NatProfile {
         let family = self.profiled(now);
         let is_ours = |ip| local.iter().any(|local| local.ip().to_canonical() == ip);
-        let translates = agreed_ip(family, now).is_some_and(|ip| !is_ours(ip));
+        let translates = believed_ip(family, now).is_some_and(|ip| !is_ours(ip));
         let mapping = mapping(family, now);
         let ports = match mapping {
             Dependence::Unknown => Ports::Unknown,
             Dependence::EndpointIndependent => {
-                let port = majority(votes(family, now).map(|vote| vote.address().port()));
+                let port = only_witness(family, now).map(|seen| seen.address().port());
+                let port = port.or(majority(votes(family, now).map(|vote| vote.address().port())));
                 let is_preserved = port.is_some_and(|port| local.iter().any(|local| local.port() == port));
                 if is_preserved { Ports::Preserved } else { Ports::Fixed }
             }
@@ -188,9 +190,9 @@ impl Observations {
         NatProfile { translates, mapping, filtering: self.filtering(now), ports }
     }
 
-    /// How many fresh sockets should ask witnesses, one after the other in the order of their numbers and two witnesses
-    /// each, to learn which ports our NAT gives; `None` when that is known, or was asked for a moment ago. To be called
-    /// when somebody wants to know, that is before a punch.
+    /// Returns how many fresh sockets should query two observers each, one after the other in the order of their
+    /// numbers, to learn how our NAT assigns ports. Returns `None` if that is known or was requested recently. Call
+    /// this only when the result is needed, that is, before a punch.
     pub fn wants_samples(&mut self, now: Instant) -> Option<u16> {
         let family = self.profiled(now);
         let varies = matches!(
@@ -202,7 +204,7 @@ impl Observations {
         };
         let is_known = match self.ports(family, now) {
             Ports::Unknown => false,
-            // What comes next, others behind the NAT decide as well.
+            // The next port also depends on other hosts behind the NAT, so the sample must be recent.
             Ports::Sequential { .. } => {
                 if asked_within(SEQUENCE_FRESH) {
                     return None;
@@ -215,7 +217,7 @@ impl Observations {
         let was_asked = asked_within(SAMPLES_INTERVAL);
         let sockets: BTreeSet<_> = live(&family.samples, now).map(|sample| sample.socket).collect();
         let has_few = sockets.len() >= usize::from(SAMPLES_FEW);
-        // The answers to the few lead to the many at once.
+        // After the answers to the few sockets, the many follow at once.
         if !varies || is_known || (was_asked && !(has_few && sockets.len() < usize::from(SAMPLES_MANY) / 2)) {
             return None;
         }
@@ -223,18 +225,18 @@ impl Observations {
         Some(if has_few { SAMPLES_MANY } else { SAMPLES_FEW })
     }
 
-    /// The family that the profile is of.
+    /// The address family that the profile describes.
     fn profiled(&self, now: Instant) -> &Family {
         if live(&self.v4.main, now).next().is_some() { &self.v4 } else { &self.v6 }
     }
 
-    /// The youngest mapping of any socket under this address.
+    /// The latest mapping of any of our sockets at this address.
     fn latest<'a>(&self, family: &'a Family, ip: IpAddr, now: Instant) -> Option<&'a Observation> {
         all(family, ip, now).max_by_key(|observation| observation.since)
     }
 
     fn ports(&self, family: &Family, now: Instant) -> Ports {
-        let Some(ip) = agreed_ip(family, now) else { return Ports::Unknown };
+        let Some(ip) = believed_ip(family, now) else { return Ports::Unknown };
         let ports = |list| -> Vec<u16> {
             live(list, now)
                 .map(Observation::address)
@@ -261,7 +263,7 @@ impl Observations {
     }
 }
 
-/// All of a family under this address.
+/// All observations of a family with this address.
 fn all(family: &Family, ip: IpAddr, now: Instant) -> impl Iterator<Item = &Observation> {
     let all = live(&family.main, now).chain(live(&family.samples, now));
     all.filter(move |observation| observation.address().ip() == ip)
@@ -271,7 +273,7 @@ fn live(list: &VecDeque<Observation>, now: Instant) -> impl DoubleEndedIterator<
     list.iter().filter(move |observation| now < observation.at + OBSERVATION_LIFE)
 }
 
-/// The latest words, one for each witness and each network, so that nobody is heard twice.
+/// The latest observations, at most one per observer and per network, so that no observer counts twice.
 fn votes(family: &Family, now: Instant) -> impl Iterator<Item = &Observation> {
     let mut votes: Vec<&Observation> = Vec::new();
     for observation in live(&family.main, now).rev() {
@@ -285,15 +287,16 @@ fn votes(family: &Family, now: Instant) -> impl Iterator<Item = &Observation> {
     votes.into_iter()
 }
 
-/// What most say, and at least two.
+/// The value of more than half of the votes, and of at least [`VOTES_MIN`].
 fn majority<T: Ord + Copy>(votes: impl Iterator<Item = T>) -> Option<T> {
     let votes: Vec<T> = votes.collect();
     let count = |said: &T| votes.iter().filter(|vote| *vote == said).count();
     votes.iter().copied().find(|said| count(said) >= VOTES_MIN && 2 * count(said) > votes.len())
 }
 
-/// What most say. While they are divided, or begin to say something else, it is what they said last, as long as enough of them
-/// go on saying so: a NAT that serves some by a port of their own changes the majority at every word of theirs.
+/// The address on which the majority agrees. An earlier result remains valid while enough observers still confirm it,
+/// even if the votes are divided or a new majority has appeared. Otherwise, a NAT that assigns a separate port for some
+/// observers would change the result with each of their observations.
 fn agreed(family: &Family, now: Instant) -> Option<Candidate> {
     let saying = |said: Candidate| live(&family.main, now).filter(move |seen| seen.observed == said);
     let is_said_since = |said: &Candidate, since: Option<Instant>| {
@@ -311,9 +314,37 @@ fn agreed_ip(family: &Family, now: Instant) -> Option<IpAddr> {
     majority(votes(family, now).map(|vote| vote.address().ip()))
 }
 
-/// For whom a mapping holds, from what the addresses that were asked have seen of the main socket. Who sees us under
-/// another address than most is on our LAN, or lies.
+/// The latest observation, if all come from a single observer. Results based on it are sent only to peers that we
+/// contact.
+fn only_witness(family: &Family, now: Instant) -> Option<&Observation> {
+    let latest = live(&family.main, now).next_back()?;
+    live(&family.main, now).all(|other| other.witness == latest.witness).then_some(latest)
+}
+
+/// The address that the majority sees, or the only observer if there is just one.
+fn believed_ip(family: &Family, now: Instant) -> Option<IpAddr> {
+    agreed_ip(family, now).or_else(|| Some(only_witness(family, now)?.address().ip()))
+}
+
+/// Classifies the mapping from the observations of one observer at two of its ports. If they are identical, the mapping
+/// counts as endpoint-independent, because NATs that distinguish addresses but not ports are rare.
+fn mapping_at_two_ports(family: &Family, latest: &Observation, now: Instant) -> Dependence {
+    let is_other_port = |seen: &&Observation| {
+        seen.asked.ip() == latest.asked.ip() && seen.asked.port() != latest.asked.port()
+    };
+    match live(&family.main, now).rev().find(is_other_port) {
+        None => Dependence::Unknown,
+        Some(other) if other.observed == latest.observed => Dependence::EndpointIndependent,
+        Some(_) => Dependence::AddressAndPortDependent,
+    }
+}
+
+/// Classifies the mapping from all observations of the main socket. An observer that sees another address than the
+/// majority is on our LAN, or lies.
 fn mapping(family: &Family, now: Instant) -> Dependence {
+    if let Some(latest) = only_witness(family, now) {
+        return mapping_at_two_ports(family, latest, now);
+    }
     let mut asked: BTreeMap<SocketAddr, SocketAddr> = BTreeMap::new();
     let mut witnesses = BTreeSet::new();
     let agreed = agreed_ip(family, now);
@@ -325,7 +356,7 @@ fn mapping(family: &Family, now: Instant) -> Dependence {
     if asked.len() < CLASS_MIN || witnesses.len() < 2 {
         return Dependence::Unknown;
     }
-    // One that is alone with what it says changes nothing: it may lie.
+    // A single deviating observation changes nothing, since its observer may lie.
     let count = |said: &SocketAddr| asked.values().filter(|seen| *seen == said).count();
     if asked.values().any(|said| 2 * count(said) > asked.len() && is_shared(said, family, now)) {
         return Dependence::EndpointIndependent;
@@ -342,14 +373,15 @@ fn mapping(family: &Family, now: Instant) -> Dependence {
     Dependence::AddressAndPortDependent
 }
 
-/// Whether two witnesses at different addresses say so: the same witness on two of its ports shows nothing for others.
+/// Whether two observers at different addresses saw this address. Two ports of the same observer prove nothing about
+/// others.
 fn is_shared(said: &SocketAddr, family: &Family, now: Instant) -> bool {
     let saying = || live(&family.main, now).filter(|observation| observation.address() == *said);
     saying()
         .any(|one| saying().any(|other| other.witness != one.witness && other.asked.ip() != one.asked.ip()))
 }
 
-/// What one owner may hold as a whole: a /16, or a /32 in IPv6.
+/// The part of an address that one owner may control: a /16, or a /32 in IPv6.
 fn network(address: SocketAddr) -> [u8; 5] {
     match address.ip() {
         IpAddr::V4(ip) => [4, ip.octets()[0], ip.octets()[1], 0, 0],

@@ -1,15 +1,16 @@
-//! How long a packet may be on the path to one peer: packetization layer path MTU discovery for datagrams (RFC 8899), by
-//! probes that are as long as the packets in question and are answered.
+//! Discovers the path MTU to one peer: packetization layer path MTU discovery for datagrams (RFC 8899). Probes are as
+//! long as the packets in question, and the peer answers them.
 //!
 //! ```text
-//! unknown ──packets go──▶ searching ──nothing left to try──▶ settled ──every 10 min, packets go──▶ searching upwards
-//!    ▲                        ▲                                 │
-//!    └── another path         └── the length itself is lost, while short probes of the path are answered
+//! unknown ──traffic──▶ searching ──nothing left to try──▶ settled ──every 10 min, with traffic──▶ searching upwards
+//!    ▲                     ▲                                 │
+//!    └── another path      └── probes of the settled length are lost, while short ones are answered
 //! ```
 //!
-//! Lengths are those of inner packets. Only a path that packets go by is measured, and looked at only when [`crate::Paths`] is
-//! looked at anyway: an idle peer costs nothing. Until a search is over nothing is refused for its length; from then on
-//! a longer packet is. A path that cannot even carry [`MTU_MIN`] carries packets in halves.
+//! Lengths are those of inner packets. Only a path that carries packets is measured, and only when [`crate::Paths`] is
+//! polled anyway, so an idle peer costs nothing. No packet is rejected for its length until a search is complete; after
+//! that, packets longer than the result are. If a path cannot even carry [`MTU_MIN`], its packets are split into two
+//! datagrams.
 
 mod search;
 
@@ -22,74 +23,74 @@ use crate::remote::Remote;
 use search::{Range, Step};
 use std::time::{Duration, Instant};
 
-/// The least length that every path is made to carry: the least MTU of IPv6 (RFC 8200 section 5), inside the mesh.
+/// The minimum length that every path supports: the minimum MTU of IPv6 (RFC 8200 section 5), inside the mesh.
 pub const MTU_MIN: u16 = 1280;
-/// What is taken for granted of a path that was not measured: 1500 of Ethernet, less the outer IPv6 and UDP headers (48) and
-/// our header and tag (32).
+/// Assumed for a path that has not been measured: 1500 of Ethernet, less the outer IPv6 and UDP headers (48) and our
+/// header and tag (32).
 pub const MTU_ASSUMED: u16 = 1420;
-/// The longest packet of any path: what one UDP datagram over IPv4 can hold (65507), less our header and tag (32).
+/// The maximum length on any path: the payload of one UDP datagram over IPv4 (65507), less our header and tag (32).
 pub const MTU_MAX: u16 = 65_475;
 
-/// What any path carries in one datagram.
+/// Length that every path carries in one datagram.
 const WHOLE: u16 = wire::datagram::WHOLE_LENGTH_MIN as u16;
 
-/// How long packets to a peer may be.
+/// The maximum packet length to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mtu {
-    /// In bytes. TCP is cut to [`Mtu::whole`] in any case.
+    /// In bytes. TCP segments are always limited to [`Mtu::whole`].
     pub length: u16,
-    /// Whether that is the result of a search, so that longer packets are refused.
+    /// Whether a search has measured this length. If so, longer packets are rejected.
     pub is_measured: bool,
-    /// Whether the path carries less than that in one datagram: what is longer than [`Mtu::whole`] goes in two.
+    /// Whether one datagram cannot carry this length. Packets longer than [`Mtu::whole`] are then split in two.
     pub is_narrow: bool,
 }
 
 impl Mtu {
-    /// What goes in one datagram, in bytes.
+    /// The maximum length that fits one datagram, in bytes.
     #[must_use]
     pub fn whole(&self) -> u16 {
         if self.is_narrow { self.length.min(WHOLE) } else { self.length }
     }
 }
 
-/// A path as far as lengths go by it.
+/// The properties of a path that determine its MTU.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Measured {
     /// Its far end.
     pub remote: Remote,
-    /// What stands around a packet in the network: IP and UDP headers, ours, the label of a circuit, in bytes.
+    /// Bytes around each inner packet: IP and UDP headers, our header and tag, and the label of a circuit.
     pub overhead: u16,
 }
 
-/// What is to be known of a path at a look.
+/// State of the path, as the caller passes it to [`PathMtu::poll`].
 #[derive(Debug, Clone, Copy)]
 pub struct Look {
-    /// The primary path; nothing when there is none, or datagrams have no length by it (streams).
+    /// The primary path; `None` if there is none, or if it is a stream, where datagram length does not matter.
     pub path: Option<Measured>,
-    /// What has flowed.
+    /// Traffic counters.
     pub traffic: Traffic,
     /// Round trip of a short probe.
     pub round_trip: Option<Duration>,
-    /// Whether a short probe has had no answer either: nothing is concluded then.
-    pub is_suspect: bool,
+    /// Whether a short probe is unanswered as well. In that case, a missing answer says nothing about the length.
+    pub is_overdue: bool,
 }
 
-/// A probe to be sent, unfragmented, by the path.
+/// A probe to send over the path without fragmentation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SizeProbe {
-    /// Comes back in the answer.
+    /// The peer returns it in its answer.
     pub token: u64,
-    /// As long as a packet of so many bytes.
+    /// Length of the inner packet that the probe imitates, in bytes.
     pub length: u16,
 }
 
-/// A length that is being tried.
+/// A length under test.
 #[derive(Debug, Clone, Copy)]
 struct Trial {
     probe: SizeProbe,
-    /// Probes that went out.
+    /// Number of probes sent.
     sent: u32,
-    /// When the next one goes out, or the length is given up.
+    /// When to send the next probe or give up this length.
     next: Instant,
 }
 
@@ -99,34 +100,34 @@ enum State {
     Searching {
         range: Range,
         trial: Trial,
-        /// What holds until it is over.
+        /// The MTU that applies during the search.
         meanwhile: Mtu,
     },
     Settled {
         mtu: Mtu,
-        /// When packets of this length were last known to come through.
+        /// When packets of this length were last known to arrive.
         confirmed: Instant,
-        /// When a longer one is tried.
+        /// When to try a longer one.
         raise: Instant,
-        /// A confirmation under way.
+        /// The confirmation in progress.
         trial: Option<Trial>,
     },
 }
 
-/// The search for one peer.
+/// Path MTU discovery for one peer.
 #[derive(Debug)]
 pub struct PathMtu {
     state: State,
     path: Option<Measured>,
     ceiling: u16,
     traffic: Traffic,
-    /// When something was received last, as far as we looked.
+    /// When the traffic counters last showed received data.
     heard: Option<Instant>,
     tokens: u64,
 }
 
 impl PathMtu {
-    /// Nothing is known. No packet is longer than `ceiling`; tokens count up from `seed`.
+    /// Starts without a measurement. No packet is longer than `ceiling`. Probe tokens count up from `seed`.
     #[must_use]
     pub fn new(ceiling: u16, seed: u64) -> Self {
         let ceiling = ceiling.clamp(MTU_MIN, MTU_MAX);
@@ -134,7 +135,7 @@ impl PathMtu {
         Self { state: State::Unknown, path: None, ceiling, traffic, heard: None, tokens: seed }
     }
 
-    /// What holds now.
+    /// The MTU that currently applies.
     #[must_use]
     pub fn mtu(&self) -> Mtu {
         match self.state {
@@ -146,7 +147,7 @@ impl PathMtu {
         }
     }
 
-    /// When [`PathMtu::poll`] is to be called at the latest; whenever the path is looked at otherwise.
+    /// The latest time for the next call of [`PathMtu::poll`]; `None` if the regular polls of the path are enough.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         match self.state {
@@ -156,10 +157,10 @@ impl PathMtu {
         }
     }
 
-    /// What is to be sent now; call it until there is nothing.
+    /// Returns the next probe to send. Call it until it returns `None`.
     pub fn poll(&mut self, look: &Look, now: Instant) -> Option<SizeProbe> {
         if look.path != self.path {
-            // What went by the path before says nothing of this one.
+            // Measurements of the previous path do not apply to this one.
             self.path = look.path;
             self.state = State::Unknown;
         }
@@ -181,7 +182,7 @@ impl PathMtu {
         self.try_on(look, now)
     }
 
-    /// The answer to a probe.
+    /// The peer answered a probe.
     pub fn handle_answer(&mut self, token: u64, now: Instant) {
         match self.state {
             State::Searching { range, trial, meanwhile } if trial.probe.token == token => {
@@ -194,7 +195,7 @@ impl PathMtu {
         }
     }
 
-    /// The machine itself says that this probe is too long to go out in one piece.
+    /// The local kernel rejected this probe as too long to send unfragmented.
     pub fn handle_refused(&mut self, token: u64, now: Instant) {
         match self.state {
             State::Searching { trial, .. } | State::Settled { trial: Some(trial), .. }
@@ -206,12 +207,19 @@ impl PathMtu {
         }
     }
 
-    /// Datagrams of packets were too long to go out in one piece: what is known is looked into at once.
+    /// The kernel rejected data packets as too long: the current MTU is verified at once.
     pub fn handle_too_long(&mut self, now: Instant) {
         self.confirm(MTU_CONFIRM_SILENT, now);
     }
 
-    /// Tries whether packets of the whole length still come through, when that was last known longer ago than this.
+    /// Our own network interfaces have changed, so a larger MTU may be possible now.
+    pub fn handle_local_change(&mut self, now: Instant) {
+        if let State::Settled { raise, .. } = &mut self.state {
+            *raise = now;
+        }
+    }
+
+    /// Verifies that full-length packets still arrive, if the last confirmation is older than `interval`.
     fn confirm(&mut self, interval: Duration, now: Instant) {
         if let State::Settled { mtu, confirmed, raise, trial: None } = self.state
             && !mtu.is_narrow
@@ -222,7 +230,7 @@ impl PathMtu {
         }
     }
 
-    /// Whether packets went since the look before, and whether nothing comes although they do.
+    /// Returns whether packets were sent since the last call, and whether the peer is silent.
     fn note_traffic(&mut self, traffic: Traffic, now: Instant) -> (bool, bool) {
         let before = std::mem::replace(&mut self.traffic, traffic);
         if traffic.received != before.received || self.heard.is_none() {
@@ -232,7 +240,7 @@ impl PathMtu {
         (traffic.sent != before.sent, is_silent)
     }
 
-    /// Sends the next probe of the trial under way when it is time, or gives its length up.
+    /// Sends the next probe of the current trial if it is due, or gives up its length.
     fn try_on(&mut self, look: &Look, now: Instant) -> Option<SizeProbe> {
         let timeout = look.round_trip.map_or(MTU_PROBE_TIMEOUT_MAX, |usual| usual * 2 + MTU_PROBE_MARGIN);
         loop {
@@ -245,8 +253,8 @@ impl PathMtu {
                 return None;
             }
             trial.next = now + timeout.min(MTU_PROBE_TIMEOUT_MAX);
-            // Perhaps all is lost, whatever its length.
-            if look.is_suspect {
+            // The whole path may have failed, whatever the length.
+            if look.is_overdue {
                 return None;
             }
             if trial.sent < MTU_PROBES_MAX {
@@ -258,9 +266,9 @@ impl PathMtu {
         }
     }
 
-    /// A length does not come through.
+    /// Packets of this length do not arrive.
     fn give_up(&mut self, length: u16, now: Instant) {
-        // What may be too long goes in halves until the search is over: nothing is lost meanwhile.
+        // Split packets that may be too long until the search is complete, so that none is lost meanwhile.
         let shortest = Mtu { length: MTU_MIN, is_measured: false, is_narrow: true };
         match self.state {
             State::Searching { range, meanwhile, .. } => {

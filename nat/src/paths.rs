@@ -1,4 +1,4 @@
-//! The paths to one peer: which one is primary, whether it lives, and what to probe next.
+//! The paths to one peer: which one is primary, whether it works, and what to probe next.
 //!
 //! ```text
 //! no path ──handshake──▶ alive ──probe unanswered──▶ suspect ──three unanswered──▶ lost (no path)
@@ -6,45 +6,49 @@
 //!                          └──── any answer, from any candidate: that path is primary ◀────┘
 //! ```
 //!
-//! Of paths of different rank the higher one is primary as soon as it answers: straight by UDP, over TCP, through hops.
+//! A path of a higher rank becomes primary as soon as it answers: direct UDP ranks above TCP, and TCP above a circuit.
 //!
-//! A probe may only promote a path: hearing an authenticated datagram from another address is a challenge. That
-//! address and the primary path are probed at the same time, and the primary path moves only when the other answers and it
-//! does not: a copied datagram proves nothing of where its maker is, and of two paths that work we keep the one we have.
+//! Only a handshake or an answered probe promotes a path. An authenticated datagram from another address starts a challenge: that
+//! address and the primary path are probed at the same time, and the primary path moves only if the other one answers
+//! and it does not. A copied datagram proves nothing about the location of its sender, and of two working paths we keep
+//! the current one.
 
 mod challenge;
 mod poll;
 mod primary;
 
 use crate::candidates::{Candidates, Source};
+use crate::hearsay::{Hearsay, Network};
 use crate::limits::{CHALLENGE_TIME, LOOK_ACTIVE, PROBE_ACTIVE_INTERVAL, PROBE_IDLE_INTERVAL, PROBES_MAX};
+use crate::punch::is_private;
 use crate::remote::{Remote, SocketId};
 use challenge::Challenge;
 pub use primary::Traffic;
-use primary::{Liveness, Primary};
+use primary::{Haste, Liveness, Primary};
 use std::collections::VecDeque;
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 use wire::Candidate;
 
-/// What is to be done for the paths of a peer.
+/// The next action for the paths of a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Output {
     /// Send a ping with this token to this address.
     Probe(u64, Remote),
-    /// The primary path is another one now.
+    /// This is the new primary path.
     Promoted(Remote),
-    /// The primary path owes an answer: another one had better be made.
+    /// The primary path has not answered a probe: prepare an alternative.
     Suspect,
-    /// The primary path does not answer, and no other does.
+    /// Neither the primary path nor any other answers.
     Lost,
-    /// Nothing until then; never, when there is no path.
+    /// Nothing to do until then; `None` if there is no path.
     Wait(Option<Instant>, WaitReason),
 }
 
-/// What a deadline is for.
+/// The purpose of a deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WaitReason {
-    /// The next regular probe, or a look at whether packets flow.
+    /// The next regular probe, or the next check of the traffic counters.
     NextProbe,
     /// The answer to a probe.
     ProbeAnswer,
@@ -52,12 +56,12 @@ pub enum WaitReason {
     Challenge,
 }
 
-/// What an answer to a probe tells.
+/// The result of an answered probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pong {
     /// Round trip of this probe.
     pub round_trip: Duration,
-    /// Whether the primary path is another one now.
+    /// Whether this answer changed the primary path.
     pub promoted: bool,
 }
 
@@ -71,33 +75,39 @@ struct Probe {
 /// The paths to one peer.
 #[derive(Debug)]
 pub struct Paths {
-    /// Where the peer may be dialled.
+    /// Addresses where the peer may be reached.
     pub candidates: Candidates,
     primary: Option<Primary>,
     probes: VecDeque<Probe>,
     challenge: Option<Challenge>,
-    /// Who has challenged the primary path lately: each probes both sides, which may call forth the next.
+    /// Recent challengers of the primary path. Their number is limited because each challenge probes both paths, which
+    /// may cause the peer to start the next one.
     challengers: Vec<(Remote, Instant)>,
-    /// Challengers that the primary path has withstood, and when: where each side prefers another of two paths that work,
-    /// the probes of one challenge would call forth the next for ever.
+    /// Challengers that lost to the primary path, and when. If each side prefers a different one of two working paths,
+    /// the probes of one challenge would otherwise cause the next for ever.
     withstood: VecDeque<(Remote, Instant)>,
-    /// The circuit that leads to the peer, in use or kept for when the primary path fails.
+    /// A circuit to the peer, either in use or as a fallback.
     circuit: Option<Remote>,
-    /// The stream that may lead to it.
+    /// A TCP stream that may lead to the peer.
     stream: Option<Remote>,
     queue: VecDeque<Remote>,
+    hearsay: Hearsay,
+    /// The same limit for probes that open a direct path.
+    punched: Hearsay,
+    /// Networks in which a hop observes the peer.
+    observed: Vec<Network>,
     suspicion: bool,
     idle_interval: Duration,
-    /// At the latest look.
+    /// Traffic counters at the latest check.
     traffic: Traffic,
-    /// Whether anything had flowed then, and since the latest probe.
+    /// Whether they had changed at that check, and whether they have changed since the latest probe.
     is_flowing: bool,
     has_flowed: bool,
     tokens: u64,
 }
 
 impl Paths {
-    /// No path yet. Tokens of probes count up from `seed`.
+    /// Starts without a path. Probe tokens count up from `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
@@ -110,6 +120,9 @@ impl Paths {
             circuit: None,
             stream: None,
             queue: VecDeque::new(),
+            hearsay: Hearsay::default(),
+            punched: Hearsay::default(),
+            observed: vec![],
             suspicion: false,
             idle_interval: PROBE_IDLE_INTERVAL,
             traffic: Traffic::default(),
@@ -125,45 +138,45 @@ impl Paths {
         self.primary.map(|primary| primary.remote)
     }
 
-    /// Latest measured round trip of the primary path.
+    /// Latest round trip of the primary path.
     #[must_use]
     pub fn round_trip(&self) -> Option<Duration> {
         self.primary?.round_trip
     }
 
-    /// Of a thousand regular probes of the primary path, how many had no answer lately.
+    /// Recent loss of regular probes on the primary path, per thousand.
     #[must_use]
     pub fn loss_per_mille(&self) -> Option<u16> {
         self.primary?.answers.loss_per_mille()
     }
 
-    /// Whether the primary path is being asked whether it lives.
+    /// Whether an answer from the primary path is outstanding, overdue or not.
     #[must_use]
-    pub fn is_suspected(&self) -> bool {
+    pub fn awaits_answer(&self) -> bool {
         self.primary.is_some_and(|primary| matches!(primary.liveness, Liveness::Suspect { .. }))
     }
 
-    /// Whether the primary path owes an answer.
+    /// Whether at least one answer from the primary path is overdue.
     #[must_use]
-    pub fn is_suspect(&self) -> bool {
+    pub fn is_overdue(&self) -> bool {
         self.primary
             .is_some_and(|p| matches!(p.liveness, Liveness::Suspect { unanswered, .. } if unanswered > 0))
     }
 
-    /// Whether the primary path, and every other that was tried, owes more than one answer.
+    /// Whether more than one answer is overdue, so that the alternatives have had a chance to answer too.
     #[must_use]
     pub fn is_silent(&self) -> bool {
         self.primary
             .is_some_and(|p| matches!(p.liveness, Liveness::Suspect { unanswered, .. } if unanswered > 1))
     }
 
-    /// The circuit that leads to the peer, if there is one.
+    /// The circuit to the peer, if there is one.
     #[must_use]
     pub fn circuit(&self) -> Option<Remote> {
         self.circuit
     }
 
-    /// Where to send a handshake, the primary path first.
+    /// Destinations for a handshake, the primary path first.
     #[must_use]
     pub fn targets(&self) -> Vec<Remote> {
         let straight = self.candidates.targets().into_iter().map(|c| Remote::udp(c.socket_address()));
@@ -172,25 +185,58 @@ impl Paths {
         primary.into_iter().chain(others.filter(|other| Some(*other) != primary)).collect()
     }
 
-    /// Takes addresses from a source; a new one is probed when the primary path does not answer.
+    /// Removes targets that the peer has only announced and that did not answer often enough. The remaining ones are
+    /// charged with `times` datagrams.
+    pub fn limit_hearsay(&mut self, targets: &mut Vec<Remote>, times: u32, is_alone: bool, now: Instant) {
+        let (primary, remembered) = (self.primary(), self.candidates.remembered());
+        targets.retain(|remote| match remote.candidate() {
+            Some(candidate) if Some(*remote) != primary && !remembered.contains(&candidate) => {
+                self.hearsay.take(candidate.socket_address().ip(), times, is_alone, now)
+            }
+            Some(_) | None => true,
+        });
+    }
+
+    /// A hop observes the peer at these addresses.
+    pub fn handle_observed(&mut self, addresses: &[Candidate]) {
+        self.observed = addresses.iter().map(|address| Network::of(address.socket_address().ip())).collect();
+    }
+
+    /// Whether a probe that opens a direct path may be sent to an address. Few probes may go to a network that only the
+    /// peer itself has named, since that could be a victim.
+    pub fn may_punch(&mut self, ip: IpAddr, now: Instant) -> bool {
+        let network = Network::of(ip);
+        let was_reached = |known: &Candidate| Network::of(known.socket_address().ip()) == network;
+        is_private(ip)
+            || self.observed.contains(&network)
+            || self.candidates.remembered().iter().any(was_reached)
+            || self.punched.take(ip, 1, false, now)
+    }
+
+    /// The peer has just published an address record.
+    pub fn handle_sign_of_life(&mut self, now: Instant) {
+        self.hearsay.renew(now);
+    }
+
+    /// Replaces the candidates of a source. They are probed when the primary path does not answer.
     pub fn handle_candidates(&mut self, source: Source, candidates: &[Candidate]) {
         self.candidates.replace(source, candidates);
     }
 
-    /// The peer has answered by this way to a probe that was not ours: it is probed, and used when that is answered too.
+    /// The peer answered a hole punching probe on this path. The path is probed, and used if it answers again.
     pub fn handle_reached(&mut self, remote: Remote) {
         if self.primary() != Some(remote) && !self.queue.contains(&remote) {
             self.queue.push_back(remote);
         }
     }
 
-    /// A circuit to the peer is there: it is probed, and kept.
+    /// There is a circuit to the peer. It is probed and kept as a fallback.
     pub fn handle_circuit(&mut self, circuit: Remote) {
         self.circuit = Some(circuit);
         self.queue.push_back(circuit);
     }
 
-    /// The peer has made a circuit or a stream to us, which serves us as well.
+    /// The peer has opened a circuit or a stream to us, which works in both directions.
     fn note_made(&mut self, remote: Remote) {
         match remote {
             Remote::Circuit(_) => _ = self.circuit.get_or_insert(remote),
@@ -199,28 +245,30 @@ impl Paths {
         }
     }
 
-    /// Whether this way is the primary path, or kept for when that fails.
+    /// Whether this is the primary path or a fallback.
     #[must_use]
     pub fn uses(&self, remote: Remote) -> bool {
         [self.primary(), self.circuit, self.stream].contains(&Some(remote))
     }
 
-    /// A stream to where the peer may be is open.
+    /// A stream to a possible address of the peer is open.
     pub fn handle_stream(&mut self, stream: Remote) {
         self.stream = Some(stream);
     }
 
-    /// How often to probe while nothing flows: the NAT before us forgets mappings that are used more seldom.
+    /// Sets the probe interval of an idle path. Our NAT drops mappings that are used less often.
     pub fn handle_idle_interval(&mut self, interval: Duration) {
         self.idle_interval = interval;
     }
 
-    /// The path works, but a better one may: all candidates are probed.
-    pub fn handle_upgrade(&mut self) {
-        self.queue.extend(self.targets());
+    /// A better path may exist: probes all candidates.
+    pub fn handle_upgrade(&mut self, now: Instant) {
+        let mut targets = self.targets();
+        self.limit_hearsay(&mut targets, 1, false, now);
+        self.queue.extend(targets);
     }
 
-    /// A way is gone for good, a circuit or a stream; whether it was the primary path.
+    /// A circuit or a stream is closed. Returns whether it was the primary path.
     pub fn handle_gone(&mut self, remote: Remote) -> bool {
         self.circuit.take_if(|circuit| *circuit == remote);
         self.stream.take_if(|stream| *stream == remote);
@@ -229,10 +277,11 @@ impl Paths {
         self.primary.take_if(|primary| primary.remote == remote).is_some()
     }
 
-    /// A handshake ended by way of this remote: it is the primary path, unless a better one lives; probed at once.
+    /// A handshake succeeded on this path. It is probed at once, and becomes primary unless a path of higher rank
+    /// works.
     pub fn handle_handshake(&mut self, remote: Remote, now: Instant) {
         self.note_made(remote);
-        if self.primary.is_some_and(|primary| primary.remote.rank() > remote.rank()) && !self.is_suspect() {
+        if self.primary.is_some_and(|primary| primary.remote.rank() > remote.rank()) && !self.is_overdue() {
             self.queue.push_back(remote);
             return;
         }
@@ -241,37 +290,40 @@ impl Paths {
         self.queue.push_back(remote);
     }
 
-    /// An authenticated answer to a probe came from this address; `None` when it answers no probe of ours.
+    /// Handles an authenticated answer to a probe; `None` if it does not match a probe of ours.
     pub fn handle_pong(&mut self, token: u64, remote: Remote, now: Instant) -> Option<Pong> {
         let position = self.probes.iter().position(|probe| probe.token == token && probe.remote == remote)?;
         let probe = self.probes.remove(position)?;
         let round_trip = now.saturating_duration_since(probe.sent);
         let is_primary = self.primary() == Some(remote);
         let is_better = self.primary.is_none_or(|primary| remote.rank() > primary.remote.rank());
-        let is_needed = is_better || self.is_suspect();
+        let is_needed = is_better || self.is_overdue();
         if is_primary || is_needed {
             self.promote(remote, Some(round_trip), now);
         }
         if is_primary && let Some(primary) = &mut self.primary {
             primary.answers.note(true);
         }
-        self.note_answer(remote, (is_primary, round_trip), now);
+        self.note_answer(remote, is_primary, round_trip, now);
         Some(Pong { round_trip, promoted: is_needed && !is_primary })
     }
 
-    /// Our own addresses or routes changed: probe the primary path at once, so that the peer learns where we are, and
-    /// the others soon if it does not answer. Changes come in flocks: those that follow give it no more time.
+    /// Our own addresses or routes have changed. The primary path is probed at once, so that the peer learns our new
+    /// address; the others follow soon if it does not answer. Such changes arrive in bursts, and later ones do not
+    /// extend the deadline.
     pub fn handle_local_change(&mut self, now: Instant) {
+        self.hearsay.forget();
+        self.punched.forget();
         if let Some(primary) = &mut self.primary {
             if matches!(primary.liveness, Liveness::Alive { .. }) {
                 let next = now + primary.silence_timeout().min(CHALLENGE_TIME);
-                primary.liveness = Liveness::Suspect { unanswered: 0, next, is_hurried: false };
+                primary.liveness = Liveness::Suspect { unanswered: 0, next, haste: Haste::InUse };
             }
             self.queue.push_back(primary.remote);
         }
     }
 
-    /// There is no session any more.
+    /// The session is closed.
     pub fn handle_close(&mut self) {
         self.primary = None;
         self.probes.clear();
@@ -290,7 +342,7 @@ impl Paths {
         let look = if self.is_flowing { LOOK_ACTIVE } else { PROBE_ACTIVE_INTERVAL };
         let liveness = Liveness::Alive { next: now + look };
         self.primary = Some(Primary { remote, round_trip, liveness, last_probe, answers });
-        // What a spare socket reached is of no use to the main one.
+        // An address reached from a spare socket is no use to the main one.
         if let Remote::Udp { socket: SocketId::MAIN, address } = remote
             && let Some(candidate) = Candidate::new(address)
         {

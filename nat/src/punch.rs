@@ -1,60 +1,61 @@
-//! One attempt at a direct path to a peer behind NATs.
+//! One hole punching attempt: searches for a direct path to a peer behind NATs.
 //!
 //! ```text
 //! OpenSockets ─▶ openers, TTL 2 ─▶ probes by the strategy ─▶ CloseSockets ─▶ Over
 //!                  until the start   from the start on          all but the one that won
 //! ```
 //!
-//! It says from which socket to send a probe where, and is told which probes arrived and which were answered. What a probe
-//! is made of, and that it is authentic, is the caller's business. It never sends to an address that the peer did not name
-//! or send from, but for other ports of the address that it named as its own; and never more than its strategy says.
+//! The module returns each probe with its socket and destination, and the caller reports which probes arrived and which
+//! were answered. The caller also builds and authenticates the probes. The module sends only to addresses that the peer
+//! named or sent from, and to other ports of the address that the peer named as its own. It never sends more than its
+//! strategy allows.
 
 mod plan;
+mod probe_sequence;
 mod shuffle;
 mod side;
 mod strategy;
-mod train;
 
 #[cfg(test)]
 pub(crate) use shuffle::Shuffle;
-pub use side::{Side, same_nat};
-pub use strategy::{Reason, Role, Rung, Strategy, strategy, strategy_on};
+pub use side::{Side, is_private, same_nat};
+pub use strategy::{EscalationLevel, Reason, Role, Strategy, strategy, strategy_on};
 
 use crate::limits::{ANSWERED_GAP, ANSWERED_MAX, ANSWERED_PROBES, LINGER};
 use crate::remote::SocketId;
 use plan::Plan;
+use probe_sequence::{ProbeSequence, later};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Instant;
-use train::{Train, later};
 
-/// What an attempt is made of.
+/// Parameters of an attempt.
 #[derive(Debug, Clone)]
 pub struct PunchParams {
-    /// What we told the peer of ourselves.
+    /// Our side, as we described it to the peer.
     pub ours: Side,
-    /// What it told us.
+    /// The peer's side, as it described itself.
     pub theirs: Side,
-    /// Our half of what both have chosen.
+    /// Our half of the strategy that both sides derived.
     pub strategy: Strategy,
-    /// The number of the first socket that may be opened for this; 256 from there on are free.
+    /// The first number for additional sockets; this and the following 255 must be free.
     pub first_socket: SocketId,
-    /// For the order of ports.
+    /// Determines the order of ports.
     pub seed: u64,
-    /// When both begin.
+    /// When both sides start.
     pub start: Instant,
-    /// Whether two NATs are before us, so that openers must get farther.
+    /// Whether we are behind two NATs, so that openers need a higher TTL.
     pub is_double: bool,
 }
 
-/// What is to be done for an attempt.
+/// The next action of an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PunchOutput {
-    /// Open so many sockets on any ports, and know them by these numbers.
+    /// Open `count` sockets on any ports, and number them from `first`.
     OpenSockets {
-        /// The number of the first.
+        /// The first number.
         first: SocketId,
-        /// How many.
+        /// Number of sockets.
         count: u16,
     },
     /// Send a probe.
@@ -63,37 +64,37 @@ pub enum PunchOutput {
         socket: SocketId,
         /// To this address.
         address: SocketAddr,
-        /// With this TTL or hop limit; the usual one without.
+        /// With this TTL or hop limit; `None` is the system default.
         ttl: Option<u8>,
     },
-    /// Close so many sockets.
+    /// Close `count` sockets, starting with `first`.
     CloseSockets {
-        /// The number of the first.
+        /// The first number.
         first: SocketId,
-        /// How many.
+        /// Number of sockets.
         count: u16,
     },
-    /// Nothing until then.
+    /// Nothing to do until then.
     Wait(Instant),
-    /// Nothing any more.
+    /// The attempt has ended.
     Over(PunchResult),
 }
 
-/// How an attempt ended.
+/// The result of an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PunchResult {
-    /// The peer answers here; the socket stays open.
+    /// The peer answers on this path; the socket stays open.
     Won {
         /// Our socket.
         socket: SocketId,
         /// The peer's address.
         address: SocketAddr,
     },
-    /// It answered nowhere.
+    /// The peer did not answer on any path.
     Failed,
 }
 
-/// A source of authenticated probes, which is probed back.
+/// A source of authenticated probes, to which we send probes in return.
 #[derive(Debug)]
 struct Answered {
     socket: SocketId,
@@ -104,7 +105,7 @@ struct Answered {
 
 #[derive(Debug)]
 enum State {
-    /// Sockets are to be opened.
+    /// Sockets have not been opened yet.
     Begun,
     Probing,
     Over(PunchResult),
@@ -114,7 +115,7 @@ enum State {
 #[derive(Debug)]
 pub struct Punch {
     state: State,
-    trains: Vec<Train>,
+    sequences: Vec<ProbeSequence>,
     answered: Vec<Answered>,
     first_socket: SocketId,
     sockets: u16,
@@ -124,7 +125,7 @@ pub struct Punch {
 }
 
 impl Punch {
-    /// Nothing is sent before the caller asks; openers, and sockets, may be wanted before the start.
+    /// Prepares an attempt. [`Punch::poll_output`] may request sockets and openers before the start.
     #[must_use]
     pub fn new(params: &PunchParams) -> Self {
         let plan = Plan::new(params);
@@ -139,7 +140,7 @@ impl Punch {
                 | Strategy::BlockBirthday { .. } => State::Begun,
             },
             end: params.start + plan.lasts + LINGER,
-            trains: plan.trains,
+            sequences: plan.sequences,
             answered: Vec::new(),
             first_socket: params.first_socket,
             sockets: plan.sockets,
@@ -148,14 +149,14 @@ impl Punch {
         }
     }
 
-    /// Probes sent until now, openers too.
+    /// Number of probes sent so far, including openers.
     #[must_use]
     pub fn probes(&self) -> u32 {
         self.probes
     }
 
-    /// A probe of the peer, known as its own, came to this socket from here. The caller answers it as any; we
-    /// probe back, for our own answer may be what the peer's NAT lets through.
+    /// An authenticated probe from the peer arrived on this socket. The caller answers it like any other. We also send
+    /// probes in return, because the peer's NAT may let ours through now.
     pub fn handle_probe(&mut self, socket: SocketId, address: SocketAddr, now: Instant) {
         let is_known = |known: &Answered| known.socket == socket && known.address == address;
         let is_over = matches!(self.state, State::Over(_));
@@ -164,15 +165,15 @@ impl Punch {
         }
     }
 
-    /// The peer has answered a probe from this socket to this address: the attempt has won, and closes what it does not
-    /// need.
+    /// The peer answered a probe from this socket to this address. The attempt has succeeded, and the other sockets are
+    /// closed.
     pub fn handle_success(&mut self, socket: SocketId, address: SocketAddr, _now: Instant) {
         if !matches!(self.state, State::Over(_)) {
             self.finish(PunchResult::Won { socket, address });
         }
     }
 
-    /// What is to be done now.
+    /// Returns the next action.
     pub fn poll_output(&mut self, now: Instant) -> PunchOutput {
         if let Some((first, count)) = self.closing.pop_front() {
             return PunchOutput::CloseSockets { first, count };
@@ -203,11 +204,11 @@ impl Punch {
         Some(PunchOutput::Probe { socket: source.socket, address: source.address, ttl: None })
     }
 
-    /// The probe that has waited longest.
+    /// The probe that has been due for the longest time.
     fn probe(&mut self, now: Instant) -> Option<PunchOutput> {
-        let due = |train: &Train| train.due(now).filter(|due| *due <= now);
+        let due = |train: &ProbeSequence| train.due(now).filter(|due| *due <= now);
         let train =
-            self.trains.iter_mut().filter(|train| due(train).is_some()).min_by_key(|train| due(train))?;
+            self.sequences.iter_mut().filter(|train| due(train).is_some()).min_by_key(|train| due(train))?;
         let (socket, address, ttl) = train.next(now);
         self.probes += 1;
         Some(PunchOutput::Probe { socket, address, ttl })
@@ -216,8 +217,8 @@ impl Punch {
     fn next(&self, now: Instant) -> Instant {
         let backs =
             self.answered.iter().filter(|source| source.sent < ANSWERED_PROBES).map(|source| source.due);
-        let trains = self.trains.iter().filter_map(|train| train.due(now));
-        backs.chain(trains).fold(self.end, Instant::min)
+        let sequences = self.sequences.iter().filter_map(|train| train.due(now));
+        backs.chain(sequences).fold(self.end, Instant::min)
     }
 
     fn finish(&mut self, result: PunchResult) {

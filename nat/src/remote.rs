@@ -1,44 +1,44 @@
-//! How a datagram goes to a node, or how it came.
+//! The transport and address by which a node is reached.
 
 use std::fmt;
 use std::net::SocketAddr;
 use wire::Candidate;
 
-/// One of our UDP sockets, of whichever family fits the address.
+/// One of our UDP socket pairs; the socket of the matching address family is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct SocketId(pub u16);
 
 impl SocketId {
-    /// The sockets on the node's own port, which carry everything unless a hard punch was won by another.
+    /// The sockets on the node's own port. They carry all traffic, unless a hole punch succeeded from another socket.
     pub const MAIN: Self = Self(0);
-    /// The sockets on a port of their own, from which peers are told that they can be dialled.
+    /// The sockets on a separate port, used to test whether peers can be dialled.
     pub const TEST: Self = Self(1);
 }
 
-/// The far end of a path, and by what it is reached.
+/// The far end of a path and its transport.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Remote {
-    /// By UDP, straight to an address.
+    /// Directly over UDP.
     Udp {
-        /// From which of our sockets.
+        /// Our socket.
         socket: SocketId,
-        /// To which address.
+        /// The peer's address.
         address: SocketAddr,
     },
-    /// Over a TCP connection that carries datagrams; its number.
+    /// Over the TCP connection with this number, which carries datagrams.
     Stream(u32),
-    /// Through hops, by the circuit that we know under this label.
+    /// Through hops, over the circuit with this local label.
     Circuit(u64),
 }
 
 impl Remote {
-    /// By UDP from the main socket.
+    /// UDP from the main socket.
     #[must_use]
     pub fn udp(address: SocketAddr) -> Self {
         Self::Udp { socket: SocketId::MAIN, address }
     }
 
-    /// The address, when it is reached by UDP.
+    /// The UDP address; `None` for other transports.
     #[must_use]
     pub fn address(&self) -> Option<SocketAddr> {
         match self {
@@ -47,13 +47,13 @@ impl Remote {
         }
     }
 
-    /// The address as others may dial it, when it is reached by UDP.
+    /// The UDP address as a candidate that others may dial.
     #[must_use]
     pub fn candidate(&self) -> Option<Candidate> {
         self.address().and_then(Candidate::new)
     }
 
-    /// Of two ways that work the one of higher rank is used.
+    /// Preference: of two working paths, the one with the higher rank is used.
     pub(crate) fn rank(&self) -> u8 {
         match self {
             Self::Udp { .. } => 2,
@@ -62,7 +62,7 @@ impl Remote {
         }
     }
 
-    /// Whether no hop is between us and the node.
+    /// Whether the path uses no hops.
     #[must_use]
     pub fn is_direct(&self) -> bool {
         matches!(self, Self::Udp { .. } | Self::Stream(_))

@@ -1,7 +1,8 @@
-//! Through whom a node can be reached: the link state of all members, and the quickest routes over it.
+//! Computes the fastest relay routes from the link states of all members.
 //!
-//! A link counts when either end tells of it; what a node tells of links between others does not exist. A route that
-//! failed lately is dearer for a while, so that another is tried, and it again when there is no other.
+//! A link exists if either of its ends advertises it; nodes cannot advertise links between others. A route that failed
+//! recently costs more for a while. Another route is then tried first, and the failed one again if there is no
+//! alternative.
 
 use crate::limits::{HOP_COST_MS, HOPS_MAX, PENALTY_MS, PENALTY_TIME};
 use std::collections::BTreeMap;
@@ -9,12 +10,12 @@ use std::time::Instant;
 use wire::NodeId;
 use wire::record::LinkState;
 
-/// A way to a node.
+/// A relay route to a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route {
     /// The hops, in order; at least one.
     pub hops: Vec<NodeId>,
-    /// Expected round trip in milliseconds, and what hops and failures add to it.
+    /// Expected round trip in milliseconds, plus the cost of hops and recent failures.
     pub cost_ms: u32,
 }
 
@@ -25,14 +26,14 @@ pub struct Topology {
     penalties: BTreeMap<NodeId, Instant>,
 }
 
-/// The first bytes of a node's id, by which link states name it.
+/// The first bytes of a node id, which identify the node in link states.
 #[must_use]
 pub fn prefix_of(node: &NodeId) -> u64 {
     u64::from_be_bytes(*node.0.first_chunk().expect("an id is longer than its prefix"))
 }
 
 impl Topology {
-    /// Takes what a node says of itself; `None` when it is no member any more.
+    /// Stores a node's link state; `None` removes a node that is no longer a member.
     pub fn handle_state(&mut self, node: NodeId, state: Option<LinkState>) {
         match state {
             Some(state) => self.states.insert(node, state),
@@ -40,13 +41,13 @@ impl Topology {
         };
     }
 
-    /// What a node says of itself.
+    /// The link state of a node.
     #[must_use]
     pub fn state(&self, node: &NodeId) -> Option<&LinkState> {
         self.states.get(node)
     }
 
-    /// All that is known, by node.
+    /// All link states by node.
     pub fn states(&self) -> impl Iterator<Item = (&NodeId, &LinkState)> {
         self.states.iter()
     }
@@ -57,11 +58,12 @@ impl Topology {
         self.penalties.extend(hops.iter().map(|hop| (*hop, now + PENALTY_TIME)));
     }
 
-    /// The quickest route to every node that hops reach, from our own links: nodes and round trips in milliseconds.
+    /// The fastest route to every node that can be reached over hops. `own` are our direct links, with round trips in
+    /// milliseconds.
     #[must_use]
     pub fn routes(&self, own: &[(NodeId, u32)], now: Instant) -> BTreeMap<NodeId, Route> {
         let edges = self.edges();
-        // Nodes that were reached better in the last round; in round n all routes of n hops are known.
+        // Nodes whose route improved in the last round. After round n, all routes with up to n hops are known.
         let mut best: BTreeMap<NodeId, Route> =
             own.iter().map(|(node, ms)| (*node, Route { hops: vec![], cost_ms: *ms })).collect();
         let mut frontier: Vec<NodeId> = best.keys().copied().collect();
@@ -88,7 +90,7 @@ impl Topology {
         best
     }
 
-    /// The best route to one node, although we may reach it by ourselves: for when that path fails.
+    /// The best relay route to a node that we also reach directly, as a fallback for the direct path.
     #[must_use]
     pub fn route_around(&self, own: &[(NodeId, u32)], to: &NodeId, now: Instant) -> Option<Route> {
         let others: Vec<_> = own.iter().copied().filter(|(node, _)| node != to).collect();
@@ -138,7 +140,14 @@ mod tests {
                 to.iter().map(|(n, ms)| Link { node: prefix_of(&node(*n)), round_trip_ms: *ms }).collect();
             links.sort();
             let profile = NatProfile::default();
-            let state = LinkState { is_hop: true, is_anchor: false, profile, stream_port: None, links };
+            let state = LinkState {
+                is_hop: true,
+                is_anchor: false,
+                profile,
+                stream_port: None,
+                links,
+                is_ipv4_only: false,
+            };
             topology.handle_state(node(*from), Some(state));
         }
         topology

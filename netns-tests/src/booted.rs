@@ -1,45 +1,53 @@
-//! A whole Debian that boots on a machine's network: systemd-nspawn over a tree that debootstrap has made.
+//! A complete Debian system that boots on a machine's network: systemd-nspawn with a tree that debootstrap has created.
 
 use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use rustix::process::Signal;
 
 use crate::{Done, Machine, Process, wait_until};
 
-/// What is in the tree besides the smallest Debian.
-const PACKAGES: &str =
-    "curl,dbus,iproute2,libnss-resolve,libpam-systemd,nftables,polkitd,systemd,systemd-resolved,systemd-sysv";
-/// The release that packages are built for.
+/// Packages in the tree, in addition to a minimal Debian.
+const PACKAGES: &str = "curl,dbus,dnsmasq,iproute2,libnss-resolve,libpam-systemd,nftables,nginx-light,polkitd,systemd,systemd-resolved,\
+    systemd-sysv";
+/// Services of these packages that are disabled. Tests start them if they need them.
+const OFF: [&str; 2] = ["dnsmasq", "nginx"];
+/// The Debian release that our packages are built for.
 const RELEASE: &str = "bookworm";
-/// The trees, below the checkout.
+/// The folder of the trees, relative to this crate.
 const FOLDER: &str = "../target/debian";
-/// A boot, on a machine that builds something besides.
+/// Timeout for a boot, on a machine that is also compiling.
 const BOOT: Duration = Duration::from_secs(60);
-/// A command in it, of which installing packages takes longest.
+/// Timeout for a command. Installing packages takes longest.
 const COMMAND: Duration = Duration::from_secs(120);
-/// Runs its arguments in control groups `$0` of their own, of either version: two systemds in one would end each other's units.
+/// Runs its arguments in the separate control group `$0`, with cgroups v1 or v2. Two systemds in one group would stop
+/// each other's units.
 const APART: &str = r#"for top in /sys/fs/cgroup /sys/fs/cgroup/systemd /sys/fs/cgroup/unified; do
     [ ! -e "$top/cgroup.procs" ] || { mkdir -p "$top/$0" && echo $$ > "$top/$0/cgroup.procs"; } || exit 1
 done; exec "$@""#;
-/// Removes those groups.
+/// Removes those control groups.
 const APART_NO_MORE: &str = r#"for top in /sys/fs/cgroup /sys/fs/cgroup/systemd /sys/fs/cgroup/unified; do
     [ ! -e "$top/$0" ] || find "$top/$0" -depth -type d -exec rmdir {} +
 done"#;
-/// The whole environment of a command in it.
+/// The complete environment of a command.
 const ENVIRONMENT: [&str; 4] =
     ["PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root", "LANG=C.UTF-8", "DEBIAN_FRONTEND=noninteractive"];
 
-/// The tree that booted machines are copies of; made once for a checkout, which takes a minute.
+/// Returns the tree that booted machines copy. It is created once per checkout, which takes a minute.
 ///
 /// # Errors
-/// Why this machine cannot boot another one.
+/// Returns the reason if this machine cannot create it.
 pub fn debian() -> Result<PathBuf, String> {
+    static MAKING: Mutex<()> = Mutex::new(());
+    let _alone = MAKING.lock().unwrap_or_else(PoisonError::into_inner);
     let tree = Path::new(env!("CARGO_MANIFEST_DIR")).join(FOLDER).join(RELEASE);
-    if tree.exists() {
+    // This list is written last. If it is missing or different, the tree is built again.
+    let content = tree.with_extension("packages");
+    if fs::read_to_string(&content).is_ok_and(|packages| packages == PACKAGES) {
         return Ok(tree);
     }
     let part = tree.with_extension("part");
@@ -50,33 +58,40 @@ pub fn debian() -> Result<PathBuf, String> {
     }
     let mut make = Command::new("debootstrap");
     make.args(["--variant=minbase", &format!("--include={PACKAGES}"), RELEASE]).arg(&part);
-    let made = make.output().map_err(|error| format!("no debootstrap: {error}"))?;
+    let made = make.output().map_err(|error| format!("cannot run debootstrap: {error}"))?;
     if !made.status.success() {
         let said = String::from_utf8_lossy(&made.stdout);
         return Err(format!("debootstrap failed: {}", said.lines().last().unwrap_or_default()));
     }
-    // nspawn passes the device on for root alone; Debian's own mode lets everybody open it.
+    // nspawn makes the device accessible to root only, but Debian's default mode permits all users.
     fs::write(part.join("etc/tmpfiles.d/tun.conf"), "z /dev/net/tun 0666\n").map_err(failed)?;
     fs::write(part.join("etc/machine-id"), "").map_err(failed)?;
-    fs::rename(&part, &tree).map_err(failed)?;
+    let disabled = Command::new("systemctl").arg("--root").arg(&part).arg("disable").args(OFF).output();
+    if !disabled.is_ok_and(|output| output.status.success()) {
+        return Err("services of the new Debian cannot be disabled".to_owned());
+    }
+    if tree.exists() {
+        fs::remove_dir_all(&tree).map_err(failed)?;
+    }
+    fs::rename(&part, &tree).and_then(|()| fs::write(content, PACKAGES)).map_err(failed)?;
     Ok(tree)
 }
 
-/// A Debian that has booted on the network of a [`Machine`], of which nothing but that network is used.
+/// A Debian system that has booted on the network of a [`Machine`]. It uses nothing else of that machine.
 pub struct Booted {
     tree: PathBuf,
     /// Its control group.
     group: String,
-    /// By which it boots.
+    /// The command that boots it.
     words: [OsString; 16],
     process: Process,
 }
 
 impl Booted {
-    /// Boots a copy of `debian`.
+    /// Boots a copy of the tree `debian`.
     ///
     /// # Panics
-    /// When it does not come up.
+    /// If it does not boot.
     #[must_use]
     pub fn start(machine: &Machine, debian: &Path) -> Self {
         let tree = machine.folder().join("root");
@@ -95,7 +110,7 @@ impl Booted {
             format!("--machine={}", machine.namespace()),
             format!("--hostname={}", machine.name()),
             format!("--network-namespace-path=/run/netns/{}", machine.namespace()),
-            // No machined and no unit of its own: there may be no systemd outside.
+            // Do not use machined or a separate unit, because the host may not run systemd.
             "--register=no".to_owned(),
             "--keep-unit".to_owned(),
             "--capability=CAP_NET_ADMIN".to_owned(),
@@ -113,10 +128,10 @@ impl Booted {
         booted
     }
 
-    /// Waits until all that is to be up is.
+    /// Waits until systemd has started all units.
     ///
     /// # Panics
-    /// When that takes longer than a boot does.
+    /// If that takes longer than 60 seconds.
     pub fn await_boot(&self) {
         let is_up = || {
             let state = self.try_run(&["systemctl", "is-system-running"])?.stdout;
@@ -125,45 +140,45 @@ impl Booted {
         wait_until(&format!("{} has booted", self.tree.display()), BOOT, is_up);
     }
 
-    /// Boots it again.
+    /// Reboots the system.
     ///
     /// # Panics
-    /// When it does not go down, or does not come up.
+    /// If it does not stop or does not boot.
     pub fn reboot(&mut self) {
         let _ = self.run(&["systemctl", "--no-block", "reboot"]).ok();
-        // A systemd-nspawn that keeps its unit leaves it to the unit to start it again.
+        // With `--keep-unit`, systemd-nspawn exits and expects its unit to start it again.
         let down = crate::wait_for(BOOT, || (!self.process.runs()).then_some(()));
-        assert!(down.is_some(), "{} does not go down", self.tree.display());
+        assert!(down.is_some(), "{} did not shut down", self.tree.display());
         self.process = Process::start(&self.words, None);
         self.await_boot();
     }
 
-    /// Runs a command in it to its end.
+    /// Runs a command in the system and waits for its end.
     ///
     /// # Panics
-    /// When it does not run.
+    /// If the system is not running.
     #[must_use]
     pub fn run(&self, words: &[&str]) -> Done {
-        self.try_run(words).unwrap_or_else(|| panic!("{} is not up", self.tree.display()))
+        self.try_run(words).unwrap_or_else(|| panic!("{} is not running", self.tree.display()))
     }
 
-    /// Runs a line of shell in it, which must succeed, and gives what it says.
+    /// Runs a line of shell in the system and returns its output.
     ///
     /// # Panics
-    /// When it fails.
+    /// If the command fails.
     pub fn shell(&self, line: &str) -> String {
         self.run(&["sh", "-c", line]).ok()
     }
 
-    /// Puts a file into it.
+    /// Copies a file into the system.
     ///
     /// # Panics
-    /// When it cannot be copied.
+    /// If it cannot be copied.
     pub fn put(&self, file: &Path, to: &str) {
         fs::copy(file, self.tree.join(to)).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
     }
 
-    /// What systemd, a grandchild of ours, has for process id now; none between two boots.
+    /// The process ID of the system's init, a grandchild of this process. `None` between two boots.
     fn leader(&self) -> Option<String> {
         let pid = self.process.pid();
         let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).ok()?;
@@ -180,7 +195,7 @@ impl Booted {
 }
 
 impl Drop for Booted {
-    /// Shuts it down: what is killed would leave mounts.
+    /// Shuts the system down, because killing it would leave mounts behind.
     fn drop(&mut self) {
         self.process.signal(Signal::TERM);
         let _ended = crate::wait_for(BOOT, || (!self.process.runs()).then_some(()));

@@ -1,4 +1,4 @@
-//! What crosses a machine's `eth0`, by tcpdump, and the datagrams in it.
+//! Captures the traffic on a machine's `eth0` with tcpdump, and extracts the datagrams.
 
 use std::fs;
 use std::net::{IpAddr, UdpSocket};
@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use crate::frame::udp_payload;
 use crate::{Machine, Process, wait_until};
 
-/// Content and port of the datagram that is captured last: what came before it is in the file then.
+/// Content and port of a final datagram. When it is in the file, all earlier traffic is, too.
 const END: &[u8] = b"end of the capture";
 const END_PORT: u16 = 4;
 
@@ -22,10 +22,10 @@ pub struct Capture<'a> {
 }
 
 impl Machine {
-    /// Captures what `filter` (pcap-filter(7)) lets through on `eth0`, from now on.
+    /// Starts to capture the traffic on `eth0` that matches `filter` (pcap-filter(7)).
     ///
     /// # Panics
-    /// When tcpdump does not start.
+    /// If tcpdump does not start.
     #[must_use]
     pub fn capture(&self, filter: &str) -> Capture<'_> {
         let path = self.folder().join("capture.pcap");
@@ -41,10 +41,10 @@ impl Machine {
 }
 
 impl Capture<'_> {
-    /// Stops and gives the capture file's bytes.
+    /// Stops the capture and returns the content of its file.
     ///
     /// # Panics
-    /// When tcpdump failed.
+    /// If tcpdump failed.
     #[must_use]
     pub fn stop(mut self) -> Vec<u8> {
         let router: IpAddr = self.machine.router();
@@ -61,7 +61,7 @@ impl Capture<'_> {
     }
 }
 
-/// The payloads of all UDP datagrams in a capture of an Ethernet (libpcap format, native byte order), whole ones only.
+/// The payloads of all complete UDP datagrams in an Ethernet capture (libpcap format, native byte order).
 #[must_use]
 pub fn captured_udp(pcap: &[u8]) -> Vec<Vec<u8>> {
     let mut found = Vec::new();

@@ -1,19 +1,19 @@
-//! Commands that run their arguments under bad conditions; see [`Machine::launch`].
+//! Prefixes for commands, which run them under adverse conditions; see [`Machine::launch`].
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::{Machine, hopmesh};
+use crate::{DEADLINE, Done, Machine, hopmesh};
 
-/// Runs its arguments as Debian's `nobody`, without any privilege.
+/// Runs a command as Debian's user `nobody`, without any privilege.
 #[must_use]
 pub fn as_nobody() -> [&'static str; 6] {
     ["setpriv", "--reuid", "65534", "--regid", "65534", "--clear-groups"]
 }
 
-/// Runs its arguments after the shell command `mount` in a mount namespace of their own.
+/// Runs a command in a separate mount namespace, after the shell command `mount`.
 #[must_use]
 pub fn with_mount(mount: &str) -> [String; 6] {
     let script = format!("{mount} && exec \"$@\"");
@@ -21,15 +21,25 @@ pub fn with_mount(mount: &str) -> [String; 6] {
 }
 
 impl Machine {
-    /// A copy of the binary where every user may run it.
+    /// Runs `hopmesh` as Debian's user `nobody` with this state directory, and waits for its end.
+    #[must_use]
+    pub fn nobody_runs(&self, state_dir: &Path, args: &[&str]) -> Done {
+        let binary = self.public_binary().display().to_string();
+        let state_dir = state_dir.display().to_string();
+        let command = [binary.as_str(), "--state-dir", &state_dir, "--json"];
+        self.start(&[&as_nobody()[..], &command, args].concat()).done(DEADLINE)
+    }
+
+    /// A copy of the binary that all users may execute.
     ///
     /// # Panics
-    /// When it cannot be copied.
+    /// If it cannot be copied.
     #[must_use]
     pub fn public_binary(&self) -> PathBuf {
         let path = self.folder().join("hopmesh");
-        // By another process: a descriptor of ours that writes would be inherited by whatever another test starts just now, and
-        // a file that is open for writing is not executed.
+        // A separate process copies the file. If this process had it open for writing, a child that another test starts
+        // at that moment would inherit the descriptor, and the kernel refuses to execute files that are open for
+        // writing.
         let copied = Command::new("cp").arg(hopmesh()).arg(&path).status().expect("every machine has cp");
         assert!(copied.success(), "the lab's folder has room for the binary");
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("the copy is ours");

@@ -1,4 +1,4 @@
-//! A device that runs WireGuard and not Hopmesh: wireguard-go, configured by what `hopmesh guest add` has printed.
+//! A device that runs WireGuard instead of Hopmesh: wireguard-go with the configuration from `hopmesh guest add`.
 
 use std::fs;
 use std::net::IpAddr;
@@ -8,33 +8,39 @@ use std::time::Duration;
 
 use crate::{DEADLINE, Machine, Process, wait_until};
 
-/// Interfaces of wireguard-go have sockets in a folder that all namespaces share, so their names must differ.
+/// Makes interface names unique, because all namespaces share the folder of wireguard-go's control sockets.
 static NUMBER: AtomicU32 = AtomicU32::new(1);
 
-/// A tunnel of wireguard-go on a machine.
+/// A wireguard-go tunnel on a machine.
 pub struct Guest<'a> {
     machine: &'a Machine,
     interface: String,
     /// Mesh addresses, IPv4 first.
     pub addresses: Vec<IpAddr>,
-    /// Where its configuration lets it ask for names.
+    /// The DNS servers in its configuration.
     pub dns: Vec<IpAddr>,
     _process: Process,
 }
 
 impl<'a> Guest<'a> {
-    /// Brings the tunnel up as wg-quick does.
+    /// Starts the tunnel like wg-quick.
     ///
     /// # Panics
-    /// When the configuration is none that `wg` and `wg-quick` read.
+    /// If `wg` or `wg-quick` rejects the configuration.
     #[must_use]
     pub fn up(machine: &'a Machine, configuration: &str) -> Self {
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         let interface = format!("wg{}x{number}", std::process::id());
         let path = machine.folder().join(format!("{interface}.conf"));
         write_secret(&path, configuration);
-        let process = machine.start(&["wireguard-go", "-f", &interface]);
+        let start = || machine.start(&["wireguard-go", "-f", &interface]);
+        let mut process = start();
         wait_until("wireguard-go has its interface", DEADLINE, || {
+            if !process.runs() {
+                // If several instances start at the same time, one of them can fail to create the folder for the
+                // control sockets.
+                process = start();
+            }
             (machine.run(&["wg", "show", &interface]).code == Some(0)).then_some(())
         });
         let script = format!("wg-quick strip {} | wg setconf {interface} /dev/stdin", path.display());
@@ -57,13 +63,13 @@ impl<'a> Guest<'a> {
         Self { machine, interface, addresses, dns, _process: process }
     }
 
-    /// The machine that it is on.
+    /// The machine that the tunnel runs on.
     #[must_use]
     pub fn machine(&self) -> &Machine {
         self.machine
     }
 
-    /// Age of its latest handshake; nothing while there was none.
+    /// Age of the latest handshake; `None` before the first.
     #[must_use]
     pub fn last_handshake(&self) -> Option<Duration> {
         let shown = self.machine.run(&["wg", "show", &self.interface, "latest-handshakes"]).ok();
@@ -73,7 +79,7 @@ impl<'a> Guest<'a> {
     }
 }
 
-/// Sends all of a family into the tunnel but the tunnel's own messages, as wg-quick(8) does.
+/// Routes all traffic of one IP version through the tunnel, except the tunnel's own datagrams, like wg-quick(8).
 fn lead_all(machine: &Machine, interface: &str, family: &str) {
     let (mark, table) = ("51820", "51820");
     let commands = format!(
@@ -83,14 +89,14 @@ fn lead_all(machine: &Machine, interface: &str, family: &str) {
     let _ = machine.run(&["sh", "-c", &commands]).ok();
 }
 
-/// What a key of the configuration lists.
+/// The values of a key in the configuration.
 fn values(configuration: &str, key: &str) -> Vec<String> {
     let pairs = configuration.lines().filter_map(|line| line.split_once(" = "));
     let lists = pairs.filter(|(known, _)| *known == key).map(|(_, list)| list);
     lists.flat_map(|list| list.split(", ")).map(str::to_owned).collect()
 }
 
-/// wg-quick warns of files that others may read.
+/// Writes a file that only its owner can read. wg-quick warns about other modes.
 fn write_secret(path: &Path, text: &str) {
     use std::os::unix::fs::PermissionsExt;
     fs::write(path, text).expect("the folder is ours");

@@ -1,4 +1,4 @@
-//! A router that maps ports when a machine behind it asks: miniupnpd over nftables.
+//! A router with port mapping for the machines behind it: miniupnpd with nftables.
 
 use std::ffi::OsString;
 use std::fs;
@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use crate::{Process, Router};
 
-/// For whatever a busy machine takes until it listens.
+/// Timeout until miniupnpd listens.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The chains that miniupnpd fills; the rules of all kinds let in what they have redirected.
+/// The chains that miniupnpd fills. The rules of all NAT kinds accept the traffic that these chains redirect.
 const CHAINS: &str = "
 table inet mini {
   chain forward { type filter hook forward priority filter; policy accept; }
@@ -30,20 +30,20 @@ allow 1024-65535 192.168.1.0/24 1024-65535
 deny 0-65535 0.0.0.0/0 0-65535
 ";
 
-/// By which protocols a router lets itself be asked.
+/// The port mapping protocols that a router supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Asked {
-    /// PCP and NAT-PMP, which go to one port.
+    /// PCP and NAT-PMP, which share a port.
     ByPcp,
-    /// UPnP alone.
+    /// Only UPnP.
     ByUpnp,
 }
 
 impl Router {
-    /// Maps ports from now on, until what is returned is dropped or the router reboots.
+    /// Enables port mapping until the returned process is dropped or the router reboots.
     ///
     /// # Panics
-    /// When miniupnpd (Debian: miniupnpd-nftables) does not start.
+    /// If miniupnpd (Debian package miniupnpd-nftables) does not start.
     #[must_use]
     pub fn map_ports(&self, asked: Asked) -> Process {
         let (keys, listens) = match asked {
@@ -59,7 +59,7 @@ impl Router {
         let words = [&words[..], &[configuration.into(), "-P".into(), pid.into()]].concat();
         let daemon = Process::start(&words, None);
         let said = daemon.wait_stderr(PATIENCE, |text| text.contains(listens).then_some(()));
-        assert!(said.is_some(), "miniupnpd does not listen: {}", daemon.stderr());
+        assert!(said.is_some(), "miniupnpd is not listening: {}", daemon.stderr());
         daemon
     }
 }

@@ -1,31 +1,31 @@
-//! The internet as a lab: a core that routes between networks, with public machines and routers of all kinds on them.
+//! A simulated internet: a core that routes between networks with public machines and routers of all kinds.
 //!
 //! ```text
 //!  machine ─ eth0 ══ lan │router│ wan ══ 11.10.0.0/16 ┐
-//!  machine ─ eth0 ══ lan │router│ wan ══ 12.10.0.0/16 ┼ core: routes, and drops what has come too far
+//!  machine ─ eth0 ══ lan │router│ wan ══ 12.10.0.0/16 ┼ core: routes, and drops packets with a low TTL
 //!                  machine ─ eth0 ══════ 21.10.0.0/16 ┘
 //! ```
 //!
-//! Every public machine and every router is on a network of its own, in another /8: whoever counts observers by their
-//! prefixes finds as many as there are machines. The addresses are such as real hosts have, because programs treat the
-//! ranges for documentation and private use in their own ways; nothing of it leaves the namespaces.
+//! Each public machine and each router has its own network in a different /8, so that nodes count them as independent
+//! observers. The addresses look like those of real hosts, because programs treat documentation and private ranges
+//! specially. No traffic leaves the namespaces.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::ground::{Ground, Namespace};
+use crate::preconditions::{Ground, Namespace};
 use crate::segment::{Segment, Subnet4, Subnet6};
-use crate::{Conduct, Machine, Plan, Router, Underlay};
+use crate::{LinkConditions, Machine, Plan, Router, Underlay};
 
-/// First octets of networks: allocated ranges that hardly anything on the real internet announces.
+/// First octets of the networks: allocated ranges that are hardly announced on the real internet.
 const FIRST_OCTETS: [u8; 10] = [11, 12, 21, 22, 26, 28, 29, 30, 33, 55];
 
-/// The core is one namespace that counts as so many routers: real paths are long, so an opener with a low TTL that
-/// passes the sender's own NATs must not arrive at the receiver's.
+/// The number of hops for which the core counts, although it is a single namespace. Real paths are long, so a datagram
+/// with a low TTL that passes the sender's NATs must not reach the receiver's.
 const CORE_HOPS: u8 = 4;
 
-/// A core without networks.
+/// A simulated internet.
 pub struct Internet {
     core: Arc<Namespace>,
     networks: AtomicU32,
@@ -33,15 +33,15 @@ pub struct Internet {
 }
 
 impl Internet {
-    /// An internet without machines.
+    /// Creates an internet without machines.
     ///
     /// # Panics
-    /// When not root, or when the kernel refuses.
+    /// If not run as root, or if the kernel rejects the setup.
     #[must_use]
     pub fn new() -> Self {
         let core = Arc::new(Namespace::new(&Ground::new(), "-core"));
         core.forward();
-        // A forwarded packet's TTL is one less already when it comes by here.
+        // The kernel has already decremented the TTL in this hook.
         core.nft(&format!(
             "table inet core {{
                 set dead4 {{ type ipv4_addr . ipv4_addr; }}
@@ -58,20 +58,20 @@ impl Internet {
         Self { core, networks: AtomicU32::new(0), routers: Arc::default() }
     }
 
-    /// A machine with a public IPv4 address.
+    /// Adds a machine with a public IPv4 address.
     #[must_use]
     pub fn public(&self, name: &str) -> Machine {
         self.public_on(name, Underlay::V4, None)
     }
 
-    /// A machine with public addresses of the given families, on a cable with properties if there are any.
+    /// Adds a machine with public addresses of the given IP versions, and optionally with link conditions.
     #[must_use]
-    pub fn public_on(&self, name: &str, underlay: Underlay, conduct: Option<&Conduct>) -> Machine {
+    pub fn public_on(&self, name: &str, underlay: Underlay, conduct: Option<&LinkConditions>) -> Machine {
         let network = self.network();
-        Machine::new(name, (&network, network.new_host(), underlay), conduct)
+        Machine::new(name, &network, network.new_host(), underlay, conduct)
     }
 
-    /// Public machines of which only those next to each other in the list reach each other.
+    /// Adds public machines that can only reach their neighbours in the list.
     #[must_use]
     pub fn line<const N: usize>(&self, names: [&str; N]) -> [Machine; N] {
         let line = names.map(|name| self.public(name));
@@ -83,13 +83,13 @@ impl Internet {
         line
     }
 
-    /// A router on a network of its own.
+    /// Adds a router on a separate network.
     #[must_use]
     pub fn home(&self, plan: impl Into<Plan>) -> Router {
         Router::new(&self.network(), &plan.into(), &self.routers)
     }
 
-    /// From now on nothing that one of the two sends to the other arrives, and nobody is told.
+    /// Silently drops all traffic between two endpoints.
     pub fn cut(&self, one: &impl Public, other: &impl Public) {
         self.change("add", one, other);
     }
@@ -99,8 +99,8 @@ impl Internet {
         self.change("delete", one, other);
     }
 
-    /// From now on no network that there is takes packets of more than `mtu` bytes from the core, which says so to nobody: what may
-    /// be fragmented is, the rest is lost.
+    /// Reduces the MTU of all current networks without ICMP errors from the core. Packets that may be fragmented are
+    /// fragmented, and all other packets above `mtu` bytes are lost.
     pub fn narrow(&self, mtu: u16) {
         let networks = 1..=self.networks.load(Ordering::Relaxed);
         self.core.ip(&networks.map(|n| format!("link set net{n} mtu {mtu}\n")).collect::<String>());
@@ -144,9 +144,9 @@ impl Default for Internet {
     }
 }
 
-/// What has addresses that the core routes to.
+/// An endpoint with addresses that the core routes to.
 pub trait Public {
-    /// These addresses, at present.
+    /// The current addresses.
     fn public_addresses(&self) -> Vec<IpAddr>;
 }
 

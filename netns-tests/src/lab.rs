@@ -1,38 +1,38 @@
-//! The plain lab: a switch with two subnets and a router between them, all in a namespace of their own.
+//! The simple lab: a switch with two subnets and a router between them, in a separate namespace.
 //!
-//! Machines start in the first subnet, 192.0.2.0/24 and 2001:db8::/64; [`Machine::roam`] moves one to the second,
-//! 198.51.100.0/24 and 2001:db8:1::/64. Nothing is filtered or translated: see [`crate::Internet`] for that.
+//! Machines start in the first subnet, 192.0.2.0/24 and 2001:db8::/64. [`Machine::roam`] moves a machine to the second,
+//! 198.51.100.0/24 and 2001:db8:1::/64. There is no filter and no NAT; for those, see [`crate::Internet`].
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::Machine;
-use crate::ground::{Ground, Namespace};
+use crate::preconditions::{Ground, Namespace};
 use crate::segment::{Segment, Subnet4, Subnet6};
 
-/// Which families a machine has an underlay address of.
+/// The IP versions of a machine's underlay addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Underlay {
     /// IPv4 and IPv6.
     Dual,
-    /// IPv4 alone.
+    /// Only IPv4.
     V4,
-    /// IPv6 alone.
+    /// Only IPv6.
     V6,
 }
 
-/// A switch to plug machines into.
+/// A simple lab.
 pub struct Lab {
     subnets: [Arc<Segment>; 2],
     machines: AtomicU32,
 }
 
 impl Lab {
-    /// A lab without machines.
+    /// Creates a lab without machines.
     ///
     /// # Panics
-    /// When not root, or when the kernel refuses.
+    /// If not run as root, or if the kernel rejects the setup.
     #[must_use]
     pub fn new() -> Self {
         let switch = Arc::new(Namespace::new(&Ground::new(), "switch"));
@@ -45,21 +45,21 @@ impl Lab {
         Self { subnets: [subnet([192, 0, 2], 0), subnet([198, 51, 100], 1)], machines: AtomicU32::new(0) }
     }
 
-    /// A machine with IPv4 and IPv6.
+    /// Adds a machine with IPv4 and IPv6.
     #[must_use]
     pub fn machine(&self, name: &str) -> Machine {
         self.machine_on(name, Underlay::Dual)
     }
 
-    /// A machine with the given families only.
+    /// Adds a machine with the given IP versions.
     #[must_use]
     pub fn machine_on(&self, name: &str, underlay: Underlay) -> Machine {
         let [here, there] = &self.subnets;
-        Machine::new(name, (here, self.number(), underlay), None).roaming_to(Arc::clone(there))
+        Machine::new(name, here, self.number(), underlay, None).roaming_to(Arc::clone(there))
     }
 
-    /// Two machines with IPv4 and one cable between them, for measurements: nothing else is on the way, and all that is measured
-    /// goes by the same family.
+    /// Adds two IPv4 machines that are connected by one cable, for measurements: there is nothing else on the path, and
+    /// all measurements use the same IP version.
     #[must_use]
     pub fn crossover(&self, names: [&str; 2]) -> [Machine; 2] {
         Machine::crossover(names, &self.subnets[0], || self.number())

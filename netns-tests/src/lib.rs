@@ -1,22 +1,21 @@
-//! The lab: the real `hopmesh` binary on machines made of network namespaces.
+//! Runs the real `hopmesh` binary on machines made of network namespaces.
 //!
-//! A [`Lab`] is a switch with two subnets and a router; an [`Internet`] routes between networks, on which there are
-//! [`Router`]s of every [`NatKind`]. A [`Machine`] is a namespace plugged into one of them, with its own state
-//! directory, on which the binary, `ping`, `iperf3` and sockets of the test itself run.
-//! Everything a lab makes is removed when it is dropped, also after a panic; processes die with the test.
+//! A [`Lab`] is a switch with two subnets and a router. An [`Internet`] routes between networks with [`Router`]s of
+//! every [`NatKind`]. A [`Machine`] is a namespace in one of them, with its own state directory. It runs the binary,
+//! `ping`, `iperf3` and the sockets of the test itself. Dropping a lab removes everything that it created, even after a
+//! panic, and all processes end with the test.
 //!
-//! A failed expectation of the lab itself panics with a sentence: there is nobody to hand an error to but the
-//! reader of the test's output. When a test panics, each machine prints the logs of its daemons.
+//! If the lab itself fails, it panics with a sentence for the reader of the test's output. When a test panics, each
+//! machine prints the logs of its daemons.
 //!
-//! Must never: touch the machine's own network namespace, signal a process that it did not start.
+//! Must never: change the host's own network namespace, or signal a process that it did not start.
 
 mod binary;
 mod booted;
 mod capture;
-mod dice;
 mod fault;
+mod flood;
 mod frame;
-mod ground;
 mod guest;
 mod igd;
 mod internet;
@@ -34,9 +33,12 @@ mod own_disk;
 mod own_etc;
 mod path;
 mod ping;
+mod preconditions;
 mod process;
+mod python;
 mod refusal;
 mod resolver;
+mod rng;
 mod router;
 mod segment;
 mod traffic;
@@ -47,8 +49,8 @@ use std::time::{Duration, Instant};
 pub use binary::hopmesh;
 pub use booted::{Booted, debian};
 pub use capture::{Capture, captured_udp};
-pub use dice::Dice;
 pub use fault::{as_nobody, with_mount};
+pub use flood::Flood;
 pub use guest::Guest;
 pub use igd::Asked;
 pub use internet::{Internet, Public};
@@ -67,24 +69,35 @@ pub use own_etc::OwnEtc;
 pub use path::{PathKind, await_path, path_kind};
 pub use ping::{Ping, ping, resumed_after_s, stop_ping};
 pub use process::{Done, Process};
+pub use python::python;
 pub use refusal::refused;
 pub use resolver::RESOLVER;
+pub use rng::Rng;
 pub use router::{Ipv6, Plan, Router};
 pub use traffic::{hashed_transfer, iperf_server, iperf_tcp, iperf_udp, receives};
-pub use wire::{Conduct, Mischief, Tally, Wire};
+pub use wire::{Fault, LinkConditions, Tally, Wire};
 
-/// How often a condition outside this process is looked at again.
+/// Polling interval for conditions outside this process.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
-/// Asks `look` until it gives something, and returns it.
+/// Reports that a test cannot run because this machine lacks a tool. In CI, this is a failure.
 ///
 /// # Panics
-/// When `patience` is over; the message names `what` was awaited.
-pub fn wait_until<T>(what: &str, patience: Duration, look: impl FnMut() -> Option<T>) -> T {
-    wait_for(patience, look).unwrap_or_else(|| panic!("waited {patience:?} in vain until {what}"))
+/// In CI.
+pub fn not_run(what: &str, why: &str) {
+    assert!(std::env::var_os("CI").is_none(), "{why}");
+    eprintln!("\nNOT RUN, {what}: {why}");
 }
 
-/// Asks `look` until it gives something, and returns it; `None` when `patience` is over.
+/// Calls `look` until it returns a value, and returns that value.
+///
+/// # Panics
+/// If this takes longer than `patience`. The message contains `what`.
+pub fn wait_until<T>(what: &str, patience: Duration, look: impl FnMut() -> Option<T>) -> T {
+    wait_for(patience, look).unwrap_or_else(|| panic!("timed out after {patience:?} waiting until {what}"))
+}
+
+/// Calls `look` until it returns a value, and returns that value, or `None` if this takes longer than `patience`.
 fn wait_for<T>(patience: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
     let start = Instant::now();
     loop {

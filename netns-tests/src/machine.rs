@@ -1,4 +1,4 @@
-//! A machine: a network namespace with an `eth0`, and what is run on it.
+//! A machine: a network namespace with an `eth0`, in which commands run.
 
 use std::cell::RefCell;
 use std::ffi::OsString;
@@ -8,14 +8,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::ground::Namespace;
+use crate::preconditions::Namespace;
 use crate::segment::{Plug, Segment};
-use crate::{Conduct, Done, Process, Router, Underlay, Wire};
+use crate::{Done, LinkConditions, Process, Router, Underlay, Wire};
 
-/// No command of a test runs longer: a gigabyte through a debug build on a busy machine is the slowest.
+/// Timeout for commands. The slowest transfers a gigabyte through a debug build on a busy machine.
 const COMMAND: Duration = Duration::from_secs(180);
 
-/// One machine of a lab. Dropping it ends its daemon and removes it.
+/// A machine in a lab. Dropping it stops its daemon and removes it.
 pub struct Machine {
     pub(crate) name: String,
     pub(crate) folder: PathBuf,
@@ -23,21 +23,28 @@ pub struct Machine {
     pub(crate) daemon: RefCell<Option<Process>>,
     pub(crate) logs: RefCell<String>,
     plug: RefCell<Plug>,
-    /// Where [`Machine::roam`] leads.
+    /// The segment that [`Machine::roam`] moves it to.
     elsewhere: RefCell<Option<Arc<Segment>>>,
     wire: RefCell<Option<Wire>>,
-    // Last: the machine must be gone before its namespace, and that before the lab's folder.
+    // This field is last because fields are dropped in order: the namespace must outlive the machine, and the lab's
+    // folder must outlive the namespace.
     namespace: Namespace,
 }
 
 impl Machine {
-    /// A machine that is host `number` of a segment.
-    pub(crate) fn new(name: &str, at: (&Arc<Segment>, u32, Underlay), conduct: Option<&Conduct>) -> Self {
-        let ground = at.0.namespace.ground();
+    /// Creates a machine with this host number on a segment.
+    pub(crate) fn new(
+        name: &str,
+        segment: &Arc<Segment>,
+        number: u32,
+        underlay: Underlay,
+        conduct: Option<&LinkConditions>,
+    ) -> Self {
+        let ground = segment.namespace.ground();
         let folder = ground.folder.join(name);
         fs::create_dir(&folder).expect("the lab's folder is ours, and machines have different names");
         let namespace = Namespace::new(ground, name);
-        let (plug, wire) = Plug::connect(&namespace, "eth0", at, conduct);
+        let (plug, wire) = Plug::connect(&namespace, "eth0", segment, number, underlay, conduct);
         Self {
             name: name.to_owned(),
             folder,
@@ -56,9 +63,9 @@ impl Machine {
         self
     }
 
-    /// Two machines with IPv4 addresses of a segment, but a cable from `eth0` to `eth0`.
+    /// Two machines with IPv4 addresses of a segment, but with a direct cable between their `eth0` interfaces.
     pub(crate) fn crossover(names: [&str; 2], segment: &Arc<Segment>, number: impl Fn() -> u32) -> [Self; 2] {
-        let pair = names.map(|name| Self::new(name, (segment, number(), Underlay::V4), None));
+        let pair = names.map(|name| Self::new(name, segment, number(), Underlay::V4, None));
         pair[1].ip("link del eth0");
         let far = pair[1].namespace();
         pair[0].ip(&format!("link del eth0\nlink add eth0 type veth peer name eth0 netns {far}"));
@@ -68,115 +75,115 @@ impl Machine {
         pair
     }
 
-    /// The name given in the lab, which is also the node name that [`Machine::up`] and [`Machine::join`] ask for.
+    /// The name in the lab, which [`Machine::up`] and [`Machine::join`] also request as node name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The network namespace.
+    /// The name of the network namespace.
     #[must_use]
     pub fn namespace(&self) -> &str {
         self.namespace.name()
     }
 
-    /// A folder of this machine alone, removed with the lab.
+    /// A folder for this machine, which is removed with the lab.
     #[must_use]
     pub fn folder(&self) -> &PathBuf {
         &self.folder
     }
 
-    /// The present IPv4 address of `eth0`, if the machine has one.
+    /// The current IPv4 address of `eth0`, if there is one.
     #[must_use]
     pub fn underlay4(&self) -> Option<Ipv4Addr> {
         self.plug.borrow().v4()
     }
 
-    /// The present IPv6 address of `eth0`, if the machine has one.
+    /// The current IPv6 address of `eth0`, if there is one.
     #[must_use]
     pub fn underlay6(&self) -> Option<Ipv6Addr> {
         self.plug.borrow().v6()
     }
 
-    /// The present addresses of `eth0`, IPv4 first.
+    /// The current addresses of `eth0`, IPv4 first.
     #[must_use]
     pub fn underlay(&self) -> Vec<IpAddr> {
         let (v4, v6) = (self.underlay4().map(IpAddr::from), self.underlay6().map(IpAddr::from));
         v4.into_iter().chain(v6).collect()
     }
 
-    /// The wire of its cable, if that has any properties.
+    /// Calls `ask` with the wire that applies this machine's link conditions.
     ///
     /// # Panics
-    /// When the cable is a plain one.
+    /// If the machine has no link conditions.
     pub fn on_wire<T>(&self, ask: impl FnOnce(&Wire) -> T) -> T {
         ask(self.wire.borrow().as_ref().expect("this machine was plugged in by a wire"))
     }
 
-    /// Moves the machine of a plain lab to the other subnet: its addresses and default routes are replaced.
+    /// Moves a machine of a simple lab to the other subnet, which replaces its addresses and default routes.
     ///
     /// # Panics
-    /// When the lab has no other subnet.
+    /// If the lab has no other subnet.
     pub fn roam(&self) {
         let mut plug = self.plug.borrow_mut();
         let mut there = self.elsewhere.borrow_mut();
-        let there = there.as_mut().expect("only machines of a plain lab roam: carry the others to a router");
+        let there = there.as_mut().expect("only machines of a plain lab can roam: move others to a router");
         std::mem::swap(&mut plug.segment, there);
         plug.address(&self.namespace, "eth0");
     }
 
-    /// Carries the machine behind another router: another `eth0`, other addresses, by a plain cable.
+    /// Moves the machine behind another router. It gets a new `eth0` with new addresses, without link conditions.
     pub fn carry_to(&self, router: &Router) {
         self.ip("link del eth0");
         self.wire.replace(None);
         let lan = router.lan();
-        let at = (lan, lan.new_host(), router.underlay());
-        self.plug.replace(Plug::connect(&self.namespace, "eth0", at, None).0);
+        self.plug
+            .replace(Plug::connect(&self.namespace, "eth0", lan, lan.new_host(), router.underlay(), None).0);
     }
 
-    /// Pulls the cable, so that neither end notices: the carrier stays.
+    /// Interrupts the connection without changing the carrier, so that neither end notices.
     pub fn unplug(&self) {
         self.plug.borrow().pull();
     }
 
-    /// Puts the cable back.
+    /// Restores the connection.
     pub fn plug(&self) {
         self.plug.borrow().put();
     }
 
-    /// Takes the interface down for so long, and brings it up as it was.
+    /// Disables the interface for the duration `down`, then restores it.
     pub fn flap(&self, down: Duration) {
         self.ip("link set eth0 down");
         std::thread::sleep(down);
-        // The kernel has forgotten the routes.
+        // The kernel has removed the routes.
         self.plug.borrow().address(&self.namespace, "eth0");
     }
 
-    /// Gives the machine other addresses on its segment: the old ones are gone.
+    /// Replaces the addresses of the machine with others on the same segment.
     pub fn readdress(&self) {
         let mut plug = self.plug.borrow_mut();
         plug.number = plug.segment.new_host();
         plug.address(&self.namespace, "eth0");
     }
 
-    /// The router of the present subnet.
+    /// The router of the current subnet.
     #[must_use]
     pub fn router(&self) -> IpAddr {
         self.plug.borrow().router()
     }
 
-    /// Runs lines of `ip` commands here.
+    /// Runs several `ip` commands in the namespace.
     pub fn ip(&self, lines: &str) {
         self.namespace.ip(lines);
     }
 
-    /// Starts a command here.
+    /// Starts a command in the namespace.
     #[must_use]
     pub fn start(&self, words: &[&str]) -> Process {
         self.start_words(&words.iter().map(Into::into).collect::<Vec<_>>(), None)
     }
 
-    /// Runs a command here to its end.
+    /// Runs a command in the namespace and waits for its end.
     #[must_use]
     pub fn run(&self, words: &[&str]) -> Done {
         self.start(words).done(COMMAND)
@@ -187,10 +194,10 @@ impl Machine {
         Process::start(&[&enter, words].concat(), input)
     }
 
-    /// Runs `work` in a thread of this process that is in the machine's namespace; a socket made there stays there.
+    /// Runs `work` in a thread that has entered the machine's namespace. Sockets that it opens remain there.
     ///
     /// # Panics
-    /// When the namespace cannot be entered, or `work` panics.
+    /// If the namespace cannot be entered, or if `work` panics.
     pub fn enter<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         self.namespace.enter(work)
     }
@@ -198,9 +205,10 @@ impl Machine {
 
 impl Drop for Machine {
     fn drop(&mut self) {
+        let drops = if std::thread::panicking() { self.drops() } else { String::new() };
         self.bury();
         if std::thread::panicking() {
-            eprintln!("==== {} ====\n{}", self.name, self.logs.borrow());
+            eprintln!("==== {} ====\n{}{drops}", self.name, self.logs.borrow());
         }
     }
 }

@@ -1,47 +1,48 @@
-//! An own Mainline DHT in the lab, which stands for the internet's: twenty nodes, each public and on a network of its
-//! own, of two implementations that know nothing of each other.
+//! A Mainline DHT inside the lab, in place of the one on the internet: twenty nodes of two independent implementations,
+//! each with a public address in a separate network.
 //!
-//! libtorrent's nodes are entered by libtorrent's alone: the crate that `hopmesh dht-node` rests on answers only
-//! transaction ids of four bytes, and libtorrent's have two. Questions the other way are answered, so that whoever
-//! enters by a node of ours comes to both.
+//! libtorrent nodes can bootstrap only from other libtorrent nodes, because the crate behind `hopmesh dht-node` answers
+//! only four-byte transaction IDs, and libtorrent uses two bytes. Queries in the other direction are answered, so a
+//! client that bootstraps from one of our nodes reaches both.
 
 use std::path::Path;
 use std::time::Duration;
 
 use crate::{Internet, Machine, Process};
 
-/// Nodes of each kind, twenty in all: as many as the closest set of a lookup, so that each value is on most of them.
+/// Number of nodes of each kind: twenty in total, the size of the closest set of a lookup, so that most nodes store
+/// each value.
 const OURS: usize = 12;
 const LIBTORRENTS: usize = 8;
-/// By so many nodes of a kind one enters.
+/// Number of bootstrap nodes of each kind.
 const ENTRIES: usize = 3;
-/// A node of libtorrent's serves when it knows so many others.
+/// A libtorrent node is ready when it knows this many others.
 const KNOWN: usize = (LIBTORRENTS - 1) / 2;
-/// The port of BitTorrent's DHT.
+/// The port of the Mainline DHT.
 const PORT: u16 = 6881;
-/// For whatever a busy machine takes to start twenty programs.
+/// Timeout until twenty programs have started on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Whose program a node is.
+/// The implementation of a DHT node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Implementation {
     /// `hopmesh dht-node`.
     Ours,
-    /// libtorrent, in a Python of the system (Debian: python3-libtorrent).
+    /// libtorrent, with Debian's Python (package python3-libtorrent).
     Libtorrent,
 }
 
-/// A DHT. Dropping it ends all of its nodes.
+/// A DHT. Dropping it stops all nodes.
 pub struct Mainline {
     ours: Vec<(Machine, Process)>,
     libtorrents: Vec<(Machine, Process)>,
 }
 
 impl Internet {
-    /// A DHT of twenty nodes on this internet; it is whole when this returns.
+    /// Starts a DHT of twenty nodes on this internet, and returns when it is complete.
     ///
     /// # Panics
-    /// When a node does not come up, or libtorrent's do not find each other.
+    /// If a node does not start, or if the libtorrent nodes do not find each other.
     #[must_use]
     pub fn mainline(&self) -> Mainline {
         let machines: Vec<Machine> =
@@ -69,7 +70,7 @@ impl Internet {
 }
 
 impl Mainline {
-    /// Nodes to enter by, as `dht.bootstrap` wants them; all of one kind.
+    /// Bootstrap nodes of one implementation, for the configuration key `dht.bootstrap`.
     #[must_use]
     pub fn entries(&self, of: Implementation) -> Vec<String> {
         entries(match of {
@@ -78,7 +79,7 @@ impl Mainline {
         })
     }
 
-    /// How many nodes there are.
+    /// Number of nodes.
     #[must_use]
     pub fn nodes(&self) -> usize {
         self.ours.len() + self.libtorrents.len()
@@ -103,19 +104,19 @@ fn dht_node(machine: &Machine, entries: &[String]) -> Process {
 fn libtorrent(machine: &Machine, own: usize, all: &[String]) -> Process {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("dht_node.py");
     let script = script.to_str().expect("a plain path");
-    // The Python of Debian, for which the package is; there may be another one before it in the PATH.
+    // Use Debian's Python, which has the package. PATH may contain another one.
     let mut words = vec!["/usr/bin/python3", script, &all[own]];
     let others = all.iter().enumerate().filter(|(number, _)| *number != own);
     words.extend(others.map(|(_, listen)| listen.as_str()));
     machine.start(&words)
 }
 
-/// The count in a line of a node of libtorrent's.
+/// The number of known nodes in a line that a libtorrent node prints.
 fn known(line: &str) -> Option<usize> {
     line.strip_prefix("knows ")?.parse().ok()
 }
 
 fn said(process: &Process, enough: impl Fn(&str) -> bool) {
     let found = process.wait_stdout(PATIENCE, |text| enough(text).then_some(()));
-    assert!(found.is_some(), "{} does not serve: {}{}", process.what(), process.stdout(), process.stderr());
+    assert!(found.is_some(), "{} did not start: {}{}", process.what(), process.stdout(), process.stderr());
 }

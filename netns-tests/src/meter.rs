@@ -1,24 +1,24 @@
-//! What a process costs, from /proc (proc_pid_stat(5), proc_pid_status(5)).
+//! Resource usage of a process, from /proc (proc_pid_stat(5), proc_pid_status(5)).
 
 use std::fs::{read_dir, read_to_string};
 
-/// User and system time that a process has used, in seconds; 0 when it is gone.
+/// User and system time that a process has used, in seconds; 0 if it has ended.
 #[must_use]
 pub fn cpu_seconds(pid: u32) -> f64 {
     let stat = read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat_ticks(&stat, 2) / rustix::param::clock_ticks_per_second() as f64
 }
 
-/// The sum of the first so many of utime, stime, cutime and cstime in the text of `/proc/PID/stat`.
+/// The sum of the first `fields` values of utime, stime, cutime and cstime in the text of `/proc/PID/stat`.
 #[must_use]
 pub fn stat_ticks(stat: &str, fields: usize) -> f64 {
-    // The second field is the name in brackets, which may hold blanks; utime is field 14.
+    // The second field is the name in parentheses, which may contain spaces. utime is field 14.
     let after_name = stat.rsplit(')').next().unwrap_or_default();
     after_name.split_whitespace().skip(11).take(fields).filter_map(|n| n.parse::<f64>().ok()).sum()
 }
 
-/// User and system time of all threads that a process has now, in seconds, from the scheduler: exact where [`cpu_seconds`]
-/// counts ticks. 0 when it is gone.
+/// User and system time of all current threads of a process, in seconds. It comes from the scheduler and is exact,
+/// whereas [`cpu_seconds`] counts clock ticks. 0 if the process has ended.
 #[must_use]
 pub fn cpu_seconds_exact(pid: u32) -> f64 {
     let Ok(threads) = read_dir(format!("/proc/{pid}/task")) else { return 0.0 };
@@ -28,13 +28,13 @@ pub fn cpu_seconds_exact(pid: u32) -> f64 {
     threads.filter_map(|thread| ran_ns(thread.ok()?.path())).sum::<f64>() / 1e9
 }
 
-/// Memory that a process has resident, in KiB; 0 when it is gone.
+/// Resident memory of a process in KiB; 0 if it has ended.
 #[must_use]
 pub fn rss_kib(pid: u32) -> u64 {
     status_kib(pid, "VmRSS:")
 }
 
-/// The most memory that a process has ever had resident, in KiB; 0 when it is gone.
+/// Highest resident memory of a process so far in KiB; 0 if it has ended.
 #[must_use]
 pub fn peak_rss_kib(pid: u32) -> u64 {
     status_kib(pid, "VmHWM:")
@@ -46,10 +46,10 @@ fn status_kib(pid: u32, field: &str) -> u64 {
     line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0)
 }
 
-/// The middle value; of an even number of values the mean of the two in the middle.
+/// The median. For an even number of values, the mean of the two middle values.
 ///
 /// # Panics
-/// When there is no value.
+/// If there are no values.
 #[must_use]
 pub fn median(values: &[f64]) -> f64 {
     assert!(!values.is_empty(), "nothing was measured");
@@ -59,10 +59,10 @@ pub fn median(values: &[f64]) -> f64 {
     if sorted.len() % 2 == 1 { sorted[middle] } else { f64::midpoint(sorted[middle - 1], sorted[middle]) }
 }
 
-/// The value that so large a `share` of the values, from 0 to 1, does not exceed: one of them, none between.
+/// The smallest value that is not exceeded by a `share` of the values, from 0 to 1. There is no interpolation.
 ///
 /// # Panics
-/// When there is no value.
+/// If there are no values.
 #[must_use]
 pub fn quantile(values: &[f64], share: f64) -> f64 {
     assert!(!values.is_empty(), "nothing was measured");

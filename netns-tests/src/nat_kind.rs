@@ -1,54 +1,55 @@
-//! The kinds of router, each a file of nftables rules in `rules/`.
+//! The kinds of routers, each defined by a file of nftables rules in `rules/`.
 //!
-//! In the files `$W` stands for the router's WAN address, `$L` for the prefix of its LAN, `$SEQUENCE` for the ports of
-//! a sequential NAT, and `300s` for how long an idle mapping lives.
+//! In these files, `$W` is the router's WAN address, `$L` the prefix of its LAN, `$SEQUENCE` the port list of a
+//! sequential NAT, and `300s` the lifetime of idle mappings.
 
 use std::net::Ipv4Addr;
 
-/// What a router does to IPv4, named after what it does to UDP: (mapping / filtering, RFC 4787), ports.
+/// How a router treats IPv4, named after its treatment of UDP: (mapping / filtering) in the terms of RFC 4787, and
+/// ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NatKind {
-    /// Only routes: machines behind it have public addresses.
+    /// Only routes. Machines behind it have public addresses.
     Open,
-    /// As `Open`, but lets in only what answers (– / address-and-port-dependent).
+    /// Like `Open`, but admits only replies (– / address-and-port-dependent).
     Firewall,
     /// (endpoint-independent / endpoint-independent), ports preserved.
     FullCone,
-    /// As `FullCone`, ports translated.
+    /// Like `FullCone`, with translated ports.
     FullConeX,
-    /// As `FullCone`, and machines behind it reach each other by their mappings.
+    /// Like `FullCone`, with hairpinning: machines behind it can reach each other through their mappings.
     FullConeHairpin,
     /// (endpoint-independent / address-dependent), ports preserved.
     AddrRestricted,
-    /// As `AddrRestricted`, ports translated.
+    /// Like `AddrRestricted`, with translated ports.
     AddrRestrictedX,
     /// (endpoint-independent / address-and-port-dependent), ports preserved.
     PortRestricted,
-    /// As `PortRestricted`, ports translated.
+    /// Like `PortRestricted`, with translated ports.
     PortRestrictedX,
-    /// As `PortRestricted`, and machines behind it reach each other by their mappings.
+    /// Like `PortRestricted`, with hairpinning.
     PortRestrictedHairpin,
-    /// A Linux host that masquerades, with an open INPUT chain: `PortRestricted` until a stranger knocks, whose packet
-    /// then owns the port, so that what is sent to that stranger leaves from another one.
+    /// A Linux host with masquerading and an open INPUT chain. It behaves like `PortRestricted` until an unsolicited
+    /// packet arrives. That packet then occupies the port, so that traffic to its sender leaves from another port.
     LinuxOpenInput,
-    /// (address-and-port-dependent / address-and-port-dependent), each mapping one port above the last.
+    /// (address-and-port-dependent / address-and-port-dependent), each mapping uses the port after the previous one.
     SymSeq,
     /// (address-and-port-dependent / address-and-port-dependent), random ports.
     SymRandom,
-    /// As `SymRandom`, but in 512 ports, as a carrier's NAT gives a customer.
+    /// Like `SymRandom`, but with a block of 512 ports, as carrier-grade NATs assign to one customer.
     SymBlock512,
-    /// As `SymBlock512`, with 2048 ports.
+    /// Like `SymBlock512`, with 2048 ports.
     SymBlock2048,
     /// (address-dependent / address-dependent), ports translated.
     SymAddr,
     /// (address-and-port-dependent / endpoint-independent), random ports.
     SymEif,
-    /// As `PortRestricted`, but nothing passes except UDP to port 53 and TCP to ports 80 and 443.
+    /// Like `PortRestricted`, but only UDP to port 53 and TCP to ports 80 and 443 can leave.
     UdpBlocked,
 }
 
 impl NatKind {
-    /// All of them.
+    /// All kinds.
     pub const ALL: [Self; 18] = [
         Self::Open,
         Self::Firewall,
@@ -70,19 +71,19 @@ impl NatKind {
         Self::UdpBlocked,
     ];
 
-    /// The name of its file of rules, which is also the one in tables.
+    /// The name of its rules file, which is also used in tables.
     #[must_use]
     pub fn name(self) -> &'static str {
         self.file().0
     }
 
-    /// Does it put its own address into packets?
+    /// Whether it translates addresses.
     #[must_use]
     pub fn translates(self) -> bool {
         !matches!(self, Self::Open | Self::Firewall)
     }
 
-    /// The rules of a router with that WAN address and that LAN, whose idle mappings live `lifetime_s`.
+    /// The rules for a router with this WAN address and LAN, whose idle mappings live for `lifetime_s` seconds.
     pub(crate) fn rules(self, wan: Ipv4Addr, lan: &str, lifetime_s: u32) -> String {
         let sequence: Vec<String> = (0..SEQUENCE).map(|n| format!("{n} : {}", SEQUENCE_FIRST + n)).collect();
         self.file()
@@ -122,10 +123,10 @@ impl NatKind {
     }
 }
 
-/// The ports of a sequential NAT, from [`SEQUENCE_FIRST`] on. They are listed one by one because nft hands `numgen …
-/// offset` to NAT in the host's byte order: it would step by 256.
+/// Number of ports of a sequential NAT, starting at [`SEQUENCE_FIRST`]. The rules list each port, because nft passes
+/// the result of `numgen … offset` to NAT in host byte order, so that consecutive ports would differ by 256.
 const SEQUENCE: u32 = 4096;
 const SEQUENCE_FIRST: u32 = 20_000;
 
-/// The rules of a home's router for IPv6.
+/// The IPv6 rules of a home router.
 pub(crate) const IPV6_FIREWALL: &str = include_str!("../rules/ipv6_firewall.nft");

@@ -1,4 +1,4 @@
-//! `hopmesh` on a machine: the command line as a person or a script uses it.
+//! Runs `hopmesh` on a machine through its command line, as users and scripts do.
 
 use std::ffi::OsString;
 use std::fs;
@@ -11,34 +11,34 @@ use serde_json::Value;
 
 use crate::{Done, Internet, Lab, Machine, Process, hopmesh};
 
-/// No answer of the program may take longer than this: it is the patience of the tests, not a promise.
+/// Timeout of the tests for any answer of the program. It is not a guarantee of the program.
 pub const DEADLINE: Duration = Duration::from_secs(30);
 
-/// What `up` or `join` said when the node was up.
+/// The line that `up` or `join` prints when the node is up.
 #[derive(Debug, Clone)]
 pub struct Up {
     /// The first IPv4 mesh address.
     pub v4: Ipv4Addr,
     /// The first IPv6 mesh address.
     pub v6: Ipv6Addr,
-    /// Node id.
+    /// The node ID.
     pub id: String,
-    /// Node name.
+    /// The node name.
     pub name: String,
-    /// Network id.
+    /// The network ID.
     pub network: String,
-    /// Name of the mesh interface.
+    /// The name of the mesh interface.
     pub interface: String,
-    /// UDP port.
+    /// The UDP port.
     pub port: u16,
-    /// The invite of a new network.
+    /// The invite, if the network was just created.
     pub invite: Option<String>,
-    /// The whole line.
+    /// The complete line as JSON.
     pub json: Value,
 }
 
 impl Up {
-    /// Reads the line that `up` and `join` print when the node is up; `None` when it is another line.
+    /// Parses the line that `up` and `join` print when the node is up. Returns `None` for other lines.
     #[must_use]
     pub fn parse(line: &str) -> Option<Self> {
         Self::read(serde_json::from_str(line).ok()?)
@@ -62,7 +62,7 @@ impl Up {
         })
     }
 
-    /// Both mesh addresses.
+    /// The IPv4 and the IPv6 mesh address.
     #[must_use]
     pub fn addresses(&self) -> [IpAddr; 2] {
         [self.v4.into(), self.v6.into()]
@@ -70,7 +70,7 @@ impl Up {
 }
 
 impl Lab {
-    /// Machines a and b, one network by one invite, which reach each other in both families.
+    /// Creates the machines a and b in one network, and waits until they can ping each other over IPv4 and IPv6.
     #[must_use]
     pub fn pair(&self) -> (Machine, Up, Machine, Up) {
         let (a, b) = (self.machine("a"), self.machine("b"));
@@ -83,54 +83,58 @@ impl Lab {
 }
 
 impl Internet {
-    /// Public machines that are nodes of one network: the first is its founder and can invite.
+    /// Creates public machines whose nodes form one network and can ping each other. The first is the founder and can
+    /// invite. They accept TCP on port 443, the only port that networks without UDP permit.
     #[must_use]
     pub fn anchors<const N: usize>(&self, names: [&str; N]) -> [Machine; N] {
         let machines = names.map(|name| self.public(name));
         for (i, machine) in machines.iter().enumerate() {
+            machine.configure("[stream]\nlisten = 443\n");
             if i == 0 {
-                machine.up()
-            } else {
-                machine.join(&machines[0].invite(&[]))
-            };
+                machine.up();
+                continue;
+            }
+            let joined = machine.join(&machines[0].invite(&[]));
+            machines[..i].iter().for_each(|earlier| earlier.await_ping(joined.v4.into(), DEADLINE));
         }
         machines
     }
 }
 
 impl Machine {
-    /// The state directory of its node.
+    /// The state directory of the node.
     #[must_use]
     pub fn state_dir(&self) -> PathBuf {
         self.folder.join("state")
     }
 
-    /// Gives its daemons a configuration file from now on. They leave the resolver of the real machine alone, which all
-    /// namespaces share.
+    /// Sets the configuration file for daemons that start later. They do not change the host's resolver settings, which
+    /// all namespaces share.
     ///
     /// # Panics
-    /// When it cannot be written.
+    /// If the file cannot be written.
     pub fn configure(&self, toml: &str) {
         let dns = if toml.contains("[dns]") { "" } else { "\n[dns]\n" };
         self.configure_resolver(&format!("{toml}{dns}").replace("[dns]\n", "[dns]\nhost = 'off'\n"));
     }
 
-    /// As [`Machine::configure`] for daemons that are started where `/etc` and `/run` are their own.
+    /// Like [`Machine::configure`], but for daemons that have their own `/etc` and `/run`, so they may change the
+    /// resolver settings.
     ///
     /// # Panics
-    /// When it cannot be written.
+    /// If the file cannot be written.
     pub fn configure_resolver(&self, toml: &str) {
         let path = self.folder.join("hopmesh.toml");
         fs::write(&path, toml).expect("the folder is ours");
         *self.config.borrow_mut() = Some(path);
     }
 
-    /// Forgets everything a node kept here.
+    /// Deletes the state of the node.
     pub fn wipe(&self) {
         let _never_existed = fs::remove_dir_all(self.state_dir());
     }
 
-    /// Starts `hopmesh` with `args` under `wrap`, a command that runs its arguments, or nothing.
+    /// Starts `hopmesh` with `args`. `wrap` is a command that runs its arguments, or empty.
     #[must_use]
     pub fn launch(&self, wrap: &[&str], args: &[&str], input: Option<&[u8]>) -> Process {
         let mut words: Vec<OsString> = wrap.iter().map(Into::into).collect();
@@ -138,10 +142,26 @@ impl Machine {
         self.start_words(&words, input)
     }
 
-    /// Starts `hopmesh` with `args` on another state directory than the machine's own.
+    /// Starts `hopmesh` with `args` and another state directory.
     #[must_use]
     pub fn launch_at(&self, state_dir: &Path, args: &[&str]) -> Process {
         self.start_words(&self.words(state_dir.into(), args), None)
+    }
+
+    /// Starts `hopmesh` with `args` for an additional network.
+    #[must_use]
+    pub fn launch_in(&self, network: &str, args: &[&str]) -> Process {
+        self.launch_at(&self.folder.join(network), &[&["--network", network], args].concat())
+    }
+
+    /// Runs `up` or `join` for an additional network. The daemon runs until the process is dropped.
+    ///
+    /// # Panics
+    /// If the node does not come up.
+    pub fn run_node_in(&self, network: &str, args: &[&str]) -> (Up, Process) {
+        let run = self.launch_in(network, args);
+        let up = run.wait_stdout(DEADLINE, |text| text.lines().find_map(Up::parse));
+        (up.unwrap_or_else(|| panic!("{}", run.stderr())), run)
     }
 
     fn words(&self, state_dir: OsString, args: &[&str]) -> Vec<OsString> {
@@ -157,60 +177,76 @@ impl Machine {
         words
     }
 
-    /// Runs a command of `hopmesh` to its end, with `--json`.
+    /// The drop counters of the daemon, for the output of a failed test; empty if the daemon does not answer.
+    pub(crate) fn drops(&self) -> String {
+        // The daemon may hang, which must not hide the original failure.
+        let told = self.launch(&["timeout", "2"], &["metrics"], None).done(DEADLINE).stdout;
+        let metrics: Value = serde_json::from_str(&told).unwrap_or_default();
+        let lines = metrics["text"].as_str().unwrap_or_default().lines();
+        let dropped = |line: &&str| line.starts_with("hopmesh_drops_total") && !line.ends_with(" 0");
+        lines.filter(dropped).map(|line| format!("{line}\n")).collect()
+    }
+
+    /// Runs a `hopmesh` command with `--json` and waits for its end.
     #[must_use]
     pub fn hopmesh(&self, args: &[&str]) -> Done {
         self.launch(&[], args, None).done(DEADLINE)
     }
 
-    /// Runs a command that must succeed and reads its JSON.
+    /// Runs a command that must succeed, and returns its JSON output.
     ///
     /// # Panics
-    /// When it fails or does not print JSON.
+    /// If it fails or does not print JSON.
     pub fn json(&self, args: &[&str]) -> Value {
         let text = self.hopmesh(args).ok();
         serde_json::from_str(&text)
             .unwrap_or_else(|error| panic!("{args:?} printed no JSON: {error}\n{text}"))
     }
 
-    /// `status --json`.
+    /// The output of `status --json`.
     #[must_use]
     pub fn status(&self) -> Value {
         self.json(&["status"])
     }
 
-    /// `up`, as the name of the machine; waits until the node is up.
+    /// The output of `peers --all --json`, which includes revoked nodes.
+    #[must_use]
+    pub fn everybody(&self) -> Value {
+        self.json(&["peers", "--all"])
+    }
+
+    /// Runs `up` with the machine's name, and waits until the node is up.
     pub fn up(&self) -> Up {
         self.run_node(&["up", "--node-name", &self.name])
     }
 
-    /// Makes an invite for any machine.
+    /// Creates an invite.
     ///
     /// # Panics
-    /// When there is none in the answer.
+    /// If the output does not contain one.
     #[must_use]
     pub fn invite(&self, args: &[&str]) -> String {
         let answer = self.json(&[&["invite"], args].concat());
         answer["invite"].as_str().expect("`invite --json` has `invite`").to_owned()
     }
 
-    /// `join`, as the name of the machine; waits until the node is up.
+    /// Runs `join` with the machine's name, and waits until the node is up.
     pub fn join(&self, invite: &str) -> Up {
         self.run_node(&["join", invite, "--node-name", &self.name])
     }
 
-    /// Starts a daemon and waits for the line that says it is up.
+    /// Starts a daemon and waits until it reports that it is up.
     ///
     /// # Panics
-    /// When it ends or stays silent.
+    /// If it ends or does not report in time.
     pub fn run_node(&self, args: &[&str]) -> Up {
         self.adopt(self.launch(&[], args, None))
     }
 
-    /// Waits until a daemon that was just started is up, and keeps it as this machine's.
+    /// Waits until a new daemon is up, and makes it the daemon of this machine.
     ///
     /// # Panics
-    /// When it ends or stays silent.
+    /// If it ends or does not report in time.
     pub fn adopt(&self, process: Process) -> Up {
         self.bury();
         let ready = process.wait_stdout(DEADLINE, |text| text.lines().find_map(Up::parse));
@@ -218,50 +254,50 @@ impl Machine {
         *self.daemon.borrow_mut() = Some(process);
         ready.unwrap_or_else(|| {
             self.bury();
-            panic!("{what} did not come up\n{}", self.logs.borrow())
+            panic!("{what} did not start\n{}", self.logs.borrow())
         })
     }
 
-    /// The daemon's process id.
+    /// The process ID of the daemon.
     ///
     /// # Panics
-    /// When none was started.
+    /// If no daemon was started.
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.daemon.borrow().as_ref().expect("a daemon was started here").pid()
     }
 
-    /// Does the daemon run?
+    /// Whether the daemon is running.
     #[must_use]
     pub fn runs(&self) -> bool {
         self.daemon.borrow_mut().as_mut().is_some_and(Process::runs)
     }
 
-    /// Ends the daemon politely and expects that it goes with code 0.
+    /// Stops the daemon with SIGTERM and checks that it exits with code 0.
     ///
     /// # Panics
-    /// When it does not.
+    /// If it does not.
     pub fn stop(&self) -> Done {
         let mut daemon = self.daemon.borrow_mut().take().expect("a daemon was started here");
         daemon.signal(Signal::TERM);
         let done = self.record(daemon.done(DEADLINE));
-        assert_eq!(done.code, Some(0), "{} does not go politely: {done:?}", self.name);
+        assert_eq!(done.code, Some(0), "{} did not stop cleanly: {done:?}", self.name);
         done
     }
 
-    /// Waits for the daemon to end by itself.
+    /// Waits until the daemon ends by itself.
     ///
     /// # Panics
-    /// When it does not.
+    /// If it does not.
     pub fn ended(&self, patience: Duration) -> Done {
         let daemon = self.daemon.borrow_mut().take().expect("a daemon was started here");
         self.record(daemon.done(patience))
     }
 
-    /// Stops the daemon for so long, as a machine that sleeps does; its clocks go on.
+    /// Suspends the daemon for `duration`, like a sleeping machine. Its clocks continue.
     ///
     /// # Panics
-    /// When none was started.
+    /// If no daemon was started.
     pub fn sleep(&self, duration: Duration) {
         let mut daemon = self.daemon.borrow_mut();
         let daemon = daemon.as_mut().expect("a daemon was started here");
@@ -270,10 +306,10 @@ impl Machine {
         daemon.signal(Signal::CONT);
     }
 
-    /// Sends the daemon a signal that does not end it.
+    /// Sends a signal to the daemon that does not end it.
     ///
     /// # Panics
-    /// When none was started.
+    /// If no daemon was started.
     pub fn signal(&self, signal: Signal) {
         self.daemon.borrow_mut().as_mut().expect("a daemon was started here").signal(signal);
     }
@@ -297,10 +333,10 @@ impl Machine {
     }
 }
 
-/// The peer called `name` in a status.
+/// Returns the peer `name` from a status.
 ///
 /// # Panics
-/// When there is none.
+/// If there is none.
 #[must_use]
 pub fn peer<'a>(status: &'a Value, name: &str) -> &'a Value {
     let peers = status["peers"].as_array().expect("a status has peers");
@@ -308,10 +344,10 @@ pub fn peer<'a>(status: &'a Value, name: &str) -> &'a Value {
     found.unwrap_or_else(|| panic!("no peer {name} in {status}"))
 }
 
-/// All packets that a node says it dropped, for whatever reason.
+/// The number of packets that a node has dropped, for all reasons.
 ///
 /// # Panics
-/// When the status has no `drops`.
+/// If the status has no `drops`.
 #[must_use]
 pub fn drops(status: &Value) -> u64 {
     status["drops"].as_object().expect("a status has drops").values().filter_map(Value::as_u64).sum()

@@ -1,4 +1,4 @@
-//! What a NAT does, measured by plain UDP sockets on both sides of it, in the words of RFC 4787.
+//! Measures the behaviour of a NAT with UDP sockets on both sides, in the terms of RFC 4787.
 
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -6,76 +6,77 @@ use std::time::Duration;
 
 use crate::Machine;
 
-/// A datagram that is not dropped arrives within this, also on a busy machine.
+/// Timeout after which a datagram is regarded as dropped, also on a busy machine.
 const ARRIVES: Duration = Duration::from_secs(5);
-/// What was sent earlier on another way arrives so long after what was sent last, at most.
+/// Maximum time by which an earlier datagram on another path can arrive after the last one.
 const STRAGGLES: Duration = Duration::from_millis(50);
-/// Fresh sockets whose ports are compared: in a block of ports the extremes are more than half of it apart then.
+/// Number of new sockets whose ports are compared. With a block of ports, the highest and lowest are then more than
+/// half a block apart.
 const SOCKETS: u16 = 24;
-/// The ports that sockets of a measurement have, from here on. They are always the same, because a NAT that computes a
-/// port and finds it taken drops the packet: with other ports each time, one run in some dozens would fail.
+/// First local port of the measuring sockets. The ports are constant, because a NAT that computes an occupied port
+/// drops the packet: with random ports, a few per cent of the runs would fail.
 const FIRST_PORT: u16 = 41_000;
-/// Ports of a NAT are called random when they are further apart than in the largest usual block.
+/// If the ports of a NAT span more than the largest common block, they are regarded as random.
 const LARGEST_BLOCK: u16 = 4096;
 
-/// What of the other end something depends on.
+/// The part of the remote endpoint on which a behaviour depends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Dependence {
-    /// Nothing.
+    /// No dependence: endpoint-independent.
     Endpoint,
-    /// Its address.
+    /// The address.
     Address,
-    /// Its address and port.
+    /// The address and the port.
     AddressAndPort,
 }
 
 /// How a NAT chooses ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ports {
-    /// The socket's own.
+    /// The same as the local port.
     Preserved,
-    /// Others, by no visible rule.
+    /// Different ports without a visible rule.
     Translated,
-    /// Each one above the last.
+    /// Each port follows the previous one.
     Sequential,
-    /// Any of a block of so many, a power of two.
+    /// Random ports from a block of this size, a power of two.
     Block(u16),
 }
 
-/// What was measured.
+/// The measured behaviour of a NAT.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Observed {
-    /// What the mapping of a socket depends on.
+    /// The mapping behaviour.
     pub mapping: Dependence,
-    /// What it depends on whether a datagram to a mapping is let in.
+    /// The filtering behaviour.
     pub filtering: Dependence,
-    /// How ports are chosen.
+    /// How external ports are chosen.
     pub ports: Ports,
-    /// The address that all mappings have.
+    /// The external address of all mappings.
     pub address: Ipv4Addr,
 }
 
-/// Sockets out in the open: two ports of one address, and another address.
+/// Public sockets: two on one address, and one on another address.
 pub struct Outside {
-    /// The socket that is talked to first.
+    /// The socket that is contacted first.
     pub near: UdpSocket,
-    /// Of the same address as `near`.
+    /// Another port on the address of `near`.
     pub beside: UdpSocket,
-    /// Of another address.
+    /// A socket on another address.
     pub far: UdpSocket,
 }
 
 impl Outside {
-    /// Sockets on two public machines.
+    /// Opens sockets on two public machines.
     #[must_use]
     pub fn new(one: &Machine, other: &Machine) -> Self {
         Self { near: one.udp(), beside: one.udp(), far: other.udp() }
     }
 
-    /// Measures what is between here and a machine.
+    /// Measures the NAT in front of a machine.
     ///
     /// # Panics
-    /// When datagrams do not get out at all, or mappings are of different addresses.
+    /// If no datagram gets out, or if mappings have different addresses.
     #[must_use]
     pub fn observe(&self, machine: &Machine) -> Observed {
         let [one, other] = [0, 1].map(|n| machine.udp_on(FIRST_PORT + n));
@@ -128,19 +129,19 @@ impl Outside {
 }
 
 impl Machine {
-    /// A UDP socket of this machine, any port, IPv4, that waits only so long for a datagram.
+    /// Opens an IPv4 UDP socket on any port, with a read timeout.
     ///
     /// # Panics
-    /// When there is no port.
+    /// If there is no free port.
     #[must_use]
     pub fn udp(&self) -> UdpSocket {
         self.udp_on(0)
     }
 
-    /// As [`Machine::udp`], with a port.
+    /// Like [`Machine::udp`], but on a given port.
     ///
     /// # Panics
-    /// When the port is taken.
+    /// If the port is in use.
     #[must_use]
     pub fn udp_on(&self, port: u16) -> UdpSocket {
         let address = self.underlay4().expect("measured over IPv4");
@@ -150,10 +151,10 @@ impl Machine {
     }
 }
 
-/// Where a datagram seems to come from that `inside` sends to `outside`.
+/// The source address that `outside` sees for a datagram from `inside`.
 ///
 /// # Panics
-/// When it does not arrive.
+/// If the datagram does not arrive.
 #[must_use]
 pub fn mapping(inside: &UdpSocket, outside: &UdpSocket) -> SocketAddr {
     let mark = inside.local_addr().expect("bound").to_string();
@@ -163,15 +164,16 @@ pub fn mapping(inside: &UdpSocket, outside: &UdpSocket) -> SocketAddr {
         match outside.recv_from(&mut buffer) {
             Ok((size, from)) if &buffer[..size] == mark.as_bytes() => return from,
             Ok(_) => {}
-            Err(error) => panic!("what {mark} sends does not get out: {error}"),
+            Err(error) => panic!("the datagram from {mark} did not arrive outside: {error}"),
         }
     }
 }
 
-/// Is a datagram of `stranger` to `mapped` let in to `inside`? `known` has a way in and proves that there still is one.
+/// Whether a datagram from `stranger` to `mapped` reaches `inside`. `known` may send to `mapped`, and proves that the
+/// mapping still exists.
 ///
 /// # Panics
-/// When not even `known` gets in.
+/// If the datagram from `known` does not arrive.
 #[must_use]
 pub fn gets_in(stranger: &UdpSocket, known: &UdpSocket, mapped: SocketAddr, inside: &UdpSocket) -> bool {
     stranger.send_to(b"stranger", mapped).expect("there is a route");
@@ -180,16 +182,18 @@ pub fn gets_in(stranger: &UdpSocket, known: &UdpSocket, mapped: SocketAddr, insi
     heard.iter().any(|datagram| datagram == b"stranger")
 }
 
-/// Everything that a socket hears before `last`, and shortly after.
+/// All datagrams that a socket receives before `last` and shortly after it.
 ///
 /// # Panics
-/// When `last` does not come.
+/// If `last` does not arrive.
 #[must_use]
 pub fn heard_until(socket: &UdpSocket, last: &[u8]) -> Vec<Vec<u8>> {
     let mut heard = Vec::new();
     let mut buffer = [0; 2048];
     loop {
-        let size = socket.recv(&mut buffer).unwrap_or_else(|error| panic!("the last does not come: {error}"));
+        let size = socket
+            .recv(&mut buffer)
+            .unwrap_or_else(|error| panic!("the last datagram did not arrive: {error}"));
         if &buffer[..size] == last {
             break;
         }
@@ -203,20 +207,20 @@ pub fn heard_until(socket: &UdpSocket, last: &[u8]) -> Vec<Vec<u8>> {
     heard
 }
 
-/// The next datagram of a socket; `None` when it waited in vain.
+/// The next datagram of a socket; `None` after the timeout.
 ///
 /// # Panics
-/// When the socket is broken.
+/// If the socket reports another error.
 #[must_use]
 pub fn hears(socket: &UdpSocket) -> Option<Vec<u8>> {
     let mut buffer = [0; 2048];
     loop {
         match socket.recv(&mut buffer) {
             Ok(size) => return Some(buffer[..size].to_vec()),
-            // A debugger or a stopped machine, not the socket.
+            // A debugger or a suspended process causes this, not the socket.
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => return None,
-            Err(error) => panic!("a socket broke: {error}"),
+            Err(error) => panic!("a socket failed: {error}"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! An office: a subnet of its own behind a gateway that knows nothing of the mesh.
+//! An office: a separate subnet whose gateway does not know the mesh.
 //!
 //! ```text
 //! machine ─ eth0 ══ the lab                       printer ─ eth0 ══ office
@@ -8,23 +8,23 @@
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
-use crate::ground::Namespace;
+use crate::preconditions::Namespace;
 use crate::segment::{Segment, Subnet4, Subnet6};
 use crate::{Lab, Machine, Underlay};
 
-/// A subnet with a gateway, into which machines of a lab can be plugged besides.
+/// A subnet with a gateway. Machines of a lab can have a second interface in it.
 pub struct Office {
     segment: Arc<Segment>,
 }
 
-/// What is not ours to keep as it was: it changes by itself.
+/// Lines of the snapshot that change by themselves and must be ignored.
 const RESTLESS: [&str; 4] = ["expires", "anycast", "multicast", "fe80::"];
 
 impl Lab {
-    /// An office with the IPv4 subnet `net`.0/24 and an IPv6 subnet of the same number.
+    /// Creates an office with the IPv4 subnet `net`.0/24 and an IPv6 subnet with the same number.
     ///
     /// # Panics
-    /// When the kernel refuses.
+    /// If the kernel rejects the setup.
     #[must_use]
     pub fn office(&self, name: &str, net: [u8; 3]) -> Office {
         let namespace = Arc::new(Namespace::new(self.ground(), name));
@@ -36,16 +36,16 @@ impl Lab {
 }
 
 impl Office {
-    /// A machine of the office, with the gateway as its default route.
+    /// Adds a machine to the office, with the gateway as its default route.
     #[must_use]
     pub fn machine(&self, name: &str) -> Machine {
-        Machine::new(name, (&self.segment, self.segment.new_host(), Underlay::Dual), None)
+        Machine::new(name, &self.segment, self.segment.new_host(), Underlay::Dual, None)
     }
 
-    /// Plugs a machine of the lab into the office by `eth1`, and gives its addresses there.
+    /// Connects a machine of the lab to the office through `eth1`, and returns its addresses there.
     ///
     /// # Panics
-    /// When the office has no IPv6.
+    /// If the office has no IPv6.
     pub fn plug(&self, machine: &Machine) -> (Ipv4Addr, Ipv6Addr) {
         let Segment { v4, v6, namespace, .. } = &*self.segment;
         let (port, number) = (namespace.new_port(), self.segment.new_host());
@@ -65,10 +65,10 @@ impl Office {
 }
 
 impl Machine {
-    /// What a node must leave as it found it: addresses, routes, rules, nftables and switches of the kernel.
+    /// The host settings that a node must restore: addresses, routes, rules, nftables, and network sysctls.
     ///
     /// # Panics
-    /// When a command fails.
+    /// If a command fails.
     #[must_use]
     pub fn host_snapshot(&self) -> String {
         let commands: [&[&str]; 6] = [

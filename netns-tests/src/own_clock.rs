@@ -1,18 +1,19 @@
-//! A wall clock of a machine's own, by libfaketime: the monotonic one, and what the kernel writes to files, stay right.
+//! A separate wall clock for the programs on a machine, with libfaketime. The monotonic clock and file timestamps
+//! remain correct.
 
 use std::fs;
 use std::path::PathBuf;
 
 use crate::Machine;
 
-/// Where Debian puts the library for programs with threads.
+/// The path of Debian's library for multithreaded programs.
 const LIBRARY: &str = "faketime/libfaketimeMT.so.1";
 
-/// What runs under [`OwnClock::wrap`] sees this clock.
+/// A clock for the programs that run under [`OwnClock::wrap`].
 pub struct OwnClock(PathBuf);
 
 impl OwnClock {
-    /// A clock that is right.
+    /// Creates a clock that shows the correct time.
     #[must_use]
     pub fn new(machine: &Machine) -> Self {
         let clock = Self(machine.folder().join("clock"));
@@ -20,21 +21,21 @@ impl OwnClock {
         clock
     }
 
-    /// Sets it: `+1h` and `-50y` are by the true time. Programs that run see it at once.
+    /// Sets the offset to the correct time, such as `+1h` or `-50y`. Running programs see the change immediately.
     ///
     /// # Panics
-    /// When it cannot be written.
+    /// If the file cannot be written.
     pub fn set(&self, offset: &str) {
         let new = self.0.with_extension("new");
         fs::write(&new, format!("{offset}\n")).expect("the folder is ours");
-        // Never half of it, or nothing.
+        // Readers must never see an incomplete file.
         fs::rename(&new, &self.0).expect("the folder is ours");
     }
 
-    /// The command that runs its arguments with this clock.
+    /// The command prefix that runs its arguments with this clock.
     ///
     /// # Panics
-    /// When the package is not installed.
+    /// If the package `faketime` is not installed.
     #[must_use]
     pub fn wrap(&self) -> [String; 7] {
         let found = fs::read_dir("/usr/lib").expect("every machine has one").filter_map(Result::ok);
@@ -46,7 +47,7 @@ impl OwnClock {
             format!("FAKETIME_TIMESTAMP_FILE={}", self.0.display()),
             "FAKETIME_NO_CACHE=1".to_owned(),
             "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),
-            // Older versions call it so.
+            // The name of the same option in older versions.
             "DONT_FAKE_MONOTONIC=1".to_owned(),
             "NO_FAKE_STAT=1".to_owned(),
         ]

@@ -1,23 +1,23 @@
-//! A DHT of our own: `hopmesh dht-node` on public machines of the internet.
+//! A small DHT inside the lab: `hopmesh dht-node` on public machines.
 
 use std::net::SocketAddrV4;
 
 use crate::{DEADLINE, Internet, Machine, Process};
 
-/// What `dht-node` listens on.
+/// The port of `dht-node`.
 const PORT: u16 = 6881;
 
-/// Three nodes that know each other.
+/// Three DHT nodes that know each other.
 pub struct OwnDht {
     nodes: Vec<(Machine, Process)>,
     entry: SocketAddrV4,
 }
 
 impl OwnDht {
-    /// Starts them on machines of their own.
+    /// Starts the nodes on separate machines.
     ///
     /// # Panics
-    /// When one does not come up.
+    /// If one does not start.
     #[must_use]
     pub fn new(internet: &Internet) -> Self {
         let mut nodes: Vec<(Machine, Process)> = vec![];
@@ -40,7 +40,7 @@ impl OwnDht {
         Self { nodes, entry: entry.expect("there are three") }
     }
 
-    /// A configuration that enters it, and knows no other carrier.
+    /// A configuration that uses this DHT, and no other way of discovery.
     #[must_use]
     pub fn toml(&self) -> String {
         format!(
@@ -49,7 +49,7 @@ impl OwnDht {
         )
     }
 
-    /// Takes the node away by which the configuration enters it.
+    /// Removes the node that the configuration uses for bootstrapping.
     pub fn lose_entry(&mut self) {
         self.nodes.remove(0);
     }

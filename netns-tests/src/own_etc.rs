@@ -1,22 +1,22 @@
-//! A machine's own `/etc` and `/run`: a bare resolv.conf, and nothing that would manage it.
+//! A separate `/etc` and `/run` for a machine: a plain resolv.conf that no service manages.
 
 use std::fs;
 use std::path::PathBuf;
 
 use crate::Machine;
 
-/// Runs its arguments with the folder `$0` as `/etc` and nothing in `/run`: no resolver but a bare resolv.conf.
+/// Runs its arguments with the folder `$0` as `/etc` and an empty `/run`.
 const SCRIPT: &str = r#"mount --bind "$0" /etc && mount -t tmpfs none /run && exec "$@""#;
 
-/// The folder that is `/etc` for what runs under [`OwnEtc::wrap`].
+/// The folder that programs under [`OwnEtc::wrap`] see as `/etc`.
 pub struct OwnEtc(PathBuf);
 
 impl OwnEtc {
-    /// An `/etc` with this resolv.conf and the real nsswitch.conf. From now on the machine's daemons may change the
-    /// host's resolver, so they have to be launched under [`OwnEtc::wrap`].
+    /// Creates an `/etc` with this resolv.conf and the host's nsswitch.conf. From now on, the machine's daemons may
+    /// change resolver settings, so they must be launched under [`OwnEtc::wrap`].
     ///
     /// # Panics
-    /// When it cannot be made.
+    /// If it cannot be created.
     #[must_use]
     pub fn new(machine: &Machine, resolv_conf: &str) -> Self {
         let folder = machine.folder().join("etc");
@@ -27,20 +27,20 @@ impl OwnEtc {
         Self(folder)
     }
 
-    /// The command that runs its arguments there.
+    /// The command prefix that runs its arguments with this `/etc`.
     ///
     /// # Panics
-    /// When temporary folders have names that are no text.
+    /// If the path of the temporary folder is not valid UTF-8.
     #[must_use]
     pub fn wrap(&self) -> [&str; 7] {
         let folder = self.0.to_str().expect("a lab's folder is plain text");
         ["unshare", "--mount", "--propagation=private", "sh", "-c", SCRIPT, folder]
     }
 
-    /// What resolv.conf says now.
+    /// The current content of resolv.conf.
     ///
     /// # Panics
-    /// When it is gone.
+    /// If the file is missing.
     #[must_use]
     pub fn resolv_conf(&self) -> String {
         fs::read_to_string(self.0.join("resolv.conf")).expect("it was made")

@@ -1,4 +1,4 @@
-//! Which way a node's packets take to a peer, as `peers --json` says it.
+//! The path of a node's packets to a peer, according to `peers --json`.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -7,35 +7,35 @@ use serde_json::Value;
 
 use crate::{Machine, wait_for};
 
-/// The way to a peer.
+/// The path to a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PathKind {
-    /// There is none, or the peer is not known.
+    /// There is no path, or the peer is unknown.
     None,
-    /// From host to host.
+    /// A direct path to this address.
     Direct(SocketAddr),
-    /// Over these nodes, the nearest first.
+    /// A path through these relays, the nearest first.
     Via(Vec<String>),
 }
 
 impl PathKind {
-    /// Does it lead from host to host?
+    /// Whether the path is direct.
     #[must_use]
     pub fn is_direct(&self) -> bool {
         matches!(self, Self::Direct(_))
     }
 
-    /// Does it lead over other nodes?
+    /// Whether the path uses relays.
     #[must_use]
     pub fn is_via(&self) -> bool {
         matches!(self, Self::Via(_))
     }
 }
 
-/// The present way from the node on `machine` to the peer named `peer`.
+/// The current path from the node on `machine` to `peer`.
 ///
 /// # Panics
-/// When the node does not answer, or says of a path what nobody promised.
+/// If the node does not answer, or if its answer is invalid.
 #[must_use]
 pub fn path_kind(machine: &Machine, peer: &str) -> PathKind {
     let told = machine.json(&["peers"]);
@@ -43,23 +43,25 @@ pub fn path_kind(machine: &Machine, peer: &str) -> PathKind {
     peers.iter().find(|one| one["name"] == peer).map_or(PathKind::None, |one| read(&one["path"]))
 }
 
-/// Waits until the way from the node on `machine` to `peer` is one that `fits`, and gives it.
+/// Waits until `fits` accepts the path from the node on `machine` to `peer`, and returns the path.
 ///
 /// # Panics
-/// When it is not in time.
+/// If this takes longer than `patience`.
 pub fn await_path(
     machine: &Machine,
     peer: &str,
     patience: Duration,
     fits: impl Fn(&PathKind) -> bool,
 ) -> PathKind {
-    let what = format!("{} has the path to {peer} that was expected", machine.name());
+    let what = format!("{} has the expected path to {peer}", machine.name());
     let mut last = PathKind::None;
     let found = wait_for(patience, || {
         last = path_kind(machine, peer);
         fits(&last).then(|| last.clone())
     });
-    found.unwrap_or_else(|| panic!("waited {patience:?} in vain until {what}, but it is {last:?}"))
+    found.unwrap_or_else(|| {
+        panic!("timed out after {patience:?} waiting until {what}; the last one was {last:?}")
+    })
 }
 
 fn read(path: &Value) -> PathKind {
@@ -74,7 +76,7 @@ fn read(path: &Value) -> PathKind {
             .map(|hops| PathKind::Via(hops.iter().filter_map(Value::as_str).map(str::to_owned).collect())),
         _ => None,
     };
-    kind.unwrap_or_else(|| panic!("this is no path: {path}"))
+    kind.unwrap_or_else(|| panic!("invalid path: {path}"))
 }
 
 #[cfg(test)]

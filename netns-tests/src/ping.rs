@@ -1,4 +1,4 @@
-//! The kernel's own `ping`, and what it says.
+//! Runs the system's `ping` and parses its output.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -8,32 +8,32 @@ use rustix::process::Signal;
 
 use crate::{Machine, Process, wait_until};
 
-/// How long a path that was just made, or made anew, may take to carry its first ping.
+/// Maximum time until a new or restored path carries its first ping.
 const FIRST_ANSWER: Duration = Duration::from_secs(15);
 
-/// How long a path that was interrupted may stand still before that is a failure instead of a figure.
+/// Maximum interruption of a path that counts as a result. A longer one is a failure.
 const RESUMES: Duration = Duration::from_secs(60);
 
 /// The result of one run of `ping`.
 #[derive(Debug, Clone)]
 pub struct Ping {
-    /// Echo requests sent.
+    /// Number of echo requests sent.
     pub sent: u32,
-    /// Replies received.
+    /// Number of replies received.
     pub received: u32,
-    /// Round trip times, ms.
+    /// Round-trip times in milliseconds.
     pub rtt_ms: Vec<f64>,
-    /// When the replies came, in seconds since 1970; only of [`Machine::ping_on`].
+    /// When the replies arrived, in seconds since 1970. Only available from [`Machine::ping_on`].
     pub at_s: Vec<f64>,
-    /// Everything that `ping` printed.
+    /// The complete output of `ping`.
     pub text: String,
 }
 
 impl Ping {
-    /// Reads the output of iputils' `ping`.
+    /// Parses the output of the `ping` from iputils.
     ///
     /// # Panics
-    /// When it has no summary.
+    /// If there is no summary.
     #[must_use]
     pub fn parse(text: &str) -> Self {
         let summary = text.lines().find(|line| line.contains("packets transmitted"));
@@ -50,7 +50,7 @@ impl Ping {
         }
     }
 
-    /// Requests that were never answered although a later one was; at most 65,536 were sent.
+    /// Requests without a reply, up to the last answered one. Valid for up to 65,536 requests.
     #[must_use]
     pub fn lost(&self) -> Vec<u32> {
         let number = |line: &str| line.split("icmp_seq=").nth(1)?.split_whitespace().next()?.parse().ok();
@@ -60,50 +60,56 @@ impl Ping {
         (1..=last).filter(|number| !answered.contains(number)).collect()
     }
 
-    /// How long after a moment, in seconds since 1970, the first request that was sent after it was answered.
+    /// Returns how many seconds after `moment_s` (in seconds since 1970) the first request that was sent after that
+    /// moment was answered.
     #[must_use]
     pub fn answered_after_s(&self, moment_s: f64) -> Option<f64> {
         let replies = self.at_s.iter().zip(&self.rtt_ms);
         replies.filter(|(at, rtt)| *at - *rtt / 1000.0 >= moment_s).map(|(at, _)| at - moment_s).next()
     }
 
-    /// The longest time without a reply between two replies, in seconds.
+    /// The longest time between two replies, in seconds.
     #[must_use]
     pub fn longest_gap_s(&self) -> f64 {
         self.at_s.windows(2).map(|pair| pair[1] - pair[0]).fold(0.0, f64::max)
     }
 }
 
-/// The time that `ping -D` puts before a line about a reply.
+/// The timestamp that `ping -D` prints before a reply.
 fn replied_at(line: &str) -> Option<f64> {
     let (time, rest) = line.strip_prefix('[')?.split_once(']')?;
     rest.contains("bytes from").then(|| time.parse().ok())?
 }
 
-/// Runs `ping` with `count` requests, a tenth of a second apart, waiting at most 2 s for the last.
+/// Sends a ping every 100 ms until `count` are answered, or until 2 s after the time that this takes without loss.
+/// [`Ping::lost`] returns the unanswered ones.
 #[must_use]
 pub fn ping(from: &Machine, to: IpAddr, count: u32) -> Ping {
     let to = to.to_string();
+    // Without a deadline, `ping` waits for the last reply only twice as long as for the others, and then reports it as
+    // lost.
+    let deadline = (count.div_ceil(10) + 2).to_string();
     let count = count.to_string();
-    let done = from.run(&["ping", "-n", "-i", "0.1", "-W", "2", "-c", &count, &to]);
+    let done = from.run(&["ping", "-n", "-i", "0.1", "-w", &deadline, "-c", &count, &to]);
     Ping::parse(&done.stdout)
 }
 
 impl Machine {
-    /// Waits until a single ping to `to` is answered, then asserts that a few more all are.
+    /// Waits until a ping to `to` is answered, then checks that two more are answered without loss.
     ///
     /// # Panics
-    /// When none is answered in time, or one of those that follow is lost.
+    /// If no ping is answered in time, or if a later one is lost.
     pub fn must_ping(&self, to: IpAddr) {
         self.await_ping(to, FIRST_ANSWER);
         let result = ping(self, to, 2);
-        assert_eq!(result.sent, result.received, "{} to {to} loses pings:\n{}", self.name(), result.text);
+        let has_all = result.received >= 2 && result.lost().is_empty();
+        assert!(has_all, "pings from {} to {to} were lost:\n{}", self.name(), result.text);
     }
 
     /// Waits until a ping to `to` is answered.
     ///
     /// # Panics
-    /// When none is in time.
+    /// If none is answered in time.
     pub fn await_ping(&self, to: IpAddr, patience: Duration) {
         let text = to.to_string();
         let what = format!("{} can ping {to}", self.name());
@@ -112,7 +118,7 @@ impl Machine {
         });
     }
 
-    /// Starts a `ping` that sends every `interval_ms` until [`stop_ping`].
+    /// Starts to send a ping every `interval_ms` until [`stop_ping`].
     #[must_use]
     pub fn ping_on(&self, to: IpAddr, interval_ms: u32) -> Process {
         let interval = format!("{:.3}", f64::from(interval_ms) / 1000.0);
@@ -120,23 +126,23 @@ impl Machine {
     }
 }
 
-/// Ends what [`Machine::ping_on`] started, and tells how it went.
+/// Stops a process from [`Machine::ping_on`] and returns its result.
 #[must_use]
 pub fn stop_ping(mut running: Process) -> Ping {
     running.signal(Signal::INT);
     Ping::parse(&running.done(Duration::from_secs(10)).stdout)
 }
 
-/// Pings every 20 ms while something happens, and tells how long after its end a ping was sent and answered, in seconds.
+/// Sends a ping every 20 ms while `happens` runs. Returns how many seconds after its end a new ping was answered.
 ///
 /// # Panics
-/// When there are no answers before it, or none after it for a minute.
+/// If no pings are answered before the event, or none within a minute after it.
 #[must_use]
 pub fn resumed_after_s(from: &Machine, to: IpAddr, happens: impl FnOnce()) -> f64 {
     let running = from.ping_on(to, 20);
     let answered = |enough: &dyn Fn(&str) -> bool| {
         let found = running.wait_stdout(RESUMES, |text| enough(text).then_some(()));
-        assert!(found.is_some(), "{} gets no answer from {to}: {}", from.name(), running.stdout());
+        assert!(found.is_some(), "{} got no answer from {to}: {}", from.name(), running.stdout());
     };
     answered(&|text| text.matches("bytes from").count() >= 50);
     happens();
@@ -146,9 +152,9 @@ pub fn resumed_after_s(from: &Machine, to: IpAddr, happens: impl FnOnce()) -> f6
     ping.answered_after_s(back_s).expect("there was one")
 }
 
-/// What is known of a ping that still runs.
+/// Parses the output of a running `ping`.
 fn replies(text: &str) -> Ping {
-    // The last line may not be whole yet.
+    // The last line may be incomplete.
     let whole = text.rsplit_once('\n').map_or("", |(whole, _)| whole);
     Ping::parse(&format!("{whole}\n0 packets transmitted, 0 received"))
 }

@@ -1,4 +1,4 @@
-//! One child process: its output is captured as it comes, every wait is bounded, it dies with the test.
+//! A child process. Its output is captured continuously, every wait has a timeout, and it ends with the test.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{Read, Write};
@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// How long a killed process may take to be gone.
+/// Maximum time until a killed process has ended.
 const REAP: Duration = Duration::from_secs(5);
 
-/// What a stream of a process has said so far.
+/// The output that a process has written to one stream so far.
 #[derive(Clone, Default)]
 struct Heard(Arc<Shared>);
 
@@ -46,7 +46,7 @@ impl Heard {
         String::from_utf8_lossy(&self.0.said.lock().expect("no holder of this lock panics").0).into_owned()
     }
 
-    /// Waits until `look` finds something in the text; `None` when the stream ended or time is over.
+    /// Waits until `look` finds something in the text. Returns `None` if the stream ends or time runs out.
     fn wait<T>(&self, patience: Duration, mut look: impl FnMut(&str) -> Option<T>) -> Option<T> {
         let deadline = Instant::now() + patience;
         let mut state = self.0.said.lock().expect("no holder of this lock panics");
@@ -63,24 +63,24 @@ impl Heard {
     }
 }
 
-/// What a command did that has ended.
+/// The result of a command that has ended.
 #[derive(Debug, Clone)]
 pub struct Done {
-    /// The command, for messages.
+    /// The command line, for messages.
     pub what: String,
-    /// Exit code; `None` when a signal ended it.
+    /// The exit code; `None` if a signal ended the command.
     pub code: Option<i32>,
-    /// Everything it wrote to standard output.
+    /// Its complete standard output.
     pub stdout: String,
-    /// Everything it wrote to standard error.
+    /// Its complete standard error.
     pub stderr: String,
 }
 
 impl Done {
-    /// Expects exit code 0 and gives the standard output.
+    /// Checks that the exit code is 0 and returns the standard output.
     ///
     /// # Panics
-    /// On any other end.
+    /// If the command failed.
     #[must_use]
     pub fn ok(self) -> String {
         assert_eq!(self.code, Some(0), "{} failed\n{}\n{}", self.what, self.stdout, self.stderr);
@@ -88,7 +88,7 @@ impl Done {
     }
 }
 
-/// A child process. Dropping it kills it.
+/// A running child process. Dropping it kills it.
 pub struct Process {
     what: String,
     child: Child,
@@ -97,14 +97,14 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts `words`, feeding it `input`.
+    /// Starts the command `words` with `input` as its standard input.
     ///
     /// # Panics
-    /// When it cannot be started.
+    /// If it cannot be started.
     #[must_use]
     pub fn start(words: &[OsString], input: Option<&[u8]>) -> Self {
         let what = words.join(OsStr::new(" ")).to_string_lossy().into_owned();
-        // The kernel ends the child when the thread of this test ends, however that happens.
+        // The kernel kills the child when the test's thread ends for any reason.
         let mut child = Command::new("setpriv")
             .args(["--pdeathsig", "KILL", "--"])
             .args(words)
@@ -115,7 +115,7 @@ impl Process {
             .unwrap_or_else(|error| panic!("cannot start {what}: {error}"));
         if let Some(input) = input {
             let mut stdin = child.stdin.take().expect("asked for a pipe above");
-            // A process may refuse and leave before it has read everything.
+            // A process may reject its arguments and exit before it has read everything.
             let _gone_is_fine = stdin.write_all(input);
         }
         let stdout = Heard::listen(child.stdout.take().expect("asked for a pipe above"));
@@ -123,46 +123,46 @@ impl Process {
         Self { what, child, stdout, stderr }
     }
 
-    /// The process id; namespaces are entered by exec, so it is that of the program itself.
+    /// The process ID of the program itself, because the wrapping commands replace themselves with exec.
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// What it wrote to standard output until now.
+    /// The standard output so far.
     #[must_use]
     pub fn stdout(&self) -> String {
         self.stdout.text()
     }
 
-    /// What it wrote to standard error until now.
+    /// The standard error so far.
     #[must_use]
     pub fn stderr(&self) -> String {
         self.stderr.text()
     }
 
-    /// The command, for messages.
+    /// The command line, for messages.
     #[must_use]
     pub fn what(&self) -> &str {
         &self.what
     }
 
-    /// Waits until `look` finds something in standard output; `None` when it ended or time is over first.
+    /// Waits until `look` finds something in standard output. Returns `None` if the output ends or time runs out.
     pub fn wait_stdout<T>(&self, patience: Duration, look: impl FnMut(&str) -> Option<T>) -> Option<T> {
         self.stdout.wait(patience, look)
     }
 
-    /// Waits until `look` finds something in standard error; `None` when it ended or time is over first.
+    /// Waits until `look` finds something in standard error. Returns `None` if the output ends or time runs out.
     pub fn wait_stderr<T>(&self, patience: Duration, look: impl FnMut(&str) -> Option<T>) -> Option<T> {
         self.stderr.wait(patience, look)
     }
 
-    /// Has it not ended yet?
+    /// Whether the process is still running.
     pub fn runs(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Sends a signal, unless it has ended.
+    /// Sends a signal, unless the process has ended.
     pub fn signal(&mut self, signal: Signal) {
         if self.runs() {
             let pid = Pid::from_child(&self.child);
@@ -170,17 +170,17 @@ impl Process {
         }
     }
 
-    /// Waits for the end.
+    /// Waits for the end of the process.
     ///
     /// # Panics
-    /// When it still runs after `patience`; it is killed then.
+    /// If it is still running after `patience`. It is killed in that case.
     #[must_use]
     pub fn done(mut self, patience: Duration) -> Done {
         let Some(status) = self.ended_within(patience) else {
             self.signal(Signal::KILL);
-            panic!("{} still runs after {patience:?}\n{}\n{}", self.what, self.stdout(), self.stderr());
+            panic!("{} is still running after {patience:?}\n{}\n{}", self.what, self.stdout(), self.stderr());
         };
-        // The pipes end with the process, unless it left children behind; those are not waited for.
+        // The pipes end with the process, unless it left children behind. Do not wait for those.
         let nothing = |_: &str| None::<()>;
         self.stdout.wait(REAP, nothing);
         self.stderr.wait(REAP, nothing);

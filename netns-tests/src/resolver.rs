@@ -1,6 +1,6 @@
-//! A name server of the internet.
+//! A simulated public DNS server.
 
-/// A program in Python that says on its output what it is asked, and knows one address for all names, 203.0.113.7.
+/// A Python program that prints each queried name and resolves all names to 203.0.113.7.
 pub const RESOLVER: &str = r#"
 import socket
 s = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)

@@ -1,4 +1,5 @@
-//! A router between a network and the machines behind it: `wan`, `lan`, and the rules of a [`NatKind`].
+//! A router between a network and the machines behind it, with the interfaces `wan` and `lan` and the rules of a
+//! [`NatKind`].
 
 use std::cell::{Cell, RefCell};
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -6,36 +7,37 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use crate::ground::Namespace;
 use crate::nat_kind::IPV6_FIREWALL;
+use crate::preconditions::Namespace;
 use crate::segment::{Plug, Segment, Subnet4, Subnet6};
-use crate::{Conduct, Machine, NatKind, Underlay, Wire};
+use crate::{LinkConditions, Machine, NatKind, Underlay, Wire};
 
-/// What every home has, so that two homes behind one carrier are hard to tell apart.
+/// The LAN of every home. It is always the same, so that nodes must distinguish homes behind one carrier by other
+/// means.
 const HOME: Subnet4 = Subnet4 { router: Ipv4Addr::new(192, 168, 1, 1), bits: 24 };
-/// RFC 6598: what carriers give to homes.
+/// The range that carriers assign to homes (RFC 6598).
 const CARRIER: Subnet4 = Subnet4 { router: Ipv4Addr::new(100, 64, 0, 1), bits: 16 };
-/// What the rules say where no test wants another lifetime, in seconds; the kernel's own for UDP are 30 and 120.
+/// Default lifetime of idle mappings in seconds. The kernel's own values for UDP are 30 and 120.
 const LIFETIME_S: u32 = 300;
 
-/// What a router does to IPv6.
+/// How a router treats IPv6.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Ipv6 {
-    /// There is none.
+    /// The router has no IPv6.
     #[default]
     Absent,
-    /// Routes a prefix of its own to the LAN.
+    /// Routes a separate prefix to the LAN.
     Open,
-    /// As `Open`, but lets in only what answers.
+    /// Like `Open`, but admits only replies.
     Firewall,
 }
 
-/// How a router is made; a [`NatKind`] alone will do.
+/// The configuration of a new router. A [`NatKind`] can be converted to it.
 #[derive(Debug, Clone)]
 pub struct Plan {
     kind: NatKind,
     ipv6: Ipv6,
-    wire: Option<Conduct>,
+    wire: Option<LinkConditions>,
     lan: Subnet4,
 }
 
@@ -46,27 +48,27 @@ impl From<NatKind> for Plan {
 }
 
 impl Plan {
-    /// A router that does this to IPv4; without IPv6, on a plain cable.
+    /// A router of this kind, without IPv6 and without link conditions.
     #[must_use]
     pub fn new(kind: NatKind) -> Self {
         kind.into()
     }
 
-    /// With IPv6. Behind another router there is none.
+    /// Sets the treatment of IPv6, which is only available directly on the internet.
     #[must_use]
     pub fn ipv6(mut self, ipv6: Ipv6) -> Self {
         self.ipv6 = ipv6;
         self
     }
 
-    /// With a wire for its WAN cable.
+    /// Sets the link conditions of the WAN interface.
     #[must_use]
-    pub fn wire(mut self, conduct: Conduct) -> Self {
+    pub fn wire(mut self, conduct: LinkConditions) -> Self {
         self.wire = Some(conduct);
         self
     }
 
-    /// With the LAN of a carrier, 100.64.0.0/16, in place of a home's 192.168.1.0/24.
+    /// Uses a carrier's LAN, 100.64.0.0/16, instead of a home's 192.168.1.0/24.
     #[must_use]
     pub fn carrier(mut self) -> Self {
         self.lan = CARRIER;
@@ -74,7 +76,7 @@ impl Plan {
     }
 }
 
-/// A router. It is there as long as anything behind it, but who wants to change it has to keep this.
+/// A router. It continues to work while anything behind it exists, even if this value is dropped.
 pub struct Router {
     kind: NatKind,
     ipv6: Ipv6,
@@ -83,19 +85,19 @@ pub struct Router {
     wire: Option<Arc<Wire>>,
     lan: Arc<Segment>,
     namespace: Arc<Namespace>,
-    /// Routers of this lab so far.
+    /// Number of routers in this lab.
     routers: Arc<AtomicU32>,
 }
 
 impl Router {
-    /// A router whose `wan` is plugged into `uplink`.
+    /// Creates a router whose `wan` is connected to `uplink`.
     pub(crate) fn new(uplink: &Arc<Segment>, plan: &Plan, routers: &Arc<AtomicU32>) -> Self {
         let name = format!("-r{}", routers.fetch_add(1, Ordering::Relaxed) + 1);
         let namespace = Arc::new(Namespace::new(uplink.namespace.ground(), &name));
         namespace.forward();
         let number = uplink.new_host();
         let underlay = if plan.ipv6 == Ipv6::Absent { Underlay::V4 } else { Underlay::Dual };
-        let (plug, wire) = Plug::connect(&namespace, "wan", (uplink, number, underlay), plan.wire.as_ref());
+        let (plug, wire) = Plug::connect(&namespace, "wan", uplink, number, underlay, plan.wire.as_ref());
         let lan4 = if plan.kind.translates() { plan.lan } else { routed4(uplink, number) };
         let lan6 = (plan.ipv6 != Ipv6::Absent).then(|| routed6(uplink, number));
         let wire = wire.map(Arc::new);
@@ -115,19 +117,19 @@ impl Router {
         router
     }
 
-    /// A machine behind it.
+    /// Adds a machine behind the router.
     #[must_use]
     pub fn machine(&self, name: &str) -> Machine {
-        Machine::new(name, (&self.lan, self.lan.new_host(), self.underlay()), None)
+        Machine::new(name, &self.lan, self.lan.new_host(), self.underlay(), None)
     }
 
-    /// Another router behind it.
+    /// Adds another router behind this one.
     #[must_use]
     pub fn home(&self, plan: impl Into<Plan>) -> Self {
         Self::new(&self.lan, &plan.into(), &self.routers)
     }
 
-    /// The present WAN address.
+    /// The current WAN address.
     ///
     /// # Panics
     /// Never: every router has IPv4.
@@ -136,32 +138,32 @@ impl Router {
         self.plug.borrow().v4().expect("every router has IPv4")
     }
 
-    /// What it does to IPv4.
+    /// The treatment of IPv4.
     #[must_use]
     pub fn kind(&self) -> NatKind {
         self.kind
     }
 
-    /// The wire of its WAN cable.
+    /// The wire that applies the link conditions of the WAN interface.
     ///
     /// # Panics
-    /// When that is a plain cable.
+    /// If there are no link conditions.
     #[must_use]
     pub fn wire(&self) -> &Wire {
         self.wire.as_deref().expect("the plan had a wire")
     }
 
-    /// Pulls the WAN cable, so that neither end notices: the carrier stays.
+    /// Interrupts the WAN connection without changing the carrier, so that neither end notices.
     pub fn unplug(&self) {
         self.plug.borrow().pull();
     }
 
-    /// Puts the WAN cable back.
+    /// Restores the WAN connection.
     pub fn plug(&self) {
         self.plug.borrow().put();
     }
 
-    /// Lets idle UDP mappings live so many seconds from now on, answered or not; those there are end at once.
+    /// Sets the lifetime of idle UDP mappings, with and without replies. Existing mappings end immediately.
     pub fn set_lifetime_s(&self, seconds: u32) {
         self.lifetime_s.set(seconds);
         for timeout in ["nf_conntrack_udp_timeout", "nf_conntrack_udp_timeout_stream"] {
@@ -170,14 +172,14 @@ impl Router {
         self.reboot();
     }
 
-    /// Forgets every flow and mapping, as a router does that was switched off and on.
+    /// Removes all flows and mappings, like a restart.
     pub fn reboot(&self) {
         self.load();
-        // conntrack tells on standard error how it went, even when it went well.
+        // conntrack prints its result to standard error even if it succeeds.
         let _said = self.namespace.run(&["conntrack", "-F"], None);
     }
 
-    /// Gets another WAN address from its provider and gives up the old one; mappings end with it.
+    /// Replaces the WAN address, which ends all mappings.
     pub fn renumber(&self) {
         let mut plug = self.plug.borrow_mut();
         plug.number = plug.segment.new_host();
@@ -187,25 +189,25 @@ impl Router {
         self.reboot();
     }
 
-    /// How many UDP flows it knows.
+    /// Number of UDP flows.
     #[must_use]
     pub fn flows(&self) -> usize {
         self.namespace.run(&["conntrack", "-L", "-p", "udp"], None).lines().count()
     }
 
-    /// Waits until it has forgotten all UDP flows and mappings because they were idle.
+    /// Waits until all UDP flows and mappings have expired.
     ///
     /// # Panics
-    /// When it does not.
+    /// If they do not expire in time.
     pub fn await_idle(&self) {
         let lifetime = Duration::from_secs(self.lifetime_s.get().into());
         let idle = || (self.flows() == 0 && !self.remembers()).then_some(());
         crate::wait_until("the mappings have ended", lifetime * 3 + Duration::from_secs(5), idle);
     }
 
-    /// Is there a mapping in one of the tables of its rules?
+    /// Whether the tables of the rules contain a mapping.
     fn remembers(&self) -> bool {
-        // The set or map of that name is followed by its elements, if it has any.
+        // If the set or map is not empty, its name is followed by `elements`.
         let listed = self.namespace.run(&["nft", "list", "ruleset"], None);
         ["map fc {", "set seen {"].into_iter().any(|table| {
             listed
@@ -227,7 +229,7 @@ impl Router {
         if self.ipv6 == Ipv6::Absent { Underlay::V4 } else { Underlay::Dual }
     }
 
-    /// Tells the network that the prefixes behind it are here.
+    /// Adds routes to the prefixes behind this router to its uplink.
     fn be_found(&self) {
         let plug = self.plug.borrow();
         let mut lines = String::new();
@@ -241,7 +243,7 @@ impl Router {
         plug.segment.namespace.ip(&lines);
     }
 
-    /// Loads its rules anew: what they remembered is forgotten.
+    /// Reloads the rules, which removes their state.
     fn load(&self) {
         let lan = format!("{}/{}", self.lan.v4.host(0), self.lan.v4.bits);
         let mut rules =
@@ -253,13 +255,13 @@ impl Router {
     }
 }
 
-/// The prefix behind router `number`: of 11.10.0.0/16 it is 11.10.number.0/24.
+/// The IPv4 prefix behind router `number`: 11.10.number.0/24 in 11.10.0.0/16.
 fn routed4(uplink: &Segment, number: u32) -> Subnet4 {
     assert!(uplink.v4.bits == 16 && number < 256, "a router without translation needs a network of its own");
     Subnet4 { router: uplink.v4.host(number << 8 | 1), bits: 24 }
 }
 
-/// The prefix behind router `number`: of 2a11:1::/64 it is 2a11:1:0:number::/64.
+/// The IPv6 prefix behind router `number`: 2a11:1:0:number::/64 in 2a11:1::/64.
 fn routed6(uplink: &Segment, number: u32) -> Subnet6 {
     let network = uplink.v6.expect("only routers of the internet itself have IPv6").host(0);
     Subnet6 { router: Ipv6Addr::from_bits(network.to_bits() | u128::from(number) << 64 | 1), bits: 64 }

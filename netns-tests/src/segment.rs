@@ -1,27 +1,28 @@
-//! A segment: machines and routers that hear each other without a router, plugged into one bridge.
+//! A network segment: machines and routers that are connected to one bridge.
 //!
 //! ```text
 //! machine a ─ eth0 ══ cable ══ p1 ┐
 //! machine b ─ eth0 ══ cable ══ p2 ┴ bridge: the addresses of the router that owns the namespace
 //! ```
 //!
-//! The router's name for it is the bridge's: rules that say `iifname "lan"` mean all machines behind it.
+//! The bridge has the router's name for the segment, so that `iifname "lan"` in its rules matches all machines behind
+//! it.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::ground::Namespace;
+use crate::preconditions::Namespace;
 use crate::{Underlay, Wire};
 
-/// The addresses of one family on a segment: the router's own, and how many bits all share.
+/// An IPv4 subnet: the address of its router and the prefix length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Subnet4 {
     pub(crate) router: Ipv4Addr,
     pub(crate) bits: u8,
 }
 
-/// As [`Subnet4`].
+/// An IPv6 subnet: the address of its router and the prefix length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Subnet6 {
     pub(crate) router: Ipv6Addr,
@@ -48,18 +49,18 @@ pub(crate) struct Segment {
     pub(crate) bridge: String,
     pub(crate) v4: Subnet4,
     pub(crate) v6: Option<Subnet6>,
-    /// Hosts numbered so far.
+    /// The highest host number so far.
     hosts: AtomicU32,
     pub(crate) namespace: Arc<Namespace>,
-    /// What its router is plugged into: it is there as long as anything behind it.
+    /// The segment that the router is connected to. It must exist as long as anything behind the router.
     _uplink: Option<Uplink>,
 }
 
-/// The way on from a segment: the next one, and the wire to it if that is one.
+/// The next segment towards the internet, and the wire that leads to it if there are link conditions.
 pub(crate) type Uplink = (Arc<Segment>, Option<Arc<Wire>>);
 
 impl Segment {
-    /// Gives the bridge of that name, made if there is none, the router's addresses. The first host is number 2.
+    /// Creates the bridge, or uses the existing one, and adds the router's addresses. The first host has number 2.
     pub(crate) fn new(namespace: &Arc<Namespace>, bridge: &str, v4: Subnet4, v6: Option<Subnet6>) -> Self {
         let exists =
             namespace.enter(|| std::path::Path::new("/proc/sys/net/ipv4/conf").join(bridge).exists());
@@ -77,13 +78,13 @@ impl Segment {
         Self { bridge, v4, v6, hosts: AtomicU32::new(1), namespace, _uplink: None }
     }
 
-    /// Keeps the way on alive.
+    /// Keeps the uplink alive.
     pub(crate) fn behind(mut self, uplink: Uplink) -> Self {
         self._uplink = Some(uplink);
         self
     }
 
-    /// A number that no other host here has.
+    /// A unique host number on this segment.
     pub(crate) fn new_host(&self) -> u32 {
         self.hosts.fetch_add(1, Ordering::Relaxed) + 1
     }
@@ -97,22 +98,24 @@ impl Segment {
     }
 }
 
-/// One end of a cable in a bridge: where a machine or a router is plugged in, and what it is called there.
+/// One end of a cable in a bridge, which connects a machine or a router to the segment.
 pub(crate) struct Plug {
     pub(crate) segment: Arc<Segment>,
-    /// The number of the host on the segment.
+    /// The host number on the segment.
     pub(crate) number: u32,
     pub(crate) underlay: Underlay,
     port: String,
 }
 
 impl Plug {
-    /// Puts a cable between `link`, made in `namespace`, and the segment; `wire` makes one with properties.
+    /// Connects a new interface `link` in `namespace` to the segment. `wire` adds link conditions.
     pub(crate) fn connect(
         namespace: &Namespace,
         link: &str,
-        (segment, number, underlay): (&Arc<Segment>, u32, Underlay),
-        wire: Option<&crate::Conduct>,
+        segment: &Arc<Segment>,
+        number: u32,
+        underlay: Underlay,
+        wire: Option<&crate::LinkConditions>,
     ) -> (Self, Option<Wire>) {
         let port = segment.namespace.new_port();
         let wire = match wire {
@@ -130,7 +133,7 @@ impl Plug {
         (plug, wire)
     }
 
-    /// Gives `link` its addresses and default routes; the ones it had before are gone.
+    /// Replaces the addresses and default routes of `link`.
     pub(crate) fn address(&self, namespace: &Namespace, link: &str) {
         let mut lines = format!("link set {link} up\naddr flush dev {link} scope global\n");
         if let Some(address) = self.v4() {
@@ -154,7 +157,7 @@ impl Plug {
         (self.underlay != Underlay::V4).then(|| Some(self.segment.v6?.host(self.number)))?
     }
 
-    /// The router of the segment, as the host knows it.
+    /// The address of the segment's router, in a family that the host has.
     pub(crate) fn router(&self) -> IpAddr {
         match self.segment.v6 {
             Some(v6) if self.underlay == Underlay::V6 => v6.router.into(),

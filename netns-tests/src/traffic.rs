@@ -1,4 +1,5 @@
-//! Bulk traffic between two machines: iperf3 for quantity, a hashed stream for content, single datagrams.
+//! Generates traffic between two machines: iperf3 to measure throughput, a hashed stream to check the content, and
+//! single datagrams.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -7,26 +8,26 @@ use std::time::Duration;
 use ring::digest::{Context, Digest, SHA256};
 use serde_json::Value;
 
-use crate::{Dice, Machine, Process};
+use crate::{Machine, Process, Rng};
 
-/// A stream that stands still this long has failed.
+/// A stream that makes no progress for this long has failed.
 const STALL: Duration = Duration::from_secs(20);
-/// How long an iperf3 may take until it listens.
+/// Maximum time until iperf3 listens.
 const LISTENS: Duration = Duration::from_secs(10);
 
-/// iperf3 over TCP with extra `args`; gives its JSON.
+/// Runs iperf3 over TCP with additional arguments and returns its JSON output.
 ///
 /// # Panics
-/// When iperf3 fails.
+/// If iperf3 fails.
 #[must_use]
 pub fn iperf_tcp(from: &Machine, to: &Machine, address: IpAddr, args: &[&str]) -> Value {
     iperf(from, to, address, args)
 }
 
-/// iperf3 over UDP with extra `args`; gives its JSON.
+/// Runs iperf3 over UDP with additional arguments and returns its JSON output.
 ///
 /// # Panics
-/// When iperf3 fails.
+/// If iperf3 fails.
 #[must_use]
 pub fn iperf_udp(from: &Machine, to: &Machine, address: IpAddr, args: &[&str]) -> Value {
     iperf(from, to, address, &[&["-u"], args].concat())
@@ -39,23 +40,23 @@ fn iperf(from: &Machine, to: &Machine, address: IpAddr, args: &[&str]) -> Value 
     serde_json::from_str(&text).expect("iperf3 -J prints JSON")
 }
 
-/// An iperf3 that listens, for one run.
+/// Starts an iperf3 server for one run.
 ///
 /// # Panics
-/// When it does not.
+/// If it does not listen in time.
 #[must_use]
 pub fn iperf_server(on: &Machine, address: IpAddr) -> Process {
     let server = on.start(&["iperf3", "-s", "-1", "-B", &address.to_string(), "--forceflush"]);
     let listening = |said: &str| said.contains("Server listening").then_some(());
     let ready = server.wait_stdout(LISTENS, listening);
-    assert!(ready.is_some(), "iperf3 does not listen on {address}: {}{}", server.stdout(), server.stderr());
+    assert!(ready.is_some(), "iperf3 is not listening on {address}: {}{}", server.stdout(), server.stderr());
     server
 }
 
-/// Sends `size` random bytes in pieces of random sizes over TCP and asserts that both ends compute the same SHA-256.
+/// Sends `size` random bytes over TCP in blocks of random size, and checks that both ends compute the same SHA-256.
 ///
 /// # Panics
-/// When the stream breaks, stands still, or the hashes differ.
+/// If the stream breaks or stalls, or if the hashes differ.
 pub fn hashed_transfer(from: &Machine, to: &Machine, address: IpAddr, size: usize) {
     let listener = to.enter(|| TcpListener::bind((address, 0)).expect("a mesh address can be listened on"));
     let target = listener.local_addr().expect("bound");
@@ -69,12 +70,12 @@ pub fn hashed_transfer(from: &Machine, to: &Machine, address: IpAddr, size: usiz
 fn send(target: SocketAddr, size: usize) -> Digest {
     let mut stream = TcpStream::connect_timeout(&target, STALL).expect("the mesh carries TCP");
     stream.set_write_timeout(Some(STALL)).expect("not zero");
-    let mut dice = Dice::new(size as u64);
+    let mut dice = Rng::new(size as u64);
     let mut hash = Context::new(&SHA256);
     let mut block = vec![0; 1 << 18];
     let mut left = size;
     while left > 0 {
-        // Of any size, so that some of it leaves in superpackets, some by itself.
+        // The block size varies, so that some data leaves in large superpackets and some in single segments.
         let most = if dice.below(4) == 0 { 2000 } else { block.len() };
         let part = &mut block[..left.min(dice.below(most) + 1)];
         dice.fill(part);
@@ -101,11 +102,11 @@ fn receive(listener: &TcpListener) -> (Digest, usize) {
     }
 }
 
-/// Sends `payloads` from `source` to `target`, each in a datagram of its own, and tells which of them arrived before
-/// `last`, which is sent from `honest` until it does.
+/// Sends datagrams with the source address `source` to `target`, then others from `honest` until one of those arrives.
+/// Returns the datagrams that arrived before.
 ///
 /// # Panics
-/// When `last` never arrives.
+/// If no datagram from `honest` arrives.
 #[must_use]
 pub fn receives(
     from: &Machine,
@@ -122,7 +123,7 @@ pub fn receives(
         (bind(source), bind(honest))
     });
     for _ in 0..10 {
-        // The kernel may refuse at once what the node answered with an ICMP error before.
+        // The kernel may report an ICMP error from the node for an earlier datagram.
         let _refused = alien.send_to(b"alien", address);
     }
     let mut arrived = Vec::new();
@@ -136,5 +137,5 @@ pub fn receives(
             arrived.push(buffer[..size].to_vec());
         }
     }
-    panic!("not even an honest datagram gets from {honest} to {target}")
+    panic!("not even an honest datagram arrived from {honest} at {target}")
 }

@@ -1,8 +1,8 @@
-//! A cable with properties: delay, jitter, loss, and whatever an evil hop does to datagrams.
+//! A cable with link conditions: delay, jitter, loss, and deliberate faults.
 //!
-//! The kernel need not have netem for it: both ends are TAP devices, in whatever namespaces, and a thread of this
-//! process carries the frames from one to the other. It belongs into WAN cables and the like; some ten thousand frames
-//! a second are the most it carries, so it must never be part of a measurement of speed.
+//! This works without netem in the kernel: both ends are TAP devices, and a thread of this process copies frames
+//! between them. A wire transmits at most some ten thousand frames per second, so it must not be part of a throughput
+//! measurement.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -14,80 +14,81 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tun_rs::{DeviceBuilder, Layer, SyncDevice};
 
-use crate::Dice;
+use crate::Rng;
 use crate::frame::{alter_udp, udp_payload};
-use crate::ground::Namespace;
+use crate::preconditions::Namespace;
 
-/// The longest frame of an Ethernet of MTU 1500, with room for a tag, in bytes.
+/// Maximum length of an Ethernet frame with an MTU of 1500 and a VLAN tag, in bytes.
 const FRAME: usize = 1518;
-/// Frames on the way at once, in both directions; more are lost, as in any queue: half a second at full rate.
+/// Maximum number of frames in transit in both directions, half a second at full rate. Further frames are lost, as in
+/// any queue.
 const IN_FLIGHT: usize = 16_384;
-/// Frames read from one end before the other has its turn.
+/// Number of frames to read from one end before reading from the other.
 const BATCH: usize = 64;
 
-/// What a wire does to the frames on it, in each direction. Shares are of 0 to 1.
+/// The conditions that a wire applies to frames, in each direction. Shares are from 0 to 1.
 #[derive(Debug, Clone, Default)]
-pub struct Conduct {
-    /// Time that every frame is on the way.
+pub struct LinkConditions {
+    /// The delay of every frame.
     pub delay: Duration,
-    /// At most so much more time, evenly distributed; the order of frames stays.
+    /// Maximum additional delay, uniformly distributed. It does not reorder frames.
     pub jitter: Duration,
-    /// Share of frames lost.
+    /// The share of frames that are lost.
     pub loss: f64,
-    /// What it does to datagrams besides.
-    pub mischief: Option<Mischief>,
+    /// Additional faults for UDP datagrams.
+    pub mischief: Option<Fault>,
 }
 
-impl Conduct {
-    /// A wire on which every frame is `ms` milliseconds on the way.
+impl LinkConditions {
+    /// A wire that delays every frame by `ms` milliseconds.
     #[must_use]
     pub fn delay_ms(ms: u64) -> Self {
         Self { delay: Duration::from_millis(ms), ..Self::default() }
     }
 }
 
-/// What is done to UDP datagrams on purpose. Shares are of 0 to 1.
+/// Deliberate faults for UDP datagrams. Shares are from 0 to 1.
 #[derive(Debug, Clone, Default)]
-pub struct Mischief {
-    /// Only datagrams whose payload begins with one of these bytes; all when empty.
+pub struct Fault {
+    /// The first bytes of the affected payloads; empty if all datagrams are affected.
     pub kinds: Vec<u8>,
-    /// Share swallowed.
+    /// The share of datagrams that are dropped.
     pub dropped: f64,
-    /// Share of which some bits are flipped, the checksum made right again.
+    /// The share of datagrams with flipped bits and a corrected checksum.
     pub altered: f64,
-    /// Share sent twice.
+    /// The share of datagrams that are duplicated.
     pub duplicated: f64,
-    /// Share that is on the way for [`Mischief::late`] more, so that others overtake it.
+    /// The share of datagrams that are delayed by [`Fault::late`], so that others overtake them.
     pub reordered: f64,
-    /// See [`Mischief::reordered`].
+    /// The additional delay of reordered datagrams.
     pub late: Duration,
 }
 
-impl Mischief {
+impl Fault {
     fn concerns(&self, frame: &[u8]) -> bool {
         let Some(payload) = udp_payload(frame) else { return false };
         self.kinds.is_empty() || payload.first().is_some_and(|first| self.kinds.contains(first))
     }
 }
 
-/// What a wire did so far.
+/// Counters of a wire.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Frames that arrived, copies included.
+    /// Number of frames that arrived, including duplicates.
     pub carried: u64,
-    /// Frames lost, swallowed, or too many.
+    /// Number of frames that were lost, dropped, or exceeded the queue.
     pub lost: u64,
-    /// Datagrams that [`Mischief`] concerned.
+    /// Number of datagrams that a [`Fault`] affected.
     pub concerned: u64,
-    /// Datagrams altered.
+    /// Number of altered datagrams.
     pub altered: u64,
-    /// Datagrams sent twice.
+    /// Number of duplicated datagrams.
     pub duplicated: u64,
-    /// Datagrams made late.
+    /// Number of delayed datagrams.
     pub reordered: u64,
 }
 
-/// A running wire. Dropping it removes both of its ends.
+/// A running wire. Dropping it removes both ends.
 pub struct Wire {
     shared: Arc<Shared>,
     stop: UnixStream,
@@ -96,13 +97,13 @@ pub struct Wire {
 
 #[derive(Default)]
 struct Shared {
-    conduct: Mutex<Conduct>,
+    conduct: Mutex<LinkConditions>,
     tally: Mutex<Tally>,
 }
 
 impl Wire {
-    /// Makes two links, named in their namespaces, and carries frames between them; both are still down.
-    pub(crate) fn new(near: (&Namespace, &str), far: (&Namespace, &str), conduct: Conduct) -> Self {
+    /// Creates an interface in each namespace and starts to copy frames between them. Both interfaces are still down.
+    pub(crate) fn new(near: (&Namespace, &str), far: (&Namespace, &str), conduct: LinkConditions) -> Self {
         let ends = [near, far].map(|(namespace, link)| namespace.enter(|| tap(link)));
         let shared = Arc::new(Shared { conduct: Mutex::new(conduct), ..Shared::default() });
         let (stop, stopped) = UnixStream::pair().expect("two descriptors are free");
@@ -112,18 +113,18 @@ impl Wire {
             in_flight: BTreeMap::new(),
             numbered: 0,
             latest: [Instant::now(); 2],
-            dice: Dice::new(1),
+            dice: Rng::new(1),
         };
         let carrier = std::thread::spawn(move || carrier.run(&stopped));
         Self { shared, stop, carrier: Some(carrier) }
     }
 
-    /// Behaves otherwise from now on; frames already on the way arrive as they would have.
-    pub fn behave(&self, conduct: Conduct) {
+    /// Changes the link conditions. Frames in transit are not affected.
+    pub fn behave(&self, conduct: LinkConditions) {
         *self.shared.conduct.lock().unwrap_or_else(PoisonError::into_inner) = conduct;
     }
 
-    /// What it did so far.
+    /// The current counters.
     #[must_use]
     pub fn tally(&self) -> Tally {
         *self.shared.tally.lock().unwrap_or_else(PoisonError::into_inner)
@@ -139,12 +140,12 @@ impl Drop for Wire {
 
 fn tap(name: &str) -> SyncDevice {
     let device = DeviceBuilder::new().name(name).layer(Layer::L2).inherit_enable_state().build_sync();
-    let device = device.unwrap_or_else(|error| panic!("cannot make the TAP device {name}: {error}"));
+    let device = device.unwrap_or_else(|error| panic!("cannot create the TAP device {name}: {error}"));
     device.set_nonblocking(true).expect("an open descriptor");
     device
 }
 
-/// A frame on its way to an end.
+/// A frame in transit.
 struct Frame {
     to: usize,
     bytes: Vec<u8>,
@@ -153,12 +154,12 @@ struct Frame {
 struct Carrier {
     ends: [SyncDevice; 2],
     shared: Arc<Shared>,
-    /// By the time of arrival, then by the order of departure.
+    /// Frames in transit, ordered by arrival time and then by order of departure.
     in_flight: BTreeMap<(Instant, u64), Frame>,
     numbered: u64,
-    /// When the last frame to each end arrives that keeps the order.
+    /// Arrival time of the last frame to each end that was not deliberately reordered.
     latest: [Instant; 2],
-    dice: Dice,
+    dice: Rng,
 }
 
 impl Carrier {
@@ -174,7 +175,7 @@ impl Carrier {
             ];
             let interrupted = poll(&mut polled, wait.as_ref()).is_err();
             let [near, far, stop] = polled.map(|fd| !interrupted && !fd.revents().is_empty());
-            // A namespace that goes takes its link along: the wire has come to its end, too.
+            // When a namespace is removed, its interface disappears and the wire ends.
             if stop || near && !self.take_in(0) || far && !self.take_in(1) {
                 return;
             }
@@ -182,7 +183,7 @@ impl Carrier {
         }
     }
 
-    /// Takes frames in at one end; false when that end is gone.
+    /// Reads frames from one end. Returns `false` if that end no longer exists.
     fn take_in(&mut self, from: usize) -> bool {
         let shared = Arc::clone(&self.shared);
         let conduct = shared.conduct.lock().unwrap_or_else(PoisonError::into_inner);
@@ -199,11 +200,11 @@ impl Carrier {
         true
     }
 
-    /// Decides what becomes of a frame.
-    fn send(&mut self, to: usize, mut bytes: Vec<u8>, conduct: &Conduct, tally: &mut Tally) {
+    /// Applies the link conditions to a frame.
+    fn send(&mut self, to: usize, mut bytes: Vec<u8>, conduct: &LinkConditions, tally: &mut Tally) {
         let now = Instant::now();
         let jitter = conduct.jitter.mul_f64(self.fraction());
-        // Whoever was sent earlier arrives earlier.
+        // Jitter must not reorder frames.
         let mut due = (now + conduct.delay + jitter).max(self.latest[to]);
         self.latest[to] = due;
         let mut lost = self.fraction() < conduct.loss;
@@ -235,7 +236,7 @@ impl Carrier {
         }
     }
 
-    /// Hands over what has arrived by `now`.
+    /// Delivers all frames that are due by `now`.
     fn deliver(&mut self, now: Instant) {
         let mut arrived = 0;
         while let Some(first) = self.in_flight.first_entry() {
@@ -243,7 +244,7 @@ impl Carrier {
                 break;
             }
             let Frame { to, bytes } = first.remove();
-            // An end that is down, or whose queue is full, loses it, as any link does.
+            // If an interface is down or its queue is full, the frame is lost, as on any link.
             arrived += u64::from(self.ends[to].send(&bytes).is_ok());
         }
         if arrived > 0 {
@@ -251,7 +252,7 @@ impl Carrier {
         }
     }
 
-    /// A number from 0 up to but not including 1.
+    /// A random number from 0 (inclusive) to 1 (exclusive).
     fn fraction(&mut self) -> f64 {
         (self.dice.roll() >> 11) as f64 / (1_u64 << 53) as f64
     }

@@ -1,16 +1,16 @@
-//! An admin gives a machine a mesh address.
+//! An admin assigns mesh addresses to machines.
 
 use std::net::{IpAddr, Ipv4Addr};
 
 use netns_tests::{DEADLINE, Lab, Machine, Up, peer, ping, wait_until};
 
-/// Another address of the range, whose host part ends in `last`.
+/// The address with the last octet `last` in the same /24.
 fn near(up: &Up, last: u8) -> Ipv4Addr {
     let [a, b, c, _] = up.v4.octets();
     Ipv4Addr::new(a, b, c, last)
 }
 
-/// First and last address of the range.
+/// The first and the last address of the range.
 fn ends(node: &Machine) -> [Ipv4Addr; 2] {
     let status = node.status();
     let text = status["network"]["ipv4_range"].as_str().expect("a range");
@@ -20,7 +20,7 @@ fn ends(node: &Machine) -> [Ipv4Addr; 2] {
     [base, base | hosts].map(Ipv4Addr::from)
 }
 
-/// Waits until both ends know `b` by `wanted`, and pings it.
+/// Waits until both ends know the new address of `b`, and pings it.
 fn is_moved(a: &Machine, b: &Machine, wanted: Ipv4Addr, v6: IpAddr) {
     let text = wanted.to_string();
     wait_until("b has its new address", DEADLINE, || {
@@ -36,7 +36,7 @@ fn is_moved(a: &Machine, b: &Machine, wanted: Ipv4Addr, v6: IpAddr) {
 }
 
 #[test]
-fn an_assigned_address_is_seen_by_all_and_stays() {
+fn an_assigned_address_is_known_to_all_and_permanent() {
     let lab = Lab::new();
     let (a, founder, b, joiner) = lab.pair();
     let c = lab.machine("c");
@@ -55,13 +55,13 @@ fn an_assigned_address_is_seen_by_all_and_stays() {
         node.up();
     }
     is_moved(&a, &b, wanted, joiner.v6.into());
-    // The address that became free may be given again, also to the admin itself.
+    // The freed address can be assigned again, even to the admin itself.
     a.json(&["assign", "a", &joiner.v4.to_string()]);
     b.must_ping(joiner.v4.into());
 }
 
 #[test]
-fn an_address_that_cannot_be_given_is_refused() {
+fn an_address_that_cannot_be_assigned_is_refused() {
     let lab = Lab::new();
     let (a, founder, b, joiner) = lab.pair();
     let [first, last] = ends(&a).map(|end| end.to_string());
@@ -82,7 +82,7 @@ fn an_address_that_cannot_be_given_is_refused() {
     b.refused(&["assign", "b", &near(&founder, 99).to_string()], &["admin"]);
     b.refused(&["invite"], &["admin"]);
     b.refused(&["revoke", "a"], &["admin"]);
-    // None of that has changed anything.
+    // None of these attempts has changed anything.
     assert_eq!(b.status()["node"]["addresses"][0], joiner.v4.to_string());
     a.must_ping(joiner.v4.into());
 }

@@ -1,12 +1,12 @@
-//! Wall clocks that jump: sessions, leases and what is on the disk do not depend on them, and a wrong one is named.
+//! Wall clocks that jump: sessions, leases and stored state do not depend on them, and a wrong clock is reported.
 
 use netns_tests::{DEADLINE, Done, Lab, Machine, OwnClock, Up, peer, stop_ping, wait_until};
 use serde_json::Value;
 
-/// Keys change soon, so that handshakes are made while the clock is wrong.
+/// A short rekey interval, so that handshakes happen while the clock is wrong.
 const CONFIGURATION: &str = "[session]\nrekey_after_s = 2\n\n[dht]\nenabled = false\n";
 
-/// A machine with a clock of its own, that founded the network, and one whose clock is right.
+/// A machine with an adjustable clock, which is the founder, and one with a correct clock.
 fn pair(lab: &Lab) -> (Machine, OwnClock, Up, Machine, Up) {
     let (a, b) = (lab.machine("a"), lab.machine("b"));
     [&a, &b].into_iter().for_each(|machine| machine.configure(CONFIGURATION));
@@ -18,7 +18,7 @@ fn pair(lab: &Lab) -> (Machine, OwnClock, Up, Machine, Up) {
     (a, clock, up, b, joined)
 }
 
-/// `hopmesh` with the machine's own clock.
+/// Runs `hopmesh` with the machine's adjustable clock.
 fn hopmesh(machine: &Machine, clock: &OwnClock, args: &[&str]) -> Done {
     machine.launch(&clock.wrap().each_ref().map(String::as_str), args, None).done(DEADLINE)
 }
@@ -32,7 +32,7 @@ fn problems(machine: &Machine) -> String {
     machine.status()["problems"].to_string()
 }
 
-/// What the check called `clock` says at a machine.
+/// The result of `doctor` for the check `clock`.
 fn judged(machine: &Machine, clock: &OwnClock) -> Value {
     let done = hopmesh(machine, clock, &["doctor"]);
     let said: Value = serde_json::from_str(&done.stdout).unwrap_or_else(|error| panic!("{error}: {done:?}"));
@@ -40,7 +40,7 @@ fn judged(machine: &Machine, clock: &OwnClock) -> Value {
     checks.iter().find(|check| check["check"] == "clock").expect("it is always made").clone()
 }
 
-/// Waits until both ends have changed keys so many times.
+/// Waits until the sessions have been rekeyed `times` times.
 fn rekeys(a: &Machine, times: u32) {
     let (mut seen, mut age) = (0, f64::MAX);
     wait_until("keys have changed", DEADLINE, || {
@@ -52,11 +52,11 @@ fn rekeys(a: &Machine, times: u32) {
 }
 
 #[test]
-fn an_hour_to_and_fro_loses_no_packet() {
+fn clock_changes_of_an_hour_lose_no_packet() {
     let lab = Lab::new();
     let (a, clock, up, b, joined) = pair(&lab);
     let running = [(&a, &joined), (&b, &up)].map(|(from, to)| from.ping_on(to.v4.into(), 20));
-    // The second is one of two hours.
+    // The second change is a jump of two hours.
     for offset in ["+1h", "-1h", "+0"] {
         clock.set(offset);
         rekeys(&a, 1);
@@ -70,12 +70,12 @@ fn an_hour_to_and_fro_loses_no_packet() {
 }
 
 #[test]
-fn a_clock_50_years_back_is_named_and_ends_nothing() {
+fn a_clock_50_years_back_is_reported_and_ends_no_session() {
     let lab = Lab::new();
     let (a, clock, up, b, joined) = pair(&lab);
     let running = a.ping_on(joined.v4.into(), 20);
     clock.set("-50y");
-    wait_until("a says that its clock is wrong", DEADLINE, || {
+    wait_until("a reports that its clock is wrong", DEADLINE, || {
         problems(&a).contains("before the date of its own credentials").then_some(())
     });
     let said = judged(&a, &clock);
@@ -85,15 +85,15 @@ fn a_clock_50_years_back_is_named_and_ends_nothing() {
     );
     let refused = hopmesh(&a, &clock, &["invite"]);
     assert!(refused.code == Some(1) && refused.stderr.contains("set the clock"), "{refused:?}");
-    // A handshake has been refused by now, and b tells why.
-    wait_until("b says whose clock it is", DEADLINE, || {
+    // A handshake has failed by now, and b reports the reason.
+    wait_until("b reports whose clock is wrong", DEADLINE, || {
         problems(&b).contains("50 years behind this machine").then_some(())
     });
     clock.set("+0");
     rekeys(&a, 1);
     let ping = stop_ping(running);
     assert!(ping.sent > 100 && ping.lost().is_empty(), "{:?} of {}", ping.lost(), ping.sent);
-    wait_until("all is well again", DEADLINE, || {
+    wait_until("the problems are gone", DEADLINE, || {
         (problems(&a) == "[]" && problems(&b) == "[]").then_some(())
     });
     assert_eq!(a.status()["node"]["id"], up.id);
@@ -119,10 +119,10 @@ fn a_start_with_a_clock_50_years_back_loses_nothing() {
     clock.set("-50y");
     let again = starts(&a, &clock);
     assert_eq!((&again.id, again.addresses()), (&up.id, up.addresses()));
-    wait_until("a says that its clock is wrong", DEADLINE, || {
+    wait_until("a reports that its clock is wrong", DEADLINE, || {
         problems(&a).contains("before the date of its own credentials").then_some(())
     });
-    // Signed while the clock is wrong, and later than what b knows all the same.
+    // Signed while the clock is wrong, but still newer than the record that b knows.
     let _ = a.json(&["publish", "web", "--port", "81"]);
     let said = judged(&a, &clock);
     assert_eq!(said["outcome"], "failed", "{said}");
@@ -130,7 +130,7 @@ fn a_start_with_a_clock_50_years_back_loses_nothing() {
     a.await_ping(joined.v4.into(), DEADLINE);
     b.await_ping(up.v6.into(), DEADLINE);
     port(81);
-    wait_until("all is well again", DEADLINE, || {
+    wait_until("the problems are gone", DEADLINE, || {
         (problems(&a) == "[]" && problems(&b) == "[]").then_some(())
     });
 }

@@ -1,45 +1,50 @@
-//! What programs send in trains of datagrams (UDP_SEGMENT), or in superpackets of TCP, arrives as what it was: each by itself, whole,
-//! whatever the wire does. The kernel at both ends is the judge of what is cut and joined in between.
+//! Batches of datagrams (UDP_SEGMENT) and TCP superpackets arrive as separate, complete datagrams and segments,
+//! whatever the wire does. The kernels at both ends verify how the nodes split and join them.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
 
 use hopmesh::io::udp::{TEST, Udp};
-use netns_tests::{Conduct, Dice, Internet, Lab, Machine, Mischief, Underlay, hashed_transfer};
+use netns_tests::{Fault, Internet, Lab, LinkConditions, Machine, Rng, Underlay, hashed_transfer};
 
-/// Datagrams of a train.
+/// Number of datagrams in a batch.
 const TRAIN: usize = 20;
-/// Trains of a test: some hundreds of kilobytes.
+/// Number of batches in a test: some hundreds of kilobytes in total.
 const TRAINS: u64 = 60;
-/// Nothing that was sent comes later than this.
+/// How long a test waits for the next datagram before it counts the missing ones as lost.
 const QUIET: Duration = Duration::from_millis(500);
-/// Longest content of a datagram that fits the mesh by IPv6.
+/// Maximum UDP payload in bytes that fits into an IPv6 packet of the mesh.
 const LONGEST: usize = 1372;
 
-/// The content of a datagram: its number, and what follows from it.
+/// The content of a datagram: its number, followed by random data with that number as the seed.
 fn content(number: u64, length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
-    Dice::new(number).fill(&mut bytes);
+    Rng::new(number).fill(&mut bytes);
     bytes[..8].copy_from_slice(&number.to_le_bytes());
     bytes
 }
 
-/// Sends trains of datagrams of random lengths, each train to the address that is its turn, and tells which datagrams arrived.
+/// Sends batches of datagrams with random lengths to each address in turn, and returns the numbers of the datagrams
+/// that arrived.
 fn send_trains(from: &Machine, to: &Machine, addresses: &[IpAddr]) -> BTreeSet<u64> {
     let inboxes: Vec<UdpSocket> = addresses
         .iter()
         .map(|address| to.enter(|| UdpSocket::bind((*address, 0)).expect("a mesh address")))
         .collect();
+    // These sockets have the mark for outer datagrams, which makes them use the main routing table.
+    for address in addresses {
+        from.ip(&format!("route replace {address} dev hm-home"));
+    }
     let outbox = from.enter(|| Udp::bind(0).expect("sockets"));
-    let mut dice = Dice::new(7);
+    let mut dice = Rng::new(7);
     let mut arrived = BTreeSet::new();
     for train in 0..TRAINS {
         let inbox = &inboxes[usize::try_from(train).expect("few") % inboxes.len()];
         let length = dice.below(LONGEST - 8) + 9;
         let numbers = train * TRAIN as u64..(train + 1) * TRAIN as u64;
         let bytes: Vec<u8> = numbers.clone().flat_map(|number| content(number, length)).collect();
-        // The last one is shorter.
+        // The last datagram of a batch is shorter.
         let bytes = &bytes[..bytes.len() - dice.below(length - 8)];
         let target = inbox.local_addr().expect("it is bound");
         outbox.send_segments(TEST, target, bytes, length).expect("the kernel takes it");
@@ -58,7 +63,7 @@ fn send_trains(from: &Machine, to: &Machine, addresses: &[IpAddr]) -> BTreeSet<u
 }
 
 #[test]
-fn trains_of_datagrams_arrive_one_by_one() {
+fn batches_of_datagrams_arrive_as_separate_datagrams() {
     let lab = Lab::new();
     let (a, founder, b, joiner) = lab.pair();
     for (from, to, up) in [(&a, &b, &joiner), (&b, &a, &founder)] {
@@ -68,16 +73,16 @@ fn trains_of_datagrams_arrive_one_by_one() {
 }
 
 #[test]
-fn flows_keep_their_bytes_through_loss_and_another_order() {
+fn flows_stay_intact_despite_loss_and_reordering() {
     let internet = Internet::new();
     let a = internet.public("a");
-    let b = internet.public_on("b", Underlay::V4, Some(&Conduct::default()));
+    let b = internet.public_on("b", Underlay::V4, Some(&LinkConditions::default()));
     a.up();
     let joiner = b.join(&a.invite(&[]));
     a.must_ping(joiner.v4.into());
     let late = Duration::from_millis(3);
-    let mischief = Mischief { reordered: 0.1, late, duplicated: 0.05, dropped: 0.01, ..Mischief::default() };
-    b.on_wire(|wire| wire.behave(Conduct { mischief: Some(mischief), ..Conduct::default() }));
+    let mischief = Fault { reordered: 0.1, late, duplicated: 0.05, dropped: 0.01, ..Fault::default() };
+    b.on_wire(|wire| wire.behave(LinkConditions { mischief: Some(mischief), ..LinkConditions::default() }));
     let arrived = send_trains(&a, &b, &joiner.addresses());
     let sent = TRAINS * TRAIN as u64;
     assert!(arrived.len() as u64 > sent * 9 / 10, "{} of {sent} datagrams", arrived.len());

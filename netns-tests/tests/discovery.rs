@@ -1,12 +1,12 @@
-//! Nodes that have no address of each other that is still true: who finds whom by which carrier alone.
+//! Nodes whose known addresses are all out of date: which methods of discovery let them connect again.
 
 use std::time::Duration;
 
 use netns_tests::{Implementation, Internet, Lab, Machine, Mainline, NatKind, OwnDht, Up, peer, wait_until};
 
-/// A beacon is heard at once; a debug build on a busy machine takes its time to come up.
+/// Beacons arrive immediately, but a debug build needs time to start on a busy machine.
 const BY_LAN: Duration = Duration::from_secs(30);
-/// A node looks a peer up after 5 s, and again after 10 and 30: a look-up takes some seconds.
+/// A node looks up its peers after 5 s and again after 10 and 30 s. Each lookup takes some seconds.
 const BY_DHT: Duration = Duration::from_secs(90);
 
 const LAN_ONLY: &str = "[dht]\nenabled = false\n[port_mapping]\nenabled = false\n";
@@ -20,14 +20,14 @@ fn await_connected(machine: &Machine, to: &str, patience: Duration) {
     wait_until(&what, patience, || connected(machine, to).then_some(()));
 }
 
-/// Gives a machine of a plain lab an address that nobody knows.
+/// Gives a machine of a simple lab an address that no other node knows.
 fn readdress(machine: &Machine, host: u32) {
     machine.ip(&format!(
         "addr flush dev eth0 scope global\naddr add 192.0.2.{host}/24 dev eth0\nroute replace default via 192.0.2.254 dev eth0"
     ));
 }
 
-/// The first is the founder; all with this configuration.
+/// Creates a network with this configuration. The first machine is the founder.
 fn network<'a>(machines: &[&'a Machine], toml: &str) -> Vec<(&'a Machine, Up)> {
     let mut ups: Vec<(&Machine, Up)> = vec![];
     for machine in machines {
@@ -47,7 +47,7 @@ fn network<'a>(machines: &[&'a Machine], toml: &str) -> Vec<(&'a Machine, Up)> {
 }
 
 #[test]
-fn nodes_with_stale_addresses_find_each_other_by_beacons_alone() {
+fn nodes_with_stale_addresses_find_each_other_through_beacons() {
     let lab = Lab::new();
     let (a, b) = (lab.machine("a"), lab.machine("b"));
     network(&[&a, &b], LAN_ONLY);
@@ -82,7 +82,7 @@ fn all_nodes_rebooted_at_once_with_new_addresses_form_their_network_again() {
 }
 
 #[test]
-fn a_machine_joins_by_an_invite_whose_addresses_are_dead_when_it_is_on_the_same_lan() {
+fn a_machine_on_the_same_lan_joins_although_the_addresses_of_the_invite_are_dead() {
     let lab = Lab::new();
     let (a, b) = (lab.machine("a"), lab.machine("b"));
     a.configure(LAN_ONLY);
@@ -97,7 +97,7 @@ fn a_machine_joins_by_an_invite_whose_addresses_are_dead_when_it_is_on_the_same_
     a.must_ping(joined.v4.into());
 }
 
-/// The configuration that uses nothing but the DHT that is entered by nodes of this kind.
+/// A configuration that uses only the DHT, with bootstrap nodes of one implementation.
 fn dht_only(dht: &Mainline, by: Implementation) -> String {
     assert_eq!(dht.nodes(), 20);
     let entries = dht.entries(by);
@@ -105,13 +105,13 @@ fn dht_only(dht: &Mainline, by: Implementation) -> String {
 }
 
 #[test]
-fn nodes_with_stale_addresses_find_each_other_by_a_dht_alone() {
+fn nodes_with_stale_addresses_find_each_other_through_the_dht() {
     find_each_other_by(Implementation::Ours);
 }
 
-/// libtorrent's nodes name none but their own kind: what is found was kept and told by them.
+/// libtorrent nodes only return nodes of their own kind, so they must have stored and returned the records.
 #[test]
-fn nodes_with_stale_addresses_find_each_other_by_another_implementation_of_the_dht() {
+fn nodes_with_stale_addresses_find_each_other_through_another_dht_implementation() {
     find_each_other_by(Implementation::Libtorrent);
 }
 
@@ -134,9 +134,9 @@ fn find_each_other_by(implementation: Implementation) {
     a.must_ping(joined.v4.into());
 }
 
-/// No anchor, no address that is true, and nobody who could be dialled: a DHT and two NATs.
+/// There is no anchor, no valid address, and no node that can be dialled: only a DHT and two NATs.
 #[test]
-fn two_nodes_behind_nats_meet_with_nothing_but_a_dht() {
+fn two_nodes_behind_nats_connect_with_only_a_dht() {
     let internet = Internet::new();
     let dht = internet.mainline();
     let (a, b) = (internet.public("a"), internet.public("b"));
@@ -154,7 +154,7 @@ fn two_nodes_behind_nats_meet_with_nothing_but_a_dht() {
 }
 
 #[test]
-fn the_dht_is_entered_again_when_nobody_is_left_where_it_was_entered_first() {
+fn the_dht_is_joined_again_when_the_first_bootstrap_nodes_are_gone() {
     let internet = Internet::new();
     let mut dht = OwnDht::new(&internet);
     let (a, b) = (internet.public("a"), internet.public("b"));

@@ -1,11 +1,12 @@
-//! Disks that take nothing: what must be kept is refused with a word on what to do, packets go on, and nothing is lost.
+//! Disks that reject writes: commands whose result must be stored fail with a solution, packets continue to flow, and
+//! nothing is lost.
 
 use std::fs;
 
 use netns_tests::{DEADLINE, Done, Lab, Machine, OwnDisk, Up, refused, stop_ping, wait_until};
 use serde_json::{Value, json};
 
-/// `hopmesh` where the disk is.
+/// Runs `hopmesh` in the mount namespace of the disk.
 fn hopmesh(machine: &Machine, disk: &OwnDisk, args: &[&str]) -> Done {
     machine.launch(&disk.wrap().each_ref().map(String::as_str), args, None).done(DEADLINE)
 }
@@ -19,7 +20,7 @@ fn starts(machine: &Machine, disk: &OwnDisk, args: &[&str]) -> Up {
     machine.adopt(machine.launch(&disk.wrap().each_ref().map(String::as_str), &args, None))
 }
 
-/// Every file of the state, as hashes.
+/// The hashes of all state files.
 fn files(machine: &Machine, disk: &OwnDisk) -> String {
     let line = format!("cd {} && sha256sum *.state", machine.state_dir().display());
     disk.run(machine, &["sh", "-c", &line]).ok()
@@ -29,11 +30,11 @@ fn invite(machine: &Machine, disk: &OwnDisk) -> String {
     said(machine, disk, &["invite"])["invite"].as_str().expect("text").to_owned()
 }
 
-/// A way in which nothing can be written, and what is said about it.
+/// A way to make writes fail, and the expected error message.
 struct Fault {
     make: fn(&OwnDisk, &Machine),
     mend: fn(&OwnDisk, &Machine),
-    /// Words for the cause and for the cure.
+    /// Words for the cause and for the solution.
     words: [&'static str; 2],
 }
 
@@ -42,7 +43,7 @@ const FULL: Fault =
 const LOCKED: Fault =
     Fault { make: OwnDisk::lock, mend: OwnDisk::unlock, words: ["read-only", "remount,rw"] };
 
-/// A founder whose disk fails while it runs and at its next start, and what it does all the same.
+/// The disk of a founder fails while the node is running and at its next start.
 fn carries_on(fault: &Fault) {
     let lab = Lab::new();
     let (a, b, c) = (lab.machine("a"), lab.machine("b"), lab.machine("c"));
@@ -58,17 +59,17 @@ fn carries_on(fault: &Fault) {
     for args in [&["invite"][..], &["publish", "web", "--port", "80"], &["delegate", "b", "mail"]] {
         refused(hopmesh(&a, &disk, args), &fault.words);
     }
-    // The machine that made the invite cannot note that it is used.
+    // The issuer cannot record that the invite has been used.
     c.refused(&["join", &earlier, "--node-name", "c"], &["cannot enrol anyone now", "hopmesh status"]);
     let problems = said(&a, &disk, &["status"])["problems"].to_string().to_lowercase();
     assert!(
-        problems.contains("state cannot be written")
+        problems.contains("cannot save a state file")
             && fault.words.iter().all(|word| problems.contains(word)),
         "{problems}"
     );
     assert_eq!(files(&a, &disk), before, "what is there is as it was");
     (fault.mend)(&disk, &a);
-    wait_until("all is written", DEADLINE, || {
+    wait_until("everything is saved", DEADLINE, || {
         (said(&a, &disk, &["status"])["problems"] == json!([])).then_some(())
     });
     let ping = stop_ping(running);
@@ -93,17 +94,17 @@ fn carries_on(fault: &Fault) {
 }
 
 #[test]
-fn a_full_disk_costs_nothing_but_what_would_have_to_be_kept() {
+fn a_node_keeps_running_on_a_full_disk() {
     carries_on(&FULL);
 }
 
 #[test]
-fn a_disk_that_became_read_only_costs_no_more() {
+fn a_node_keeps_running_on_a_read_only_disk() {
     carries_on(&LOCKED);
 }
 
 #[test]
-fn a_join_without_space_uses_nothing_up() {
+fn a_join_without_disk_space_does_not_use_the_invite() {
     let lab = Lab::new();
     let (a, b) = (lab.machine("a"), lab.machine("b"));
     let disk = OwnDisk::new(&b);
@@ -117,7 +118,7 @@ fn a_join_without_space_uses_nothing_up() {
 }
 
 #[test]
-fn files_of_a_later_version_are_refused_and_left_alone() {
+fn files_of_a_later_version_are_refused_and_not_changed() {
     let lab = Lab::new();
     let a = lab.machine("a");
     let up = a.up();
@@ -126,7 +127,7 @@ fn files_of_a_later_version_are_refused_and_left_alone() {
         let path = a.state_dir().join(name);
         let Ok(whole) = fs::read(&path) else { continue };
         let mut later = whole.clone();
-        // The version is the last byte of the first eight.
+        // The version is the last of the first eight bytes.
         later[7] = b'2';
         fs::write(&path, &later).expect("root may");
         let entries = || fs::read_dir(a.state_dir()).expect("it is there").count();

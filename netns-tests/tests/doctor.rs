@@ -1,4 +1,4 @@
-//! `doctor` names each fault that is made for real, and none on a healthy pair; `bug-report` gives no secret away.
+//! `doctor` reports each real fault, and none for a healthy pair. `bug-report` contains no secrets.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -6,10 +6,10 @@ use std::os::unix::fs::PermissionsExt;
 use netns_tests::{DEADLINE, Done, Lab, Machine, Up, wait_until, with_mount};
 use serde_json::Value;
 
-/// A network without what a lab lacks: no DHT, and the host's resolver left alone.
+/// Disables the DHT, which the lab lacks, and leaves the host's resolver alone.
 const CONFIGURATION: &str = "[dht]\nenabled = false\n\n[dns]\n";
 
-/// Two nodes that reach each other, with names and no DHT.
+/// Two connected nodes with DNS and without a DHT.
 fn pair(lab: &Lab) -> (Machine, Up, Machine, Up) {
     let (a, b) = (lab.machine("a"), lab.machine("b"));
     a.configure(CONFIGURATION);
@@ -21,8 +21,8 @@ fn pair(lab: &Lab) -> (Machine, Up, Machine, Up) {
     (a, up, b, joined)
 }
 
-/// What `doctor` says, and with which code. The host's resolver is one that is not there: it refuses, where the lab's own host
-/// would be waited for.
+/// The output of `doctor` and its exit code. The host's resolver is an address that rejects queries immediately,
+/// because queries to the real one would time out in the lab.
 fn examined(machine: &Machine) -> (Value, Done) {
     let resolv_conf = machine.folder().join("resolv.conf");
     fs::write(&resolv_conf, "nameserver 127.0.0.1\n").expect("the folder is ours");
@@ -32,7 +32,7 @@ fn examined(machine: &Machine) -> (Value, Done) {
     (said, done)
 }
 
-/// Checks that did not end as they should, but for the clock and the iptables of the machine that the lab is on.
+/// All failed checks and warnings, except for the clock, which depends on the machine that runs the lab.
 fn faults(said: &Value) -> Vec<(String, String)> {
     let checks = said["checks"].as_array().expect("`doctor --json` has `checks`");
     let is_fault = |check: &&Value| {
@@ -42,7 +42,7 @@ fn faults(said: &Value) -> Vec<(String, String)> {
     checks.iter().filter(is_fault).map(|check| (text(&check["check"]), text(&check["reason"]))).collect()
 }
 
-/// `doctor` fails, and this check is what failed, for a reason with these words.
+/// Checks that `doctor` fails, and that `check` has failed for a reason that contains these words.
 fn names(machine: &Machine, check: &str, words: &[&str]) {
     let (said, done) = examined(machine);
     assert_eq!(done.code, Some(1), "{said:#}");
@@ -52,17 +52,17 @@ fn names(machine: &Machine, check: &str, words: &[&str]) {
     assert!(found.is_some(), "no {check} with {words:?} in {said:#}");
 }
 
-/// `doctor` finds nothing.
+/// Checks that `doctor` reports no fault.
 fn is_healthy(machine: &Machine) {
     let (said, done) = examined(machine);
     assert_eq!((faults(&said), done.code), (vec![], Some(0)), "{said:#}");
 }
 
 #[test]
-fn each_fault_is_named_and_a_healthy_pair_has_none() {
+fn the_doctor_reports_each_fault_and_none_on_a_healthy_pair() {
     let lab = Lab::new();
     let (a, up, b, _) = pair(&lab);
-    // The interface grows once the path is measured.
+    // The MTU of the interface increases when the path has been measured.
     wait_until("both are healthy", DEADLINE, || {
         let all = [&a, &b].map(|machine| faults(&examined(machine).0));
         all.iter().all(Vec::is_empty).then_some(())
@@ -102,7 +102,7 @@ fn each_fault_is_named_and_a_healthy_pair_has_none() {
 }
 
 #[test]
-fn a_bug_report_holds_no_key_and_no_invite() {
+fn a_bug_report_contains_no_key_and_no_invite() {
     let lab = Lab::new();
     let (a, up, _b, _) = pair(&lab);
     let invite = a.invite(&[]);
@@ -111,7 +111,7 @@ fn a_bug_report_holds_no_key_and_no_invite() {
     let _said = a.hopmesh(&["bug-report", "--output", target]).ok();
     let report = fs::read_to_string(&path).expect("it was written");
     assert_eq!(fs::metadata(&path).expect("it was written").permissions().mode() & 0o777, 0o600);
-    a.refused(&["bug-report", "--output", target], &["there already"]);
+    a.refused(&["bug-report", "--output", target], &["already exists"]);
     assert_eq!(fs::read_to_string(&path).expect("it is as it was"), report);
 
     for heading in
@@ -124,7 +124,7 @@ fn a_bug_report_holds_no_key_and_no_invite() {
     let lower = report.to_ascii_lowercase();
     for file in ["identity.state", "network.state", "invites.state"] {
         let bytes = fs::read(a.state_dir().join(file)).expect("a founder has it");
-        // Every key in it is 16 bytes at least, so it holds one of these windows whole.
+        // Each key has at least 16 bytes, so it contains at least one of these windows completely.
         for window in bytes.windows(12) {
             let hex: String = window.iter().map(|byte| format!("{byte:02x}")).collect();
             assert!(!lower.contains(&hex), "{file}: {hex}");
@@ -136,7 +136,7 @@ fn a_bug_report_holds_no_key_and_no_invite() {
     }
 }
 
-/// Base64 of whole groups of three bytes.
+/// Base64 of complete groups of three bytes.
 fn base64(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let group = |group: &[u8]| {

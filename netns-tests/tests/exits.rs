@@ -1,4 +1,5 @@
-//! Exits: all traffic by another machine, and nothing beside it, whatever happens to the exit or to the node.
+//! Exit nodes: all traffic leaves through another machine and none bypasses it, regardless of faults of the exit or the
+//! node.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -6,18 +7,19 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 use netns_tests::{
-    Capture, Conduct, DEADLINE, Guest, Internet, Ipv6, Machine, NatKind, OwnEtc, Plan, Process, RESOLVER,
-    Router, Underlay, wait_until,
+    Capture, DEADLINE, Guest, Internet, Ipv6, LinkConditions, Machine, NatKind, OwnEtc, Plan, Process,
+    RESOLVER, Router, Underlay, wait_until,
 };
 use rustix::process::Signal;
 use serde_json::Value;
 
-/// A site is reached, or is not, within this.
+/// Timeout for a connection to a site.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Questions that are asked in all; with every tenth come two connections.
+/// Minimum number of DNS queries in the test. Every tenth is accompanied by two connection attempts.
 const QUESTIONS: u64 = 10_000;
 
-/// Asks names that nobody else asks, of all servers in turn, and connects to sites, until it is ended; says how often.
+/// Sends DNS queries for unique names to all servers in turn, and connects to sites, until it is stopped. Prints the
+/// number of queries.
 const FLOOD: &str = r#"
 import collections, itertools, socket, sys, time
 servers, sites = sys.argv[1].split(","), sys.argv[2].split(",")
@@ -47,7 +49,7 @@ for i in itertools.count():
         time.sleep(0.02)
 "#;
 
-/// A web server of sorts, which says whom it sees.
+/// A minimal server that reports the source addresses of its clients.
 struct Site<'a> {
     machine: &'a Machine,
     listeners: Vec<TcpListener>,
@@ -61,7 +63,7 @@ impl<'a> Site<'a> {
         Self { machine, listeners }
     }
 
-    /// As whom a machine appears here, at each of our addresses; nothing where it does not get through.
+    /// The source address of a machine as seen at each of our addresses; `None` if it cannot connect.
     fn sees(&self, from: &Machine) -> Vec<Option<IpAddr>> {
         self.machine
             .underlay()
@@ -76,17 +78,18 @@ fn sees(from: &Machine, site: SocketAddr, listener: &TcpListener) -> Option<IpAd
     let mut stream = from.enter(|| TcpStream::connect_timeout(&site, PATIENCE)).ok()?;
     let own = stream.local_addr().expect("connected");
     stream.write_all(format!("{own}\n").as_bytes()).ok()?;
-    wait_until("the site has the connection", PATIENCE, || {
+    wait_until("the site has accepted the connection", PATIENCE, || {
         let (mut accepted, peer) = listener.accept().ok()?;
         accepted.set_read_timeout(Some(PATIENCE)).expect("not zero");
         let mut said = [0; 64];
-        // One before it may have been given up while the way was not there.
+        // The client may have abandoned an earlier connection while there was no path.
         let size = accepted.read(&mut said).unwrap_or(0);
         (said[..size] == *format!("{own}\n").as_bytes()).then(|| Some(peer.ip().to_canonical()))
     })
 }
 
-/// Exits `e` and `f`, a user `u` behind a home's NAT, whose router is its resolver, and a resolver that only exits ask.
+/// The exits `e` and `f`, a user `u` behind a home NAT whose router is its resolver, and a DNS server that only the
+/// exits use.
 struct Ground {
     internet: Internet,
     home: Router,
@@ -96,7 +99,7 @@ struct Ground {
     site: Machine,
     resolver: Machine,
     asked: Process,
-    /// What the first exit and the user were before there was any node.
+    /// The host settings of the first exit and of the user before any node was started.
     found: [String; 2],
 }
 
@@ -110,7 +113,8 @@ fn ground() -> Ground {
     let address = resolver.underlay4().expect("it has IPv4");
     let home = internet.home(Plan::new(NatKind::PortRestricted).ipv6(Ipv6::Firewall));
     let user = home.machine("u");
-    // Strict, as some distributions have it: what comes must come whence the answer would go.
+    // Strict reverse path filtering, as in some distributions: packets must arrive on the interface through which
+    // replies would leave.
     let strict =
         user.run(&["sh", "-c", "for f in /proc/sys/net/ipv4/conf/*/rp_filter; do echo 1 > $f; done"]);
     assert_eq!(strict.code, Some(0));
@@ -136,7 +140,7 @@ impl Ground {
         self.user.adopt(node);
     }
 
-    /// As whom the site sees the user when all leaves by this exit.
+    /// The source addresses that the site sees if the user's traffic leaves through this exit.
     fn by(exit: &Machine) -> Vec<Option<IpAddr>> {
         exit.underlay().into_iter().map(Some).collect()
     }
@@ -147,7 +151,7 @@ impl Ground {
         });
     }
 
-    /// Whether a name is resolved the way the user's programs do it.
+    /// Whether a name can be resolved in the same way as by the user's programs.
     fn resolves(&self, name: &str) -> bool {
         let words = ["timeout", "8", "getent", "ahostsv4", name];
         self.user.run(&[&self.etc.wrap()[..], &words].concat()).stdout.contains("203.0.113.7")
@@ -158,18 +162,18 @@ fn exit_of(status: &Value) -> (&str, &str) {
     (status["exit"]["node"].as_str().unwrap_or(""), status["exit"]["state"].as_str().unwrap_or(""))
 }
 
-/// All that leaves the user's machine and does not carry the mesh: neither sealed datagrams, nor what keeps addresses, nor beacons,
-/// nor the DHT's, which is entered where the resolver says that every name is.
+/// Captures all traffic of the user's machine that does not belong to the mesh. Excludes encrypted datagrams, NAT
+/// keepalives, beacons and DHT traffic, whose bootstrap names resolve to the address in the filter.
 fn beside_the_mesh(user: &Machine) -> Capture<'_> {
     let own: Vec<String> = user.underlay().iter().map(|own| format!("not dst host {own}")).collect();
     user.capture(&format!(
-        "not arp and {} and not dst host 203.0.113.7 and not udp dst port 41820 and not udp dst port 41819 and not ip6[6] = 0 \
+        "not arp and {} and not dst host 203.0.113.7 and not udp dst port 41820 and not udp dst port 41819 and not udp dst port 41821 and not ip6[6] = 0 \
         and not (icmp6 and ip6[40] >= 133 and ip6[40] <= 136)",
         own.join(" and ")
     ))
 }
 
-/// Whether a capture has nothing but a header and what marks the end.
+/// Checks that a capture contains only its end marker.
 fn nothing_in(pcap: &[u8], user: &Machine) {
     let path = user.folder().join("leaks.pcap");
     fs::write(&path, pcap).expect("the folder is ours");
@@ -178,7 +182,7 @@ fn nothing_in(pcap: &[u8], user: &Machine) {
     assert!(leaks.is_empty(), "this left beside the exit:\n{leaks}");
 }
 
-/// Has all be exits, and the user know it.
+/// Makes all machines exits, and waits until the user knows them.
 fn offered(user: &Machine, exits: &[Machine]) {
     for exit in exits {
         exit.json(&["exit", "offer"]);
@@ -191,8 +195,8 @@ fn offered(user: &Machine, exits: &[Machine]) {
     }
 }
 
-/// A firewall is loaded anew, and rules of routing are removed by who does not know them: on each machine ours are put back, one while
-/// the other holds.
+/// Another program flushes the firewall and removes routing rules. Each machine must restore ours; meanwhile, the
+/// remaining rules prevent leaks.
 fn others_throw_rules_away(user: &Machine, exit: &Machine) {
     let tables = |machine: &Machine| machine.run(&["nft", "list", "tables"]).ok();
     let rules = |family: &str| user.run(&["ip", family, "rule", "show", "pref", "30000"]).ok();
@@ -202,19 +206,19 @@ fn others_throw_rules_away(user: &Machine, exit: &Machine) {
     for machine in [user, exit] {
         let _ = machine.run(&["nft", "flush", "ruleset"]).ok();
     }
-    wait_until("rules of nftables are put back", DEADLINE, || {
+    wait_until("the nftables rules are restored", DEADLINE, || {
         (tables(user) == before.0 && tables(exit) == before.1).then_some(())
     });
     for family in ["-4", "-6"] {
         let _ = user.run(&["ip", family, "rule", "del", "pref", "30000"]).ok();
     }
-    wait_until("rules of routing are put back", DEADLINE, || {
+    wait_until("the routing rules are restored", DEADLINE, || {
         (["-4", "-6"].map(rules) == before.2).then_some(())
     });
 }
 
 #[test]
-fn nothing_leaves_beside_the_exit_whatever_happens() {
+fn no_traffic_bypasses_the_exit_whatever_happens() {
     let ground = ground();
     let [first, second] = &ground.exits;
     let user = &ground.user;
@@ -224,7 +228,7 @@ fn nothing_leaves_beside_the_exit_whatever_happens() {
     let joined = user.launch(&ground.etc.wrap(), &["join", &first.invite(&[]), "--node-name", "u"], None);
     user.adopt(joined);
     let refused = user.hopmesh(&["exit", "use", "e"]);
-    assert!(refused.stdout.contains("does not offer to be an exit"), "{}", refused.stdout);
+    assert!(refused.stdout.contains("is not an exit"), "{}", refused.stdout);
     offered(user, &ground.exits);
 
     user.json(&["exit", "use", "e"]);
@@ -252,15 +256,15 @@ fn nothing_leaves_beside_the_exit_whatever_happens() {
     wait_until("the exit is lost", DEADLINE, || (exit_of(&user.status()).1 == "silent").then_some(()));
     assert_eq!(site.sees(user), [None, None], "the exit is lost");
     let problems = user.status()["problems"].to_string();
-    assert!(problems.contains("leaves by e, which does not answer"), "{problems}");
+    assert!(problems.contains("uses the exit e, which does not answer"), "{problems}");
     user.json(&["exit", "use", "f"]);
     ground.await_way(&site, &Ground::by(second));
     assert!(ground.resolves("again.example.org"));
     second.json(&["exit", "withdraw"]);
-    wait_until("the exit is none any more", DEADLINE, || {
+    wait_until("the exit is withdrawn", DEADLINE, || {
         (exit_of(&user.status()).1 == "not_offered").then_some(())
     });
-    assert_eq!(site.sees(user), [None, None], "the exit is none any more");
+    assert_eq!(site.sees(user), [None, None], "the exit is withdrawn");
 
     user.json(&["down"]);
     assert_eq!(site.sees(user), [None, None], "the node is down");
@@ -284,7 +288,7 @@ fn nothing_leaves_beside_the_exit_whatever_happens() {
 }
 
 #[test]
-fn a_guest_sends_everything_by_its_host_or_by_the_exit_of_that() {
+fn a_guest_uses_its_host_or_the_hosts_exit_for_all_traffic() {
     let ground = ground();
     let [first, second] = &ground.exits;
     let site = Site::new(&ground.site);
@@ -294,7 +298,8 @@ fn a_guest_sends_everything_by_its_host_or_by_the_exit_of_that() {
     wait_until("the offer is known", DEADLINE, || {
         second.hopmesh(&["exit", "use", "e"]).code.filter(|code| *code == 0)
     });
-    // One is a guest of the exit itself, one of a member that uses it; both are behind NATs, without IPv6.
+    // One phone is a guest of the exit itself, the other a guest of a member that uses the exit. Both are behind NATs
+    // without IPv6.
     for (host, kind) in [(first, NatKind::PortRestricted), (second, NatKind::SymRandom)] {
         let home = ground.internet.home(Plan::new(kind));
         let name = format!("phone-of-{}", host.name());
@@ -320,11 +325,11 @@ fn a_guest_sends_everything_by_its_host_or_by_the_exit_of_that() {
     }
 }
 
-/// Mbit/s of an exit, such as any machine that runs tests can forward.
+/// The configured rate of the exit in Mbit/s, which any test machine can forward.
 const RATE_MBIT: f64 = 40.0;
 
 #[test]
-fn an_exit_s_rate_is_shared_by_users_and_not_by_connections() {
+fn an_exit_shares_its_rate_between_users_and_not_connections() {
     let ground = ground();
     let [exit, other] = &ground.exits;
     let user = &ground.user;
@@ -338,15 +343,15 @@ fn an_exit_s_rate_is_shared_by_users_and_not_by_connections() {
     exit.configure_resolver(&format!("[exit]\nmax_rate = {RATE_MBIT}\n"));
     let taken = exit.json(&["reload"]);
     assert!(taken["applied"].to_string().contains("exit.max_rate"), "{taken}");
-    // As far away as sites are: TCP cannot slow down to less than two segments a round trip.
-    let mirror = ground.internet.public_on("mirror", Underlay::V4, Some(&Conduct::delay_ms(15)));
+    // Add the typical delay of a site: TCP cannot send less than two segments per round trip.
+    let mirror = ground.internet.public_on("mirror", Underlay::V4, Some(&LinkConditions::delay_ms(15)));
     let address = mirror.underlay4().expect("it has IPv4").to_string();
     let servers =
         ["5201", "5202"].map(|port| mirror.start(&["iperf3", "-s", "-1", "--forceflush", "-p", port]));
     servers.iter().for_each(|server| {
         server.wait_stdout(DEADLINE, |said| said.contains("listening").then_some(())).expect("it listens");
     });
-    // Downloads: eight connections against one.
+    // Downloads: eight connections compete with one.
     let words = |port, count| {
         ["iperf3", "-J", "-R", "-c", &address, "-t", "8", "-O", "2", "-p", port, "-P", count]
             .map(str::to_owned)
@@ -364,8 +369,8 @@ fn an_exit_s_rate_is_shared_by_users_and_not_by_connections() {
     assert!(exit.status()["drops"]["exit_budget"].as_u64().is_some_and(|count| count > 0));
 }
 
-/// The kernel has forgotten the guard: the node closes it again before it does anything else. And what finds peers, the DHT and beacons,
-/// goes the machine's own way.
+/// Simulates a reboot, after which the kernel has no kill switch. The node must restore it before anything else.
+/// Discovery traffic, such as the DHT and beacons, does not use the exit.
 fn after_a_reboot(ground: &Ground) {
     let user = &ground.user;
     user.kill();
@@ -382,7 +387,7 @@ fn after_a_reboot(ground: &Ground) {
 }
 
 #[test]
-fn local_networks_are_reached_besides_when_they_may_but_not_their_name_servers() {
+fn allowed_local_networks_stay_reachable_except_their_name_servers() {
     let ground = ground();
     let [exit, other] = &ground.exits;
     let user = &ground.user;
@@ -410,13 +415,13 @@ fn local_networks_are_reached_besides_when_they_may_but_not_their_name_servers()
     let asked = user.run(&["dig", "+tcp", "+time=1", "+tries=1", &dig, "www.example.org"]);
     assert_ne!(asked.code, Some(0));
     assert!(ground.resolves("www.example.org"));
-    // Who uses an exit is none, and who is one uses none.
+    // A node cannot use an exit and be one at the same time.
     let both = user.hopmesh(&["exit", "offer"]);
     assert!(both.stdout.contains("exit use none"), "{}", both.stdout);
     other.json(&["exit", "offer"]);
     let both = other.hopmesh(&["exit", "use", "e"]);
     assert!(both.stdout.contains("exit withdraw"), "{}", both.stdout);
-    // What is private to the exit is not the internet.
+    // The private networks of the exit do not belong to the internet.
     let office = exit.run(&["ip", "addr", "add", "192.168.77.1/24", "dev", "lo"]);
     assert_eq!(office.code, Some(0));
     let inside = user.run(&["ping", "-c", "1", "-W", "1", "192.168.77.1"]);

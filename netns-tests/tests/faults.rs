@@ -1,25 +1,35 @@
-//! What happens to machines: restarts, crashes, new addresses, pulled cables, and keys that grow old.
+//! Restarts, crashes, new addresses, unplugged cables, and rekeying.
 
 use std::time::{Duration, Instant};
 
 use netns_tests::{Lab, Machine, Up, hashed_transfer, iperf_udp, peer, stop_ping, wait_until};
 
-/// A node that starts with the state of an earlier run is reached again within this.
+/// A restarted node with existing state must be reachable within this time.
 const BACK: Duration = Duration::from_secs(5);
-/// A node with a new address is reached again within this.
+/// A node with a new address must be reachable within this time, in seconds.
 const ROAMED_S: f64 = 2.0;
 
-/// Everything that a daemon may change on its host.
+/// All host settings that a daemon may change.
 fn host(machine: &Machine) -> String {
     let show = |what: &str| machine.run(&["sh", "-c", what]).ok();
     wait_until("addresses have settled", BACK, || show("ip -6 addr show tentative").is_empty().then_some(()));
-    // Neighbours and the age of addresses change by themselves.
+    // Exclude neighbours and the lifetimes of addresses, which change by themselves.
     show(
         "ip -o link; ip -o addr | sed 's/valid_lft.*//'; ip rule; ip -6 rule; ip route show table all; ip -6 route show table all",
     )
 }
 
-/// Brings a node up again and asserts that it is who it was and reaches the other at once.
+/// The same, without the rules that prevent unencrypted mesh packets until the next start.
+fn crashed_host(machine: &Machine) -> String {
+    let (kept, other): (Vec<String>, Vec<String>) = host(machine)
+        .split_inclusive('\n')
+        .map(str::to_owned)
+        .partition(|line| line.contains("unreachable") || line.starts_with("30000:"));
+    assert!(!kept.is_empty(), "nothing holds packets for the mesh back");
+    other.concat()
+}
+
+/// Starts a node again, and checks that it has kept its identity and can reach the other node quickly.
 fn comes_back(node: &Machine, before: &Up, other: &Machine, reached: &Up) {
     let again = node.up();
     assert_eq!(
@@ -57,10 +67,10 @@ fn either_end_survives_kill_9_and_leaves_nothing_behind() {
     assert!(host(&b).contains("hm-home"), "the comparison below would see it");
     for _ in 0..3 {
         b.kill();
-        assert_eq!(host(&b), clean[1]);
+        assert_eq!(crashed_host(&b), clean[1]);
         comes_back(&b, &joiner, &a, &founder);
         a.kill();
-        assert_eq!(host(&a), clean[0]);
+        assert_eq!(crashed_host(&a), clean[0]);
         comes_back(&a, &founder, &b, &joiner);
     }
     a.stop();
@@ -79,14 +89,14 @@ fn both_machines_reboot() {
 }
 
 #[test]
-fn a_machine_that_talks_roams() {
+fn a_machine_with_traffic_roams() {
     let lab = Lab::new();
     let (a, founder, b, _joiner) = lab.pair();
     roams(&b, &a, b.ping_on(founder.v4.into(), 20));
 }
 
 #[test]
-fn a_machine_that_is_silent_roams() {
+fn an_idle_machine_roams() {
     let lab = Lab::new();
     let (a, _founder, b, joiner) = lab.pair();
     roams(&b, &a, a.ping_on(joiner.v4.into(), 20));
@@ -100,7 +110,7 @@ fn the_founder_roams() {
     a.must_ping(joiner.v6.into());
 }
 
-/// Moves `mover` to another subnet and back while `traffic` runs, and asserts that it stands still only for a moment.
+/// Moves `mover` to another subnet and back while `traffic` is running, and checks that the interruption is short.
 fn roams(mover: &Machine, other: &Machine, traffic: netns_tests::Process) {
     let flows = |traffic: &netns_tests::Process, more: usize| {
         let replies = |text: &str| text.matches("bytes from").count();
@@ -115,7 +125,7 @@ fn roams(mover: &Machine, other: &Machine, traffic: netns_tests::Process) {
         mover.roam();
         flows(&traffic, 20);
         assert_eq!(mover.pid(), pid);
-        wait_until("the other end says the new address", Duration::from_secs(5), || {
+        wait_until("the other end reports the new address", Duration::from_secs(5), || {
             let status = other.status();
             let remote = peer(&status, mover.name())["path"]["remote"].as_str()?.to_owned();
             let remote: std::net::SocketAddr = remote.parse().expect("IP:PORT");
@@ -143,7 +153,7 @@ fn a_cable_is_pulled_and_put_back() {
 }
 
 #[test]
-fn keys_change_under_load_and_no_packet_is_lost() {
+fn rekeys_under_load_lose_no_packet() {
     let lab = Lab::new();
     let (a, b) = (lab.machine("a"), lab.machine("b"));
     for machine in [&a, &b] {
@@ -172,13 +182,13 @@ fn keys_change_under_load_and_no_packet_is_lost() {
         let counted = [&a, &b].map(|machine| machine.status()["drops"].clone());
         assert_eq!(result.lost(), [0; 0], "pings were lost; drops are {counted:?}");
     }
-    // 10 Mbit/s of 1200 bytes is a thousand packets a second, through two more changes.
+    // 10 Mbit/s with 1200 bytes are a thousand packets per second, during two more rekeys.
     let told = iperf_udp(&a, &b, joiner.v4.into(), &["-b", "10M", "-l", "1200", "-t", "5", "-w", "1M"]);
     let sum = &told["end"]["sum"];
     assert!(sum["packets"].as_u64().expect("a number") > 4000, "{sum}");
     assert_eq!(sum["lost_packets"], 0, "{sum}");
-    // At eight thousand a second buffers of the kernel may overflow on a busy machine, but a datagram never finds a
-    // node that does not know its session.
+    // At eight thousand packets per second, kernel buffers may overflow on a busy machine. But no datagram may arrive
+    // at a node that does not know its session.
     let _told = iperf_udp(&a, &b, joiner.v4.into(), &["-b", "40M", "-l", "600", "-t", "9", "-w", "4M"]);
     for machine in [&a, &b] {
         let drops = machine.status()["drops"].clone();
@@ -186,11 +196,12 @@ fn keys_change_under_load_and_no_packet_is_lost() {
     }
 }
 
-/// Bytes in each direction of [`bulk_arrives_whole_while_keys_change`]; 5000000000 for the ten gigabytes that are due before a release.
+/// Number of bytes in each direction of [`bulk_data_arrives_intact_during_rekeys`]. Set it to 5000000000 before a
+/// release, for ten gigabytes in total.
 const BULK_BYTES: &str = "HOPMESH_BULK_BYTES";
 
 #[test]
-fn bulk_arrives_whole_while_keys_change() {
+fn bulk_data_arrives_intact_during_rekeys() {
     let size =
         std::env::var(BULK_BYTES).map_or(200_000_000, |bytes| bytes.parse().expect("a number of bytes"));
     let lab = Lab::new();

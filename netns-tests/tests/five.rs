@@ -1,11 +1,12 @@
-//! Five machines that all joined through the first: each talks to each directly, and needs the first no more.
+//! Five machines that all joined through the first. Each communicates directly with each other machine, and no longer
+//! needs the first.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use netns_tests::{DEADLINE, Lab, Machine, Underlay, Up, peer, wait_until};
 
-/// Two of the five have no IPv4 underlay, so their paths are IPv6.
+/// Two of the five have no IPv4 underlay, so their paths use IPv6.
 const UNDERLAYS: [Underlay; 5] = [Underlay::Dual, Underlay::Dual, Underlay::Dual, Underlay::V6, Underlay::V6];
 const NAMES: [&str; 5] = ["one", "two", "three", "four", "five"];
 
@@ -32,7 +33,7 @@ fn all_pairs_ping(nodes: &[(Machine, Up)]) {
     }
 }
 
-/// Waits until `from` sees `to` connected directly, at an address that `to` has.
+/// Waits until `from` has a direct path to `to`, at an address of `to`.
 fn is_direct(from: &Machine, to: &(Machine, Up)) {
     let what = format!("{} has a direct path to {}", from.name(), to.0.name());
     let remote: SocketAddr = wait_until(&what, DEADLINE, || {
@@ -48,7 +49,7 @@ fn is_direct(from: &Machine, to: &(Machine, Up)) {
 }
 
 #[test]
-fn each_talks_to_each_and_the_founder_is_not_needed() {
+fn all_members_can_communicate_without_the_founder() {
     let lab = Lab::new();
     let mut nodes = network(&lab);
     let mut addresses: Vec<_> = nodes.iter().flat_map(|(_, up)| up.addresses()).collect();
@@ -69,7 +70,7 @@ fn each_talks_to_each_and_the_founder_is_not_needed() {
     let (founder, _) = nodes.remove(0);
     founder.kill();
     all_pairs_ping(&nodes);
-    // Also a node that starts anew finds the others without the founder.
+    // A restarted node must also find the others without the founder.
     let (three, before) = &nodes[1];
     three.stop();
     let again = three.up();

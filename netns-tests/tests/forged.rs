@@ -1,4 +1,4 @@
-//! Invites altered by somebody who knows the format: the checksum is right, the content is not.
+//! Forged invites: the checksum is valid, but the content has been altered.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -7,10 +7,10 @@ use ring::digest::{SHA256, digest};
 
 const PREFIX: &str = "hopmesh1";
 const ALPHABET: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
-/// Bytes of SHA-256 behind the content.
+/// Number of SHA-256 bytes after the content.
 const CHECKSUM: usize = 4;
 
-/// The content of an invite, without the checksum.
+/// Decodes an invite and returns its content without the checksum.
 fn content(invite: &str) -> Vec<u8> {
     let (mut bits, mut count, mut bytes) = (0_u32, 0, Vec::new());
     for letter in invite.strip_prefix(PREFIX).expect("begins as documented").bytes() {
@@ -26,7 +26,7 @@ fn content(invite: &str) -> Vec<u8> {
     bytes
 }
 
-/// An invite with this content and the checksum that belongs to it.
+/// Encodes an invite with this content and a valid checksum.
 fn forge(content: &[u8]) -> String {
     let sum = digest(&SHA256, content);
     let (mut bits, mut count, mut text) = (0_u32, 0, PREFIX.to_owned());
@@ -44,7 +44,8 @@ fn forge(content: &[u8]) -> String {
     text
 }
 
-/// An invite's text, when it expires, and where in its content that and the role stand.
+/// Creates an invite. Returns its text, its expiry, and the position of the expiry in the content. The role follows the
+/// expiry.
 fn made(a: &Machine, expires: &str) -> (String, u64, usize) {
     let told = a.json(&["invite", "--expires", expires]);
     let text = told["invite"].as_str().expect("text").to_owned();
@@ -56,7 +57,7 @@ fn made(a: &Machine, expires: &str) -> (String, u64, usize) {
 }
 
 #[test]
-fn what_is_forged_here_is_what_hopmesh_makes() {
+fn the_forging_code_creates_the_same_invites_as_hopmesh() {
     let lab = Lab::new();
     let a = lab.machine("a");
     a.up();
@@ -65,7 +66,7 @@ fn what_is_forged_here_is_what_hopmesh_makes() {
 }
 
 #[test]
-fn a_forged_role_makes_no_admin() {
+fn a_forged_role_does_not_create_an_admin() {
     let lab = Lab::new();
     let (a, b) = (lab.machine("a"), lab.machine("b"));
     a.up();
@@ -84,13 +85,13 @@ fn a_forged_role_makes_no_admin() {
 }
 
 #[test]
-fn a_forged_expiry_gives_no_more_time() {
+fn a_forged_expiry_does_not_extend_an_invite() {
     let lab = Lab::new();
     let (a, b) = (lab.machine("a"), lab.machine("b"));
     a.up();
     let (invite, expires, place) = made(&a, "1s");
     let over = UNIX_EPOCH + Duration::from_secs(expires + 1);
-    wait_until("the invite is over", DEADLINE, || (SystemTime::now() > over).then_some(()));
+    wait_until("the invite has expired", DEADLINE, || (SystemTime::now() > over).then_some(()));
     let mut altered = content(&invite);
     let later = u32::try_from(expires + 3600).expect("before 2106");
     altered[place..place + 4].copy_from_slice(&later.to_be_bytes());
@@ -98,13 +99,14 @@ fn a_forged_expiry_gives_no_more_time() {
 }
 
 #[test]
-fn whatever_is_altered_nobody_gets_more_than_was_given() {
+fn no_altered_invite_grants_more_than_the_original() {
     let lab = Lab::new();
     let (a, b) = (lab.machine("a"), lab.machine("b"));
     let founder = a.up();
     let invite = a.invite(&["--node-name", "b"]);
     let honest = content(&invite);
-    // All at once, each in a state directory of its own: most wait for an answer that the issuer does not give.
+    // Start all attempts at once, with separate state directories, because most of them wait for an answer that never
+    // arrives.
     let runs: Vec<_> = (0..honest.len())
         .step_by(7)
         .map(|at| {
@@ -124,7 +126,7 @@ fn whatever_is_altered_nobody_gets_more_than_was_given() {
             None => drop(refused(run.done(DEADLINE), &["invite|network|answer|hm-home"])),
         }
     }
-    // An altered address or name of the network still leads to the issuer, and that decides.
+    // An altered address or network name still leads to the issuer, which decides about the request.
     assert!(joined.len() <= 1, "{} machines joined by one invite", joined.len());
     for (run, line) in joined {
         assert!(line.contains(&founder.network), "{line}");

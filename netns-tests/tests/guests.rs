@@ -1,4 +1,5 @@
-//! WireGuard guests: wireguard-go behind NATs, in the network by a member. The judge is another implementation of the protocol.
+//! WireGuard guests: wireguard-go clients behind NATs reach the network through a member. This tests against an
+//! independent implementation of the protocol.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
@@ -9,15 +10,16 @@ use netns_tests::{
 };
 use serde_json::Value;
 
-/// A guest that is told of by its host is known everywhere within this.
+/// All nodes must know a new guest within this time after its host has announced it.
 const TOLD: Duration = Duration::from_secs(5);
-/// A guest says something every 25 s, and after a new address with its next packet.
+/// A guest must be reachable within this time after a change of address. It sends a keepalive every 25 s, and its next
+/// packet reveals the new address.
 const FOLLOWED: Duration = Duration::from_secs(5);
 
-/// Bytes that go each way, in segments that a tunnel narrower than the mesh must cut.
+/// Number of bytes in each direction. TCP segments of the mesh are longer than the tunnel's MTU, so they must be split.
 const BULK: usize = 8 << 20;
 
-/// What `guest add` prints for wg-quick.
+/// Adds a guest and returns its wg-quick configuration.
 fn add(host: &Machine, args: &[&str]) -> String {
     let json = host.json(&[&["guest", "add"], args].concat());
     json["configuration"].as_str().expect("`guest add --json` has `configuration`").to_owned()
@@ -27,13 +29,13 @@ fn answers(from: &Machine, to: IpAddr) -> bool {
     from.run(&["ping", "-c", "1", "-W", "1", &to.to_string()]).code == Some(0)
 }
 
-/// Waits for an answer to a ping.
+/// Waits until a ping is answered.
 fn reaches(from: &Machine, to: IpAddr, patience: Duration) {
     let what = format!("{} reaches {to}", from.name());
     wait_until(&what, patience, || answers(from, to).then_some(()));
 }
 
-/// What the resolver of the guest's configuration says.
+/// Looks up a name with the DNS server in the guest's configuration.
 fn look_up(guest: &Guest<'_>, name: &str, kind: &str) -> String {
     let server = format!("@{}", guest.dns[0]);
     guest.machine().run(&["dig", "+short", "+time=1", "+tries=2", &server, name, kind]).ok().trim().to_owned()
@@ -43,13 +45,13 @@ fn home(internet: &Internet, kind: NatKind) -> Router {
     internet.home(Plan::new(kind))
 }
 
-/// The guest called `name` in a list of them.
+/// The guest `name` in a list.
 fn guest<'a>(list: &'a Value, name: &str) -> Option<&'a Value> {
     list["guests"].as_array()?.iter().find(|guest| guest["name"] == name)
 }
 
 #[test]
-fn guests_behind_nats_are_in_the_network_by_a_member_and_gone_when_removed() {
+fn guests_behind_nats_join_through_a_member_and_can_be_removed() {
     let internet = Internet::new();
     let resolver = internet.public("resolver");
     let asked = resolver.start(&["python3", "-u", "-c", RESOLVER]);
@@ -58,7 +60,7 @@ fn guests_behind_nats_are_in_the_network_by_a_member_and_gone_when_removed() {
     let address = resolver.underlay4().expect("it has IPv4");
     let etc = OwnEtc::new(&founder, &format!("nameserver {address}\n"));
     let up = founder.adopt(founder.launch(&etc.wrap(), &["up", "--node-name", "nas"], None));
-    // Not an admin, so that it has to be given addresses for its guests.
+    // This node is not an admin, so an admin must assign the addresses of its guests.
     let host = internet.public("host");
     let joined = host.join(&founder.invite(&[]));
     let routers = [NatKind::PortRestricted, NatKind::SymRandom].map(|kind| home(&internet, kind));
@@ -81,7 +83,7 @@ fn guests_behind_nats_are_in_the_network_by_a_member_and_gone_when_removed() {
         assert_eq!(look_up(&phone, name, "A"), phone.addresses[0].to_string(), "{name}");
         assert_eq!(look_up(&tablet, name, "AAAA"), phone.addresses[1].to_string(), "{name}");
     }
-    // It knows no other server, so names of others are passed on; those of the mesh are not.
+    // This is the guest's only DNS server, so it must forward queries for other names, but not for names of the mesh.
     assert_eq!(look_up(&tablet, "www.example.org", "A"), "203.0.113.7");
     assert_eq!(look_up(&tablet, "nobody.home.internal", "A"), "");
     let told = asked.stdout();
@@ -105,12 +107,12 @@ fn guests_behind_nats_are_in_the_network_by_a_member_and_gone_when_removed() {
     let tunnel = &guest(&own, "phone").expect("its host knows it")["tunnel"];
     assert!(tunnel["last_handshake_s"].is_number() && tunnel["rx_bytes"].as_u64() > Some(1000), "{own}");
 
-    // Its NAT gets another address: its next packet tells its host.
+    // The guest's NAT gets another address. The next packet informs the host.
     routers[0].renumber();
     reaches(&pocket, up.v4.into(), FOLLOWED);
     reaches(&founder, phone.addresses[0], FOLLOWED);
 
-    // The host starts anew, and begins where it has heard its guest: that one knows of nothing.
+    // The restarted host contacts its guest at the last known address, because the guest does not notice the restart.
     host.stop();
     host.run_node(&["up"]);
     reaches(&founder, phone.addresses[0], FOLLOWED);
@@ -118,7 +120,7 @@ fn guests_behind_nats_are_in_the_network_by_a_member_and_gone_when_removed() {
 
     let _ = host.json(&["guest", "remove", "phone"]);
     assert!(!answers(&pocket, joined.v4.into()), "at once");
-    wait_until("nobody knows the guest any more", TOLD, || {
+    wait_until("no member knows the guest", TOLD, || {
         guest(&founder.json(&["guest", "list"]), "phone").is_none().then_some(())
     });
     assert_eq!(look_up(&tablet, "phone.home.internal", "A"), "");
@@ -126,14 +128,14 @@ fn guests_behind_nats_are_in_the_network_by_a_member_and_gone_when_removed() {
     reaches(&bag, up.v4.into(), FOLLOWED);
 }
 
-/// An address near the first of a range that nobody has.
+/// An unused address in the same range.
 fn sibling(first: std::net::Ipv4Addr) -> String {
     let [a, b, ..] = first.octets();
     format!("{a}.{b}.3.77")
 }
 
 #[test]
-fn a_guest_is_reached_behind_every_nat_that_lets_udp_out() {
+fn a_guest_is_reachable_behind_every_nat_that_allows_outgoing_udp() {
     let internet = Internet::new();
     let host = internet.public("host");
     let up = host.up();
@@ -144,7 +146,7 @@ fn a_guest_is_reached_behind_every_nat_that_lets_udp_out() {
     let guests: Vec<Guest<'_>> = (machines.iter().enumerate())
         .map(|(number, machine)| Guest::up(machine, &add(&host, &[&format!("guest{number}")])))
         .collect();
-    // One behind another: from each to the next, and to the host.
+    // Each guest must reach the next one and the host, and vice versa.
     for (guest, next) in guests.iter().zip(guests.iter().cycle().skip(1)) {
         reaches(guest.machine(), up.v6.into(), DEADLINE);
         reaches(next.machine(), up.v4.into(), DEADLINE);
@@ -153,17 +155,41 @@ fn a_guest_is_reached_behind_every_nat_that_lets_udp_out() {
     }
 }
 
-/// Datagrams of a flood, a second.
+/// The repeated payload of the pings.
+const SAID: &[u8; 16] = b"not in the open!";
+
+#[test]
+fn guest_traffic_is_encrypted_on_every_wire() {
+    let lab = Lab::new();
+    let (host, _, other, joined) = lab.pair();
+    let device = lab.machine("device");
+    let phone = Guest::up(&device, &add(&host, &["phone"]));
+    let pattern: String = SAID.iter().map(|byte| format!("{byte:02x}")).collect();
+    for (from, to) in [(&device, joined.addresses().to_vec()), (&other, phone.addresses.clone())] {
+        for to in to {
+            reaches(from, to, DEADLINE);
+            let wires = [&device, &host, &other].map(|machine| machine.capture("ip or ip6"));
+            let _said = from.run(&["ping", "-c", "3", "-i", "0.2", "-p", &pattern, &to.to_string()]).ok();
+            for wire in wires.map(netns_tests::Capture::stop) {
+                assert!(wire.len() > 3 * SAID.len(), "something has crossed");
+                assert!(!wire.windows(SAID.len()).any(|window| window == SAID), "of a ping to {to}");
+            }
+        }
+    }
+}
+
+/// Rate of the flood in datagrams per second.
 const FLOOD_PER_S: u32 = 20_000;
-/// How long it lasts.
+/// Duration of the flood in seconds.
 const FLOOD_S: u32 = 6;
-/// A device that comes meanwhile has a session. Asked for a cookie it would show it 5 s later.
+/// A new device must have a session within this time. If the host demanded a cookie, the device would retry only after
+/// 5 s.
 const SESSION: Duration = Duration::from_secs(2);
-/// Memory may grow by this, in KiB.
+/// Maximum growth of memory in KiB.
 const GROWTH_KIB: u64 = 16 * 1024;
 
 #[test]
-fn a_flood_of_real_initiations_costs_members_and_guests_nothing_that_they_notice() {
+fn a_flood_of_valid_initiations_does_not_disturb_members_and_guests() {
     let lab = Lab::new();
     let (host, up, other, joined) = lab.pair();
     let [device, later, stranger] = ["device", "later", "stranger"].map(|name| lab.machine(name));
@@ -172,7 +198,7 @@ fn a_flood_of_real_initiations_costs_members_and_guests_nothing_that_they_notice
     let phone = Guest::up(&device, &configuration);
     reaches(&device, joined.v4.into(), DEADLINE);
     let sent = captured_udp(&capture.stop());
-    // Its MAC is right, whoever sends it again: only the cookie tells that the sender is not where it says.
+    // The replayed MAC is valid. Only a cookie would prove that the sender does not own its source address.
     let initiation = sent.into_iter().find(|datagram| datagram.starts_with(&[1, 0, 0, 0])).expect("it began");
     let (pid, memory) = (host.pid(), rss_kib(host.pid()));
     let (members, guests) = (other.ping_on(up.v4.into(), 50), other.ping_on(phone.addresses[0], 50));
@@ -186,7 +212,7 @@ fn a_flood_of_real_initiations_costs_members_and_guests_nothing_that_they_notice
                 std::thread::sleep(pause);
             }
         });
-        wait_until("the flood is there", DEADLINE, || {
+        wait_until("the flood has arrived", DEADLINE, || {
             (host.status()["drops"]["guest"].as_u64()? > u64::from(FLOOD_PER_S)).then_some(())
         });
         let _tablet = Guest::up(&later, &second);

@@ -1,17 +1,17 @@
-//! Paths over other nodes: where nothing else leads there, when a hop dies, and when it is evil.
+//! Relayed paths: without a direct path, when a relay fails, and with a malicious relay.
 
 use std::time::Duration;
 
 use netns_tests::{
-    Conduct, Internet, Machine, Mischief, NatKind, PathKind, Plan, Router, Up, await_path, hashed_transfer,
-    ping, stop_ping,
+    Fault, Internet, LinkConditions, Machine, NatKind, PathKind, Plan, Router, Up, await_path,
+    hashed_transfer, ping, stop_ping,
 };
 
-/// A path over hops is found within this where no direct one is.
+/// A relayed path must be found within this time if there is no direct path.
 const FOUND: Duration = Duration::from_secs(20);
-/// When a path dies silently another is in use after so long, in seconds.
+/// If a path fails silently, another must be in use after this time, in seconds.
 const REPLACED_S: f64 = 3.0;
-/// First bytes of the datagrams that a hop forwards.
+/// First bytes of the datagrams that a relay forwards.
 const FORWARDED: [u8; 1] = [0xa7];
 
 fn via(names: &[&str]) -> PathKind {
@@ -25,9 +25,9 @@ fn hop(path: &PathKind) -> String {
     }
 }
 
-/// Two machines that can never be direct, each behind a router of its own.
+/// Two machines behind separate routers that never permit a direct path.
 fn strangers(internet: &Internet, anchor: &Machine) -> ([Router; 2], [Machine; 2], [Up; 2]) {
-    let plan = Plan::new(NatKind::SymRandom).wire(Conduct::delay_ms(10));
+    let plan = Plan::new(NatKind::SymRandom).wire(LinkConditions::delay_ms(10));
     let routers = [internet.home(plan.clone()), internet.home(plan)];
     let machines = [routers[0].machine("a"), routers[1].machine("b")];
     let ups = machines.each_ref().map(|machine| machine.join(&anchor.invite(&[])));
@@ -42,7 +42,7 @@ fn a_line_of_four_in_which_only_neighbours_reach_each_other() {
         let status = machine.status();
         status["node"]["addresses"][0].as_str().expect("an address").parse().expect("an address")
     });
-    // The last one has only just joined: all know each other before cables are cut.
+    // The last node has just joined. Wait until all know each other before cutting connections.
     for from in &line {
         for address in addresses {
             from.await_ping(address, FOUND);
@@ -53,7 +53,7 @@ fn a_line_of_four_in_which_only_neighbours_reach_each_other() {
     }
     for again in [false, true] {
         if again {
-            // What they know of before the cut must not be needed.
+            // The second round must work without any state from before the cut.
             for machine in &line {
                 machine.kill();
             }
@@ -78,8 +78,9 @@ fn a_line_of_four_in_which_only_neighbours_reach_each_other() {
 }
 
 #[test]
-fn a_hop_that_dies_is_replaced() {
-    // Killed, its cable pulled, and cut off from one of the two only: nobody is told in any of these.
+fn a_failed_hop_is_replaced() {
+    // Kill the relay, unplug it, or cut it off from only one of the two machines. No other node is notified in any of
+    // these cases.
     let ways: [fn(&Internet, &Machine, &Router); 3] =
         [|_, hop, _| hop.kill(), |_, hop, _| hop.unplug(), |internet, hop, router| internet.cut(hop, router)];
     for way in ways {
@@ -105,43 +106,45 @@ fn a_hop_that_dies_is_replaced() {
 }
 
 #[test]
-fn an_evil_hop_is_noticed_or_harmless() {
+fn a_malicious_hop_is_detected_or_harmless() {
     let internet = Internet::new();
-    let evil = internet.public_on("evil", netns_tests::Underlay::V4, Some(&Conduct::default()));
+    let evil = internet.public_on("evil", netns_tests::Underlay::V4, Some(&LinkConditions::default()));
     evil.up();
     let (_routers, [a, b], [_, joined]) = strangers(&internet, &evil);
     a.await_ping(joined.v4.into(), FOUND);
     assert_eq!(hop(&await_path(&a, "b", FOUND, PathKind::is_via)), "evil");
-    let meant = Mischief { kinds: FORWARDED.to_vec(), ..Mischief::default() };
+    let meant = Fault { kinds: FORWARDED.to_vec(), ..Fault::default() };
     let with = |mischief| {
-        evil.on_wire(|wire| wire.behave(Conduct { mischief: Some(mischief), ..Conduct::default() }));
+        evil.on_wire(|wire| {
+            wire.behave(LinkConditions { mischief: Some(mischief), ..LinkConditions::default() })
+        });
     };
     let late = Duration::from_millis(20);
     for mischief in [
-        Mischief { altered: 0.05, ..meant.clone() },
-        Mischief { duplicated: 0.5, ..meant.clone() },
-        Mischief { reordered: 0.2, late, ..meant.clone() },
-        Mischief { dropped: 0.05, ..meant.clone() },
+        Fault { altered: 0.05, ..meant.clone() },
+        Fault { duplicated: 0.5, ..meant.clone() },
+        Fault { reordered: 0.2, late, ..meant.clone() },
+        Fault { dropped: 0.05, ..meant.clone() },
     ] {
         with(mischief);
-        // Two megabytes: TCP is slow where one of twenty datagrams is lost.
+        // Only two megabytes, because TCP is slow if one in twenty datagrams is lost.
         hashed_transfer(&a, &b, joined.v4.into(), 2_000_000);
     }
     let tally = evil.on_wire(netns_tests::Wire::tally);
     assert!(tally.altered > 0 && tally.duplicated > 0 && tally.reordered > 0, "{tally:?}");
-    // It swallows everything that is not its own: an honest one takes over.
-    with(Mischief::default());
+    // The relay drops everything that it forwards, so an honest relay must take over.
+    with(Fault::default());
     let honest = internet.public("honest");
     honest.join(&evil.invite(&[]));
     let running = a.ping_on(joined.v4.into(), 20);
-    with(Mischief { dropped: 1.0, ..meant });
+    with(Fault { dropped: 1.0, ..meant });
     await_path(&a, "b", FOUND, |path| *path == via(&["honest"]));
     let told = stop_ping(running);
     assert!(told.longest_gap_s() <= REPLACED_S, "stood still for {} s", told.longest_gap_s());
 }
 
 #[test]
-fn a_greedy_pair_starves_nobody() {
+fn a_greedy_pair_does_not_starve_others() {
     let internet = Internet::new();
     let [hop] = internet.anchors(["hop"]);
     let (_routers, [a, b], [_, joined]) = strangers(&internet, &hop);
@@ -157,22 +160,22 @@ fn a_greedy_pair_starves_nobody() {
     let server = greedy[1].start(&["iperf3", "-s", "-1", "-B", &target, "--forceflush"]);
     let ready = |text: &str| text.contains("Server listening").then_some(());
     assert!(server.wait_stdout(FOUND, ready).is_some(), "{}", server.stderr());
-    // A gigabit and a half, which no hop on a test machine forwards, until the test has seen enough.
+    // Far more than a relay on a test machine can forward, for longer than the test needs.
     let flood = ["iperf3", "-c", &target, "-u", "-b", "1500M", "-l", "1200", "-t", "120", "--forceflush"];
     let flood = greedy[0].start(&flood);
     let flowing = |text: &str| text.contains("sec").then_some(());
     assert!(flood.wait_stdout(FOUND, flowing).is_some(), "{}{}", flood.stdout(), flood.stderr());
     let calm = ping(&a, joined.v4.into(), 40);
-    assert!(calm.received >= 36, "a and b lose what they say: {}", calm.text);
+    assert!(calm.received >= 40 && calm.lost().len() <= 4, "a and b lose what they say: {}", calm.text);
     hashed_transfer(&a, &b, joined.v4.into(), 1_000_000);
 }
 
 #[test]
-fn a_machine_without_udp_talks_over_an_anchor() {
+fn a_machine_without_udp_communicates_through_an_anchor() {
     let internet = Internet::new();
     let anchors = internet.anchors(["x", "y", "z"]);
     let (a, b) = {
-        let plan = |kind| Plan::new(kind).wire(Conduct::delay_ms(10));
+        let plan = |kind| Plan::new(kind).wire(LinkConditions::delay_ms(10));
         let blocked = internet.home(plan(NatKind::UdpBlocked));
         (blocked.machine("a"), internet.home(plan(NatKind::PortRestricted)).machine("b"))
     };

@@ -1,4 +1,4 @@
-//! Hosts on which a node cannot run, and what it says about it.
+//! Hosts on which a node cannot run, and the error messages.
 
 use std::fs;
 use std::net::UdpSocket;
@@ -6,15 +6,7 @@ use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use netns_tests::{DEADLINE, Dice, Done, Lab, Machine, as_nobody, refused, with_mount};
-
-/// `hopmesh` as a user without privilege, on the given state directory.
-fn nobody_runs(machine: &Machine, state: &Path, args: &[&str]) -> Done {
-    let binary = machine.public_binary().display().to_string();
-    let state = state.display().to_string();
-    let command = [binary.as_str(), "--state-dir", &state, "--json"];
-    machine.start(&[&as_nobody()[..], &command, args].concat()).done(DEADLINE)
-}
+use netns_tests::{DEADLINE, Done, Lab, Machine, OwnEtc, Rng, refused, with_mount};
 
 fn under(machine: &Machine, mount: &str, words: &[&str]) -> Done {
     let wrap = with_mount(mount);
@@ -22,7 +14,7 @@ fn under(machine: &Machine, mount: &str, words: &[&str]) -> Done {
 }
 
 #[test]
-fn a_host_without_tun_is_told_so() {
+fn a_missing_tun_device_is_reported() {
     let lab = Lab::new();
     let a = lab.machine("a");
     under(&a, "mount -t tmpfs none /dev/net", &["/dev/net/tun", "modprobe|load|exist|create"]);
@@ -30,17 +22,33 @@ fn a_host_without_tun_is_told_so() {
 }
 
 #[test]
-fn who_is_not_root_is_told_so() {
+fn missing_root_privileges_are_reported() {
     let lab = Lab::new();
     let a = lab.machine("a");
     let state = a.folder().join("theirs");
     fs::create_dir(&state).unwrap();
     chown(&state, Some(65534), Some(65534)).unwrap();
-    refused(nobody_runs(&a, &state, &["up"]), &["root|CAP_NET_ADMIN"]);
+    refused(a.nobody_runs(&state, &["up"]), &["root|CAP_NET_ADMIN"]);
 }
 
 #[test]
-fn an_interface_of_that_name_is_not_touched() {
+fn another_program_adds_a_command() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    let program = a.folder().join("hopmesh-notes");
+    fs::write(&program, "#!/bin/sh\necho notes \"$@\"\n").unwrap();
+    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
+    let path = format!("PATH={}:/usr/bin:/bin", a.folder().display());
+    let run = |args: &[&str]| a.launch(&["env", &path], args, None).done(DEADLINE);
+    let said = run(&["notes", "add", "--now"]).ok();
+    assert!(said.starts_with("notes --state-dir ") && said.ends_with(" --json add --now\n"), "{said}");
+    assert!(run(&["help"]).ok().contains("Other installed commands: notes"));
+    refused(run(&["notse"]), &["notse"]);
+    refused(run(&["stauts"]), &["status"]);
+}
+
+#[test]
+fn an_existing_interface_with_our_name_is_not_changed() {
     let lab = Lab::new();
     let a = lab.machine("a");
     a.ip("link add hm-home type bridge\naddr add 203.0.113.5/24 dev hm-home\nlink set hm-home up");
@@ -49,14 +57,14 @@ fn an_interface_of_that_name_is_not_touched() {
     assert_eq!(a.run(&["ip", "addr", "show", "dev", "hm-home"]).ok(), before);
     a.ip("link del hm-home");
     let up = a.up();
-    // A second node on the same host, with its own state but the same interface name.
+    // Start a second node on the same host, with its own state but the same interface name.
     let second = a.folder().join("second");
     refused(a.launch_at(&second, &["up"]).done(DEADLINE), &["hm-home|port"]);
     assert_eq!(a.status()["node"]["id"], up.id);
 }
 
 #[test]
-fn a_port_in_use_is_named() {
+fn a_port_in_use_is_reported() {
     let lab = Lab::new();
     let a = lab.machine("a");
     for taken in ["0.0.0.0:51999", "[::]:51999"] {
@@ -72,7 +80,7 @@ fn a_port_in_use_is_named() {
 }
 
 #[test]
-fn a_state_directory_that_cannot_be_written_is_named() {
+fn an_unwritable_state_directory_is_reported() {
     let lab = Lab::new();
     let a = lab.machine("a");
     let state = a.state_dir().display().to_string();
@@ -84,7 +92,7 @@ fn a_state_directory_that_cannot_be_written_is_named() {
     a.refused(&["up"], &[&state, "director"]);
     fs::remove_file(a.state_dir()).unwrap();
     a.up();
-    // Nobody else may read the keys.
+    // No other user may read the keys.
     let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
     assert_eq!(mode(&a.state_dir()), 0o700);
     for path in files(&a.state_dir()) {
@@ -92,7 +100,7 @@ fn a_state_directory_that_cannot_be_written_is_named() {
     }
 }
 
-/// The regular files below a folder.
+/// All regular files below a folder.
 fn files(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).expect("a state directory").map(|entry| entry.expect("readable")) {
@@ -107,7 +115,8 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Bad versions of a file: cut at several places, each kind of damage a disk does.
+/// Damaged versions of a file: truncated at several positions, zeroed, with flipped bits, and with additional or random
+/// content.
 fn damaged(whole: &[u8]) -> Vec<Vec<u8>> {
     let flipped = |at: usize| {
         let mut bytes = whole.to_vec();
@@ -117,7 +126,7 @@ fn damaged(whole: &[u8]) -> Vec<Vec<u8>> {
     let mut zeros = whole.to_vec();
     zeros.fill(0);
     let mut garbage = vec![0; 1000];
-    Dice::new(1).fill(&mut garbage);
+    Rng::new(1).fill(&mut garbage);
     let size = whole.len();
     let mut all = vec![garbage, [whole, b"and more"].concat()];
     if size > 0 {
@@ -133,13 +142,13 @@ fn damaged(whole: &[u8]) -> Vec<Vec<u8>> {
     all
 }
 
-/// Writes a file as it was, with the mode it had: the node may have put a damaged one aside.
+/// Restores the content and the mode of a file, because the node may have moved a damaged one.
 fn restore(path: &Path, bytes: &[u8]) {
     fs::write(path, bytes).expect("root may");
     fs::set_permissions(path, fs::Permissions::from_mode(0o600)).expect("just written");
 }
 
-/// Damages each state file in turn: the node either says which file is bad, or comes up as who it was.
+/// Damages each state file in turn. The node must either name the damaged file, or start with its old identity.
 fn survives_damage(node: &Machine, id: &str) {
     for path in files(&node.state_dir()) {
         let whole = fs::read(&path).expect("listed just now");
@@ -165,7 +174,7 @@ fn survives_damage(node: &Machine, id: &str) {
 }
 
 #[test]
-fn damaged_state_of_a_founder_is_named_and_identity_never_lost() {
+fn damaged_state_of_a_founder_is_reported_and_its_identity_kept() {
     let lab = Lab::new();
     let (a, b) = (lab.machine("a"), lab.machine("b"));
     let founder = a.up();
@@ -179,7 +188,7 @@ fn damaged_state_of_a_founder_is_named_and_identity_never_lost() {
 }
 
 #[test]
-fn damaged_state_of_a_member_is_named_and_identity_never_lost() {
+fn damaged_state_of_a_member_is_reported_and_its_identity_kept() {
     let lab = Lab::new();
     let (a, b) = (lab.machine("a"), lab.machine("b"));
     let founder = a.up();
@@ -192,7 +201,7 @@ fn damaged_state_of_a_member_is_named_and_identity_never_lost() {
 }
 
 #[test]
-fn a_configuration_that_is_wrong_is_named() {
+fn an_invalid_configuration_is_reported() {
     let lab = Lab::new();
     let a = lab.machine("a");
     for (toml, word) in [
@@ -222,7 +231,7 @@ fn only_one_daemon_runs() {
 }
 
 #[test]
-fn without_a_daemon_commands_say_so() {
+fn commands_report_that_no_daemon_is_running() {
     let lab = Lab::new();
     let a = lab.machine("a");
     let commands: [&[&str]; 7] = [
@@ -242,31 +251,60 @@ fn without_a_daemon_commands_say_so() {
     all_say_so();
     a.up();
     a.kill();
-    // Now the socket of the dead one is there.
+    // Now the socket of the killed daemon still exists.
     all_say_so();
 }
 
 #[test]
-fn other_users_have_no_say() {
+fn other_users_cannot_control_the_daemon() {
     let lab = Lab::new();
     let a = lab.machine("a");
     let up = a.up();
     let commands: [&[&str]; 4] = [&["status"], &["invite"], &["down"], &["leave", "--force"]];
     for command in commands {
-        refused(nobody_runs(&a, &a.state_dir(), command), &["permission|root|group|user"]);
+        refused(a.nobody_runs(&a.state_dir(), command), &["permission|root|group|user"]);
     }
-    // Also where somebody has opened the doors of the file system.
-    let open = |path: PathBuf, mode| fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
-    open(a.state_dir(), 0o755);
-    open(a.state_dir().join("control.sock"), 0o666);
+    // The socket itself admits every user, as it does in /run/hopmesh, and the daemon rejects them.
+    open(&a.state_dir());
     for command in commands {
-        refused(nobody_runs(&a, &a.state_dir(), command), &["permission|root|group|user"]);
+        refused(a.nobody_runs(&a.state_dir(), command), &["user 65534 may not", "join the group hopmesh"]);
     }
     assert_eq!(a.status()["node"]["id"], up.id);
 }
 
+/// Lets all users enter a folder.
+fn open(folder: &Path) {
+    fs::set_permissions(folder, fs::Permissions::from_mode(0o755)).expect("the test created this folder");
+}
+
 #[test]
-fn wrong_usage_is_told_from_failure() {
+fn a_program_may_do_what_its_package_declares() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    let etc = OwnEtc::new(&a, "nameserver 192.0.2.53\n");
+    let folder = a.folder().join("etc");
+    fs::write(folder.join("passwd"), "nobody:x:65534:65534::/:/bin/sh\n").unwrap();
+    let file = folder.join("hopmesh/callers/hub.toml");
+    fs::create_dir_all(file.parent().unwrap()).unwrap();
+    fs::write(&file, "user = \"nobody\"\nallow = [\"whois\"]\n").unwrap();
+    let up = a.adopt(a.launch(&etc.wrap(), &["up", "--node-name", "a"], None));
+    open(&a.state_dir());
+    let program = |args: &[&str]| a.nobody_runs(&a.state_dir(), args);
+    let address = format!("{}:443", up.v4);
+    let whois = ["whois", address.as_str()];
+    let found: serde_json::Value = serde_json::from_str(&program(&whois).ok()).unwrap();
+    assert_eq!(found["id"], up.id);
+    assert_eq!(found["is_self"], true);
+    refused(program(&["services"]), &["user 65534 may not", "\"services\"", "/etc/hopmesh/callers"]);
+    refused(program(&["down"]), &["user 65534 may not", "join the group hopmesh"]);
+    fs::write(&file, "user = \"nobody\"\nallow = [\"fly\"]\n").unwrap();
+    refused(program(&whois), &["user 65534 may not"]);
+    let problems = a.status()["problems"].to_string();
+    assert!(problems.contains("/etc/hopmesh/callers/hub.toml") && problems.contains("fly"), "{problems}");
+}
+
+#[test]
+fn usage_errors_and_failures_have_different_exit_codes() {
     let lab = Lab::new();
     let a = lab.machine("a");
     let misuses: [&[&str]; 5] = [&[], &["fly"], &["join"], &["assign", "b"], &["status", "--loud"]];
@@ -284,7 +322,7 @@ fn wrong_usage_is_told_from_failure() {
     for shell in ["bash", "zsh", "fish"] {
         assert!(a.hopmesh(&["completions", shell]).ok().contains("hopmesh"));
     }
-    // `ping` to nobody, and to a node that is away, end by themselves.
+    // Pings to an unknown node and to an offline node must end by themselves.
     a.up();
     a.refused(&["ping", "nobody"], &["nobody|no node"]);
     let b = lab.machine("b");

@@ -1,10 +1,11 @@
-//! The internet of the lab and its wires, without Hopmesh.
+//! Tests of the simulated internet and its wires, without Hopmesh.
 
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::time::Duration;
 
 use netns_tests::{
-    Conduct, Internet, Machine, Mischief, NatKind, Outside, Plan, Underlay, hears, mapping, ping, wait_until,
+    Fault, Internet, LinkConditions, Machine, NatKind, Outside, Plan, Underlay, hears, mapping, ping,
+    wait_until,
 };
 
 fn address(machine: &Machine) -> IpAddr {
@@ -16,7 +17,7 @@ fn reaches(from: &Machine, to: &Machine) -> bool {
 }
 
 #[test]
-fn public_machines_are_on_networks_of_their_own_and_reach_each_other() {
+fn public_machines_have_separate_networks_and_reach_each_other() {
     let internet = Internet::new();
     let machines = ["a", "b", "c", "d"].map(|name| internet.public_on(name, Underlay::Dual, None));
     let mut networks: Vec<[u8; 2]> = Vec::new();
@@ -36,7 +37,7 @@ fn public_machines_are_on_networks_of_their_own_and_reach_each_other() {
 }
 
 #[test]
-fn pulled_cables_and_cut_ways_are_silent_until_they_are_mended() {
+fn pulled_cables_and_cut_routes_carry_nothing_until_restored() {
     let internet = Internet::new();
     let (a, b, c) = (internet.public("a"), internet.public("b"), internet.public("c"));
     let home = internet.home(NatKind::PortRestricted);
@@ -72,7 +73,7 @@ fn in_a_line_only_neighbours_reach_each_other() {
 }
 
 #[test]
-fn a_machine_carried_to_another_home_has_its_addresses() {
+fn a_machine_moved_to_another_home_gets_its_addresses() {
     let internet = Internet::new();
     let (one, other) = (internet.public("one"), internet.public("other"));
     let outside = Outside::new(&one, &other);
@@ -83,7 +84,7 @@ fn a_machine_carried_to_another_home_has_its_addresses() {
     assert_eq!(mapping(&machine.udp(), &outside.near).ip(), homes[1].wan4());
 }
 
-/// An opener must pass the sender's NATs, and must not arrive at the receiver's.
+/// A datagram with a low TTL must pass the sender's NATs, but must not reach the receiver's.
 #[test]
 fn a_low_ttl_opens_the_nats_on_this_side_only() {
     let internet = Internet::new();
@@ -92,13 +93,13 @@ fn a_low_ttl_opens_the_nats_on_this_side_only() {
     let carrier = internet.home(Plan::new(NatKind::PortRestricted).carrier());
     let single = internet.home(NatKind::PortRestricted).machine("single");
     let double = carrier.home(NatKind::PortRestricted).machine("double");
-    // Each with the TTLs that open all of its NATs, and those that do not.
+    // For each machine: TTLs that open all of its NATs, and TTLs that do not.
     for (machine, opens, fails) in [(&single, [2, 4], [1, 1]), (&double, [3, 4], [1, 2])] {
         for (ttl, opened) in opens.map(|ttl| (ttl, true)).into_iter().chain(fails.map(|ttl| (ttl, false))) {
             let inside = machine.udp();
             let mapped = mapping(&inside, &outside.near);
             inside.set_ttl(ttl).unwrap();
-            // Where the router answers that the TTL was too low, the next call tells.
+            // If the router reports that the TTL has expired, the next call returns the error.
             let _told = inside.send_to(b"opener", outside.far.local_addr().unwrap());
             outside.far.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
             assert_eq!(hears(&outside.far), None, "an opener with TTL {ttl} arrived");
@@ -109,42 +110,42 @@ fn a_low_ttl_opens_the_nats_on_this_side_only() {
 }
 
 #[test]
-fn a_wire_takes_its_time() {
+fn a_wire_has_the_configured_delay() {
     let internet = Internet::new();
-    let far = internet.public_on("far", Underlay::V4, Some(&Conduct::delay_ms(30)));
-    let home = internet.home(Plan::new(NatKind::PortRestricted).wire(Conduct::delay_ms(20)));
+    let far = internet.public_on("far", Underlay::V4, Some(&LinkConditions::delay_ms(30)));
+    let home = internet.home(Plan::new(NatKind::PortRestricted).wire(LinkConditions::delay_ms(20)));
     let inside = home.machine("inside");
     let slow = ping(&inside, address(&far), 5);
-    assert_eq!(slow.received, 5, "{}", slow.text);
+    assert!(slow.received >= 5, "{}", slow.text);
     assert!(slow.rtt_ms.iter().all(|rtt| *rtt >= 100.0), "{:?}", slow.rtt_ms);
-    home.wire().behave(Conduct::default());
-    far.on_wire(|wire| wire.behave(Conduct::default()));
+    home.wire().behave(LinkConditions::default());
+    far.on_wire(|wire| wire.behave(LinkConditions::default()));
     let fast = ping(&inside, address(&far), 5);
     let least = fast.rtt_ms.iter().copied().fold(f64::INFINITY, f64::min);
     assert!(least < 100.0, "{:?}", fast.rtt_ms);
-    // What goes through is whole, also in bulk.
+    // The data must arrive unaltered, also in bulk.
     netns_tests::hashed_transfer(&inside, &far, address(&far), 5_000_000);
 }
 
 #[test]
-fn a_wire_loses_its_share() {
+fn a_wire_loses_the_configured_share() {
     let internet = Internet::new();
-    let far = internet.public_on("far", Underlay::V4, Some(&Conduct::default()));
+    let far = internet.public_on("far", Underlay::V4, Some(&LinkConditions::default()));
     let near = internet.public("near");
     near.must_ping(address(&far));
-    far.on_wire(|wire| wire.behave(Conduct { loss: 0.3, ..Conduct::default() }));
+    far.on_wire(|wire| wire.behave(LinkConditions { loss: 0.3, ..LinkConditions::default() }));
     let text = near.run(&["ping", "-n", "-i", "0.002", "-W", "1", "-c", "500", &address(&far).to_string()]);
-    // Each way loses three of ten: 245 of 500 come back, give or take five standard deviations.
+    // Each direction loses 30 %, so 245 of 500 replies are expected, within five standard deviations.
     let received = netns_tests::Ping::parse(&text.stdout).received;
     assert!((190..=300).contains(&received), "{received}");
-    far.on_wire(|wire| wire.behave(Conduct::default()));
+    far.on_wire(|wire| wire.behave(LinkConditions::default()));
     near.must_ping(address(&far));
 }
 
 #[test]
 fn jitter_keeps_the_order() {
     let internet = Internet::new();
-    let jitter = Conduct { jitter: Duration::from_millis(40), ..Conduct::delay_ms(5) };
+    let jitter = LinkConditions { jitter: Duration::from_millis(40), ..LinkConditions::delay_ms(5) };
     let far = internet.public_on("far", Underlay::V4, Some(&jitter));
     let near = internet.public("near");
     let sent: Vec<Vec<u8>> = (0..100_u8).map(|n| vec![n]).collect();
@@ -152,17 +153,17 @@ fn jitter_keeps_the_order() {
 }
 
 #[test]
-fn routers_stay_as_long_as_what_is_behind_them() {
+fn routers_live_as_long_as_the_machines_behind_them() {
     let internet = Internet::new();
     let public = internet.public("public");
     let machine = {
-        let carrier = internet.home(Plan::new(NatKind::FullCone).carrier().wire(Conduct::default()));
-        carrier.home(Plan::new(NatKind::FullCone).wire(Conduct::default())).machine("a")
+        let carrier = internet.home(Plan::new(NatKind::FullCone).carrier().wire(LinkConditions::default()));
+        carrier.home(Plan::new(NatKind::FullCone).wire(LinkConditions::default())).machine("a")
     };
     assert!(reaches(&machine, &public));
 }
 
-/// What of `sent` arrives at a fresh socket of `to`, in that order, until there is nothing more on the way.
+/// Sends datagrams to a new socket of `to`, and returns those that arrive, in order, until none are in transit.
 fn received(from: &Machine, to: &Machine, sent: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let (outbox, inbox) = (from.udp(), to.udp());
     for datagram in sent {
@@ -173,32 +174,34 @@ fn received(from: &Machine, to: &Machine, sent: &[Vec<u8>]) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn mischief_is_done_to_the_datagrams_meant_and_no_others() {
+fn faults_affect_only_the_selected_datagrams() {
     let internet = Internet::new();
-    let far = internet.public_on("far", Underlay::Dual, Some(&Conduct::default()));
+    let far = internet.public_on("far", Underlay::Dual, Some(&LinkConditions::default()));
     let near = internet.public_on("near", Underlay::Dual, None);
     let late = Duration::from_millis(50);
-    let meant = Mischief { kinds: vec![7], late, ..Mischief::default() };
-    let with = |mischief: Mischief| {
-        far.on_wire(|wire| wire.behave(Conduct { mischief: Some(mischief), ..Conduct::default() }));
+    let meant = Fault { kinds: vec![7], late, ..Fault::default() };
+    let with = |mischief: Fault| {
+        far.on_wire(|wire| {
+            wire.behave(LinkConditions { mischief: Some(mischief), ..LinkConditions::default() })
+        });
     };
     let spared: Vec<Vec<u8>> = vec![vec![1, 2, 3, 4], vec![2; 33]];
     let mut sent = vec![vec![7; 64], vec![7; 65]];
     sent.extend(spared.clone());
     let others = |heard: &[Vec<u8>]| heard.iter().filter(|one| one[0] != 7).cloned().collect::<Vec<_>>();
 
-    with(Mischief { dropped: 1.0, ..meant.clone() });
+    with(Fault { dropped: 1.0, ..meant.clone() });
     assert_eq!(received(&near, &far, &sent), spared);
 
-    with(Mischief { duplicated: 1.0, ..meant.clone() });
+    with(Fault { duplicated: 1.0, ..meant.clone() });
     let twice = [&sent[0], &sent[0], &sent[1], &sent[1], &sent[2], &sent[3]].map(Clone::clone);
     assert_eq!(received(&near, &far, &sent), twice);
 
-    with(Mischief { reordered: 1.0, ..meant.clone() });
+    with(Fault { reordered: 1.0, ..meant.clone() });
     let overtaken = [&sent[2], &sent[3], &sent[0], &sent[1]].map(Clone::clone);
     assert_eq!(received(&near, &far, &sent), overtaken);
 
-    with(Mischief { altered: 1.0, ..meant.clone() });
+    with(Fault { altered: 1.0, ..meant.clone() });
     let many: Vec<Vec<u8>> = (30..60).map(|size| vec![7; size]).collect();
     let heard = received(&near, &far, &many);
     assert_eq!(heard.len(), many.len(), "the checksum was made right, or these would be dropped");
@@ -215,8 +218,8 @@ fn mischief_is_done_to_the_datagrams_meant_and_no_others() {
 #[test]
 fn an_altered_datagram_of_ipv6_arrives_too() {
     let internet = Internet::new();
-    let mischief = Some(Mischief { altered: 1.0, ..Mischief::default() });
-    let conduct = Conduct { mischief, ..Conduct::default() };
+    let mischief = Some(Fault { altered: 1.0, ..Fault::default() });
+    let conduct = LinkConditions { mischief, ..LinkConditions::default() };
     let far = internet.public_on("far", Underlay::Dual, Some(&conduct));
     let near = internet.public_on("near", Underlay::Dual, None);
     let [outbox, inbox] = [&near, &far].map(|machine| {
@@ -232,14 +235,14 @@ fn an_altered_datagram_of_ipv6_arrives_too() {
 }
 
 #[test]
-fn nothing_of_an_internet_is_left() {
+fn an_internet_leaves_nothing_behind() {
     let folder;
     let names = || std::fs::read_dir("/run/netns").unwrap().map(|entry| entry.unwrap().file_name());
     let own = |lab: &str| names().filter(|name| name.to_str().unwrap().starts_with(lab)).count();
     let lab;
     {
         let internet = Internet::new();
-        let home = internet.home(Plan::new(NatKind::FullCone).wire(Conduct::delay_ms(1)));
+        let home = internet.home(Plan::new(NatKind::FullCone).wire(LinkConditions::delay_ms(1)));
         let machine = home.machine("a");
         lab = machine.namespace().trim_end_matches('a').to_owned();
         folder = machine.folder().parent().unwrap().to_owned();

@@ -1,11 +1,11 @@
-//! Invites that are no good, and invites that are asked too much of.
+//! Invalid invites, and valid invites that are misused.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use netns_tests::{DEADLINE, Done, Lab, Machine, refused, wait_until};
 
 #[test]
-fn what_is_no_invite_is_refused() {
+fn text_that_is_not_an_invite_is_refused() {
     let lab = Lab::new();
     let b = lab.machine("b");
     let long = "a".repeat(100_000);
@@ -20,7 +20,7 @@ fn what_is_no_invite_is_refused() {
 }
 
 #[test]
-fn a_damaged_invite_is_refused_and_the_whole_one_still_works() {
+fn a_damaged_invite_is_refused_and_the_original_still_works() {
     let lab = Lab::new();
     let (a, b) = (lab.machine("a"), lab.machine("b"));
     let founder = a.up();
@@ -34,7 +34,7 @@ fn a_damaged_invite_is_refused_and_the_whole_one_still_works() {
         b.refused(&["join", std::str::from_utf8(&letters).expect("ASCII")], &["invite"]);
     }
     b.refused(&["join", &format!("{invite}{invite}")], &["invite"]);
-    // From standard input, with the line's end that `echo` and editors add.
+    // Read the invite from standard input, with the newline that `echo` and editors add.
     let joined = b.adopt(b.launch(&[], &["join", "-"], Some(format!("{invite}\n").as_bytes())));
     assert_eq!(joined.network, founder.network);
     b.must_ping(founder.v4.into());
@@ -48,12 +48,12 @@ fn an_invite_works_once() {
     let invite = a.invite(&[]);
     let joiner = b.join(&invite);
     c.refused(&["join", &invite], &["used", "hopmesh invite|new invite|new one"]);
-    // The issuer remembers also after a crash.
+    // The issuer must remember this even after a crash.
     a.kill();
     a.up();
     c.refused(&["join", &invite], &["used"]);
     b.must_ping(founder.v4.into());
-    // Who is in already is told so, and stays.
+    // A node that is already a member gets an explanation and remains a member.
     b.stop();
     b.refused(&["join", &a.invite(&[])], &["already", "member"]);
     assert_eq!(b.up().id, joiner.id);
@@ -66,7 +66,7 @@ fn an_expired_invite_is_refused() {
     a.up();
     let made = a.json(&["invite", "--expires", "1s"]);
     let expires = UNIX_EPOCH + Duration::from_secs(made["expires_unix"].as_u64().expect("a number"));
-    wait_until("the invite is over", Duration::from_secs(5), || {
+    wait_until("the invite has expired", Duration::from_secs(5), || {
         (SystemTime::now() > expires + Duration::from_secs(1)).then_some(())
     });
     b.refused(&["join", made["invite"].as_str().expect("text")], &["expired"]);
@@ -83,11 +83,11 @@ fn an_invite_of_another_network_is_refused() {
     let old = a.invite(&[]);
     a.stop();
     a.wipe();
-    // The same machine, address and port, but it founds another network now.
+    // The same machine with the same address and port creates another network.
     let second = a.up();
     assert_ne!(first.network, second.network);
     b.refused(&["join", &old], &["invite|network"]);
-    // And a member of one network does not become one of another.
+    // A member of one network must not join another.
     let other = lab.machine("other");
     let founded = other.up();
     b.join(&a.invite(&[]));
@@ -98,20 +98,20 @@ fn an_invite_of_another_network_is_refused() {
 }
 
 #[test]
-fn an_issuer_that_is_away_is_named() {
+fn an_unreachable_issuer_is_reported() {
     let lab = Lab::new();
     let (a, b) = (lab.machine("a"), lab.machine("b"));
     a.up();
     let invite = a.invite(&[]);
     a.stop();
     b.refused(&["join", &invite], &["answer|reach", "192.0.2.1|2001:db8::1|run|up"]);
-    // It was not used, so it is still good.
+    // The invite was not used, so it is still valid.
     a.up();
     b.join(&invite);
 }
 
 #[test]
-fn of_two_joiners_at_the_same_instant_one_gets_in() {
+fn only_one_of_two_simultaneous_joins_succeeds() {
     let lab = Lab::new();
     let (a, b, c) = (lab.machine("a"), lab.machine("b"), lab.machine("c"));
     let founder = a.up();
@@ -134,7 +134,7 @@ fn of_two_joiners_at_the_same_instant_one_gets_in() {
         let known =
             |name: &str| status["peers"].as_array().expect("a list").iter().any(|peer| peer["name"] == name);
         assert_eq!([known(&names[0]), known(&names[1])], up, "round {round}");
-        // The loser has lost nothing but the race.
+        // The loser can join with another invite.
         let (loser, name) = if up[0] { (&c, &names[1]) } else { (&b, &names[0]) };
         let again = loser.run_node(&["join", &a.invite(&[]), "--node-name", name]);
         loser.must_ping(founder.v4.into());
@@ -161,22 +161,22 @@ fn a_name_must_be_a_free_dns_label() {
     }
     let invite = a.invite(&[]);
     b.refused(&["join", &invite, "--node-name", "not a name"], &["name"]);
-    // Asked for outright, a name that is taken is refused; case makes no other name.
+    // A name that is in use is rejected if the user requested it. Names are case-insensitive.
     b.refused(&["join", &invite, "--node-name", "a"], &["name", "taken|already|use"]);
     b.refused(&["join", &invite, "--node-name", "A"], &["name", "taken|already|use"]);
     a.refused(&["invite", "--node-name", "a"], &["name", "taken|already|use"]);
-    // The invite was not used up by that.
+    // These attempts have not used up the invite.
     assert_eq!(b.join(&invite).name, "b");
 }
 
-/// What came in on the command line goes out without control characters.
+/// Checks that the error message contains no control characters from the command line.
 fn printable(done: &Done) {
     let bad = done.stderr.chars().find(|c| c.is_control() && *c != '\n');
     assert_eq!(bad, None, "{:?}", done.stderr);
 }
 
 #[test]
-fn an_invite_gives_the_name_address_and_role_it_says() {
+fn an_invite_grants_its_name_address_and_role() {
     let lab = Lab::new();
     let (a, b) = (lab.machine("a"), lab.machine("b"));
     let founder = a.up();
@@ -189,7 +189,7 @@ fn an_invite_gives_the_name_address_and_role_it_says() {
     assert_eq!((joined.name.as_str(), joined.v4), ("guest-room", wanted));
     assert!(b.status()["node"]["roles"].as_array().expect("a list").contains(&"admin".into()));
     a.must_ping(wanted.into());
-    // An admin made by invite does what an admin does.
+    // An admin that joined with an invite can invite others.
     let c = lab.machine("c");
     let third = c.join(&b.invite(&[]));
     c.must_ping(founder.v4.into());

@@ -1,4 +1,4 @@
-//! The lab itself, without Hopmesh: what the other tests take for granted.
+//! Tests of the simple lab itself, without Hopmesh, on which the other tests rely.
 
 use std::net::UdpSocket;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -27,7 +27,7 @@ fn machines_reach_each_other_also_after_roaming() {
 }
 
 #[test]
-fn a_machine_of_one_family_has_no_other() {
+fn a_machine_with_one_ip_family_has_no_other() {
     let lab = Lab::new();
     let (a, b) = (lab.machine_on("a", Underlay::V4), lab.machine_on("b", Underlay::V6));
     assert_eq!((a.underlay6(), b.underlay4()), (None, None));
@@ -53,7 +53,7 @@ fn a_capture_sees_datagrams() {
 }
 
 #[test]
-fn nothing_is_left_even_after_a_panic() {
+fn a_lab_leaves_nothing_behind_even_after_a_panic() {
     let (mut namespace, mut folder, mut pid) = (String::new(), String::new(), 0);
     let result = catch_unwind(AssertUnwindSafe(|| {
         let lab = Lab::new();

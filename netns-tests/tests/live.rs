@@ -1,11 +1,11 @@
-//! What stays on a screen, with the real binary: `status --watch`, `top` on a terminal of its own, and `web`.
+//! Live displays with the real binary: `status --watch`, `top` in a separate terminal, and `web`.
 
 use netns_tests::{DEADLINE, Lab, Machine, Process, hopmesh, wait_until};
 use rustix::process::Signal;
 use serde_json::Value;
 
-/// Runs a command on a terminal of 24 lines of 80 and copies what it writes. SIGUSR1 presses q, SIGUSR2 makes the terminal small,
-/// SIGTERM goes to the command. Says at the end whether the terminal is as it was.
+/// Runs a command in a terminal with 24 lines of 80 columns and copies its output. SIGUSR1 presses q, SIGUSR2 shrinks
+/// the terminal, and SIGTERM is passed to the command. At the end, prints whether the terminal settings were restored.
 const TERMINAL: &str = r#"
 import fcntl, os, pty, signal, struct, sys, termios
 pid, terminal = pty.fork()
@@ -30,7 +30,7 @@ os.write(1, b"as it was" if same else b"not as it was")
 sys.exit(code)
 "#;
 
-/// `top`, until its first picture with the peer b.
+/// Starts `top` and waits until it shows the peer b.
 fn top(machine: &Machine) -> Process {
     let (binary, state_dir) = (hopmesh(), machine.state_dir());
     let [binary, state_dir] = [&binary, &state_dir].map(|path| path.to_str().expect("a plain path"));
@@ -41,7 +41,7 @@ fn top(machine: &Machine) -> Process {
     process
 }
 
-/// Whatever ended it: the screen from before is there again, and the terminal is as it was.
+/// Checks that `top` has restored the previous screen and the terminal settings.
 fn assert_restored(process: Process) {
     let done = process.done(DEADLINE);
     assert_eq!(done.code, Some(0), "{done:?}");
@@ -50,7 +50,7 @@ fn assert_restored(process: Process) {
 }
 
 #[test]
-fn top_draws_on_a_terminal_and_leaves_it_as_it_was() {
+fn top_restores_the_terminal() {
     let lab = Lab::new();
     let (a, _up, _b, _) = lab.pair();
     let mut by_key = top(&a);
@@ -58,7 +58,7 @@ fn top_draws_on_a_terminal_and_leaves_it_as_it_was() {
     assert_restored(by_key);
     let mut by_signal = top(&a);
     by_signal.signal(Signal::USR2);
-    // At 30 columns there is no room for figures.
+    // 30 columns have no room for numbers.
     let small =
         |text: &str| text.rsplit_once("PATH").is_some_and(|(_, after)| !after.contains("RTT")).then_some(());
     by_signal.wait_stdout(DEADLINE, small).expect("it is drawn anew");
@@ -72,11 +72,11 @@ fn top_draws_on_a_terminal_and_leaves_it_as_it_was() {
         "top",
     ]);
     assert_eq!(no_terminal.code, Some(2));
-    assert!(no_terminal.stderr.contains("top draws on a terminal"), "{no_terminal:?}");
+    assert!(no_terminal.stderr.contains("top needs a terminal"), "{no_terminal:?}");
 }
 
 #[test]
-fn a_watched_status_outlives_the_daemon_and_ends_with_control_c() {
+fn a_watched_status_survives_the_daemon_and_ends_with_control_c() {
     let lab = Lab::new();
     let (a, _up, _b, _) = lab.pair();
     let mut watch = a.launch(&[], &["status", "--watch", "--interval-ms", "100"], None);
@@ -94,7 +94,7 @@ fn a_watched_status_outlives_the_daemon_and_ends_with_control_c() {
 }
 
 #[test]
-fn the_page_is_for_who_has_the_address_and_for_this_machine() {
+fn the_web_page_needs_its_token_and_is_local() {
     let lab = Lab::new();
     let (a, _, b, _) = lab.pair();
     let mut web = a.launch(&[], &["web"], None);
@@ -106,7 +106,7 @@ fn the_page_is_for_who_has_the_address_and_for_this_machine() {
     let page = a.run(&["curl", "-sSLf", "-c", &jar, url]).ok();
     assert!(page.contains("<title>Hopmesh</title>"), "{page}");
     let state = format!("{site}/state.json");
-    let seen = wait_until("the page shows who reaches whom", DEADLINE, || {
+    let seen = wait_until("the page shows the connections", DEADLINE, || {
         let seen: Value =
             serde_json::from_str(&a.run(&["curl", "-sSf", "-b", &jar, &state]).ok()).expect("JSON");
         (seen["reach"][0]["kind"] == "direct" && seen["nodes"][1]["nat"].is_string()).then_some(seen)

@@ -1,19 +1,20 @@
-//! Two Debian machines that boot, install the package, and forget it: systemd, polkit and systemd-resolved are the real ones.
+//! Two Debian machines that boot, install the package and purge it, with the real systemd, polkit and systemd-resolved.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use netns_tests::{Booted, DEADLINE, Dice, Lab, debian, hopmesh, wait_until};
+use netns_tests::{Booted, DEADLINE, Lab, Rng, debian, hopmesh, not_run, wait_until};
 
-/// What a node may take to be back with its sessions, from the moment that the unit is started on a busy machine.
+/// Maximum time until a node has its sessions again after its unit has been started, on a busy machine.
 const BACK: Duration = Duration::from_secs(5);
-/// How often a node is killed at a random moment of its life, unless `HOPMESH_KILLS` says otherwise: a kill takes two seconds.
+/// Number of kills at random moments, unless `HOPMESH_KILLS` is set. Each takes about two seconds.
 const KILLS: usize = 8;
-/// Longest pause before the next kill, in milliseconds: the unit waits one second before it starts a node again, so this one waits, starts or
-/// is up.
+/// Maximum pause before the next kill in milliseconds. The unit waits one second before a restart, so the kill hits a
+/// node that is waiting, starting or running.
 const LIFE_MAX_MS: usize = 1600;
-/// Everything that the package, or a node, could leave on a host: each line of shell prints one kind.
+/// Everything that the package or a node could leave on a host. Each line of shell prints one kind.
 const HOST: [&str; 9] = [
     "ip -brief address",
     "ip route show table all; ip -6 route show table all; ip rule",
@@ -26,13 +27,15 @@ const HOST: [&str; 9] = [
     "ss --no-header --tcp --udp --listening --numeric | sort",
 ];
 
-/// What the host is like, one text for each of [`HOST`].
+/// The state of the host, with one text for each entry of [`HOST`].
 fn snapshot(machine: &Booted) -> Vec<String> {
     HOST.iter().map(|line| machine.shell(line)).collect()
 }
 
-/// The package of the binary under test, and the same under a later version.
+/// Two packages with the binary under test, the second with a later version number.
 fn packages(folder: &Path) -> [PathBuf; 2] {
+    static BUILDING: Mutex<()> = Mutex::new(());
+    let _alone = BUILDING.lock().unwrap_or_else(PoisonError::into_inner);
     let [first, later] = ["first.deb", "later.deb"].map(|name| folder.join(name));
     let built = build(&hopmesh());
     std::fs::copy(&built, &first).unwrap_or_else(|error| panic!("{}: {error}", built.display()));
@@ -44,7 +47,7 @@ fn packages(folder: &Path) -> [PathBuf; 2] {
     [first, later]
 }
 
-/// Builds the package; the path is the last line that is printed.
+/// Builds the package. The last line of the output is its path.
 fn build(binary: &Path) -> PathBuf {
     let mut build = Command::new(std::env::var_os("CARGO").expect("cargo runs the tests"));
     build.args(["run", "--quiet", "--package", "xtask", "--", "deb", "--binary"]).arg(binary);
@@ -55,13 +58,14 @@ fn build(binary: &Path) -> PathBuf {
     PathBuf::from(said.lines().last().expect("`xtask deb` prints the path"))
 }
 
-/// Installs a package, older than the one that is there or not.
+/// Installs a package, including downgrades.
 fn install(machine: &Booted, package: &str) {
     machine
         .shell(&format!("apt-get install --yes --no-install-recommends --allow-downgrades /root/{package}"));
 }
 
-/// Waits until `machine` gets the page of the service by its name, asked of the host's own resolver; says how long that took.
+/// Waits until `machine` can fetch the service's page by name, using the host's own resolver. Returns how long that
+/// took.
 fn reaches(machine: &Booted, after: &str, patience: Duration) -> Duration {
     let begun = Instant::now();
     let page = ["curl", "--silent", "--max-time", "1", "http://web.home.internal:8080/page"];
@@ -71,18 +75,25 @@ fn reaches(machine: &Booted, after: &str, patience: Duration) -> Duration {
     begun.elapsed()
 }
 
+fn status(machine: &Booted) -> serde_json::Value {
+    serde_json::from_str(&machine.shell("hopmesh status --json")).expect("status is JSON")
+}
+
 fn id(machine: &Booted) -> String {
-    let status: serde_json::Value =
-        serde_json::from_str(&machine.shell("hopmesh status --json")).expect("status is JSON");
-    status["node"]["id"].as_str().map(str::to_owned).expect("a node has an id")
+    status(machine)["node"]["id"].as_str().map(str::to_owned).expect("a node has an id")
+}
+
+fn invite(machine: &Booted) -> String {
+    let told: serde_json::Value =
+        serde_json::from_str(&machine.shell("hopmesh invite --json")).expect("an invite is JSON");
+    told["invite"].as_str().expect("an invite is text").to_owned()
 }
 
 #[test]
-fn two_machines_install_it_and_forget_it() {
+fn two_machines_work_unattended_after_installation() {
     let debian = match debian() {
         Ok(tree) => tree,
-        // Printed past the harness, which keeps quiet about what succeeds.
-        Err(why) => return eprintln!("\nNOT RUN, machines that boot: {why}"),
+        Err(why) => return not_run("machines that boot", &why),
     };
     let lab = Lab::new();
     let (net_a, net_b) = (lab.machine("ada"), lab.machine("bob"));
@@ -98,9 +109,7 @@ fn two_machines_install_it_and_forget_it() {
     installing_starts_nothing(ada, &before[0]);
 
     let _ = ada.shell("hopmesh up --node-name ada");
-    let invite: serde_json::Value =
-        serde_json::from_str(&ada.shell("hopmesh invite --json")).expect("an invite is JSON");
-    let invite = invite["invite"].as_str().expect("an invite is text").to_owned();
+    let invite = invite(ada);
     let _ = bob.run(&["hopmesh", "join", &invite, "--node-name", "bob"]).ok();
     std::fs::write(net_b.folder().join("page"), "here").expect("the lab's folder is ours");
     let folder = net_b.folder().to_str().expect("a lab's folder is plain text").to_owned();
@@ -123,15 +132,71 @@ fn two_machines_install_it_and_forget_it() {
             let left: Vec<&str> = after.lines().filter(|line| !before.lines().any(|l| l == *line)).collect();
             let lost: Vec<&str> = before.lines().filter(|line| !after.lines().any(|l| l == *line)).collect();
             assert!(lost.is_empty(), "`{line}` has lost {lost:?}");
-            // The user and the group, so that nobody else gets their number (docs/service.md).
+            // The user and the group remain, so that their IDs are not reused (docs/service.md).
             assert!(left.iter().all(|line| line.starts_with("hopmesh:x:")), "`{line}` has kept {left:?}");
         }
     }
 }
 
-/// As a service, too, a node may switch forwarding on. That the package takes it back is told by the host's snapshot.
+/// Sets up a typical home server: nginx, dnsmasq on port 53 of every address, and a container bridge that
+/// systemd-networkd configures.
+const HOME_SERVER: &str = "systemctl disable --quiet --now systemd-resolved && rm /etc/resolv.conf
+    echo 'nameserver 127.0.0.1' > /etc/resolv.conf
+    printf 'no-resolv\\naddress=/printer.lan/192.0.2.9\\n' > /etc/dnsmasq.d/house.conf
+    printf '[NetDev]\\nName=docker0\\nKind=bridge\\n' > /etc/systemd/network/docker0.netdev
+    printf '[Match]\\nName=docker0\\n[Network]\\nAddress=172.17.0.1/16\\nConfigureWithoutCarrier=yes\\n' > /etc/systemd/network/docker0.network
+    # The lab's own interface is nobody's to configure, and would be waited for.
+    systemctl mask --quiet systemd-networkd-wait-online
+    systemctl enable --quiet --now dnsmasq nginx systemd-networkd";
+
+#[test]
+fn other_services_of_a_home_server_keep_working() {
+    let debian = match debian() {
+        Ok(tree) => tree,
+        Err(why) => return not_run("machines that boot", &why),
+    };
+    let lab = Lab::new();
+    let (net_server, net_laptop) = (lab.machine("server"), lab.machine("laptop"));
+    let files = packages(net_server.folder());
+    let [mut server, laptop] = [&net_server, &net_laptop].map(|machine| Booted::start(machine, &debian));
+    let _ = server.shell(HOME_SERVER);
+    for machine in [&server, &laptop] {
+        machine.put(&files[0], "root/first.deb");
+        install(machine, "first.deb");
+    }
+    let before = server.shell("cat /etc/resolv.conf");
+    let _ = server.shell("hopmesh up --node-name server");
+    let invite = invite(&server);
+    let _ = laptop.run(&["hopmesh", "join", &invite, "--node-name", "laptop"]).ok();
+    for when in ["at first", "after a reboot"] {
+        if when != "at first" {
+            server.reboot();
+        }
+        for (machine, line, answer) in [
+            (&server, "getent ahostsv4 printer.lan", "192.0.2.9"),
+            (&server, "ip -4 -brief address show docker0", "172.17.0.1/16"),
+            (&server, "curl --silent --max-time 2 http://127.0.0.1/", "nginx"),
+            (&server, "getent ahostsv4 laptop.home.internal", "STREAM laptop.home.internal"),
+            (&laptop, "curl --silent --max-time 2 http://server.home.internal/", "nginx"),
+        ] {
+            wait_until(&format!("{when}, `{line}` prints {answer}"), DEADLINE, || {
+                machine.run(&["sh", "-c", line]).stdout.contains(answer).then_some(())
+            });
+        }
+        let failed = server.shell(
+            "systemctl list-units --failed --plain --no-legend dnsmasq nginx systemd-networkd 'hopmesh*'",
+        );
+        assert_eq!(failed, "", "{when}");
+        assert_eq!(status(&server)["problems"], serde_json::json!([]), "{when}");
+    }
+    let _ = server.shell("hopmesh down");
+    assert_eq!(server.shell("cat /etc/resolv.conf"), before, "the resolver is as it was");
+}
+
+/// Checks that a node can also enable forwarding when it runs as a service. The final snapshot shows whether the
+/// package disables it again.
 fn a_router_is_one_again_after_a_crash(machine: &Booted) {
-    // systemd-nspawn lets nobody change what belongs to a network that it was given.
+    // systemd-nspawn makes /proc/sys read-only if it uses an existing network namespace.
     let _ = machine.shell("mount -o remount,bind,rw /proc/sys");
     let forwards = || {
         let told = machine.shell("cat /proc/sys/net/ipv4/ip_forward; nft list tables; hopmesh status --json");
@@ -148,7 +213,8 @@ fn a_router_is_one_again_after_a_crash(machine: &Booted) {
     wait_until("the service forwards again", DEADLINE, forwards);
 }
 
-/// By the service's own user it is closed, by root it is opened while there is no service; and it is closed when the package goes.
+/// Checks the kill switch of the service. The service's user enables it, root can open it while the service is stopped,
+/// and purging the package removes it.
 fn a_guard_stays_until_people_or_the_package_open_it(ada: &Booted, bob: &mut Booted) {
     let use_exit = |bob: &Booted| bob.shell("hopmesh exit use ada");
     let is_closed = |bob: &Booted| bob.shell("nft list tables").contains("inet hopmesh-home-exit");
@@ -179,12 +245,13 @@ fn a_guard_stays_until_people_or_the_package_open_it(ada: &Booted, bob: &mut Boo
     assert!(is_closed(bob));
 }
 
-/// A unit that writes down which rules there are when the network begins.
+/// A unit that records the nftables rules while the network starts.
 const WITNESS: &str = "[Unit]\nDefaultDependencies=no\nAfter=network-pre.target\nBefore=network.target\n\
     [Service]\nType=oneshot\nExecStart=/usr/sbin/nft list ruleset\nStandardOutput=file:/run/witness\n\
     [Install]\nWantedBy=sysinit.target\n";
 
-/// The lab, in which the rules lie, is not booted with the machine: they are thrown away first.
+/// Checks that the kill switch is closed before the network starts. Rebooting does not reset the lab's network
+/// namespace, so the rules are flushed first.
 fn it_is_closed_before_there_is_a_network(bob: &mut Booted) {
     let _ = bob.shell(&format!("printf '{WITNESS}' > /etc/systemd/system/witness.service"));
     let _ = bob.shell("systemctl enable --quiet witness && systemctl stop hopmesh@home && nft flush ruleset");
@@ -195,7 +262,7 @@ fn it_is_closed_before_there_is_a_network(bob: &mut Booted) {
     let _ = bob.shell("systemctl disable --quiet witness && rm /etc/systemd/system/witness.service");
 }
 
-/// After the installation there is a user, files of the package, and nothing else.
+/// Checks that the installation has created only the user and the package's files.
 fn installing_starts_nothing(machine: &Booted, before: &[String]) {
     let after = snapshot(machine);
     for ((line, before), after) in HOST.iter().zip(before).zip(&after) {
@@ -205,7 +272,7 @@ fn installing_starts_nothing(machine: &Booted, before: &[String]) {
     }
 }
 
-/// Who is neither root nor in the group gets no word out of the daemon.
+/// Checks that users outside the group cannot control the daemon.
 fn others_may_do_nothing(machine: &Booted) {
     for command in ["status --json", "down --json", "invite --json", "peers --json"] {
         let refused =
@@ -219,7 +286,7 @@ fn others_may_do_nothing(machine: &Booted) {
     let _ = machine.shell("userdel eve");
 }
 
-/// Whatever happens to the node that publishes, the other one reaches it again by its name.
+/// Checks that the other machine reaches the service by name again after each event on its publisher.
 fn it_comes_back(ada: &Booted, bob: &mut Booted) {
     let before = id(bob);
     for (event, line) in [
@@ -229,7 +296,7 @@ fn it_comes_back(ada: &Booted, bob: &mut Booted) {
         ("a downgrade", "apt-get install --yes --allow-downgrades /root/first.deb"),
     ] {
         let _ = bob.shell(line);
-        // Names of the host's own resolver work whatever happens to the node.
+        // The host must resolve its own names regardless of the node's state.
         assert!(bob.run(&["getent", "hosts", "localhost"]).code == Some(0), "after {event}");
         println!("reached again {:.2?} after {event}", reaches(ada, event, BACK));
         assert_eq!(id(bob), before, "the same node after {event}");
@@ -238,13 +305,14 @@ fn it_comes_back(ada: &Booted, bob: &mut Booted) {
     reaches(ada, "a boot", DEADLINE);
 }
 
-/// Killed at any moment, starting or up, the node is back soon, as who it was, and names of the host's own never break.
+/// Kills the node at random moments. It must return quickly with the same identity, and the host must always resolve
+/// its own names.
 fn it_survives_being_killed(ada: &Booted, bob: &Booted) {
     let kills = std::env::var("HOPMESH_KILLS").ok().map_or(KILLS, |kills| kills.parse().expect("a number"));
-    let (before, mut dice, mut slowest) = (id(bob), Dice::new(7), Duration::ZERO);
+    let (before, mut dice, mut slowest) = (id(bob), Rng::new(7), Duration::ZERO);
     for kill in 1..=kills {
         std::thread::sleep(Duration::from_millis(dice.below(LIFE_MAX_MS) as u64));
-        // A unit that waits for its next start has nobody to kill.
+        // If the unit is waiting for its next start, there is no process to kill.
         let _nobody = bob.run(&["systemctl", "kill", "--signal=KILL", "hopmesh@home"]);
         assert_eq!(bob.run(&["getent", "hosts", "localhost"]).code, Some(0), "kill {kill}");
         let killed = Instant::now();

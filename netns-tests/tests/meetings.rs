@@ -1,24 +1,25 @@
-//! What lets two machines behind NATs meet besides punching: a member that vouches, a mapped port, IPv6.
+//! Ways for two machines behind NATs to connect without hole punching: a member that relays the enrolment, a mapped
+//! port, and IPv6.
 
 use std::time::Duration;
 
 use netns_tests::{
-    Asked, Conduct, Internet, Ipv6, Machine, NatKind, PathKind, Plan, Router, Underlay, await_path,
+    Asked, Internet, Ipv6, LinkConditions, Machine, NatKind, PathKind, Plan, Router, Underlay, await_path,
     wait_until,
 };
 
-/// A path that nothing stands in the way of is found within this.
+/// An unobstructed path must be found within this time.
 const FOUND: Duration = Duration::from_secs(20);
-/// UPnP is asked for when the other two have been silent for a while.
+/// The node tries UPnP only after the other two protocols have not answered for a while.
 const MAPPED: Duration = Duration::from_secs(60);
 
 fn home(internet: &Internet, plan: impl Into<Plan>) -> Router {
-    internet.home(plan.into().wire(Conduct::delay_ms(10)))
+    internet.home(plan.into().wire(LinkConditions::delay_ms(10)))
 }
 
-/// Nobody can dial the issuer, and nothing that the two send reaches the other: an anchor puts the joiner through.
+/// No node can dial the issuer, and datagrams between the two homes are dropped. An anchor relays the enrolment.
 #[test]
-fn a_machine_joins_by_an_invite_from_behind_a_nat() {
+fn a_machine_joins_with_an_invite_from_behind_a_nat() {
     let internet = Internet::new();
     let [founder, anchor] = internet.anchors(["founder", "anchor"]);
     let routers = [NatKind::PortRestricted, NatKind::PortRestrictedX].map(|kind| home(&internet, kind));
@@ -29,7 +30,7 @@ fn a_machine_joins_by_an_invite_from_behind_a_nat() {
     }
     internet.cut(&routers[0], &routers[1]);
     let invite = issuer.invite(&[]);
-    // The founder could put it through as well; that an anchor is enough is what this is about.
+    // The founder could relay the enrolment, too. The test must show that an anchor can do it.
     founder.stop();
     let joined = joiner.join(&invite);
     joiner.must_ping(up.v4.into());
@@ -41,9 +42,9 @@ fn a_machine_joins_by_an_invite_from_behind_a_nat() {
     assert!(said.contains("enrolled node=joiner"), "somebody else has enrolled it: {said}");
 }
 
-/// Two NATs that no punch opens; one of them is asked for a port.
+/// Hole punching cannot connect these two NATs. One of them supports port mapping.
 #[test]
-fn a_mapped_port_makes_a_path_direct_that_punching_does_not() {
+fn a_mapped_port_makes_a_path_direct_where_hole_punching_fails() {
     for (asked, protocol) in [(Asked::ByPcp, "PCP"), (Asked::ByUpnp, "UPnP")] {
         let internet = Internet::new();
         let [anchor] = internet.anchors(["anchor"]);
@@ -64,9 +65,9 @@ fn a_mapped_port_makes_a_path_direct_that_punching_does_not() {
     }
 }
 
-/// What IPv4 forbids, IPv6 allows: both firewalls let in what answers.
+/// The IPv4 NATs permit no direct path, but both IPv6 firewalls admit replies.
 #[test]
-fn two_homes_with_ipv6_firewalls_meet_over_ipv6() {
+fn two_homes_with_ipv6_firewalls_connect_over_ipv6() {
     let internet = Internet::new();
     let anchor = internet.public_on("anchor", Underlay::Dual, None);
     anchor.up();

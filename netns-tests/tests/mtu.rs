@@ -1,4 +1,4 @@
-//! How long packets may be: over cables of every width, and behind a router that loses what is too long without a word.
+//! Packet sizes on cables with different MTUs, and behind a router that silently drops packets that are too long.
 
 use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
@@ -7,23 +7,23 @@ use netns_tests::{
     DEADLINE, Internet, Lab, Machine, PathKind, Underlay, Up, await_path, hashed_transfer, peer, wait_until,
 };
 
-/// A path is measured within this: some lengths are lost thrice.
+/// The MTU of a path must be measured within this time. Probes of some sizes are lost three times.
 const FOUND: Duration = Duration::from_secs(40);
-/// The least length that a path is made to carry.
+/// Every path must carry packets of at least this length, in bytes.
 const SHORTEST: u64 = 1280;
 
-/// What a node says that the path to a peer carries.
+/// The MTU of the path to a peer, according to a node.
 fn mtu(from: &Machine, to: &str) -> Option<u64> {
     peer(&from.status(), to)["path"]["mtu"].as_u64()
 }
 
-/// What packets come to in a network of this MTU by the path that a node uses.
+/// The longest inner packet that fits into a network with this MTU, on the node's current path.
 fn carried(from: &Machine, to: &str, mtu: u64) -> u64 {
     let remote = peer(&from.status(), to)["path"]["remote"].as_str().unwrap_or("").to_owned();
     (mtu - if remote.starts_with('[') { 80 } else { 60 }).max(SHORTEST)
 }
 
-/// Lets packets go until the path from one to the other is measured, as what it carries or a little less.
+/// Sends packets until the MTU of the path has been measured: at most 8 bytes below the true value.
 fn await_mtu(from: &Machine, to: &Up, network: u64) -> u64 {
     let target = to.v4.into();
     wait_until(&format!("{} has measured {network}", from.name()), FOUND, || {
@@ -33,7 +33,7 @@ fn await_mtu(from: &Machine, to: &Up, network: u64) -> u64 {
     })
 }
 
-/// Bulk in both families, both ways.
+/// Transfers data in both directions over IPv4 and IPv6.
 fn transfers(a: (&Machine, &Up), b: (&Machine, &Up)) {
     for (from, (to, up)) in [(a.0, b), (b.0, a)] {
         for address in up.addresses() {
@@ -42,7 +42,7 @@ fn transfers(a: (&Machine, &Up), b: (&Machine, &Up)) {
     }
 }
 
-/// Datagrams of one program, longer than any path, that its kernel fragments.
+/// Sends datagrams that are longer than any path MTU, so that the kernel must fragment them.
 fn long_datagrams(from: &Machine, to: &Machine, target: IpAddr) {
     let inbox = to.enter(|| UdpSocket::bind((target, 0)).expect("a mesh address"));
     inbox.set_read_timeout(Some(Duration::from_millis(500))).expect("not zero");
@@ -52,8 +52,8 @@ fn long_datagrams(from: &Machine, to: &Machine, target: IpAddr) {
     for size in [1000, 1380, 1420, 3000, 9000, 30_000] {
         let sent: Vec<u8> = (0..size).map(|i| (i % 251) as u8).collect();
         let mut buffer = vec![0; 65_536];
-        // The kernel learns from the first how long they may be.
-        wait_until(&format!("{size} bytes get to {target}"), DEADLINE, || {
+        // The first datagram tells the kernel the maximum length.
+        wait_until(&format!("{size} bytes reach {target}"), DEADLINE, || {
             let _too_long = outbox.send_to(&sent, address);
             let received = inbox.recv(&mut buffer).ok()?;
             (buffer[..received] == sent).then_some(())
@@ -61,7 +61,8 @@ fn long_datagrams(from: &Machine, to: &Machine, target: IpAddr) {
     }
 }
 
-/// The kernel's own `ping` may not fragment, and is told how long it may be.
+/// Checks that the kernel's `ping` may send packets of this length without fragmentation, and learns the MTU if they
+/// are longer.
 fn is_told(from: &Machine, to: IpAddr, mtu: u64) {
     let headers = if to.is_ipv4() { 28 } else { 48 };
     let ping = |length: u64| {
@@ -79,7 +80,7 @@ fn is_told(from: &Machine, to: IpAddr, mtu: u64) {
 }
 
 #[test]
-fn the_interface_takes_what_a_cable_carries() {
+fn the_interface_uses_the_mtu_of_the_cable() {
     for network in [1500, 1400, 1300, 9000] {
         let lab = Lab::new();
         let [a, b] = lab.crossover(["a", "b"]);
@@ -103,14 +104,14 @@ fn the_interface_takes_what_a_cable_carries() {
     }
 }
 
-/// A router between two machines that loses what is longer than this, and tells nobody.
+/// A router between two machines silently drops packets that are longer than `network` bytes.
 fn swallows(underlay: Underlay, network: u16) {
     let internet = Internet::new();
     let [a, b] = ["a", "b"].map(|name| internet.public_on(name, underlay, None));
     internet.narrow(network);
     let up = a.up();
     let joined = b.join(&a.invite(&[]));
-    // Before anybody has measured anything.
+    // Transfer data before any node has measured the path.
     transfers((&a, &up), (&b, &joined));
     let found = await_mtu(&a, &joined, network.into());
     transfers((&a, &up), (&b, &joined));
@@ -121,22 +122,22 @@ fn swallows(underlay: Underlay, network: u16) {
 }
 
 #[test]
-fn a_router_that_swallows_what_is_long_is_found_out() {
+fn a_router_that_drops_long_packets_is_detected() {
     for underlay in [Underlay::V4, Underlay::V6] {
         swallows(underlay, 1400);
     }
 }
 
-/// Less than 1280 is left for packets.
+/// Less than 1280 bytes remain for inner packets.
 #[test]
-fn a_router_that_swallows_what_every_path_has_to_carry_is_found_out() {
+fn a_router_that_drops_even_the_minimum_mtu_is_detected() {
     for (underlay, network) in [(Underlay::V4, 1300), (Underlay::V6, 1300), (Underlay::V6, 1280)] {
         swallows(underlay, network);
     }
 }
 
 #[test]
-fn a_path_that_becomes_narrow_is_left_for_what_it_carries() {
+fn the_mtu_follows_a_path_that_becomes_narrow() {
     let internet = Internet::new();
     let [a, b] = ["a", "b"].map(|name| internet.public(name));
     let up = a.up();
@@ -149,7 +150,7 @@ fn a_path_that_becomes_narrow_is_left_for_what_it_carries() {
 }
 
 #[test]
-fn a_circuit_carries_what_its_narrowest_part_does() {
+fn a_circuit_has_the_mtu_of_its_narrowest_part() {
     for network in [1500, 1400, 1300] {
         let internet = Internet::new();
         let [a, b, c] = internet.anchors(["a", "b", "c"]);

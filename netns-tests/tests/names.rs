@@ -1,8 +1,8 @@
-//! Names by DNS, asked of the real daemon: machines and services, at the mesh address and at the loopback one.
+//! DNS names of machines and services from the real daemon, at its mesh address and its loopback address.
 
 use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, wait_until};
 
-/// What `dig` says is there.
+/// The answers that `dig` prints.
 fn dig(machine: &Machine, server: &str, name: &str, kind: &str) -> Vec<String> {
     let at = format!("@{server}");
     let done = machine.run(&["dig", "+short", "+time=1", "+tries=1", &at, name, kind]);
@@ -54,7 +54,7 @@ fn machines_and_services_have_names() {
 }
 
 #[test]
-fn the_host_asks_for_names_and_is_left_as_it_was() {
+fn the_hosts_resolver_is_configured_and_restored() {
     const BEFORE: &str = "nameserver 192.0.2.53\n";
     let lab = Lab::new();
     let a = lab.machine("a");

@@ -1,4 +1,4 @@
-//! The routers of the lab do what their names say: the table of RFC 4787's words, measured without Hopmesh.
+//! Checks that the routers of the lab behave as their names say, in the terms of RFC 4787. Hopmesh is not involved.
 
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use netns_tests::{
 use Dependence::{Address, AddressAndPort, Endpoint};
 use Ports::{Block, Preserved, Sequential, Translated};
 
-/// What each kind is: mapping, filtering, ports.
+/// The mapping, filtering and port selection of each kind.
 const TABLE: [(NatKind, Dependence, Dependence, Ports); 17] = [
     (NatKind::Open, Endpoint, Endpoint, Preserved),
     (NatKind::Firewall, Endpoint, AddressAndPort, Preserved),
@@ -39,7 +39,7 @@ fn outside(internet: &Internet) -> ([Machine; 2], Outside) {
 }
 
 #[test]
-fn every_kind_is_what_its_name_says() {
+fn every_nat_kind_behaves_like_its_name() {
     let internet = Internet::new();
     let (_machines, outside) = outside(&internet);
     for (kind, mapping, filtering, ports) in TABLE {
@@ -80,7 +80,7 @@ fn machines_with_the_same_port_keep_their_mappings_apart() {
 }
 
 #[test]
-fn a_stranger_who_knocks_at_an_open_input_takes_the_port() {
+fn an_unsolicited_datagram_to_an_open_input_takes_the_port() {
     let internet = Internet::new();
     let (_machines, outside) = outside(&internet);
     for (kind, stays) in [(NatKind::PortRestricted, true), (NatKind::LinuxOpenInput, false)] {
@@ -94,7 +94,7 @@ fn a_stranger_who_knocks_at_an_open_input_takes_the_port() {
 }
 
 #[test]
-fn behind_two_nats_the_stricter_one_counts() {
+fn the_stricter_of_two_nats_decides() {
     let internet = Internet::new();
     let (_machines, outside) = outside(&internet);
     let homes = [NatKind::PortRestricted, NatKind::FullCone];
@@ -125,7 +125,7 @@ fn behind_two_nats_the_stricter_one_counts() {
     }
 }
 
-/// Can two sockets with these mappings talk when both send to each other's?
+/// Whether two sockets can communicate if both send to the other's mapping.
 fn meet(sockets: [&UdpSocket; 2], mapped: [SocketAddr; 2]) -> bool {
     for _ in 0..2 {
         sockets[0].send_to(b"hello", mapped[1]).expect("there is a route");
@@ -138,7 +138,7 @@ fn meet(sockets: [&UdpSocket; 2], mapped: [SocketAddr; 2]) -> bool {
 }
 
 #[test]
-fn only_a_hairpin_leads_back_in() {
+fn only_hairpin_nats_route_back_inside() {
     let internet = Internet::new();
     let (_machines, outside) = outside(&internet);
     let kinds = [
@@ -148,7 +148,8 @@ fn only_a_hairpin_leads_back_in() {
         (NatKind::PortRestrictedHairpin, true),
     ];
     for (kind, expected) in kinds {
-        // Two machines of one home, then machines of two homes with one range of addresses, behind one carrier.
+        // First two machines in one home, then two machines in separate homes with the same address range behind one
+        // carrier.
         let router = internet.home(kind);
         let carrier = internet.home(Plan::new(kind).carrier());
         let homes = [carrier.home(NatKind::PortRestricted), carrier.home(NatKind::PortRestrictedX)];
@@ -194,7 +195,7 @@ fn an_idle_mapping_ends_after_its_lifetime() {
 }
 
 #[test]
-fn a_reboot_forgets_and_a_new_address_is_seen_at_once() {
+fn a_reboot_loses_mappings_and_a_new_address_applies_at_once() {
     let internet = Internet::new();
     let (_machines, outside) = outside(&internet);
     let kinds = [
@@ -236,7 +237,7 @@ fn a_router_without_translation_is_found_again_at_its_new_address() {
 }
 
 #[test]
-fn where_udp_is_blocked_only_the_web_gets_through() {
+fn only_web_traffic_passes_where_udp_is_blocked() {
     let internet = Internet::new();
     let server = internet.public("server");
     let address = server.underlay4().unwrap();
@@ -258,7 +259,7 @@ fn where_udp_is_blocked_only_the_web_gets_through() {
 }
 
 #[test]
-fn the_ipv6_of_a_home_keeps_its_address_and_lets_in_what_answers() {
+fn ipv6_homes_keep_addresses_and_filter_as_configured() {
     let internet = Internet::new();
     let public = internet.public_on("public", Underlay::Dual, None);
     let stranger = internet.public_on("stranger", Underlay::Dual, None);
@@ -276,7 +277,7 @@ fn the_ipv6_of_a_home_keeps_its_address_and_lets_in_what_answers() {
         let mapped = mapping(&inside, &known);
         assert_eq!(mapped, inside.local_addr().unwrap());
         assert_eq!(gets_in(&unknown, &known, mapped, &inside), expected, "{name}");
-        // Two such homes meet when both send.
+        // Two such homes can connect if both sides send.
         let other = internet.home(Plan::new(NatKind::SymRandom).ipv6(ipv6)).machine(&format!("{name}2"));
         let sockets = [&inside, &bind(&other)];
         assert!(meet(sockets, sockets.map(|socket| socket.local_addr().unwrap())), "{name}");

@@ -1,4 +1,5 @@
-//! Another configuration for a node that runs: nothing is lost, what is wrong is refused, what cannot be taken waits.
+//! Reloads the configuration of a running node. No packet is lost, an invalid file is rejected, and some keys wait for
+//! the next start.
 
 use netns_tests::{DEADLINE, Lab, Machine, stop_ping, wait_until};
 use rustix::process::Signal;
@@ -6,7 +7,7 @@ use serde_json::{Value, json};
 
 const PORT: u16 = 9469;
 
-/// What the page of metrics says at the port, if anything.
+/// The metrics page at the configured port; `None` if the port is closed.
 fn scraped(machine: &Machine) -> Option<String> {
     let url = format!("http://127.0.0.1:{PORT}/metrics");
     let done = machine.run(&["curl", "--silent", "--max-time", "2", &url]);
@@ -24,7 +25,7 @@ fn services(machine: &Machine) -> Vec<String> {
 }
 
 #[test]
-fn a_running_node_takes_another_configuration_and_loses_nothing() {
+fn a_running_node_reloads_its_configuration_without_interruption() {
     let lab = Lab::new();
     let (a, up, b, joined) = lab.pair();
     let pid = a.pid();
@@ -42,19 +43,19 @@ fn a_running_node_takes_another_configuration_and_loses_nothing() {
     assert!(text.contains("hopmesh_peer_sent_bytes_total{peer=\"b\"}"), "{text}");
     let printed = a.json(&["metrics"])["text"].clone();
     assert_eq!(printed.as_str().expect("a text").lines().count(), text.lines().count());
-    wait_until("b hears of the service", DEADLINE, || services(&b).contains(&"web".to_owned()).then_some(()));
+    wait_until("b knows the service", DEADLINE, || services(&b).contains(&"web".to_owned()).then_some(()));
     let problems = a.status()["problems"].to_string();
     assert!(problems.contains("listen.port"), "{problems}");
 
-    // What is wrong is said, and changes nothing.
+    // An invalid file is reported and changes nothing.
     a.configure("[log]\nlevel = 'loud'\n");
     let refused = a.hopmesh(&["reload"]);
     assert_eq!(refused.code, Some(1), "{refused:?}");
     let said = format!("{}{}", refused.stdout, refused.stderr);
-    assert!(said.contains("stays as it was") && said.contains("line 2"), "{said}");
+    assert!(said.contains("keeps its current configuration") && said.contains("line 2"), "{said}");
     assert!(scraped(&a).is_some() && services(&a).contains(&"web".to_owned()));
 
-    // By the signal, back to nothing.
+    // Reload with the signal, back to an empty configuration.
     a.configure("");
     a.signal(Signal::HUP);
     wait_until("the port is closed again", DEADLINE, || scraped(&a).is_none().then_some(()));

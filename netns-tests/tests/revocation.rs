@@ -1,11 +1,11 @@
-//! A node that is removed is out everywhere, at once, for good, and is told.
+//! A revoked node loses access everywhere, immediately and permanently, and is notified.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use netns_tests::{DEADLINE, Lab, Machine, Up, peer, ping, stop_ping, wait_until};
 
-/// The last packet of a revoked node passes within this.
+/// The last packet of a revoked node must arrive within this time.
 const OUT: Duration = Duration::from_secs(5);
 
 fn three(lab: &Lab) -> [(Machine, Up); 3] {
@@ -19,9 +19,10 @@ fn three(lab: &Lab) -> [(Machine, Up); 3] {
     [(a, founder), (b, second), (c, third)]
 }
 
-/// Does the daemon of a revoked node say what happened: in its status, or in its last words if it has ended?
+/// Checks that the daemon of a revoked node reports the revocation: in its status, or in its last message if it has
+/// ended.
 fn is_told(b: &Machine) {
-    let told = wait_until("b says that it was revoked", OUT, || {
+    let told = wait_until("b reports that it was revoked", OUT, || {
         if b.runs() {
             let problems = b.status()["problems"].to_string();
             problems.contains("revoked").then_some(problems)
@@ -33,7 +34,7 @@ fn is_told(b: &Machine) {
 }
 
 #[test]
-fn a_revoked_node_is_out_within_seconds_and_cannot_return() {
+fn a_revoked_node_is_excluded_within_seconds_and_cannot_return() {
     let lab = Lab::new();
     let [(a, founder), (b, second), (c, third)] = three(&lab);
     let flows = [b.ping_on(founder.v4.into(), 50), b.ping_on(third.v6.into(), 50)];
@@ -47,15 +48,17 @@ fn a_revoked_node_is_out_within_seconds_and_cannot_return() {
     for other in [&a, &c] {
         let what = format!("{} has b as revoked", other.name());
         wait_until(&what, OUT.saturating_sub(start.elapsed()), || {
-            (peer(&other.status(), "b")["state"] == "revoked").then_some(())
+            (peer(&other.everybody(), "b")["state"] == "revoked").then_some(())
         });
     }
     for from in [&a, &c] {
         assert_eq!(ping(from, second.v4.into(), 1).received, 0, "{} still reaches b", from.name());
     }
     is_told(&b);
-    // For twice as long as it may take, nothing comes back; `ping` counts no packet that its own kernel refused.
-    wait_until("enough silence to tell", OUT * 3, || (start.elapsed() > OUT * 2).then_some(()));
+    // Wait for twice the permitted time. `ping` does not count packets that its own kernel has rejected.
+    wait_until("the node has been silent for long enough", OUT * 3, || {
+        (start.elapsed() > OUT * 2).then_some(())
+    });
     for flow in flows {
         let last = stop_ping(flow).at_s.last().copied().expect("there was traffic");
         assert!(last < revoked_s + OUT.as_secs_f64(), "b was answered {} s after", last - revoked_s);
@@ -66,7 +69,7 @@ fn a_revoked_node_is_out_within_seconds_and_cannot_return() {
 
 fn cannot_return(a: &Machine, b: &Machine, c: &Machine, to: IpAddr) {
     b.kill();
-    // It may refuse to start, or start and say what is wrong; it never gets in.
+    // The node may refuse to start, or start and report the problem, but it must never connect.
     let mut again = b.launch(&[], &["up"], None);
     let up = again.wait_stdout(DEADLINE, |text| text.contains("\"addresses\"").then_some(()));
     if up.is_some() {
@@ -78,25 +81,27 @@ fn cannot_return(a: &Machine, b: &Machine, c: &Machine, to: IpAddr) {
         netns_tests::refused(again.done(DEADLINE), &["revoked", "leave|invite"]);
     }
     for other in [a, c] {
-        assert_eq!(peer(&other.status(), "b")["state"], "revoked");
+        assert_eq!(peer(&other.everybody(), "b")["state"], "revoked");
     }
 }
 
 #[test]
-fn who_was_away_hears_of_it() {
+fn nodes_that_were_away_learn_of_a_revocation() {
     let lab = Lab::new();
     let [(a, _founder), (b, second), (c, third)] = three(&lab);
     c.stop();
     a.json(&["revoke", "b"]);
     c.up();
     a.must_ping(third.v4.into());
-    wait_until("c has b as revoked", OUT, || (peer(&c.status(), "b")["state"] == "revoked").then_some(()));
+    wait_until("c knows that b was revoked", OUT, || {
+        (peer(&c.everybody(), "b")["state"] == "revoked").then_some(())
+    });
     assert_eq!(ping(&c, second.v4.into(), 1).received, 0);
-    // And remembers.
+    // The node must also remember this after a restart.
     c.kill();
     a.stop();
     c.up();
-    assert_eq!(peer(&c.status(), "b")["state"], "revoked");
+    assert_eq!(peer(&c.everybody(), "b")["state"], "revoked");
     assert_eq!(ping(&b, third.v4.into(), 4).received, 0);
 }
 
@@ -105,7 +110,7 @@ fn epoch(machine: &Machine) -> Option<u64> {
 }
 
 #[test]
-fn all_others_get_a_new_secret_and_who_was_down_gets_it_when_it_is_back() {
+fn all_others_get_a_new_secret_even_after_being_down() {
     let lab = Lab::new();
     let [(a, _), (b, _), (c, third)] = three(&lab);
     let d = lab.machine("d");
@@ -122,18 +127,19 @@ fn all_others_get_a_new_secret_and_who_was_down_gets_it_when_it_is_back() {
         let what = format!("{} is in the second epoch", other.name());
         wait_until(&what, OUT.saturating_sub(start.elapsed()), || (epoch(other) == Some(2)).then_some(()));
     }
-    // Who was revoked has not heard of it yet. It is told that it was, and gets no secret.
+    // The revoked node was offline and does not know of its revocation. It must be notified, but must not receive the
+    // new secret.
     b.up();
     is_told(&b);
     d.up();
     wait_until("d is in the second epoch", OUT, || (epoch(&d) == Some(2)).then_some(()));
     d.must_ping(third.v4.into());
-    // What d says on the LAN opens to b no more.
-    wait_until("b hears what it cannot read", DEADLINE, || {
-        b.status()["drops"]["gate"].as_u64().filter(|count| *count > 0)
+    // The revoked node can no longer decrypt the beacons of d.
+    wait_until("b receives data that it cannot decrypt", DEADLINE, || {
+        b.status()["drops"]["bad_mac1"].as_u64().filter(|count| *count > 0)
     });
     assert_eq!(epoch(&b), Some(1));
-    // After a kill of all, all is as it was.
+    // The epoch must survive killing all nodes.
     for machine in [&a, &c, &d] {
         machine.kill();
     }
@@ -145,7 +151,7 @@ fn all_others_get_a_new_secret_and_who_was_down_gets_it_when_it_is_back() {
 }
 
 #[test]
-fn a_revoked_machine_joins_anew_as_another_node() {
+fn a_revoked_machine_can_join_again_as_another_node() {
     let lab = Lab::new();
     let [(a, founder), (b, second), _c] = three(&lab);
     a.json(&["revoke", "b"]);
@@ -161,7 +167,7 @@ fn a_revoked_machine_joins_anew_as_another_node() {
 }
 
 #[test]
-fn what_cannot_be_revoked_is_refused() {
+fn invalid_revocations_are_refused() {
     let lab = Lab::new();
     let [(a, founder), ..] = three(&lab);
     a.refused(&["revoke", "nobody"], &["nobody|no node"]);

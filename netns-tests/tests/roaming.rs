@@ -1,17 +1,18 @@
-//! Machines whose network goes away and comes back, or which sleep: traffic goes on as soon as it can.
+//! Machines whose network disappears and returns, or that sleep. Traffic must continue as soon as possible.
 
 use std::time::Duration;
 
 use netns_tests::{
-    Conduct, Internet, Machine, NatKind, PathKind, Plan, Router, await_path, resumed_after_s, wait_until,
+    Internet, LinkConditions, Machine, NatKind, PathKind, Plan, Router, await_path, resumed_after_s,
+    wait_until,
 };
 
-/// A path that nothing stands in the way of is found within this.
+/// An unobstructed path must be found within this time.
 const FOUND: Duration = Duration::from_secs(20);
-/// Traffic goes on so long after the network is back, in seconds.
+/// Traffic must continue within this time after the network has returned, in seconds.
 const RESUMED_S: f64 = 1.0;
 
-/// Somebody in a home, and whom it talks to: a public machine, and one in another home.
+/// A machine in a home with two peers: a public machine, and one in another home.
 struct Scene {
     _internet: Internet,
     _routers: [Router; 2],
@@ -24,13 +25,14 @@ fn scene() -> Scene {
     let internet = Internet::new();
     let [anchor] = internet.anchors(["anchor"]);
     let routers = [NatKind::PortRestricted, NatKind::PortRestrictedX]
-        .map(|kind| internet.home(Plan::new(kind).wire(Conduct::delay_ms(10))));
+        .map(|kind| internet.home(Plan::new(kind).wire(LinkConditions::delay_ms(10))));
     let a = routers[0].machine("a");
     let others = [internet.public("public"), routers[1].machine("other")];
     Scene { _internet: internet, _routers: routers, anchor, a, others }
 }
 
-/// Lets something happen to a machine in a home twice for each peer, while one of the two talks.
+/// Causes an event on a machine in a home for each peer, once with traffic from the machine and once with traffic to
+/// it.
 fn survives(happens: fn(&Machine)) {
     let scene = scene();
     let up = scene.a.join(&scene.anchor.invite(&[]));
@@ -63,13 +65,13 @@ fn a_machine_sleeps_and_wakes() {
     survives(|machine| machine.sleep(Duration::from_secs(10)));
 }
 
-/// As a provider does it that gives another address; nobody but the machine itself knows.
+/// A provider can change an address in this way. Only the machine itself notices.
 #[test]
 fn an_open_machine_gets_another_address() {
     let internet = Internet::new();
     let [anchor, open] = internet.anchors(["anchor", "open"]);
     let other =
-        internet.home(Plan::new(NatKind::PortRestricted).wire(Conduct::delay_ms(10))).machine("other");
+        internet.home(Plan::new(NatKind::PortRestricted).wire(LinkConditions::delay_ms(10))).machine("other");
     let joined = other.join(&anchor.invite(&[]));
     let up = open.status();
     let own: std::net::IpAddr =
@@ -83,7 +85,7 @@ fn an_open_machine_gets_another_address() {
             "{} does not reach {to} for {resumed_s:.2} s after the change",
             from.name()
         );
-        wait_until("the other end says the new address", FOUND, || {
+        wait_until("the other end reports the new address", FOUND, || {
             let PathKind::Direct(remote) = netns_tests::path_kind(&other, "open") else { return None };
             open.underlay().contains(&remote.ip()).then_some(())
         });

@@ -1,4 +1,4 @@
-//! A service of three nginx under a client that never stops asking, while each of them in turn is restarted.
+//! A service on three nginx servers that are restarted in turn, while a client sends requests continuously.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,12 +9,13 @@ use std::time::Duration;
 use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, Process, Up, wait_until};
 use rustix::process::Signal;
 
-/// From a change of health to what the client sees: 15 s are promised, the rest is for a busy machine.
+/// Maximum time from a change of health until the client sees it: the guaranteed 15 s, and a reserve for a busy
+/// machine.
 const DETECTED: Duration = Duration::from_secs(15 + 45);
-/// Rounds of the client that have to go well while an instance is away.
+/// Number of client rounds that must succeed while an instance is stopped.
 const ROUNDS_AWAY: usize = 10;
-/// A line for each round: what DNS says at `$0`, whether each address it names answers, and whether the bare name does.
-/// No other address is tried when one of them fails, as curl would do with the name.
+/// Prints one line per round: the DNS status from the server `$0`, whether each returned address answers, and whether a
+/// request by name succeeds. Each request uses exactly one address, because curl would try the others after a failure.
 const CLIENT: &str = r#"
 ask() { curl --silent --max-time 5 --output /dev/null "$@" http://web.home.internal/ && echo ok || echo failed; }
 while sleep 0.1; do
@@ -26,11 +27,11 @@ while sleep 0.1; do
     echo "$line name=$(ask)"
 done"#;
 
-/// A round of the client.
+/// One round of the client.
 #[derive(Debug)]
 struct Round {
     status: String,
-    /// By what DNS answered: did the request succeed?
+    /// The addresses in the DNS response, and whether a request to each succeeded.
     answers: BTreeMap<Ipv4Addr, bool>,
     by_name: bool,
 }
@@ -49,13 +50,13 @@ impl Round {
     }
 }
 
-/// The rounds so far; a line that is not yet whole is none.
+/// The rounds so far. An incomplete last line is ignored.
 fn rounds(text: &str) -> Vec<Round> {
     let whole = text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
     whole.map(|line| Round::read(line).unwrap_or_else(|| panic!("no round of a client: {line:?}"))).collect()
 }
 
-/// Waits for a round after the first `after` ones that `fits`, and gives its number.
+/// Waits for a round that `fits`, after the first `after` rounds, and returns its number.
 fn await_round(client: &Process, what: &str, after: usize, fits: impl Fn(&Round) -> bool) -> usize {
     let found = client.wait_stdout(DETECTED, |text| {
         rounds(text).iter().enumerate().skip(after).find(|(_, round)| fits(round)).map(|(number, _)| number)
@@ -63,8 +64,8 @@ fn await_round(client: &Process, what: &str, after: usize, fits: impl Fn(&Round)
     found.unwrap_or_else(|| panic!("not seen by the client: {what}\n{}", client.stdout()))
 }
 
-/// nginx at port 80 of a node's mesh addresses; it listens when this returns, and is one process, which dies with the
-/// test.
+/// Starts nginx on port 80 of a node's mesh addresses and waits until it listens. It is a single process, which ends
+/// with the test.
 fn nginx(machine: &Machine, up: &Up) -> Process {
     let folder = machine.folder().to_str().expect("a lab's folder is plain text");
     let temporary: String = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
@@ -84,7 +85,7 @@ fn nginx(machine: &Machine, up: &Up) -> Process {
     nginx
 }
 
-/// Three machines that publish `web`, each with its nginx; the first owns the name.
+/// Three machines that publish `web`, each with an nginx server. The first owns the name.
 fn servers(lab: &Lab) -> Vec<(Machine, Up, Process)> {
     let mut servers: Vec<(Machine, Up, Process)> = Vec::new();
     for name in ["a", "b", "c"] {
@@ -94,7 +95,7 @@ fn servers(lab: &Lab) -> Vec<(Machine, Up, Process)> {
             Some((first, ..)) => machine.join(&first.invite(&[])),
         };
         let server = nginx(&machine, &up);
-        let publish = ["publish", "web", "--port", "80", "--health", "http:/", "--with", "any"];
+        let publish = ["publish", "web", "--port", "80", "--health", "http:/", "--allow-publisher", "any"];
         let own = if servers.is_empty() { &publish[..] } else { &publish[..6] };
         wait_until(&format!("{name} may publish web"), DEADLINE, || {
             (machine.hopmesh(own).code == Some(0)).then_some(())
@@ -114,14 +115,14 @@ fn a_rolling_restart_is_not_noticed_once_it_is_detected() {
     let join = ["join", &servers[0].0.invite(&[]), "--node-name", "client"];
     let own = machine.adopt(machine.launch(&wrap, &join, None)).v4.to_string();
 
-    // By name alone, as a person would: the host's resolver asks the daemon.
-    let page = wait_until("the name alone leads to a server", DEADLINE, || {
+    // Use only the name, as a user would. The host's resolver queries the daemon.
+    let page = wait_until("the name resolves to a server", DEADLINE, || {
         let done = machine.run(&[&wrap[..], &["curl", "--silent", "http://web.home.internal/"]].concat());
         (done.code == Some(0)).then_some(done.stdout)
     });
     assert!(["a\n", "b\n", "c\n"].contains(&page.as_str()), "{page:?}");
 
-    wait_until("DNS at the client names all three", DEADLINE, || {
+    wait_until("the client's DNS server returns all three", DEADLINE, || {
         let at = format!("@{own}");
         let done = machine.run(&["dig", "+short", "+time=5", "+tries=1", &at, "web.home.internal", "A"]);
         (done.stdout.lines().count() == servers.len()).then_some(())
@@ -146,7 +147,7 @@ fn a_rolling_restart_is_not_noticed_once_it_is_detected() {
     check(&rounds(&client.stdout()), &undetected);
 }
 
-/// A request may fail only at an instance that has been stopped, and only until it has left the answers.
+/// Checks that requests failed only at stopped instances, and only until they disappeared from the DNS responses.
 fn check(rounds: &[Round], undetected: &[(Ipv4Addr, Range<usize>)]) {
     for (number, round) in rounds.iter().enumerate() {
         let said = || format!("round {number}: {round:?}, undetected {undetected:?}");

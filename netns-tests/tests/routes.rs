@@ -1,4 +1,4 @@
-//! Subnets behind machines: an office with a printer that knows nothing of the mesh.
+//! Subnet routes: an office with a printer that does not know the mesh.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -10,7 +10,7 @@ use serde_json::Value;
 const OFFICE: &str = "192.168.9.0/24";
 const OFFICE6: &str = "fd09:0:0:9::/64";
 
-/// What a node says of a prefix.
+/// The entry for a prefix in a node's list of routes.
 fn route(on: &Machine, prefix: &str) -> Value {
     let listed = on.json(&["route", "list"]);
     let routes = listed["routes"].as_array().expect("a list has routes");
@@ -23,20 +23,20 @@ fn await_state(on: &Machine, prefix: &str, state: &str) -> Value {
     })
 }
 
-/// A router offers prefixes, and the founder approves them.
+/// Lets a router advertise prefixes and the founder approve them.
 fn serve(founder: &Machine, router: &Machine, prefixes: &[(&str, &[&str])]) {
     for (prefix, words) in prefixes {
         let advertised = router.json(&[&["route", "advertise"], *words].concat());
         assert_eq!(advertised["prefix"], **prefix);
-        wait_until("the offer has come to the admin", DEADLINE, || {
+        wait_until("the admin has received the offer", DEADLINE, || {
             (!route(founder, prefix).is_null()).then_some(())
         });
         founder.json(&["route", "approve", router.name(), prefix]);
-        await_state(router, prefix, "served");
+        await_state(router, prefix, "serving");
     }
 }
 
-/// A network with a founder, a router of an office and a member; and the office with its printer.
+/// A network with a founder, an office router and a member, and the office with its printer.
 struct Ground {
     founder: Machine,
     router: Machine,
@@ -64,14 +64,15 @@ fn addresses(printer: &Machine) -> [IpAddr; 2] {
 }
 
 #[test]
-fn an_office_is_reached_and_every_machine_is_left_as_it_was_found() {
+fn an_office_is_reachable_and_every_machine_is_restored() {
     let lab = Lab::new();
     let [founder, router, member] = ["a", "r", "m"].map(|name| lab.machine(name));
     let office = lab.office("office", [192, 168, 9]);
     let printer = office.machine("printer");
     let (inside, _) = office.plug(&router);
     let found = [&router, &member].map(Machine::host_snapshot);
-    // It wants no routes of others, and reaches the office by the router's own network, as far as that lets it.
+    // The founder accepts no subnet routes. It reaches the office through the router's local network, as far as the
+    // router permits it.
     founder.configure("[routes]\naccept = []\n");
     let outside = router.underlay4().expect("IPv4");
     founder.ip(&format!("route add {OFFICE} via {outside}"));
@@ -81,26 +82,26 @@ fn an_office_is_reached_and_every_machine_is_left_as_it_was_found() {
 
     assert!(member.json(&["route", "list"])["routes"].as_array().is_some_and(Vec::is_empty));
     router.json(&["route", "advertise", OFFICE]);
-    await_state(&member, OFFICE, "waiting");
+    await_state(&member, OFFICE, "pending approval");
     assert_eq!(router.run(&["cat", "/proc/sys/net/ipv4/ip_forward"]).ok(), "0\n", "nothing is forwarded yet");
     serve(&founder, &router, &[(OFFICE, &[OFFICE]), (OFFICE6, &[OFFICE6])]);
-    let refused = await_state(&founder, OFFICE, "refused");
+    let refused = await_state(&founder, OFFICE, "rejected");
     assert!(refused["reason"].as_str().is_some_and(|why| why.contains("routes.accept")), "{refused}");
-    await_state(&member, OFFICE6, "taken");
-    await_state(&member, OFFICE, "taken");
+    await_state(&member, OFFICE6, "active");
+    await_state(&member, OFFICE, "active");
 
     let capture = member.capture("ip or ip6");
     for address in addresses(&printer) {
         hashed_transfer(&member, &printer, address, 3_000_000);
     }
-    printed(&printer, (&member, addresses(&printer)[0]), SECRET);
+    printed(&printer, &member, addresses(&printer)[0], SECRET);
     let wire = capture.stop();
     assert!(
         !wire.windows(SECRET.len()).any(|window| window == SECRET),
         "a page crossed the wire in the open"
     );
 
-    // The office is narrower than the mesh: the router's kernel says so, and whoever sends believes it.
+    // The office has a smaller MTU than the mesh. The router's kernel reports it, and senders must accept the report.
     let narrow = |mtu: u16| {
         for (machine, link) in [(&printer, "eth0"), (&router, "eth1")] {
             machine.ip(&format!("link set {link} mtu {mtu}"));
@@ -111,24 +112,24 @@ fn an_office_is_reached_and_every_machine_is_left_as_it_was_found() {
         hashed_transfer(&member, &printer, address, 1_000_000);
     }
     narrow(1500);
-    // It counts hops, and says so from an address that members believe.
+    // The router decrements the TTL, and reports an expired one from an address that members accept.
     let expired =
         member.run(&["ping", "-n", "-c", "1", "-t", "1", "-W", "5", &addresses(&printer)[0].to_string()]);
     assert!(expired.stdout.contains("Time to live exceeded"), "{}{}", expired.stdout, expired.stderr);
-    // Nothing else is forwarded, although the router's kernel forwards now.
+    // The router must not forward other traffic, although forwarding is enabled in its kernel.
     printer.ip(&format!("route add 192.0.2.0/24 via {inside}"));
     let beyond = founder.underlay4().expect("IPv4").to_string();
     let stray = printer.run(&["ping", "-n", "-c", "2", "-i", "0.2", "-W", "1", &beyond]);
     assert_ne!(stray.code, Some(0), "the router forwards what nobody asked for: {}", stray.stdout);
 
-    left_as_found((&founder, &router, &member), &printer, &found);
+    left_as_found(&founder, &router, &member, &printer, &found);
 }
 
-/// A page.
+/// The content of a page.
 const SECRET: &[u8] = b"printed for nobody else's eyes";
 
-/// Sends a page to the printer's own address by way of `target`, and expects it there.
-fn printed(printer: &Machine, (member, target): (&Machine, IpAddr), page: &[u8]) {
+/// Sends a page from a member to the printer through the address `target`, and checks that it arrives.
+fn printed(printer: &Machine, member: &Machine, target: IpAddr, page: &[u8]) {
     let own = addresses(printer)[usize::from(target.is_ipv6())];
     let listener = printer.enter(|| TcpListener::bind((own, 0)).expect("its own address"));
     let port = listener.local_addr().expect("bound").port();
@@ -143,7 +144,9 @@ fn printed(printer: &Machine, (member, target): (&Machine, IpAddr), page: &[u8])
 }
 
 fn left_as_found(
-    (founder, router, member): (&Machine, &Machine, &Machine),
+    founder: &Machine,
+    router: &Machine,
+    member: &Machine,
     printer: &Machine,
     found: &[String; 2],
 ) {
@@ -156,11 +159,11 @@ fn left_as_found(
     member.stop();
     is_left(router, &found[0], "stopped");
     is_left(member, &found[1], "stopped");
-    // What was offered is offered again.
+    // Advertised routes are restored after a restart.
     router.up();
     member.up();
-    await_state(router, OFFICE, "served");
-    await_state(member, OFFICE, "taken");
+    await_state(router, OFFICE, "serving");
+    await_state(member, OFFICE, "active");
     member.must_ping(address);
     router.kill();
     member.kill();
@@ -181,7 +184,7 @@ fn left_as_found(
     is_left(router, &found[0], "killed, and stopped after the next start");
 }
 
-/// Lines of one text alone.
+/// The lines that only one of the two texts contains.
 fn difference(before: &str, after: &str) -> String {
     let lines = |text: &str, other: &str, mark: &str| -> String {
         let alone = text.lines().filter(|line| !other.lines().any(|other| other == *line));
@@ -191,36 +194,48 @@ fn difference(before: &str, after: &str) -> String {
 }
 
 #[test]
-fn what_clashes_is_refused_and_shown_and_never_leads_packets_astray() {
+fn conflicting_subnets_are_refused_and_shown_and_never_misroute_packets() {
     let Ground { founder, router, member, printer, office, lab, up } = ground();
     let [address, _] = addresses(&printer);
     serve(&founder, &router, &[(OFFICE, &[OFFICE])]);
-    await_state(&member, OFFICE, "taken");
+    await_state(&member, OFFICE, "active");
     member.must_ping(address);
-    // The machine comes to a network that has the same addresses: that goes first, at once.
+    // The member connects to a local network with the same addresses. The local network must take precedence
+    // immediately.
     member.ip("link add home type bridge\nlink set home up\naddr add 192.168.9.200/25 dev home");
-    let refused = await_state(&member, OFFICE, "refused");
+    let refused = await_state(&member, OFFICE, "rejected");
     assert!(refused["reason"].as_str().is_some_and(|why| why.contains("192.168.9.128/25")), "{refused}");
     let problems = member.status()["problems"].to_string();
     assert!(problems.contains(OFFICE), "{problems}");
-    let leads = |machine: &Machine, to: &str| machine.run(&["ip", "route", "get", to]).ok();
-    assert!(!leads(&member, "192.168.9.10").contains("hm-home"));
+    let leads = |words: &[&str]| member.run(&[&["ip", "route", "get"], words].concat());
+    assert!(leads(&["192.168.9.201"]).ok().contains("dev home"));
+    let rest = leads(&["192.168.9.10"]);
+    assert!(rest.code != Some(0) && rest.stderr.contains("No route to host"), "{rest:?}");
     member.ip("link del home");
-    await_state(&member, OFFICE, "taken");
+    await_state(&member, OFFICE, "active");
     member.must_ping(address);
 
-    // An admin approves what holds the address of a peer: datagrams to it go their old way.
+    // An admin approves a subnet that contains the underlay address of a peer. Datagrams to the peer must keep their
+    // old route, and replies must be accepted even with strict reverse path filtering.
+    let strict =
+        member.run(&["sh", "-c", "for f in /proc/sys/net/ipv4/conf/*/rp_filter; do echo 1 > $f; done"]);
+    assert_eq!(strict.code, Some(0));
     let far = lab.machine("far");
     far.roam();
-    far.join(&founder.invite(&[]));
+    let beyond = far.join(&founder.invite(&[]));
     let (peer, whole) = (far.underlay4().expect("IPv4"), "198.51.100.0/24");
     wait_until("the peer answers", DEADLINE, || {
         (netns_tests::peer(&member.status(), "far")["state"] == "connected").then_some(())
     });
     serve(&founder, &router, &[(whole, &[whole])]);
-    let refused = await_state(&member, whole, "refused");
-    assert!(refused["reason"].as_str().is_some_and(|why| why.contains("far")), "{refused}");
-    assert!(!leads(&member, &peer.to_string()).contains("hm-home"));
+    await_state(&member, whole, "active");
+    let peer = peer.to_string();
+    assert!(leads(&[&peer]).ok().contains("hm-home"));
+    assert!(!leads(&[&peer, "mark", "0x484d"]).ok().contains("hm-home"));
+    for _ in 0..3 {
+        member.must_ping(beyond.v4.into());
+    }
+    assert_eq!(netns_tests::peer(&member.status(), "far")["path"]["kind"], "direct");
     assert_eq!(router.hopmesh(&["route", "advertise", "0.0.0.0/0"]).code, Some(2));
     assert_eq!(founder.hopmesh(&["route", "approve", "r", "0.0.0.0/0"]).code, Some(2));
     let own = format!("{}/32", up.v4);
@@ -229,7 +244,7 @@ fn what_clashes_is_refused_and_shown_and_never_leads_packets_astray() {
 }
 
 #[test]
-fn a_download_goes_on_when_its_router_is_killed() {
+fn a_download_continues_when_its_router_is_killed() {
     let Ground { founder, router, member, printer, office, lab, up } = ground();
     let second = lab.machine("s");
     let ways = [office.plug(&second).0, router_address(&router)];
@@ -243,12 +258,12 @@ fn a_download_goes_on_when_its_router_is_killed() {
             .as_array()?
             .iter()
             .filter(|r| r["is_approved"] == true && r["is_offered"] == true);
-        (usable.count() == 2 && route["state"] == "taken").then_some(route)
+        (usable.count() == 2 && route["state"] == "active").then_some(route)
     });
     let is_first = taken["via"] == "r";
     let (used, other, back) =
         if is_first { (&router, &second, ways[0]) } else { (&second, &router, ways[1]) };
-    // The office sends everything back by the other router: there are two ways, and each end sees but one.
+    // The office sends all replies through the other router, so each router sees only one direction.
     printer.ip(&format!("route add {} via {back}", network_of(&up)));
     let [address, _] = addresses(&printer);
     member.must_ping(address);
@@ -274,10 +289,10 @@ fn a_download_goes_on_when_its_router_is_killed() {
     assert_eq!(route(&member, OFFICE)["via"], other.name());
 }
 
-/// How much comes slowly.
+/// Number of bytes of the slow download.
 const SLOW_SIZE: usize = 4_000_000;
 
-/// Sends what takes some seconds, so that something can happen meanwhile.
+/// Sends data slowly enough for an event to happen during the transfer.
 fn send_slowly(listener: &TcpListener) {
     let (mut stream, _) = listener.accept().expect("it connects");
     stream.set_write_timeout(Some(DEADLINE)).expect("not zero");
@@ -298,7 +313,7 @@ fn network_of(up: &Up) -> String {
 }
 
 #[test]
-fn two_offices_with_one_subnet_are_told_apart() {
+fn two_offices_with_the_same_subnet_are_both_reachable() {
     let lab = Lab::new();
     let [founder, member] = ["a", "m"].map(|name| lab.machine(name));
     founder.up();
@@ -309,11 +324,11 @@ fn two_offices_with_one_subnet_are_told_apart() {
         let printer = office.machine(&format!("p{name}"));
         let (inside, _) = office.plug(&router);
         if name == "south" {
-            forwards_already(&router, &printer, (inside, &founder));
+            forwards_already(&router, &printer, inside, &founder);
         }
         router.join(&founder.invite(&[]));
         serve(&founder, &router, &[(known_as, &[subnet, "--as", known_as])]);
-        await_state(&member, known_as, "taken");
+        await_state(&member, known_as, "active");
         (router, printer, known_as, office)
     });
     let [north, south] = &offices;
@@ -322,14 +337,14 @@ fn two_offices_with_one_subnet_are_told_apart() {
         let IpAddr::V4(own) = addresses(printer)[0] else { panic!("IPv4 comes first") };
         let prefix: Vec<u8> = known_as.split('.').filter_map(|part| part.parse().ok()).collect();
         let target = SocketAddr::from(([prefix[0], prefix[1], prefix[2], own.octets()[3]], 0)).ip();
-        printed(printer, (&member, target), known_as.as_bytes());
+        printed(printer, &member, target, known_as.as_bytes());
         let listed = route(&member, known_as);
         assert_eq!(
             (&listed["via"], &listed["routers"][0]["behind"]),
             (&router.name().into(), &subnet.into())
         );
     }
-    // Names tell them apart as well, by the routers that publish them for the printers.
+    // Names distinguish the printers, too, because each router publishes its own printer.
     for (router, printer, known_as, _) in &offices {
         let own = addresses(printer)[0];
         let listener = printer.enter(|| TcpListener::bind((own, 0)).expect("its own address"));
@@ -345,7 +360,7 @@ fn two_offices_with_one_subnet_are_told_apart() {
             member.enter(|| TcpStream::connect((mesh, port.parse().unwrap())).expect("it is passed on"));
         sender.write_all(known_as.as_bytes()).expect("just connected");
         drop(sender);
-        // A check of health says nothing.
+        // Health checks connect without sending data.
         let received = listener.incoming().find_map(|stream| {
             let mut page = String::new();
             stream.expect("it connects").read_to_string(&mut page).expect("it ends");
@@ -353,15 +368,15 @@ fn two_offices_with_one_subnet_are_told_apart() {
         });
         assert_eq!(received.as_deref(), Some(*known_as));
     }
-    // Where the machine was a router before, it is one for the others as it was, and stays one.
+    // A machine that was a router before must continue to forward other traffic, even after its node has stopped.
     let (router, printer, ..) = south;
     printer.must_ping(founder.underlay4().expect("IPv4").into());
     router.stop();
     printer.must_ping(founder.underlay4().expect("IPv4").into());
 }
 
-/// Makes a machine a router between its office and the lab, of which the mesh knows nothing.
-fn forwards_already(router: &Machine, printer: &Machine, (inside, outside): (Ipv4Addr, &Machine)) {
+/// Makes a machine a router between its office and the lab, independently of the mesh.
+fn forwards_already(router: &Machine, printer: &Machine, inside: Ipv4Addr, outside: &Machine) {
     let _ = router.run(&["sh", "-c", "echo 1 > /proc/sys/net/ipv4/ip_forward"]).ok();
     printer.ip(&format!("route add 192.0.2.0/24 via {inside}"));
     outside.ip(&format!("route add 192.168.1.0/24 via {}", router.underlay4().expect("IPv4")));

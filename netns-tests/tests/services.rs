@@ -1,14 +1,15 @@
-//! Services by the command line: published on one machine, found on all, watched, checked, and gone when they should be.
+//! Services on the command line: published on one machine, found on all, watched, checked and removed.
 
 use std::time::{Duration, Instant};
 
 use netns_tests::{DEADLINE, Lab, Machine, Process, Up, wait_until};
 use serde_json::Value;
 
-/// From the moment when a service dies to its leaving the answers: what is promised, and this machine's slowness.
+/// Maximum time from the failure of a service until it disappears from the answers: the guaranteed time, and a reserve
+/// for a busy machine.
 const UNHEALTHY: Duration = Duration::from_secs(15 + 15);
 
-/// Machines a, b and c, one network.
+/// Creates a network of the machines a, b and c.
 fn three(lab: &Lab) -> [(Machine, Up); 3] {
     let a = lab.machine("a");
     let up = a.up();
@@ -20,14 +21,14 @@ fn three(lab: &Lab) -> [(Machine, Up); 3] {
     [(a, up), b, c]
 }
 
-/// The lines of `resolve NAME`, as JSON; `None` when it fails.
+/// The instances in the JSON output of `resolve`; `None` if it fails.
 fn resolve(machine: &Machine, arguments: &[&str]) -> Option<Vec<Value>> {
     let done = machine.hopmesh(&[&["resolve"], arguments].concat());
     let answer: Value = serde_json::from_str(&done.stdout).expect("JSON, whatever the end");
     (done.code == Some(0)).then(|| answer["instances"].as_array().expect("a list").clone())
 }
 
-/// Waits until `machine` finds so many instances.
+/// Waits until `machine` finds `count` instances.
 fn await_instances(machine: &Machine, arguments: &[&str], count: usize, patience: Duration) -> Vec<Value> {
     let what = format!("{} finds {count} of {arguments:?}", machine.name());
     wait_until(&what, patience, || {
@@ -41,19 +42,19 @@ fn error_of(machine: &Machine, arguments: &[&str]) -> String {
     done.stderr
 }
 
-/// A web server at every address of a machine; it answers as soon as this returns.
+/// Starts a web server on all addresses of a machine, and waits until it answers.
 fn serve(machine: &Machine, port: &str) -> Process {
     let server = machine.start(&["python3", "-u", "-m", "http.server", port, "--bind", "0.0.0.0"]);
     server.wait_stdout(DEADLINE, |text| text.contains("Serving HTTP").then_some(())).expect("it serves");
     server
 }
 
-/// A line of `watch --json`.
+/// The changes that `watch --json` has printed.
 fn changes(text: &str) -> Vec<Value> {
     text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
 }
 
-/// Waits until `watch` has told a change of this kind on a node, with this health.
+/// Waits until `watch` prints this change of an instance on `node`, with this health.
 fn told(watch: &Process, change: &str, node: &str, healthy: bool, patience: Duration) {
     let wanted = |value: &Value| {
         let instance = &value["instance"];
@@ -64,16 +65,18 @@ fn told(watch: &Process, change: &str, node: &str, healthy: bool, patience: Dura
 }
 
 #[test]
-fn published_on_one_machine_and_found_on_all() {
+fn a_published_service_is_found_on_all_machines() {
     let lab = Lab::new();
     let [(a, at_a), (b, at_b), (c, _)] = three(&lab);
     let watch = c.launch(&[], &["watch", "web"], None);
     let present = |text: &str| text.contains("\"present\"").then_some(());
     watch.wait_stdout(DEADLINE, present).expect("an empty network is told at once");
 
-    let said = a.json(&["publish", "web", "--port", "8080", "--label", "zone=eu", "--with", "b"]);
+    let said = a.json(&["publish", "web", "--port", "8080", "--label", "zone=eu", "--allow-publisher", "b"]);
     assert_eq!(said["addresses"][0], format!("{}:8080", at_a.v4));
     told(&watch, "added", "a", true, DEADLINE);
+    // If b had not heard of the service yet, it would claim the name for itself.
+    await_instances(&b, &["web"], 1, DEADLINE);
     wait_until("b may publish under the name", DEADLINE, || {
         let done = b.hopmesh(&["publish", "web", "--port", "8081", "--version", "2"]);
         (done.code == Some(0)).then_some(())
@@ -96,7 +99,8 @@ fn published_on_one_machine_and_found_on_all() {
     assert_eq!(services["services"][0]["owner"], "a");
     let delegated = a.json(&["delegate", "c", "mail"]);
     assert_eq!(delegated["services"][0], "mail");
-    // Not before c knows what others hold: it has just started. Until then b could claim the name, and would wait for it.
+    // c has just started and must first learn which names are in use. Until then, b could claim the name and would wait
+    // for it.
     wait_until("c publishes what is delegated to it", DEADLINE, || {
         let done = c.hopmesh(&["publish", "mail", "--port", "25"]);
         (done.code == Some(0)).then_some(())
@@ -110,7 +114,7 @@ fn published_on_one_machine_and_found_on_all() {
     assert!(error_of(&c, &["resolve", "nothing"]).contains("no service is called nothing"));
     let none = error_of(&c, &["resolve", "web", "--label", "zone=mars"]);
     assert!(none.contains("none of the 2 instances of web"), "{none}");
-    assert!(error_of(&c, &["unpublish", "web"]).contains("this machine publishes no web"));
+    assert!(error_of(&c, &["unpublish", "web"]).contains("this machine does not publish web"));
 
     assert_eq!(a.json(&["unpublish", "web"])["withdrawn"], 1);
     told(&watch, "removed", "a", true, DEADLINE);
@@ -119,7 +123,7 @@ fn published_on_one_machine_and_found_on_all() {
 }
 
 #[test]
-fn who_fails_its_check_leaves_the_answers_and_comes_back() {
+fn an_instance_leaves_dns_while_its_health_check_fails() {
     let lab = Lab::new();
     let [(a, _), (b, _), (c, _)] = three(&lab);
     let watch = c.launch(&[], &["watch"], None);
@@ -133,7 +137,7 @@ fn who_fails_its_check_leaves_the_answers_and_comes_back() {
         "a name leads to what was seen well: {}",
         server.stderr()
     );
-    wait_until("404 is no health", DEADLINE, || {
+    wait_until("a 404 makes the instance unhealthy", DEADLINE, || {
         error_of(&b, &["resolve", "lost"]).contains("lost has no healthy instance").then_some(())
     });
 
@@ -141,7 +145,7 @@ fn who_fails_its_check_leaves_the_answers_and_comes_back() {
     drop(server);
     told(&watch, "changed", "a", false, UNHEALTHY);
     let took = stopped.elapsed();
-    wait_until("b is told as well", DEADLINE, || resolve(&b, &["web"]).is_none().then_some(()));
+    wait_until("b knows it as well", DEADLINE, || resolve(&b, &["web"]).is_none().then_some(()));
     eprintln!("unhealthy everywhere after {took:?}");
     assert_eq!(resolve(&b, &["plain"]).map(|found| found.len()), Some(1), "another's health is its own");
 
@@ -150,7 +154,7 @@ fn who_fails_its_check_leaves_the_answers_and_comes_back() {
 }
 
 #[test]
-fn a_crash_is_forgotten_and_a_restart_is_not() {
+fn services_expire_after_a_crash_and_survive_a_restart() {
     let lab = Lab::new();
     let [(a, _), (b, _), (c, _)] = three(&lab);
     let _ = a.json(&["publish", "web", "--port", "8080", "--ttl", "10s"]);
@@ -160,9 +164,9 @@ fn a_crash_is_forgotten_and_a_restart_is_not() {
     a.kill();
     let killed = Instant::now();
     let patience = Duration::from_secs(10) + DEADLINE;
-    wait_until("the instance is forgotten", patience, || resolve(&b, &["web"]).is_none().then_some(()));
+    wait_until("the instance has expired", patience, || resolve(&b, &["web"]).is_none().then_some(()));
     eprintln!("forgotten after {:?} with a time to live of 10 s", killed.elapsed());
-    assert!(error_of(&b, &["resolve", "web"]).contains("web has no instance now"), "its name stays");
+    assert!(error_of(&b, &["resolve", "web"]).contains("web has no instances"), "its name stays");
 
     let _ = a.up();
     await_instances(&b, &["web"], 1, DEADLINE);
@@ -172,7 +176,7 @@ fn a_crash_is_forgotten_and_a_restart_is_not() {
 }
 
 #[test]
-fn the_configuration_declares_services_for_as_long_as_it_does() {
+fn services_in_the_configuration_are_published_until_removed() {
     let lab = Lab::new();
     let (a, b) = (lab.machine("a"), lab.machine("b"));
     a.configure(
@@ -181,12 +185,12 @@ fn the_configuration_declares_services_for_as_long_as_it_does() {
     let up = a.up();
     let problem = &a.status()["problems"][0];
     assert!(
-        problem.as_str().is_some_and(|text| text.contains("Service web of the configuration")),
+        problem.as_str().is_some_and(|text| text.contains("Service web from the configuration")),
         "{problem}"
     );
     b.join(&a.invite(&[]));
     a.stop();
-    // By now a knows whom b is.
+    // Now a knows the node b.
     a.up();
     let [web] = &await_instances(&b, &["web", "--version", "2", "--label", "zone=eu"], 1, DEADLINE)[..]
     else {
@@ -201,14 +205,12 @@ fn the_configuration_declares_services_for_as_long_as_it_does() {
     a.configure("");
     a.up();
     await_instances(&b, &["run-time"], 1, DEADLINE);
-    wait_until("what is declared no more is gone", DEADLINE, || {
-        resolve(&b, &["web"]).is_none().then_some(())
-    });
+    wait_until("the removed service is gone", DEADLINE, || resolve(&b, &["web"]).is_none().then_some(()));
 
     a.stop();
     a.configure("[[service]]\nname = 'run-time'\nport = 10\n");
     a.up();
-    wait_until("the configuration has the last word", DEADLINE, || {
+    wait_until("the configuration takes precedence", DEADLINE, || {
         resolve(&b, &["run-time"])?.first().filter(|found| found["port"] == 10).map(|_| ())
     });
     let gone = a.json(&["unpublish", "run-time"]);

@@ -1,19 +1,20 @@
-//! What comes from those who have no business here, and packets that have nowhere to go.
+//! Datagrams from unauthenticated senders, and packets without a valid destination.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
 use netns_tests::{
-    Dice, Lab, Machine, Up, captured_udp, drops, peer, ping, receives, rss_kib, stop_ping, wait_until,
+    DEADLINE, Lab, Machine, Rng, Up, captured_udp, drops, peer, ping, receives, rss_kib, stop_ping,
+    wait_until,
 };
 
-/// Memory may grow by this under any rubbish, in KiB.
+/// Maximum growth of memory in KiB, regardless of the input.
 const GROWTH_KIB: u64 = 16 * 1024;
-/// First bytes of Hopmesh's own datagrams, and of STUN and WireGuard, which share the port.
+/// First bytes of the datagrams of Hopmesh, STUN and WireGuard, which share the port.
 const FIRST_BYTES: [u8; 12] = [0xa1, 0xa2, 0xa3, 0xa4, 0xa5, 0xa6, 0, 1, 2, 3, 4, 0xff];
 const LONGEST: usize = 65_507;
 
-/// An address of the mesh that nobody has.
+/// Unused addresses of the mesh.
 fn nobodys(up: &Up) -> [IpAddr; 2] {
     let [a, b, c, d] = up.v4.octets();
     let v6 = u128::from(up.v6) ^ 0xffff;
@@ -21,7 +22,7 @@ fn nobodys(up: &Up) -> [IpAddr; 2] {
 }
 
 #[test]
-fn an_address_nobody_has_is_unreachable_at_once() {
+fn an_unassigned_address_is_unreachable_at_once() {
     let lab = Lab::new();
     let (a, founder, b, _joiner) = lab.pair();
     for from in [&a, &b] {
@@ -44,21 +45,21 @@ fn an_address_nobody_has_is_unreachable_at_once() {
             assert!(start.elapsed() < Duration::from_secs(2), "TCP waited {:?}: {error}", start.elapsed());
         }
     }
-    // The same holds for what an odd route sends into the mesh.
+    // The same must apply to other destinations whose route leads into the mesh.
     b.ip("route add 203.0.113.9/32 dev hm-home");
     let result = ping(&b, "203.0.113.9".parse().unwrap(), 1);
     assert!(result.text.to_lowercase().contains("unreachable"), "{}", result.text);
 }
 
 #[test]
-fn a_spoofed_inner_source_goes_nowhere() {
+fn packets_with_a_spoofed_inner_source_are_dropped() {
     let lab = Lab::new();
     let (a, founder, b, joiner) = lab.pair();
     let c = lab.machine("c");
     let third = c.join(&a.invite(&[]));
     c.must_ping(joiner.v4.into());
     let [alien4, alien6] = nobodys(&founder);
-    // Nobody's, outside the mesh, another member's.
+    // An unused address, an address outside the mesh, and the address of another member.
     let sources = [alien4, alien6, "203.0.113.7".parse().unwrap(), "2001:db8:77::7".parse().unwrap()];
     for source in sources.into_iter().chain(third.addresses()) {
         let (length, honest, target) = if source.is_ipv4() {
@@ -78,7 +79,7 @@ fn a_spoofed_inner_source_goes_nowhere() {
     a.must_ping(joiner.v4.into());
 }
 
-/// Sends each datagram to `target` from a socket of `from`, in steps that a node can take in.
+/// Sends each datagram from `from` to `target`, at a rate that a node can process.
 fn pour(from: &Machine, target: SocketAddr, datagrams: impl Iterator<Item = Vec<u8>> + Send) -> usize {
     let any = if target.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
     from.enter(|| {
@@ -86,9 +87,9 @@ fn pour(from: &Machine, target: SocketAddr, datagrams: impl Iterator<Item = Vec<
         let mut burst = 0;
         datagrams
             .inspect(|datagram| {
-                // A node that closed its port would answer with an error here, and fail the test later.
+                // If the node had closed its port, there would be an ICMP error here, and the test would fail later.
                 let _refused = socket.send_to(datagram, target);
-                // Half of what a default receive buffer takes, so that most get in.
+                // Half of the default receive buffer, so that most datagrams arrive.
                 burst += datagram.len() + 500;
                 if burst > 64 * 1024 {
                     burst = 0;
@@ -104,7 +105,7 @@ fn lengths() -> impl Iterator<Item = usize> {
 }
 
 #[test]
-fn rubbish_of_every_length_is_dropped_and_counted() {
+fn garbage_of_every_length_is_dropped_and_counted() {
     let lab = Lab::new();
     let (a, founder, b, joiner) = lab.pair();
     let stranger = lab.machine("stranger");
@@ -112,7 +113,7 @@ fn rubbish_of_every_length_is_dropped_and_counted() {
     let steady = b.ping_on(founder.v4.into(), 100);
     let mut poured = 0;
     for target in a.underlay() {
-        let mut dice = Dice::new(7);
+        let mut dice = Rng::new(7);
         let rubbish = lengths().flat_map(move |length| {
             let mut plain = vec![0; length];
             dice.fill(&mut plain);
@@ -133,7 +134,7 @@ fn rubbish_of_every_length_is_dropped_and_counted() {
     a.must_ping(joiner.v6.into());
 }
 
-/// Still the same process, it answers, and it has not grown.
+/// Checks that the node is still the same process, answers, and has not grown.
 fn unharmed(node: &Machine, pid: u32, memory_kib: u64) {
     assert!(node.runs() && node.pid() == pid, "{} has died", node.name());
     assert!(node.status()["uptime_s"].is_u64());
@@ -141,8 +142,8 @@ fn unharmed(node: &Machine, pid: u32, memory_kib: u64) {
     assert!(grown < GROWTH_KIB, "{} has grown by {grown} KiB", node.name());
 }
 
-/// Whole, cut, and with a flipped bit: what an eavesdropper can make of a datagram.
-fn variations(datagram: &[u8], dice: &mut Dice) -> Vec<Vec<u8>> {
+/// Variations of a datagram that an eavesdropper can create: complete, extended, truncated, and with flipped bits.
+fn variations(datagram: &[u8], dice: &mut Rng) -> Vec<Vec<u8>> {
     let mut all = vec![datagram.to_vec(), [datagram, &[0]].concat()];
     let size = datagram.len();
     all.extend((0..size.min(80)).map(|end| datagram[..end].to_vec()));
@@ -157,7 +158,7 @@ fn variations(datagram: &[u8], dice: &mut Dice) -> Vec<Vec<u8>> {
     all
 }
 
-/// One datagram of each kind and length, in the order they came.
+/// One datagram of each type and length, in the order of their arrival.
 fn assorted(datagrams: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
     let mut seen = std::collections::BTreeSet::new();
     let fresh = |datagram: &Vec<u8>| seen.insert((datagram.first().copied(), datagram.len()));
@@ -165,11 +166,11 @@ fn assorted(datagrams: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn captured_datagrams_do_no_harm_when_they_come_again() {
+fn replayed_datagrams_are_harmless() {
     let lab = Lab::new();
     let (a, b, stranger) = (lab.machine("a"), lab.machine("b"), lab.machine("stranger"));
     let founder = a.up();
-    // Enrolment, handshakes of both directions, data, a farewell.
+    // Capture an enrolment, handshakes in both directions, data, and a shutdown.
     let capture = a.capture("udp");
     let joiner = b.join(&a.invite(&[]));
     a.must_ping(joiner.v4.into());
@@ -187,7 +188,7 @@ fn captured_datagrams_do_no_harm_when_they_come_again() {
     let steady = b.ping_on(founder.v4.into(), 100);
     for (node, port) in nodes {
         for target in node.underlay() {
-            let mut dice = Dice::new(11);
+            let mut dice = Rng::new(11);
             let replayed =
                 captured.clone().into_iter().flat_map(move |datagram| variations(&datagram, &mut dice));
             pour(&stranger, SocketAddr::new(target, port), replayed);
@@ -198,7 +199,7 @@ fn captured_datagrams_do_no_harm_when_they_come_again() {
         assert!(drops(&node.status()) - dropped > 1000, "{} counted too few drops", node.name());
     }
     assert_eq!(stop_ping(steady).lost(), [0; 0], "members do not notice");
-    // What was replayed from another address moved no path there.
+    // Datagrams that were replayed from another address must not have changed any path.
     for (from, to) in [(&a, &b), (&b, &a)] {
         let status = from.status();
         let remote: SocketAddr =
@@ -208,7 +209,8 @@ fn captured_datagrams_do_no_harm_when_they_come_again() {
     replayed_from_its_own_address(&a, &founder, &b, &joiner, captured);
 }
 
-/// While b is away, somebody with its address and port replays what b once sent; b must still get back in.
+/// While b is offline, an attacker with its address and port replays its old datagrams. b must still be able to
+/// reconnect.
 fn replayed_from_its_own_address(
     a: &Machine,
     founder: &Up,
@@ -230,4 +232,39 @@ fn replayed_from_its_own_address(
         (peer(&a.status(), "b")["state"] == "connected").then_some(())
     });
     a.must_ping(joiner.v4.into());
+}
+
+/// The number of handshakes that a machine has completed, in either role, because one of two nodes always starts the
+/// handshake.
+fn sessions_made(machine: &Machine) -> u64 {
+    let metrics = machine.json(&["metrics"]);
+    let count = |line: &str| -> Option<u64> {
+        let outcome = line.strip_prefix("hopmesh_handshakes_total{outcome=\"")?;
+        let (outcome, count) = outcome.split_once("\"} ")?;
+        ["initiated", "answered"].contains(&outcome).then(|| count.parse().ok())?
+    };
+    metrics["text"].as_str().expect("text").lines().filter_map(count).sum()
+}
+
+#[test]
+fn a_replayed_initiation_does_not_block_rekeys_and_new_sessions() {
+    let lab = Lab::new();
+    let [a, b, c, stranger] = ["a", "b", "c", "stranger"].map(|name| lab.machine(name));
+    [&a, &b, &c].into_iter().for_each(|machine| machine.configure("[session]\nrekey_after_s = 2\n"));
+    let founder = a.up();
+    [&b, &c].into_iter().for_each(|machine| _ = machine.join(&a.invite(&[])));
+    let initiation = b.begin_again_with(&a);
+    let steady = b.ping_on(founder.v4.into(), 100);
+    let before = sessions_made(&a);
+    let flood = stranger.flood(SocketAddr::new(a.underlay()[0], founder.port), initiation, 20_000);
+    let rekeys = || (sessions_made(&a) >= before + 4).then_some(());
+    wait_until("members get new keys", DEADLINE, rekeys);
+    c.kill();
+    c.up();
+    c.await_ping(founder.v4.into(), DEADLINE);
+    drop(flood);
+    let lost = stop_ping(steady).lost();
+    assert!(lost.len() <= 5, "a flood may fill the receive buffer, and no more: {lost:?}");
+    let dropped = a.status()["drops"]["handshake"].as_u64();
+    assert!(dropped.is_some_and(|copies| copies > 10_000), "the copies pass the gate: {dropped:?}");
 }

@@ -1,4 +1,4 @@
-//! Two machines, one invite, one ping: what the README promises, as a person would do it.
+//! Two machines, one invite, one ping: follows the README like a user.
 
 use std::net::{IpAddr, UdpSocket};
 use std::time::{Duration, Instant};
@@ -9,11 +9,11 @@ use netns_tests::{
 use serde_json::Value;
 
 #[test]
-fn two_machines_become_one_network() {
+fn two_machines_form_a_network() {
     let lab = Lab::new();
     let (a, b) = (lab.machine("a"), lab.machine("b"));
     let founder = a.up();
-    // `up` of a new network prints an invite by itself, so that the next command is on the other machine.
+    // When `up` creates a network, it prints an invite, so that the next command already runs on the other machine.
     let invite = founder.invite.clone().expect("`up` of a new network prints an invite");
     let joiner = b.join(&invite);
     assert_eq!(founder.network, joiner.network);
@@ -34,7 +34,7 @@ fn two_machines_become_one_network() {
             assert!(reply["rtt_ms"].as_f64().unwrap() < 1000.0, "{told}");
         }
     }
-    // A node is also found by its mesh addresses and by the beginning of its id.
+    // A node can also be selected by its mesh addresses and by a prefix of its node ID.
     for way in [joiner.v4.to_string(), joiner.v6.to_string(), joiner.id[..12].to_owned()] {
         assert_eq!(a.json(&["ping", &way, "-c", "1"])["node"], "b", "{way}");
     }
@@ -47,7 +47,7 @@ fn two_machines_become_one_network() {
 }
 
 #[test]
-fn a_status_has_every_promised_field() {
+fn a_status_has_every_documented_field() {
     let lab = Lab::new();
     let (a, founder, b, joiner) = lab.pair();
     a.must_ping(joiner.v4.into());
@@ -67,7 +67,7 @@ fn a_status_has_every_promised_field() {
     assert_eq!(status["node"]["roles"], serde_json::json!(["member"]));
     assert!(a.status()["node"]["roles"].as_array().unwrap().contains(&"admin".into()));
     assert_eq!(status["interface"]["name"], "hm-home");
-    wait_until("the interface takes what status says", DEADLINE, || {
+    wait_until("the interface has the MTU in status", DEADLINE, || {
         let mtu = b.run(&["cat", "/sys/class/net/hm-home/mtu"]).ok();
         (b.status()["interface"]["mtu"].as_u64() == mtu.trim().parse().ok()).then_some(())
     });
@@ -93,14 +93,14 @@ fn peer_has_every_field(status: &Value, founder: &Up, a: &Machine) {
     assert!(a.underlay().contains(&remote.ip()), "{remote} is not an address of a");
     assert_eq!(remote.port(), founder.port);
     assert!(found["path"]["rtt_ms"].as_f64().is_none_or(|rtt| rtt < 1000.0), "{found}");
-    // Three pings of 84 bytes at least came in and were answered.
+    // The node has received and answered at least three pings of 84 bytes.
     assert!(found["rx_bytes"].as_u64().expect("a number") >= 84, "{found}");
     assert!(found["tx_bytes"].as_u64().expect("a number") >= 84, "{found}");
     assert!(found["last_handshake_s"].as_f64().expect("a handshake was") < 60.0, "{found}");
 }
 
 #[test]
-fn people_read_the_same_without_json() {
+fn output_without_json_has_the_same_content() {
     let lab = Lab::new();
     let (a, founder, _b, joiner) = lab.pair();
     a.must_ping(joiner.v4.into());
@@ -117,19 +117,19 @@ fn people_read_the_same_without_json() {
 }
 
 #[test]
-fn a_gigabyte_crosses_the_mesh() {
+fn a_gigabyte_is_transferred_through_the_mesh() {
     let lab = Lab::new();
     let (a, _founder, b, joiner) = lab.pair();
     let told = iperf_tcp(&a, &b, joiner.v4.into(), &["-n", "1G"]);
     let sum = |end: &str| told["end"][end]["bytes"].as_u64().unwrap();
-    // iperf3 counts at the receiver until the sender says it is done, when some bytes are still on their way.
+    // iperf3 counts received bytes until the sender reports that it has finished, when some bytes are still in transit.
     assert!(sum("sum_sent") >= 1 << 30 && sum("sum_received") >= 1_000_000_000, "{}", told["end"]);
     let counted = peer(&b.status(), "a")["rx_bytes"].as_u64().unwrap();
     assert!(counted >= 1_000_000_000, "status counts {counted} bytes");
 }
 
 #[test]
-fn what_arrives_is_what_was_sent() {
+fn data_arrives_as_it_was_sent() {
     let lab = Lab::new();
     let (a, founder, b, joiner) = lab.pair();
     hashed_transfer(&a, &b, joiner.v4.into(), 120_000_000);
@@ -137,7 +137,7 @@ fn what_arrives_is_what_was_sent() {
 }
 
 #[test]
-fn a_path_narrower_than_the_mesh_stalls_nobody() {
+fn a_path_narrower_than_the_mesh_stalls_no_connection() {
     let lab = Lab::new();
     let (a, founder, b, joiner) = lab.pair();
     for machine in [&a, &b] {
@@ -147,7 +147,7 @@ fn a_path_narrower_than_the_mesh_stalls_nobody() {
     hashed_transfer(&b, &a, founder.v6.into(), 5_000_000);
 }
 
-/// How often each worker of a daemon has run, by its name.
+/// How often each worker thread of a daemon has been scheduled, by thread name.
 fn runs_of_workers(daemon: u32) -> Vec<(String, u64)> {
     let threads = std::fs::read_dir(format!("/proc/{daemon}/task")).expect("it runs");
     let runs = threads.flatten().map(|thread| {
@@ -161,7 +161,7 @@ fn runs_of_workers(daemon: u32) -> Vec<(String, u64)> {
 }
 
 #[test]
-fn several_workers_share_the_flows_and_lose_nothing() {
+fn several_workers_share_the_flows_without_loss() {
     let lab = Lab::new();
     let [a, b] = ["a", "b"].map(|name| lab.machine(name));
     [&a, &b].into_iter().for_each(|machine| machine.configure("[interface]\nworkers = 3\n"));
@@ -188,7 +188,7 @@ fn several_workers_share_the_flows_and_lose_nothing() {
     }
     hashed_transfer(&a, &b, joiner.v4.into(), 60_000_000);
     hashed_transfer(&b, &a, founder.v6.into(), 60_000_000);
-    // Stopped, all end, and with them the interface.
+    // Stopping the daemon ends all workers and removes the interface.
     assert_eq!(a.stop().code, Some(0));
     assert_ne!(a.run(&["ip", "link", "show", "hm-home"]).code, Some(0));
 }
@@ -204,7 +204,7 @@ fn packets_of_every_size_pass() {
         let address = inbox.local_addr().unwrap();
         let any = if target.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
         let outbox = a.enter(|| UdpSocket::bind(any).unwrap());
-        // Beyond the MTU the kernel fragments, and both fragments must get through.
+        // The kernel fragments datagrams above the MTU, and all fragments must arrive.
         let sizes = [0, 1, 2, 17, mtu / 2, mtu - overhead - 1, mtu - overhead, mtu, 3000, 20_000, 65_000];
         let mut buffer = vec![0; 65_536];
         for size in sizes {
@@ -218,7 +218,7 @@ fn packets_of_every_size_pass() {
 }
 
 #[test]
-fn nobody_on_the_wire_reads_along() {
+fn traffic_on_the_wire_is_encrypted() {
     const MARK: &[u8] = b"the cat sat on the mat and nobody but us may know";
     let lab = Lab::new();
     let (a, founder, b, joiner) = lab.pair();
@@ -248,7 +248,7 @@ fn nobody_on_the_wire_reads_along() {
         };
         assert!(!carried.iter().any(|datagram| holds(datagram, &inside)), "{secret} on the wire");
     }
-    // The same search finds the same bytes when they do cross the wire.
+    // Check the search itself: it must find the same bytes when they are sent without encryption.
     let control = b.capture("udp port 9");
     let bare = (b.underlay()[0], 9);
     let inbox = b.enter(|| UdpSocket::bind(bare).unwrap());
@@ -258,7 +258,7 @@ fn nobody_on_the_wire_reads_along() {
 }
 
 #[test]
-fn a_machine_that_leaves_is_gone() {
+fn a_machine_that_leaves_is_removed() {
     let lab = Lab::new();
     let (a, founder, b, joiner) = lab.pair();
     a.must_ping(joiner.v4.into());
@@ -266,13 +266,13 @@ fn a_machine_that_leaves_is_gone() {
     assert_eq!(said["ok"], true);
     assert_eq!(b.ended(Duration::from_secs(10)).code, Some(0));
     assert_eq!(ping(&b, founder.v4.into(), 1).received, 0);
-    wait_until("a sees that b is away", Duration::from_secs(30), || {
+    wait_until("a reports b as offline", Duration::from_secs(30), || {
         let status = a.status();
         let peers = status["peers"].as_array().unwrap();
         let gone = |peer: &&Value| peer["name"] == "b" && peer["state"] == "connected";
         (!peers.iter().any(|peer| gone(&peer))).then_some(())
     });
-    // With its membership it gave up what it knew of the network; a new invite makes it a new node.
+    // The machine has deleted its state, so a new invite makes it a new node.
     let again = b.join(&a.invite(&["--node-name", "b2"]).clone());
     assert_ne!(again.id, joiner.id);
     a.must_ping(again.v4.into());
@@ -282,15 +282,9 @@ fn a_machine_that_leaves_is_gone() {
 fn a_machine_is_in_two_networks_at_once() {
     let lab = Lab::new();
     let (a, _founder, b, joiner) = lab.pair();
-    let second = |machine: &Machine, args: &[&str]| {
-        let run =
-            machine.launch_at(&machine.folder().join("office"), &[&["--network", "office"], args].concat());
-        let up = run.wait_stdout(DEADLINE, |text| text.lines().find_map(Up::parse));
-        (up.unwrap_or_else(|| panic!("{}", run.stderr())), run)
-    };
-    let (office_a, _a) = second(&a, &["up"]);
+    let (office_a, _a) = a.run_node_in("office", &["up"]);
     let invite = office_a.invite.clone().expect("a new network");
-    let (office_b, _b) = second(&b, &["join", &invite]);
+    let (office_b, _b) = b.run_node_in("office", &["join", &invite]);
     assert_eq!((office_a.interface.as_str(), office_b.interface.as_str()), ("hm-office", "hm-office"));
     a.must_ping(office_b.v4.into());
     a.must_ping(office_b.v6.into());
@@ -298,10 +292,10 @@ fn a_machine_is_in_two_networks_at_once() {
 }
 
 #[test]
-fn default_paths_are_those_of_the_manual() {
+fn default_paths_match_the_manual() {
     let lab = Lab::new();
     let a = lab.machine("a");
-    // Over the folders of the real machine lie empty ones, which go away with the shell.
+    // Mount empty folders over those of the host. They disappear with the shell.
     let script = "mount -t tmpfs none /var/lib && mount -t tmpfs none /run || exit 9
         $1 --json up > /run/said & pid=$!
         until grep -q addresses /run/said; do kill -0 $pid || exit 8; sleep 0.05; done
@@ -312,26 +306,27 @@ fn default_paths_are_those_of_the_manual() {
 }
 
 #[test]
-fn an_idle_node_sleeps() {
+fn an_idle_node_uses_almost_no_cpu_time() {
     let lab = Lab::new();
     let (a, _founder, b, joiner) = lab.pair();
     a.must_ping(joiner.v4.into());
     let used = || [a.pid(), b.pid()].map(cpu_seconds).iter().sum::<f64>();
     let before = used();
     let start = Instant::now();
-    wait_until("some seconds are over", Duration::from_secs(10), || {
+    wait_until("some seconds have passed", Duration::from_secs(10), || {
         (start.elapsed() > Duration::from_secs(4)).then_some(())
     });
     let used = used() - before;
-    // They need a quarter of that, and what runs beside them costs them something; who never sleeps needs ten times as much.
+    // The nodes need a quarter of this, and other processes cost them some time. A node that never sleeps needs ten
+    // times as much.
     assert!(used < 0.4, "two idle nodes used {used} s of CPU in 4 s");
 }
 
 #[test]
-fn nobody_has_to_listen_to_a_node() {
+fn a_node_keeps_running_when_nobody_reads_its_output() {
     let lab = Lab::new();
     let (a, b) = (lab.machine("a"), lab.machine("b"));
-    // The reader of its output goes away after the first line, as `hopmesh up | head -1` does.
+    // The reader of the output exits after the first line, as with `hopmesh up | head -1`.
     let script = "$1 --state-dir $2 --json up --node-name a 2>&1 | head -n 1";
     let (binary, state) = (netns_tests::hopmesh().display().to_string(), a.state_dir().display().to_string());
     let _running = a.start(&["sh", "-c", script, "sh", &binary, &state]);

@@ -1,16 +1,17 @@
-//! Per packet: seal, open, `ring` alone; per stranger's datagram: the refusal.
+//! Cost of encrypting and decrypting a packet, compared with `ring` alone, and of rejecting an unauthenticated datagram.
 
 use crate::pair::{Pair, SEGMENT, SEGMENTS, remote};
 use divan::Bencher;
 use divan::counter::{BytesCount, ItemsCount};
-use overlay::fastpath::{Inbound, Joins, Merger, Outbound, Trains, inbound, outbound};
+use overlay::Port;
+use overlay::fastpath::{Coalescer, Inbound, Joins, Outbound, Trains, inbound, outbound};
 use ring::aead::{AES_256_GCM, Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use std::fmt;
 use wire::datagram::{HEADER_LENGTH, TAG_LENGTH};
 use wire::handshake::Suite;
 use wire::offload::Offload;
 
-/// A cipher and the length of an inner packet in bytes.
+/// A cipher, and the length of an inner packet in bytes.
 struct Case(Suite, usize);
 
 const CASES: [Case; 4] = [
@@ -26,34 +27,34 @@ impl fmt::Display for Case {
     }
 }
 
-/// A packet from the TUN becomes a datagram.
+/// From a packet of the TUN to a datagram.
 #[divan::bench(args = CASES)]
 fn seal(bencher: Bencher, case: &Case) {
     let pair = Pair::connected(case.0);
     let (tables, mut trains) = (&pair.tables[0], Trains::new());
     let mut packet = pair.packet(0, case.1);
-    let mut seal = || outbound(tables, Offload::NONE, &mut packet, &mut trains, &mut |_| {});
+    let mut seal = || outbound(tables, Port::Host, Offload::NONE, &mut packet, &mut trains, &mut |_| {});
     assert_eq!(seal(), Outbound::Sealed);
     bencher.counter(BytesCount::new(case.1)).counter(ItemsCount::new(1usize)).bench_local(seal);
 }
 
-/// A superpacket of 64 kB becomes datagrams; the time is for one of its 46 packets.
+/// From a superpacket of 64 kB to datagrams. The time is for one of its 46 packets.
 #[divan::bench(args = [Suite::ChaCha20Poly1305, Suite::Aes256Gcm], sample_count = 500)]
 fn seal_superpacket(bencher: Bencher, suite: Suite) {
     let pair = Pair::connected(suite);
     let (tables, mut trains) = (&pair.tables[0], Trains::new());
     let (offload, mut packet) = pair.superpacket(0);
-    let mut seal = || outbound(tables, offload, &mut packet, &mut trains, &mut |_| {});
+    let mut seal = || outbound(tables, Port::Host, offload, &mut packet, &mut trains, &mut |_| {});
     assert_eq!(seal(), Outbound::Sealed);
     bencher.counter(BytesCount::new(SEGMENTS * SEGMENT)).counter(ItemsCount::new(SEGMENTS)).bench_local(seal);
 }
 
-/// Packets of one flow, opened already, are joined and made ready to be written; the time is for all 46.
+/// Joins 46 decrypted packets of one flow and prepares them for writing. The time is for all of them.
 #[divan::bench]
 fn merge(bencher: Bencher) {
     let pair = Pair::connected(Suite::Aes256Gcm);
     let (mut bytes, opened) = pair.parts();
-    let mut merger = Merger::with_room_for(SEGMENTS, Joins::TcpAndUdp);
+    let mut merger = Coalescer::with_room_for(SEGMENTS, Joins::TcpAndUdp);
     let mut merge = || {
         opened.iter().for_each(|opened| merger.push(opened, &bytes));
         merger.finish(&mut bytes);
@@ -68,7 +69,7 @@ fn merge(bencher: Bencher) {
         .bench_local(merge);
 }
 
-/// The same bytes through the cipher alone.
+/// Encrypts the same bytes with the cipher alone.
 #[divan::bench(args = CASES)]
 fn seal_by_ring_alone(bencher: Bencher, case: &Case) {
     let algorithm = match case.0 {
@@ -96,7 +97,7 @@ fn seal_by_ring_alone(bencher: Bencher, case: &Case) {
         });
 }
 
-/// A datagram from the network becomes a packet for the TUN.
+/// From a datagram to a packet for the TUN.
 #[divan::bench(args = CASES)]
 fn open(bencher: Bencher, case: &Case) {
     let pair = Pair::connected(case.0);
@@ -104,7 +105,7 @@ fn open(bencher: Bencher, case: &Case) {
     let mut packet = pair.packet(0, case.1);
     let mut trains = Trains::new();
     let mut sealed = || {
-        outbound(sender, Offload::NONE, &mut packet, &mut trains, &mut |_| {});
+        outbound(sender, Port::Host, Offload::NONE, &mut packet, &mut trains, &mut |_| {});
         trains.take().remove(0).1
     };
     assert!(matches!(inbound(receiver, &mut sealed(), remote(0)), Inbound::Packet(_, None)));
@@ -115,7 +116,8 @@ fn open(bencher: Bencher, case: &Case) {
         .bench_local_refs(|datagram| inbound(receiver, datagram, remote(0)));
 }
 
-/// Datagrams of strangers, by their first byte: another protocol, a guessed session, a handshake without the secret.
+/// Unauthenticated datagrams, by their first byte: another protocol, a guessed session, and a handshake without the
+/// network secret.
 #[divan::bench(args = [0x16, 0xa4, 0xa1])]
 fn refuse(bencher: Bencher, first: u8) {
     let pair = Pair::connected(Suite::Aes256Gcm);
@@ -131,7 +133,8 @@ fn refuse(bencher: Bencher, first: u8) {
         .bench_local(|| inbound(&pair.tables[0], divan::black_box(&mut datagram), remote(1)));
 }
 
-/// A handshake without any secret, where so many earlier ones are kept: it bears the mark of the latest.
+/// A handshake without any network secret, while a node also keeps this many previous ones. Its epoch mark is that of
+/// the latest.
 #[divan::bench(args = [0, 16])]
 fn refuse_beside_earlier_secrets(bencher: Bencher, earlier: u32) {
     let tables = Pair::with_earlier_secrets(earlier);

@@ -1,9 +1,10 @@
-//! Instructions of the hot path, counted by valgrind's callgrind: they do not depend on what else the machine does, so that a regression
-//! of some percent shows where no clock would tell.
+//! Counts the instructions of the fast path with valgrind's callgrind. The count does not depend on the machine's load,
+//! so it shows regressions of a few per cent that a clock would miss.
 //!
-//! `cargo bench -p hopmesh-overlay --bench instructions` compares with `instructions.txt`, and fails above [`TOLERANCE_PERCENT`];
-//! with `-- --write` it writes that file. They hold for one compiler and one version of each crate, which the repository pins.
-//! A program of this one is run twice for each line, over few packets and over more: what differs is the packets' own.
+//! `cargo bench -p hopmesh-overlay --bench instructions` compares the counts with `instructions.txt`, and fails if one
+//! is more than [`TOLERANCE_PERCENT`] higher. With `-- --write`, it updates that file. The counts are valid for one
+//! compiler and one version of each dependency, which the repository pins. For each line, this program runs itself
+//! twice, with few packets and with more; the difference is the cost of the packets alone.
 
 #![expect(clippy::disallowed_methods, reason = "this program runs others, and keeps a file")]
 
@@ -14,29 +15,30 @@ use std::hint::black_box;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
-use overlay::fastpath::{Inbound, Joins, Merger, Outbound, Trains, inbound, outbound};
+use overlay::Port;
+use overlay::fastpath::{Coalescer, Inbound, Joins, Outbound, Trains, inbound, outbound};
 use pair::{Pair, SEGMENTS, remote};
 use wire::handshake::Suite;
 use wire::offload::Offload;
 
-/// A line may be this much dearer than the file says: what inlining does when other code changes.
+/// Permitted increase of a count: changes elsewhere in the code can affect inlining.
 const TOLERANCE_PERCENT: u64 = 3;
-/// Rounds of the shorter run, and how many times as many the longer one has.
+/// Number of rounds in the short run. The long run has [`LONGER`] times as many.
 const ROUNDS: u64 = 100;
 /// See [`ROUNDS`].
 const LONGER: u64 = 3;
 
-/// What is counted, of how many packets a round is, and so many rounds of it.
+/// A name, the number of packets in a round, and a function that runs a number of rounds.
 type Case = (&'static str, u64, fn(u64));
 
 const CASES: [Case; 7] = [
-    ("seal 64 bytes", 1, |rounds| seal(64, rounds)),
-    ("seal 1420 bytes", 1, |rounds| seal(1420, rounds)),
-    ("split and seal a superpacket, each packet", SEGMENTS as u64, superpacket),
-    ("open 64 bytes", 1, |rounds| open(64, rounds)),
-    ("open 1420 bytes", 1, |rounds| open(1420, rounds)),
-    ("merge a superpacket, each packet", SEGMENTS as u64, merge),
-    ("refuse a stranger's datagram", 1, refuse),
+    ("encrypt 64 bytes", 1, |rounds| seal(64, rounds)),
+    ("encrypt 1420 bytes", 1, |rounds| seal(1420, rounds)),
+    ("segment, encrypt a superpacket, per packet", SEGMENTS as u64, superpacket),
+    ("decrypt 64 bytes", 1, |rounds| open(64, rounds)),
+    ("decrypt 1420 bytes", 1, |rounds| open(1420, rounds)),
+    ("coalesce a superpacket, per packet", SEGMENTS as u64, merge),
+    ("reject a datagram from an unknown sender", 1, refuse),
 ];
 
 fn main() -> ExitCode {
@@ -59,7 +61,7 @@ fn main() -> ExitCode {
     report(&counted)
 }
 
-/// Instructions of a packet.
+/// Instructions per packet.
 fn count(case: usize) -> u64 {
     let [few, many] = [ROUNDS, ROUNDS * LONGER].map(|rounds| instructions(case, rounds));
     (many - few) / (ROUNDS * (LONGER - 1)) / CASES[case].1
@@ -73,31 +75,31 @@ fn instructions(case: usize, rounds: u64) -> u64 {
     let output = valgrind.args(["--run", &case.to_string(), &rounds.to_string()]).output().expect("valgrind");
     let report = String::from_utf8_lossy(&output.stderr);
     let collected = report.lines().find_map(|line| line.split_once("Collected :")?.1.trim().parse().ok());
-    collected.unwrap_or_else(|| panic!("callgrind says nothing of instructions:\n{report}"))
+    collected.unwrap_or_else(|| panic!("the output of callgrind contains no instruction count:\n{report}"))
 }
 
 fn file() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/instructions.txt")
 }
 
-/// The file, a line for each case: instructions, and of what.
+/// The contents of the file: one line for each case, with its count and its name.
 fn text(counted: &[u64]) -> String {
     CASES.iter().zip(counted).map(|((what, ..), count)| format!("{count:>6}  {what}\n")).collect()
 }
 
-/// Prints all beside what the file says.
+/// Prints all counts next to those in the file.
 fn report(counted: &[u64]) -> ExitCode {
     let known = std::fs::read_to_string(file()).unwrap_or_default();
     let known_of = |what: &str| {
         let line = known.lines().find(|line| line.ends_with(&format!("  {what}")))?;
         line.split_whitespace().next()?.parse::<u64>().ok()
     };
-    println!("{:<44} {:>12} {:>8}", "instructions of a packet", "counted", "known");
+    println!("{:<44} {:>12} {:>8}", "instructions per packet", "counted", "expected");
     let mut verdict = ExitCode::SUCCESS;
     for ((what, ..), counted) in CASES.iter().zip(counted) {
         let known = known_of(what).unwrap_or(0);
         let is_dearer = *counted * 100 > known * (100 + TOLERANCE_PERCENT);
-        println!("{what:<44} {counted:>12} {known:>8}{}", if is_dearer { "  dearer than known" } else { "" });
+        println!("{what:<44} {counted:>12} {known:>8}{}", if is_dearer { "  too many" } else { "" });
         if is_dearer {
             verdict = ExitCode::FAILURE;
         }
@@ -110,7 +112,8 @@ fn seal(length: usize, rounds: u64) {
     let (tables, mut trains) = (&pair.tables[0], Trains::new());
     let mut packet = pair.packet(0, length);
     for _ in 0..rounds {
-        let outcome = outbound(tables, Offload::NONE, black_box(&mut packet), &mut trains, &mut |_| {});
+        let outcome =
+            outbound(tables, Port::Host, Offload::NONE, black_box(&mut packet), &mut trains, &mut |_| {});
         assert_eq!(outcome, Outbound::Sealed);
     }
 }
@@ -120,19 +123,19 @@ fn superpacket(rounds: u64) {
     let (tables, mut trains) = (&pair.tables[0], Trains::new());
     let (offload, mut packet) = pair.superpacket(0);
     for _ in 0..rounds {
-        let outcome = outbound(tables, offload, black_box(&mut packet), &mut trains, &mut |_| {});
+        let outcome = outbound(tables, Port::Host, offload, black_box(&mut packet), &mut trains, &mut |_| {});
         assert_eq!(outcome, Outbound::Sealed);
     }
 }
 
-/// Both runs seal as many datagrams as the longer one opens: so nothing of that is in what differs.
+/// Both runs encrypt the same number of datagrams, so that encryption does not contribute to the difference.
 fn open(length: usize, rounds: u64) {
     let pair = Pair::connected(Suite::Aes256Gcm);
     let [sender, receiver] = &pair.tables;
     let (mut packet, mut trains) = (pair.packet(0, length), Trains::new());
     let mut sealed: Vec<Vec<u8>> = (0..ROUNDS * LONGER)
         .map(|_| {
-            outbound(sender, Offload::NONE, &mut packet, &mut trains, &mut |_| {});
+            outbound(sender, Port::Host, Offload::NONE, &mut packet, &mut trains, &mut |_| {});
             trains.take().remove(0).1
         })
         .collect();
@@ -144,7 +147,7 @@ fn open(length: usize, rounds: u64) {
 fn merge(rounds: u64) {
     let pair = Pair::connected(Suite::Aes256Gcm);
     let (mut bytes, opened) = pair.parts();
-    let mut merger = Merger::with_room_for(SEGMENTS, Joins::TcpAndUdp);
+    let mut merger = Coalescer::with_room_for(SEGMENTS, Joins::TcpAndUdp);
     for _ in 0..rounds {
         opened.iter().for_each(|opened| merger.push(black_box(opened), &bytes));
         merger.finish(&mut bytes);

@@ -1,6 +1,6 @@
-//! What the overlay costs: a packet, a stranger's datagram, a handshake, a credential.
+//! Cost of a packet, an unauthenticated datagram, a handshake and a credential.
 //!
-//! Beside the sealing of a packet stands `ring` alone with the same bytes: the difference is Hopmesh.
+//! The encryption of a packet is compared with `ring` alone on the same bytes. The difference is Hopmesh's own overhead.
 
 mod fastpath;
 mod pair;

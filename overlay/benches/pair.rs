@@ -1,8 +1,8 @@
-//! Two nodes in one process, their datagrams carried by hand.
+//! Two nodes in one process, which exchange datagrams directly.
 
-use overlay::fastpath::{Inbound, Opened, Train, Trains, inbound, outbound};
+use overlay::fastpath::{Inbound, Opened, SegmentBatch, Trains, inbound, outbound};
 use overlay::state::{Contact, Network};
-use overlay::{HopParams, Identity, Node, Output, Params, Remote, Tables};
+use overlay::{HopParams, Identity, Node, Output, Params, Port, Remote, Tables};
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -15,12 +15,12 @@ use wire::{Chain, NetworkSecret};
 const UNIX_S: u64 = 1_800_000_000;
 const REMOTES: [&str; 2] = ["192.0.2.1:7000", "192.0.2.2:7000"];
 
-/// Bytes of payload in a packet that is cut from a superpacket.
+/// Payload bytes in each segment of a superpacket.
 pub(crate) const SEGMENT: usize = 1380;
-/// Packets that are cut from one.
+/// Number of segments in a superpacket.
 pub(crate) const SEGMENTS: usize = 46;
 
-/// A founder and a member; the member knows where the founder is.
+/// A founder and a member that knows the founder's address.
 pub(crate) struct Pair {
     pub(crate) nodes: [Node; 2],
     pub(crate) tables: [Arc<Tables>; 2],
@@ -31,7 +31,7 @@ pub(crate) fn remote(at: usize) -> Remote {
     Remote::udp(REMOTES[at].parse().expect("a socket address"))
 }
 
-/// The founder's keys and membership, and the member's.
+/// Keys and memberships of the founder and of the member.
 pub(crate) fn memberships() -> [(Identity, Network); 2] {
     let [a, b] = [1, 2].map(|n| Identity::generate([n; 32]));
     let (name, range) = ("home".parse().expect("a name"), "10.7.0.0/24".parse().expect("a range"));
@@ -44,13 +44,16 @@ pub(crate) fn memberships() -> [(Identity, Network); 2] {
         roles: Roles::default(),
         ..network.chain.claims().clone()
     };
-    let chain: Chain = network.chain.extend(claims, &a.signing).expect("an admin may sign a member");
+    let chain: Chain = network
+        .chain
+        .extend(claims, b.binding(&network.id()), &a.signing)
+        .expect("an admin may sign a member");
     let member = Network { chain, root: None, ..network.clone() };
     [(a, network), (b, member)]
 }
 
 impl Pair {
-    /// Two nodes that have not spoken yet.
+    /// Two nodes without a session.
     pub(crate) fn strangers(suite: Suite) -> Self {
         #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
         let now = Instant::now();
@@ -66,7 +69,7 @@ impl Pair {
         Self { nodes, tables, now }
     }
 
-    /// The tables of a node that keeps so many earlier network secrets.
+    /// The tables of a node that keeps this many previous network secrets.
     pub(crate) fn with_earlier_secrets(count: u32) -> Arc<Tables> {
         #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
         let now = Instant::now();
@@ -87,7 +90,7 @@ impl Pair {
         pair
     }
 
-    /// Carries datagrams until nobody sends any more.
+    /// Delivers datagrams until neither node sends any more.
     pub(crate) fn connect(&mut self) {
         let mut flights = VecDeque::new();
         (0..2).for_each(|at| self.poll(at, &mut flights));
@@ -96,8 +99,9 @@ impl Pair {
             match inbound(&self.tables[to], &mut bytes, from) {
                 Inbound::Slow(input, from) => self.nodes[to].handle_slow(input, from, self.now),
                 Inbound::Packet(..)
-                | Inbound::Half(..)
+                | Inbound::Fragment(..)
                 | Inbound::Forward(..)
+                | Inbound::Answer(_)
                 | Inbound::WireGuard
                 | Inbound::Drop(_) => {}
             }
@@ -127,6 +131,7 @@ impl Pair {
                 | Output::Guests(_)
                 | Output::Routes(_)
                 | Output::Zone(_)
+                | Output::AppRecords(_)
                 | Output::Found { .. }
                 | Output::Event(_) => {}
             }
@@ -146,7 +151,7 @@ impl Pair {
         packet
     }
 
-    /// A TCP packet that is to be cut into [`SEGMENTS`].
+    /// A TCP superpacket that consists of [`SEGMENTS`] segments.
     pub(crate) fn superpacket(&self, from: usize) -> (Offload, Vec<u8>) {
         let mut packet = self.packet(from, 40 + SEGMENTS * SEGMENT);
         packet[9] = 6;
@@ -156,12 +161,13 @@ impl Pair {
         (Offload { checksum: None, segments }, packet)
     }
 
-    /// What is cut from it, as it arrives: in one buffer, with what is around sealed packets between them.
+    /// The segments of a superpacket after decryption, in one buffer, with the headers and tags of their datagrams
+    /// between them.
     pub(crate) fn parts(&self) -> (Vec<u8>, Vec<Opened>) {
         let (tables, mut trains, mut datagrams) = (&self.tables[0], Trains::new(), vec![]);
         let (offload, mut packet) = self.superpacket(0);
-        let mut keep = |train: &Train| datagrams.extend(train.datagrams().map(<[u8]>::to_vec));
-        outbound(tables, offload, &mut packet, &mut trains, &mut keep);
+        let mut keep = |train: &SegmentBatch| datagrams.extend(train.datagrams().map(<[u8]>::to_vec));
+        outbound(tables, Port::Host, offload, &mut packet, &mut trains, &mut keep);
         trains.flush(&mut keep);
         let (mut bytes, mut all) = (vec![], vec![]);
         for mut datagram in datagrams {
@@ -185,6 +191,7 @@ fn node(identity: Identity, network: Network, suite: Suite, now: Instant) -> Nod
         records: vec![],
         contacts: vec![],
         guests: vec![],
+        app_records: vec![],
         publications: vec![],
         leases: overlay::state::Leases::default(),
         rekey_after: Duration::from_secs(120),
@@ -195,6 +202,7 @@ fn node(identity: Identity, network: Network, suite: Suite, now: Instant) -> Nod
         full_replication_max: registry::limits::FULL_REPLICATION_MAX,
         streams: overlay::DialStreams::Never,
         mtu_max: overlay::MTU_ASSUMED,
+        test_port: 1,
         seed,
         unix_s: UNIX_S,
     };

@@ -1,4 +1,4 @@
-//! What only the Node does: handshakes and credentials.
+//! Operations that only the Node performs: handshakes and the verification of credentials.
 
 use crate::pair::{Pair, memberships};
 use divan::Bencher;
@@ -6,7 +6,8 @@ use divan::counter::ItemsCount;
 use wire::Chain;
 use wire::handshake::Suite;
 
-/// From the initiation until both nodes are connected, know each other's records and are silent: both sides' work.
+/// From the initiation until both nodes are connected, have each other's records and send nothing more. Includes the
+/// work of both sides.
 #[divan::bench]
 fn handshake(bencher: Bencher) {
     bencher
@@ -15,7 +16,7 @@ fn handshake(bencher: Bencher) {
         .bench_local_refs(Pair::connect);
 }
 
-/// Credentials of the founder (one signature) and of a member (two).
+/// Verifies the credential of the founder, with one signature, and of a member, with two.
 #[divan::bench(args = [1, 2])]
 fn verify_chain(bencher: Bencher, signatures: usize) {
     let memberships = memberships();

@@ -1,10 +1,10 @@
-//! Drops: every refusal of a packet has a reason and a counter.
+//! Every dropped packet or message has a reason and is counted.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 macro_rules! reasons {
     ($($(#[$doc:meta])* $name:ident = $text:literal,)*) => {
-        /// Why a packet, datagram or message was refused.
+        /// Why a packet, datagram or message was dropped.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum DropReason {
             $($(#[$doc])* $name,)*
@@ -23,73 +23,75 @@ macro_rules! reasons {
 }
 
 reasons! {
-    /// A datagram that is none of ours: a stranger's, or another protocol's.
+    /// A datagram of an unauthenticated sender, or of another protocol.
     Unknown = "unknown_datagram",
-    /// A handshake message of somebody who does not know the network secret.
-    Gate = "gate",
-    /// A sealed datagram for a session that is not there (any more).
+    /// A handshake message from a sender that does not know a network secret or an invite.
+    BadMac1 = "bad_mac1",
+    /// An encrypted datagram for an unknown session, which may have expired.
     NoSession = "no_session",
-    /// A sealed datagram whose tag does not verify.
+    /// An encrypted datagram with an invalid tag.
     Forged = "forged",
-    /// A sealed datagram that came before, or too late.
+    /// An encrypted datagram that arrived before, or is too old.
     Replayed = "replayed",
-    /// The inner packet is no IP packet, or an address in it has no place here.
+    /// The inner packet is not a valid IP packet, or has an address that is not allowed.
     MalformedPacket = "malformed_packet",
     /// The inner source does not belong to the peer that sent the packet.
     SourceCheck = "source_check",
     /// The inner destination is not ours.
     Destination = "destination",
-    /// A local program, or the kernel, sent to all of a network, as multicast DNS does: the overlay carries none of that.
+    /// A multicast or broadcast packet from this host or a guest, for example multicast DNS. The mesh does not carry these.
     Multicast = "multicast",
-    /// A local program sent from an address that is not ours.
+    /// A packet from this host or from a guest, with a source address that is not behind that port.
     ForeignSource = "foreign_source",
     /// No node owns the destination.
     NoRoute = "no_route",
-    /// The peer did not answer while packets waited for it.
+    /// The peer did not respond while packets were staged for it.
     PeerOffline = "peer_offline",
-    /// Too many packets wait for a session.
+    /// Too many packets are staged.
     StagedFull = "staged_full",
-    /// The slow path has more to do than it can.
+    /// The queue to the Node is full.
     SlowPathFull = "slow_path_full",
     /// Too many handshakes.
     HandshakeFlood = "handshake_flood",
-    /// A handshake message that came before, or whose contents do not verify.
+    /// A handshake message that arrived before, or whose contents are invalid.
     Handshake = "handshake",
-    /// A credential that is not believed.
+    /// An invalid credential.
     Credential = "credential",
-    /// A node that was revoked.
+    /// A message of a revoked node, or one with an expired credential.
     Revoked = "revoked",
-    /// A member with which there is no revision of the protocol that both speak.
+    /// A member that has no protocol revision in common with us.
     Revision = "revision",
-    /// A control message that means nothing.
+    /// An invalid or unexpected control message.
     Control = "control_message",
-    /// A record that is not believed, or over its owner's quota.
+    /// A record that is invalid or exceeds its owner's quota.
     Record = "record",
-    /// A message of an enrolment that does not verify.
+    /// A new credential that an admin signed for a node whose credential the root key has signed.
+    Authority = "authority",
+    /// An invalid enrolment message.
     Enrolment = "enrolment",
-    /// A hint that does not verify, is older than another, or of somebody who was not asked.
-    Hint = "hint",
-    /// More hints than are looked at.
-    HintFlood = "hint_flood",
-    /// A datagram for a circuit that is not there (any more).
+    /// An address record that is invalid, outdated, or an unsolicited reply.
+    AddressRecord = "address_record",
+    /// Too many address records.
+    AddressRecordFlood = "address_record_flood",
+    /// A datagram for an unknown circuit, which may have been closed.
     NoCircuit = "no_circuit",
-    /// A member had more carried than its share.
+    /// A member exceeded its budget for relayed traffic.
     HopBudget = "hop_budget",
-    /// A member sent more to the internet by us, or got more from there, than its share.
+    /// A member exceeded its budget for traffic to or from the internet through this exit.
     ExitBudget = "exit_budget",
-    /// A copy of a datagram that was carried before.
-    HopCopy = "hop_copy",
-    /// A packet was longer than the path carries; its sender was told.
+    /// A duplicate of a datagram that we have already relayed.
+    RelayDuplicate = "relay_duplicate",
+    /// A packet that is too long for the path. Its sender received an ICMP error.
     TooBig = "too_big",
-    /// A message of `WireGuard` that is no guest's, does not verify, or is one more than is looked at.
+    /// A WireGuard message that belongs to no guest, is invalid, or exceeds the limit.
     Guest = "guest",
-    /// A packet for a guest that is not there.
+    /// A packet for a guest that is offline.
     GuestOffline = "guest_offline",
-    /// The operating system did not take a datagram or a packet.
-    Os = "os_refused",
+    /// The operating system did not accept a datagram or a packet.
+    SendError = "send_error",
 }
 
-/// Counters of all drops of a node, shared with the workers.
+/// Drop counters of a node, shared with the workers.
 #[derive(Debug)]
 pub struct Drops([AtomicU64; TEXTS.len()]);
 
@@ -100,12 +102,12 @@ impl Default for Drops {
 }
 
 impl Drops {
-    /// Counts one.
+    /// Counts one drop.
     pub fn count(&self, reason: DropReason) {
         self.0[reason as usize].fetch_add(1, Relaxed);
     }
 
-    /// How many there were for a reason.
+    /// Number of drops for a reason.
     #[must_use]
     pub fn of(&self, reason: DropReason) -> u64 {
         self.0[reason as usize].load(Relaxed)
@@ -129,11 +131,11 @@ mod tests {
     #[test]
     fn counts_by_name() {
         let drops = Drops::default();
-        drops.count(DropReason::Os);
-        drops.count(DropReason::Gate);
-        drops.count(DropReason::Gate);
-        assert_eq!(drops.counted().collect::<Vec<_>>(), [("gate", 2), ("os_refused", 1)]);
-        assert_eq!(drops.of(DropReason::Gate), 2);
+        drops.count(DropReason::SendError);
+        drops.count(DropReason::BadMac1);
+        drops.count(DropReason::BadMac1);
+        assert_eq!(drops.counted().collect::<Vec<_>>(), [("bad_mac1", 2), ("send_error", 1)]);
+        assert_eq!(drops.of(DropReason::BadMac1), 2);
         assert_eq!(drops.all().count(), TEXTS.len());
     }
 }

@@ -1,108 +1,127 @@
-//! The fast path: what a worker does with what it reads, over one snapshot.
+//! The fast path: how workers process packets and datagrams, over one snapshot of [`crate::Tables`].
 //!
 //! ```text
-//! outbound   packet → parse → own source? → route → session → fit, split, seal in place → train of datagrams
-//! inbound    datagram → index → open in place, replay window → parse → source check → packet → merge
+//! outbound   packet → parse → source behind its port? → route → session → fit, segment, encrypt in place → batch of datagrams
+//! inbound    datagram → receiver index → decrypt in place → replay window → parse → source check → coalesce
 //! ```
 //!
-//! Pure functions: no clock, no lock, no allocation for a packet, but for one that comes in halves ([`Inbound::Half`]). What they
-//! cannot decide becomes a [`SlowInput`] for the Node; only there bytes are copied. Strangers' datagrams end here, with a counter.
+//! These are pure functions: no clock, no lock and no allocation per packet, except for packets that arrive in two
+//! halves ([`Inbound::Fragment`]). Anything that they cannot decide becomes a [`SlowInput`] for the Node, and only then
+//! are bytes copied. Datagrams of unauthenticated senders are dropped and counted here.
 
+mod coalescer;
 mod fit;
 mod fragment;
 mod guest;
 mod header;
 mod inbound;
-mod merge;
 mod outbound;
-mod split;
-mod train;
+mod segment_batch;
+mod segmenter;
 
-pub use guest::{FromGuest, GUEST_MTU, for_guest, from_guest, sum};
+pub use coalescer::{Coalescer, Joins, RUN_MAX, Written};
+pub use guest::{GUEST_MTU, for_guest, sum};
 pub use inbound::inbound;
-pub use merge::{Joins, Merger, RUN_MAX, Written};
 pub use outbound::{complete, outbound, whole_packets};
-pub use split::Split;
-pub use train::{Train, Trains};
+pub use segment_batch::{SegmentBatch, Trains};
+pub use segmenter::Segmenter;
 
 use crate::drops::DropReason;
+use crate::tables::Port;
 use nat::Remote;
 use std::ops::Range;
 use wire::icmp::Unreachable;
 use wire::packet::Packet;
 use wire::transport::Transport;
 
-/// What becomes of a packet from the TUN.
+/// The result for a packet that entered through a port.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Outbound {
-    /// Sealed, in a train or sent with one.
+    /// Encrypted into a [`SegmentBatch`], which has been sent if it was full.
     Sealed,
-    /// The peer at this position owns the destination, but there is no session, or its budget at this exit was used up while
-    /// nobody looked: hand the packet to the Node, see [`whole_packets`].
+    /// The peer at this position owns the destination, but has no session or has used up its exit budget. Pass the
+    /// packet to the Node, see [`whole_packets`].
     Stage(usize),
-    /// For the tunnel of our guest at this position: see [`for_guest`].
-    Guest(u32),
-    /// Tell the sender.
+    /// The packet leaves through this port: see [`for_guest`] if it is a guest's.
+    Deliver(Port),
+    /// Send the source an ICMP error, and count the drop.
     Unreachable(Unreachable, DropReason),
-    /// Tell the sender how long its packets may be, in bytes.
+    /// Send the source the longest packet that fits, in bytes.
     TooBig(u16),
-    /// Forget it.
+    /// Drop the packet.
     Drop(DropReason),
 }
 
-/// A packet that came from a member.
+/// A decrypted packet from a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Opened {
-    /// Where in the buffer it stands; what is behind its length is padding.
+    /// Its range in the buffer. Bytes after the packet's length are padding.
     pub range: Range<usize>,
     /// Its addresses and length.
     pub packet: Packet,
-    /// Where TCP or UDP stands in it, if it does.
+    /// Its TCP or UDP header, if it has one.
     pub transport: Option<Transport>,
-    /// Whether its checksum was left out, see [`Transport::complete`].
+    /// Whether the sender left out its checksum, see [`Transport::complete`].
     pub is_unsummed: bool,
-    /// The guest that it is for, by its position; this machine otherwise.
-    pub guest: Option<u32>,
+    /// Where it leaves the mesh.
+    pub port: Port,
 }
 
-/// What becomes of a datagram from the network.
+impl Opened {
+    /// Describes a packet in a buffer, which has all its checksums. `None` if it is malformed.
+    #[must_use]
+    pub fn at(range: Range<usize>, buffer: &[u8], port: Port) -> Option<Self> {
+        let bytes = buffer.get(range.clone())?;
+        let packet = Packet::parse(bytes).ok()?;
+        Some(Self { range, packet, transport: Transport::of(&packet, bytes), is_unsummed: false, port })
+    }
+}
+
+/// The result for a datagram from the network.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Inbound {
-    /// A packet for the TUN, and something may be news to the Node.
+    /// A packet for one of our ports, and possibly a notice for the Node.
     Packet(Opened, Option<(SlowInput, Remote)>),
-    /// One half of a packet; for the TUN the packet itself, in a buffer of its own, when the other half was there.
-    Half(Option<(Opened, Vec<u8>)>, Option<(SlowInput, Remote)>),
-    /// For the Node, and where it came from: the circuit, if one ends here.
+    /// One half of a packet, and possibly a notice for the Node. If the other half had already arrived, this contains
+    /// the packet and its buffer.
+    Fragment(Option<(Opened, Vec<u8>)>, Option<(SlowInput, Remote)>),
+    /// A message for the Node, and its remote: a circuit, if one ends here.
     Slow(SlowInput, Remote),
-    /// The whole buffer, with another label now, is for this remote; and whether the Node is to be told that a budget is
-    /// used up.
+    /// Forward the whole buffer, which now has the next label, to this remote. If the budget is exhausted, the Node
+    /// must be notified.
     Forward(Remote, Option<SlowInput>),
-    /// For the tunnels of guests.
+    /// Send this reply to the datagram's source.
+    Answer(Vec<u8>),
+    /// A message for the tunnels of guests.
     WireGuard,
-    /// Forget it.
+    /// Drop the datagram.
     Drop(DropReason),
 }
 
-/// What only the Node can decide. Everything in it has shown that a member, or the holder of an invite, made it.
+/// Input that only the Node can process. It comes from a member or from the holder of an invite, which the MAC proves,
+/// or from the address of a DHT node that we queried.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SlowInput {
-    /// A handshake or enrolment message that passed the gate.
+    /// A handshake, enrolment or discovery message that passed the checks of the fast path.
     Datagram(Vec<u8>),
-    /// A control message, opened.
+    /// A decrypted control message.
     Control {
-        /// Index of the session that it came by.
+        /// Index of its session.
         session: u32,
         /// The plaintext.
         message: Vec<u8>,
     },
-    /// Members have datagrams carried: their budgets want to be refilled.
-    Carrying,
-    /// The peer at this position sends to the internet by us: its budget wants to be refilled.
-    Exiting {
+    /// A reply that must return over a circuit, whose hops only the Node knows.
+    Answer(Vec<u8>),
+    /// Members use us as a relay: their budgets must be refilled.
+    HopBudgetExhausted,
+    /// The peer at this position uses us as an exit: its budget must be refilled.
+    ExitBudgetExhausted {
         /// Position in the tables.
         peer: usize,
     },
-    /// A session was used for the first time, or its peer sends from a new address.
+    /// A session was used for the first time, or a datagram of its peer came from another address, which is not verified
+    /// yet.
     Notice {
         /// Index of the session.
         session: u32,

@@ -1,52 +1,52 @@
-//! What a worker needs to carry other members' datagrams: labels, budgets, marks of what it has carried; and the budgets of
-//! those that use an exit.
+//! Labels, budgets and duplicate detection for datagrams that workers relay for other members, and the budgets of
+//! members that use this node as an exit.
 //!
-//! A hop swaps the label and touches nothing else. It reads no clock: the Node refills the budgets.
+//! A hop replaces the label and changes nothing else. Workers read no clock: the Node refills the budgets.
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 
-/// Bits of a label that are a position in the table; the others are random, so that nobody guesses a label.
+/// Bits of a label that hold its position in the table. The others are random, so that labels cannot be guessed.
 const POSITION_BITS: u32 = 16;
-/// Labels that are copied for workers together.
+/// Labels that are copied for the workers together.
 const CHUNK: usize = 32;
-/// Datagrams of a circuit that a copy is told from: some tens of milliseconds at full rate. Beyond them the replay window
-/// at the end of the circuit holds alone.
+/// Datagrams per circuit that are remembered to detect duplicates: some tens of milliseconds at full rate. Later
+/// duplicates are only dropped by the replay window at the end of the circuit.
 const MARKS: usize = 512;
 
-/// What becomes of a datagram with a label of ours.
+/// The meaning of a label that this node has assigned: how it handles datagrams with that label.
 #[derive(Debug, Clone)]
 pub(crate) enum Label {
     /// The circuit ends here.
     End,
-    /// It goes on.
+    /// Forward the datagram.
     Forward(Forward),
 }
 
-/// One direction of a circuit through us.
+/// One direction of a circuit that we relay.
 #[derive(Debug, Clone)]
 pub(crate) struct Forward {
-    /// The next node's position among peers; its path may change while the circuit stays.
+    /// Position of the next node among the peers. Its path may change while the circuit exists.
     pub(crate) peer: usize,
-    /// By which that node knows the circuit.
+    /// Label by which the next node knows the circuit.
     pub(crate) label: u64,
-    /// What the member that sends may still send.
+    /// Remaining budget of the member that sends.
     pub(crate) budget: Arc<Budget>,
-    pub(crate) carried: Arc<Carried>,
+    pub(crate) carried: Arc<Relayed>,
 }
 
-/// What a member that uses this exit may still do. Both count whole packets, superpackets too.
+/// Remaining budgets of a member that uses this exit. Both count inner packets, including whole superpackets.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ExitShare {
-    /// What it sends to the internet.
+    /// For packets to the internet.
     pub(crate) sent: Arc<Budget>,
-    /// What it gets from there.
+    /// For packets from the internet.
     pub(crate) got: Arc<Budget>,
 }
 
-/// Bytes that a member may have carried, or forwarded, until the Node refills.
+/// Bytes that a member may still send through this node before the Node refills the budget.
 #[derive(Debug, Default)]
 pub(crate) struct Budget {
     left: AtomicI64,
@@ -54,7 +54,7 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// Takes the bytes of a datagram; false when there are none left.
+    /// Charges the bytes of a packet or datagram. Returns false if the budget is exhausted.
     pub(crate) fn take(&self, length: usize) -> bool {
         let length = length as i64;
         if self.left.fetch_sub(length, Relaxed) <= 0 {
@@ -64,37 +64,37 @@ impl Budget {
         true
     }
 
-    /// Whether the Node is to be told, once, that this budget is in use.
+    /// Whether to notify the Node that this budget is in use. Returns true once per refill.
     pub(crate) fn tell(&self) -> bool {
         !self.is_told.load(Relaxed) && !self.is_told.swap(true, Relaxed)
     }
 
-    /// Sets what may be carried until the next refill.
+    /// Sets the budget until the next refill.
     pub(crate) fn refill(&self, bytes: i64) {
         self.left.store(bytes, Relaxed);
         self.is_told.store(false, Relaxed);
     }
 
-    /// The same for a budget that the Node refills anyway: it wants to hear of nothing. What went beyond the last refill
-    /// counts against this one, for a superpacket may be more than several refills.
+    /// Refills a budget that is refilled anyway, so that the Node needs no notice. A superpacket may exceed several
+    /// refills, so any overdraft is deducted.
     pub(crate) fn top_up(&self, bytes: i64) {
         let unused = self.left().max(0);
         self.left.fetch_add(bytes.saturating_sub(unused), Relaxed);
     }
 
-    /// What is left until the next refill.
+    /// Remaining bytes; negative after an overdraft.
     pub(crate) fn left(&self) -> i64 {
         self.left.load(Relaxed)
     }
 }
 
-/// Marks of what was carried lately, so that a copy of a datagram is not carried again, and how many bytes there were.
-pub(crate) struct Carried {
+/// Marks of recently relayed datagrams, to detect duplicates, and a byte counter.
+pub(crate) struct Relayed {
     marks: Box<[AtomicU64]>,
     bytes: AtomicU64,
 }
 
-impl Default for Carried {
+impl Default for Relayed {
     fn default() -> Self {
         Self {
             marks: std::iter::repeat_with(AtomicU64::default).take(MARKS).collect(),
@@ -103,34 +103,34 @@ impl Default for Carried {
     }
 }
 
-impl Carried {
-    /// Notes a datagram; false when it is a copy of one that went before.
+impl Relayed {
+    /// Counts a datagram. Returns false if it is a duplicate of a recent one.
     pub(crate) fn note(&self, mark: Option<u64>, length: usize) -> bool {
         self.bytes.fetch_add(length as u64, Relaxed);
         let Some(mark) = mark else { return true };
         self.marks[mark as usize % MARKS].swap(mark, Relaxed) != mark
     }
 
-    /// Bytes so far.
+    /// Bytes relayed so far, including duplicates.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes.load(Relaxed)
     }
 }
 
-impl fmt::Debug for Carried {
+impl fmt::Debug for Relayed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Carried({} bytes)", self.bytes())
+        write!(f, "Relayed({} bytes)", self.bytes())
     }
 }
 
-/// A place in a table: a label and what it stands for.
+/// A slot of the table: a label and its value.
 type Slot<T> = Option<(u64, T)>;
 
-/// A table whose keys are positions and randomness: labels and what they stand for.
+/// Maps labels to values. A label consists of a table position and random bits.
 #[derive(Debug, Clone)]
 pub(crate) struct LabelTable<T> {
     slots: Vec<Slot<T>>,
-    /// Chunks in which something may have changed since a copy for workers was brought up to date.
+    /// Chunks that may have changed since the workers' copy was last updated.
     changed: BTreeSet<usize>,
 }
 
@@ -141,7 +141,7 @@ impl<T> Default for LabelTable<T> {
 }
 
 impl<T> LabelTable<T> {
-    /// Gives a value a label; `None` when there are `max` of them.
+    /// Stores a value under a new label. `None` if there are already `max` values.
     pub(crate) fn insert(&mut self, value: T, random: u64, max: usize) -> Option<u64> {
         let position = match self.slots.iter().position(Option::is_none) {
             Some(position) => position,
@@ -178,13 +178,13 @@ impl<T> LabelTable<T> {
         self.slots.iter().flatten().map(|(label, value)| (*label, value))
     }
 
-    /// Makes those parts of a copy anew that have changed. A hop has thousands of labels, and every circuit changes two.
+    /// Updates the changed chunks of the workers' copy. A hop has thousands of labels, and each circuit changes only two.
     pub(crate) fn bring_up_to_date(&mut self, labels: &mut Labels, as_label: impl Fn(&T) -> Option<Label>) {
         labels.chunks.resize_with(self.slots.len().div_ceil(CHUNK), Arc::default);
         for chunk in std::mem::take(&mut self.changed) {
             let end = self.slots.len().min((chunk + 1) * CHUNK);
             let slots = self.slots.get(chunk * CHUNK..end);
-            // A label that nobody has may be asked for, too.
+            // Lookups of unknown labels also mark chunks as changed, so the chunk may not exist.
             let (Some(slots), Some(copied)) = (slots, labels.chunks.get_mut(chunk)) else { continue };
             let each = |slot: &Slot<T>| {
                 let (label, value) = slot.as_ref()?;
@@ -195,7 +195,7 @@ impl<T> LabelTable<T> {
     }
 }
 
-/// A copy of a table of labels, for workers. Parts that did not change are shared with the copy before.
+/// The workers' copy of a label table. Unchanged chunks are shared with the previous copy.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Labels {
     chunks: Vec<Arc<Vec<Slot<Label>>>>,
@@ -260,7 +260,7 @@ mod tests {
 
     #[test]
     fn a_copy_is_carried_once_and_other_datagrams_always() {
-        let carried = Carried::default();
+        let carried = Relayed::default();
         assert!(carried.note(Some(5), 10));
         assert!(!carried.note(Some(5), 10));
         assert!(carried.note(Some(6), 10));

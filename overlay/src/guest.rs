@@ -1,25 +1,26 @@
-//! Guests of a node: `WireGuard` clients that it answers for. Their tunnels are not ours to know: who runs the Node has them.
+//! Guests of a node: WireGuard clients that use the network through it. The Node does not handle their tunnels; its
+//! caller does.
 
 use minicbor::{Decode, Encode};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use wire::{GuestKey, Name, NodeId};
 
-/// Guests of a node by their position, which stays while a guest is one.
+/// Guests of a node by their position, which never changes while a guest exists.
 pub type HostedGuests = BTreeMap<u32, HostedGuest>;
 
-/// What a person wants of a new guest.
+/// A user's request to add a guest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GuestRequest {
     /// Its name.
     pub name: Name,
     /// Its public key.
     pub key: GuestKey,
-    /// Its IPv4 mesh address; a free one when absent.
+    /// Its IPv4 mesh address; `None` selects a free one.
     pub address: Option<IpAddr>,
 }
 
-/// What is written of a guest.
+/// A guest, as it is stored.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Guest {
     /// Its name.
@@ -28,40 +29,40 @@ pub struct Guest {
     /// Its public key.
     #[n(1)]
     pub key: GuestKey,
-    /// The IPv4 mesh address that it has or wishes for, as a number.
+    /// Its assigned or requested IPv4 mesh address, as a number.
     #[n(2)]
     pub ipv4: Option<u32>,
 }
 
 impl Guest {
-    /// The IPv4 mesh address that it has or wishes for.
+    /// Its assigned or requested IPv4 mesh address.
     #[must_use]
     pub fn address(&self) -> Option<Ipv4Addr> {
         self.ipv4.map(Ipv4Addr::from)
     }
 }
 
-/// A guest that is to have a tunnel.
+/// A guest that needs a tunnel.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostedGuest {
     /// Its name.
     pub name: Name,
     /// Its public key.
     pub key: GuestKey,
-    /// Its IPv4 mesh address, once an admin has given us one for it.
+    /// Its IPv4 mesh address, once an admin has assigned one.
     pub v4: Option<Ipv4Addr>,
     /// Its IPv6 mesh address.
     pub v6: Ipv6Addr,
 }
 
-/// A guest of any member, as it is shown.
+/// A guest of any member, as it is displayed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GuestView {
     /// Its name.
     pub name: Name,
-    /// Who answers for it.
+    /// The member that hosts it.
     pub host: NodeId,
-    /// How that is called.
+    /// That member's name.
     pub host_name: Name,
     /// Its mesh addresses.
     pub addresses: Vec<IpAddr>,

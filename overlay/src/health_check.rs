@@ -1,4 +1,4 @@
-//! How a publisher finds out whether its instance is well. The Node keeps it; who carries it out is the daemon's business.
+//! Health checks of published services. The Node only stores them; the daemon runs them.
 
 use crate::limits::HEALTH_PATH_LENGTH_MAX;
 use crate::target::Target;
@@ -7,38 +7,39 @@ use std::fmt;
 use std::str::FromStr;
 use wire::service::Protocol;
 
-/// A check of an instance. Its text is `none`, `tcp`, or `http:` and a path.
+/// A health check. Its text form is `none`, `tcp`, or `http:` and a path.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum HealthCheck {
-    /// It counts as well while its publisher is there.
+    /// No check: the instance is healthy while its publisher is connected.
     #[default]
     None,
     /// It accepts connections.
     Tcp,
-    /// It answers a GET of this path with a status from 200 to 399.
+    /// It replies to a GET request for this path with a status from 200 to 399.
     Http(HttpPath),
 }
 
-/// Path and query of an HTTP request: begins with a slash and has visible ASCII characters only, so that it can end no line.
+/// Path and query of an HTTP request. It starts with a slash and contains only visible ASCII characters, so that it
+/// cannot inject another header line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpPath(String);
 
-/// Why a text is no [`HealthCheck`].
+/// Why a text is not a valid [`HealthCheck`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum HealthCheckError {
-    /// No such check.
-    #[error("a health check is none, tcp, or http: and a path, like http:/healthz")]
+    /// There is no such check.
+    #[error("a health check must be none, tcp, or http: and a path, like http:/healthz")]
     Word,
-    /// Not a path.
+    /// The path is invalid.
     #[error(
-        "the path of a health check begins with / and has at most {HEALTH_PATH_LENGTH_MAX} visible ASCII characters"
+        "the path of a health check must begin with / and have at most {HEALTH_PATH_LENGTH_MAX} visible ASCII characters"
     )]
     Path,
 }
 
 impl HealthCheck {
-    /// The check of whoever asks for none in particular. What a host beside us takes only that host knows, so it is asked,
-    /// where a connection says anything about it.
+    /// The default check. Only a TCP service on another host is checked, because its publisher cannot know otherwise
+    /// whether that host is up. For UDP, a connection would prove nothing.
     #[must_use]
     pub fn usual(protocol: Protocol, target: Option<&Target>) -> Self {
         match (protocol, target) {

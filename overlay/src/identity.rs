@@ -1,23 +1,26 @@
-//! A node's own keys. They are made on the machine and never leave it.
+//! A node's own keys. They are created on the machine and never leave it.
 
 use crate::random::Random;
 use ed25519_dalek::SigningKey;
-use wire::{NodeId, NoisePublicKey};
+use wire::{KeyBinding, NetworkId, NodeId, NoisePublicKey};
 use x25519_dalek::StaticSecret;
 
-/// The two key pairs of a node, and how often it was started.
+/// The two key pairs of a node, and the number of its starts.
 #[derive(Clone)]
 pub struct Identity {
-    /// Ed25519: the public half is the node id.
+    /// Ed25519 key. Its public half is the node id.
     pub signing: SigningKey,
-    /// X25519: the key of Noise.
+    /// X25519 key for Noise handshakes.
     pub noise: StaticSecret,
-    /// Number of starts; the upper part of the timestamps of initiations, so that they grow whatever the clock does.
+    /// Number of starts. It is the upper part of the timestamps in initiations, so that these grow even if the clock is
+    /// set back.
     pub starts: u64,
+    /// The key that guests use for this machine, if it is older than the other keys.
+    pub(crate) kept_guest_key: Option<StaticSecret>,
 }
 
 impl Identity {
-    /// Makes new keys from 32 bytes of entropy.
+    /// Creates new keys from 32 bytes of entropy.
     #[must_use]
     pub fn generate(seed: [u8; 32]) -> Self {
         let mut random = Random::new(seed);
@@ -25,13 +28,27 @@ impl Identity {
             signing: SigningKey::from_bytes(&random.bytes()),
             noise: random.bytes::<32>().into(),
             starts: 0,
+            kept_guest_key: None,
         }
     }
 
-    /// Who the node is.
+    /// The secret key of this machine towards its guests.
+    #[must_use]
+    pub fn guest_key(&self) -> [u8; 32] {
+        let own = || wire::secret::guest_door_key(&self.noise.to_bytes());
+        self.kept_guest_key.as_ref().map_or_else(own, StaticSecret::to_bytes)
+    }
+
+    /// The node's id.
     #[must_use]
     pub fn node(&self) -> NodeId {
         NodeId(self.signing.verifying_key().to_bytes())
+    }
+
+    /// The node's signature of its Noise key.
+    #[must_use]
+    pub fn binding(&self, network: &NetworkId) -> KeyBinding {
+        KeyBinding::sign(network, &self.noise_key(), &self.signing)
     }
 
     /// The public half of its Noise key.

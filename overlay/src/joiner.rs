@@ -1,80 +1,80 @@
-//! The joiner's side of an enrolment: by an invite to a credential.
+//! The joiner's side of an enrolment, which turns an invite into a credential.
 //!
-//! Sans-IO like everything here: datagrams and time in, datagrams, an end and deadlines out. Every address of the
-//! invite is asked at the same time, the issuer's and those of members that put us through to it; the first that answers
-//! is talked to. Losing any message costs a retry. When the first falls silent all are asked again, and at last anew.
-//! Who reaches none of them leaves word in the DHT, and asks the issuer where that says it is (`mailbox`).
+//! The joiner contacts all addresses of the invite at the same time: those of the issuer, and those of members that
+//! relay the enrolment to it. It continues with the first that replies. A lost message only costs a retry. If the
+//! chosen address stops replying, the joiner starts over at all of them. If none replies, it publishes a rendezvous
+//! record in the DHT, and contacts the issuer at the addresses in the issuer's reply (`rendezvous`).
 
-mod mailbox;
+mod rendezvous;
 
-pub use mailbox::MailboxParams;
+pub use rendezvous::RendezvousParams;
 
 use crate::answer::open_answer;
 use crate::identity::Identity;
 use crate::limits::{
-    ENROLMENT_ASK_ALL_AFTER, ENROLMENT_BEGIN_ANEW_AFTER, ENROLMENT_PATIENCE, ENROLMENT_RETRY,
-    MAILBOX_PATIENCE, STREAM_DIALS_MAX,
+    ENROLMENT_BEGIN_AGAIN_AFTER, ENROLMENT_PATIENCE, ENROLMENT_RETRY, RENDEZVOUS_PATIENCE, STREAM_DIALS_MAX,
 };
 use crate::node::{DhtEvent, DhtRequest};
 use crate::noise::{EnrolmentNoise, Handshake, RawKeys};
 use crate::random::Random;
 use crate::secrets::Secrets;
 use crate::state::{Contact, Network};
-use ed25519_dalek::Signer;
-use mailbox::Mailbox;
 use nat::{Remote, SocketId};
+use rendezvous::Rendezvous;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 use wire::datagram::{Datagram, Enrolment, write_enrolment};
 use wire::enrolment::{self, Answer, Refusal, Request};
 use wire::{Candidate, Chain, Invite, Name, NetworkSecret, NoisePublicKey, cbor};
 
-/// Why a joiner is no member.
+/// Why an enrolment failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum JoinError {
-    /// The issuer says no.
+    /// The issuer rejected it.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// Nobody answered.
+    /// There was no reply at any address.
     #[error(
-        "no answer at any address of the invite, neither from the machine that made it nor from members that would put us through: check that it is up and connected to its network, and that its UDP port or theirs can be reached from here; if the invite is old, make another"
+        "no answer at any address in the invite, neither from the machine that created it nor from other members: check that the inviting machine is running and connected to a network, and that its UDP port or theirs is reachable from here; if the invite is old, create a new one"
     )]
     NoAnswer,
-    /// Nobody answered, nor the issuer to what was left for it in the DHT.
+    /// There was no reply at any address, and the issuer did not reply to our rendezvous record in the DHT.
     #[error(
-        "no answer at any address of the invite, nor in the DHT to the word that was left there: check that the machine that made the invite is up, connected to the internet, and has `dht.enabled`; if the invite is old, make another"
+        "no answer at any address in the invite, nor through the DHT: check that the machine that created the invite is running, connected to the internet, and has `dht.enabled`; if the invite is old, create a new one"
     )]
     NoWord,
-    /// An answer that authenticates and makes no sense.
-    #[error("the issuer's answer cannot be used: are both machines on the same version of Hopmesh?")]
+    /// The reply is authentic but invalid.
+    #[error(
+        "the answer of the inviting machine is not valid: install the same version of Hopmesh on both machines"
+    )]
     Unusable,
 }
 
-/// What the joiner is to do.
+/// The next action of the caller.
 pub enum JoinOutput {
     /// Send a datagram.
     Transmit {
-        /// To whom.
+        /// Destination.
         remote: Remote,
         /// UDP payload.
         bytes: Vec<u8>,
     },
-    /// Send a datagram to a node of the DHT, which says where it sees us.
+    /// Send a datagram to a DHT node, to learn our reflexive address.
     Ping {
-        /// To which.
+        /// Destination.
         remote: Remote,
         /// UDP payload.
         bytes: Vec<u8>,
     },
-    /// Send a datagram to the group of the machine's own networks, where the issuer or a member may listen.
+    /// Send a datagram to the multicast group on all local networks, where the issuer or another member may receive it.
     Group(Vec<u8>),
-    /// Ask the DHT for something; what comes of it goes to [`Joiner::handle_dht`].
+    /// Send a request to the DHT, and pass the results to [`Joiner::handle_dht`].
     Dht(DhtRequest),
-    /// A member now: the membership, and whom to reach first, the issuer before all.
+    /// The enrolment succeeded. Contains our membership, and the nodes to contact first, starting with the issuer.
     Done(Box<Network>, Vec<Contact>),
-    /// No member.
+    /// The enrolment failed.
     Failed(JoinError),
-    /// Nothing until the deadline.
+    /// Nothing until this time.
     Wait(Instant),
 }
 
@@ -84,19 +84,21 @@ enum Stage {
     Over,
 }
 
-/// An enrolment, seen from the joiner.
+/// An enrolment from the joiner's point of view.
 pub struct Joiner {
     invite: Invite,
-    /// Ways over TCP, for where UDP is blocked.
+    /// Connections over TCP, in case UDP is blocked.
     streams: Vec<Remote>,
-    mailbox: Option<Mailbox>,
-    /// The socket that the answer came to.
+    rendezvous: Option<Rendezvous>,
+    /// The socket that received the issuer's reply.
     socket: SocketId,
     identity: Identity,
     name: Name,
     name_is_firm: bool,
     random: Random,
     conversation: u32,
+    /// How often the enrolment has started over.
+    attempts: u32,
     stage: Stage,
     started: Instant,
     next: Instant,
@@ -104,12 +106,13 @@ pub struct Joiner {
 }
 
 impl Joiner {
-    /// Begins. `name` is what this machine wants to be called, `name_is_firm` that no other name will do.
+    /// Starts an enrolment. `name` is the requested name of this machine; if `name_is_firm`, the joiner accepts no other.
     #[must_use]
     pub fn new(
         invite: Invite,
         identity: Identity,
-        (name, name_is_firm): (Name, bool),
+        name: Name,
+        name_is_firm: bool,
         seed: [u8; 32],
         now: Instant,
     ) -> Self {
@@ -118,10 +121,11 @@ impl Joiner {
         Self {
             conversation: random.u32(),
             random,
+            attempts: 1,
             stage,
             invite,
             streams: vec![],
-            mailbox: None,
+            rendezvous: None,
             socket: SocketId::MAIN,
             identity,
             name,
@@ -132,7 +136,7 @@ impl Joiner {
         }
     }
 
-    /// A stream is open to where an address of the invite is: it is asked by this way too.
+    /// Adds a TCP connection to an address of the invite, and tries it as well.
     pub fn handle_stream(&mut self, stream: Remote, now: Instant) {
         if self.streams.len() < STREAM_DIALS_MAX {
             self.streams.push(stream);
@@ -140,29 +144,32 @@ impl Joiner {
         }
     }
 
-    /// There is a DHT from now on: the issuer is asked by it too.
-    pub fn handle_mailbox(&mut self, params: MailboxParams, now: Instant) {
-        self.mailbox = Some(Mailbox::new(&self.invite, params, now));
+    /// Adds the DHT, through which the joiner then also tries to reach the issuer.
+    pub fn handle_rendezvous(&mut self, params: RendezvousParams, now: Instant) {
+        self.rendezvous = Some(Rendezvous::new(&self.invite, params, now));
     }
 
-    /// Takes what the DHT says.
+    /// Processes an event from the DHT.
     pub fn handle_dht(&mut self, event: DhtEvent, now: Instant) {
-        let Some(mailbox) = &mut self.mailbox else { return };
-        if mailbox.handle_dht(event, &self.invite, now) {
+        let Some(rendezvous) = &mut self.rendezvous else { return };
+        if rendezvous.handle_dht(event, &self.invite, now) {
             self.next = now;
         }
     }
 
-    /// The socket that the issuer's answer came to.
+    /// The socket that received the issuer's reply.
     #[must_use]
     pub fn socket(&self) -> SocketId {
         self.socket
     }
 
-    /// Takes a datagram; what is not an answer to us changes nothing.
+    /// Processes a datagram. One that is not a reply to us changes nothing.
     pub fn handle_datagram(&mut self, bytes: &[u8], remote: Remote, now: Instant) {
         let Some(Datagram::Enrolment(message)) = Datagram::parse(bytes) else {
-            return self.mailbox.iter_mut().for_each(|mailbox| mailbox.handle_datagram(bytes, remote));
+            return self
+                .rendezvous
+                .iter_mut()
+                .for_each(|rendezvous| rendezvous.handle_datagram(bytes, remote));
         };
         let ours = message.invite == self.invite.id
             && message.conversation == self.conversation
@@ -181,22 +188,21 @@ impl Joiner {
         if handshake.read(message.body).is_err() {
             return;
         }
-        let (hash, noise_key) = (handshake.hash(), self.identity.noise_key());
-        let proof = self.identity.signing.sign(&enrolment::proof_message(&hash, &noise_key)).to_bytes();
         let request = Request {
             node: self.identity.node(),
-            proof: proof.into(),
+            binding: self.identity.binding(&self.invite.network),
             name: self.name.clone(),
             name_is_firm: self.name_is_firm,
         };
         let third = handshake.write(&cbor::encode(&request));
         let issuer = handshake.remote();
-        let Stage::AwaitSecond { handshake, .. } = std::mem::replace(&mut self.stage, Stage::Over) else {
+        let Stage::AwaitSecond { handshake, first } = std::mem::replace(&mut self.stage, Stage::Over) else {
             return;
         };
         self.stage = match (third, issuer, handshake.finish()) {
             (Ok(third), Some(issuer), Ok(keys)) => {
-                Stage::AwaitAnswer { keys, issuer, third, remote, since: now }
+                // The issuer stores no state for the first message, so the third one repeats it.
+                Stage::AwaitAnswer { keys, issuer, third: [first, third].concat(), remote, since: now }
             }
             _ => {
                 self.outputs.push_back(JoinOutput::Failed(JoinError::Unusable));
@@ -226,7 +232,7 @@ impl Joiner {
         self.outputs.push_back(output);
     }
 
-    /// Whom we know now, and where: the issuer at all addresses of the invite that are nobody else's.
+    /// The first contacts of the new member. The issuer gets all addresses of the invite that belong to no other member.
     fn contacts(
         &self,
         issuer: NoisePublicKey,
@@ -253,10 +259,11 @@ impl Joiner {
         let chain = Chain::verify(chain, &self.invite.network).ok()?;
         let claims = chain.claims();
         let is_ours = claims.node == self.identity.node() && claims.noise_key == self.identity.noise_key();
-        is_ours.then_some(Network { name, chain, secrets: Secrets::new(secret), root: None })
+        let secrets = Secrets::new(secret);
+        is_ours.then_some(Network { name, chain, secrets, root: None, has_root_copy: false, replaces: None })
     }
 
-    /// Where the issuer has answered from, while it makes up its mind.
+    /// The remote from which the issuer has replied, while it still processes our request.
     #[must_use]
     pub fn answered_by(&self) -> Option<Remote> {
         match &self.stage {
@@ -266,25 +273,25 @@ impl Joiner {
     }
 
     fn patience(&self) -> Duration {
-        if self.has_left_word() { MAILBOX_PATIENCE } else { ENROLMENT_PATIENCE }
+        if self.has_left_word() { RENDEZVOUS_PATIENCE } else { ENROLMENT_PATIENCE }
     }
 
     fn has_left_word(&self) -> bool {
-        self.mailbox.as_ref().is_some_and(Mailbox::has_left_word)
+        self.rendezvous.as_ref().is_some_and(Rendezvous::has_left_word)
     }
 
-    /// What is to be done now about the DHT, if anything is.
+    /// The next action that concerns the DHT, if one is due.
     fn ask_dht(&mut self, now: Instant) -> Option<JoinOutput> {
-        let mailbox = self.mailbox.as_mut()?;
-        for (remote, bytes) in mailbox.pings(&mut self.random, now) {
+        let rendezvous = self.rendezvous.as_mut()?;
+        for (remote, bytes) in rendezvous.pings(&mut self.random, now) {
             self.outputs.push_back(JoinOutput::Ping { remote, bytes });
         }
-        let request = mailbox.request((&self.invite, &self.identity), &mut self.random, now);
+        let request = rendezvous.request(&self.invite, &self.identity, &mut self.random, now);
         self.outputs.extend(request.map(JoinOutput::Dht));
         self.outputs.pop_front()
     }
 
-    /// What is to be done next.
+    /// Returns the next action.
     pub fn poll_output(&mut self, now: Instant) -> JoinOutput {
         if let Some(output) = self.outputs.pop_front() {
             return output;
@@ -305,12 +312,13 @@ impl Joiner {
             return output;
         }
         if now < self.next {
-            let dht = self.mailbox.as_ref().and_then(Mailbox::deadline);
+            let dht = self.rendezvous.as_ref().and_then(Rendezvous::deadline);
             return JoinOutput::Wait(self.next.min(end).min(dht.unwrap_or(end)));
         }
         self.next = now + ENROLMENT_RETRY;
-        if matches!(self.stage, Stage::AwaitAnswer { since, .. } if now >= since + ENROLMENT_BEGIN_ANEW_AFTER)
-        {
+        let patience = ENROLMENT_BEGIN_AGAIN_AFTER * self.attempts;
+        if matches!(self.stage, Stage::AwaitAnswer { since, .. } if now >= since + patience) {
+            self.attempts += 1;
             self.stage = begin(&self.invite, &self.identity, &mut self.random);
             self.conversation = self.random.u32();
         }
@@ -320,14 +328,13 @@ impl Joiner {
             .iter()
             .map(|c| Remote::udp(c.socket_address()))
             .chain(self.streams.iter().copied())
-            .chain(self.mailbox.iter().flat_map(Mailbox::remotes))
+            .chain(self.rendezvous.iter().flat_map(Rendezvous::remotes))
             .collect();
         let (stage, body) = match &self.stage {
             Stage::AwaitSecond { first, .. } => (1, first),
-            Stage::AwaitAnswer { third, remote, since, .. } => {
-                // The one that answered first; and all ways to the issuer when that is silent.
-                remotes.retain(|other| other != remote && now >= *since + ENROLMENT_ASK_ALL_AFTER);
-                remotes.insert(0, *remote);
+            Stage::AwaitAnswer { third, remote, .. } => {
+                // The third message proves our address to the remote that replied, and to no other.
+                remotes = vec![*remote];
                 (3, third)
             }
             Stage::Over => return JoinOutput::Wait(now + ENROLMENT_PATIENCE),
@@ -343,7 +350,7 @@ impl Joiner {
     }
 }
 
-/// The first message of a handshake of its own.
+/// Starts a new handshake, and creates its first message.
 fn begin(invite: &Invite, identity: &Identity, random: &mut Random) -> Stage {
     let noise = EnrolmentNoise {
         secret: &identity.noise,

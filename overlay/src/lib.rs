@@ -1,29 +1,32 @@
-//! Sealed how: sessions, handshakes, enrolment; and the composition of `nat`, `routing` and `registry` into a Node.
+//! Sessions, handshakes and enrolment, and the [`Node`], which combines `nat`, `routing` and `registry`.
 //!
-//! Two halves. The slow path is [`Node`], one state machine that decides everything. The fast path is
-//! [`fastpath`], pure functions over the [`Tables`] that the Node publishes. Neither knows a clock, a socket or
-//! a file: bytes, time and a seed go in, bytes and deadlines come out.
+//! A node has two halves. The slow path is [`Node`], one state machine that makes every decision. The fast path is
+//! [`fastpath`], pure functions over the [`Tables`] that the Node publishes. Neither may use a clock, a socket or a
+//! file: bytes, time and a seed go in; bytes and deadlines come out.
 
+mod address_record_limiter;
 mod answer;
-mod door;
+mod app_record;
 mod drops;
 pub mod fastpath;
 mod forwarding;
-mod gates;
 mod guest;
 mod halves;
+mod handshake_limiter;
 mod health_check;
-mod hint_gate;
 mod identity;
 mod joiner;
 pub mod limits;
-mod membership;
+mod mac1_keys;
+mod members;
 mod node;
 mod noise;
 mod peer;
 mod peers;
 mod random;
 mod replay;
+mod runs;
+mod secrecy;
 mod secrets;
 mod sent;
 mod service;
@@ -32,30 +35,32 @@ pub mod state;
 mod tables;
 mod target;
 
+pub use app_record::{AppRecord, AppRecords, OwnAppRecord};
 pub use drops::{DropReason, Drops};
 pub use guest::{Guest, GuestRequest, GuestView, HostedGuest, HostedGuests};
 pub use health_check::{HealthCheck, HealthCheckError, HttpPath};
 pub use identity::Identity;
-pub use joiner::{JoinError, JoinOutput, Joiner, MailboxParams};
-pub use membership::found;
+pub use joiner::{JoinError, JoinOutput, Joiner, RendezvousParams};
+pub use members::found;
 pub use nat::{HOPS_MAX, MTU_ASSUMED, MTU_MAX, MTU_MIN, Mtu, Remote, SocketId};
 pub use node::{
-    AnchorView, Carriers, CommandError, DhtEvent, DhtRequest, DhtState, DhtView, DialStreams, Event,
-    ExitParams, ExitState, ExitView, HeldView, HintSource, HopParams, HostRoutes, InviteRequest, Ipv6View,
-    MeshNode, MeshView, Netcheck, Node, Observed, Output, Params, PathView, PeerView, PortMappingView,
-    PublishError, Reach, RouteRefusal, RouteState, RouteView, RouterView, Selected, Side, Situation,
-    Standing, View, WaitReason, Why, WhyAttempt, advise, is_private, nat_words, reason, rough_time,
+    AddressRecordSource, AnchorView, AppRecordError, Carriers, CommandError, DhtEvent, DhtRequest, DhtState,
+    DhtView, DialStreams, Event, ExitParams, ExitState, ExitView, HeldView, HopParams, HostRoutes,
+    InviteRequest, Ipv6View, MeshNode, MeshView, NameStatus, Netcheck, Node, Observed, Output, Params,
+    PathView, PeerView, PortMappingView, PublishError, Reach, RouteRefusal, RouteState, RouteView,
+    RouterView, Selected, Side, Situation, View, WaitReason, WhoIs, Why, WhyAttempt, advise, is_private,
+    nat_words, reason, rough_time,
 };
 pub use peer::PeerState;
-pub use registry::claim::Title;
+pub use registry::claim::OwnershipBasis;
 pub use registry::zone::{Instance, Zone, ZoneNode, ZoneService};
 pub use registry::zone_change::{ZoneChange, ZoneChangeKind, changes};
 pub use registry::{Sequence, ZoneGuest};
 pub use replay::{ReplayWindow, WINDOW};
 pub use routing::range::{RangeError, choose_ipv4_range};
 pub use secrets::Secrets;
-pub use sent::{Handshakes, Sent, Tally};
+pub use sent::{Counter, Handshakes, TrafficStats};
 pub use service::Publication;
-pub use tables::{ByFamily, PeerRow, PeerShared, Routes, Tables};
+pub use tables::{ByFamily, PeerRow, PeerShared, Port, Routes, Tables};
 pub use target::{Host, Target, TargetError, machine_address};
 pub use wire::service::Sharing;

@@ -1,370 +1,462 @@
-//! Every limit and every duration of the overlay, with its reason. Nothing is unbounded.
+//! Every limit and every duration of the overlay, with its reason. Nothing in this crate grows or waits without a bound.
 
 use std::time::Duration;
 
-/// A session is replaced at this age (WireGuard's figure; keys live minutes, not hours).
+/// A session is replaced at this age. This is WireGuard's value: keys live for minutes, not hours.
 pub const REKEY_AFTER: Duration = Duration::from_secs(120);
-/// The responder of a session replaces it only this much later, so that the two do not do it at once.
+/// One side starts a rekey; the other waits this much longer, so that they do not start at once.
 pub const RESPONDER_REKEY_DELAY: Duration = Duration::from_secs(10);
-/// A session of this age neither seals nor opens: three rekeys have failed by then.
+/// A session in use stops encrypting and decrypting at this age; a minute of rekey attempts has failed by then.
 pub const REJECT_AFTER: Duration = Duration::from_secs(180);
-/// A session that has carried no packet is replaced at this age only: of 100 idle peers, new keys every two minutes were most
-/// of what a node sent. As soon as it has carried one it counts as any other.
+/// A session that has carried no packet is replaced only at this age. With 100 idle peers, rekeying every two minutes
+/// caused most of a node's traffic. After its first packet, the usual limits apply.
 pub const IDLE_REKEY_AFTER: Duration = Duration::from_secs(1800);
-/// Counters end here: the replay window's words hold 32 bits of a counter's upper part.
+/// Sessions with one peer that only decrypt, besides the one that also encrypts: two from crossed handshakes, and two
+/// from the rekeys that follow a key exchange.
+pub const OTHER_SESSIONS_MAX: usize = 4;
+/// Counters of a session must be below this: a word of the replay window stores only 32 bits of a counter's upper part.
 pub const REJECT_AFTER_COUNTER: u64 = 1 << 46;
+
+/// A due rekey waits this long for the ML-KEM exchange that precedes it (`node/peering/secrecy.rs`), which allows for three
+/// lost encapsulation keys. Shorter than [`RESPONDER_REKEY_DELAY`], so that only one side starts.
+pub const EXCHANGE_TIME: Duration = Duration::from_secs(8);
+/// First wait for the reply to an encapsulation key; doubles each time.
+pub const KEM_RETRY: Duration = Duration::from_secs(1);
+/// An encapsulation key is sent at most this many times in a session. These attempts span over four minutes, so a
+/// temporarily bad path does not matter.
+pub const KEM_ASKS_MAX: u32 = 9;
+/// Encapsulation keys of a peer that we answer in one session. An answer costs 20 µs, a twentieth of the preceding handshake.
+pub const KEM_ANSWERS_MAX: u32 = 4;
 
 /// First wait for a response; doubles with every attempt, up to [`HANDSHAKE_RETRY_MAX`].
 pub const HANDSHAKE_RETRY: Duration = Duration::from_secs(1);
-/// While nobody answers, ask this often: a machine that wakes up asks by itself at once.
+/// Retry interval for a peer that does not respond. This can be long because a machine that wakes up sends an
+/// initiation itself.
 pub const HANDSHAKE_RETRY_MAX: Duration = Duration::from_secs(30);
-/// A peer that has answered nothing for this long is called offline, not connecting.
+/// A peer that has not responded for this long is shown as offline instead of connecting.
 pub const OFFLINE_AFTER: Duration = Duration::from_secs(10);
-/// An attempt lives this long: a response to it is taken even when the next attempt is on its way.
+/// A response is accepted for this long after its initiation, even if the next initiation has been sent.
 pub const HANDSHAKE_LIFE: Duration = Duration::from_secs(5);
 
-/// A packet waits this long for a session; after that its sender is told that the host is unreachable.
+/// A packet waits this long for a session; then its sender receives an ICMP "host unreachable".
 pub const STAGED_LIFE: Duration = Duration::from_secs(3);
-/// Packets that may wait for one peer; the oldest goes first.
+/// Staged packets for one peer; the oldest is dropped first.
 pub const STAGED_PACKETS_MAX: usize = 64;
-/// Packets that may wait for all peers.
+/// Staged packets for all peers together.
 pub const STAGED_PACKETS_TOTAL_MAX: usize = 1024;
 
-/// Peers a node knows at most; further members are known by their records alone.
+/// The former name of a renamed machine resolves for this long, in seconds (30 days): scripts and bookmarks still use it.
+pub const FORMER_NAME_LIFE_S: u64 = 30 * 24 * 3600;
+/// Minimum time between two renames of a member, in seconds.
+pub const RENAME_PAUSE_S: u64 = 60;
+/// A node that wants another name asks one admin after the other, at this interval.
+pub const RENAME_ASK_INTERVAL: Duration = Duration::from_secs(1);
+/// A rename fails after this long: a user is waiting for it.
+pub const RENAME_PATIENCE: Duration = Duration::from_secs(10);
+
+/// Previous runs remembered for each peer, to recognise two machines that use the same keys and alternate.
+pub const RUNS_REMEMBERED: usize = 8;
+/// Two machines with the same keys are reported for this long after the last sign of both. Longer than the interval at
+/// which the machine without a session sends initiations.
+pub const DUPLICATE_TOLD: Duration = Duration::from_secs(300);
+
+/// Two machines with the same keys overwrite each other's member record. Each of them republishes it at most this often.
+pub const CONTRADICTION_PAUSE: Duration = Duration::from_secs(60);
+
+/// Peers for which a node keeps state. Further members are known only from their records.
 pub const PEERS_MAX: usize = 4096;
-/// A cookie that a peer gave us is shown this long; the peer changes its secret as often.
+/// How long a node uses a cookie from a peer. This is also the minimum interval between changes of the cookie secret.
 pub const COOKIE_LIFE: Duration = Duration::from_secs(120);
-/// Cookie replies to one initiation that are answered: one from each address that it went to.
+/// Cookie replies to one initiation that we answer: one for each address to which it was sent.
 pub const COOKIES_PER_ATTEMPT_MAX: u8 = 8;
-/// Initiations a second that are answered without a cookie. One costs about 0.4 ms of a core: 4 %.
+/// Initiations per second that are processed without a cookie. Each costs about 0.4 ms, so this is 4 % of a core.
 pub const INITIATIONS_WITHOUT_COOKIE: u32 = 100;
-/// Initiations a second that are looked at at all: 10 % of a core.
-pub const INITIATIONS_MAX: u32 = 250;
-/// Initiations a second from one /32 or /64 whose address is proved.
+/// Additional initiations per second that are processed if they have a valid cookie: 6 % of a core.
+pub const INITIATIONS_WITH_COOKIE: u32 = 150;
+/// Initiations per second with a valid cookie from one IPv4 address or IPv6 /64.
 pub const INITIATIONS_PER_PREFIX: u32 = 20;
-/// Prefixes whose initiations are counted at the same time.
+/// Initiations per second from the address of an existing session when the other budgets are exhausted: one rekey and
+/// its retry.
+pub const INITIATIONS_PER_SESSION: u32 = 2;
+/// Cookie replies per second. High enough that a new member receives one during a flood from spoofed addresses.
+pub const COOKIE_REPLIES_MAX: u32 = 20_000;
+/// Times per second that the same handshake message is passed to the Node: it may arrive on as many paths.
+pub const COPIES_PER_SECOND: u64 = 8;
+/// Handshake messages remembered to recognise copies. They take 32 kB and cover half an hour of initiations between 200 peers.
+pub const COPIES_REMEMBERED: usize = 4096;
+/// Counters for the budgets of address ranges, peers and invites.
+pub const SHARES_COUNTED: usize = 4096;
+/// Prefixes from which address records are accepted within one second.
 pub const COUNTED_PREFIXES_MAX: usize = 1024;
 
-/// Earlier network secrets that a member keeps: one that missed as many revocations still finds its network. A stranger's
-/// datagram costs no more for them.
+/// Previous network secrets that a member keeps. A node that missed this many revocations can still reconnect. An
+/// unauthenticated datagram costs the same, however many there are.
 pub const EARLIER_SECRETS_MAX: usize = 16;
-/// And how long after they were replaced, in seconds (400 days): a machine that is used once a year comes back.
+/// Previous network secrets are deleted this long after their replacement, in seconds (400 days): a machine that is
+/// used once a year can still reconnect.
 pub const EARLIER_SECRET_LIFE_S: u64 = 400 * 24 * 3600;
-/// Handshake messages under earlier secrets that workers hand over between two looks of the Node: a share of what fits in
-/// their channel. Who was revoked can make as many as it likes.
+/// Handshake messages under previous secrets that workers may queue each time before the Node runs: a fraction of their
+/// channel's capacity. A revoked node can create any number of them.
 pub const EARLIER_HANDED_OVER_MAX: u32 = 8;
-/// Initiations a second under earlier secrets that are answered without a cookie.
+/// Initiations per second under previous secrets that are processed without a cookie.
 pub const EARLIER_WITHOUT_COOKIE: u32 = 10;
-/// Initiations a second under earlier secrets that are looked at at all: 1 % of a core.
-pub const EARLIER_INITIATIONS_MAX: u32 = 25;
-/// Earlier secrets that a peer which does not answer is tried under, in turn, with every further initiation: it may have
-/// been away. Of sixteen all are tried within 8 of them; after that it is one with each.
+/// Additional initiations per second under previous secrets that are processed if they have a valid cookie. Both limits
+/// together cost 1 % of a core.
+pub const EARLIER_WITH_COOKIE: u32 = 15;
+/// Cookie replies per second to initiations under previous secrets: a revoked node can send any number of them.
+pub const EARLIER_COOKIE_REPLIES_MAX: u32 = 15;
+/// Each retry to an unresponsive peer also tries this many previous secrets, in turn, because the peer may have been
+/// offline during a revocation. Eight retries cover all sixteen; after that, each retry tries one.
 pub const EARLIER_TRIED: usize = 2;
-/// Initiations without an answer after which a peer with which there is a session may have lost it, and what it knew of epochs.
+/// After this many unanswered initiations to a peer with a session, previous secrets are tried as well: the peer may
+/// have lost the session and its latest secret.
 pub const EARLIER_IN_USE_AFTER: usize = 3;
-/// Between two epochs: revocations in a short time have one new secret between them.
+/// Minimum time between two epochs, so that several revocations in a short time share one new secret.
 pub const EPOCH_PAUSE: Duration = Duration::from_secs(10);
-/// An admin that hears of a revocation for whose sake there is no new secret makes one after this long: who has revoked
-/// does it itself, and records come in any order to who was away.
+/// An admin that learns of a revocation without a new epoch waits this long before it creates one. Normally the
+/// revoking admin does that, and after an absence records arrive in any order.
 pub const EPOCH_PATIENCE: Duration = Duration::from_secs(3);
-/// Each admin waits so much longer than the one before it, by their ids, so that one does it: a record is everywhere by then.
+/// Admins take turns by node id, each this much later than the one before, so that only one creates the epoch. Its
+/// record reaches all nodes within this time.
 pub const EPOCH_TURN: Duration = Duration::from_secs(2);
-/// But no admin waits for more than so many others.
+/// Upper limit for the turns that an admin waits.
 pub const EPOCH_TURNS_MAX: u32 = 15;
-/// Who holds the record of an epoch and not its secret asks so many peers at a time...
+/// A node that has the record of an epoch but not its secret requests it from this many peers at a time.
 pub const SECRET_ASKED: usize = 2;
-/// ...after this long, in which it comes by itself from who has made it...
+/// Delay before the first of these requests: usually the admin that created the secret sends it by then.
 pub const SECRET_ASK_DELAY: Duration = Duration::from_millis(150);
-/// ...and again after twice as long, and so on, up to this.
+/// The delay doubles with each request, up to this.
 pub const SECRET_ASK_PAUSE_MAX: Duration = Duration::from_secs(8);
-/// One peer is told the secret at most this often.
+/// Minimum time between two transmissions of the secret to one peer.
 pub const SECRET_TELL_PAUSE: Duration = Duration::from_millis(100);
-/// When nobody has told it for this long, people are told that it is missing.
+/// After requesting the secret for this long without success, a node reports that it is missing.
 pub const SECRET_MISSED_AFTER: Duration = Duration::from_secs(5);
-/// When nobody has told it for this long, an admin makes another: who had it may be gone.
+/// After requesting the secret for this long without success, an admin creates another: all nodes that had it may be gone.
 pub const SECRET_LOST_AFTER: Duration = Duration::from_secs(30);
 
-/// Bytes of all service names that one credential delegates: it must fit into a member's record.
+/// Total length of the service names that one credential delegates, in bytes: it must fit into a member's record.
 pub const DELEGATED_LENGTH_MAX: usize = 96;
-/// Invites that an admin keeps, open, used and expired together.
+/// Invites that an admin stores, including used and expired ones.
 pub const INVITES_MAX: usize = 1024;
-/// Used and expired invites are remembered this long, so that their holders are told what is wrong.
+/// Used and expired invites are stored for this long after their expiry, in seconds, so that their holders receive an
+/// explanation.
 pub const INVITE_MEMORY_S: u64 = 30 * 24 * 3600;
 /// Longest validity of an invite.
 pub const INVITE_LIFE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
-/// Enrolments under way at one issuer; each has shown its invite's secret before it gets a place.
-pub const ENROLMENTS_MAX: usize = 16;
-/// An enrolment must be finished in this time.
+/// Datagrams per second that an issuer processes from joiners with open invites, and as many again with used or expired
+/// ones. Each costs up to 1 ms.
+pub const ENROLMENTS_PER_SECOND: u32 = 128;
+/// Datagrams per second that are accepted with one invite. A joiner contacts up to eight addresses twice a second, and
+/// an attacker may replay its datagrams.
+pub const ENROLMENTS_PER_INVITE: u32 = 64;
+/// An enrolment must finish within this time.
 pub const ENROLMENT_LIFE: Duration = Duration::from_secs(20);
-/// Of them, those that one member has put through: a bad one leaves room for others.
-pub const ENROLMENTS_THROUGH_MAX: usize = ENROLMENTS_MAX / 2;
-/// Members that an admin asks to vouch for its invites: one of them will be up.
-pub const VOUCHING_MEMBERS_MAX: usize = 3;
-/// They are told again this often, in case the first word got lost; and with every new session.
-pub const VOUCH_INTERVAL: Duration = Duration::from_secs(180);
-/// Invites that a member vouches for, of one admin. The latest are what people use.
-pub const VOUCHED_PER_ADMIN_MAX: usize = 64;
-/// And of all admins together.
-pub const VOUCHED_MAX: usize = 256;
-/// Joiners that a member puts through at the same time, and of them those with one invite: one machine that tries again
-/// and again is no obstacle to others.
+/// Members that an admin asks to relay enrolments for its invites. One of them is likely to be online.
+pub const ENROLMENT_RELAYING_MEMBERS_MAX: usize = 3;
+/// The admin repeats the request at this interval in case it was lost, and with every new session.
+pub const ENROLMENT_RELAY_INTERVAL: Duration = Duration::from_secs(180);
+/// Invites of one admin for which a member relays enrolments. The most recent ones are the ones in use.
+pub const ENROLMENT_RELAYED_PER_ADMIN_MAX: usize = 64;
+/// Invites of all admins for which a member relays enrolments.
+pub const ENROLMENT_RELAYED_MAX: usize = 256;
+/// Joiners whose enrolments a member relays at the same time. [`JOINERS_PER_INVITE_MAX`] limits those with one invite,
+/// so that a machine that keeps retrying does not block others.
 pub const JOINERS_MAX: usize = 16;
 /// See [`JOINERS_MAX`].
 pub const JOINERS_PER_INVITE_MAX: usize = 4;
-/// Datagrams of joiners that a member puts through in a second: ten joiners, at two datagrams each.
+/// Datagrams of joiners that a member relays per second: two each for ten joiners.
 pub const PUT_THROUGH_PER_SECOND: u32 = 20;
-/// The joiner asks again after this long without an answer.
+/// A joiner retries after this long without a reply.
 pub const ENROLMENT_RETRY: Duration = Duration::from_millis(500);
-/// Who has answered the joiner and is silent for this long may be gone: all are asked again.
-pub const ENROLMENT_ASK_ALL_AFTER: Duration = Duration::from_secs(2);
-/// And after this long the joiner begins anew: the issuer may have been started again, and know nothing of it.
-pub const ENROLMENT_BEGIN_ANEW_AFTER: Duration = Duration::from_secs(7);
-/// The joiner gives up after this long without any answer.
+/// If the issuer or the relaying member replied once and then stays silent for this long, the joiner starts over at all
+/// addresses. The wait grows with each attempt.
+pub const ENROLMENT_BEGIN_AGAIN_AFTER: Duration = Duration::from_secs(2);
+/// The joiner gives up after this long without any reply.
 pub const ENROLMENT_PATIENCE: Duration = Duration::from_secs(20);
 
-/// The interface goes on taking packets of a length that no path carries any more for this long, so that a peer which comes and
-/// goes does not change it each time: what is too long is cut or refused meanwhile.
+/// The interface's MTU is lowered only after this delay, so that a peer that keeps reconnecting does not change it each
+/// time. Meanwhile, packets that are too long are segmented or rejected.
 pub const INTERFACE_MTU_KEPT: Duration = Duration::from_secs(600);
 
-/// Validity of a credential. Admins renew what they have signed when a third of it is left.
+/// Validity of a credential, in seconds. Admins renew the credentials that they signed when a third of it is left.
 pub const CREDENTIAL_LIFE_S: u64 = 3 * 365 * 24 * 3600;
-/// How often an admin looks for credentials to renew and for addresses claimed twice.
+/// Interval at which an admin looks for credentials to renew, and for names or addresses that two nodes have.
 pub const REVIEW_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Records and contacts are written this long after they changed, so that a burst is one write.
+/// Records and contacts are written this long after a change, so that a burst causes one write.
 pub const PERSIST_DELAY: Duration = Duration::from_millis(500);
-/// A write that failed is tried again after this long: it takes people to empty a disk.
+/// A failed write is retried after this long. A full disk is not fixed any sooner.
 pub const PERSIST_RETRY: Duration = Duration::from_secs(5);
-/// Peers are asked whether they have the same records this long after there was news; who has others is told what we have
-/// at most this often.
+/// Delay between a change and the comparison of records with peers. A peer whose records differ receives our summary at
+/// most this often.
 pub const SYNC_RETRY: Duration = Duration::from_millis(700);
-/// While records stay different, comparing them becomes as rare as this.
+/// While records remain different, the interval between comparisons doubles up to this.
 pub const SYNC_WAIT_MAX: Duration = Duration::from_secs(30);
-/// Peers that are asked at a time. A round of all nodes then reaches nearly all nodes.
+/// Peers per comparison. If all nodes do this once, nearly all of them are reached.
 pub const SYNC_PEERS: usize = 3;
-/// When as many have the same as we, nobody else is asked: what gets lost among so many is found by others.
+/// Comparisons stop when this many peers have the same records: among so many, other nodes find and forward any record
+/// that was lost.
 pub const SYNC_AGREED: usize = 8;
-/// While there is news all the time, somebody is told what we have only this often: it is as many datagrams as there are dozens
-/// of records.
+/// While records keep changing, summaries are sent only this often: a summary takes one datagram for every few dozen records.
 pub const SYNC_WHILE_NEWS: Duration = Duration::from_secs(2);
-/// A node that has just started claims no name until a peer has the same records, or until this long: by then somebody
-/// would have answered, were anybody there.
+/// A node that has just started claims no names until a peer has the same records, or until this time has passed: any
+/// reachable peer would have replied by then.
 pub const CLAIM_PATIENCE: Duration = Duration::from_secs(10);
-/// And looks this often whether one has.
+/// Interval at which that condition is checked.
 pub const CLAIM_LOOK: Duration = Duration::from_millis(200);
-/// While what is held is not all there is, or only a part, it is looked this often whether that is right.
+/// Interval at which a node checks its shard, while it holds less than the whole registry or may lack records.
 pub const SHARE_INTERVAL: Duration = Duration::from_secs(1);
-/// Members are counted at most this often when records come in fast.
+/// Minimum time between two counts of the members while records arrive quickly.
 pub const SHARE_COUNT_PAUSE: Duration = Duration::from_secs(1);
-/// A node that was alone for this long knows nothing any more of what others publish.
+/// After this long without a connected peer, a node no longer assumes that it has all records of others.
 pub const LONG_ALONE: Duration = Duration::from_secs(10);
-/// Where nobody knows anything of a part, as after a power cut, a node takes what it has for all there is after this long.
+/// If no peer has all records of a shard, for example after a power cut, a node treats its own as complete after this long.
 pub const KNOWN_PATIENCE: Duration = Duration::from_secs(10);
-/// There must be room for the other half for this long before it is taken in: services come and go.
+/// A node merges the sibling shard into its own only after there has been room for it for this long: services come and go.
 pub const WIDEN_AFTER: Duration = Duration::from_secs(60);
-/// And when nobody has told what is in it after this long it is left again.
+/// If no peer has supplied the records of the sibling shard after this long, the node splits its shard again.
 pub const HALF_PATIENCE: Duration = Duration::from_secs(300);
-/// Members that are kept of each half of our part: one of three is alive when the others have just died.
-pub const MATES_KEPT: usize = 3;
-/// Records that are not held are remembered, so that neighbours can ask for them, and known again: as many as come within some seconds
-/// when very many are published.
+/// Connected replicas for each half of our shard. If several members have just died, one of three is probably still alive.
+pub const REPLICAS_KEPT: usize = 3;
+/// Forwarded records of other shards that are stored, so that neighbours can request them: as many as arrive within
+/// seconds when very many services are published.
 pub const PASSED_ON_MAX: usize = 1024;
-/// And only known again: so many that none goes round and round.
+/// Forwarded records of which only the sequence is stored, so that no record circulates.
 pub const PASSED_ON_KNOWN_MAX: usize = 16_384;
-/// Members that are asked for a name at the same time: a liar alone does not decide that there is nothing.
+/// Members queried for a name at the same time, so that a single dishonest one cannot claim that the name does not exist.
 pub const ASKED_AT_ONCE: usize = 2;
-/// And for one name altogether: of nodes of which a third is dead some are alive.
+/// Members queried for one name in total. Even if a third of the nodes are dead, some of these respond.
 pub const ASKED_PER_NAME_MAX: usize = 8;
-/// Who has not answered in this time may be gone: another one is asked besides.
+/// If a member does not reply within this time, another one is queried as well.
 pub const ASK_TIME: Duration = Duration::from_millis(500);
-/// An ask ends after this long: programs ask a DNS server again after 5 s.
+/// A lookup ends after this long, before programs repeat their DNS query after 5 s.
 pub const FIND_TIME: Duration = Duration::from_secs(2);
-/// When one has answered the other one is waited for this long; and it is looked this often what is to be done for a name.
+/// After one member has replied with records, the lookup waits this long for the other. This is also the interval at
+/// which lookups are checked.
 pub const FIND_WAIT: Duration = Duration::from_millis(200);
-/// Names asked for at the same time: each holds up to 150 kB of answers.
+/// Simultaneous lookups. Each holds up to 150 kB of replies.
 pub const ASKS_MAX: usize = 64;
-/// Names that were asked for and are kept.
+/// Names of other shards whose lookup results are stored.
 pub const FOUND_NAMES_MAX: usize = 1024;
-/// A name is kept for this long after it was last asked for.
+/// Lookup results are stored for this long after their last use.
 pub const FOUND_KEPT: Duration = Duration::from_secs(30);
-/// For so long an answer counts; news is heard anyhow.
+/// A lookup result is reused for this long. Changes arrive by gossip anyway.
 pub const FOUND_FRESH: Duration = Duration::from_secs(10);
-/// And for so long that there is nothing: what is published is to be found everywhere within 3 s.
+/// A negative lookup result is reused for this long: a new service must be found everywhere within 3 s.
 pub const NOT_FOUND_FRESH: Duration = Duration::from_secs(1);
-/// Names of our own that others hold are asked for this often, in case news of them got lost.
+/// Interval at which we look up our own names in other shards, in case gossip about them was lost.
 pub const OWN_NAMES_INTERVAL: Duration = Duration::from_secs(60);
-/// What we say about a name that others hold has come to them after this long, or is told again.
+/// After we publish a record into another shard, we check after this delay whether its replicas have it, and send it
+/// again if not.
 pub const CHECK_DELAY: Duration = Duration::from_secs(1);
-/// And this long after somebody came who may not know of them.
+/// After a new connection, our own names are looked up after this delay: the peer may not have our records.
 pub const OWN_NAMES_PAUSE: Duration = Duration::from_secs(4);
-/// Records that one peer is told in a second because it asks for names: 300 kB.
+/// Control messages per second that a peer may send us: enough for two nodes that exchange thousands of records.
+pub const CONTROL_PER_SECOND: u32 = 4096;
+/// Bytes per second that we send in reply to a peer's requests for records.
+pub const ANSWERED_PER_SECOND: u64 = 256 * 1024;
+/// The burst for [`ANSWERED_PER_SECOND`], as a duration. It equals 2 MB: all records of a thousand members with a few
+/// services each.
+pub const ANSWERED_AT_ONCE: Duration = Duration::from_secs(8);
+/// Peers report the age of a lease without a signature. We accept at most the age that follows from its signed date,
+/// plus this tolerance for clock differences. So no peer can expire another node's service by overstating its age: the
+/// owner renews it before half of its TTL has passed.
+pub const AGE_SLACK: Duration = Duration::from_secs(10);
+/// Records per second that we send to one peer in reply to its lookups: 300 kB.
 pub const TOLD_PER_SECOND: u32 = 256;
-/// An admin looks at names at most this often when something about them has changed: with as many as there may be, that is much work.
-pub const CONFIRM_PAUSE: Duration = Duration::from_secs(1);
-/// A claim has held its name for this long before an admin confirms it: until then one that was made at the same time would be known.
-pub const CONFIRM_AFTER: Duration = Duration::from_secs(3);
-/// And this much later for each admin that comes before it, so that mostly one of them does it.
-pub const CONFIRM_STEP: Duration = Duration::from_secs(4);
-/// Admins that come before one, at most: names do not wait longer for being looked after by many.
-pub const CONFIRM_STEPS_MAX: u32 = 7;
-/// Confirmations that an admin signs at a time, with [`CONFIRM_PAUSE`] between: as many as others pass on.
-pub const CONFIRM_AT_ONCE: usize = 16;
-/// A confirmation is withdrawn this long after its claim was seen no more: its owner may have lost its credentials for a moment, when the
-/// admin that had signed them was revoked.
-pub const CONFIRMATION_GRACE: Duration = Duration::from_secs(60);
-/// An admin that was away knows of no claim but those it is told: for this long it takes none for ended that was not withdrawn.
-pub const CONFIRMATION_PATIENCE: Duration = Duration::from_secs(600);
-/// Leases that end within so short a time end together: one waking for many.
+/// Minimum time between an admin's reviews of claimed names: a large network has many.
+pub const ATTEST_PAUSE: Duration = Duration::from_secs(1);
+/// A claim must have held its name for this long before an admin attests it. A simultaneous claim is known by then.
+pub const ATTEST_AFTER: Duration = Duration::from_secs(3);
+/// Additional delay for each admin that ranks before us, so that usually only one attests.
+pub const ATTEST_STEP: Duration = Duration::from_secs(4);
+/// Upper limit for the admins counted for [`ATTEST_STEP`], so that many admins do not delay attestations.
+pub const ATTEST_STEPS_MAX: u32 = 7;
+/// Attestations that an admin signs in one review, at most one review per [`ATTEST_PAUSE`]: other nodes forward no more.
+pub const ATTEST_AT_ONCE: usize = 16;
+/// An attestation is withdrawn this long after its claim disappeared. The owner may lack valid credentials for a
+/// moment, for example after the admin that signed them was revoked.
+pub const ATTESTATION_GRACE: Duration = Duration::from_secs(60);
+/// An admin that was offline knows only the claims that it receives. For this long after its start, it treats no claim
+/// as ended unless it was withdrawn.
+pub const ATTESTATION_PATIENCE: Duration = Duration::from_secs(600);
+/// Leases that expire within this time of each other are processed together, to save wake-ups.
 pub const LEASE_SLACK: Duration = Duration::from_millis(500);
-/// A host whose guests want addresses that could not be given is looked at again after this time.
+/// An admin checks a host again after this long if its guests still lack addresses.
 pub const GRANT_PAUSE: Duration = Duration::from_secs(60);
-/// What is remembered of leases is written this long after it changed: it serves against old records only, of which
-/// others know as well, and is not small. An admin's own confirmations are written at once.
+/// The state of leases is written this long after a change. The file is large and only protects against replayed
+/// records, which other nodes also reject. An admin's own attestations are written at once.
 pub const LEASES_DELAY: Duration = Duration::from_secs(30);
-/// Between two zones.
+/// Application records of one namespace that a node publishes: as many as services. A program that needs more should
+/// serve the data itself.
+pub const NAMESPACE_RECORDS_MAX: usize = 256;
+/// Bytes of other nodes' permanent application records that are written to disk: half of the largest state file.
+pub const APP_RECORDS_STORED_MAX: usize = 32 << 20;
+/// Minimum time between two snapshots of the application records.
+pub const APP_RECORDS_PAUSE: Duration = Duration::from_millis(50);
+/// Additional time for each record in the snapshot. Building it takes about a tenth of this.
+pub const APP_RECORDS_PAUSE_PER_RECORD: Duration = Duration::from_micros(10);
+/// Minimum time between two builds of the zone.
 pub const ZONE_PAUSE: Duration = Duration::from_millis(50);
-/// And longer for each instance that it has: making it takes up to 3 µs for each, a tenth of this.
+/// Additional time for each instance in the zone. Building it takes up to 3 µs per instance, a tenth of this.
 pub const ZONE_PAUSE_PER_SERVICE: Duration = Duration::from_micros(30);
-/// Round trips are looked at this often, while there are instances to put in order.
+/// Interval at which round-trip times are read, while there are instances or routes to order by them.
 pub const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(5);
-/// A member that answers from another port of its own is asked to do so this often.
+/// Interval at which we ask a member to send us a datagram from its second port.
 pub const DIAL_BACK_INTERVAL: Duration = Duration::from_secs(600);
-/// An answer from another port takes at most this long.
+/// That datagram must arrive within this time.
 pub const DIAL_BACK_TIME: Duration = Duration::from_secs(2);
-/// Members that are asked for it at the same time.
+/// Interval at which we query a member at its second port: as long as its reply is valid.
+pub const OTHER_PORT_PAUSE: Duration = Duration::from_secs(600);
+/// Members asked for such a datagram at the same time.
 pub const DIAL_BACKS_MAX: usize = 3;
-/// Two such answers make an anchor for this long; asked for again before it ends.
+/// Datagrams from the second ports of members in two networks make a node an anchor for this long. They are requested
+/// again before it ends.
 pub const ANCHOR_LIFE: Duration = Duration::from_secs(900);
-/// Anchors that a node keeps (nat/README.md section 5).
+/// Anchors with which a node keeps sessions.
 pub const ANCHORS_KEPT: usize = 3;
-/// Peers with which a node keeps sessions whatever happens, while there are no more: a small network is ready at once for every
-/// packet, and shows all its machines in `status`. To 20 idle ones a node sends 110 bytes a second.
-pub const COMPANY_ALL_MAX: usize = 20;
-/// Anchors that an anchor keeps: circuits lead over them from everybody to everybody.
-pub const ANCHOR_COMPANY_MAX: usize = 16;
-/// How often it is looked at who is still needed.
-pub const COMPANY_INTERVAL: Duration = Duration::from_secs(5);
-/// A peer is wanted for so long after the last packet, ping or handshake: programs come back, and a session is 2 kB of handshakes.
+/// Up to this many peers, a node keeps sessions with all of them: a small network is ready for every packet and shows
+/// all machines in `status`. 20 idle peers cost 110 bytes per second.
+pub const FULL_MESH_MAX: usize = 20;
+/// Anchors with which an anchor keeps sessions, so that circuits through anchors connect all nodes.
+pub const ANCHOR_CONNECTIONS_MAX: usize = 16;
+/// Interval at which a node reviews which peers it still needs.
+pub const CONNECTIONS_INTERVAL: Duration = Duration::from_secs(5);
+/// A session is kept for this long after the last packet or ping: programs often continue, and a new session costs 2 kB
+/// of handshakes.
 pub const USED_LIFE: Duration = Duration::from_secs(180);
-/// And for so long after a handshake by which nothing has come yet: a node that looks for neighbours asks and goes.
+/// A session without traffic is kept for this long after its handshake: a node that looks for neighbours only connects briefly.
 pub const GREETED_LIFE: Duration = Duration::from_secs(30);
-/// Who wants no session says so this often, while the other does not agree.
+/// A node that no longer needs a session proposes to close it at this interval until the peer agrees.
 pub const REST_INTERVAL: Duration = Duration::from_secs(60);
-/// Initiations to somebody who may become a neighbour; then the next one is tried. A circuit through hops is found by then.
+/// Unanswered initiations to a potential neighbour before the next one is tried. A circuit has been found by then.
 pub const NEIGHBOUR_TRIES: u32 = 3;
-/// Members that are remembered when neighbours are wanting: some of them will be up.
+/// Known members that are suggested when neighbours are missing. Some of them are likely to be online.
 pub const RECALLED_MAX: usize = 8;
-/// Peers that are asked for sessions because they are linked to one that no way leads to.
+/// Idle peers that we connect to because they have a link to a peer that we cannot reach.
 pub const APPROACHED_MAX: usize = 2;
-/// Fresh sockets have this long to learn where they are seen.
+/// Newly opened sockets have this long to learn their reflexive addresses.
 pub const SAMPLE_TIME: Duration = Duration::from_millis(800);
-/// Fresh sockets at the same time: they find the bounds of a block of ports.
+/// Sockets opened at the same time for this: enough to find the limits of a NAT's port block.
 pub const SAMPLES_MAX: u16 = 48;
-/// From a call's answer to the first probe: openers go out before.
+/// Time from the reply to a punch request to the first probe. Openers are sent before it.
 pub const CALL_LEAD: Duration = Duration::from_millis(200);
-/// Sockets of an attempt stay open for so long after it: the peer may use another of them than the one that won, and hears of that
-/// within [`nat::CHALLENGE_TIME`].
+/// Sockets of a punch stay open for this long after it ends. The peer may have selected a different one, and learns
+/// which to use within [`nat::CHALLENGE_TIME`].
 pub const PUNCH_CLOSE_DELAY: Duration = Duration::from_secs(2);
-/// A call is answered in this time or not at all: over four hops, and with fresh sockets asking first.
+/// A punch request fails if there is no reply within this time: enough for four hops and for the peer to sample its NAT first.
 pub const CALL_TIME: Duration = Duration::from_secs(3);
-/// After a call without an answer.
+/// Pause after a punch request without a reply.
 pub const CALL_PAUSE: Duration = Duration::from_secs(5);
-/// A hard attempt costs both sides hundreds of datagrams: only for a peer whose packets went over hops for this long.
+/// A hard punch costs both sides hundreds of datagrams. It is tried only if traffic with the peer has been relayed for
+/// this long.
 pub const RELAYED_BEFORE_HARD: Duration = Duration::from_secs(10);
-/// Nobody answers by UDP for this long: TCP is tried (nat/README.md section 5).
+/// After this long without a response over UDP, a node tries TCP.
 pub const STREAM_AFTER: Duration = Duration::from_secs(3);
-/// A joiner dials by TCP sooner: somebody looks on, the few addresses of its invite are asked every second, and what it costs is
-/// a connection that may not be needed.
+/// A joiner tries TCP sooner: a user is waiting, it contacts the few addresses of its invite every second, and the only
+/// cost is a connection that may not be needed.
 pub const JOINER_STREAM_AFTER: Duration = Duration::from_millis(1500);
-/// Initiations to a peer behind a NAT that go by hops alone, while there are hops; then its addresses are tried as well.
+/// The first initiations to a peer behind a NAT are only sent through hops, if there are any. After this many, its
+/// addresses are tried too.
 pub const KNOCK_AFTER: u32 = 2;
-/// Streams that are begun at the same time.
+/// TCP connections that a node opens at the same time.
 pub const STREAM_DIALS_MAX: usize = 6;
-/// And again after this long, to other addresses.
+/// After this long, a node dials the next addresses.
 pub const STREAM_RETRY: Duration = Duration::from_secs(10);
-/// A stream that others began has brought a peer's session or a joiner's message by then, or is closed: there are few
-/// places for streams. Three lost packets of a handshake.
+/// An accepted TCP connection is closed if it has carried neither a session nor a joiner's message by then, because a
+/// node accepts only a few. Allows for three lost packets in a handshake.
 pub const STREAM_PROOF_TIME: Duration = Duration::from_secs(15);
-/// And it is looked at again this often.
+/// Afterwards, accepted connections are checked at this interval.
 pub const STREAM_LOOK_INTERVAL: Duration = Duration::from_secs(60);
-/// TCP port that nearly every network lets through.
+/// The TCP port that nearly every network allows.
 pub const STREAM_PORT: u16 = 443;
-/// Peers that are reached over TCP are tried by UDP this often.
+/// Interval at which UDP is tried for peers that are connected over TCP.
 pub const UDP_RETRY: Duration = Duration::from_secs(60);
-/// Overlay pings under way at the same time.
+/// Simultaneous overlay pings.
 pub const PINGS_MAX: usize = 64;
 
-/// Labels that a node knows: ends of its own circuits, and two for each circuit through it.
+/// Labels that a node stores: one for each end of its own circuits and two for each circuit that it relays.
 pub const LABELS_MAX: usize = 4096;
-/// Circuits to one peer: the one in use, the one kept, the one being made.
+/// Circuits to one peer: the one in use, the spare, and the one being opened.
 pub const CIRCUITS_PER_PEER_MAX: usize = 3;
-/// Circuits that one neighbour may have through us.
+/// Circuits that we relay for one neighbour.
 pub const TRANSITS_PER_NEIGHBOUR_MAX: usize = 512;
-/// A circuit that is not there after this long will not be: four hops of 250 ms and back.
+/// Longest time for opening a circuit: a round trip over four hops of 250 ms.
 pub const CIRCUIT_OPEN_TIME: Duration = Duration::from_secs(2);
-/// And where the round trips are short, after this.
+/// Shortest timeout for opening a circuit, if the round-trip times are low.
 pub const CIRCUIT_OPEN_TIME_MIN: Duration = Duration::from_millis(400);
-/// A circuit to the same peer is asked for at most this often. The first answer may go to where we were a moment ago, while the hop makes
-/// sure of our new address; with the second packets are to flow again within a second.
+/// Minimum time between two requests for a circuit to the same peer. After roaming, the first reply may still go to our
+/// previous address while the hop validates the new one. With the second, packets must flow again within a second.
 pub const CIRCUIT_RETRY: Duration = Duration::from_millis(500);
-/// A circuit by which no session came after this long is dead: longer than two handshakes over four hops, one of them lost.
+/// A peer that can be dialled directly has this long to respond before a circuit is requested: longer than a handshake
+/// around the world. Otherwise every new session would involve a third node.
+pub const DIALLED_FIRST: Duration = Duration::from_millis(400);
+/// A circuit over which no session was established within this time is closed: longer than two handshakes over four
+/// hops, one of them lost.
 pub const CIRCUIT_TRIAL: Duration = Duration::from_secs(4);
-/// To a peer that no hop reaches, a circuit is asked for at least this often.
+/// Longest interval between requests for a circuit to a peer that no hop reaches.
 pub const CIRCUIT_RETRY_MAX: Duration = Duration::from_secs(20);
-/// First hops that are told apart when a peer is not reached by one of them.
+/// First hops that are remembered as unable to reach a peer.
 pub const TRIED_HOPS_MAX: usize = 8;
-/// A circuit that carries nothing for this long is closed: longer than the rarest probe of a path in use.
+/// A relayed circuit without traffic is closed after this long: longer than the longest probe interval of a path in use.
 pub const TRANSIT_IDLE_TIME: Duration = Duration::from_secs(120);
-/// Budgets of those that have datagrams carried, or use an exit, are filled this often.
+/// Interval at which the budgets for relayed traffic and exit traffic are refilled.
 pub const BUDGET_INTERVAL: Duration = Duration::from_millis(50);
-/// After this many intervals in which nobody sent, budgets rest.
+/// After this many intervals without traffic, refilling stops.
 pub const BUDGET_REST_INTERVALS: u32 = 20;
-/// Who uses an exit after a pause may take this part of an interval's bytes before its share is made: enough for a question and the
-/// first packets of an answer, and little of the rate even when many do so every second.
+/// After a pause, a member may use one part in this many of an interval's bytes before its exit budget is refilled.
+/// That is enough for a request and the first packets of a reply, and little of the total rate even if many members do
+/// so every second.
 pub const EXIT_REST_PART: i64 = 4;
-/// Links are told of this long after they changed, so that a burst is one record.
+/// Links are advertised this long after a change, so that a burst causes one record.
 pub const LINK_STATE_DELAY: Duration = Duration::from_millis(100);
-/// Between two times that links are told of. While they go on changing it doubles: what one node says goes to all, some
-/// times over, and in a network that comes together all have something to say.
+/// Minimum time between two link-state records. It doubles while links keep changing: every record is flooded to all
+/// nodes, and while a network starts, all of them have changes.
 pub const LINK_STATE_PAUSE: Duration = Duration::from_millis(400);
-/// Up to this: others still hear of a new way in time to use it when theirs is lost.
+/// Upper limit of that pause: other nodes must learn of a new route in time to replace a lost one.
 pub const LINK_STATE_PAUSE_MAX: Duration = Duration::from_millis(3200);
-/// After this long without a change the next one is told of soon again.
+/// After this long without a record, the pause returns to its minimum.
 pub const LINK_STATE_REST: Duration = Duration::from_secs(8);
-/// Links that are told of, of more (a record has room for [`wire::record::LINKS_MAX`]): enough that some of them last. Those to anchors come first, then those told of already, so
-/// that what is told seldom changes in a network where everybody has hundreds.
+/// Unimportant changes are advertised at most this often, because each record is flooded to all nodes. These are
+/// round-trip times, which vary constantly on Wi-Fi and on busy machines, and in a large network also links, while half
+/// of the advertised ones still exist.
+pub const LINK_DETAILS_PAUSE: Duration = Duration::from_secs(1800);
+/// Links that a node advertises, although a record has room for [`wire::record::LINKS_MAX`]: enough that some of them
+/// last. Links to anchors come first, then links that are already advertised, so that the record rarely changes in a
+/// network where every node has hundreds of links.
 pub const LINKS_TOLD_MAX: usize = 16;
-/// Nodes in a picture of who reaches whom: nobody sees more at once, and the answer stays within a megabyte.
+/// Nodes in the view of the mesh: more cannot be displayed usefully, and the reply stays below a megabyte.
 pub const MESH_SHOWN_MAX: usize = 256;
-/// Round trips are looked at this often.
+/// Interval at which round-trip times are checked for changes.
 pub const LINK_STATE_INTERVAL: Duration = Duration::from_secs(30);
-/// And so often while nobody is there; a link that comes is told of at once.
+/// The same without connected peers. A new link is still advertised after [`LINK_STATE_DELAY`].
 pub const LINK_STATE_INTERVAL_ALONE: Duration = Duration::from_secs(3600);
-/// Routes that were found hold this long, unless something changes for ourselves: in a large network others' links change
-/// all the time.
+/// Computed routes are reused for this long unless our own links change: in a large network, others' links change all the time.
 pub const ROUTES_LIFE: Duration = Duration::from_millis(200);
 
-/// Beacons while a member is missing that may be on the LAN: a datagram of 356 bytes each.
+/// Interval of LAN beacons while a peer is missing. Each is a datagram of 356 bytes.
 pub const BEACON_INTERVAL: Duration = Duration::from_secs(30);
-/// Beacons while nobody is: for those that only others miss.
+/// Interval of LAN beacons while no peer is missing: another node may still be looking for us.
 pub const BEACON_INTERVAL_CONTENT: Duration = Duration::from_secs(300);
-/// Hints a second that are looked at: a signature to verify and one to make take 0.1 ms, 1 % of a core.
-pub const HINTS_MAX: u32 = 100;
-/// Hints a second from one /32 or /64.
-pub const HINTS_PER_PREFIX: u32 = 10;
-/// Peers of which only a hint tells: any member can make up nodes.
-pub const HINTED_STRANGERS_MAX: usize = 16;
-/// Such a peer must have proved itself in a handshake by then.
-pub const HINTED_STRANGER_LIFE: Duration = Duration::from_secs(60);
-/// After a hint its node is asked this often...
-pub const HINT_URGENT_RETRY: Duration = Duration::from_secs(2);
-/// ...for this long: a NAT that saw nobody answer forgets after 30 s.
-pub const HINT_URGENT_TIME: Duration = Duration::from_secs(30);
-/// A hint that says nothing new has that effect this often.
-pub const HINT_URGENT_PAUSE: Duration = Duration::from_secs(60);
-/// What was made by a clock that is so much ahead does not make later hints old ones.
+/// Address records that are processed per second. Each costs one signature to verify and one to create, 0.1 ms
+/// together. This limit equals one per cent of a core.
+pub const ADDRESS_RECORDS_MAX: u32 = 100;
+/// Address records per second from one IPv4 address or IPv6 /64.
+pub const ADDRESS_RECORDS_PER_PREFIX: u32 = 10;
+/// Peers that are known only from an address record: any member can invent nodes.
+pub const ADDRESS_ONLY_PEERS_MAX: usize = 16;
+/// Such a peer is deleted unless a handshake has proved its membership by then.
+pub const ADDRESS_ONLY_PEER_LIFE: Duration = Duration::from_secs(60);
+/// After an address record arrives, initiations to its node are sent at this interval...
+pub const ADDRESS_RECORD_URGENT_RETRY: Duration = Duration::from_secs(2);
+/// ...for this long: a NAT forgets an unanswered mapping after 30 s.
+pub const ADDRESS_RECORD_URGENT_TIME: Duration = Duration::from_secs(30);
+/// An address record without new addresses triggers these initiations at most this often.
+pub const ADDRESS_RECORD_URGENT_PAUSE: Duration = Duration::from_secs(60);
+/// If the latest address record of a node is dated further in the future than this, in seconds, it does not block older
+/// ones: the node's clock was wrong.
 pub const CLOCK_SKEW_S: u64 = 3600;
-/// Pauses between tries to find somebody, the last one for ever.
+/// Pauses between attempts to find a node. The last one repeats.
 pub const SEEK_PAUSES: [Duration; 5] = [
     Duration::from_secs(5),
     Duration::from_secs(10),
@@ -372,60 +464,62 @@ pub const SEEK_PAUSES: [Duration; 5] = [
     Duration::from_secs(60),
     Duration::from_secs(300),
 ];
-/// Addresses of seeds that are asked who they are.
+/// Seed addresses that a node stores and queries.
 pub const SEED_ADDRESSES_MAX: usize = 64;
-/// Addresses without a key that may be asked at the same time.
+/// Addresses without a known key that are queried at the same time.
 pub const ASKED_MAX: usize = 64;
-/// An address is asked who it is at most this often.
+/// Minimum time between two queries to the same address.
 pub const ASK_AGAIN: Duration = Duration::from_secs(4);
-/// Asks are the same datagram for this long, and are answered as long.
+/// Queries reuse the same datagram for this long, and replies to it are accepted as long.
 pub const ASK_ROUND_TIME: Duration = Duration::from_secs(30);
-/// Our hint is left in the DHT at most this often: its nodes count what an address stores.
+/// Minimum time between two publications of our address record in the DHT: its nodes limit how much an address stores.
 pub const DHT_PUT_PAUSE: Duration = Duration::from_secs(60);
-/// And at least this often: DHT nodes forget after two hours, and come and go.
+/// Interval at which an unchanged address record is published again: DHT nodes delete it after two hours, and come and go.
 pub const DHT_PUT_AGAIN: Duration = Duration::from_secs(1800);
-/// What an anchor leaves there for members that were away, under one earlier secret after the other, comes this long after the
-/// last: each of 16 is there anew before DHT nodes forget it.
+/// An anchor also publishes its address record under the previous secrets, one after the other, at this interval, for
+/// members that were offline. All 16 are renewed before DHT nodes delete them.
 pub const DHT_EARLIER_PUT_PAUSE: Duration = Duration::from_secs(400);
-/// Slots that are looked up at the same time.
+/// Simultaneous DHT lookups.
 pub const DHT_LOOKUPS_MAX: usize = 4;
-/// A look-up whose end was not told is over after this.
+/// A DHT lookup without a reported end is treated as finished after this long.
 pub const DHT_LOOKUP_TIME: Duration = Duration::from_secs(30);
-/// DHT nodes that are asked where they see us: a majority of three.
+/// DHT nodes that are asked for our reflexive address: enough for a majority of two out of three.
 pub const DHT_PINGED_MAX: usize = 3;
-/// They are asked this often: it also keeps a NAT's mapping, which lasts 30 s with the worst.
+/// Interval of these queries. They also keep a NAT's mapping open, which lasts only 30 s on the worst devices.
 pub const DHT_PING_INTERVAL: Duration = Duration::from_secs(25);
-/// Invites whose mailboxes an admin looks into: the latest are what people use, and a look is some 50 datagrams.
-pub const MAILBOXES_MAX: usize = 4;
-/// An invite is young for this long, or an admin that was started: somebody may stand before the machine that is to join.
-pub const MAILBOX_YOUNG_TIME: Duration = Duration::from_secs(600);
-/// Meanwhile its mailbox is looked into this often, and while a joiner is there: as long as a look takes.
-pub const MAILBOX_LOOK_YOUNG: Duration = Duration::from_secs(5);
-/// And later: a joiner waits for [`MAILBOX_PATIENCE`], in which this fits.
-pub const MAILBOX_LOOK_OLD: Duration = Duration::from_secs(60);
-/// What is left for a joiner is left anew at most this often: DHT nodes count what an address stores.
-pub const MAILBOX_PUT_PAUSE: Duration = Duration::from_secs(5);
-/// Addresses of a joiner that openers go to: what it has behind two NATs, in both families.
+/// Invites for which an admin looks for rendezvous records: the most recent ones are in use, and each lookup takes some
+/// 50 datagrams.
+pub const RENDEZVOUS_POINTS_MAX: usize = 4;
+/// Rendezvous records are looked up more often for this long after an invite was created or its admin started: the user
+/// may be setting up the new machine.
+pub const RENDEZVOUS_YOUNG_TIME: Duration = Duration::from_secs(600);
+/// The interval during that time and while a joiner is present: as long as a lookup takes.
+pub const RENDEZVOUS_LOOK_YOUNG: Duration = Duration::from_secs(5);
+/// The interval afterwards. It fits into [`RENDEZVOUS_PATIENCE`], which is how long a joiner waits.
+pub const RENDEZVOUS_LOOK_OLD: Duration = Duration::from_secs(60);
+/// Minimum time between two rendezvous records: DHT nodes limit how much an address stores.
+pub const RENDEZVOUS_PUT_PAUSE: Duration = Duration::from_secs(5);
+/// Addresses of a joiner to which openers are sent: enough for two NATs and both address families.
 pub const OPENER_ADDRESSES_MAX: usize = 4;
-/// Between openers: NATs keep what was not answered for 20 s and more, and one may get lost.
+/// Interval between openers: NATs keep an unanswered mapping for 20 s or more, and an opener may be lost.
 pub const OPENER_INTERVAL: Duration = Duration::from_secs(2);
-/// Openers go on for this long after a joiner's latest word, which it repeats in [`JOINER_PUT_AGAIN`]; then our answer
-/// has been read, or will not be.
+/// Openers continue for this long after a joiner's latest record, which it renews every [`JOINER_PUT_AGAIN`]. By then,
+/// the joiner has read our reply or never will.
 pub const OPENERS_TIME: Duration = Duration::from_secs(30);
-/// How many routers pass on the first openers, in turn: enough for our own NATs and too few for the joiner's, which may
-/// take a stranger's packet ill. Later ones go all the way, since those did not do.
+/// TTLs of the first openers, in order: high enough to pass our own NATs, and too low to reach the joiner's, which may
+/// block a sender after an unexpected packet. If these do not help, later openers have a normal TTL.
 pub const OPENER_TTLS: [u8; 6] = [2, 4, 2, 4, 2, 4];
-/// Openers for all joiners with one invite: ten joiners that wait in vain. Who shows an invite has no more sent for it.
+/// Openers for all joiners with one invite: enough for ten joiners that wait in vain. A holder of the invite cannot cause more.
 pub const OPENERS_PER_INVITE_MAX: u32 = 4000;
-/// A joiner begins with the DHT after this long without an answer: three tries at each address.
+/// A joiner starts to use the DHT after this long without a reply: three attempts at each address.
 pub const JOINER_DHT_AFTER: Duration = Duration::from_secs(2);
-/// A joiner looks for the issuer's answer this often: both NATs are open only for some seconds.
+/// Interval at which a joiner looks for the issuer's reply in the DHT: both NATs stay open for only a few seconds.
 pub const JOINER_LOOK_INTERVAL: Duration = Duration::from_secs(2);
-/// What a joiner leaves for the issuer is left anew this often, so that openers go on.
+/// Interval at which a joiner renews its rendezvous record, so that the issuer keeps sending openers.
 pub const JOINER_PUT_AGAIN: Duration = Duration::from_secs(20);
-/// Of what a joiner has left, that which it takes answers to.
+/// A joiner accepts replies to this many of its latest rendezvous records.
 pub const JOINER_WORDS_KEPT: usize = 3;
-/// A joiner that has left word for the issuer gives up after this long.
-pub const MAILBOX_PATIENCE: Duration = Duration::from_secs(120);
-/// Longest path of a health check, in bytes: longer than any that people choose, and a request stays one small segment.
+/// A joiner that has published a rendezvous record gives up after this long.
+pub const RENDEZVOUS_PATIENCE: Duration = Duration::from_secs(120);
+/// Longest path of a health check, in bytes: longer than any in practice, and the request still fits into one small segment.
 pub const HEALTH_PATH_LENGTH_MAX: usize = 255;

@@ -1,7 +1,7 @@
-//! The two Noise handshakes, by snow: IKpsk2 for sessions, XXpsk3 for enrolments.
+//! The two Noise handshakes, implemented with snow: IKpsk2 for sessions and XXpsk3 for enrolments.
 //!
-//! Nothing of Hopmesh's own is decided here; payloads are bytes. A message that does not verify
-//! changes no state: snow restores its own, and callers keep theirs until `Ok`.
+//! This module makes no decisions, and payloads are plain bytes. A message that does not verify changes no state: snow
+//! restores its own, and callers keep theirs until they receive `Ok`.
 
 use crate::random::Random;
 use snow::{Builder, HandshakeState};
@@ -9,10 +9,10 @@ use wire::{InviteId, NetworkId, NoisePublicKey, enrolment, handshake};
 use x25519_dalek::StaticSecret;
 use zeroize::Zeroizing;
 
-/// Longest Noise message that we read or write.
+/// Maximum length of a Noise message, in bytes.
 const MESSAGE_LENGTH_MAX: usize = wire::datagram::SLOW_LENGTH_MAX;
 
-/// A Noise message did not verify, or came out of turn.
+/// A Noise message did not verify, or arrived in the wrong order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a Noise message does not verify")]
 pub(crate) struct NoiseError;
@@ -23,16 +23,16 @@ impl From<snow::Error> for NoiseError {
     }
 }
 
-/// Raw keys of a finished handshake: initiator to responder, responder to initiator.
+/// Raw keys of a finished handshake, one for each direction.
 pub(crate) struct RawKeys {
     pub(crate) outbound_of_initiator: Zeroizing<[u8; 32]>,
     pub(crate) outbound_of_responder: Zeroizing<[u8; 32]>,
 }
 
-/// A handshake under way.
+/// A handshake in progress.
 pub(crate) struct Handshake(Box<HandshakeState>);
 
-/// What a handshake of sessions needs from the node's side.
+/// Parameters of a session handshake.
 pub(crate) struct SessionNoise<'a> {
     pub(crate) secret: &'a StaticSecret,
     pub(crate) network: &'a NetworkId,
@@ -54,11 +54,11 @@ impl SessionNoise<'_> {
         finish: impl FnOnce(Builder<'_>) -> Result<HandshakeState, snow::Error>,
     ) -> Handshake {
         let prologue = handshake::prologue(self.network);
-        build(handshake::NOISE, self.secret, &prologue, (2, self.psk), random, finish)
+        build(handshake::NOISE, self.secret, &prologue, 2, self.psk, random, finish)
     }
 }
 
-/// What a handshake of enrolments needs; the psk is the invite's.
+/// Parameters of an enrolment handshake. The pre-shared key is derived from the invite.
 pub(crate) struct EnrolmentNoise<'a> {
     pub(crate) secret: &'a StaticSecret,
     pub(crate) network: &'a NetworkId,
@@ -81,7 +81,7 @@ impl EnrolmentNoise<'_> {
         finish: impl FnOnce(Builder<'_>) -> Result<HandshakeState, snow::Error>,
     ) -> Handshake {
         let prologue = enrolment::prologue(self.network, self.invite);
-        build(enrolment::NOISE, self.secret, &prologue, (3, self.psk), random, finish)
+        build(enrolment::NOISE, self.secret, &prologue, 3, self.psk, random, finish)
     }
 }
 
@@ -89,7 +89,8 @@ fn build(
     pattern: &str,
     secret: &StaticSecret,
     prologue: &[u8],
-    psk: (u8, &[u8; 32]),
+    psk_location: u8,
+    psk: &[u8; 32],
     random: &mut Random,
     finish: impl FnOnce(Builder<'_>) -> Result<HandshakeState, snow::Error>,
 ) -> Handshake {
@@ -98,7 +99,7 @@ fn build(
     let state = Builder::with_resolver(params, random.resolver())
         .prologue(prologue)
         .and_then(|b| b.local_private_key(&*secret))
-        .and_then(|b| b.psk(psk.0, psk.1))
+        .and_then(|b| b.psk(psk_location, psk))
         .and_then(finish)
         .expect("all keys have 32 bytes and none is given twice");
     Handshake(Box::new(state))
@@ -112,6 +113,17 @@ impl Handshake {
         Ok(message)
     }
 
+    /// Replaces the pre-shared key of a session handshake, which is used only for the second message.
+    pub(crate) fn set_psk(&mut self, psk: &[u8; 32]) {
+        self.0.set_psk(2, psk).expect("a key has 32 bytes, and 2 is a place for one");
+    }
+
+    /// Decrypts the second message with this pre-shared key. If that fails, another key may be tried.
+    pub(crate) fn read_under(&mut self, psk: &[u8; 32], message: &[u8]) -> Result<Vec<u8>, NoiseError> {
+        self.set_psk(psk);
+        self.read(message)
+    }
+
     pub(crate) fn read(&mut self, message: &[u8]) -> Result<Vec<u8>, NoiseError> {
         let mut payload = vec![0; MESSAGE_LENGTH_MAX];
         let length = self.0.read_message(message, &mut payload)?;
@@ -119,17 +131,12 @@ impl Handshake {
         Ok(payload)
     }
 
-    /// The other side's Noise key, once a message has brought it.
+    /// The other side's Noise key, after the message that contains it.
     pub(crate) fn remote(&self) -> Option<NoisePublicKey> {
         NoisePublicKey::try_from(self.0.get_remote_static()?).ok()
     }
 
-    /// Hash over all messages so far; both sides have the same.
-    pub(crate) fn hash(&self) -> Vec<u8> {
-        self.0.get_handshake_hash().to_vec()
-    }
-
-    /// The keys, after the last message.
+    /// The transport keys, after the last message.
     pub(crate) fn finish(mut self) -> Result<RawKeys, NoiseError> {
         if !self.0.is_handshake_finished() {
             return Err(NoiseError);

@@ -1,44 +1,59 @@
-//! One peer: its keys in use, the handshake under way, its paths, and the packets that wait for it.
+//! One peer: its sessions, handshakes, paths and staged packets.
 
 use crate::limits::{
-    HANDSHAKE_LIFE, HANDSHAKE_RETRY, HANDSHAKE_RETRY_MAX, IDLE_REKEY_AFTER, OFFLINE_AFTER, REJECT_AFTER,
-    REKEY_AFTER, RESPONDER_REKEY_DELAY, STAGED_LIFE, STAGED_PACKETS_MAX, USED_LIFE,
+    EXCHANGE_TIME, HANDSHAKE_LIFE, HANDSHAKE_RETRY, HANDSHAKE_RETRY_MAX, IDLE_REKEY_AFTER, OFFLINE_AFTER,
+    OTHER_SESSIONS_MAX, REJECT_AFTER, REKEY_AFTER, RESPONDER_REKEY_DELAY, STAGED_LIFE, STAGED_PACKETS_MAX,
+    USED_LIFE,
 };
-use crate::node::{ClockReading, Need, Punching};
-use crate::noise::Handshake;
+use crate::node::{ClockReading, KeepReason, Punching};
+use crate::noise::{Handshake, NoiseError};
 use crate::peers::Plan;
+use crate::runs::Runs;
+use crate::secrecy::Secrecy;
 use crate::session::{Role, Session};
 use crate::tables::PeerShared;
 use nat::{PathMtu, Paths, Traffic};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use wire::control::Share;
 use wire::datagram::write_initiation;
 use wire::gate::{Cookie, GateKeys, MAC_LENGTH};
 use wire::handshake::Refusal;
-use wire::{NodeId, NoisePublicKey, Revision, Revisions};
+use wire::{NetworkSecret, NodeId, NoisePublicKey, Revision, Revisions};
+use zeroize::Zeroizing;
 
-/// A session and when its keys were made.
+/// What a handshake negotiated besides the keys.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Terms {
+    /// The protocol revision that both ends use.
+    pub(crate) revision: Revision,
+    /// Whether the keys also depend on an ML-KEM secret.
+    pub(crate) is_post_quantum: bool,
+    /// Whether we are the side that starts ML-KEM exchanges.
+    pub(crate) leads: bool,
+}
+
+/// A session and the creation time of its keys.
 #[derive(Debug, Clone)]
 pub(crate) struct Held {
     pub(crate) session: Arc<Session>,
     pub(crate) born: Instant,
-    /// What the peer's packets came to then.
+    /// The peer's traffic counters at that time.
     traffic: Traffic,
-    /// Since when it has carried packets, as far as we looked.
+    /// When we first noticed that it had carried packets.
     used: Option<Instant>,
-    /// The revision of the protocol that both ends speak in it.
-    revision: Revision,
+    /// Whether we created it as the responder and the peer has not used it yet.
+    is_awaited: bool,
+    terms: Terms,
 }
 
 impl Held {
-    /// A session whose keys were made just now.
-    pub(crate) fn new(session: Arc<Session>, revision: Revision, traffic: Traffic, now: Instant) -> Self {
-        Self { session, born: now, traffic, used: None, revision }
+    /// Wraps a session whose keys were just created.
+    pub(crate) fn new(session: Arc<Session>, terms: Terms, traffic: Traffic, now: Instant) -> Self {
+        Self { session, born: now, traffic, used: None, is_awaited: false, terms }
     }
 
-    /// When it is to be replaced by its initiator.
+    /// When its initiator must replace it.
     fn rekey(&self, rekey_after: Duration) -> Instant {
         match self.used {
             Some(used) => used.max(self.born + rekey_after),
@@ -46,7 +61,7 @@ impl Held {
         }
     }
 
-    /// When it neither seals nor opens any more.
+    /// When it stops encrypting and decrypting.
     fn end(&self) -> Instant {
         match self.used {
             Some(used) => (self.born + REJECT_AFTER).max(used + REJECT_AFTER - REKEY_AFTER),
@@ -55,15 +70,15 @@ impl Held {
     }
 }
 
-/// The three key pairs of a peer.
+/// All sessions with one peer.
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
-    /// Still opens what was sent before the rekey.
-    previous: Option<Held>,
-    /// Seals and opens.
+    /// The session that encrypts. It also decrypts.
     current: Option<Held>,
-    /// Made as responder; opens, and seals once the peer has used it.
-    next: Option<Held>,
+    /// Sessions that only decrypt, in the order in which they were added. The peer may still encrypt with any of them:
+    /// if both nodes initiate at once, there are two sessions, and an ML-KEM exchange can add a third before each node
+    /// knows which one the other uses.
+    others: Vec<Held>,
 }
 
 impl Sessions {
@@ -71,131 +86,210 @@ impl Sessions {
         self.current.as_ref()
     }
 
-    /// Takes a session that seals at once; gives back those that are in use no more.
-    pub(crate) fn install_current(&mut self, held: Held) -> Vec<Held> {
-        let oldest = self.previous.take();
-        self.previous = self.current.replace(held);
-        oldest.into_iter().collect()
+    /// Adds a session that encrypts from now on. Returns the session that must be removed for it, if any.
+    pub(crate) fn install_current(&mut self, held: Held) -> Option<Held> {
+        let before = self.current.replace(held)?;
+        self.keep(before)
     }
 
-    /// Takes a session that waits for the peer's first datagram; gives back those that are in use no more.
-    pub(crate) fn install_next(&mut self, held: Held) -> Vec<Held> {
-        self.next.replace(held).into_iter().collect()
+    /// Adds a session that waits for the peer's first datagram. Returns the session that must be removed for it, if any.
+    pub(crate) fn install_next(&mut self, held: Held) -> Option<Held> {
+        self.keep(Held { is_awaited: true, ..held })
     }
 
-    /// The peer has used the session with this index: when it is the next one, it becomes current. `None` when not.
+    fn keep(&mut self, held: Held) -> Option<Held> {
+        let oldest = (self.others.len() == OTHER_SESSIONS_MAX).then(|| self.others.remove(0));
+        self.others.push(held);
+        oldest
+    }
+
+    /// Notes that the peer has used the session with this index. Returns whether the session was waiting for that; if
+    /// so, it encrypts from now on.
     ///
-    /// When both have begun at once there are two new sessions, and both nodes must seal by the same one: else
-    /// both rekey at the same instant, and lose what flies. It is the one that `we_go_first` speaks of.
-    pub(crate) fn confirm(&mut self, index: u32, we_go_first: bool) -> Option<Vec<Held>> {
-        let next = self.next.take_if(|next| next.session.local_index == index)?;
+    /// If both nodes initiated at once, there are two new sessions. Both nodes must encrypt with the same one, or they
+    /// would also rekey at the same instant. `we_go_first` selects the one that we initiated.
+    pub(crate) fn confirm(&mut self, index: u32, we_go_first: bool) -> bool {
+        let is_next = |held: &Held| held.is_awaited && held.session.local_index == index;
+        let Some(place) = self.others.iter().position(is_next) else { return false };
+        // The peer created the earlier sessions before this one, and does not return to them.
+        self.others[..=place].iter_mut().for_each(|held| held.is_awaited = false);
+        let next = &mut self.others[place];
         let crossed = |ours: &Held| ours.session.role == Role::Initiator && ours.born >= next.born;
         if we_go_first && self.current.as_ref().is_some_and(crossed) {
-            return Some(self.previous.replace(next).into_iter().collect());
+            return true;
         }
-        Some(self.install_current(next))
+        match &mut self.current {
+            Some(current) => std::mem::swap(current, next),
+            None => self.current = Some(self.others.remove(place)),
+        }
+        true
     }
 
-    /// Takes out every session.
+    /// Removes and returns all sessions.
     pub(crate) fn take_all(&mut self) -> Vec<Held> {
         self.take(|_| true)
     }
 
-    /// Takes out those that are too old to be used.
+    /// Removes and returns expired sessions.
     pub(crate) fn take_ended(&mut self, now: Instant) -> Vec<Held> {
         self.take(|held| now >= held.end())
     }
 
     fn take(&mut self, gone: impl Fn(&Held) -> bool) -> Vec<Held> {
-        [&mut self.previous, &mut self.current, &mut self.next]
-            .into_iter()
-            .filter_map(|slot| slot.take_if(|held| gone(held)))
-            .collect()
+        let current = self.current.take_if(|held| gone(held));
+        self.others.extract_if(.., |held| gone(held)).chain(current).collect()
     }
 
-    /// What the peer's packets come to now: whether sessions have carried any.
+    /// Updates which sessions have carried packets, from the peer's current traffic counters.
     pub(crate) fn note_traffic(&mut self, traffic: Traffic, now: Instant) {
-        for held in [&mut self.previous, &mut self.current, &mut self.next].into_iter().flatten() {
+        for held in self.current.iter_mut().chain(&mut self.others) {
             if held.used.is_none() && held.traffic != traffic {
                 held.used = Some(now);
             }
         }
     }
 
-    /// When the oldest session ends.
+    /// When the first session expires.
     pub(crate) fn expiry(&self) -> Option<Instant> {
-        [&self.previous, &self.current, &self.next].into_iter().flatten().map(Held::end).min()
+        self.current.iter().chain(&self.others).map(Held::end).min()
     }
 
-    /// When the current session is to be replaced.
+    /// When to rekey the current session.
     pub(crate) fn rekey(&self, rekey_after: Duration) -> Option<Instant> {
         let held = self.current.as_ref()?;
+        let has_exchanges = held.terms.revision >= Revision::THIRD;
         let delay = match held.session.role {
-            Role::Initiator => Duration::ZERO,
-            Role::Responder => RESPONDER_REKEY_DELAY,
+            // Usually, the ML-KEM exchange has already led to a new session by then.
+            _ if held.terms.leads => EXCHANGE_TIME,
+            Role::Initiator if !has_exchanges => Duration::ZERO,
+            Role::Initiator | Role::Responder => RESPONDER_REKEY_DELAY,
         };
         Some(held.rekey(rekey_after) + delay)
     }
+
+    /// When we may start an ML-KEM exchange for the next session; `None` if the peer starts it.
+    pub(crate) fn exchange(&self, rekey_after: Duration) -> Option<Instant> {
+        let held = self.current.as_ref().filter(|held| held.terms.leads)?;
+        Some(if held.terms.is_post_quantum { held.rekey(rekey_after) } else { held.born })
+    }
 }
 
-/// An initiation on its way.
+/// An initiation that was sent.
 pub(crate) struct Attempt {
     pub(crate) handshake: Handshake,
-    /// Number of the epoch that it is under, and its keys of the peer's gate.
+    /// Its epoch, and the peer's MAC keys in that epoch.
     pub(crate) epoch: u32,
     pub(crate) gate: GateKeys,
+    pub(crate) psks: Psks,
     pub(crate) local_index: u32,
-    /// The Noise message, to be sent again with a cookie.
+    /// The Noise message, which is sent again if a cookie is required.
     pub(crate) noise: Vec<u8>,
     pub(crate) mac1: [u8; MAC_LENGTH],
     pub(crate) sent: Instant,
-    /// How many cookie replies to it were answered.
+    /// Number of cookie replies to which we have responded.
     pub(crate) cookies: u8,
 }
 
+/// The pre-shared keys with which a response may be encrypted.
+pub(crate) struct Psks {
+    /// Derived from the network secret only.
+    network: Zeroizing<[u8; 32]>,
+    /// Also derived from the ML-KEM secret with this id, which the initiation names.
+    hybrid: Option<(u32, Zeroizing<[u8; 32]>)>,
+}
+
+impl Psks {
+    /// The keys for an initiation under this network secret. The initiation names the latest ML-KEM secret, if there is one.
+    pub(crate) fn new(secret: &NetworkSecret, secrecy: &Secrecy) -> Self {
+        let hybrid = secrecy.latest().map(|(id, shared)| (id, secret.hybrid_psk(shared)));
+        Self { network: Zeroizing::new(secret.psk()), hybrid }
+    }
+
+    /// Id of the ML-KEM secret that the initiation names.
+    pub(crate) fn named(&self) -> Option<u32> {
+        self.hybrid.as_ref().map(|(id, _)| *id)
+    }
+}
+
 impl Attempt {
-    /// The datagram, once more.
+    /// Decrypts a response. Returns its payload, and whether it used the ML-KEM secret that we named.
+    pub(crate) fn read_response(&mut self, noise: &[u8]) -> Result<(Vec<u8>, bool), NoiseError> {
+        if let Some((_, psk)) = &self.psks.hybrid
+            && let Ok(payload) = self.handshake.read_under(psk, noise)
+        {
+            return Ok((payload, true));
+        }
+        Ok((self.handshake.read_under(&self.psks.network, noise)?, false))
+    }
+
+    /// Encodes the initiation again, with a cookie if there is one.
     pub(crate) fn initiation(&self, cookie: Option<&Cookie>) -> Vec<u8> {
         write_initiation(self.local_index, &self.noise, &self.gate, cookie)
     }
 }
 
-/// What we do about a session with a peer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Seeking {
-    /// Nothing: there is one, and it is young.
-    Content,
-    /// Nothing: nobody needs one.
-    Resting,
-    /// Asking; the next initiation goes out at `next`.
-    Asking {
-        /// Initiations without an answer.
+/// What we are doing to have a session with a peer.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum ConnectState {
+    /// Nothing: the session does not need a rekey yet.
+    Established,
+    /// Nothing: no session is needed.
+    #[default]
+    Idle,
+    /// Sending initiations.
+    Handshaking {
+        /// Number of unanswered initiations.
         attempts: u32,
-        /// First of them.
+        /// Time of the first one.
         since: Instant,
-        /// Next of them.
+        /// Time of the next one.
         next: Instant,
     },
 }
 
-/// A packet that waits.
+/// The connection to a peer.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Connection {
+    /// Whether there is a session and a path.
+    pub(crate) is_connected: bool,
+    /// The protocol revision of the current session, even if that has no path.
+    pub(crate) revision: Option<Revision>,
+    pub(crate) connect_state: ConnectState,
+}
+
+impl Connection {
+    pub(crate) fn state(&self, now: Instant) -> PeerState {
+        match self.connect_state {
+            _ if self.is_connected => PeerState::Connected,
+            ConnectState::Handshaking { attempts, since, .. }
+                if attempts > 1 && now.saturating_duration_since(since) >= OFFLINE_AFTER =>
+            {
+                PeerState::Offline
+            }
+            ConnectState::Idle => PeerState::Idle,
+            ConnectState::Handshaking { .. } | ConnectState::Established => PeerState::Connecting,
+        }
+    }
+}
+
+/// A staged packet.
 pub(crate) struct Staged {
     pub(crate) packet: Vec<u8>,
     pub(crate) until: Instant,
 }
 
-/// How a peer is called in `status`.
+/// State of a peer, as shown in `status`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PeerState {
     /// There is a session and a path.
     Connected,
-    /// Asked, not answered yet.
+    /// We have sent an initiation and wait for a response.
     Connecting,
-    /// Has not answered for a while; asked again from time to time.
+    /// The peer has not responded for a while. We keep trying at longer intervals.
     Offline,
-    /// Nobody needs a session; there will be one when there is a packet for it.
-    Resting,
-    /// No member any more.
+    /// No session is needed. The next packet to this peer starts a handshake.
+    Idle,
+    /// No longer a member.
     Revoked,
 }
 
@@ -205,38 +299,36 @@ pub(crate) struct Peer {
     pub(crate) position: usize,
     pub(crate) noise_key: NoisePublicKey,
     pub(crate) sessions: Sessions,
-    pub(crate) seeking: Seeking,
+    pub(crate) connect_state: ConnectState,
     pub(crate) attempts: VecDeque<Attempt>,
+    /// Highest timestamp in its initiations, and in our initiations to it.
     pub(crate) highest_timestamp: u64,
+    pub(crate) shown_timestamp: u64,
+    pub(crate) runs: Runs,
     pub(crate) cookie: Option<(Cookie, Instant)>,
     pub(crate) paths: Paths,
     pub(crate) path_mtu: PathMtu,
     pub(crate) punching: Punching,
-    /// Before this no circuit is asked for.
+    /// Earliest time of the next request for a circuit.
     pub(crate) next_circuit: Instant,
-    /// How often in a row there was none, and the first hops that it was tried by.
+    /// Number of consecutive failed requests for a circuit, and the first hops that were tried.
     pub(crate) circuit_failures: u32,
     pub(crate) tried_hops: Vec<NodeId>,
     pub(crate) staged: VecDeque<Staged>,
     pub(crate) shared: Arc<PeerShared>,
     pub(crate) last_handshake: Option<Instant>,
-    /// Why it wants no session with us, while that is so.
+    /// Why it currently rejects our initiations.
     pub(crate) refusal: Option<Refusal>,
-    /// What it speaks, as it last said.
+    /// The protocol revisions that it last advertised.
     pub(crate) revisions: Option<Revisions>,
-    /// What its clock showed when it last told.
+    /// Its wall clock, as last reported.
     pub(crate) clock: Option<ClockReading>,
-    /// The epoch of its latest handshake, and when we last gave it the network secret.
+    /// Epoch of its latest handshake; `None` after we have sent it the network secret.
     pub(crate) epoch: Option<u32>,
-    pub(crate) told_secret: Option<Instant>,
-    /// Digest of its records and what it holds, as it last said, and when we last sent it a summary.
-    pub(crate) told: Option<(u64, Share)>,
-    pub(crate) last_summary: Option<Instant>,
-    /// Records that it was told because it asked for names, in the second that began then.
-    answers: (Option<Instant>, u32),
-    /// The circuit to it that was asked for last.
+    /// The latest circuit that we requested to it.
     pub(crate) opening: Option<u64>,
-    pub(crate) need: Need,
+    pub(crate) secrecy: Secrecy,
+    pub(crate) keep_reason: KeepReason,
     pub(crate) plan: Plan,
 }
 
@@ -245,7 +337,8 @@ impl Peer {
         node: NodeId,
         position: usize,
         noise_key: NoisePublicKey,
-        (token_seed, mtu_max): (u64, u16),
+        token_seed: u64,
+        mtu_max: u16,
         now: Instant,
     ) -> Self {
         Self {
@@ -253,9 +346,11 @@ impl Peer {
             position,
             noise_key,
             sessions: Sessions::default(),
-            seeking: Seeking::Resting,
+            connect_state: ConnectState::Idle,
             attempts: VecDeque::new(),
             highest_timestamp: 0,
+            shown_timestamp: 0,
+            runs: Runs::default(),
             cookie: None,
             paths: Paths::new(token_seed),
             path_mtu: PathMtu::new(mtu_max, token_seed.rotate_left(32)),
@@ -270,12 +365,9 @@ impl Peer {
             revisions: None,
             clock: None,
             epoch: None,
-            told_secret: None,
-            told: None,
-            last_summary: None,
-            answers: (None, 0),
             opening: None,
-            need: Need::default(),
+            secrecy: Secrecy::default(),
+            keep_reason: KeepReason::default(),
             plan: Plan::default(),
         }
     }
@@ -284,71 +376,76 @@ impl Peer {
         self.sessions.current().is_some() && self.paths.primary().is_some()
     }
 
-    /// The revision that is spoken with it now.
+    /// The protocol revision of the current session.
     pub(crate) fn revision(&self) -> Option<Revision> {
-        self.sessions.current().map(|held| held.revision)
+        self.sessions.current().map(|held| held.terms.revision)
+    }
+
+    /// Whether the keys of the current session depend on an ML-KEM secret; `None` without a session.
+    pub(crate) fn is_post_quantum(&self) -> Option<bool> {
+        self.sessions.current().map(|held| held.terms.is_post_quantum)
     }
 
     pub(crate) fn state(&self, now: Instant) -> PeerState {
-        match self.seeking {
-            _ if self.is_connected() => PeerState::Connected,
-            Seeking::Asking { attempts, since, .. }
-                if attempts > 1 && now.saturating_duration_since(since) >= OFFLINE_AFTER =>
-            {
-                PeerState::Offline
-            }
-            Seeking::Resting => PeerState::Resting,
-            Seeking::Asking { .. } | Seeking::Content => PeerState::Connecting,
+        self.connection().state(now)
+    }
+
+    /// The state of the connection, for other components.
+    pub(crate) fn connection(&self) -> Connection {
+        Connection {
+            is_connected: self.is_connected(),
+            revision: self.revision(),
+            connect_state: self.connect_state,
         }
     }
 
-    /// Whether a session with it is wanted.
+    /// Whether we need a session with it.
     pub(crate) fn is_wanted(&self, now: Instant) -> bool {
-        self.need.is_kept || self.need.is_used(now)
+        self.keep_reason.is_kept || self.keep_reason.is_used(now)
     }
 
-    /// Whether there is no session although there should be one.
+    /// Whether we need a session with it and have none.
     pub(crate) fn is_missing(&self) -> bool {
-        !self.is_connected() && self.seeking != Seeking::Resting
+        !self.is_connected() && self.connect_state != ConnectState::Idle
     }
 
-    /// A packet or a ping wants a session.
+    /// Notes that a packet or a ping needs a session.
     pub(crate) fn use_it(&mut self, now: Instant) {
-        self.need.note(USED_LIFE, now);
+        self.keep_reason.note(USED_LIFE, now);
     }
 
-    /// Begins to ask for a session, at once; goes on asking as before when it does already. Rests when none is wanted.
-    pub(crate) fn seek(&mut self, now: Instant) {
-        match (self.is_wanted(now), self.seeking) {
-            (false, _) => self.seeking = Seeking::Resting,
-            (true, Seeking::Asking { .. }) => {}
-            (true, Seeking::Content | Seeking::Resting) => {
-                self.seeking = Seeking::Asking { attempts: 0, since: now, next: now };
+    /// Starts to send initiations at once, or continues if it already does. Becomes idle if no session is needed.
+    pub(crate) fn start_handshake(&mut self, now: Instant) {
+        match (self.is_wanted(now), self.connect_state) {
+            (false, _) => self.connect_state = ConnectState::Idle,
+            (true, ConnectState::Handshaking { .. }) => {}
+            (true, ConnectState::Established | ConnectState::Idle) => {
+                self.connect_state = ConnectState::Handshaking { attempts: 0, since: now, next: now };
             }
         }
     }
 
-    /// Asks at once instead of at the end of a long wait, at most once in [`HANDSHAKE_RETRY`].
-    pub(crate) fn hurry(&mut self, now: Instant) {
-        self.seek(now);
+    /// Sends the next initiation now instead of after a long wait, but at most one per [`HANDSHAKE_RETRY`].
+    pub(crate) fn retry_now(&mut self, now: Instant) {
+        self.start_handshake(now);
         let last = self.attempts.back().map(|attempt| attempt.sent);
         let soon = last.map_or(now, |sent| now.max(sent + HANDSHAKE_RETRY));
-        if let Seeking::Asking { next, .. } = &mut self.seeking {
+        if let ConnectState::Handshaking { next, .. } = &mut self.connect_state {
             *next = soon.min(*next);
         }
     }
 
-    /// Asks as if for the first time: there is an address that it was not asked at.
-    pub(crate) fn ask_anew(&mut self, now: Instant) {
-        self.hurry(now);
-        if let Seeking::Asking { attempts, .. } = &mut self.seeking {
+    /// Restarts the retry schedule, because there is a new address to try.
+    pub(crate) fn reset_backoff(&mut self, now: Instant) {
+        self.retry_now(now);
+        if let ConnectState::Handshaking { attempts, .. } = &mut self.connect_state {
             *attempts = 0;
         }
     }
 
-    /// Notes that an initiation goes out; the wait for the next one doubles, unless packets wait for the answer.
+    /// Notes that an initiation is sent. The wait for the next one doubles, unless packets are staged.
     pub(crate) fn asked(&mut self, jitter: impl FnOnce(Duration) -> Duration, now: Instant) {
-        if let Seeking::Asking { attempts, next, .. } = &mut self.seeking {
+        if let ConnectState::Handshaking { attempts, next, .. } = &mut self.connect_state {
             let doublings = if self.staged.is_empty() { (*attempts).min(8) } else { 0 };
             let wait = HANDSHAKE_RETRY.saturating_mul(1 << doublings).min(HANDSHAKE_RETRY_MAX);
             *attempts += 1;
@@ -356,31 +453,20 @@ impl Peer {
         }
     }
 
-    /// Whether so many more records may be told to it, of as many as may be in a second; they count.
-    pub(crate) fn may_be_told(&mut self, records: u32, per_second: u32, now: Instant) -> bool {
-        let (since, count) = &mut self.answers;
-        if since.is_none_or(|since| now >= since + Duration::from_secs(1)) {
-            (*since, *count) = (Some(now), 0);
-        }
-        let may = *count + records <= per_second;
-        *count += if may { records } else { 0 };
-        may
-    }
-
-    /// Attempts that are too old to be answered; their indices are free.
+    /// Removes initiations that are too old for a response. Returns their session indices, which can be reused.
     pub(crate) fn take_old_attempts(&mut self, now: Instant) -> Vec<u32> {
         let old = self.attempts.iter().take_while(|a| now >= a.sent + HANDSHAKE_LIFE).count();
         self.attempts.drain(..old).map(|attempt| attempt.local_index).collect()
     }
 
-    /// Puts a packet to those that wait; gives back the oldest when there are too many.
+    /// Stages a packet. Returns the oldest one if it had to be removed for that.
     pub(crate) fn stage(&mut self, packet: Vec<u8>, now: Instant) -> Option<Vec<u8>> {
         let evicted = (self.staged.len() == STAGED_PACKETS_MAX).then(|| self.staged.pop_front()).flatten();
         self.staged.push_back(Staged { packet, until: now + STAGED_LIFE });
         evicted.map(|staged| staged.packet)
     }
 
-    /// Packets that have waited too long.
+    /// Removes and returns packets that were staged for too long.
     pub(crate) fn take_old_packets(&mut self, now: Instant) -> Vec<Vec<u8>> {
         let old = self.staged.iter().take_while(|staged| now >= staged.until).count();
         self.staged.drain(..old).map(|staged| staged.packet).collect()

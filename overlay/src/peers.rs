@@ -1,20 +1,23 @@
-//! All peers, and when something may have to be done for each.
+//! All peers, and the times at which each needs attention.
 //!
-//! A node with many peers is woken for one of them at a time: those that were touched since, and those whose time has come, are
-//! looked at, and nobody else. Whoever takes a peer to change it has touched it, so nothing can be forgotten. For the same reason
-//! it is known who is connected and who is missing without a look at all the others, most of which rest.
+//! Only peers that were modified or whose deadline has passed are processed, so a node with many peers stays cheap.
+//! Mutable access marks a peer as modified, so no change can be missed. In the same way, the sets of connected and
+//! missing peers are kept up to date without iterating over all peers, most of which are idle.
 
+use crate::limits::ANCHORS_KEPT;
 use crate::node::WaitReason;
-use crate::peer::Peer;
+use crate::peer::{Connection, Peer};
+use nat::{Remote, Topology};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::time::{Duration, Instant};
 use wire::NodeId;
 
-/// When a peer is to be looked at again.
+/// When a peer needs attention next.
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
     is_touched: bool,
+    is_unreported: bool,
     next: Option<(Instant, WaitReason)>,
 }
 
@@ -22,15 +25,19 @@ pub(crate) struct Plan {
 #[derive(Default)]
 pub(crate) struct Peers {
     by_node: BTreeMap<NodeId, Peer>,
-    /// Each once.
+    /// Modified peers, without duplicates.
     touched: Vec<NodeId>,
+    /// Peers that were modified since [`Peers::take_connections`], without duplicates.
+    unreported: Vec<NodeId>,
     agenda: BTreeSet<(Instant, NodeId)>,
-    /// Of those that were not touched since: who is connected, and who is missing.
+    /// Connected peers and missing peers. Both sets are only valid for peers that were not modified since.
     connected: BTreeSet<NodeId>,
     missing: BTreeSet<NodeId>,
+    /// The peers by their position in the workers' tables. Positions of removed peers are used again.
+    positions: Vec<Option<NodeId>>,
 }
 
-/// To look does no harm.
+/// Read access does not mark a peer as modified.
 impl Deref for Peers {
     type Target = BTreeMap<NodeId, Peer>;
 
@@ -40,65 +47,130 @@ impl Deref for Peers {
 }
 
 impl Peers {
+    /// The position for a new peer.
+    pub(crate) fn free_position(&self) -> usize {
+        self.positions.iter().position(Option::is_none).unwrap_or(self.positions.len())
+    }
+
+    /// The peer at a position.
+    pub(crate) fn at(&self, position: usize) -> Option<NodeId> {
+        self.positions.get(position).copied().flatten()
+    }
+
+    /// The peers by position.
+    pub(crate) fn positions(&self) -> &[Option<NodeId>] {
+        &self.positions
+    }
+
+    /// Adds a peer at its position, which must be free.
     pub(crate) fn insert(&mut self, node: NodeId, peer: Peer) {
         self.remove(&node);
+        if peer.position >= self.positions.len() {
+            self.positions.resize(peer.position + 1, None);
+        }
+        self.positions[peer.position] = Some(node);
         self.by_node.insert(node, peer);
         self.get_mut(&node);
     }
 
     pub(crate) fn remove(&mut self, node: &NodeId) -> Option<Peer> {
         let peer = self.by_node.remove(node)?;
+        self.positions[peer.position] = None;
         if let Some((at, _)) = peer.plan.next {
             self.agenda.remove(&(at, *node));
         }
         self.touched.retain(|touched| touched != node);
+        self.unreported.retain(|unreported| unreported != node);
         self.connected.remove(node);
         self.missing.remove(node);
         Some(peer)
     }
 
-    /// Those that we have a session and a path with.
+    /// Peers with which we have a session and a path.
     pub(crate) fn connected(&self) -> impl Iterator<Item = &Peer> {
         self.filed(&self.connected).filter(|peer| peer.is_connected())
     }
 
-    /// Those that we should have one with, and have not.
+    /// Peers with which we need a session and have none.
     pub(crate) fn missing(&self) -> impl Iterator<Item = &Peer> {
         self.filed(&self.missing).filter(|peer| peer.is_missing())
     }
 
-    /// Whether there is nobody that we have a session and a path with.
+    /// Whether no peer is connected.
     pub(crate) fn is_alone(&self) -> bool {
         self.connected().next().is_none()
     }
 
-    /// The peers of a file, and those that were touched since it was written; each once.
+    /// Peers that we reach without a hop, with round trips in milliseconds (50 if unknown).
+    pub(crate) fn links(&self) -> Vec<(NodeId, u32)> {
+        let link = |peer: &Peer| {
+            let is_direct = peer.paths.primary().is_some_and(|remote| remote.is_direct());
+            let round_trip = peer.paths.round_trip().unwrap_or(Duration::from_millis(50));
+            is_direct.then(|| (peer.node, u32::try_from(round_trip.as_millis()).unwrap_or(u32::MAX)))
+        };
+        let mut links: Vec<(NodeId, u32)> = self.connected().filter_map(link).collect();
+        links.sort_unstable();
+        links
+    }
+
+    /// Anchors that we have a direct path to, nearest first. Nodes that cannot dial us can reach us through them.
+    pub(crate) fn anchors(&self, topology: &Topology) -> Vec<NodeId> {
+        let mut links = self.links();
+        links.retain(|(node, _)| topology.state(node).is_some_and(|state| state.is_anchor));
+        links.sort_by_key(|(_, ms)| *ms);
+        links.into_iter().map(|(node, _)| node).take(ANCHORS_KEPT).collect()
+    }
+
+    /// The address of a connected peer that we reach without a hop.
+    pub(crate) fn straight_remote(&self, node: &NodeId) -> Option<Remote> {
+        let peer = self.get(node).filter(|peer| peer.is_connected())?;
+        peer.paths.primary().filter(Remote::is_direct)
+    }
+
+    /// The unmodified peers in a set, and all modified ones, without duplicates.
     fn filed<'a>(&'a self, file: &'a BTreeSet<NodeId>) -> impl Iterator<Item = &'a Peer> {
         let untouched =
             file.iter().filter_map(|node| self.by_node.get(node)).filter(|peer| !peer.plan.is_touched);
         untouched.chain(self.touched.iter().filter_map(|node| self.by_node.get(node)))
     }
 
-    /// A peer, to change it.
+    /// Mutable access to one peer, which marks it as modified.
     pub(crate) fn get_mut(&mut self, node: &NodeId) -> Option<&mut Peer> {
         let peer = self.by_node.get_mut(node)?;
         if !std::mem::replace(&mut peer.plan.is_touched, true) {
             self.touched.push(*node);
         }
+        if !std::mem::replace(&mut peer.plan.is_unreported, true) {
+            self.unreported.push(*node);
+        }
         Some(peer)
     }
 
-    /// All of them, to change them.
+    /// Mutable access to all peers, which marks all of them as modified.
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Peer> {
         for (node, peer) in &mut self.by_node {
             if !std::mem::replace(&mut peer.plan.is_touched, true) {
                 self.touched.push(*node);
             }
+            if !std::mem::replace(&mut peer.plan.is_unreported, true) {
+                self.unreported.push(*node);
+            }
         }
         self.by_node.values_mut()
     }
 
-    /// Who was touched since this was asked last.
+    /// Returns the connections of the peers that were modified since the last call.
+    pub(crate) fn take_connections(&mut self) -> Vec<(NodeId, Connection)> {
+        let unreported = std::mem::take(&mut self.unreported);
+        let connection = |node: NodeId| {
+            let peer = self.by_node.get_mut(&node)?;
+            peer.plan.is_unreported = false;
+            Some((node, peer.connection()))
+        };
+        unreported.into_iter().filter_map(connection).collect()
+    }
+
+    /// Returns the peers that were modified since the last call.
     pub(crate) fn take_touched(&mut self) -> Vec<NodeId> {
         let touched = std::mem::take(&mut self.touched);
         for node in &touched {
@@ -111,8 +183,8 @@ impl Peers {
         touched
     }
 
-    /// Who was touched, and whose time has come. A node that is awake for a look at a path has a look at those whose time for it
-    /// comes this soon as well, and sleeps longer.
+    /// Returns the peers that were modified or whose deadline has passed. If one of them needs a path probe, peers
+    /// whose probe is due within `early` are included, so that the node wakes up less often.
     pub(crate) fn take_due(&mut self, early: Duration, now: Instant) -> BTreeSet<NodeId> {
         let mut due: BTreeSet<NodeId> = self.take_touched().into_iter().collect();
         let is_look = |node: &NodeId| {
@@ -132,7 +204,7 @@ impl Peers {
         due
     }
 
-    /// Notes when a peer is to be looked at again.
+    /// Sets when a peer needs attention next.
     pub(crate) fn plan(&mut self, node: &NodeId, next: Option<(Instant, WaitReason)>) {
         let Some(peer) = self.by_node.get_mut(node) else { return };
         let before = std::mem::replace(&mut peer.plan.next, next);
@@ -147,7 +219,7 @@ impl Peers {
         }
     }
 
-    /// When the first of them is to be looked at, and why.
+    /// The earliest deadline of all peers, and its reason.
     pub(crate) fn next(&self) -> Option<(Instant, WaitReason)> {
         let (_, node) = self.agenda.first()?;
         self.by_node.get(node)?.plan.next

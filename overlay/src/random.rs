@@ -1,14 +1,14 @@
-//! The only source of randomness: a ChaCha20 generator from the seed that the caller gave.
+//! The only source of randomness: a ChaCha20 generator with a seed from the caller.
 //!
-//! On a machine the seed comes from the kernel, in the simulator from the scenario; with the same
-//! seed and inputs a Node does exactly the same again.
+//! The daemon takes the seed from the kernel, and the simulator from its scenario. With the same seed and the same
+//! inputs, a Node does exactly the same.
 
 use rand_chacha::ChaCha20Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 use snow::resolvers::{CryptoResolver, DefaultResolver};
 use std::time::Duration;
 
-/// Seeded generator.
+/// The seeded generator.
 pub(crate) struct Random(ChaCha20Rng);
 
 impl Random {
@@ -30,12 +30,17 @@ impl Random {
         self.0.next_u64()
     }
 
-    /// A duration between 100 % and 125 % of the given one: nodes that started together drift apart.
+    /// Creates a separate generator for a library call.
+    pub(crate) fn generator(&mut self) -> ChaCha20Rng {
+        ChaCha20Rng::from_seed(self.bytes())
+    }
+
+    /// Extends a duration by up to 25 %, so that nodes that started together drift apart.
     pub(crate) fn jitter(&mut self, duration: Duration) -> Duration {
         duration + duration.mul_f64(f64::from(self.u32()) / f64::from(u32::MAX) / 4.0)
     }
 
-    /// At most so many of these, any of them.
+    /// Up to `count` random elements.
     pub(crate) fn some_of<T>(&mut self, mut all: Vec<T>, count: usize) -> Vec<T> {
         for i in 0..count.min(all.len()) {
             let left = (all.len() - i) as u32;
@@ -45,13 +50,13 @@ impl Random {
         all
     }
 
-    /// What snow needs, with randomness from here.
+    /// The cryptographic primitives for snow, with randomness from this generator.
     pub(crate) fn resolver(&mut self) -> Box<SeededResolver> {
         Box::new(SeededResolver(self.bytes()))
     }
 }
 
-/// snow's own primitives, but ephemeral keys from the seed.
+/// snow's default primitives, except that ephemeral keys are derived from the seed.
 pub(crate) struct SeededResolver([u8; 32]);
 
 impl CryptoResolver for SeededResolver {

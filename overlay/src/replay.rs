@@ -1,17 +1,17 @@
-//! The replay window: each counter of a session opens once (RFC 6479's ring, without a lock).
+//! The replay window: each counter of a session is accepted once. It is the ring of RFC 6479, without a lock.
 //!
-//! The ring has 512 words. A word holds which turn of the ring it belongs to (upper 32 bits) and which
-//! of its 32 counters were seen (lower 32 bits), so one compare-and-swap both marks a counter and
-//! clears what the ring has left behind; several workers may share a session.
+//! The ring has 512 words. The upper 32 bits of a word contain the number of the ring's turn, and the lower 32 bits
+//! show which of the word's 32 counters were seen. So one compare-and-swap both marks a counter and clears bits of a
+//! previous turn, and several workers can share a session.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Counters this far behind the highest one seen are refused.
+/// Counters that are this far behind the highest one are rejected.
 pub const WINDOW: u64 = 8192;
 const WORDS: usize = 512;
 const BITS: u64 = 32;
 
-/// Which counters of a session were seen.
+/// The counters of a session that were seen.
 pub struct ReplayWindow {
     highest: AtomicU64,
     words: Box<[AtomicU64; WORDS]>,
@@ -24,8 +24,8 @@ impl Default for ReplayWindow {
 }
 
 impl ReplayWindow {
-    /// Marks an authenticated counter as seen; false when it was seen before or is too old.
-    /// Counters must be below [`crate::limits::REJECT_AFTER_COUNTER`].
+    /// Marks an authenticated counter as seen. Returns false if it was seen before or is too old. Counters must be
+    /// below [`crate::limits::REJECT_AFTER_COUNTER`].
     pub fn accept(&self, counter: u64) -> bool {
         let highest = self.highest.fetch_max(counter, Relaxed);
         if counter + WINDOW <= highest {

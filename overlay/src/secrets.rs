@@ -1,60 +1,62 @@
-//! The network secret of now, and those before it.
+//! The current network secret and previous ones.
 //!
-//! A member that was away comes back with an earlier one. It is let in under that, within narrow limits, and is given the
-//! latest: so earlier ones are kept, a bounded number for a bounded time.
+//! A member that was offline during a revocation returns with a previous secret. It can still connect with that, within
+//! narrow limits, and then receives the latest one. Therefore a limited number of previous secrets is kept for a
+//! limited time.
 
 use crate::limits::{EARLIER_SECRET_LIFE_S, EARLIER_SECRETS_MAX};
 use wire::NetworkSecret;
 
 /// A secret that was replaced.
 #[derive(Debug, Clone)]
-pub(crate) struct Earlier {
+pub(crate) struct PreviousSecret {
     pub(crate) secret: NetworkSecret,
-    /// When it was replaced, seconds since 1970.
+    /// When it was replaced, in seconds since 1970.
     pub(crate) until_s: u64,
 }
 
-/// The secrets that a member has.
+/// The network secrets of a member.
 #[derive(Debug, Clone)]
 pub struct Secrets {
     current: NetworkSecret,
     /// The latest first, at most [`EARLIER_SECRETS_MAX`].
-    earlier: Vec<Earlier>,
+    earlier: Vec<PreviousSecret>,
 }
 
 impl Secrets {
-    /// One secret, and none before it.
+    /// Starts with one secret and no previous ones.
     #[must_use]
     pub fn new(current: NetworkSecret) -> Self {
         Self { current, earlier: vec![] }
     }
 
-    pub(crate) fn with_earlier(current: NetworkSecret, mut earlier: Vec<Earlier>) -> Self {
+    pub(crate) fn with_earlier(current: NetworkSecret, mut earlier: Vec<PreviousSecret>) -> Self {
         earlier.truncate(EARLIER_SECRETS_MAX);
         Self { current, earlier }
     }
 
-    /// The one in use.
+    /// The secret in use.
     #[must_use]
     pub fn current(&self) -> &NetworkSecret {
         &self.current
     }
 
-    pub(crate) fn earlier(&self) -> &[Earlier] {
+    pub(crate) fn earlier(&self) -> &[PreviousSecret] {
         &self.earlier
     }
 
-    /// All of them, the one in use first.
+    /// All secrets, the one in use first.
     pub fn all(&self) -> impl Iterator<Item = &NetworkSecret> {
         std::iter::once(&self.current).chain(self.earlier.iter().map(|earlier| &earlier.secret))
     }
 
-    /// Takes a new secret into use at a time in seconds since 1970. Only now, when there is one more, is it looked at which are too old: a clock that is
-    /// wrong for an hour must not cost a member its way back.
+    /// Starts to use a new secret. `unix_s` is the current time in seconds since 1970. Expired secrets are deleted only
+    /// here, when a new one is added, so that a clock that is wrong for an hour does not prevent a member from
+    /// reconnecting.
     pub fn replace(&mut self, secret: NetworkSecret, unix_s: u64) {
         self.earlier.retain(|earlier| earlier.secret.bytes() != secret.bytes());
         let last = std::mem::replace(&mut self.current, secret);
-        self.earlier.insert(0, Earlier { secret: last, until_s: unix_s });
+        self.earlier.insert(0, PreviousSecret { secret: last, until_s: unix_s });
         self.earlier.retain(|earlier| earlier.until_s.saturating_add(EARLIER_SECRET_LIFE_S) > unix_s);
         self.earlier.truncate(EARLIER_SECRETS_MAX);
     }

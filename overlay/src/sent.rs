@@ -1,6 +1,6 @@
-//! What a node has sent of its own accord, by kind: where its idle traffic goes.
+//! Counts the datagrams that the Node itself sends, by kind, to explain the traffic of an idle node.
 //!
-//! Packets of programs and what is carried for others are not in it; workers send them.
+//! Data packets and relayed datagrams are not included, because workers send them.
 
 use std::collections::BTreeMap;
 use wire::control::Message;
@@ -8,40 +8,49 @@ use wire::datagram::Datagram;
 
 /// Datagrams of one kind.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Tally {
-    /// How many.
+pub struct Counter {
+    /// Number of datagrams.
     pub datagrams: u64,
-    /// Their UDP payload, labels of circuits included.
+    /// Bytes of UDP payload, including circuit labels.
     pub bytes: u64,
 }
 
 /// Datagrams by kind.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Sent(BTreeMap<&'static str, Tally>);
+pub struct TrafficStats {
+    kinds: BTreeMap<&'static str, Counter>,
+    bytes: u64,
+}
 
-impl Sent {
+impl TrafficStats {
     pub(crate) fn note(&mut self, kind: &'static str, length: usize) {
-        let tally = self.0.entry(kind).or_default();
+        self.bytes += length as u64;
+        let tally = self.kinds.entry(kind).or_default();
         tally.datagrams += 1;
         tally.bytes += length as u64;
     }
 
-    /// Kinds in the order of their names.
-    pub fn iter(&self) -> impl Iterator<Item = (&'static str, Tally)> {
-        self.0.iter().map(|(kind, tally)| (*kind, *tally))
+    /// Total bytes.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// All kinds, in alphabetical order.
+    pub fn iter(&self) -> impl Iterator<Item = (&'static str, Counter)> {
+        self.kinds.iter().map(|(kind, tally)| (*kind, *tally))
     }
 }
 
-/// Handshakes that ended with a session.
+/// Handshakes that resulted in a session.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Handshakes {
-    /// Begun by us, and answered.
+    /// Initiations of ours to which a peer responded.
     pub initiated: u64,
-    /// Begun by a peer, and answered by us; whether the answer arrived only its first datagram shows.
+    /// Initiations of peers to which we responded. Only the peer's first datagram proves that the response arrived.
     pub answered: u64,
 }
 
-/// How a kind of message is called.
+/// The kind of a control message.
 pub(crate) fn kind_of(message: &Message) -> &'static str {
     match message {
         Message::Ping { .. } => "ping",
@@ -54,33 +63,37 @@ pub(crate) fn kind_of(message: &Message) -> &'static str {
         Message::CircuitOpen { .. } | Message::CircuitOpened { .. } | Message::CircuitClosed { .. } => {
             "circuit"
         }
-        Message::Call { .. } => "call",
-        Message::DialBack { .. } => "dial_back",
-        Message::Vouch { .. } => "vouch",
+        Message::PunchRequest { .. } => "punch_request",
+        Message::DialBack { .. } | Message::OtherPort { .. } => "dial_back",
+        Message::RelayEnrolment { .. } => "relay_enrolment",
         Message::Enrolment { .. } => "enrolment",
         Message::View(_) => "view",
         Message::Epoch(_) => "epoch",
-        Message::News(_) => "news",
+        Message::Gossip(_) => "gossip",
         Message::Digests { .. } => "digests",
         Message::Find { .. } => "find",
         Message::Found { .. } => "found",
         Message::Measure { .. } => "measure",
         Message::Measured { .. } => "measured",
+        Message::EncapsulationKey { .. } | Message::Ciphertext { .. } => "key_exchange",
+        Message::Observed { .. } => "observed",
+        Message::Duplicate => "duplicate",
+        Message::Rename { .. } => "rename",
     }
 }
 
-/// How a datagram without such a message is called.
+/// The kind of any other datagram.
 pub(crate) fn kind_of_datagram(bytes: &[u8]) -> &'static str {
     match Datagram::parse(bytes) {
         Some(Datagram::Initiation(_)) => "initiation",
         Some(Datagram::Response(_)) => "response",
         Some(Datagram::CookieReply(_)) => "cookie_reply",
         Some(Datagram::Enrolment(_)) => "enrolment",
-        Some(Datagram::Hint(_)) => "hint",
+        Some(Datagram::AddressRecord(_)) => "address_record",
         Some(
             Datagram::Data(_)
             | Datagram::Unsummed(_)
-            | Datagram::Half(..)
+            | Datagram::Fragment(..)
             | Datagram::Control(_)
             | Datagram::Labelled(_)
             | Datagram::WireGuard,

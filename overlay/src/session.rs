@@ -1,8 +1,8 @@
-//! Sessions: two transport keys, a sending counter and a replay window.
+//! Sessions: two transport keys, a send counter and a replay window.
 //!
-//! A [`Session`] is shared between the Node and the workers by `Arc`; all of its methods take `&self`, and lock
-//! nothing and allocate nothing, but for the one that takes halves of packets. Its age is the Node's business: a session that is too
-//! old leaves the tables.
+//! The Node and the workers share a [`Session`] through an `Arc`. All of its methods take `&self`, and none locks or
+//! allocates, except for the one that joins halves of packets. A session does not know its age: the Node removes
+//! expired sessions from the tables.
 
 use crate::halves::Halves;
 use crate::limits::REJECT_AFTER_COUNTER;
@@ -12,57 +12,57 @@ use ring::aead::{Aad, LessSafeKey, Nonce, UnboundKey};
 use ring::hkdf;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use wire::datagram::{HEADER_LENGTH, Half, OVERHEAD, Sealed, TAG_LENGTH};
+use wire::datagram::{Fragment, HEADER_LENGTH, OVERHEAD, Sealed, TAG_LENGTH};
 use wire::handshake::Suite;
 
-/// Which side of the handshake we were.
+/// Our role in the handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// Sent the first message.
+    /// We sent the first message.
     Initiator,
-    /// Answered it.
+    /// We replied to it.
     Responder,
 }
 
-/// What kind of plaintext is sealed.
+/// Type of the plaintext.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// An inner packet.
     Data,
-    /// An inner packet whose TCP or UDP checksum was left out.
+    /// An inner packet without its TCP or UDP checksum.
     Unsummed,
-    /// One of the halves of an inner packet.
-    Half(Half),
+    /// One half of an inner packet.
+    Fragment(Fragment),
     /// A control message.
     Control,
 }
 
-/// Why a datagram does not open, or a packet cannot be sealed.
+/// Why a datagram cannot be decrypted, or a packet cannot be encrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SessionError {
-    /// Too short for header and tag.
+    /// Too short for the header and the tag.
     #[error("too short")]
     Malformed,
-    /// The tag does not verify.
+    /// The tag is invalid.
     #[error("does not authenticate")]
     Forged,
-    /// The counter was seen before or is too old.
+    /// The counter was used before or is too old.
     #[error("replayed")]
     Replayed,
-    /// The counters of the session are used up.
+    /// The session has used all of its counters.
     #[error("session used up")]
     Exhausted,
 }
 
-/// Transport keys of one handshake.
+/// The transport keys of one handshake.
 pub struct Session {
-    /// Index by which the peer names this session.
+    /// Index that the peer uses for this session in datagrams to us.
     pub local_index: u32,
-    /// Index by which we name it.
+    /// Index that we use for it in datagrams to the peer.
     pub remote_index: u32,
     /// Position of the peer in the tables.
     pub peer: usize,
-    /// Which side of the handshake we were.
+    /// Our role in the handshake.
     pub role: Role,
     /// The cipher.
     pub suite: Suite,
@@ -79,7 +79,8 @@ impl Session {
         keys: &RawKeys,
         role: Role,
         suite: Suite,
-        (local_index, remote_index): (u32, u32),
+        local_index: u32,
+        remote_index: u32,
         peer: usize,
     ) -> Self {
         let first = transport_key(&keys.outbound_of_initiator, suite);
@@ -98,36 +99,36 @@ impl Session {
             inbound,
             counter: AtomicU64::new(0),
             window: ReplayWindow::default(),
-            // The initiator has the responder's word; the responder waits for the first datagram.
+            // The initiator has received a response, so the session is confirmed. The responder waits for the first datagram.
             confirmed: AtomicBool::new(role == Role::Initiator),
             halves: Halves::default(),
         }
     }
 
-    /// Seals in place. `buffer` is [`HEADER_LENGTH`] free bytes, the plaintext, [`TAG_LENGTH`] free bytes; all of it
-    /// is the datagram afterwards.
+    /// Encrypts in place. `buffer` consists of [`HEADER_LENGTH`] free bytes, the plaintext, and [`TAG_LENGTH`] free
+    /// bytes. Afterwards, it contains the datagram.
     ///
     /// # Errors
-    /// [`SessionError::Exhausted`] after 2^46 datagrams, [`SessionError::Malformed`] when `buffer` has no room.
+    /// [`SessionError::Exhausted`] after 2^46 datagrams; [`SessionError::Malformed`] if `buffer` is too short.
     pub fn seal(&self, kind: Kind, buffer: &mut [u8]) -> Result<(), SessionError> {
         let counter = self.take_counters(1)?;
         self.seal_under(counter, kind, buffer)
     }
 
-    /// Takes as many counters as datagrams are to be sealed, and says the first.
+    /// Reserves counters for this many datagrams, and returns the first.
     ///
     /// # Errors
-    /// [`SessionError::Exhausted`] after 2^46 of them.
+    /// [`SessionError::Exhausted`] after 2^46 counters.
     pub(crate) fn take_counters(&self, count: u64) -> Result<u64, SessionError> {
         let first = self.counter.fetch_add(count, Relaxed);
         let is_within = first < REJECT_AFTER_COUNTER && count <= REJECT_AFTER_COUNTER - first;
         if is_within { Ok(first) } else { Err(SessionError::Exhausted) }
     }
 
-    /// As [`Session::seal`], under a counter that was taken for it.
+    /// Like [`Session::seal`], with a counter from [`Session::take_counters`].
     ///
     /// # Errors
-    /// As [`Session::seal`].
+    /// The same as for [`Session::seal`].
     pub(crate) fn seal_under(&self, counter: u64, kind: Kind, buffer: &mut [u8]) -> Result<(), SessionError> {
         if buffer.len() < OVERHEAD {
             return Err(SessionError::Malformed);
@@ -136,7 +137,7 @@ impl Session {
         let header = match kind {
             Kind::Data => sealed.data_header(),
             Kind::Unsummed => sealed.unsummed_header(),
-            Kind::Half(half) => sealed.half_header(half),
+            Kind::Fragment(half) => sealed.half_header(half),
             Kind::Control => sealed.control_header(),
         };
         let (head, rest) = buffer.split_at_mut(HEADER_LENGTH);
@@ -150,10 +151,10 @@ impl Session {
         Ok(())
     }
 
-    /// Opens in place a datagram whose header was parsed; returns where in it the plaintext stands.
+    /// Decrypts a datagram in place, and returns the range of the plaintext. `sealed` is the parsed header.
     ///
     /// # Errors
-    /// [`SessionError`]; a datagram that is refused changes nothing.
+    /// Any [`SessionError`] except `Exhausted`. A rejected datagram does not change the session.
     pub fn open(&self, sealed: Sealed, datagram: &mut [u8]) -> Result<Range<usize>, SessionError> {
         if datagram.len() < OVERHEAD || sealed.counter >= REJECT_AFTER_COUNTER {
             return Err(SessionError::Malformed);
@@ -171,12 +172,13 @@ impl Session {
         Ok(HEADER_LENGTH..HEADER_LENGTH + plaintext)
     }
 
-    /// Takes a half of a packet that was opened under this counter; gives the packet when the other half was there.
-    pub(crate) fn join(&self, half: Half, counter: u64, bytes: &[u8]) -> Option<Vec<u8>> {
+    /// Adds one half of a packet that was decrypted with this counter. Returns the packet if the other half had already
+    /// arrived.
+    pub(crate) fn join(&self, half: Fragment, counter: u64, bytes: &[u8]) -> Option<Vec<u8>> {
         self.halves.join(half, counter, bytes)
     }
 
-    /// Marks that the peer has used the session; true for the first time.
+    /// Notes that the peer has used the session. Returns true the first time.
     pub fn confirm(&self) -> bool {
         !self.confirmed.load(Relaxed) && !self.confirmed.swap(true, Relaxed)
     }
@@ -219,8 +221,8 @@ mod tests {
     pub(super) fn pair(suite: Suite) -> (Session, Session) {
         let keys = RawKeys { outbound_of_initiator: [1; 32].into(), outbound_of_responder: [2; 32].into() };
         (
-            Session::new(&keys, Role::Initiator, suite, (10, 20), 0),
-            Session::new(&keys, Role::Responder, suite, (20, 10), 0),
+            Session::new(&keys, Role::Initiator, suite, 10, 20, 0),
+            Session::new(&keys, Role::Responder, suite, 20, 10, 0),
         )
     }
 

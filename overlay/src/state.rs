@@ -1,18 +1,19 @@
-//! What survives a restart, as bytes: eight files, each one canonical CBOR value.
+//! State that survives a restart: nine files, each of which is one canonical CBOR value.
 //!
-//! The caller frames, checks and writes them; what is decoded here has come back whole. Keys and secrets are in
-//! `identity`, `network` and `invites`; `records`,
-//! `contacts` and `leases` can be learnt again from other nodes; `services` and `guests` are what people have published and whom they have
-//! taken in here.
+//! The caller writes the files and verifies their integrity, so this module only decodes complete contents. Keys and
+//! secrets are in `identity`, `network` and `invites`. `services`, `guests` and `app-records` contain what the user and
+//! programs have published and added on this machine. `records`, `contacts` and `leases` can be received again from
+//! other nodes.
 
 mod lease;
 
 pub use lease::{
-    Leases, decode_guests, decode_leases, decode_services, encode_guests, encode_leases, encode_services,
+    Leases, decode_app_records, decode_guests, decode_leases, decode_services, encode_app_records,
+    encode_guests, encode_leases, encode_services,
 };
 
 use crate::identity::Identity;
-use crate::secrets::{Earlier, Secrets};
+use crate::secrets::{PreviousSecret, Secrets};
 use ed25519_dalek::SigningKey;
 use minicbor::bytes::{ByteArray, ByteVec};
 use minicbor::{Decode, Encode};
@@ -22,25 +23,27 @@ use wire::invite::InviteRole;
 use wire::{Candidate, Chain, InviteId, Name, NetworkId, NetworkSecret, NodeId, NoisePublicKey, Record};
 use zeroize::Zeroizing;
 
-/// The files of a node's state.
+/// The state files of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StateFile {
     /// The node's keys.
     Identity,
-    /// The network, its secret and our credentials.
+    /// The network, its secret and our credential.
     Network,
-    /// Invites that we made.
+    /// Invites that we issued.
     Invites,
     /// All records.
     Records,
-    /// Where peers were reached.
+    /// Addresses where peers were reached.
     Contacts,
-    /// What people have published here.
+    /// Services that the user has published on this machine.
     Services,
-    /// Claims to names, guests of all, and what is remembered of leases.
+    /// Claims to names, the guests and permanent application records of all members, and the sequences of leases.
     Leases,
-    /// Guests that we answer for.
+    /// Guests of this machine.
     Guests,
+    /// Permanent application records of programs on this machine.
+    AppRecords,
 }
 
 impl StateFile {
@@ -56,23 +59,24 @@ impl StateFile {
             Self::Services => "services",
             Self::Leases => "leases",
             Self::Guests => "guests",
+            Self::AppRecords => "app-records",
         }
     }
 
-    /// Whether other nodes can tell it again, so that a damaged file may be set aside.
+    /// Whether the contents can be received again from other nodes, so that a damaged file may be set aside.
     #[must_use]
     pub fn can_be_learnt_again(self) -> bool {
         matches!(self, Self::Records | Self::Contacts | Self::Leases)
     }
 }
 
-/// Why a file that came back whole is no state of ours.
+/// Why a complete file is not valid state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum StateError {
-    /// Not the CBOR that this version writes.
-    #[error("its contents are not what this version of Hopmesh writes")]
+    /// It is not CBOR in the form that this version writes.
+    #[error("this version of Hopmesh does not understand its contents")]
     Malformed,
-    /// Credentials that do not verify, or are another node's.
+    /// The credential does not verify or belongs to another node.
     #[error("the credentials in it do not belong to this node's keys")]
     Credential,
 }
@@ -91,28 +95,36 @@ struct IdentityForm {
     noise: ByteArray<32>,
     #[n(2)]
     starts: u64,
+    #[n(3)]
+    kept_guest_key: Option<ByteArray<32>>,
 }
 
 impl Identity {
-    /// The bytes of [`StateFile::Identity`].
+    /// Encodes [`StateFile::Identity`].
     #[must_use]
     pub fn encode(&self) -> Zeroizing<Vec<u8>> {
         let form = IdentityForm {
             signing: self.signing.to_bytes().into(),
             noise: self.noise.to_bytes().into(),
             starts: self.starts,
+            kept_guest_key: self.kept_guest_key.as_ref().map(|key| key.to_bytes().into()),
         };
         Zeroizing::new(cbor::encode(&form))
     }
 
-    /// Reads [`StateFile::Identity`].
+    /// Decodes [`StateFile::Identity`].
     ///
     /// # Errors
     /// [`StateError::Malformed`].
     pub fn decode(bytes: &[u8]) -> Result<Self, StateError> {
         let form: IdentityForm = cbor::decode(bytes)?;
         let (signing, noise): ([u8; 32], [u8; 32]) = (form.signing.into(), form.noise.into());
-        Ok(Self { signing: SigningKey::from_bytes(&signing), noise: noise.into(), starts: form.starts })
+        Ok(Self {
+            signing: SigningKey::from_bytes(&signing),
+            noise: noise.into(),
+            starts: form.starts,
+            kept_guest_key: form.kept_guest_key.map(|key| <[u8; 32]>::from(key).into()),
+        })
     }
 }
 
@@ -121,12 +133,16 @@ impl Identity {
 pub struct Network {
     /// The network's name.
     pub name: Name,
-    /// Our credentials.
+    /// Our credential.
     pub chain: Chain,
-    /// The network secret, and earlier ones.
+    /// The current network secret and previous ones.
     pub secrets: Secrets,
-    /// The network's root key, on the machine that founded it.
+    /// The network's root key, on the machine that founded the network and on those that have recovered the key.
     pub root: Option<SigningKey>,
+    /// Whether a copy of the root key was ever printed.
+    pub has_root_copy: bool,
+    /// The former id of this machine, if it replaced its keys without needing an invite. That node must be revoked.
+    pub replaces: Option<NodeId>,
 }
 
 #[derive(Encode, Decode)]
@@ -143,9 +159,14 @@ struct NetworkForm {
     secret: ByteArray<32>,
     #[n(5)]
     root: Option<ByteArray<32>>,
-    /// The latest first; none before the first revocation, and in files of versions that knew of none.
+    /// The latest first. `None` before the first revocation, and in files of versions without epochs.
     #[n(6)]
     earlier: Option<Vec<EarlierForm>>,
+    /// `Some(true)` or `None`.
+    #[n(7)]
+    has_root_copy: Option<bool>,
+    #[n(8)]
+    replaces: Option<NodeId>,
 }
 
 #[derive(Encode, Decode)]
@@ -159,13 +180,13 @@ struct EarlierForm {
 }
 
 impl EarlierForm {
-    fn of(earlier: &Earlier) -> Self {
-        let Earlier { secret, until_s } = earlier;
+    fn of(earlier: &PreviousSecret) -> Self {
+        let PreviousSecret { secret, until_s } = earlier;
         Self { epoch: secret.epoch(), secret: (*secret.bytes()).into(), until_s: *until_s }
     }
 
-    fn earlier(self) -> Earlier {
-        Earlier { secret: NetworkSecret::new(self.epoch, self.secret.into()), until_s: self.until_s }
+    fn earlier(self) -> PreviousSecret {
+        PreviousSecret { secret: NetworkSecret::new(self.epoch, self.secret.into()), until_s: self.until_s }
     }
 }
 
@@ -176,7 +197,7 @@ impl Network {
         self.chain.claims().network
     }
 
-    /// The bytes of [`StateFile::Network`].
+    /// Encodes [`StateFile::Network`].
     #[must_use]
     pub fn encode(&self) -> Zeroizing<Vec<u8>> {
         let earlier = self.secrets.earlier();
@@ -188,11 +209,13 @@ impl Network {
             secret: (*self.secrets.current().bytes()).into(),
             root: self.root.as_ref().map(|root| root.to_bytes().into()),
             earlier: (!earlier.is_empty()).then(|| earlier.iter().map(EarlierForm::of).collect()),
+            has_root_copy: self.has_root_copy.then_some(true),
+            replaces: self.replaces,
         };
         Zeroizing::new(cbor::encode(&form))
     }
 
-    /// Reads [`StateFile::Network`] of the node with this identity.
+    /// Decodes [`StateFile::Network`] of the node with this identity.
     ///
     /// # Errors
     /// [`StateError`].
@@ -209,57 +232,68 @@ impl Network {
         }
         let current = NetworkSecret::new(form.epoch, form.secret.into());
         let earlier = form.earlier.unwrap_or_default().into_iter().map(EarlierForm::earlier).collect();
-        Ok(Self { name: form.name, chain, secrets: Secrets::with_earlier(current, earlier), root })
+        Ok(Self {
+            name: form.name,
+            chain,
+            secrets: Secrets::with_earlier(current, earlier),
+            root,
+            has_root_copy: form.has_root_copy == Some(true),
+            replaces: form.replaces,
+        })
     }
 }
 
-/// An invite as its issuer keeps it.
+/// An invite, as its issuer stores it.
 #[derive(Clone, Encode, Decode)]
 pub struct IssuedInvite {
-    /// Its name in the clear.
+    /// Its id, which is not secret.
     #[n(0)]
     pub id: InviteId,
-    /// What its holder must prove.
+    /// The secret that its holder must prove.
     #[n(1)]
     pub secret: ByteArray<16>,
-    /// End of validity, seconds since 1970.
+    /// When it expires, in seconds since 1970.
     #[n(2)]
     pub expires_s: u64,
-    /// The role that it gives.
+    /// The role that it grants.
     #[n(3)]
     pub role: InviteRole,
-    /// The name that it gives.
+    /// The name that it assigns.
     #[n(4)]
     pub name: Option<Name>,
-    /// The IPv4 mesh address that it gives.
+    /// The IPv4 mesh address that it assigns.
     #[n(5)]
     pub ipv4: Option<u32>,
     /// The node that used it.
     #[n(6)]
     pub used_by: Option<NodeId>,
-    /// The credentials that it was given, so that they count before its first record, also after a restart.
+    /// The credential that this node received, so that it is known before the node's first record arrives, even after a
+    /// restart.
     #[n(7)]
     pub chain: Option<ByteVec>,
-    /// The service names that it delegates, when there are any.
+    /// The service names that it delegates, if any.
     #[n(8)]
     pub services: Option<Vec<Name>>,
+    /// The node that the joiner replaces. The joiner takes over that node's name, addresses and role, and the node is revoked.
+    #[n(9)]
+    pub replaces: Option<NodeId>,
 }
 
 impl IssuedInvite {
-    /// The address that it gives.
+    /// The IPv4 mesh address that it assigns.
     #[must_use]
     pub fn address(&self) -> Option<Ipv4Addr> {
         self.ipv4.map(Ipv4Addr::from)
     }
 }
 
-/// The bytes of [`StateFile::Invites`].
+/// Encodes [`StateFile::Invites`].
 #[must_use]
 pub fn encode_invites(invites: &Vec<IssuedInvite>) -> Zeroizing<Vec<u8>> {
     Zeroizing::new(cbor::encode(invites))
 }
 
-/// Reads [`StateFile::Invites`].
+/// Decodes [`StateFile::Invites`].
 ///
 /// # Errors
 /// [`StateError::Malformed`].
@@ -267,14 +301,14 @@ pub fn decode_invites(bytes: &[u8]) -> Result<Vec<IssuedInvite>, StateError> {
     Ok(cbor::decode(bytes)?)
 }
 
-/// The bytes of [`StateFile::Records`].
+/// Encodes [`StateFile::Records`].
 #[must_use]
 pub fn encode_records<'a>(records: impl Iterator<Item = &'a Record>) -> Zeroizing<Vec<u8>> {
     let list: Vec<ByteVec> = records.map(|record| record.bytes().to_vec().into()).collect();
     Zeroizing::new(cbor::encode(&list))
 }
 
-/// Reads [`StateFile::Records`]; records that do not verify are left out.
+/// Decodes [`StateFile::Records`]. Records that do not verify are skipped.
 ///
 /// # Errors
 /// [`StateError::Malformed`].
@@ -283,7 +317,7 @@ pub fn decode_records(bytes: &[u8]) -> Result<Vec<Record>, StateError> {
     Ok(list.iter().filter_map(|bytes| Record::verify(bytes).ok()).collect())
 }
 
-/// A peer and where it was reached.
+/// A peer and the addresses where it was reached.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Contact {
     /// The peer.
@@ -292,18 +326,18 @@ pub struct Contact {
     /// Its Noise key.
     #[n(1)]
     pub noise_key: NoisePublicKey,
-    /// Where it was reached, latest first.
+    /// Addresses where it was reached, the latest first.
     #[n(2)]
     pub candidates: Vec<Candidate>,
 }
 
-/// The bytes of [`StateFile::Contacts`].
+/// Encodes [`StateFile::Contacts`].
 #[must_use]
 pub fn encode_contacts(contacts: &Vec<Contact>) -> Zeroizing<Vec<u8>> {
     Zeroizing::new(cbor::encode(contacts))
 }
 
-/// Reads [`StateFile::Contacts`].
+/// Decodes [`StateFile::Contacts`].
 ///
 /// # Errors
 /// [`StateError::Malformed`].
@@ -314,7 +348,7 @@ pub fn decode_contacts(bytes: &[u8]) -> Result<Vec<Contact>, StateError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::membership::found;
+    use crate::members::found;
 
     fn network() -> (Identity, Network) {
         let identity = Identity::generate([1; 32]);
@@ -342,7 +376,7 @@ mod tests {
             read.secrets.all().map(|secret| (secret.epoch(), *secret.bytes())).collect()
         };
         let first = *network.secrets.current().bytes();
-        // An array of six: what was written before there were epochs.
+        // An array of six elements is the format from before epochs existed.
         assert_eq!(network.encode()[0], 0x86);
         assert_eq!(epochs(&network), [(1, first)]);
         network.secrets.replace(NetworkSecret::new(2, [2; 32]), 5);
@@ -371,6 +405,7 @@ mod tests {
             used_by: Some(NodeId([4; 32])),
             chain: None,
             services: None,
+            replaces: None,
         };
         let read = decode_invites(&encode_invites(&vec![invite.clone()])).unwrap();
         assert_eq!(read[0].address(), Some(Ipv4Addr::new(10, 7, 0, 9)));

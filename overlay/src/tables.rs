@@ -1,12 +1,13 @@
-//! Tables: the immutable snapshot by which workers decide without asking the Node.
+//! The immutable snapshot with which workers process packets without asking the Node.
 //!
-//! The Node publishes a new snapshot whenever a route, a session, a path or an invite changes. Look-ups
-//! take a prefix or an index to a position in a vector: no hash, no lock.
+//! The Node publishes a new snapshot whenever a route, a session, a path or an invite changes. Lookups map a prefix or
+//! an index to a position in a vector, without hashing or locking.
 
+use crate::address_record_limiter::AddressRecordGate;
 use crate::forwarding::{ExitShare, Labels};
-use crate::gates::Gates;
-use crate::hint_gate::HintGate;
-use crate::session::Session;
+use crate::handshake_limiter::HandshakeLimiter;
+use crate::mac1_keys::Mac1Keys;
+use crate::session::{Kind, Session};
 use ipnet::IpNet;
 use nat::{Mtu, Remote};
 use routing::RouteTable;
@@ -16,64 +17,75 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use wire::InviteId;
 use wire::address::is_internet;
+use wire::datagram::{HEADER_LENGTH, TAG_LENGTH};
 
-/// Bits of a session index that are a position in the table; the others are random, so that an index of an
-/// earlier session, or a guessed one, does not fit.
+/// Bits of a session index that hold its position in the table. The others are random, so that a guessed index or one
+/// of a previous session does not match.
 const POSITION_BITS: u32 = 16;
-/// Sessions that a node has at most.
+/// Maximum number of sessions.
 pub(crate) const SESSIONS_MAX: usize = 1 << POSITION_BITS;
 
-/// What workers and Node share about one peer.
+/// Counters and flags of one peer, shared between the workers and the Node.
 #[derive(Debug, Default)]
 pub struct PeerShared {
     /// Bytes of inner packets received.
     pub rx_bytes: AtomicU64,
     /// Bytes of inner packets sent.
     pub tx_bytes: AtomicU64,
-    /// Inner packets received, each as it came in a datagram.
+    /// Inner packets received, counted before they are joined.
     pub rx_packets: AtomicU64,
-    /// Inner packets sent: of a superpacket as many as were cut from it.
+    /// Inner packets sent. Each segment of a superpacket counts.
     pub tx_packets: AtomicU64,
-    /// Set by a worker that has told the Node of a new remote address, cleared by the Node when it has looked.
+    /// Set by a worker that has notified the Node of a new remote address, and cleared by the Node when it has
+    /// processed the notice.
     pub roam_told: AtomicBool,
 }
 
 impl PeerShared {
-    /// Received and sent bytes.
+    /// Bytes received and sent.
     #[must_use]
     pub fn bytes(&self) -> (u64, u64) {
         (self.rx_bytes.load(Relaxed), self.tx_bytes.load(Relaxed))
     }
 
-    /// Received and sent packets.
+    /// Packets received and sent.
     #[must_use]
     pub fn packets(&self) -> (u64, u64) {
         (self.rx_packets.load(Relaxed), self.tx_packets.load(Relaxed))
     }
 
-    /// The bytes, for the paths.
+    /// Bytes received and sent, in the form that `nat` expects.
     pub(crate) fn traffic(&self) -> nat::Traffic {
         let (received, sent) = self.bytes();
         nat::Traffic { received, sent }
     }
 }
 
-/// What workers know of one peer.
+/// The session and path of one peer.
 #[derive(Debug, Clone)]
 pub struct PeerRow {
-    /// The session that seals; none while there is none.
+    /// The session that encrypts, if there is one.
     pub session: Option<Arc<Session>>,
-    /// Where the peer is reached, if it is.
+    /// The remote through which the peer is reached, if any.
     pub remote: Option<Remote>,
-    /// When that is a circuit: its first hop, and by which label that knows it.
+    /// If that is a circuit: the remote of its first hop, and the label by which the hop knows it.
     pub first_hop: Option<(Remote, u64)>,
-    /// How long packets to it may be.
+    /// Maximum length of packets to the peer.
     pub mtu: Mtu,
     /// Counters.
     pub shared: Arc<PeerShared>,
 }
 
-/// Something for each family of the internet.
+/// A place on this machine where packets enter and leave the mesh.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Port {
+    /// The TUN: local programs, and the subnets and the internet behind this machine.
+    Host,
+    /// The tunnel of the guest at this position.
+    Guest(u32),
+}
+
+/// One value for IPv4 and one for IPv6.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct ByFamily<T> {
     /// For IPv4.
@@ -83,59 +95,69 @@ pub struct ByFamily<T> {
 }
 
 impl<T: Copy> ByFamily<T> {
-    /// That of an address.
+    /// The value for the family of an address.
     pub fn of(&self, address: IpAddr) -> T {
         if address.is_ipv4() { self.v4 } else { self.v6 }
     }
 }
 
-/// Which peer owns which address, and which addresses are ours.
+/// Owners of all addresses, and our own.
 #[derive(Debug, Default)]
 pub struct Routes {
-    /// Prefix to position of a peer.
+    /// Maps a prefix to the position of the peer that owns it.
     pub table: RouteTable<usize>,
     /// Our own mesh addresses.
     pub own: Vec<IpAddr>,
-    /// Mesh addresses of our guests, and their positions.
+    /// Mesh addresses of our guests, and the guests' positions.
     pub guests: BTreeMap<IpAddr, u32>,
-    /// Subnets that we are a router for.
+    /// Subnets for which we are a router.
     pub served: Vec<IpNet>,
-    /// Of a subnet the place of its routers in the next field.
+    /// Maps a subnet to an index in `routers`.
     pub subnets: RouteTable<usize>,
-    /// All routers of each subnet: packets go to one, and come from any.
+    /// All routers of each subnet. Packets are sent to one of them and accepted from any.
     pub routers: Vec<Vec<usize>>,
-    /// The network's own prefixes: nothing in them is of the internet, whatever addresses they are.
+    /// The network's own prefixes. Addresses in them never count as internet addresses, even if they are public.
     pub network: Vec<IpNet>,
-    /// Whether we are an exit: packets to the internet are for us, and packets from there are ours.
+    /// Whether we are an exit, which accepts packets to the internet and sends packets from there.
     pub is_exit: ByFamily<bool>,
-    /// Shares of those that may use us as an exit, by position; nobody's when we are none, or have no rate.
+    /// Exit budgets of the peers that may use us as an exit, by position. Empty if we are not an exit or have no rate limit.
     pub(crate) shares: Vec<Option<ExitShare>>,
-    /// Position of the exit that we have chosen, for families that it offers.
+    /// Position of the exit that we use, for each family that it offers.
     pub exit: ByFamily<Option<usize>>,
 }
 
 impl Routes {
-    /// Whether an address is on our side: one of our own, in a subnet that we are a router for, or of the internet for which we
-    /// are an exit.
+    /// Whether packets to this address are for this machine: it is one of our own, in a subnet for which we are a
+    /// router, or on the internet while we are an exit.
     #[must_use]
-    pub fn is_ours(&self, address: IpAddr) -> bool {
+    pub fn is_behind_host(&self, address: IpAddr) -> bool {
         self.own.contains(&address)
             || self.served.iter().any(|prefix| prefix.contains(&address))
-            || self.is_beyond(address)
+            || self.is_exit_traffic(address)
     }
 
-    /// Whether an address is of the internet, for which we are an exit.
+    /// The port behind which an address is; `None` if it is not on this machine.
     #[inline]
-    pub(crate) fn is_beyond(&self, address: IpAddr) -> bool {
+    #[must_use]
+    pub fn port(&self, address: IpAddr) -> Option<Port> {
+        if self.is_behind_host(address) {
+            return Some(Port::Host);
+        }
+        self.guests.get(&address).copied().map(Port::Guest)
+    }
+
+    /// Whether an address is on the internet and we are an exit for its family.
+    #[inline]
+    pub(crate) fn is_exit_traffic(&self, address: IpAddr) -> bool {
         self.is_exit.of(address) && self.is_outside(address)
     }
 
-    /// What the peer at a position may still send to the internet by us, and get from there; without a limit nothing.
+    /// The exit budgets of the peer at a position; `None` if it has no limit.
     pub(crate) fn share(&self, peer: usize) -> Option<&ExitShare> {
         self.shares.get(peer)?.as_ref()
     }
 
-    /// Who gets packets to an address, by position.
+    /// Position of the peer that receives packets to an address.
     #[inline]
     #[must_use]
     pub fn next(&self, destination: IpAddr) -> Option<usize> {
@@ -143,15 +165,16 @@ impl Routes {
         next.or_else(|| self.exit.of(destination).filter(|_| self.is_outside(destination)))
     }
 
-    /// Whether an address is of the internet, and of no subnet of the mesh.
+    /// Whether an address is on the internet and in no subnet of the mesh.
     fn is_outside(&self, address: IpAddr) -> bool {
         is_internet(address)
             && !self.network.iter().any(|own| own.contains(&address))
             && self.table.lookup(address).is_none()
     }
 
-    /// The source check: whether a packet with this inner source may come from the peer at a position. Of a subnet it may from
-    /// every router that an admin has approved, since the way back may be another than the way there; of the internet from our exit.
+    /// The source check: whether the peer at a position may send packets from this inner source. Addresses in a subnet
+    /// are accepted from all of its approved routers, because return traffic may take another route. Internet addresses
+    /// are only accepted from our exit.
     #[must_use]
     pub fn permits(&self, source: IpAddr, peer: usize) -> bool {
         match self.table.lookup(source) {
@@ -169,9 +192,13 @@ pub struct Tables {
     pub(crate) peers: Vec<Option<PeerRow>>,
     pub(crate) sessions: Vec<Option<Arc<Session>>>,
     pub(crate) labels: Labels,
-    pub(crate) gates: Arc<Gates>,
-    pub(crate) hints: Arc<HintGate>,
-    /// Invites that an enrolment may begin with, and the keys of their MACs.
+    pub(crate) mac1_keys: Arc<Mac1Keys>,
+    pub(crate) handshake_limiter: Arc<HandshakeLimiter>,
+    /// Whether our response to an initiation would exceed half of its length. Then the sender needs a cookie first, to
+    /// limit amplification.
+    pub(crate) response_is_long: bool,
+    pub(crate) address_records: Arc<AddressRecordGate>,
+    /// Invites with which an enrolment may start, and their MAC keys.
     pub(crate) invites: Arc<Vec<(InviteId, [u8; 32])>>,
 }
 
@@ -182,26 +209,20 @@ impl Tables {
         &self.routes.own
     }
 
-    /// Our own mesh address of the same family, to report errors from.
+    /// The port behind which an address is; `None` if it is not on this machine.
     #[must_use]
-    pub fn reporter(&self, of: IpAddr) -> Option<IpAddr> {
-        self.routes.own.iter().copied().find(|own| own.is_ipv4() == of.is_ipv4())
+    pub fn port(&self, address: IpAddr) -> Option<Port> {
+        self.routes.port(address)
     }
 
-    /// The guest of ours that has a mesh address, by its position.
-    #[must_use]
-    pub fn guest(&self, address: &IpAddr) -> Option<u32> {
-        self.routes.guests.get(address).copied()
-    }
-
-    /// Places for sessions, taken or free: as many as there ever were sessions and handshakes at the same time.
+    /// Number of slots for sessions, used or free: the highest number of simultaneous sessions and handshakes so far.
     #[must_use]
     pub fn places(&self) -> usize {
         self.sessions.len()
     }
 
-    /// The same tables for a worker that takes an address for our own, and sends packets for another address to the peer
-    /// that owns a third one: what a malicious member does. For tests of the checks at the other end.
+    /// A modified copy for tests: its worker treats `source` as our own address, and sends packets for `destination` to
+    /// the peer that owns `receiver`. This simulates a malicious member, to test the checks at the other end.
     #[doc(hidden)]
     #[must_use]
     pub fn lying(&self, source: IpAddr, destination: IpAddr, receiver: IpAddr) -> Self {
@@ -212,11 +233,27 @@ impl Tables {
         Self { routes: Arc::new(Routes { table, own: vec![source], ..Routes::default() }), ..self.clone() }
     }
 
+    /// Encrypts arbitrary bytes as a control message for the peer that owns a mesh address. `None` without a session or
+    /// a direct path. For tests that simulate a malicious member.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn seal_control(&self, receiver: IpAddr, message: &[u8]) -> Option<(Remote, Vec<u8>)> {
+        let row = self.peer(self.routes.table.lookup(receiver)?)?;
+        let mut datagram = [&[0; HEADER_LENGTH], message, &[0; TAG_LENGTH]].concat();
+        row.session.as_ref()?.seal(Kind::Control, &mut datagram).ok()?;
+        Some((row.remote.filter(Remote::is_direct)?, datagram))
+    }
+
     pub(crate) fn peer(&self, position: usize) -> Option<&PeerRow> {
         self.peers.get(position)?.as_ref()
     }
 
-    /// Where a peer is reached without a hop.
+    /// Whether there is a session with the peer at a remote. Iterates over all peers.
+    pub(crate) fn has_session_at(&self, remote: Remote) -> bool {
+        self.peers.iter().flatten().any(|row| row.session.is_some() && row.remote == Some(remote))
+    }
+
+    /// The remote of a peer that is reached without a hop.
     pub(crate) fn straight_remote(&self, position: usize) -> Option<Remote> {
         let row = self.peer(position)?;
         row.session.as_ref()?;
@@ -234,7 +271,7 @@ pub(crate) fn position_of(index: u32) -> usize {
     (index & ((1 << POSITION_BITS) - 1)) as usize
 }
 
-/// A session index out of a position and randomness.
+/// Combines a position and a random number into a session index.
 pub(crate) fn index_at(position: usize, random: u32) -> u32 {
     debug_assert!(position < SESSIONS_MAX);
     random << POSITION_BITS | position as u32
@@ -255,7 +292,7 @@ mod tests {
         };
         assert_eq!((routes.next(ip("11.8.0.1")), routes.next(ip("11.7.0.1"))), (Some(3), None));
         assert!(routes.permits(ip("11.8.0.1"), 3) && !routes.permits(ip("11.7.0.1"), 3));
-        assert!(routes.is_ours(ip("11.8.0.1")) && !routes.is_ours(ip("11.7.0.1")));
-        assert!(!routes.is_ours(ip("2a00::1")) && routes.next(ip("2a00::1")).is_none());
+        assert!(routes.is_behind_host(ip("11.8.0.1")) && !routes.is_behind_host(ip("11.7.0.1")));
+        assert!(!routes.is_behind_host(ip("2a00::1")) && routes.next(ip("2a00::1")).is_none());
     }
 }

@@ -1,5 +1,5 @@
-//! Where a publisher passes on what comes for a service: a host and a port. The Node keeps it, and tells it to nobody; who
-//! passes on is the daemon's business.
+//! The host and port to which a publisher proxies connections for a service. The Node only stores it and never sends it
+//! to other nodes; the daemon does the proxying.
 
 use minicbor::{Decode, Encode};
 use std::fmt;
@@ -7,42 +7,41 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::num::NonZeroU16;
 use std::str::FromStr;
 
-/// Longest name of a host in its text form, in bytes (RFC 1035 section 2.3.4).
+/// Maximum length of a host name in text form, in bytes (RFC 1035 section 2.3.4).
 const NAME_LENGTH_MAX: usize = 253;
-/// Longest label of it, in bytes.
+/// Maximum length of one of its labels, in bytes.
 const LABEL_LENGTH_MAX: usize = 63;
 
-/// A host that runs nothing of ours, and its port. Its text is `printer.office:631`, `192.0.2.9:631` or
-/// `[2001:db8::9]:631`.
+/// A host that does not run Hopmesh, and a port. Its text form is `printer.office:631`, `192.0.2.9:631` or `[2001:db8::9]:631`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
     host: Host,
     port: NonZeroU16,
 }
 
-/// A host as people write it.
+/// A host, as the user specified it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Host {
-    /// By an address that one machine can have.
+    /// A unicast address.
     Address(IpAddr),
-    /// By a name in lower case, for the resolver of the machine that passes on.
+    /// A name in lower case, which the publisher's own resolver looks up.
     Name(String),
 }
 
-/// Why a text is no [`Target`].
+/// Why a text is not a valid [`Target`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TargetError {
-    /// Not a host with a port.
+    /// It is not a host with a port.
     #[error(
-        "a target is a host with a port from 1 to 65535, as printer.office:631, 192.0.2.9:631 or [2001:db8::9]:631"
+        "expected a host with a port from 1 to 65535, such as printer.office:631, 192.0.2.9:631 or [2001:db8::9]:631"
     )]
     Form,
-    /// An address that is no machine's.
-    #[error("{0} is no machine's address: give the one that the host has")]
+    /// The address cannot belong to a single machine.
+    #[error("{0} is not the address of a single machine: use the address of the host")]
     NoMachine(IpAddr),
-    /// An address that needs an interface to mean anything.
+    /// The address is only valid together with an interface.
     #[error(
-        "{0} means a machine on one link only, and no link can be given: give another address of the host, or its name"
+        "{0} is a link-local address, which is not enough to identify a host: use another address of the host, or its name"
     )]
     LinkLocal(IpAddr),
 }
@@ -54,17 +53,17 @@ impl Target {
         &self.host
     }
 
-    /// Its port.
+    /// The port.
     #[must_use]
     pub fn port(&self) -> u16 {
         self.port.get()
     }
 }
 
-/// `address` as a machine can have it, an IPv4 address within IPv6 as the former.
+/// Checks that an address can belong to a single machine, and converts an IPv4-mapped IPv6 address to IPv4.
 ///
 /// # Errors
-/// When it is no machine's: unspecified, multicast, broadcast, or without a meaning off its link.
+/// If the address is unspecified, multicast, broadcast or link-local IPv6.
 pub fn machine_address(address: IpAddr) -> Result<IpAddr, TargetError> {
     let address = address.to_canonical();
     let is_broadcast = address == IpAddr::V4(Ipv4Addr::BROADCAST);
@@ -100,8 +99,8 @@ impl FromStr for Target {
     }
 }
 
-/// Labels with dots between, of letters, digits, and inner hyphens or underscores; the last one has a letter, so that
-/// nobody takes the whole for an address.
+/// Whether this is a host name: labels of letters, digits, and inner hyphens or underscores, separated by dots. The
+/// last label must contain a non-digit, so that the name cannot be mistaken for an address.
 fn is_name(text: &str) -> bool {
     let text = text.strip_suffix('.').unwrap_or(text);
     let is_label = |label: &str| {

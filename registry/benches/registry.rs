@@ -4,7 +4,7 @@ use divan::Bencher;
 use divan::counter::ItemsCount;
 use ed25519_dalek::SigningKey;
 use registry::limits::{FULL_REPLICATION_MAX, OWNER_SERVICES_MAX};
-use registry::{Registry, Services, Surroundings};
+use registry::{Registry, Services, ZoneInputs};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use wire::record::{Content, Lease};
@@ -101,7 +101,7 @@ fn zone(bencher: Bencher, size: usize) {
     let claims: Vec<Claims> = (0..size.div_ceil(OWNER_SERVICES_MAX)).map(claims).collect();
     let members = claims.iter().map(|claims| (claims.node, claims)).collect();
     let (network, round_trips) = (name("home"), BTreeMap::new());
-    let around = Surroundings {
+    let around = ZoneInputs {
         network: &network,
         own: claims[0].node,
         members: &members,
@@ -118,6 +118,8 @@ fn claims(owner: usize) -> Claims {
         noise_key: NoisePublicKey([1; 32]),
         name: name(&format!("m{owner}")),
         ipv4: format!("10.7.{}.{}/16", owner / 250, owner % 250 + 1).parse().expect("an address"),
+        kept_ipv6: None,
+        former_name: None,
         prefixes: vec![],
         tags: vec![],
         services: vec![],

@@ -1,4 +1,4 @@
-//! Finding what another node has missed, and what we have.
+//! Anti-entropy: finds the records that two nodes are missing from each other.
 //!
 //! ```text
 //! A: digest differs        A → B  Digests of the sixteen ranges of key hashes
@@ -7,38 +7,41 @@
 //! B: by_hashes             B → A  Record for each that is wanted
 //! ```
 //!
-//! Two nodes compare what both hold: what everybody does, and the narrower of their parts when one is within the other. With 100,000
-//! records of which one differs, that is some datagrams each way. Who holds few begins with Have. What the revision of their session
-//! does not know counts for neither: who does not know it would ask for it for ever.
+//! Two nodes compare the records that both of them hold: those that every node replicates, and the smaller of their
+//! shards if one contains the other. If one of 100,000 records differs, this takes a few datagrams in each direction. A
+//! node with few records starts with Have. Kinds that the session's protocol revision does not know are ignored;
+//! otherwise, the node that does not know them would request them for ever.
 //!
-//! What another node says is not believed beyond that exchange, and no digests call forth more than [`DIGESTS_ANSWERS_MAX`]
-//! messages, no summary more than [`NEWER_RECORDS_MAX`] records and [`WANT_KEYS_MAX`] wishes. Of more the first ones go, so that
-//! the next round begins behind them.
+//! Claims of the other node have no effect beyond this exchange. A digest message causes at most
+//! [`DIGESTS_ANSWERS_MAX`] answers; a summary causes at most [`NEWER_RECORDS_MAX`] records and [`WANT_KEYS_MAX`]
+//! requested keys. If there are more differences, the first ones are handled, so that the next round continues after
+//! them.
 
 use crate::Registry;
 use crate::limits::{DIGESTS_ANSWERS_MAX, NEWER_RECORDS_MAX};
 use crate::range::{Range, STEP_BITS};
 use std::collections::{BTreeMap, BTreeSet};
 use wire::control::{DIGESTS_MAX, HAVE_ENTRIES_MAX, HaveEntry, Message, RangeDigest, WANT_KEYS_MAX};
-use wire::{Part, Record, Revision};
+use wire::{Record, Revision, Shard};
 
-/// What a summary of another node calls for.
+/// The differences between another node's summary and our records.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Difference {
-    /// Records that the other node lacks or has older, at most [`NEWER_RECORDS_MAX`].
+    /// Records that the other node lacks or has in an older version, at most [`NEWER_RECORDS_MAX`].
     pub newer: Vec<Record>,
-    /// Hashes of keys that the other node has newer than we, at most [`WANT_KEYS_MAX`].
+    /// Key hashes of records that the other node has in a newer version, at most [`WANT_KEYS_MAX`].
     pub wanted: Vec<u64>,
 }
 
 impl Registry {
-    /// What goes to a node whose digest differs, of what both hold: what everybody does and this part. For each of the two it is
-    /// what is here when that fits, else digests of its parts; where both hold everything they are one.
+    /// The first messages to a node whose digest differs. They cover the records that every node replicates and the
+    /// common shard. Each of the two is sent as [`Message::Have`] if it fits, and otherwise as digests of its ranges.
+    /// If both nodes hold everything, one message covers all records.
     #[must_use]
-    pub fn summary(&self, common: Part, revision: Revision) -> Vec<Message> {
+    pub fn summary(&self, common: Shard, revision: Revision) -> Vec<Message> {
         let ranges = match common {
-            Part::WHOLE => vec![Range::ALL],
-            Part::NOTHING => vec![Range::EVERYBODYS],
+            Shard::WHOLE => vec![Range::ALL],
+            Shard::NOTHING => vec![Range::EVERYBODYS],
             _ => vec![Range::EVERYBODYS, Range::of_part(common)],
         };
         let message = |range: Range| {
@@ -47,9 +50,9 @@ impl Registry {
         ranges.into_iter().map(message).collect()
     }
 
-    /// Compares another node's [`Message::Digests`] with what is here: what goes back to it.
+    /// Compares another node's [`Message::Digests`] with our records and returns the answers.
     ///
-    /// Ranges that nobody names who keeps to the protocol, and too many of them, call for nothing; nor do those beyond our part.
+    /// Invalid ranges, too many ranges, and ranges outside our shard cause no answer.
     #[must_use]
     pub fn compare_digests(&self, bits: u8, ranges: &[RangeDigest], revision: Revision) -> Vec<Message> {
         if ranges.len() > DIGESTS_MAX {
@@ -72,7 +75,7 @@ impl Registry {
         answers.into_iter().chain(digests).take(DIGESTS_ANSWERS_MAX).collect()
     }
 
-    /// [`Message::Have`] for a range, when that many fit into one.
+    /// [`Message::Have`] for a range, if its entries fit into one message.
     fn have(&self, range: Range, revision: Revision) -> Option<Message> {
         let (from, to) = (range.first(), range.last());
         let records = self.known_in_range(from, to, revision).take(HAVE_ENTRIES_MAX + 1);
@@ -81,7 +84,7 @@ impl Registry {
         (entries.len() <= HAVE_ENTRIES_MAX).then_some(Message::Have { from, to, entries })
     }
 
-    /// [`Message::Digests`] for ranges of the same number of bits, of which there is one.
+    /// [`Message::Digests`] for ranges that all have the same number of bits. There must be at least one range.
     fn digests(&self, parts: &[Range], revision: Revision) -> Message {
         let digest =
             |part: &Range| RangeDigest { prefix: part.prefix, digest: self.digest_of(*part, revision) };
@@ -89,20 +92,20 @@ impl Registry {
         Message::Digests { bits, ranges: parts.iter().map(digest).collect() }
     }
 
-    /// Whether all of a range is what we hold, so that a difference is one.
+    /// Whether we hold the whole range, so that different digests mean missing records.
     fn is_comparable(&self, range: Range) -> bool {
         let part = self.part();
-        part == Part::WHOLE
+        part == Shard::WHOLE
             || range.is_within(Range::EVERYBODYS)
-            || (part != Part::NOTHING && range.is_within(Range::of_part(part)))
+            || (part != Shard::NOTHING && range.is_within(Range::of_part(part)))
     }
 
-    /// Compares another node's summary with what is here.
+    /// Compares another node's summary with our records.
     ///
-    /// No summary does harm: one that nobody sends who keeps to the protocol (bounds the wrong way round, too many
-    /// entries) calls for nothing, entries outside the bounds do not count, of two for one key the newer does.
+    /// Invalid summaries are harmless. Reversed bounds or too many entries cause no answer, entries outside the bounds
+    /// are ignored, and of two entries for one key the newer one counts.
     #[must_use]
-    pub fn compare(&self, (from, to): (u64, u64), entries: &[HaveEntry], revision: Revision) -> Difference {
+    pub fn compare(&self, from: u64, to: u64, entries: &[HaveEntry], revision: Revision) -> Difference {
         if from > to || entries.len() > HAVE_ENTRIES_MAX {
             return Difference::default();
         }
@@ -127,7 +130,8 @@ impl Registry {
         Difference { newer, wanted }
     }
 
-    /// The records that a [`Message::Want`] asks for, each once, as far as they are here and as one message may ask.
+    /// The records that a [`Message::Want`] requests, without duplicates and at most as many as one message may
+    /// request.
     #[must_use]
     pub fn by_hashes(&self, keys: &[u64]) -> Vec<&Record> {
         let keys: BTreeSet<u64> = keys.iter().take(WANT_KEYS_MAX).copied().collect();

@@ -1,36 +1,37 @@
-//! Whose a service name is. Every node computes the same from the same records: no clock and no order of arrival counts.
+//! Decides which node owns a service name. Every node computes the same result from the same records, whatever the time
+//! and the order of arrival.
 //!
-//! Of the claims to one name that members make:
+//! The claims of members to one name have this precedence:
 //!
-//! 1. one of a node to which the network has delegated the name in its credential beats all others;
-//! 2. else one that an admin has confirmed, and of those that several admins have confirmed apart the one whose admin has been a
-//!    member for longest;
-//! 3. else the one whose owner has been a member for longest, by what its admin has signed;
-//! 4. and of two that became members in the same second the lower id; so with admins.
+//! 1. A claim by a node to which the network has delegated the name in its credential comes first.
+//! 2. Next is a claim that an admin has attested. If several admins have attested different claims, the one whose
+//!    admin has been a member for longest wins.
+//! 3. Otherwise, the claim whose owner has been a member for longest wins.
+//! 4. If two nodes became members in the same second, the lower id wins. The same applies to admins.
 //!
-//! How long a node is a member follows from the beginning of its credential, which stays when credentials are issued anew:
-//! were it the serial, a new address would cost a node its names.
+//! The duration of a membership follows from the start of the credential, which does not change when the credential is
+//! reissued. With the serial instead, a node would lose its names when its address changes.
 //!
-//! Records cannot tell who was first: any member may claim any name at any time, and honest ones only refrain from what
-//! somebody holds. So an admin, who could delegate the name as well, says of a claim that has held it for a moment that it came first
-//! ([`Title::Confirmed`]). From then on no older member takes the name over; 3 and 4 decide between nodes that were apart, and
-//! while no admin has been there. A confirmation counts only together with a claim of the node that it names: so the name is free when
-//! that ends, whatever the admin does.
+//! Records cannot prove which claim was first: any member may claim any name at any time, and only honest nodes refrain
+//! from claiming a name that is in use. Therefore an admin, which could also delegate the name, attests a claim that
+//! has held the name for a moment ([`OwnershipBasis::Attested`]). From then on, no older member can take over the
+//! name. Rules 3 and 4 only decide between nodes that were partitioned, and while no admin is online. An attestation
+//! counts only together with a claim by the attested node, so the name becomes free when that claim ends.
 
 use wire::service::Sharing;
 use wire::{Claims, Name, NodeId};
 
-/// Since when a member is one, seconds since 1970, and its id: the lower came first.
+/// Start of a membership in seconds since 1970, and the member's id. The lower value is senior.
 type Seniority = (u64, NodeId);
 
-/// Why a claim counts.
+/// The basis of a claim; the first variant is the strongest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Title {
-    /// The network has delegated the name to its owner.
+pub enum OwnershipBasis {
+    /// The network has delegated the name to the owner.
     Delegated,
-    /// An admin has confirmed that it came first.
-    Confirmed,
-    /// It is made.
+    /// An admin has attested that the claim was first.
+    Attested,
+    /// The node claims the name, without further proof.
     Claimed,
 }
 
@@ -40,50 +41,50 @@ pub struct Claimant {
     /// The member.
     pub node: NodeId,
     since_s: u64,
-    /// Whether the name is delegated to it.
+    /// Whether the name is delegated to the member.
     pub is_delegated: bool,
-    /// The first of the admins that confirm its claim.
-    confirmed_by: Option<Seniority>,
+    /// The most senior admin that attests the claim.
+    attested_by: Option<Seniority>,
 }
 
 impl Claimant {
-    /// The claim of the member with these credentials to a name, which nobody confirms.
+    /// The unattested claim to a name by the member with this credential.
     #[must_use]
     pub fn new(claims: &Claims, name: &Name) -> Self {
         let is_delegated = claims.services.contains(name);
-        Self { node: claims.node, since_s: claims.not_before_s, is_delegated, confirmed_by: None }
+        Self { node: claims.node, since_s: claims.not_before_s, is_delegated, attested_by: None }
     }
 
-    /// The same, confirmed by the members with these credentials; those count that are admins.
+    /// Adds the attestations by members with these credentials. Only those of admins count.
     #[must_use]
-    pub fn confirmed_by<'a>(self, members: impl Iterator<Item = &'a Claims>) -> Self {
+    pub fn attested_by<'a>(self, members: impl Iterator<Item = &'a Claims>) -> Self {
         let admins = members.filter(|claims| claims.roles.admin);
-        Self { confirmed_by: admins.map(|admin| (admin.not_before_s, admin.node)).min(), ..self }
+        Self { attested_by: admins.map(|admin| (admin.not_before_s, admin.node)).min(), ..self }
     }
 
-    /// Why the claim counts.
+    /// The basis of the claim.
     #[must_use]
-    pub fn title(&self) -> Title {
-        match self.confirmed_by {
-            _ if self.is_delegated => Title::Delegated,
-            Some(_) => Title::Confirmed,
-            None => Title::Claimed,
+    pub fn title(&self) -> OwnershipBasis {
+        match self.attested_by {
+            _ if self.is_delegated => OwnershipBasis::Delegated,
+            Some(_) => OwnershipBasis::Attested,
+            None => OwnershipBasis::Claimed,
         }
     }
 
-    fn rank(&self) -> (Title, Option<Seniority>, Seniority) {
-        let confirmed_by = self.confirmed_by.filter(|_| !self.is_delegated);
-        (self.title(), confirmed_by, (self.since_s, self.node))
+    fn rank(&self) -> (OwnershipBasis, Option<Seniority>, Seniority) {
+        let attested_by = self.attested_by.filter(|_| !self.is_delegated);
+        (self.title(), attested_by, (self.since_s, self.node))
     }
 }
 
-/// The one of those who claim a name that holds it.
+/// The claimant that owns the name.
 #[must_use]
 pub fn holder(claimants: impl Iterator<Item = Claimant>) -> Option<Claimant> {
     claimants.min_by_key(Claimant::rank)
 }
 
-/// Whether a node's instances count under a name that another may hold.
+/// Whether instances of this node are valid under a name that `holder` owns.
 #[must_use]
 pub fn may_publish(node: &Claimant, holder: NodeId, sharing: &Sharing) -> bool {
     let is_let = match sharing {
@@ -100,7 +101,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     fn claimant(id: u8, since_s: u64, is_delegated: bool) -> Claimant {
-        Claimant { node: NodeId([id; 32]), since_s, is_delegated, confirmed_by: None }
+        Claimant { node: NodeId([id; 32]), since_s, is_delegated, attested_by: None }
     }
 
     #[test]
@@ -116,24 +117,36 @@ mod tests {
     }
 
     #[test]
-    fn a_confirmation_beats_age_and_the_older_admins_counts() {
+    fn an_attestation_beats_age_and_the_older_admins_counts() {
         let by = |one: Claimant, since_s, id: u8| Claimant {
-            confirmed_by: Some((since_s, NodeId([id; 32]))),
+            attested_by: Some((since_s, NodeId([id; 32]))),
             ..one
         };
         let (old, young, named) = (claimant(9, 1, false), claimant(1, 2, false), claimant(5, 9, true));
         let of = |all: &[Claimant]| holder(all.iter().copied()).map(|one| (one.node.0[0], one.title()));
-        assert_eq!(of(&[old, by(young, 7, 7)]), Some((1, Title::Confirmed)));
-        assert_eq!(of(&[by(old, 8, 1), by(young, 7, 7)]), Some((1, Title::Confirmed)), "the older admin's");
-        assert_eq!(of(&[by(old, 7, 1), by(young, 7, 7)]), Some((9, Title::Confirmed)), "then the lower id's");
-        assert_eq!(of(&[by(old, 7, 7), by(young, 7, 7)]), Some((9, Title::Confirmed)), "one admin said both");
-        assert_eq!(of(&[by(old, 1, 1), named]), Some((5, Title::Delegated)));
+        assert_eq!(of(&[old, by(young, 7, 7)]), Some((1, OwnershipBasis::Attested)));
+        assert_eq!(
+            of(&[by(old, 8, 1), by(young, 7, 7)]),
+            Some((1, OwnershipBasis::Attested)),
+            "the older admin's"
+        );
+        assert_eq!(
+            of(&[by(old, 7, 1), by(young, 7, 7)]),
+            Some((9, OwnershipBasis::Attested)),
+            "then the lower id's"
+        );
+        assert_eq!(
+            of(&[by(old, 7, 7), by(young, 7, 7)]),
+            Some((9, OwnershipBasis::Attested)),
+            "one admin said both"
+        );
+        assert_eq!(of(&[by(old, 1, 1), named]), Some((5, OwnershipBasis::Delegated)));
         assert_eq!(
             of(&[by(claimant(6, 9, true), 1, 1), named]),
-            Some((5, Title::Delegated)),
+            Some((5, OwnershipBasis::Delegated)),
             "delegated is delegated"
         );
-        assert_eq!(of(&[old, young]), Some((9, Title::Claimed)));
+        assert_eq!(of(&[old, young]), Some((9, OwnershipBasis::Claimed)));
     }
 
     #[test]

@@ -1,7 +1,7 @@
-//! The guests of all members by host: an index over the [`Registry`](crate::Registry), kept as records come and go.
+//! The guests of all members by host: an index over the [`Registry`](crate::Registry), updated with every record.
 //!
-//! It holds what records say, whoever said it. Whether a guest counts, and has an IPv4 address, is judged when it is asked for, by
-//! the credentials of that moment.
+//! The index contains unverified claims from records. Whether a guest is valid and may use its IPv4 address is checked
+//! at each query, against the current credentials.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -9,62 +9,53 @@ use wire::address::guest_ipv6_address;
 use wire::record::{Content, Key};
 use wire::{Claims, GuestKey, Kind, Name, NodeId};
 
-/// A guest as its host's record states it.
+/// A guest, as its host's record describes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Guest {
-    /// By which its host knows it.
+    /// The guest's WireGuard public key.
     pub key: GuestKey,
-    /// The IPv4 address that it has or wishes for.
+    /// The IPv4 address that it has or requests.
     pub ipv4: Option<Ipv4Addr>,
 }
 
-/// A guest, as the network sees it.
+/// A guest with its verified addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ZoneGuest {
-    /// Name of the guest.
+    /// The guest's name.
     pub name: Name,
-    /// The member that answers for it.
+    /// The member that hosts it.
     pub host: NodeId,
-    /// How that is called.
+    /// The host's name.
     pub host_name: Name,
-    /// By which its host knows it.
+    /// The guest's WireGuard public key.
     pub key: GuestKey,
-    /// Its IPv4 mesh address, once an admin has given its host one.
+    /// Its IPv4 mesh address, if an admin has assigned the host a block that contains it.
     pub v4: Option<Ipv4Addr>,
-    /// And the other one.
+    /// Its IPv6 mesh address.
     pub v6: Ipv6Addr,
 }
 
-/// Who has which guests.
+/// The guests of each host.
 #[derive(Debug, Default)]
 pub struct Guests {
     hosts: BTreeMap<NodeId, BTreeMap<Name, Guest>>,
 }
 
 impl Guests {
-    /// Takes what a record says that has become the latest of its key; whether anything is different now.
+    /// Applies the latest record of a key. Returns whether this changed anything.
     pub fn handle_record(&mut self, content: &Content) -> bool {
-        match content {
-            Content::Guest { host, name, key, ipv4 } => {
-                let guest = Guest { key: *key, ipv4: *ipv4 };
-                let guests = self.hosts.entry(*host).or_default();
-                guests.insert(name.clone(), guest) != Some(guest)
-            }
-            Content::Withdrawn { key } => self.handle_end(key),
-            Content::Member { .. }
-            | Content::Revocation { .. }
-            | Content::Reissue { .. }
-            | Content::LinkState { .. }
-            | Content::Service { .. }
-            | Content::Claim { .. }
-            | Content::Confirmation { .. }
-            | Content::Epoch { .. }
-            | Content::Policy { .. }
-            | Content::Routes { .. } => false,
+        if let Content::Guest { host, name, key, ipv4 } = content {
+            let guest = Guest { key: *key, ipv4: *ipv4 };
+            let guests = self.hosts.entry(*host).or_default();
+            guests.insert(name.clone(), guest) != Some(guest)
+        } else if let Content::Withdrawn { key } = content {
+            self.handle_end(key)
+        } else {
+            false
         }
     }
 
-    /// Takes that the record of a key has ended; whether anything is different now.
+    /// The record of a key has ended. Returns whether this changed anything.
     pub fn handle_end(&mut self, key: &Key) -> bool {
         let (Kind::Guest, Ok(name)) = (key.kind, key.name.parse::<Name>()) else { return false };
         let Some(guests) = self.hosts.get_mut(&key.owner) else { return false };
@@ -75,7 +66,7 @@ impl Guests {
         was_there
     }
 
-    /// Takes that a node is no member any more; whether it had guests.
+    /// A node is no longer a member. Returns whether it had guests.
     pub fn forget_host(&mut self, node: &NodeId) -> bool {
         self.hosts.remove(node).is_some()
     }
@@ -92,13 +83,13 @@ impl Guests {
         self.hosts.get(host).into_iter().flatten()
     }
 
-    /// The hosts that have guests.
+    /// All hosts with guests.
     pub fn hosts(&self) -> impl Iterator<Item = NodeId> {
         self.hosts.keys().copied()
     }
 
-    /// Those whose hosts are members, by name; of one name that of the host whose credential began earliest comes first, as with
-    /// claims to services.
+    /// All guests of current members by name. If several guests share a name, the one whose host has been a member for
+    /// longest comes first, as with claims to services.
     pub fn by_name<'a>(
         &self,
         credentials: impl Fn(&NodeId) -> Option<&'a Claims>,
@@ -116,7 +107,8 @@ impl Guests {
 }
 
 impl Guest {
-    /// The guest behind the member with these credentials. Its IPv4 address counts if they say that it is the member's to give.
+    /// The guest with its addresses, for a host with this credential. The IPv4 address is valid only if it is in one of
+    /// the host's guest blocks.
     #[must_use]
     pub fn seen(&self, name: &Name, host: &Claims) -> ZoneGuest {
         ZoneGuest {
@@ -125,7 +117,7 @@ impl Guest {
             host_name: host.name.clone(),
             key: self.key,
             v4: self.ipv4.filter(|address| host.guest_blocks().any(|block| block.contains(address))),
-            v6: guest_ipv6_address(&host.network, &host.node, &self.key),
+            v6: guest_ipv6_address(&host.network, host.ipv6(), &self.key),
         }
     }
 }
@@ -142,6 +134,8 @@ mod tests {
             noise_key: NoisePublicKey([id; 32]),
             name: format!("host{id}").parse().unwrap(),
             ipv4: "10.7.0.1/16".parse().unwrap(),
+            kept_ipv6: None,
+            former_name: None,
             prefixes: prefixes.iter().map(|prefix| prefix.parse().unwrap()).collect(),
             tags: vec![],
             services: vec![],

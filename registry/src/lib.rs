@@ -1,48 +1,51 @@
-//! Which name: signed records, their merge and their spread.
+//! Signed records: storage, merging and replication.
 //!
-//! A [`Registry`] is the set of records that one node holds. Its content is a function of the records that the
-//! node was ever shown, never of the order in which they came, so nodes that were shown the same hold the same:
+//! A [`Registry`] is the set of records that one node holds. Its content depends only on the records that the node has
+//! received, never on their order, so two nodes that have received the same records hold the same set:
 //!
-//! * of one key the highest sequence stays, and of one sequence the higher bytes;
-//! * when there are more keys than a quota of [`limits`] allows, the lowest keys stay.
+//! * For each key, the highest sequence is kept; if sequences are equal, the higher bytes.
+//! * If there are more keys than a quota in [`limits`] allows, the lowest keys are kept.
 //!
-//! Records are until they are replaced, but leases end, and what has ended is remembered for a while so that it does not come
-//! back. Of leases [`Services`] and the [`Zone`] are made: who holds a name ([`claim`]), and whose instances count.
+//! Records are valid until they are replaced, but leases expire. An expired lease is remembered for some time, so that
+//! it cannot return. [`Services`] and the [`Zone`] are derived from leases: they determine which node owns a name
+//! ([`claim`]) and which instances are valid.
 //!
-//! Spread has three parts. [`Views`] says who a node's neighbours are, few and known for long, so that all nodes are one whole.
-//! What [`Registry::insert`] calls [`Merge::is_news`] goes along them as [`Broadcast`] says. What was missed is found by
-//! anti-entropy: nodes compare [`Registry::digest`], and while it differs they exchange [`Registry::summary`],
-//! [`Registry::compare_digests`] narrows down where, and [`Registry::compare`] says what the other lacks.
+//! Replication has three parts. [`HyParView`] maintains a few stable neighbours for each node, so that all nodes are
+//! connected. [`Plumtree`] sends new records ([`Merge::is_news`]) along these links. Anti-entropy finds records that
+//! were missed: nodes compare [`Registry::digest`] and, if it differs, exchange [`Registry::summary`].
+//! [`Registry::compare_digests`] then narrows down the difference, and [`Registry::compare`] lists the records that
+//! each side lacks.
 //!
-//! **Anti-entropy ends.** A digest is a function of what summaries say (hashes of keys, and sequences), so nodes
-//! whose digests differ always find a range that differs, down to an entry to act on. An owner that signs two records with one
-//! sequence makes them differ in neither: two nodes may then hold different bytes with equal digests, and exchange nothing. Both byte
-//! strings are the owner's word. Whoever is shown both keeps the higher, and the owner's next sequence ends it.
+//! **Anti-entropy terminates.** A digest covers exactly the content of summaries (key hashes and sequences), so if two
+//! digests differ, the nodes always find a range that differs, and in it an entry to exchange. If an owner signs two
+//! records with the same sequence, neither digests nor summaries differ: two nodes may then hold different bytes and
+//! exchange nothing. Both versions are signed by the owner. A node that receives both keeps the higher bytes, and the
+//! owner's next sequence replaces them.
 //!
-//! Nobody's record is judged here beyond its signature, which every [`wire::Record`] has: callers ask
-//! [`wire::Record::content`] first. There is no clock here: `now` is given, and the age of a lease is what the caller
-//! believes of it. A member that lies about ages can end a lease early, where it is the first to bring it and until its
-//! publisher renews it, or let it live for an hour and its time to live; for longer no wall clock lets it.
+//! This crate does not validate records beyond their signature, which every [`wire::Record`] has; callers check
+//! [`wire::Record::content`] first. It reads no clock: the caller supplies `now` and the presumed age of a lease. A
+//! member that lies about ages can end a lease early, if it delivers it first and until the publisher renews it. It can
+//! also extend a lease by up to an hour plus its time to live; after that, the wall clock rejects it.
 
-mod allowance;
 mod anti_entropy;
-pub mod broadcast;
 pub mod claim;
 mod guests;
+pub mod hyparview;
 pub mod limits;
+pub mod plumtree;
 mod random;
 mod range;
+mod rate_limiter;
 mod registry;
 mod services;
-pub mod views;
 pub mod zone;
 pub mod zone_change;
 
-pub use allowance::Allowance;
 pub use anti_entropy::Difference;
-pub use broadcast::{Broadcast, BroadcastOutput};
 pub use guests::{Guest, Guests, ZoneGuest};
+pub use hyparview::{HyParView, HyParViewOutput};
+pub use plumtree::{Plumtree, PlumtreeOutput};
+pub use rate_limiter::RateLimiter;
 pub use registry::{Merge, RefusalReason, Registry, Sequence};
-pub use services::{Holding, Services, Surroundings};
-pub use views::{ViewOutput, Views};
+pub use services::{Ownership, Services, ZoneInputs};
 pub use zone::Zone;

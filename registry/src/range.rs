@@ -1,45 +1,46 @@
-//! Ranges of key hashes, each halved four times into sixteen, and the digests of what is in them.
+//! Ranges of key hashes, each divided into sixteen, and the digests of their records.
 
 use crate::limits::KEPT_BITS;
 use std::collections::BTreeMap;
-use wire::Part;
+use wire::Shard;
 
-/// Bits by which a range is divided: into sixteen.
+/// Bits per division: each range has sixteen parts.
 pub(crate) const STEP_BITS: u8 = 4;
 
-/// The key hashes that begin with the same bits.
+/// All key hashes that start with the same bits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Range {
     pub(crate) bits: u8,
-    /// The bits, as a number below 2^bits.
+    /// These bits, as a number below 2^bits.
     pub(crate) prefix: u64,
 }
 
 impl Range {
     pub(crate) const ALL: Self = Self { bits: 0, prefix: 0 };
 
-    /// What everybody holds.
+    /// Records that every node replicates.
     pub(crate) const EVERYBODYS: Self = Self { bits: 1, prefix: 0 };
 
-    /// What is shared out and in a part; the part is not nothing.
-    pub(crate) fn of_part(part: Part) -> Self {
+    /// The sharded records of a shard, which must not be empty.
+    pub(crate) fn of_part(part: Shard) -> Self {
         Self { bits: part.depth() + 1, prefix: part.number().into() }
     }
 
-    /// Whether all its hashes are in another.
+    /// Whether all hashes of this range are also in `other`.
     pub(crate) fn is_within(self, other: Self) -> bool {
         let above = self.bits.checked_sub(other.bits);
         above.is_some_and(|above| self.prefix.checked_shr(above.into()).unwrap_or(0) == other.prefix)
     }
 
-    /// The fewest ranges of whole steps that it is made of: at most eight, or sixteen if it is one itself.
+    /// Divides the range into the fewest ranges that [`Range::new`] accepts: at most eight, or sixteen if this is such
+    /// a range itself.
     pub(crate) fn steps(self) -> Vec<Self> {
         let bits = (self.bits + 1).next_multiple_of(STEP_BITS).min(64);
         let first = self.prefix << (bits - self.bits);
         (0..1 << (bits - self.bits)).map(|part| Self { bits, prefix: first | part }).collect()
     }
 
-    /// Nobody who keeps to the protocol names another range: at most 64 bits, whole steps, and no more of them than it says.
+    /// Validates a range from another node: at most 64 bits, a multiple of [`STEP_BITS`], and a prefix that fits.
     pub(crate) fn new(bits: u8, prefix: u64) -> Option<Self> {
         let fits = prefix.checked_shr(bits.into()).unwrap_or(0) == 0;
         (bits <= 64 && bits.is_multiple_of(STEP_BITS) && fits).then_some(Self { bits, prefix })
@@ -53,7 +54,7 @@ impl Range {
         self.first() | u64::MAX.checked_shr(self.bits.into()).unwrap_or(0)
     }
 
-    /// The sixteen parts, in order; none of a range of one hash.
+    /// The sixteen parts in order; none if the range is a single hash.
     pub(crate) fn parts(self) -> impl Iterator<Item = Self> {
         let parts = if self.bits < 64 { 1 << STEP_BITS } else { 0 };
         (0..parts)
@@ -61,12 +62,13 @@ impl Range {
     }
 }
 
-/// XOR of version hashes by range of [`KEPT_BITS`]; a range of nothing has no place, so that few records take little.
+/// XOR of version hashes for each range of [`KEPT_BITS`]. Empty ranges have no entry, so a small registry needs little
+/// memory.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Digests(BTreeMap<u64, u64>);
 
 impl Digests {
-    /// A record came or went.
+    /// Adds or removes a record.
     pub(crate) fn toggle(&mut self, key_hash: u64, version_hash: u64) {
         let place = key_hash >> (64 - KEPT_BITS);
         let digest = self.0.entry(place).or_default();
@@ -76,7 +78,7 @@ impl Digests {
         }
     }
 
-    /// The digest of a range; none for one that is smaller than those that are kept.
+    /// The digest of a range; `None` if it is smaller than the stored ranges.
     pub(crate) fn of(&self, range: Range) -> Option<u64> {
         let kept = range.first() >> (64 - KEPT_BITS)..=range.last() >> (64 - KEPT_BITS);
         (range.bits <= KEPT_BITS).then(|| self.0.range(kept).fold(0, |digest, (_, part)| digest ^ part))
@@ -109,7 +111,7 @@ mod tests {
         assert!(Range::ALL.steps().into_iter().eq(Range::ALL.parts()));
         assert!(part.is_within(Range::ALL) && !Range::ALL.is_within(part));
         assert!(!part.is_within(Range::EVERYBODYS));
-        assert_eq!(Range::of_part(Part::WHOLE), Range { bits: 1, prefix: 1 });
+        assert_eq!(Range::of_part(Shard::WHOLE), Range { bits: 1, prefix: 1 });
     }
 
     #[test]

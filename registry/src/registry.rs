@@ -1,22 +1,22 @@
-//! The set of records, and how a record is merged into it.
+//! The set of records, and the rules for merging a record into it.
 
+mod entry;
 mod lease;
-mod place;
-mod portion;
-mod strata;
+mod revision_digests;
+mod shard_state;
 
 pub use lease::Sequence;
 
 use crate::limits::{FULL_REPLICATION_MAX, Quota, quota};
 use crate::range::Range;
-use place::Place;
-use portion::Portion;
+use entry::Entry;
+use revision_digests::RevisionDigests;
+use shard_state::ShardState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
-use strata::Strata;
 use wire::control::HaveEntry;
 use wire::record::Key;
-use wire::{Kind, NodeId, Part, Record, Revision};
+use wire::{Kind, NodeId, Record, Revision, Shard};
 
 /// The records that one node holds.
 ///
@@ -27,55 +27,55 @@ use wire::{Kind, NodeId, Part, Record, Revision};
 /// ```
 #[derive(Debug, Clone)]
 pub struct Registry {
-    /// The hashes of all keys in their order: kind and owner, then name.
+    /// The hashes of all keys, ordered by kind, owner and name.
     owners: BTreeMap<(Kind, NodeId), BTreeMap<String, u64>>,
-    /// One place for one hash: two keys of one hash (whoever works 2^32 times finds such a pair among his own)
-    /// share it, or else summaries could not tell them apart and would never agree. Sharing can take an owner
-    /// over its quota, but never adds a record.
-    places: BTreeMap<u64, Place>,
-    /// When something happens to a place by itself.
+    /// One entry per hash. Two keys with the same hash share an entry, because summaries could not distinguish them and
+    /// would never agree. (An owner can find such a pair among its own keys with 2^32 attempts.) Sharing can take an
+    /// owner over its quota, but never adds a record.
+    entries: BTreeMap<u64, Entry>,
+    /// When entries expire.
     agenda: BTreeSet<(Instant, u64)>,
     totals: BTreeMap<Kind, usize>,
     records: usize,
-    strata: Strata,
+    revision_digests: RevisionDigests,
     quota: fn(Kind) -> Quota,
-    portion: Portion,
+    shard_state: ShardState,
 }
 
-/// What became of a record.
+/// The result of merging a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Merge {
-    /// Its key was not held. Where a quota was full, the highest key of the owner or kind made room for it.
+    /// The key was not stored. If a quota was full, the highest key of the owner or kind was removed.
     New,
-    /// It took the place of an older version.
+    /// The record replaced an older version.
     Replaced,
-    /// It is held already.
+    /// The record is already stored.
     Same,
-    /// A newer version is held, or was until it ended.
+    /// A newer version is stored, or was stored until it expired.
     Old,
-    /// It has ended already.
+    /// The lease has already expired.
     Over,
-    /// It is in a part of key space that others hold. What it says may be news to them.
+    /// The record belongs to a shard that other nodes hold, and may be new to them.
     Beyond,
-    /// There is no room for its key.
+    /// There is no room for the key.
     Refused(RefusalReason),
 }
 
 impl Merge {
-    /// Whether other nodes may not know the record yet: then it is passed on.
+    /// Whether the record may be new to other nodes, and should be forwarded.
     #[must_use]
     pub fn is_news(self) -> bool {
         matches!(self, Self::New | Self::Replaced)
     }
 }
 
-/// Which quota was full of lower keys.
+/// The quota that is full of lower keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
 pub enum RefusalReason {
-    /// The owner's.
+    /// The owner's quota.
     #[error("the owner has too many records")]
     OwnerQuota,
-    /// Everybody's.
+    /// The quota for all owners.
     #[error("there are too many records")]
     TotalQuota,
 }
@@ -87,47 +87,48 @@ impl Default for Registry {
 }
 
 impl Registry {
-    /// An empty set with the quotas of [`crate::limits`] that holds whatever there is room for.
+    /// An empty set with the quotas of [`crate::limits`] and the default maximum of sharded records.
     #[must_use]
     pub fn new() -> Self {
         Self::with_quota(quota)
     }
 
-    /// As [`Registry::new`] for a node that holds at most so many records of the kinds that are shared out, and beyond them a part.
+    /// As [`Registry::new`], for a node that holds at most `full_replication_max` sharded records in full, and a shard
+    /// if there are more.
     #[must_use]
     pub fn of_node(own: NodeId, full_replication_max: usize) -> Self {
-        Self { portion: Portion::new(own, full_replication_max), ..Self::new() }
+        Self { shard_state: ShardState::new(own, full_replication_max), ..Self::new() }
     }
 
     pub(crate) fn with_quota(quota: fn(Kind) -> Quota) -> Self {
         Self {
             owners: BTreeMap::new(),
-            places: BTreeMap::new(),
+            entries: BTreeMap::new(),
             agenda: BTreeSet::new(),
             totals: BTreeMap::new(),
             records: 0,
-            strata: Strata::default(),
+            revision_digests: RevisionDigests::default(),
             quota,
-            portion: Portion::new(NodeId([0; 32]), FULL_REPLICATION_MAX),
+            shard_state: ShardState::new(NodeId([0; 32]), FULL_REPLICATION_MAX),
         }
     }
 
-    /// Merges a record that was signed this long ago, which counts for leases only. The outcome for the whole set does
-    /// not depend on the order of calls.
+    /// Merges a record. `age` is the time since it was signed, and matters only for leases. The final set does not
+    /// depend on the order of calls.
     pub fn insert(&mut self, record: Record, age: Duration, now: Instant) -> Merge {
         let ends = match record.ttl() {
-            // Whoever says so may lie, so it is not remembered.
+            // The sender may lie about the age, so the end of the lease is not remembered.
             Some(ttl) if age >= ttl => return Merge::Over,
             ttl => ttl.map(|ttl| now + (ttl - age)),
         };
-        self.put(record.key_hash(), Place::Held { record, ends })
+        self.put(record.key_hash(), Entry::Held { record, ends })
     }
 
-    fn put(&mut self, hash: u64, place: Place) -> Merge {
-        if !self.is_in_part(hash) && !self.portion.keeps(&place.key()) {
+    fn put(&mut self, hash: u64, place: Entry) -> Merge {
+        if !self.is_in_part(hash) && !self.shard_state.keeps(&place.key()) {
             return Merge::Beyond;
         }
-        if let Some(known) = self.places.get(&hash) {
+        if let Some(known) = self.entries.get(&hash) {
             if known.record().is_some_and(|held| Some(held) == place.record()) {
                 return Merge::Same;
             }
@@ -138,11 +139,11 @@ impl Registry {
             self.add(hash, place);
             return Merge::Replaced;
         }
-        if !self.is_in_part(hash) && !self.portion.has_room_beside(&place.key(), self.shared_out()) {
+        if !self.is_in_part(hash) && !self.shard_state.has_room_beside(&place.key(), self.shared_out()) {
             return Merge::Beyond;
         }
         let room = self.room_for(&place.key(), hash);
-        self.portion.overflows |= self.is_full() && room != Ok(None);
+        self.shard_state.overflows |= self.is_full() && room != Ok(None);
         match room {
             Ok(None) => {}
             Ok(Some(displaced)) => self.remove(displaced),
@@ -152,7 +153,7 @@ impl Registry {
         Merge::New
     }
 
-    /// Whether a new key of an owner would find room without taking it from another of its keys.
+    /// Whether there is room for a new key of this owner without removing another one.
     #[must_use]
     pub fn has_room(&self, kind: Kind, owner: NodeId) -> bool {
         let quota = (self.quota)(kind);
@@ -160,10 +161,10 @@ impl Registry {
             && self.totals.get(&kind).is_none_or(|total| *total < quota.total)
     }
 
-    /// The hash of the key that has to go before a new one comes in, if one has to and does.
+    /// Returns the hash of the key that must be removed to make room for a new one, if any.
     ///
-    /// The lowest keys stay, for owner and kind alike, those of ended leases among them. So a key that belongs to the
-    /// final set is never displaced on the way there, and one that was displaced could not have come back.
+    /// The lowest keys are kept, per owner and per kind, including those of ended leases. A key of the final set is
+    /// therefore never removed on the way there, and a removed key could not have stayed.
     fn room_for(&self, key: &Key, hash: u64) -> Result<Option<u64>, RefusalReason> {
         let quota = (self.quota)(key.kind);
         let of_owner = self.owners.get_key_value(&(key.kind, key.owner));
@@ -181,12 +182,12 @@ impl Registry {
         }
     }
 
-    /// Number of places of the kinds that are shared out.
+    /// Number of entries of the sharded kinds.
     fn shared_out(&self) -> usize {
         self.totals.iter().filter(|(kind, _)| kind.is_shared_out()).map(|(_, total)| total).sum()
     }
 
-    fn add(&mut self, hash: u64, place: Place) {
+    fn add(&mut self, hash: u64, place: Entry) {
         let key = place.key();
         if let Some(record) = place.record() {
             self.toggle(hash, record);
@@ -196,13 +197,13 @@ impl Registry {
             self.agenda.insert((at, hash));
         }
         *self.totals.entry(key.kind).or_default() += 1;
-        self.portion.count(key.kind, hash);
+        self.shard_state.count(key.kind, hash);
         self.owners.entry((key.kind, key.owner)).or_default().insert(key.name, hash);
-        self.places.insert(hash, place);
+        self.entries.insert(hash, place);
     }
 
     fn remove(&mut self, hash: u64) {
-        let place = self.places.remove(&hash).expect("callers have just seen it there");
+        let place = self.entries.remove(&hash).expect("callers have just seen it there");
         if let Some(record) = place.record() {
             self.toggle(hash, record);
             self.records -= 1;
@@ -218,22 +219,22 @@ impl Registry {
             self.owners.remove(&owner);
         }
         *self.totals.get_mut(&key.kind).expect("was counted when it was added") -= 1;
-        self.portion.discount(key.kind, hash);
+        self.shard_state.discount(key.kind, hash);
     }
 
-    /// A record came or went.
+    /// Updates the digests after a record was added or removed.
     fn toggle(&mut self, hash: u64, record: &Record) {
-        self.strata.toggle(record.body().kind, hash, record.version_hash());
+        self.revision_digests.toggle(record.body().kind, hash, record.version_hash());
     }
 
-    /// Forgets the record of a key, which is to be held no more; whether there was one. As for any judgement, whoever
-    /// forgets it must take it no more either, and all nodes must come to do the same, or anti-entropy never ends.
+    /// Removes the record of a key. Returns whether there was one. The caller must also reject this record from now on,
+    /// and all nodes must eventually do the same, or anti-entropy never terminates.
     pub fn forget(&mut self, key: &Key) -> bool {
         let hash = self.get(key).map(Record::key_hash);
         hash.map(|hash| self.remove(hash)).is_some()
     }
 
-    /// Forgets all that an owner has of a kind, as [`Registry::forget`].
+    /// Removes all records of one kind from an owner; see [`Registry::forget`].
     pub fn forget_owner(&mut self, kind: Kind, owner: NodeId) {
         let hashes: Vec<u64> =
             self.owners.get(&(kind, owner)).into_iter().flat_map(BTreeMap::values).copied().collect();
@@ -246,49 +247,57 @@ impl Registry {
         self.place(key)?.record()
     }
 
-    fn place(&self, key: &Key) -> Option<&Place> {
-        self.places.get(self.owners.get(&(key.kind, key.owner))?.get(&key.name)?)
+    fn place(&self, key: &Key) -> Option<&Entry> {
+        self.entries.get(self.owners.get(&(key.kind, key.owner))?.get(&key.name)?)
     }
 
-    /// All records in the order of their keys: by kind, owner, name.
+    /// All records, ordered by kind, owner and name.
     pub fn iter(&self) -> impl Iterator<Item = &Record> {
         self.owners.values().flat_map(BTreeMap::values).filter_map(|hash| self.by_hash(*hash))
     }
 
-    /// All records of a kind in the order of their keys.
+    /// All records of a kind, ordered by key.
     pub fn of_kind(&self, kind: Kind) -> impl Iterator<Item = &Record> {
-        let owners = self.owners.range(all_owners(kind));
-        owners.flat_map(|(_, names)| names.values()).filter_map(|hash| self.by_hash(*hash))
+        self.with_ends(kind).map(|(record, _)| record)
     }
 
-    /// All records that an owner has of a kind.
+    /// All records of a kind, ordered by key, and when they expire.
+    pub fn with_ends(&self, kind: Kind) -> impl Iterator<Item = (&Record, Option<Instant>)> {
+        let hashes = self.owners.range(all_owners(kind)).flat_map(|(_, names)| names.values());
+        hashes.filter_map(|hash| {
+            let place = self.entries.get(hash)?;
+            Some((place.record()?, place.deadline()))
+        })
+    }
+
+    /// All records of one kind from an owner.
     pub fn of_owner(&self, kind: Kind, owner: NodeId) -> impl Iterator<Item = &Record> {
         let names = self.owners.get(&(kind, owner)).into_iter().flat_map(BTreeMap::values);
         names.filter_map(|hash| self.by_hash(*hash))
     }
 
-    /// The sequence for the next record of a key: one above the highest seen, 1 for the first.
+    /// The sequence for the next record of a key: one above the highest known, or 1 for the first.
     ///
-    /// That is only as good as memory is: a node that may have lost what it wrote last (a crash, a restored disk) begins
-    /// above what it may have signed, or its news is taken for old. At the end of all sequences, where only
-    /// the owner itself can bring its key, it stays there.
+    /// This is only as reliable as the stored state. A node that may have lost its latest records (after a crash, or
+    /// with a restored disk) must start above any sequence that it may have used, or its new records count as old. The
+    /// sequence never exceeds its maximum, which only the owner itself can reach.
     #[must_use]
     pub fn next_sequence(&self, key: &Key) -> u64 {
         self.place(key).map_or(1, |place| place.sequence().saturating_add(1))
     }
 
-    /// XOR of [`Record::version_hash`] over all records: equal where summaries are equal.
+    /// XOR of [`Record::version_hash`] over all records. It is equal if the summaries are equal.
     #[must_use]
     pub fn digest(&self) -> u64 {
-        self.strata.digest(Revision::CURRENT)
+        self.revision_digests.digest(Revision::CURRENT)
     }
 
-    /// The same over what everybody holds and what is in a part, of the kinds that a revision knows.
+    /// The digest of globally replicated records and those in a shard, for the kinds that a revision knows.
     #[must_use]
-    pub fn digest_in(&self, part: Part, revision: Revision) -> u64 {
+    pub fn digest_in(&self, part: Shard, revision: Revision) -> u64 {
         match part {
-            Part::WHOLE => self.strata.digest(revision),
-            Part::NOTHING => self.digest_of(Range::EVERYBODYS, revision),
+            Shard::WHOLE => self.revision_digests.digest(revision),
+            Shard::NOTHING => self.digest_of(Range::EVERYBODYS, revision),
             _ => self.digest_of(Range::EVERYBODYS, revision) ^ self.digest_of(Range::of_part(part), revision),
         }
     }
@@ -299,13 +308,13 @@ impl Registry {
         self.records
     }
 
-    /// Whether there is no record.
+    /// Whether there are no records.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.records == 0
     }
 
-    /// Whether a record that is said to be of this key, with this sequence and these bytes, would change nothing.
+    /// Whether merging a record with this key, sequence and content would change nothing.
     #[must_use]
     pub fn is_old(&self, key: &Key, sequence: u64, bytes: &[u8]) -> bool {
         self.place(key).is_some_and(|place| match place.record() {
@@ -314,28 +323,28 @@ impl Registry {
         })
     }
 
-    /// Whether a record that another node names is here, or a newer one of its key, or was here and has ended.
+    /// Whether we hold this record or a newer one with the same key, or have seen it expire.
     #[must_use]
     pub fn holds(&self, named: &HaveEntry) -> bool {
         self.has_seen(named.key, named.sequence)
     }
 
-    /// What the record is about, or the ended lease, whose key has this hash.
+    /// The kind of the record, or of the ended lease, with this key hash.
     #[must_use]
     pub fn kind_of(&self, hash: u64) -> Option<Kind> {
-        self.places.get(&hash).map(Place::kind)
+        self.entries.get(&hash).map(Entry::kind)
     }
 
-    /// XOR of [`Record::version_hash`] over the records in a range, of the kinds that a revision knows.
+    /// XOR of [`Record::version_hash`] over the records in a range, for the kinds that a revision knows.
     pub(crate) fn digest_of(&self, range: Range, revision: Revision) -> u64 {
         let computed = || {
             let records = self.known_in_range(range.first(), range.last(), revision);
             records.fold(0, |digest, (_, record)| digest ^ record.version_hash())
         };
-        self.strata.digest_of(range, revision).unwrap_or_else(computed)
+        self.revision_digests.digest_of(range, revision).unwrap_or_else(computed)
     }
 
-    /// As [`Registry::in_range`], of the kinds that a revision knows.
+    /// As [`Registry::in_range`], for the kinds that a revision knows.
     pub(crate) fn known_in_range(
         &self,
         from: u64,
@@ -346,17 +355,17 @@ impl Registry {
     }
 
     pub(crate) fn by_hash(&self, hash: u64) -> Option<&Record> {
-        self.places.get(&hash)?.record()
+        self.entries.get(&hash)?.record()
     }
 
-    /// Whether a version of the key with this hash is known: held, or a later one is, or it has ended.
+    /// Whether this version of a key, or a later one, is stored or has expired.
     pub(crate) fn has_seen(&self, hash: u64, sequence: u64) -> bool {
-        self.places.get(&hash).is_some_and(|place| place.sequence() >= sequence)
+        self.entries.get(&hash).is_some_and(|place| place.sequence() >= sequence)
     }
 
-    /// Records whose key hashes lie in a range, with them, ascending; none when the range is upside down.
+    /// Records with key hashes in a range, in ascending order; none if `from` is above `to`.
     pub(crate) fn in_range(&self, from: u64, to: u64) -> impl Iterator<Item = (u64, &Record)> {
-        let range = (from <= to).then(|| self.places.range(from..=to));
+        let range = (from <= to).then(|| self.entries.range(from..=to));
         range.into_iter().flatten().filter_map(|(hash, place)| Some((*hash, place.record()?)))
     }
 }

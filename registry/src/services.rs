@@ -1,33 +1,35 @@
-//! The live services by name: who claims a name, and who publishes an instance under it. An index over the
-//! [`Registry`](crate::Registry), kept as records come and go, of which the [`Zone`](crate::Zone) is made.
+//! The live services by name, with their claims and instances: an index over the [`Registry`](crate::Registry), updated
+//! with every record. The [`Zone`](crate::Zone) is derived from it.
 //!
-//! It holds what records say, whoever said it. Whether a claim or an instance counts is judged when it is asked for,
-//! by the credentials of that moment.
+//! The index contains unverified claims from records. Whether a claim or an instance is valid is checked at each query,
+//! against the current credentials.
 
 mod zone;
 
-pub use zone::Surroundings;
+pub use zone::ZoneInputs;
 
-use crate::claim::{Claimant, holder, may_publish};
+use crate::claim::{Claimant, OwnershipBasis, holder, may_publish};
 use std::collections::BTreeMap;
 use wire::record::{Content, Key};
 use wire::service::{Protocol, Sharing, Version};
 use wire::{Claims, Kind, Name, NodeId, Record};
 
-/// Who claims what, and who publishes what.
+/// Claims to names, and published instances.
 #[derive(Debug, Default)]
 pub struct Services {
     claims: BTreeMap<Name, BTreeMap<NodeId, Sharing>>,
-    /// Who confirms whose claim.
-    confirmations: BTreeMap<Name, BTreeMap<NodeId, NodeId>>,
+    /// Hosts with a guest of this name, which is also a claim to it.
+    guests: BTreeMap<Name, BTreeMap<NodeId, ()>>,
+    /// For each name, the admins that have attested a claim, and the attested nodes.
+    attestations: BTreeMap<Name, BTreeMap<NodeId, NodeId>>,
     offers: BTreeMap<Name, BTreeMap<(NodeId, Option<Version>), Offer>>,
-    /// Number of all offers.
+    /// Number of all instances.
     count: usize,
-    /// The instances in use: they stay first while they are well.
+    /// The instance in use for each service. It stays first as long as it is healthy.
     chosen: BTreeMap<(Name, Option<Version>), NodeId>,
 }
 
-/// An instance as its publisher states it.
+/// An instance, as its publisher describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Offer {
     protocol: Protocol,
@@ -37,122 +39,139 @@ struct Offer {
     ttl_s: u32,
 }
 
-/// Whose a name is, and how.
+/// The owner of a name, and who may publish under it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Holding<'a> {
-    /// Who holds it.
+pub struct Ownership<'a> {
+    /// The owner.
     pub holder: Claimant,
-    /// Whom it lets publish.
+    /// The nodes that may publish under the name.
     pub sharing: &'a Sharing,
+    /// Whether the name belongs to a guest of the owner, and not to a service.
+    pub is_guest: bool,
 }
 
+/// The sharing of guest names, under which other nodes cannot publish.
+static UNSHARED: Sharing = Sharing::Owner;
+
 impl Services {
-    /// Takes what a record says that has become the latest of its key; whether anything is different now.
+    /// Applies the latest record of a key. Returns whether this changed anything.
     pub fn handle_record(&mut self, record: &Record, content: &Content) -> bool {
-        match content {
-            Content::Claim { node, name, sharing } => {
-                let claims = self.claims.entry(name.clone()).or_default();
-                claims.insert(*node, sharing.clone()).as_ref() != Some(sharing)
-            }
-            Content::Service { node, name, version, protocol, port, is_healthy } => {
-                let offer = Offer {
-                    protocol: *protocol,
-                    port: *port,
-                    labels: record.body().labels.clone(),
-                    is_healthy: *is_healthy,
-                    ttl_s: record.body().ttl_s,
-                };
-                let offers = self.offers.entry(name.clone()).or_default();
-                let before = offers.insert((*node, version.clone()), offer.clone());
-                self.count += usize::from(before.is_none());
-                before.as_ref() != Some(&offer)
-            }
-            Content::Confirmation { by, node, name } => {
-                let confirmations = self.confirmations.entry(name.clone()).or_default();
-                confirmations.insert(*by, *node) != Some(*node)
-            }
-            Content::Withdrawn { key } => self.handle_end(key),
-            Content::Member { .. }
-            | Content::Revocation { .. }
-            | Content::Reissue { .. }
-            | Content::LinkState { .. }
-            | Content::Epoch { .. }
-            | Content::Guest { .. }
-            | Content::Policy { .. }
-            | Content::Routes { .. } => false,
+        if let Content::Claim { node, name, sharing } = content {
+            let claims = self.claims.entry(name.clone()).or_default();
+            claims.insert(*node, sharing.clone()).as_ref() != Some(sharing)
+        } else if let Content::Service { node, name, version, protocol, port, is_healthy } = content {
+            let offer = Offer {
+                protocol: *protocol,
+                port: *port,
+                labels: record.body().labels.clone(),
+                is_healthy: *is_healthy,
+                ttl_s: record.body().ttl_s,
+            };
+            let offers = self.offers.entry(name.clone()).or_default();
+            let before = offers.insert((*node, version.clone()), offer.clone());
+            self.count += usize::from(before.is_none());
+            before.as_ref() != Some(&offer)
+        } else if let Content::Attestation { by, node, name } = content {
+            let attestations = self.attestations.entry(name.clone()).or_default();
+            attestations.insert(*by, *node) != Some(*node)
+        } else if let Content::Guest { host, name, .. } = content {
+            self.guests.entry(name.clone()).or_default().insert(*host, ()).is_none()
+        } else if let Content::Withdrawn { key } = content {
+            self.handle_end(key)
+        } else {
+            false
         }
     }
 
-    /// Takes that the record of a key has ended; whether anything is different now.
+    /// The record of a key has ended. Returns whether this changed anything.
     pub fn handle_end(&mut self, key: &Key) -> bool {
         let (name, version) = match key.name.split_once('/') {
             Some((name, version)) => (name, version.parse().ok()),
             None => (key.name.as_str(), None),
         };
         let Ok(name) = name.parse::<Name>() else { return false };
-        match key.kind {
-            Kind::Claim => remove(&mut self.claims, &name, &key.owner),
-            Kind::Confirmation => remove(&mut self.confirmations, &name, &key.owner),
-            Kind::Service => {
-                let was_there = remove(&mut self.offers, &name, &(key.owner, version));
-                self.count -= usize::from(was_there);
-                was_there
-            }
-            Kind::Member
-            | Kind::Revocation
-            | Kind::Reissue
-            | Kind::LinkState
-            | Kind::Epoch
-            | Kind::Guest
-            | Kind::Policy
-            | Kind::Routes => false,
+        if key.kind == Kind::Claim {
+            remove(&mut self.claims, &name, &key.owner)
+        } else if key.kind == Kind::Guest {
+            remove(&mut self.guests, &name, &key.owner)
+        } else if key.kind == Kind::Attestation {
+            remove(&mut self.attestations, &name, &key.owner)
+        } else if key.kind == Kind::Service {
+            let was_there = remove(&mut self.offers, &name, &(key.owner, version));
+            self.count -= usize::from(was_there);
+            was_there
+        } else {
+            false
         }
     }
 
-    /// Takes that a node is no member any more.
+    /// A node is no longer a member.
     pub fn forget_owner(&mut self, node: NodeId) {
         self.claims.values_mut().for_each(|claims| drop(claims.remove(&node)));
         self.claims.retain(|_, claims| !claims.is_empty());
-        self.confirmations.values_mut().for_each(|admins| admins.retain(|admin, _| *admin != node));
-        self.confirmations.retain(|_, admins| !admins.is_empty());
+        self.guests.values_mut().for_each(|hosts| hosts.retain(|host, ()| *host != node));
+        self.guests.retain(|_, hosts| !hosts.is_empty());
+        self.attestations.values_mut().for_each(|admins| admins.retain(|admin, _| *admin != node));
+        self.attestations.retain(|_, admins| !admins.is_empty());
         self.offers.values_mut().for_each(|offers| offers.retain(|(owner, _), _| *owner != node));
         self.offers.retain(|_, offers| !offers.is_empty());
         self.count = self.offers.values().map(BTreeMap::len).sum();
     }
 
-    /// Who holds a name, as far as the credentials say that count.
+    /// The owner of a name that services or guests claim, according to the current credentials. Names of nodes are
+    /// resolved by [`Services::outranks_node`].
     pub fn holding<'a, 'b>(
         &'a self,
         name: &Name,
         credentials: impl Fn(&NodeId) -> Option<&'b Claims>,
-    ) -> Option<Holding<'a>> {
-        let claims = self.claims.get(name)?;
-        let confirmations = || self.confirmations.get(name).into_iter().flatten();
+    ) -> Option<Ownership<'a>> {
+        let claims = || self.claims.get(name).into_iter().flatten();
+        let hosts = self.guests.get(name).into_iter().flat_map(BTreeMap::keys);
+        let attestations = || self.attestations.get(name).into_iter().flatten();
         let claimant = |node: &NodeId| {
-            let admins = confirmations().filter(|(_, confirmed)| *confirmed == node);
+            let admins = attestations().filter(|(_, attested)| *attested == node);
             let admins = admins.filter_map(|(admin, _)| credentials(admin));
-            Some(Claimant::new(credentials(node)?, name).confirmed_by(admins))
+            Some(Claimant::new(credentials(node)?, name).attested_by(admins))
         };
-        let holder = holder(claims.keys().filter_map(claimant))?;
-        Some(Holding { holder, sharing: claims.get(&holder.node)? })
+        let holder = holder(claims().map(|(node, _)| node).chain(hosts).filter_map(claimant))?;
+        let sharing = claims().find(|(node, _)| **node == holder.node).map(|(_, sharing)| sharing);
+        Some(Ownership { holder, sharing: sharing.unwrap_or(&UNSHARED), is_guest: sharing.is_none() })
     }
 
-    /// All names that somebody claims.
+    /// Whether a member's name belongs to a service or guest instead, because an admin has attested or delegated it.
+    /// Admins do not attest the name of a node that they know, so in this case the admin that named the node did not
+    /// know about the service. Names of admins always take precedence, because the root key has signed them.
+    pub fn outranks_node<'b>(
+        &self,
+        node: &Claims,
+        credentials: impl Fn(&NodeId) -> Option<&'b Claims>,
+    ) -> bool {
+        let is_settled = |holding: Ownership<'_>| holding.holder.title() != OwnershipBasis::Claimed;
+        !node.roles.admin && self.holding(&node.name, credentials).is_some_and(is_settled)
+    }
+
+    /// All names that services or guests claim.
     pub fn claimed_names(&self) -> impl Iterator<Item = &Name> {
-        self.claims.keys()
+        self.claims.keys().chain(self.guests.keys().filter(|name| !self.claims.contains_key(*name)))
     }
 
-    /// Whether a node claims a name.
+    /// Whether a node has a guest of this name.
+    #[must_use]
+    pub fn has_guest(&self, name: &Name, host: &NodeId) -> bool {
+        self.guests.get(name).is_some_and(|hosts| hosts.contains_key(host))
+    }
+
+    /// Whether a node claims a name for a service.
     #[must_use]
     pub fn is_claimed_by(&self, name: &Name, node: &NodeId) -> bool {
         self.claims.get(name).is_some_and(|claims| claims.contains_key(node))
     }
 
-    /// Nodes besides one whose instances count under a name that it holds.
+    /// Whether nodes other than the owner have valid instances under a name.
     pub fn others_under<'a, 'b>(
         &'a self,
         name: &Name,
-        holding: Holding<'a>,
+        holding: Ownership<'a>,
         credentials: impl Fn(&NodeId) -> Option<&'b Claims>,
     ) -> bool {
         let counts = |node: &NodeId| {
@@ -162,29 +181,30 @@ impl Services {
         self.offers.get(name).is_some_and(|offers| offers.keys().any(|(node, _)| counts(node)))
     }
 
-    /// Nodes that claim a name, those that publish under it, and admins that confirm a claim to it.
+    /// All nodes related to a name: claimants, hosts of guests, publishers, and admins that attest a claim.
     pub fn nodes_of(&self, name: &Name) -> impl Iterator<Item = NodeId> {
         let claimants = self.claims.get(name).into_iter().flat_map(BTreeMap::keys);
         let publishers = self.offers.get(name).into_iter().flat_map(BTreeMap::keys).map(|(node, _)| node);
-        let admins = self.confirmations.get(name).into_iter().flat_map(BTreeMap::keys);
-        claimants.chain(publishers).chain(admins).copied()
+        let admins = self.attestations.get(name).into_iter().flat_map(BTreeMap::keys);
+        let hosts = self.guests.get(name).into_iter().flat_map(BTreeMap::keys);
+        claimants.chain(hosts).chain(publishers).chain(admins).copied()
     }
 
-    /// Number of instances, those included that do not count.
+    /// Number of instances, including invalid ones.
     #[must_use]
     pub fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether nobody claims or publishes anything.
+    /// Whether there are no claims and no instances.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.offers.is_empty() && self.claims.is_empty()
     }
 }
 
-impl<'a> Holding<'a> {
-    /// Whether the instances of the member with these credentials count.
+impl<'a> Ownership<'a> {
+    /// Whether instances of the member with this credential are valid.
     #[must_use]
     pub fn admits(&self, claims: &Claims, name: &Name) -> bool {
         may_publish(&Claimant::new(claims, name), self.holder.node, self.sharing)

@@ -1,34 +1,40 @@
-//! The zone: what names mean at this moment, seen from one node. DNS, command line and control API are views of it.
+//! The zone: all names as they currently resolve on one node. DNS, the command line and the control API are views of
+//! it.
 //!
-//! It is a value: whoever has one may ask it without a lock while the next one is made.
+//! A zone is an immutable value. Readers need no lock while the next one is built.
 
-use crate::claim::Title;
+use crate::claim::OwnershipBasis;
 use crate::guests::ZoneGuest;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 use wire::service::{Protocol, Version};
-use wire::{Name, NodeId, Part, Position};
+use wire::{Name, NodeId, Shard, ShardKey};
 
-/// What names mean.
+/// The names of a network and their current meaning.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Zone {
-    /// The network, whose name ends all others.
+    /// The network's name, which is the last label of all others.
     pub network: Name,
-    /// The node that sees it so.
+    /// The node whose view this is.
     pub own: NodeId,
-    /// Grows with every change: the serial of the SOA record (RFC 1035 section 3.3.13).
+    /// Increases with every change: the serial of the SOA record (RFC 1035 section 3.3.13).
     pub serial: u32,
-    /// Members by name; of two that have one name, the one that holds it.
+    /// Former names of members, with the current ones. They still resolve unless the name is in use again.
+    pub former_names: BTreeMap<Name, Name>,
+    /// Members without IPv6, whose IPv6 addresses are never returned.
+    pub ipv4_only: BTreeSet<NodeId>,
+    /// Members by name. If two members have the same name, this is the one that owns it.
     pub nodes: BTreeMap<Name, ZoneNode>,
-    /// Services by name, of all versions.
+    /// Services by name, in all versions.
     pub services: BTreeMap<Name, ZoneService>,
-    /// Guests by name; of one name first the one that it means, if no node and no service is called so.
+    /// Guests by name. The first one is the guest to which the bare name resolves, unless a node or a service has the
+    /// same name.
     pub guests: BTreeMap<Name, Vec<ZoneGuest>>,
-    /// Whose a mesh address is.
+    /// Reverse entries of mesh addresses.
     pub addresses: BTreeMap<IpAddr, Name>,
-    /// The part of key space of which all services are in it: of others it has those that were asked for.
-    pub known: Part,
+    /// The part of the key space whose services are complete. Other services are present only if they were looked up.
+    pub known: Shard,
 }
 
 /// A member.
@@ -36,69 +42,85 @@ pub struct Zone {
 pub struct ZoneNode {
     /// Its id.
     pub node: NodeId,
-    /// Its mesh address.
+    /// Its IPv4 mesh address.
     pub v4: Ipv4Addr,
-    /// And the other one.
+    /// Its IPv6 mesh address.
     pub v6: Ipv6Addr,
 }
 
-/// A service name: there while somebody owns it, with or without instances.
+/// A service name. It exists while it has an owner, with or without instances.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ZoneService {
-    /// Whose the name is.
+    /// The owner of the name.
     pub owner: NodeId,
-    /// Why it is.
-    pub title: Title,
-    /// Those that may be used, and those that are not well: healthy ones first, of them the one in use, then by round trip.
+    /// The basis of the ownership.
+    pub title: OwnershipBasis,
+    /// All valid instances. Healthy ones come first, starting with the one in use, then ordered by round trip.
     pub instances: Vec<Instance>,
 }
 
 /// One instance of a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Instance {
-    /// Who publishes it.
+    /// The node that publishes it.
     pub node: NodeId,
-    /// How that is called.
+    /// The node's name.
     pub node_name: Name,
-    /// Its mesh addresses.
+    /// The node's IPv4 mesh address.
     pub v4: Ipv4Addr,
-    /// And the other one.
+    /// The node's IPv6 mesh address.
     pub v6: Ipv6Addr,
-    /// With the name, which service it is an instance of.
+    /// Its version. Instances with the same name but different versions are separate services.
     pub version: Option<Version>,
-    /// What it speaks.
+    /// Its transport protocol.
     pub protocol: Protocol,
-    /// Where it listens.
+    /// The port on which it listens.
     pub port: u16,
-    /// What it says of itself, for selection.
+    /// Labels from its publisher, for selection.
     pub labels: BTreeMap<String, String>,
-    /// Whether it is well, as its publisher says.
+    /// Whether its publisher reports it as healthy.
     pub is_healthy: bool,
-    /// Round trip to its node as far as it is known; to our own it is zero.
+    /// Round trip to its node, if known; zero for this node.
     pub round_trip: Option<Duration>,
-    /// How long an answer may be kept, in seconds.
+    /// Maximum time to cache an answer, in seconds.
     pub ttl_s: u32,
 }
 
 impl Zone {
-    /// A zone without any name.
+    /// A zone without names.
     #[must_use]
     pub fn empty(network: Name, own: NodeId) -> Self {
         Self {
             network,
             own,
             serial: 1,
+            former_names: BTreeMap::new(),
+            ipv4_only: BTreeSet::new(),
             nodes: BTreeMap::new(),
             services: BTreeMap::new(),
             guests: BTreeMap::new(),
             addresses: BTreeMap::new(),
-            known: Part::WHOLE,
+            known: Shard::WHOLE,
         }
     }
 }
 
 impl Zone {
-    /// The guest that a name means by itself, or behind its host.
+    /// The member with this name, or with this former name.
+    #[must_use]
+    pub fn node(&self, name: &Name) -> Option<&ZoneNode> {
+        let is_other = || self.services.contains_key(name) || self.guests.contains_key(name);
+        let now = || self.former_names.get(name).filter(|_| !is_other()).and_then(|now| self.nodes.get(now));
+        self.nodes.get(name).or_else(now)
+    }
+
+    /// The IPv6 address of a member, unless the member has no IPv6.
+    #[must_use]
+    pub fn usable_ipv6(&self, node: &NodeId, address: Ipv6Addr) -> Option<Ipv6Addr> {
+        (!self.ipv4_only.contains(node)).then_some(address)
+    }
+
+    /// The guest with this name; with a host, the guest of that host.
     #[must_use]
     pub fn guest(&self, name: &Name, host: Option<&Name>) -> Option<&ZoneGuest> {
         let mut all = self.guests.get(name)?.iter();
@@ -109,18 +131,19 @@ impl Zone {
         }
     }
 
-    /// Whether a service that is not in it is nowhere: else it has to be asked for.
+    /// Whether the zone is complete for this service name. If not, the name must be looked up on other nodes.
     #[must_use]
     pub fn knows(&self, service: &Name) -> bool {
-        self.services.contains_key(service)
+        self.former_names.contains_key(service)
+            || self.services.contains_key(service)
             || self.nodes.contains_key(service)
             || self.guests.contains_key(service)
-            || self.known.covers(Position::of_name(service.as_str()))
+            || self.known.covers(ShardKey::of_name(service.as_str()))
     }
 }
 
 impl ZoneService {
-    /// Instances that are well, the nearest first.
+    /// Healthy instances, in order of preference.
     pub fn healthy(&self) -> impl Iterator<Item = &Instance> {
         self.instances.iter().filter(|instance| instance.is_healthy)
     }

@@ -1,6 +1,6 @@
-//! What is new in a zone: the difference of two of them, for whoever watches services.
+//! The differences between two zones, for clients that watch services.
 //!
-//! Round trips and the order of instances are no news: they change with every probe.
+//! Round trips and the order of instances are ignored, because they change with every probe.
 
 use std::collections::BTreeMap;
 
@@ -9,31 +9,32 @@ use wire::{Name, NodeId};
 
 use crate::zone::{Instance, Zone, ZoneService};
 
-/// One change of a service name.
+/// A change to a service name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ZoneChange<'a> {
     /// The name.
     pub service: &'a Name,
-    /// What became of it.
+    /// The type of change.
     pub kind: ZoneChangeKind<'a>,
 }
 
-/// What can become of a service name.
+/// The type of a change to a service name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ZoneChangeKind<'a> {
-    /// It has an owner, or another one.
+    /// It has a new owner.
     Owned(NodeId),
-    /// It has no owner any more.
+    /// It no longer has an owner.
     Released,
-    /// An instance came.
+    /// An instance was added.
     Added(&'a Instance),
-    /// An instance says something else of itself.
+    /// The description of an instance changed.
     Changed(&'a Instance),
-    /// An instance went; this is what it last said.
+    /// An instance was removed; this is its last description.
     Removed(&'a Instance),
 }
 
-/// What has to be told to make `after` of `before`, by name: first the owner, then what went, came and changed.
+/// The changes from `before` to `after`, ordered by name. For each name, the owner comes first, then removed instances,
+/// then added and changed ones.
 #[must_use]
 pub fn changes<'a>(before: &'a Zone, after: &'a Zone) -> Vec<ZoneChange<'a>> {
     let mut changes = Vec::new();
@@ -47,7 +48,7 @@ pub fn changes<'a>(before: &'a Zone, after: &'a Zone) -> Vec<ZoneChange<'a>> {
         let kinds = service_changes(before.services.get(service), new);
         changes.extend(kinds.into_iter().map(|kind| ZoneChange { service, kind }));
     }
-    // A stable sort: the order within a name stays.
+    // The sort is stable, so the order within a name is preserved.
     changes.sort_by_key(|change| change.service);
     changes
 }
@@ -72,14 +73,14 @@ fn service_changes<'a>(old: Option<&'a ZoneService>, new: &'a ZoneService) -> Ve
     kinds
 }
 
-/// A node publishes one instance of a name and version.
+/// A node publishes at most one instance per name and version.
 fn by_identity(service: &ZoneService) -> BTreeMap<(NodeId, Option<&Version>), &Instance> {
     service.instances.iter().map(|instance| ((instance.node, instance.version.as_ref()), instance)).collect()
 }
 
-/// Whether two states of an instance differ in nothing but the way to it.
+/// Whether two states of an instance differ only in their round trip.
 fn says_the_same(a: &Instance, b: &Instance) -> bool {
-    // Taken apart, so that a new field is not forgotten here.
+    // Destructured, so that the compiler reports new fields.
     let Instance {
         node,
         node_name,
@@ -106,7 +107,7 @@ mod tests {
     use wire::service::Protocol;
 
     use super::*;
-    use crate::claim::Title;
+    use crate::claim::OwnershipBasis;
 
     fn name(text: &str) -> Name {
         text.parse().unwrap()
@@ -134,7 +135,7 @@ mod tests {
 
     fn zone<const N: usize>(services: [(&str, u8, Vec<Instance>); N]) -> Zone {
         let service = |(text, owner, instances): (&str, u8, Vec<Instance>)| {
-            (name(text), ZoneService { owner: node(owner), title: Title::Claimed, instances })
+            (name(text), ZoneService { owner: node(owner), title: OwnershipBasis::Claimed, instances })
         };
         Zone { services: services.into_iter().map(service).collect(), ..Zone::empty(name("home"), node(1)) }
     }

@@ -1,27 +1,27 @@
-//! What of a network's range is given away: addresses of nodes, and blocks that a node gives to its guests.
+//! Allocated parts of a network's range: addresses of nodes, and blocks from which nodes address their guests.
 
 use ipnet::Ipv4Net;
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-/// Length of the first block of a node: 16 guests are a household.
+/// Prefix length of a node's first block: 16 guests are enough for a household.
 const FIRST_LENGTH: u8 = 28;
-/// A block takes at most one part in 2^3 of the range.
+/// A block takes at most 1/2^3 of the range.
 const PART_BITS: u8 = 3;
-/// All blocks of one node take at most one part in 2^2 of the range, so that some nodes with guests leave room for others.
+/// All blocks of one node together take at most 1/2^2 of the range, so that other nodes can have guests too.
 const NODE_PART_BITS: u8 = 2;
 
-/// What is given away of a range.
+/// The allocated addresses and blocks of a range.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Taken {
-    /// Addresses of nodes, and those that are promised.
+    /// Addresses of nodes, and addresses promised to future nodes.
     pub addresses: BTreeSet<Ipv4Addr>,
-    /// Blocks for guests.
+    /// Guest blocks.
     pub blocks: Vec<Ipv4Net>,
 }
 
 impl Taken {
-    /// Whether an address is a node's, or in a block.
+    /// Whether an address belongs to a node or lies in a guest block.
     #[must_use]
     pub fn holds(&self, address: &Ipv4Addr) -> bool {
         self.addresses.contains(address) || self.blocks.iter().any(|block| block.contains(address))
@@ -34,9 +34,12 @@ impl Taken {
     }
 }
 
-/// A block for the guests of a node that has these already: as long as all of them together, but at least a /28 and at most an eighth
-/// of the range; the highest that is free, because nodes get the lowest addresses. Nothing when none is free, or the node has
-/// `most` addresses or a quarter of the range.
+/// Allocates another guest block to a node that already has the blocks `own`.
+///
+/// The new block is as large as all of `own` together, but at least a /28 and at most an eighth of the range. It is the
+/// highest free block, because nodes get the lowest addresses. If no block of that size is free, a smaller one is used.
+///
+/// Returns `None` if nothing is free, or if the node has `most` addresses or a quarter of the range.
 #[must_use]
 pub fn allocate_block(range: Ipv4Net, own: &[Ipv4Net], taken: &Taken, most: u32) -> Option<Ipv4Net> {
     let range = range.trunc();
@@ -46,13 +49,13 @@ pub fn allocate_block(range: Ipv4Net, own: &[Ipv4Net], taken: &Taken, most: u32)
     let enough = size(part(NODE_PART_BITS)).min(most.into());
     let room = enough.checked_sub(held).filter(|room| *room > 0)?;
     let longest = part(PART_BITS);
-    // As many bits as count the addresses of the block.
+    // log2 of the number of addresses in the block.
     let wanted = held.max(size(FIRST_LENGTH.max(longest))).min(room).ilog2() as u8;
     let length = (32 - wanted).max(longest);
     (length..=32).find_map(|length| highest_free(range, length, taken))
 }
 
-/// The highest block of a length in which nobody has an address, and which has neither the first nor the last one of the range.
+/// The highest free block of this length that contains neither the first nor the last address of the range.
 fn highest_free(range: Ipv4Net, length: u8, taken: &Taken) -> Option<Ipv4Net> {
     let (first, last) = (u32::from(range.network()), u32::from(range.broadcast()));
     let size = 1_u64 << (32 - length);
@@ -116,7 +119,7 @@ mod tests {
         assert_eq!(allocate_block(net("10.7.0.0/24"), &[], &all, 256), Some(net("10.7.0.192/28")));
         let full = taken(&[], &["10.7.0.0/24"]);
         assert_eq!(allocate_block(net("10.7.0.0/24"), &[], &full, 256), None);
-        // Where no whole block is left, what is left is given.
+        // If no block of the wanted size is free, a smaller one is allocated.
         let crowded: Vec<String> = (1..255).step_by(2).map(|n| format!("10.7.0.{n}")).collect();
         let crowded = taken(&crowded.iter().map(String::as_str).collect::<Vec<_>>(), &[]);
         assert_eq!(allocate_block(net("10.7.0.0/24"), &[], &crowded, 256), Some(net("10.7.0.254/32")));

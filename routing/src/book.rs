@@ -1,59 +1,61 @@
-//! The address book: which node owns which prefix, when credentials disagree.
+//! The address book decides which node owns a prefix if credentials disagree.
 //!
-//! Two admins that cannot hear each other may assign one address twice. Once both claims are known, every node
-//! settles them by the same rule: the lower serial keeps the prefix, at equal serials the lower node.
-//! Of one node's own claims the newest counts. Neither depends on the order of arrival, nor on a clock.
+//! Two admins in different partitions may assign the same address. Once a node knows both claims, it applies a fixed
+//! rule: the lower serial keeps the prefix; if the serials are equal, the lower node does. Among claims of the same
+//! node, the newest counts. The result depends neither on the order of arrival nor on a clock.
 
 use ipnet::IpNet;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Claims of nodes to prefixes, and who wins each prefix.
+/// The prefixes that nodes claim, and the owner of each prefix.
 ///
-/// Only equal prefixes conflict: a longer prefix inside another's is a more specific route, which an admin signed.
+/// Only equal prefixes conflict. A longer prefix inside another node's prefix is a more specific route that an admin
+/// has signed.
 #[derive(Debug, Clone)]
 pub struct AddressBook<N> {
     claims: BTreeMap<N, Claim>,
-    /// Who claims a prefix, the owner first. No set is empty.
+    /// The claimants of each prefix, the owner first. No set is empty.
     claimants: BTreeMap<IpNet, BTreeSet<Claimant<N>>>,
 }
 
-/// What one node claims. Of two, the greater is the newer.
+/// The prefixes that one node claims. The greater of two claims is the newer one.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Claim {
     serial: u64,
-    /// Host bits are zero. Compared only so that two claims with one serial settle alike everywhere.
+    /// Host bits are zero. The order of prefixes only breaks ties: all nodes then choose the same of two claims with
+    /// one serial.
     prefixes: BTreeSet<IpNet>,
 }
 
-/// One of those who claim a prefix. The least owns it: serial before node.
+/// A node that claims a prefix. The least claimant owns the prefix: serials are compared first, then nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Claimant<N> {
     serial: u64,
     node: N,
 }
 
-/// A prefix that more than one node claims.
+/// A prefix that several nodes claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Conflict<N> {
-    /// What they claim.
+    /// The disputed prefix.
     pub prefix: IpNet,
-    /// Who keeps it.
+    /// The node that keeps the prefix.
     pub owner: N,
-    /// Who has to be given another.
+    /// A node that needs a different prefix.
     pub loser: N,
 }
 
 impl<N: Ord + Copy> AddressBook<N> {
-    /// A book without claims.
+    /// Creates an address book without claims.
     #[must_use]
     pub fn new() -> Self {
         Self { claims: BTreeMap::new(), claimants: BTreeMap::new() }
     }
 
-    /// Enters what a node's credential with this serial claims, in place of what the node claimed before.
+    /// Replaces a node's claim with the prefixes of its credential with this serial.
     ///
-    /// Returns whether the claim is new. An older one than the node's present claim (a lower serial; at equal
-    /// serials the one whose prefixes come first in order) changes nothing.
+    /// Returns whether the claim is new. The address book does not change unless the claim is newer than the node's
+    /// present one. Claims with equal serials are ordered by their prefixes; the greater one is newer.
     pub fn claim(&mut self, node: N, serial: u64, prefixes: &[IpNet]) -> bool {
         let claim = Claim { serial, prefixes: prefixes.iter().map(IpNet::trunc).collect() };
         if self.claims.get(&node).is_some_and(|present| *present >= claim) {
@@ -67,9 +69,9 @@ impl<N: Ord + Copy> AddressBook<N> {
         true
     }
 
-    /// Strikes out all that a node claims (it left or was revoked); returns whether it claimed anything.
+    /// Removes a node's claim, because the node has left or was revoked. Returns whether there was one.
     ///
-    /// The book forgets the serial too: to keep an old claim from coming back is for the caller.
+    /// The serial is forgotten too, so the caller must prevent an old claim from being added again.
     pub fn remove(&mut self, node: N) -> bool {
         let Some(Claim { serial, prefixes }) = self.claims.remove(&node) else {
             return false;
@@ -84,18 +86,18 @@ impl<N: Ord + Copy> AddressBook<N> {
         true
     }
 
-    /// Who owns exactly this prefix.
+    /// The owner of exactly this prefix.
     #[must_use]
     pub fn owner(&self, prefix: IpNet) -> Option<N> {
         self.claimants.get(&prefix.trunc()).map(|claimants| owner_of(claimants))
     }
 
-    /// Every prefix with its owner, in order of prefixes.
+    /// All prefixes with their owners, ordered by prefix.
     pub fn iter(&self) -> impl Iterator<Item = (IpNet, N)> + '_ {
         self.claimants.iter().map(|(prefix, claimants)| (*prefix, owner_of(claimants)))
     }
 
-    /// Every beaten claim, in order of prefixes, for those who issue credentials to give the loser another.
+    /// All losing claims, ordered by prefix. Admins use them to issue credentials with other addresses.
     pub fn conflicts(&self) -> impl Iterator<Item = Conflict<N>> + '_ {
         self.claimants.iter().flat_map(|(prefix, claimants)| {
             let owner = owner_of(claimants);
@@ -177,7 +179,8 @@ mod tests {
 
     type Event = (u32, u64, Vec<IpNet>);
 
-    /// Owners and losers as the rule says them: newest claim of each node, then the least of a prefix.
+    /// Reference implementation: takes the newest claim of each node, then the least claimant of each prefix. Returns
+    /// owners and losers.
     fn naive(events: &[Event]) -> (BTreeMap<IpNet, u32>, BTreeSet<(IpNet, u32)>) {
         let mut newest: BTreeMap<u32, (u64, BTreeSet<IpNet>)> = BTreeMap::new();
         for (node, serial, prefixes) in events {

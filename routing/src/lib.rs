@@ -1,11 +1,12 @@
-//! Who has an address: prefixes, address ranges, source check.
+//! IP addressing: which node owns which prefix, route lookup, the source check and address allocation.
 //!
-//! [`AddressBook`] settles which node owns which prefix, [`RouteTable`] answers for one packet, and
-//! [`range`] chooses a network's range and the addresses in it. Nothing here knows sessions, paths or
-//! time; nodes are any ordered type, so that tests need no keys. What enters comes from verified
-//! credentials, whose size `wire` bounds: no prefix is learnt from a packet.
+//! [`AddressBook`] resolves conflicting claims to a prefix. [`RouteTable`] looks up the node for one packet. [`range`]
+//! chooses a network's IPv4 range and allocates addresses in it. Claims come from verified credentials, whose size
+//! `wire` limits; a packet never adds a route.
 //!
-//! **Invariant**: a prefix has at most one owner, and all nodes that know the same claims name the same one.
+//! This crate has no sessions, paths or time. A node is any ordered type, so tests need no keys.
+//!
+//! **Invariant**: a prefix has at most one owner, and all nodes that know the same claims agree on it.
 
 mod blocks;
 mod book;

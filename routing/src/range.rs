@@ -1,89 +1,90 @@
-//! Which range a network has, and which address in it a node gets.
+//! Chooses a network's IPv4 range and allocates the nodes' addresses in it.
 //!
-//! Pure arithmetic: the routes of the machine and the seed come from the caller. Two networks that never
-//! heard of each other should rarely choose alike, since a machine may join both: hence the seed.
+//! This module does no I/O: the caller passes the host's routes and a seed. A machine may join several networks, and
+//! their founders do not coordinate. The seed makes it unlikely that two networks choose the same range.
 
 use crate::Taken;
 use ipnet::{IpNet, Ipv4Net};
 use std::net::Ipv4Addr;
 
-/// Routes shorter than this are catch-alls (`0.0.0.0/0`, or the two halves that a VPN sets in its place):
-/// they overlap everything, and any range of ours is more specific.
+/// Shortest prefix that counts as an obstacle. Shorter routes are catch-alls: `0.0.0.0/0`, or the two halves of it that
+/// a VPN installs. They overlap everything, and any range of ours is more specific.
 const ROUTE_LENGTH_MIN: u8 = 8;
 
-/// Second octets of 10.0.0.0/8 that other software or home routers like: cloud networks (0, 1, 128, 132), OpenVPN (8),
-/// `WireGuard` how-tos (6, 7, 9, 66), offices (10, 20, 50, 100), Kubernetes and its kin (32, 42, 43, 85, 88, 96, 152,
-/// 217, 233, 244), Docker Swarm (255).
+/// Second octets of 10.0.0.0/8 that other software or home routers often use: cloud networks (0, 1, 128, 132), OpenVPN
+/// (8), WireGuard tutorials (6, 7, 9, 66), offices (10, 20, 50, 100), Kubernetes and related software (32, 42, 43, 85,
+/// 88, 96, 152, 217, 233, 244), Docker Swarm (255).
 const POPULAR_10: [u8; 27] = [
     0, 1, 2, 5, 6, 7, 8, 9, 10, 20, 32, 42, 43, 50, 66, 85, 88, 96, 100, 128, 132, 152, 200, 217, 233, 244,
     255,
 ];
-/// Second octets of 172.16.0.0/12: offices (16), Docker (17 and the ones after it), Amazon's default (31).
+/// Second octets of 172.16.0.0/12 in common use: offices (16), Docker (17–21), the AWS default (31).
 const POPULAR_172: [u8; 7] = [16, 17, 18, 19, 20, 21, 31];
-/// Third octets of 192.168.0.0/16: home routers, telephones as access points (42, 43), virtual machines (56, 122),
+/// Third octets of 192.168.0.0/16 in common use: home routers, phone hotspots (42, 43), virtual machines (56, 122),
 /// Windows connection sharing (137).
 const POPULAR_192: [u8; 22] =
     [0, 1, 2, 3, 4, 8, 10, 11, 15, 20, 30, 31, 42, 43, 49, 50, 56, 86, 88, 100, 122, 137];
 
-/// Why there is no range.
+/// Why no range can be chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RangeError {
-    /// Every candidate overlaps a route.
+    /// Every candidate range overlaps a route.
     #[error(
-        "every private IPv4 range overlaps a route of this machine: set `ipv4_range` in the configuration to one that \
-         you can spare"
+        "every private IPv4 range overlaps a route of this machine: set `ipv4_range` in the configuration to an \
+         unused range"
     )]
     Exhausted,
 }
 
-/// Why there is no address, or not the wished one.
+/// Why no address, or not the requested one, can be allocated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
-    /// The wish is not of this network.
+    /// The requested address is outside the network's range.
     #[error("{address} is not in this network's range {range}: choose an address inside it")]
     OutsideRange {
-        /// What was wished for.
+        /// The requested address.
         address: Ipv4Addr,
-        /// Where addresses come from.
+        /// The network's range.
         range: Ipv4Net,
     },
-    /// The wish is the range's own network or broadcast address.
+    /// The requested address is the network or broadcast address of the range.
     #[error("{address} is the network or broadcast address of {range}: choose one between them")]
     Reserved {
-        /// What was wished for.
+        /// The requested address.
         address: Ipv4Addr,
-        /// Where addresses come from.
+        /// The network's range.
         range: Ipv4Net,
     },
-    /// The wish is another node's.
-    #[error("{address} is taken: choose another address in {range}, or name none to get a free one")]
+    /// The requested address is already allocated.
+    #[error("{address} is taken: choose another address in {range}, or none to get a free one")]
     Taken {
-        /// What was wished for.
+        /// The requested address.
         address: Ipv4Addr,
-        /// Where addresses come from.
+        /// The network's range.
         range: Ipv4Net,
     },
-    /// Nothing is left.
-    #[error("no address is free in {range}: revoke a node that is no longer needed")]
+    /// The range has no free address.
+    #[error("{range} has no free address: revoke a node that is no longer needed")]
     Full {
-        /// Where addresses come from.
+        /// The network's range.
         range: Ipv4Net,
     },
 }
 
-/// Chooses the IPv4 range of a new network: one that overlaps none of this machine's routes.
+/// Chooses an IPv4 range for a new network that overlaps none of this machine's `routes`.
 ///
-/// Candidates are 10.x.0.0/16, then 172.16–31.0.0/16, then 192.168.x.0/24, each in an order that `seed` settles;
-/// ranges that other software or home routers like come last. Never 100.64.0.0/10, which belongs to providers and to
-/// other overlays. Catch-all routes (shorter than /8) and IPv6 routes are no obstacle.
+/// Candidates are 10.x.0.0/16, then 172.16–31.0.0/16, then 192.168.x.0/24, each group in an order that depends on
+/// `seed`. Ranges that other software or home routers often use come last. 100.64.0.0/10 is never used: it belongs to
+/// carrier-grade NAT (RFC 6598) and other overlays use it. Catch-all routes (shorter than /8) and IPv6 routes are
+/// ignored.
 ///
 /// # Errors
-/// [`RangeError::Exhausted`] when nothing is left.
+/// [`RangeError::Exhausted`] if every candidate overlaps a route.
 pub fn choose_ipv4_range(routes: &[IpNet], seed: u64) -> Result<Ipv4Net, RangeError> {
     candidates(seed).into_iter().find(|range| !overlaps(routes, *range)).ok_or(RangeError::Exhausted)
 }
 
-/// Whether a range overlaps any of these routes, catch-alls aside.
+/// Whether a range overlaps any of these routes, except catch-alls.
 fn overlaps(routes: &[IpNet], range: Ipv4Net) -> bool {
     routes.iter().any(|route| match route {
         IpNet::V4(route) if route.prefix_len() >= ROUTE_LENGTH_MIN => {
@@ -93,7 +94,7 @@ fn overlaps(routes: &[IpNet], range: Ipv4Net) -> bool {
     })
 }
 
-/// All ranges in the order in which they are tried.
+/// All candidate ranges in order of preference.
 fn candidates(seed: u64) -> Vec<Ipv4Net> {
     let mut order = Order(seed);
     let tens = order.shuffled(0..=255, |x| (Ipv4Addr::new(10, x, 0, 0), 16));
@@ -112,7 +113,7 @@ fn is_popular(range: Ipv4Net) -> bool {
     }
 }
 
-/// A seeded sequence of numbers (`SplitMix64`): spreads choices, keeps no secrets.
+/// A seeded pseudo-random sequence (SplitMix64). It must not be used for secrets.
 struct Order(u64);
 
 impl Order {
@@ -138,12 +139,13 @@ impl Order {
     }
 }
 
-/// Picks a node's address in the network's range: the wished one, or the lowest that is free.
+/// Allocates a node's address in the network's range: the requested one, or else the lowest free one.
 ///
-/// What lies in a block for guests is taken. Network and broadcast address are nobody's, except in a /31 or /32, which have none (RFC 3021).
+/// Addresses in guest blocks are taken. The network and broadcast addresses are reserved, except in a /31 or /32, which
+/// have none (RFC 3021).
 ///
 /// # Errors
-/// [`AddressError`], which names the range and says what to do.
+/// [`AddressError`], whose text names the range and a solution.
 pub fn allocate_ipv4(
     range: Ipv4Net,
     taken: &Taken,
@@ -165,7 +167,7 @@ pub fn allocate_ipv4(
     Ok(address)
 }
 
-/// Whether a node can have an address of a range: neither the first nor the last one, except in a /31 or /32 (RFC 3021).
+/// Whether a node can use this address of the range: not the first or last one, except in a /31 or /32 (RFC 3021).
 #[must_use]
 pub fn is_host(range: Ipv4Net, address: Ipv4Addr) -> bool {
     let is_edge = address == range.network() || address == range.broadcast();

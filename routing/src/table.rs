@@ -1,13 +1,13 @@
-//! The route table: prefix → node, asked for every packet.
+//! The route table maps prefixes to nodes. Workers use it for every packet.
 //!
-//! Built once, then shared as part of a snapshot; a look-up takes no lock and allocates nothing.
+//! It is built once and then shared as part of an immutable snapshot. A lookup takes no lock and allocates nothing.
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use prefix_trie::PrefixMap;
 use std::fmt;
 use std::net::IpAddr;
 
-/// Longest prefix match over IPv4 and IPv6. `T` says who has the prefix.
+/// Longest-prefix match over IPv4 and IPv6. `T` identifies the node that owns a prefix.
 #[derive(Clone)]
 pub struct RouteTable<T> {
     ipv4: PrefixMap<Ipv4Net, T>,
@@ -15,13 +15,13 @@ pub struct RouteTable<T> {
 }
 
 impl<T: Copy> RouteTable<T> {
-    /// A table without routes.
+    /// Creates a table without routes.
     #[must_use]
     pub fn new() -> Self {
         Self { ipv4: PrefixMap::new(), ipv6: PrefixMap::new() }
     }
 
-    /// Adds a route and returns whom the same prefix led to before. Host bits of the prefix mean nothing.
+    /// Adds a route and returns the previous target of the same prefix. Host bits of the prefix are ignored.
     pub fn insert(&mut self, prefix: IpNet, to: T) -> Option<T> {
         match prefix {
             IpNet::V4(prefix) => self.ipv4.insert(prefix, to),
@@ -29,9 +29,9 @@ impl<T: Copy> RouteTable<T> {
         }
     }
 
-    /// Whom the longest prefix that holds `address` leads to.
+    /// The target of the longest prefix that contains `address`.
     ///
-    /// A v4-mapped IPv6 address matches nothing, not even `::/0`: it would be IPv4 past the rules for IPv4.
+    /// An IPv4-mapped IPv6 address matches nothing, not even `::/0`. Otherwise it would bypass the rules for IPv4.
     #[must_use]
     pub fn lookup(&self, address: IpAddr) -> Option<T> {
         match address {
@@ -41,31 +41,20 @@ impl<T: Copy> RouteTable<T> {
         }
     }
 
-    /// The source check: whether a packet with this inner source may come from `peer`.
-    ///
-    /// Only the owner of the longest prefix may: a peer with a short prefix cannot speak for a longer one's owner.
-    #[must_use]
-    pub fn permits(&self, source: IpAddr, peer: T) -> bool
-    where
-        T: PartialEq,
-    {
-        self.lookup(source) == Some(peer)
-    }
-
-    /// Routes in order, IPv4 first.
+    /// All routes in order, IPv4 first.
     pub fn iter(&self) -> impl Iterator<Item = (IpNet, T)> + '_ {
         let ipv4 = self.ipv4.iter().map(|(prefix, to)| (IpNet::V4(prefix), *to));
         let ipv6 = self.ipv6.iter().map(|(prefix, to)| (IpNet::V6(prefix), *to));
         ipv4.chain(ipv6)
     }
 
-    /// Number of routes.
+    /// The number of routes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.ipv4.len() + self.ipv6.len()
     }
 
-    /// Whether there is no route.
+    /// Whether the table has no routes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -140,7 +129,7 @@ mod tests {
     fn mapped_addresses_match_nothing() {
         let table = table(&[("0.0.0.0/0", 1), ("::/0", 2), ("::ffff:0:0/96", 3), ("::ffff:10.0.0.1/128", 4)]);
         assert_eq!(table.lookup("::ffff:10.0.0.1".parse().unwrap()), None);
-        assert!(!table.permits("::ffff:10.0.0.1".parse().unwrap(), 1));
+        assert!(table.lookup("::ffff:10.0.0.1".parse().unwrap()) != Some(1));
         assert_eq!(table.lookup("::fffe:10.0.0.1".parse().unwrap()), Some(2));
         assert_eq!(table.lookup("10.0.0.1".parse().unwrap()), Some(1));
     }
@@ -148,10 +137,10 @@ mod tests {
     #[test]
     fn a_source_belongs_to_one_peer() {
         let table = table(&[("10.1.0.0/16", 1), ("10.1.2.3/32", 2)]);
-        assert!(table.permits("10.1.9.9".parse().unwrap(), 1));
-        assert!(table.permits("10.1.2.3".parse().unwrap(), 2));
-        assert!(!table.permits("10.1.2.3".parse().unwrap(), 1), "inside its prefix, but another's");
-        assert!(!table.permits("10.2.0.1".parse().unwrap(), 1), "nobody's");
+        assert!(table.lookup("10.1.9.9".parse().unwrap()) == Some(1));
+        assert!(table.lookup("10.1.2.3".parse().unwrap()) == Some(2));
+        assert!(table.lookup("10.1.2.3".parse().unwrap()) != Some(1), "inside its prefix, but another's");
+        assert!(table.lookup("10.2.0.1".parse().unwrap()) != Some(1), "nobody's");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Random numbers for tests, the same in every run.
+//! Reproducible random numbers for tests.
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
@@ -17,7 +17,7 @@ impl Random {
         ((self.0 >> 32) % u64::from(bound)) as u32
     }
 
-    /// A prefix with host bits, out of so few that prefixes nest and repeat.
+    /// A prefix with host bits set. Few distinct values exist, so prefixes often nest and repeat.
     pub(crate) fn prefix(&mut self) -> IpNet {
         let bits = [0, 1, 2, 255][self.below(4) as usize];
         let more = self.below(4);

@@ -1,35 +1,37 @@
-//! The figures of `docs/registry.md`: what a node holds and sends when there are a thousand, ten thousand, a hundred thousand.
+//! Prints the tables in `docs/registry.md`: what a node stores and sends in networks of up to 100,000 nodes.
 //!
 //! `cargo run --release -p hopmesh-sim --example crowd [COUNT…]`
 
 #![expect(clippy::disallowed_methods, reason = "sizes come from the command line, memory from the kernel")]
 
-use sim::crowd::{Crowd, Surroundings};
+use sim::large_network::{Crowd, Surroundings};
 use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);
-/// Nodes that join in a second.
+/// Number of nodes that join per second.
 const JOINS_PER_S: u32 = 1000;
-/// Before anything is measured: shuffles have become as rare as they get.
+/// Time before the first measurement. After it, the interval between shuffles has reached its maximum.
 const SETTLING: Duration = Duration::from_secs(480);
-/// Over which idle traffic is measured: twice the longest interval of anything that is done often.
+/// Duration of the measurement of idle traffic: twice the longest interval of frequent tasks.
 const IDLING: Duration = Duration::from_secs(240);
-/// More are not killed: it takes an hour.
+/// Larger networks are not tested with killed nodes, because that takes an hour.
 const KILLED_MAX: u32 = 10_000;
-/// News over which an average is taken, after as many that make the tree.
+/// Number of records that are measured, after as many that build the tree.
 const NEWS: u64 = 10;
 
 fn main() {
     let counts: Vec<u32> = std::env::args().skip(1).filter_map(|count| count.parse().ok()).collect();
     let counts = if counts.is_empty() { vec![1000, 10_000, 100_000] } else { counts };
     println!(
-        "| nodes | entries of the views, most | known by, least / median / most | neighbours, mean | memory a node, KiB \
-         | idle, B/s a node | handshakes a node and hour | records a node and news | bytes a node and news \
-         | slowest news, s |"
+        "| nodes | view entries, max | known by, min / median / max | neighbours, mean | memory per node, KiB \
+         | idle, B/s per node | handshakes per node and hour | messages per node and record | bytes per node and record \
+         | slowest record, s |"
     );
     println!("|---|---|---|---|---|---|---|---|---|---|");
     counts.iter().for_each(|count| rest(*count));
-    println!("\n| nodes | killed | alive | largest part, at once | one whole after, s | news reaches |");
+    println!(
+        "\n| nodes | killed | alive | largest connected part, at once | reconnected after, s | a record reaches |"
+    );
     println!("|---|---|---|---|---|---|");
     for count in counts.into_iter().filter(|count| *count <= KILLED_MAX) {
         [500, 800].into_iter().for_each(|per_mille| kill(count, per_mille));

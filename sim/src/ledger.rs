@@ -1,9 +1,9 @@
-//! Inner packets: made with a mark that no other bytes have, and what became of each.
+//! Inner packets, each with a unique mark, and what happened to them.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// Length of the part of a mark that is the same in every packet of a world.
+/// Length of the canary, the part of the mark that all packets of a world share.
 pub(crate) const CANARY_LENGTH: usize = 8;
 /// IANA's protocol number for experiments.
 const PROTOCOL: u8 = 253;
@@ -13,7 +13,7 @@ const PROTOCOL: u8 = 253;
 pub struct Sent {
     /// The machine whose program sent it.
     pub from: usize,
-    /// The machine that it is for.
+    /// The machine that it is addressed to.
     pub to: usize,
     /// Its source address.
     pub source: IpAddr,
@@ -21,11 +21,11 @@ pub struct Sent {
     pub destination: IpAddr,
     /// When it was sent.
     pub at: Duration,
-    /// The sender lied about the source.
+    /// Whether the source or destination is forged.
     pub is_spoofed: bool,
-    /// When it came out of the other TUN.
+    /// When the receiving machine wrote it to its TUN.
     pub arrived: Option<Duration>,
-    /// The sender was told that it cannot be delivered, or it was dropped where it came from.
+    /// Whether the sending machine dropped the packet or reported it as undeliverable.
     pub refused: bool,
     pub(crate) bytes: Vec<u8>,
 }
@@ -45,16 +45,16 @@ impl Ledger {
         self.canary
     }
 
-    /// What became of a packet.
+    /// Returns a packet.
     ///
     /// # Panics
-    /// When no packet has this number.
+    /// If no packet has this number.
     #[must_use]
     pub fn packet(&self, number: usize) -> &Sent {
         &self.sent[number]
     }
 
-    /// All packets in order.
+    /// All packets, in the order in which they were sent.
     #[must_use]
     pub fn packets(&self) -> &[Sent] {
         &self.sent
@@ -64,7 +64,7 @@ impl Ledger {
         &mut self.sent[number]
     }
 
-    /// Makes a packet; its number.
+    /// Creates a packet and returns its number.
     pub(crate) fn enter(&mut self, mut sent: Sent, filling: &[u8]) -> usize {
         let number = self.sent.len();
         let payload = [&self.canary[..], &(number as u64).to_be_bytes(), filling].concat();
@@ -73,7 +73,7 @@ impl Ledger {
         number
     }
 
-    /// The number in the mark of a packet.
+    /// Returns the number in the mark of a packet.
     pub(crate) fn number(&self, packet: &[u8]) -> Option<usize> {
         let at = packet.windows(CANARY_LENGTH).position(|window| window == self.canary)? + CANARY_LENGTH;
         let number = u64::from_be_bytes(packet.get(at..at + 8)?.try_into().ok()?) as usize;

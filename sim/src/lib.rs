@@ -1,11 +1,11 @@
-//! Nodes in virtual time: seeded networks with delay, loss, duplication, reordering and partition.
+//! Nodes in virtual time: seeded networks with delay, loss, duplication, reordering and partitions.
 //!
-//! A [`World`] is a number of simulated machines, each with the very `overlay::Node` that the daemon runs, and a
-//! simulated network. Nothing in it is real but the code under test: time is virtual, chance comes from the seed, so a
-//! run can be repeated. After every step the World looks for broken promises; [`scenario::run`] makes
-//! a World, disturbs it, heals it and says whether everybody came together again.
+//! A [`World`] contains simulated machines, which run the same `overlay::Node` as the daemon, and a simulated network.
+//! Time is virtual and randomness is seeded, so every run can be repeated. After each step, the World checks its
+//! invariants. [`scenario::run`] creates a World, disturbs it, heals it, and checks that all machines are connected
+//! again.
 
-pub mod crowd;
+pub mod large_network;
 mod ledger;
 mod machine;
 pub mod names;

@@ -1,11 +1,11 @@
-//! One simulated machine: its disk, its addresses, its TUN, and the Node or Joiner that runs on it.
+//! A simulated machine: its disk, its addresses, its TUN, and the Node or Joiner that runs on it.
 
 use crate::underlay::Realm;
 use overlay::SocketId;
 use overlay::limits::REKEY_AFTER;
 use overlay::state::{
-    Contact, Leases, Network, StateFile, decode_contacts, decode_guests, decode_invites, decode_leases,
-    decode_records, decode_services, encode_contacts,
+    Contact, Leases, Network, StateFile, decode_app_records, decode_contacts, decode_guests, decode_invites,
+    decode_leases, decode_records, decode_services, encode_contacts,
 };
 use overlay::{Drops, Identity, JoinError, Joiner, Node, Params, Tables, Zone};
 use registry::limits::FULL_REPLICATION_MAX;
@@ -16,122 +16,125 @@ use std::time::{Duration, Instant};
 use wire::handshake::Suite;
 use wire::{Candidate, Invite, Name, NodeId, Revisions};
 
-/// What a machine is doing.
+/// The state of a machine.
 pub enum State {
-    /// It is switched off, or its daemon does not run.
+    /// The machine is off, or its daemon does not run.
     Off,
-    /// It enrols.
+    /// The machine is enrolling.
     Joining(Box<Joining>),
     /// Its Node runs.
     Up(Box<Up>),
 }
 
-/// An enrolment under way.
+/// An enrolment in progress.
 pub struct Joining {
     pub(crate) joiner: Joiner,
     pub(crate) invite: Invite,
 }
 
-/// A Node that runs, and what workers have of it.
+/// A running Node, with the state that workers share with it.
 pub struct Up {
     pub(crate) node: Node,
     pub(crate) tables: Arc<Tables>,
     pub(crate) drops: Arc<Drops>,
-    /// Packets that the Node keeps, counted from outside.
+    /// Number of packets that the Node has staged, counted from outside.
     pub(crate) staged: usize,
 }
 
-/// A write that the disk has not finished.
+/// A write that has not finished yet.
 pub(crate) struct Write {
     pub(crate) file: StateFile,
     pub(crate) bytes: Vec<u8>,
     pub(crate) ticket: u64,
 }
 
-/// Files, and how the disk behaves.
+/// The state files of a machine, and the faults of its disk.
 #[derive(Default)]
 pub struct Disk {
     pub(crate) files: BTreeMap<StateFile, Vec<u8>>,
     pub(crate) pending: VecDeque<Write>,
-    /// Chance out of a thousand that a write fails.
+    /// Failing writes per thousand.
     pub failure: u32,
-    /// How long a write takes; none waits for its end.
+    /// Duration of a write; `None` if writes finish immediately.
     pub slowness: Option<Duration>,
-    /// Whether the last write of a file went well.
+    /// Whether the last write of each file succeeded.
     pub(crate) went_well: BTreeMap<StateFile, bool>,
 }
 
 impl Disk {
-    /// All files as they are.
+    /// All files.
     #[must_use]
     pub fn files(&self) -> &BTreeMap<StateFile, Vec<u8>> {
         &self.files
     }
 
-    /// Sets all files back but the keys: those of a machine that was restored from a backup, or that lies.
+    /// Replaces all files except the keys, as when a machine is restored from a backup or rolls back its state on
+    /// purpose.
     pub fn restore(&mut self, mut files: BTreeMap<StateFile, Vec<u8>>) {
         files.retain(|file, _| *file != StateFile::Identity);
         self.files.retain(|file, _| *file == StateFile::Identity);
         self.files.extend(files);
     }
 
-    /// Whether the latest write of a file failed, or is not finished.
+    /// Whether the last write of a file failed or has not finished.
     #[must_use]
     pub fn has_failed(&self, file: StateFile) -> bool {
         self.went_well.get(&file) == Some(&false) || self.pending.iter().any(|write| write.file == file)
     }
 }
 
-/// A machine.
+/// A simulated machine.
 pub struct Machine {
-    /// How it wants to be called.
+    /// The name that it requests.
     pub name: Name,
     /// Its keys.
     pub identity: Identity,
     /// Its files.
     pub disk: Disk,
-    /// Its underlay addresses, at most one of each family.
+    /// Its underlay addresses, at most one per family.
     pub addresses: Vec<SocketAddr>,
-    /// What its daemon believes that they are; differs behind a NAT that has forgotten.
+    /// The addresses that its daemon assumes. They differ from `addresses` if a NAT has changed the port.
     pub believed: Vec<SocketAddr>,
-    /// Where it is.
+    /// The network segment that it is in.
     pub(crate) realm: Realm,
     /// Ports of its spare sockets.
     pub(crate) sockets: BTreeMap<SocketId, u16>,
-    /// What it is doing.
+    /// Its current state.
     pub state: State,
-    /// How the latest enrolment ended.
+    /// Result of the latest enrolment.
     pub joined: Option<Result<NodeId, JoinError>>,
-    /// What it was told of names that it asked for, by its Node that runs now.
+    /// Results of name lookups since its Node started.
     pub found: BTreeMap<Name, Option<Arc<Zone>>>,
-    /// Most services and claims that it holds before it holds a part.
+    /// Maximum number of service records and claims that it holds before it switches to a smaller shard.
     pub full_replication_max: usize,
-    /// Age at which its sessions are replaced.
+    /// Age at which it replaces sessions.
     pub rekey_after: Duration,
-    /// Ciphers that it is quick at.
+    /// Cipher suites that it prefers.
     pub suites: Vec<Suite>,
-    /// Revisions of the protocol that it speaks from its next start on.
+    /// Protocol revisions that it supports from its next start.
     pub revisions: Revisions,
-    /// How far its clock is ahead.
+    /// Seconds that its clock is ahead.
     pub clock_ahead_s: u64,
-    /// Overlay pings that were answered, and that were not.
+    /// Number of overlay pings that were answered, and that were not.
     pub pings: (usize, usize),
-    /// Counts the starts of the Node, so that what belongs to an earlier one is told apart.
+    /// Number of starts of the Node, which identifies events that belong to an earlier run.
     pub(crate) incarnation: u32,
     pub(crate) wake: Option<Instant>,
-    /// How busy it was.
+    /// Its activity counters.
     pub activity: Activity,
 }
 
-/// How busy a machine is.
+/// Activity counters of a machine.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Activity {
-    /// Deadlines that were due.
+    /// Number of deadlines that have woken it.
     pub wakes: u64,
-    /// Datagrams sent.
+    /// Number of datagrams sent.
     pub datagrams: u64,
     /// Bytes of UDP payload sent.
     pub bytes: u64,
+    /// Number of datagrams that it has relayed for others. They are included in `datagrams`.
+    pub carried: u64,
 }
 
 impl Machine {
@@ -193,7 +196,7 @@ impl Machine {
         }
     }
 
-    /// The admin that signed its credentials, if it has any and it was not the root key.
+    /// The admin that signed its credentials; `None` if it has none, or if the root key signed them.
     #[must_use]
     pub fn signer(&self) -> Option<NodeId> {
         let network = Network::decode(self.disk.files.get(&StateFile::Network)?, &self.identity).ok()?;
@@ -204,7 +207,7 @@ impl Machine {
         self.believed.iter().filter_map(|address| Candidate::new(*address)).collect()
     }
 
-    /// The address of one of its sockets of the family of another address.
+    /// The local address of a socket, in the same family as `remote`.
     pub(crate) fn address_towards(&self, remote: SocketAddr, socket: SocketId) -> Option<SocketAddr> {
         let mut own = *self.addresses.iter().find(|own| own.is_ipv4() == remote.is_ipv4())?;
         match socket {
@@ -215,12 +218,12 @@ impl Machine {
         Some(own)
     }
 
-    /// Whether an address is one of its own, whatever the port.
+    /// Whether an IP address belongs to this machine.
     pub(crate) fn has_address(&self, ip: IpAddr) -> bool {
         self.addresses.iter().any(|own| own.ip() == ip)
     }
 
-    /// The socket that gets what is sent to one of its addresses.
+    /// The socket that receives datagrams for an address of this machine.
     pub(crate) fn socket_at(&self, to: SocketAddr) -> Option<SocketId> {
         if self.addresses.contains(&to) {
             return Some(SocketId::MAIN);
@@ -232,13 +235,13 @@ impl Machine {
         self.has_address(to.ip()).then_some(*spare.0)
     }
 
-    /// Writes what an enrolment or a founding gave.
+    /// Writes the result of an enrolment or of creating a network.
     pub(crate) fn write_membership(&mut self, network: &Network, contacts: &Vec<Contact>) {
         self.disk.files.insert(StateFile::Network, network.encode().to_vec());
         self.disk.files.insert(StateFile::Contacts, encode_contacts(contacts).to_vec());
     }
 
-    /// What the daemon would start its Node with, read from the disk; the count of starts is written before.
+    /// The parameters with which the daemon starts its Node, read from the disk. The new start count is written first.
     pub(crate) fn params(&mut self, seed: [u8; 32], unix_s: u64) -> Params {
         self.identity.starts += 1;
         self.disk.files.insert(StateFile::Identity, self.identity.encode().to_vec());
@@ -251,6 +254,7 @@ impl Machine {
             contacts: decode_contacts(file(StateFile::Contacts)).expect("a Node wrote it"),
             publications: decode_services(file(StateFile::Services)).expect("a Node wrote it"),
             guests: decode_guests(file(StateFile::Guests)).expect("a Node wrote it"),
+            app_records: decode_app_records(file(StateFile::AppRecords)).expect("a Node wrote it"),
             leases: self
                 .disk
                 .files
@@ -265,13 +269,14 @@ impl Machine {
             exit: overlay::ExitParams::default(),
             streams: overlay::DialStreams::Never,
             mtu_max: overlay::MTU_MAX,
+            test_port: self.addresses.first().map_or(0, |own| test_port(*own)),
             seed,
             unix_s,
         }
     }
 }
 
-/// The port from which others are dialled back, as a daemon has it: the one behind the main port.
+/// The port of the socket from which other nodes are dialled back: the port after the main port, as in the daemon.
 fn test_port(main: SocketAddr) -> u16 {
     main.port() + 1
 }

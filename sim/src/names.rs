@@ -1,63 +1,67 @@
-//! A history of names from a seed: machines register, resolve and withdraw, are cut off, killed and started, and the history is
-//! judged.
+//! A seeded history of service names: machines publish, look up and withdraw services, are partitioned, killed and
+//! restarted. The history must satisfy three properties:
 //!
-//! * **Monotonic reads.** A machine that has seen an instance never sees an older one of it again, nor one that it saw
-//!   withdrawn; what it remembers of that outlives `hopmesh down`, but not a crash.
-//! * **Nobody takes a name over.** The oldest member is evil and claims what others hold; once all have seen that an admin has
-//!   confirmed a claim, its owner holds the name in the end, unless it has withdrawn, or all have crashed that knew of it.
-//! * **Convergence.** When all are together again, all see the same within ten seconds, and it is what was published.
+//! * **Monotonic reads.** A machine that has seen an instance never sees an older version of it again, and never sees
+//!   an instance again that it saw withdrawn. This memory survives `hopmesh down`, but not a crash.
+//! * **No takeover.** The oldest member is malicious and claims the names of others. After all machines have seen that
+//!   an admin attested a claim, the owner keeps the name, unless it withdraws or all machines that knew of the
+//!   attestation crash.
+//! * **Convergence.** Within ten seconds after all machines are connected again, all see the same services: those that
+//!   are published.
 //!
-//! In some histories each machine is to hold so little that it holds a part, and asks others for the names that it does not know.
+//! In some histories, each machine may hold so few records that it holds only one shard, and queries others for the
+//! remaining names.
 
 use crate::network::Conditions;
 use crate::random::Random;
 use crate::scenario::{Failure, is_together};
 use crate::world::{Violation, World, any_member};
-use overlay::{HealthCheck, Publication, Sharing, Standing, Title, Zone};
+use overlay::{HealthCheck, NameStatus, OwnershipBasis, Publication, Sharing, Zone};
 use registry::limits::FULL_REPLICATION_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 use wire::service::Protocol;
-use wire::{Name, NodeId, Position};
+use wire::{Name, NodeId, ShardKey};
 
-/// Machines of a history.
+/// Number of machines in a history.
 const MACHINES: usize = 4;
-/// Of one in which each holds a part: enough that every half is left to some.
+/// Number of machines in a history with shards: enough that each half of the records still has some holders.
 const MACHINES_OF_PARTS: usize = 12;
-/// Services and claims that each of them holds.
+/// Maximum number of service records and claims that each of them holds.
 const PART_MAX: usize = 20;
-/// One of so many histories is such a one.
+/// One history in this many has shards.
 const PARTS_EVERY: u64 = 12;
-/// A machine that asks is told in this time.
+/// A lookup is answered within this time.
 const ANSWER: Duration = Duration::from_millis(2500);
-/// The founder is the admin, and the oldest member after it is evil.
+/// The malicious machine. The founder is the admin, and this is the oldest member after it.
 const EVIL: usize = 1;
-/// Names that they fight for.
+/// Names that the machines compete for.
 const NAMES: [&str; 3] = ["web", "db", "mail"];
-/// Of the machines that hold parts.
+/// Names in histories with shards.
 const NAMES_OF_PARTS: [&str; 10] =
     ["web", "db", "mail", "wiki", "chat", "git", "music", "photos", "print", "backup"];
-/// The label that says which publication of a machine an instance is.
+/// The label that contains the number of a publication.
 const NUMBER: &str = "number";
-/// All must see the same in this time once they are connected.
+/// All machines must see the same within this time after they are connected.
 const CONVERGENCE: Duration = Duration::from_secs(10);
-/// And they are connected this long after healing: the longest wait between two initiations and what follows it.
+/// All machines are connected this long after healing: the longest interval between two initiations, and some time for
+/// the handshakes that follow.
 const TOGETHER: Duration = Duration::from_secs(60);
 
-/// An instance as a history names it: its name, its publisher.
+/// Identifies an instance: its name and its publisher.
 type Key = (Name, NodeId);
 
-/// What a machine sees: owners of names; and numbers of instances, and whether they are well.
+/// The names that a machine sees, with their owners and instances.
 #[derive(Debug, PartialEq, Eq, Default)]
 pub struct Picture {
-    /// Whose each name is.
+    /// The owner of each name.
     pub owners: BTreeMap<Name, NodeId>,
-    /// Number and health of each instance that counts.
+    /// Number and health of each valid instance.
     pub instances: BTreeMap<(Name, NodeId), (u64, bool)>,
 }
 
-/// What a machine sees of names, while it runs.
+/// The names that a machine sees without lookups. `None` if it does not run.
 #[must_use]
 pub fn picture(world: &World, machine: usize) -> Option<Picture> {
     let zone = world.zone(machine)?;
@@ -67,7 +71,7 @@ pub fn picture(world: &World, machine: usize) -> Option<Picture> {
 }
 
 impl Picture {
-    /// Takes what a zone says of a name, and nothing else of it.
+    /// Replaces the entries of one name with those of a zone.
     fn take(&mut self, name: &Name, zone: &Zone) {
         self.owners.remove(name);
         self.instances.retain(|(other, _), _| other != name);
@@ -81,7 +85,7 @@ impl Picture {
     }
 }
 
-/// What a machine sees when it asks for the names that it does not know; nothing when it was not told all.
+/// The names that a machine sees, including those it looked up. `None` if a lookup was not answered.
 fn whole_picture(world: &World, machine: usize) -> Option<Picture> {
     let mut whole = picture(world, machine)?;
     for name in unknown(world, machine) {
@@ -91,14 +95,14 @@ fn whole_picture(world: &World, machine: usize) -> Option<Picture> {
     Some(whole)
 }
 
-/// Names that a machine has to ask for, while it runs.
+/// The names that a machine has to look up; empty if it does not run.
 fn unknown(world: &World, machine: usize) -> Vec<Name> {
     let Some(zone) = world.zone(machine) else { return vec![] };
     let names = NAMES_OF_PARTS.iter().filter_map(|name| name.parse().ok());
-    names.filter(|name: &Name| !zone.known.covers(Position::of_name(name.as_str()))).collect()
+    names.filter(|name: &Name| !zone.known.covers(ShardKey::of_name(name.as_str()))).collect()
 }
 
-/// Whether all machines that run see the same.
+/// Whether all running machines see the same.
 #[must_use]
 pub fn is_of_one_mind(world: &World) -> bool {
     let mut pictures = (0..world.machines().len()).filter_map(|machine| picture(world, machine));
@@ -106,7 +110,7 @@ pub fn is_of_one_mind(world: &World) -> bool {
     pictures.all(|picture| Some(picture) == first)
 }
 
-/// A publication with a number of its own.
+/// A publication with a unique number.
 #[must_use]
 pub fn numbered(name: &str, number: u64, sharing: Sharing) -> Publication {
     Publication {
@@ -122,15 +126,15 @@ pub fn numbered(name: &str, number: u64, sharing: Sharing) -> Publication {
     }
 }
 
-/// A network of machines whose clocks differ by most of an hour, all together.
+/// Creates a network of connected machines whose clocks differ by up to 50 minutes.
 ///
 /// # Errors
-/// The first broken promise.
+/// Returns the first broken invariant.
 pub fn network(machines: usize, random: &mut Random) -> Result<World, Violation> {
     network_of(machines, FULL_REPLICATION_MAX, random)
 }
 
-/// The same of machines that hold so many services and claims.
+/// Like [`network`], but machines hold at most `full_replication_max` service records and claims.
 fn network_of(machines: usize, full_replication_max: usize, random: &mut Random) -> Result<World, Violation> {
     let mut world = World::new(random.u64());
     for number in 0..machines {
@@ -152,27 +156,28 @@ fn network_of(machines: usize, full_replication_max: usize, random: &mut Random)
     Err(Violation("the network does not come together".to_owned()))
 }
 
-/// What a machine has seen of an instance: the lowest number that it may see from now on, and whether it sees it since its
-/// start. Instances are not written, so that one is not there after a start says nothing of it.
+/// For each instance that a machine has seen: the lowest number that it may see from now on, and whether it has seen
+/// the instance since its last start. Instances are not written to disk, so a missing instance proves nothing after a
+/// start.
 type Floors = BTreeMap<Key, (u64, bool)>;
 
 struct History {
     world: World,
     random: Random,
-    /// What is published where, and as which number.
+    /// For each machine, the names that it publishes, with number and health.
     published: Vec<BTreeMap<Name, (u64, bool)>>,
     floors: Vec<Floors>,
-    /// Who holds a name that is confirmed, and the machines that have known so ever since.
-    confirmed: BTreeMap<Name, (NodeId, BTreeSet<usize>)>,
+    /// Owners of attested names, and the machines that have known of the attestation ever since.
+    attested: BTreeMap<Name, (NodeId, BTreeSet<usize>)>,
     numbers: u64,
-    /// Whether more was published than the machines may hold: then some of it is lost, and nothing is promised.
+    /// Whether more was published than the machines may hold. Records are lost then, so convergence is not checked.
     overflows: bool,
 }
 
-/// Plays the history of a seed.
+/// Runs the history of a seed.
 ///
 /// # Errors
-/// The first broken promise.
+/// Returns the first broken invariant.
 pub fn run(seed: u64, keep_lines: bool) -> Result<(), Failure> {
     let mut random = Random::new(seed);
     let has_parts = seed.is_multiple_of(PARTS_EVERY);
@@ -185,7 +190,7 @@ pub fn run(seed: u64, keep_lines: bool) -> Result<(), Failure> {
         random,
         published: vec![BTreeMap::new(); machines],
         floors: vec![Floors::new(); machines],
-        confirmed: BTreeMap::new(),
+        attested: BTreeMap::new(),
         numbers: 0,
         overflows: false,
     };
@@ -216,11 +221,11 @@ impl History {
         }
         self.heal()?;
         self.converge()?;
-        self.check_confirmed()?;
-        // And so it stays, though every lease ends several times.
+        self.check_attested()?;
+        // The result must remain stable while every lease expires several times.
         self.pass(Duration::from_secs(100))?;
         self.converge()?;
-        self.check_confirmed()
+        self.check_attested()
     }
 
     fn act(&mut self) {
@@ -260,7 +265,8 @@ impl History {
         }
     }
 
-    /// The evil one claims a name, whoever has it, in a daemon that is killed for that.
+    /// The malicious machine claims a name, whether or not it has an owner. Its daemon is killed and restarted for
+    /// that.
     fn squat(&mut self, name: &str) {
         self.numbers += 1;
         let publication = numbered(name, self.numbers, Sharing::Owner);
@@ -274,18 +280,18 @@ impl History {
         }
     }
 
-    /// What a machine knew of confirmed names may not be written.
+    /// Removes a machine from those that know of attestations, because it may not have written them to disk.
     fn forget(&mut self, machine: usize) {
-        self.confirmed.retain(|_, (_, knowing)| {
+        self.attested.retain(|_, (_, knowing)| {
             knowing.remove(&machine);
             !knowing.is_empty()
         });
     }
 
-    /// Takes note of the names that all see confirmed.
-    fn note_confirmed(&mut self) {
+    /// Records the names that all machines see as attested.
+    fn note_attested(&mut self) {
         if self.published.len() != MACHINES {
-            // Not all know all names, whose they are.
+            // With shards, not every machine knows the owner of every name.
             return;
         }
         let zones: Option<Vec<_>> = (0..MACHINES).map(|machine| self.world.zone(machine)).collect();
@@ -293,22 +299,24 @@ impl History {
         for (name, service) in &zones[0].services {
             let is_same = |zone: &Zone| {
                 let other = zone.services.get(name);
-                other.is_some_and(|other| (other.owner, other.title) == (service.owner, Title::Confirmed))
+                other.is_some_and(|other| {
+                    (other.owner, other.title) == (service.owner, OwnershipBasis::Attested)
+                })
             };
-            // One that its owner has withdrawn may be seen for a moment more.
+            // A name may remain visible for a moment after its owner has withdrawn it.
             let owner = self.world.machine_of(&service.owner).expect("nodes are machines");
             let is_wanted = self.published[owner].contains_key(name);
             if is_wanted && zones.iter().all(|zone| is_same(zone)) {
-                self.confirmed.insert(name.clone(), (service.owner, (0..MACHINES).collect()));
+                self.attested.insert(name.clone(), (service.owner, (0..MACHINES).collect()));
             }
         }
     }
 
-    fn check_confirmed(&self) -> Result<(), Violation> {
+    fn check_attested(&self) -> Result<(), Violation> {
         let owners = picture(&self.world, 0).unwrap_or_default().owners;
-        let lost = self.confirmed.iter().find(|(name, (owner, _))| owners.get(*name) != Some(owner));
+        let lost = self.attested.iter().find(|(name, (owner, _))| owners.get(*name) != Some(owner));
         lost.map_or(Ok(()), |(name, (owner, _))| {
-            Err(Violation(format!("{name} was confirmed to be {owner:?}'s, and is {:?}'s", owners.get(name))))
+            Err(Violation(format!("{name} was attested to be {owner:?}'s, and is {:?}'s", owners.get(name))))
         })
     }
 
@@ -317,7 +325,7 @@ impl History {
         if let Some(Ok(())) = self.world.unpublish(machine, &name, None) {
             self.published[machine].remove(&name);
             let node = self.world.machines()[machine].id();
-            self.confirmed.retain(|other, (owner, _)| *other != name || *owner != node);
+            self.attested.retain(|other, (owner, _)| *other != name || *owner != node);
         }
     }
 
@@ -332,7 +340,7 @@ impl History {
         }
     }
 
-    /// Lets time pass, with a look at everybody every now and then.
+    /// Advances virtual time, and checks all machines every 100 ms.
     fn pass(&mut self, duration: Duration) -> Result<(), Violation> {
         let end = self.world.at() + duration;
         while self.world.at() < end {
@@ -342,12 +350,12 @@ impl History {
                 self.overflows |= self.world.held(machine).is_some_and(|held| held.overflows);
                 self.read(machine)?;
             }
-            self.note_confirmed();
+            self.note_attested();
         }
         Ok(())
     }
 
-    /// A machine looks at all names: nothing goes back.
+    /// Checks that a machine sees nothing older than before.
     fn read(&mut self, machine: usize) -> Result<(), Violation> {
         let (Some(picture), Some(zone)) = (picture(&self.world, machine), self.world.zone(machine)) else {
             return Ok(());
@@ -364,13 +372,13 @@ impl History {
         for ((name, node), (floor, was_there)) in floors.iter_mut() {
             let publisher = self.world.machine_of(node).expect("nodes are machines");
             let is_current = self.published[publisher].get(name).is_some_and(|(number, _)| number >= floor);
-            // Instances of a name's owner count in any case: that one is not there means that it was seen to go.
-            // Unless the machine does not hold the name's part any more.
-            let is_known = zone.known.covers(Position::of_name(name.as_str()));
+            // Instances of a name's owner always count. If one is missing, the machine has seen its withdrawal, unless
+            // the machine no longer holds the shard of the name.
+            let is_known = zone.known.covers(ShardKey::of_name(name.as_str()));
             let would_count = is_known && picture.owners.get(name) == Some(node);
             let is_there = picture.instances.contains_key(&(name.clone(), *node));
             if would_count && !is_there && *was_there {
-                // One that is still published has gone with its publisher, and comes again with it.
+                // An instance that is still published disappeared with its publisher, and will return with it.
                 (*floor, *was_there) = (*floor + u64::from(!is_current), false);
             }
         }
@@ -381,7 +389,7 @@ impl History {
         self.world.network.conditions = Conditions::GOOD;
         self.world.network.heal();
         (0..self.published.len()).for_each(|machine| self.world.start(machine));
-        // What a run does not write is how its instances are.
+        // The health of instances is not saved, so it is reported again after a start.
         for (machine, published) in self.published.iter_mut().enumerate() {
             for (name, (_, is_healthy)) in published {
                 *is_healthy = true;
@@ -405,19 +413,6 @@ impl History {
                 return Ok(());
             }
             if self.world.at() >= end {
-                for m in 0..self.published.len() {
-                    let w = &self.world;
-                    let z = w.zone(m).map(|z| z.known);
-                    eprintln!(
-                        "m{m} known {z:?} unknown {:?} found {:?}",
-                        unknown(w, m).iter().map(|n| n.to_string()).collect::<Vec<_>>(),
-                        w.machines()[m]
-                            .found
-                            .iter()
-                            .map(|(n, f)| (n.to_string(), f.is_some()))
-                            .collect::<Vec<_>>()
-                    );
-                }
                 return Err(Violation(format!("{truth:#?} is published, {pictures:#?} is seen")));
             }
             self.pass(Duration::from_millis(100))?;
@@ -425,7 +420,7 @@ impl History {
         Ok(())
     }
 
-    /// Every machine asks for the names that it does not know, and is told.
+    /// Every machine looks up the names that it does not know, and waits for the answers.
     fn ask(&mut self) -> Result<(), Violation> {
         let machines = 0..self.published.len();
         let asks: Vec<(usize, Name)> =
@@ -443,7 +438,8 @@ impl History {
         Ok(())
     }
 
-    /// What all must see: of what is published that which counts, as its publisher knows; one owner for each name of it.
+    /// The expected picture: every published instance that is valid according to its publisher, and one owner for each
+    /// name. `None` while the publishers disagree with `owners`.
     fn picture_of_truth(&self, owners: &BTreeMap<Name, NodeId>) -> Option<Picture> {
         let mut truth = Picture { owners: owners.clone(), ..Picture::default() };
         let mut owned = BTreeSet::new();
@@ -451,14 +447,14 @@ impl History {
             let node = self.world.machines()[machine].id();
             for (name, seen) in published {
                 match self.world.standing(machine, name)? {
-                    Standing::Held if truth.owners.get(name) == Some(&node) && owned.insert(name) => {}
-                    Standing::Shared(owner) if truth.owners.get(name) == Some(&owner) => {}
-                    Standing::Taken(owner) if truth.owners.get(name) == Some(&owner) => continue,
-                    Standing::Held
-                    | Standing::Shared(_)
-                    | Standing::Taken(_)
-                    | Standing::Waiting
-                    | Standing::NodeName(_) => return None,
+                    NameStatus::Held if truth.owners.get(name) == Some(&node) && owned.insert(name) => {}
+                    NameStatus::Shared(owner) if truth.owners.get(name) == Some(&owner) => {}
+                    NameStatus::Taken(owner) if truth.owners.get(name) == Some(&owner) => continue,
+                    NameStatus::Held
+                    | NameStatus::Shared(_)
+                    | NameStatus::Taken(_)
+                    | NameStatus::Waiting
+                    | NameStatus::NodeName(_) => return None,
                 }
                 truth.instances.insert((name.clone(), node), *seen);
             }

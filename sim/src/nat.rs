@@ -1,13 +1,13 @@
-//! A NAT or a firewall, in the words of RFC 4787: what becomes of the addresses of a datagram that leaves a home, and
-//! whether one that comes gets in.
+//! A NAT or firewall in the terms of RFC 4787: it translates the addresses of outbound datagrams and filters inbound
+//! ones.
 //!
 //! ```text
-//! outbound: a live flow to that remote socket? ─no─▶ a port by the mapping's dependence ─▶ a new flow
-//! inbound:  a live flow from that remote socket? ─no─▶ somebody's port, by the filter's dependence ─▶ a new flow
+//! outbound: is there a flow to the remote socket? ─no─▶ choose a port as the mapping behaviour says ─▶ new flow
+//! inbound:  is there a flow from the remote socket? ─no─▶ does the filtering behaviour admit it? ─▶ new flow
 //! ```
 //!
-//! As in Linux, everything is a flow between an inner and a remote socket, and a mapping is what the live flows of one
-//! inner socket share. It never looks at a byte of a datagram and knows neither routes nor hops.
+//! As in Linux, each flow connects an inner and a remote socket, and the live flows of one inner socket share a
+//! mapping. The NAT never inspects the content of datagrams, and does not know routes or hop counts.
 
 mod flows;
 mod kind;
@@ -20,38 +20,39 @@ use crate::random::Random;
 use flows::{Flows, Remotes, Way};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::time::Instant;
 use wire::{Dependence, Ports};
 
-/// The lowest port that a NAT gives of its own choice.
+/// Lowest port that a NAT chooses by itself.
 const PORT_MIN: u16 = 1024;
-/// Ports of NATs that give one to each inner socket for good lie from here on, as in the lab.
+/// Lowest port of NATs that permanently assign a port to each inner socket, as in `netns-tests`.
 const FIXED_FIRST: u16 = 20_000;
-/// How many of them there are.
+/// Number of these ports.
 const FIXED_COUNT: u64 = 30_000;
-/// So many random ports are tried before one after the other is, as Linux does.
+/// Number of random ports to try before searching sequentially, as in Linux.
 const RANDOM_TRIES: usize = 128;
-/// Strangers that a NAT remembers to have knocked; more are not noticed.
+/// Maximum number of unsolicited datagrams that a NAT remembers. Further ones are ignored.
 const KNOCKS_MAX: usize = 4096;
 
-/// A NAT or a firewall with all that it remembers.
+/// A NAT or firewall with its state.
 #[derive(Debug)]
 pub struct Nat {
     behaviour: Behaviour,
     /// Its outer address.
     wan: IpAddr,
     flows: Flows,
-    /// Strangers that sent to us: where to, from where, and until when that counts.
+    /// Unsolicited datagrams that the router accepted for itself: destination, source and expiry.
     knocks: BTreeMap<(SocketAddr, SocketAddr), Instant>,
-    /// Stands for the key of the hash that ports come from.
+    /// The key of the hash that selects fixed ports.
     key: u64,
-    /// The port that a sequential NAT gives next.
+    /// The next port of a NAT with sequential ports.
     next: u16,
     random: Random,
 }
 
 impl Nat {
-    /// A NAT with an outer address, which a firewall makes no use of, that remembers nothing.
+    /// Creates a NAT with empty state. A firewall ignores `wan`.
     #[must_use]
     pub fn new(behaviour: impl Into<Behaviour>, wan: IpAddr, seed: u64) -> Self {
         let behaviour = behaviour.into();
@@ -67,48 +68,49 @@ impl Nat {
         }
     }
 
-    /// What it does.
+    /// The configured behaviour.
     #[must_use]
     pub fn behaviour(&self) -> &Behaviour {
         &self.behaviour
     }
 
-    /// The address that others see, where it translates.
+    /// The outer address; `None` without translation.
     #[must_use]
     pub fn wan(&self) -> Option<IpAddr> {
         self.behaviour.profile.translates.then_some(self.wan)
     }
 
-    /// How many flows it remembers, ended ones that were not yet removed included.
+    /// Number of flows, including expired ones that have not been removed yet.
     #[must_use]
     pub fn flows(&self) -> usize {
         self.flows.count()
     }
 
-    /// Forgets everything, as at a restart.
+    /// Removes all state, as a restart does.
     pub fn restart(&mut self) {
         self.flows.clear();
         self.knocks.clear();
     }
 
-    /// Gets another outer address; flows of the old one are gone.
+    /// Changes the outer address, which removes all flows.
     pub fn readdress(&mut self, wan: IpAddr) {
         self.restart();
         self.wan = wan;
     }
 
-    /// The source that a datagram from an inner socket has outside; none when there is no room or no port for it.
+    /// Returns the outer source of a datagram from the socket `inner`; `None` if there is no room for a flow or no free
+    /// port.
     pub fn outbound(&mut self, inner: SocketAddr, to: SocketAddr, now: Instant) -> Option<SocketAddr> {
         if let Some(flow) = self.flows.between(inner, to, now) {
             self.flows.refresh(inner, to, Way::Out, now);
             return Some(flow.outer);
         }
         let (outer, is_displaced) = self.map(inner, to, now)?;
-        self.flows.begin((inner, to), (outer, is_displaced), Way::Out, now).then_some(outer)
+        self.flows.begin(inner, to, outer, is_displaced, Way::Out, now).then_some(outer)
     }
 
-    /// The inner socket that gets a datagram for an address of ours, or of a machine behind us where we do not
-    /// translate.
+    /// Returns the inner socket that receives a datagram, or `None` if the datagram is dropped. `to` is an outer
+    /// address or, without translation, the address of a machine behind this router.
     pub fn inbound(&mut self, to: SocketAddr, from: SocketAddr, now: Instant) -> Option<SocketAddr> {
         let owner = self.flows.owners(to, Remotes::One(from), now).next();
         if let Some(inner) = owner {
@@ -125,13 +127,14 @@ impl Nat {
             self.knock(to, from, now);
             return None;
         };
-        // An answer to this datagram leaves by the port that it came to, whatever port was used before. Linux keeps both
-        // flows apart by another source of this datagram; for those who look from outside that is the same.
-        self.flows.begin((inner, from), (to, false), Way::In, now);
+        // Replies to this datagram leave from the port at which it arrived, even if the inner socket has used another
+        // port before. Linux instead changes the source of this datagram to separate the flows, which looks the same
+        // from outside.
+        self.flows.begin(inner, from, to, false, Way::In, now);
         Some(inner)
     }
 
-    /// A stranger's datagram ends here; where it is accepted, it leaves a flow of its own that owns the port.
+    /// Drops an unsolicited datagram. If the router accepts it for itself, it remembers a flow that occupies the port.
     fn knock(&mut self, to: SocketAddr, from: SocketAddr, now: Instant) {
         if !self.behaviour.accepts_strangers {
             return;
@@ -144,7 +147,7 @@ impl Nat {
         }
     }
 
-    /// What the remote socket of a new flow sees, and whether that is another than the mapping's.
+    /// Returns the outer address of a new flow, and whether it differs from that of the mapping.
     fn map(&mut self, inner: SocketAddr, to: SocketAddr, now: Instant) -> Option<(SocketAddr, bool)> {
         if self.wan().is_none() {
             return Some((inner, false));
@@ -163,7 +166,7 @@ impl Nat {
             }
         };
         if self.knocks.get(&(outer, to)).is_some_and(|until| *until > now) {
-            let port = self.random_port((PORT_MIN, u16::MAX), inner, to, now)?;
+            let port = self.random_port(PORT_MIN..=u16::MAX, inner, to, now)?;
             return Some((self.outer(port), true));
         }
         Some((outer, false))
@@ -173,14 +176,14 @@ impl Nat {
         SocketAddr::new(self.wan, port)
     }
 
-    /// A port for a new mapping.
+    /// Chooses a port for a new mapping.
     fn choose(&mut self, inner: SocketAddr, to: SocketAddr, now: Instant) -> Option<u16> {
-        let all = (PORT_MIN, u16::MAX);
+        let all = PORT_MIN..=u16::MAX;
         let wish = match self.behaviour.profile.ports {
             Ports::Preserved => inner.port(),
             Ports::Fixed => self.fixed_port(inner, to),
             Ports::Sequential { step } => return self.next_port(step, inner, to, now),
-            Ports::Block { first, last } => return self.random_port((first, last), inner, to, now),
+            Ports::Block { first, last } => return self.random_port(first..=last, inner, to, now),
             Ports::Random | Ports::Unknown => return self.random_port(all, inner, to, now),
         };
         if self.is_free(wish, inner, to, now) { Some(wish) } else { self.random_port(all, inner, to, now) }
@@ -206,22 +209,23 @@ impl Nat {
 
     fn random_port(
         &mut self,
-        (first, last): (u16, u16),
+        ports: RangeInclusive<u16>,
         inner: SocketAddr,
         to: SocketAddr,
         now: Instant,
     ) -> Option<u16> {
-        let count = usize::from(last - first) + 1;
+        let (first, count) = (*ports.start(), ports.len());
         for _ in 0..RANDOM_TRIES {
             let port = first + self.random.below(count) as u16;
             if self.is_free(port, inner, to, now) {
                 return Some(port);
             }
         }
-        (first..=last).find(|port| self.is_free(*port, inner, to, now))
+        ports.into_iter().find(|port| self.is_free(*port, inner, to, now))
     }
 
-    /// Whether an inner socket may be seen as this port. Where only the very remote socket gets in, many may share one.
+    /// Whether an inner socket may use this outer port. If both mapping and filtering depend on the remote socket,
+    /// several inner sockets can share a port.
     fn is_free(&self, port: u16, inner: SocketAddr, to: SocketAddr, now: Instant) -> bool {
         let profile = &self.behaviour.profile;
         let is_shared = profile.mapping == Dependence::AddressAndPortDependent
@@ -231,7 +235,7 @@ impl Nat {
     }
 }
 
-/// FNV-1a with a key, mixed once more: a port that nobody foresees but that is always the same.
+/// FNV-1a with a key and a final mix: the port is constant, but hard to predict.
 fn scatter(key: u64, text: &str) -> u64 {
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     let hash = text.bytes().fold(key ^ 0xcbf2_9ce4_8422_2325, step);

@@ -1,31 +1,31 @@
-//! The network between the machines: what becomes of a datagram on its way.
+//! The network between the machines: it delays, loses, duplicates, reorders and damages datagrams.
 //!
-//! It knows machines by number and looks at no byte but to spoil it.
+//! It knows machines only by number, and never interprets the content of datagrams.
 
 use crate::random::Random;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How one datagram fares; chances are out of a thousand.
+/// How the network treats datagrams. Probabilities are per thousand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Conditions {
-    /// Shortest way from end to end.
+    /// Minimum one-way delay.
     pub delay: Duration,
-    /// Added to it, up to this: datagrams overtake each other.
+    /// Maximum additional delay, which reorders datagrams.
     pub jitter: Duration,
-    /// Is lost.
+    /// Probability that a datagram is lost.
     pub loss: u32,
-    /// Arrives twice.
+    /// Probability that a datagram arrives twice.
     pub duplication: u32,
-    /// A copy with a flipped bit, or cut short, arrives besides.
+    /// Probability that an additional copy arrives, truncated or with a flipped bit.
     pub damage: u32,
 }
 
 impl Conditions {
-    /// A good network: everything arrives once, in order, after 5 ms.
+    /// A good network: each datagram arrives once, in order, after 5 ms.
     pub const GOOD: Self =
         Self { delay: Duration::from_millis(5), jitter: Duration::ZERO, loss: 0, duplication: 0, damage: 0 };
-    /// The network of a home: as good, and near.
+    /// The local network of a home: no faults, and 0.3 ms delay.
     pub const LAN: Self = Self { delay: Duration::from_micros(300), ..Self::GOOD };
 }
 
@@ -37,15 +37,15 @@ pub(crate) struct Copy {
     pub(crate) is_damaged: bool,
 }
 
-/// The network.
+/// The simulated network.
 pub struct Network {
-    /// How datagrams fare.
+    /// Conditions on the internet.
     pub conditions: Conditions,
-    /// How those fare that stay within a home.
+    /// Conditions within a home.
     pub lan_conditions: Conditions,
-    /// Machines of different groups cannot talk. A machine beyond the end is in group 0.
+    /// Partitions: machines in different groups cannot communicate. Machines without an entry are in group 0.
     pub groups: Vec<usize>,
-    /// From the first to the second nothing gets through.
+    /// Pairs (from, to) between which no datagrams pass, in this direction only.
     pub blocked: BTreeSet<(usize, usize)>,
     random: Random,
 }
@@ -67,13 +67,13 @@ impl Network {
         self.blocked.clear();
     }
 
-    /// Whether partitions let anything through from one machine to another.
+    /// Whether partitions permit datagrams from one machine to another.
     pub(crate) fn passes(&self, from: usize, to: usize) -> bool {
         let group = |machine: usize| self.groups.get(machine).copied().unwrap_or(0);
         group(from) == group(to) && !self.blocked.contains(&(from, to))
     }
 
-    /// What arrives of a datagram under some conditions.
+    /// Returns the copies of a datagram that will arrive.
     pub(crate) fn carry(&mut self, conditions: Conditions, bytes: &[u8]) -> Vec<Copy> {
         let mut copies = vec![];
         let Conditions { loss, duplication, damage, .. } = conditions;
@@ -94,7 +94,7 @@ impl Network {
         self.random.duration(delay, delay + jitter)
     }
 
-    /// Flips one bit, or cuts the end off.
+    /// Flips one bit or truncates the datagram.
     fn spoil(&mut self, bytes: &[u8]) -> Vec<u8> {
         let mut spoilt = bytes.to_vec();
         if bytes.is_empty() || self.random.per_mille(300) {
@@ -107,8 +107,8 @@ impl Network {
     }
 }
 
-/// How many bytes of a datagram are authenticated: the second MAC of handshake messages is read only under load, when
-/// a wrong one is as good as none.
+/// The number of authenticated bytes in a datagram. Nodes verify the second MAC of handshake messages only under load,
+/// and then treat a wrong MAC like a missing one.
 fn covered(bytes: &[u8]) -> usize {
     match bytes[0] {
         0xa1 | 0xa2 => bytes.len() - wire::gate::MAC_LENGTH,

@@ -1,9 +1,9 @@
-//! A whole run from a seed: set up a network, disturb it, heal it, and see whether everybody comes together again.
+//! A complete run from a seed: create a network, disturb it, heal it, and check that all machines are connected again.
 
 mod actions;
 mod together;
 
-use crate::machine::State;
+use crate::machine::{Activity, State};
 use crate::network::Conditions;
 use crate::random::Random;
 use crate::world::{Family, Violation, World, any_member};
@@ -14,43 +14,43 @@ pub use together::{apart, is_together};
 use wire::handshake::Suite;
 use wire::invite::InviteRole;
 
-/// Machines at the beginning, and at most.
+/// Maximum number of machines at the beginning.
 const MACHINES_MAX: usize = 6;
-/// After healing, everybody must have come together in this time: the longest wait between two initiations and what
-/// follows it.
+/// All machines must be connected within this time after healing: the longest interval between two initiations, and
+/// some time for the handshakes that follow.
 const TOGETHER: Duration = Duration::from_secs(60);
-/// A path that died is given up in this time when packets go to it.
+/// Nodes must abandon a dead path within this time if they send packets on it.
 const NOTICE: Duration = Duration::from_secs(10);
-/// A datagram of an idle peer is a probe or its answer, each every 25 s from both sides; and one round of link states, which come
-/// every 30 s at most, may fall into the time with the news and summaries that follow it.
+/// Datagrams that an idle node may send per peer during [`IDLE`]: probes and their replies, every 25 s from each side,
+/// and one round of link states, which are sent every 30 s at most, with the gossip and summaries that follow.
 const IDLE_DATAGRAMS_PER_PEER: u64 = 13;
-/// One that is found gone meanwhile is probed four times and asked five times, each at its address of either family and at
-/// the one where it was before.
+/// Datagrams that an idle node may send per machine that disappears during [`IDLE`]: four probes and five initiations,
+/// each to both families' addresses and to the previous address.
 const IDLE_DATAGRAMS_PER_GONE: u64 = 27;
-/// An idle peer is looked at every 3 s, and answers; the rest is the admin's review.
+/// An idle peer is checked every 3 s and replies. The admin's periodic checks cause the other wakes.
 const IDLE_WAKES_PER_PEER: u64 = 25;
-/// How long idleness is watched.
+/// How long idle nodes are observed.
 const IDLE: Duration = Duration::from_secs(30);
 
-/// What a run was like.
+/// Summary of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Outcome {
-    /// Hash over everything that happened.
+    /// Hash of everything that happened.
     pub trace: u64,
     /// Inner packets sent.
     pub sent: usize,
     /// Inner packets that arrived.
     pub arrived: usize,
-    /// Virtual time that passed.
+    /// Virtual time that has passed.
     pub took: Duration,
 }
 
-/// A run that went wrong.
+/// A failed run.
 #[derive(Debug)]
 pub struct Failure {
-    /// What went wrong.
+    /// The broken invariant.
     pub violation: Violation,
-    /// The last lines of the trace, if they were kept.
+    /// The last lines of the trace, if they were recorded.
     pub lines: Vec<String>,
 }
 
@@ -58,7 +58,7 @@ struct Scenario {
     world: World,
     random: Random,
     families: Vec<Family>,
-    /// Counts addresses that were given out, so that no two are alike.
+    /// Number of addresses that were assigned, so that each is unique.
     addresses: u16,
     left: Vec<usize>,
 }
@@ -66,7 +66,7 @@ struct Scenario {
 /// Runs the scenario of a seed.
 ///
 /// # Errors
-/// The first broken promise.
+/// Returns the first broken invariant.
 pub fn run(seed: u64, keep_lines: bool) -> Result<Outcome, Failure> {
     let mut random = Random::new(seed);
     let families = match random.below(4) {
@@ -111,7 +111,7 @@ impl Scenario {
         }
     }
 
-    /// Founds the network and enrols everybody, over a network that is not good either.
+    /// Creates the network and enrols all machines, under imperfect conditions.
     fn set_up(&mut self) -> Result<(), Violation> {
         self.world.network.conditions = self.conditions(100);
         let founder = self.add_machine();
@@ -138,7 +138,7 @@ impl Scenario {
 
     fn add_machine(&mut self) -> usize {
         let number = self.world.machines().len();
-        // Some want the same name, and are numbered.
+        // Some machines request the same name, and receive a numbered one.
         let name = if self.random.per_mille(300) { "twin".to_owned() } else { format!("m{number}") };
         let addresses = self.new_addresses();
         let machine = self.world.add_machine(name.parse().expect("a label"), addresses);
@@ -154,7 +154,7 @@ impl Scenario {
         machine
     }
 
-    /// Addresses of the scenario's families that nobody has had.
+    /// Unused addresses in the families of the scenario.
     fn new_addresses(&mut self) -> Vec<SocketAddr> {
         self.addresses += 1;
         let [high, low] = self.addresses.to_be_bytes();
@@ -166,7 +166,7 @@ impl Scenario {
         self.families.iter().map(|family| SocketAddr::new(address(family), port)).collect()
     }
 
-    /// Conditions of which no chance is above `worst` out of a thousand.
+    /// Random conditions with probabilities of at most `worst` per thousand.
     fn conditions(&mut self, worst: usize) -> Conditions {
         let mut chance = || self.random.below(2) as u32 * self.random.below(worst + 1) as u32;
         let (loss, duplication, damage) = (chance(), chance(), chance());
@@ -180,7 +180,7 @@ impl Scenario {
         }
     }
 
-    /// Makes the world good again and waits until everybody is together.
+    /// Restores good conditions and waits until all machines are connected.
     fn heal(&mut self) -> Result<(), Violation> {
         self.world.network.conditions = Conditions::GOOD;
         self.world.network.heal();
@@ -192,7 +192,7 @@ impl Scenario {
             }
         }
         self.come_together()?;
-        // Some may believe in a path that died unnoticed: packets show.
+        // Some nodes may still use a path that died unnoticed. Packets reveal it.
         self.greet();
         self.world.run_for(NOTICE)?;
         self.come_together()
@@ -206,7 +206,7 @@ impl Scenario {
         Err(Violation(format!("{TOGETHER:?} after healing: {why}")))
     }
 
-    /// Everybody sends everybody a packet in both families.
+    /// Each member sends a packet to every other member in both families. Returns the numbers of the packets.
     fn greet(&mut self) -> Vec<usize> {
         let members = together::required(&self.world);
         let mut greetings = vec![];
@@ -220,7 +220,7 @@ impl Scenario {
         greetings
     }
 
-    /// Every greeting arrives.
+    /// Checks that every packet arrives.
     fn meet(&mut self) -> Result<(), Violation> {
         let greetings = self.greet();
         self.world.run_for(Duration::from_millis(500))?;
@@ -234,7 +234,7 @@ impl Scenario {
         Ok(())
     }
 
-    /// Nobody does much when there is nothing to do, and nothing is left over.
+    /// Checks that idle nodes send little and have no staged packets left.
     fn idle(&mut self) -> Result<(), Violation> {
         self.world.run_for(Duration::from_secs(5))?;
         for machine in 0..self.world.machines().len() {
@@ -255,7 +255,9 @@ impl Scenario {
         for machine in together::required(&self.world) {
             let after = self.world.machines()[machine].activity;
             let wakes = after.wakes - before[machine].wakes;
-            let datagrams = after.datagrams - before[machine].datagrams;
+            // Relayed datagrams do not count: they belong to the two nodes that communicate.
+            let own = |activity: Activity| activity.datagrams - activity.carried;
+            let datagrams = own(after) - own(before[machine]);
             if wakes > 15 + others * IDLE_WAKES_PER_PEER || datagrams > datagrams_max {
                 let text =
                     format!("idle machine {machine} wakes {wakes} times, sends {datagrams} in {IDLE:?}");

@@ -1,13 +1,13 @@
-//! What must never be read on the wire: keys, the network secret, the marks of inner packets.
+//! Byte strings that must never appear on the wire: keys, network secrets, and the marks of inner packets.
 
 use std::collections::BTreeMap;
 
-/// Byte strings, found by their first two bytes.
+/// Byte strings, indexed by their first two bytes.
 #[derive(Default)]
 pub(crate) struct Secrets(BTreeMap<[u8; 2], Vec<(&'static str, Vec<u8>)>>, Vec<u64>);
 
 impl Secrets {
-    /// Adds one of at least two bytes.
+    /// Adds a byte string of at least two bytes.
     pub(crate) fn add(&mut self, what: &'static str, bytes: &[u8]) {
         let head = [bytes[0], bytes[1]];
         let list = self.0.entry(head).or_default();
@@ -19,7 +19,7 @@ impl Secrets {
         self.1[bit / 64] |= 1 << (bit % 64);
     }
 
-    /// Which of them stands in these bytes.
+    /// Returns the description of a secret that `bytes` contains.
     pub(crate) fn found_in(&self, bytes: &[u8]) -> Option<&'static str> {
         let mut bit = 0usize;
         for (at, byte) in bytes.iter().enumerate() {

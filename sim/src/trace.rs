@@ -1,12 +1,12 @@
-//! The trace: one hash over everything that happened, and the last lines of it for people.
+//! The trace: a hash of everything that happened, and optionally the last lines as text.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Lines that are kept for people.
+/// Maximum number of recorded lines.
 const LINES_MAX: usize = 50_000;
 
-/// A record of what happened. Two runs of one seed have the same hash.
+/// A record of the run. Two runs with the same seed have the same hash.
 #[derive(Default)]
 pub struct Trace {
     hash: u64,
@@ -14,7 +14,7 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// Keeps the last lines from now on.
+    /// Starts to record lines.
     pub fn keep_lines(&mut self) {
         self.lines.get_or_insert_default();
     }
@@ -25,12 +25,12 @@ impl Trace {
         self.hash
     }
 
-    /// The last lines.
+    /// The recorded lines.
     pub fn lines(&self) -> impl Iterator<Item = &str> {
         self.lines.iter().flatten().map(String::as_str)
     }
 
-    /// Notes what a machine did, with the bytes that it did it with.
+    /// Records an action of a machine, with the bytes involved.
     pub(crate) fn note(&mut self, at: Duration, machine: usize, what: &str, bytes: &[u8]) {
         self.mix(&at.as_nanos().to_be_bytes());
         self.mix(&[machine as u8]);

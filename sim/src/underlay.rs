@@ -1,11 +1,12 @@
-//! The underlay: which machines and routers share a network segment, and the way of a datagram between them.
+//! The underlay: the network segments of machines and routers, and the route of a datagram between them.
 //!
 //! ```text
-//! depart:  the sender's realm ─▶ has it whom the datagram is for? ─no─▶ out through the realm's router ─▶ outer realm …
-//! arrive:  a realm ─▶ a machine of that address, or a router ─▶ in through it ─▶ inner realm …
+//! depart:  the sender's realm ─▶ does it have the destination? ─no─▶ out through the realm's router ─▶ outer realm …
+//! arrive:  a realm ─▶ the machine with that address, or a router ─▶ in through the router ─▶ inner realm …
 //! ```
 //!
-//! It decides where a datagram goes and by which addresses, never whether or when it gets there: that is the network's.
+//! This module decides where a datagram goes and which addresses it has, but not whether or when it arrives. `network`
+//! does that.
 
 use crate::machine::Machine;
 use crate::nat::{Behaviour, Nat};
@@ -13,17 +14,19 @@ use overlay::SocketId;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
-/// Hops of a datagram that nobody wants to die on its way.
+/// Default TTL of datagrams.
 const TTL: u8 = 64;
-/// Routers of the internet between any two of its networks: more than the two hops of an opener lead over.
+/// Number of routers between any two networks of the internet: too many for a datagram that only opens the sender's own
+/// NAT with a low TTL.
 const INTERNET_HOPS: u8 = 4;
 
-/// Machines and routers that reach each other by their own addresses: the internet, or what is behind a router.
+/// A network segment, in which machines and routers reach each other directly: the internet, or the network behind a
+/// router.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Realm(usize);
 
 impl Realm {
-    /// Where public addresses are.
+    /// The segment of all public addresses.
     pub const INTERNET: Self = Self(0);
 
     fn router(self) -> Option<usize> {
@@ -35,45 +38,45 @@ impl Realm {
     }
 }
 
-/// A NAT, or a firewall, and where its outer side is.
+/// A NAT or firewall, and the segment on its outer side.
 struct Router {
     nat: Nat,
     outer: Realm,
 }
 
-/// Who has an address in a realm.
+/// The owner of an address within a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Holder {
     Machine(usize),
     Router(usize),
 }
 
-/// A datagram on its way between two realms' edges.
+/// A datagram in transit between two segments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Transit {
-    /// The realm that it is let into.
+    /// The segment that it enters.
     pub(crate) realm: Realm,
-    /// Its source, as seen there.
+    /// Its source address as seen in that segment.
     pub(crate) from: SocketAddr,
     /// Its destination.
     pub(crate) to: SocketAddr,
     ttl: u8,
 }
 
-/// All realms but for their machines.
+/// All routers.
 #[derive(Default)]
 pub(crate) struct Underlay {
     routers: Vec<Router>,
 }
 
 impl Underlay {
-    /// Puts a router into a realm; the realm behind it.
+    /// Adds a router to a segment and returns the new segment behind it.
     pub(crate) fn add_router(&mut self, nat: Nat, outer: Realm) -> Realm {
         self.routers.push(Router { nat, outer });
         Realm::behind(self.routers.len() - 1)
     }
 
-    /// The router that a realm is behind.
+    /// The router in front of a segment.
     pub(crate) fn nat(&self, realm: Realm) -> Option<&Nat> {
         Some(&self.routers.get(realm.router()?)?.nat)
     }
@@ -82,12 +85,14 @@ impl Underlay {
         Some(&mut self.routers.get_mut(realm.router()?)?.nat)
     }
 
-    /// The ways out of a machine's realm, as far as one leads to whom a datagram is for; none when there is nobody, or
-    /// when it is not let out. Routers on the way remember it.
+    /// Forwards a datagram out of the sender's segment until it reaches one that contains the destination. Returns
+    /// `None` if there is no such destination, or if a router drops the datagram. Routers on the way update their
+    /// flows.
     pub(crate) fn depart(
         &mut self,
         machines: &[Machine],
-        (sender, from): (usize, SocketAddr),
+        sender: usize,
+        from: SocketAddr,
         to: SocketAddr,
         ttl: Option<u8>,
         now: Instant,
@@ -109,7 +114,8 @@ impl Underlay {
         Some(at)
     }
 
-    /// The machine and the socket that a datagram reaches, and what it sees as its source. Routers on the way remember it.
+    /// Forwards a datagram into a segment, and returns the machine and the socket that receive it. Routers on the way
+    /// update their flows.
     pub(crate) fn arrive(
         &mut self,
         machines: &[Machine],
@@ -128,7 +134,7 @@ impl Underlay {
         }
     }
 
-    /// Machines that may get a datagram: the one that has its address, or all behind the router that has it.
+    /// Machines that may receive a datagram: the owner of the address, or all machines behind the router that owns it.
     pub(crate) fn receivers(&self, machines: &[Machine], at: &Transit) -> Vec<usize> {
         match self.holder(machines, at.realm, at.to.ip()) {
             Some(Holder::Machine(machine)) => {
@@ -144,13 +150,13 @@ impl Underlay {
         }
     }
 
-    /// Whether a realm is another one or behind it.
+    /// Whether `inner` is the segment `outer` or behind it.
     fn is_within(&self, inner: Realm, outer: Realm) -> bool {
         let further = |realm: &Realm| Some(self.routers[realm.router()?].outer);
         std::iter::successors(Some(inner), further).any(|realm| realm == outer)
     }
 
-    /// Who answers to an address in a realm. A router that does not translate answers for whoever is behind it.
+    /// The owner of an address in a segment. A router without translation answers for all machines behind it.
     fn holder(&self, machines: &[Machine], realm: Realm, ip: IpAddr) -> Option<Holder> {
         let is_machine = |machine: &Machine| machine.realm == realm && machine.has_address(ip);
         if let Some(machine) = machines.iter().position(is_machine) {
@@ -169,7 +175,7 @@ impl Underlay {
 }
 
 impl Transit {
-    /// Passes some routers; none when the last one has thrown it away.
+    /// Passes `hops` routers. Returns `None` if the TTL expires.
     fn pass(&mut self, hops: u8) -> Option<()> {
         self.ttl = self.ttl.checked_sub(hops).filter(|left| *left > 0)?;
         Some(())

@@ -1,21 +1,21 @@
-//! The World: machines, the network between them, virtual time, and the queue of what will happen.
+//! The World: the machines, the network between them, virtual time, and the queue of scheduled events.
 //!
 //! ```text
 //! happening ─▶ machine: fast path, slow path ─▶ poll until Wait ─▶ datagrams, writes, a deadline ─▶ happenings
 //! ```
 //!
-//! The files beside this one: `homes` builds the world, `carry` carries datagrams, `drive` does what the daemon does,
-//! `people` what people do to machines, `services` what they publish there, `check` looks for broken promises after each step.
+//! Submodules: `homes` builds networks, `carry` delivers datagrams, `drive` does the work of the daemon,
+//! `operator_actions` and `services` contain the actions of users, and `check` verifies the invariants after each step.
 
 mod carry;
 mod check;
 mod drive;
 mod homes;
-mod people;
+mod operator_actions;
 mod services;
 
 pub use homes::Home;
-pub use people::{Family, any_member};
+pub use operator_actions::{Family, any_member};
 
 use crate::ledger::Ledger;
 use crate::machine::{Machine, State};
@@ -30,10 +30,10 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use wire::{InviteId, NodeId};
 
-/// Wall clock at the beginning, seconds since 1970.
+/// The wall clock at the beginning, in seconds since 1970.
 const UNIX_S: u64 = 1_800_000_000;
 
-/// A promise was broken.
+/// A broken invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation(pub String);
 
@@ -45,8 +45,8 @@ impl std::fmt::Display for Violation {
 
 impl std::error::Error for Violation {}
 
-/// Something that will happen.
-enum Happening {
+/// A scheduled event.
+enum ScheduledEvent {
     Datagram { sender: usize, at: Transit, bytes: Vec<u8>, is_damaged: bool },
     Multicast { to: usize, from: SocketAddr, bytes: Vec<u8>, is_damaged: bool },
     Wake { machine: usize, incarnation: u32 },
@@ -55,13 +55,13 @@ enum Happening {
 
 /// The simulated world.
 pub struct World {
-    /// The network.
+    /// The simulated network.
     pub network: Network,
-    /// What happened.
+    /// The record of everything that happened.
     pub trace: Trace,
     machines: Vec<Machine>,
     underlay: Underlay,
-    /// Counts addresses of the internet that were given out.
+    /// Number of public addresses that were assigned.
     public_addresses: u16,
     ledger: Ledger,
     secrets: Secrets,
@@ -69,18 +69,18 @@ pub struct World {
     start: Instant,
     at: Duration,
     sequence: u64,
-    queue: BTreeMap<(Duration, u64), Happening>,
-    /// Which machine each invite has made a member.
+    queue: BTreeMap<(Duration, u64), ScheduledEvent>,
+    /// The node that each invite has enrolled.
     enrolled: BTreeMap<InviteId, NodeId>,
-    /// The latest datagrams, for those who replay them.
+    /// Recent datagrams, for replay.
     overheard: Vec<(SocketAddr, SocketAddr, Vec<u8>)>,
     violation: Option<Violation>,
-    /// Of whichever machine sends.
+    /// Buffers for sealed datagrams, shared by all machines.
     trains: Trains,
 }
 
 impl World {
-    /// An empty world.
+    /// Creates an empty world.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let mut random = Random::new(seed);
@@ -110,7 +110,7 @@ impl World {
         self.at
     }
 
-    /// Virtual time as the Nodes see it.
+    /// Virtual time as an `Instant`, as the Nodes see it.
     #[must_use]
     pub fn now(&self) -> Instant {
         self.start + self.at
@@ -122,24 +122,24 @@ impl World {
         &self.machines
     }
 
-    /// A machine, to change how it behaves.
+    /// A machine, to change its behaviour.
     ///
     /// # Panics
-    /// When there is none of this number.
+    /// If there is no machine with this number.
     pub fn machine_mut(&mut self, machine: usize) -> &mut Machine {
         &mut self.machines[machine]
     }
 
-    /// All inner packets.
+    /// The inner packets.
     #[must_use]
     pub fn ledger(&self) -> &Ledger {
         &self.ledger
     }
 
-    /// Lets time pass.
+    /// Advances virtual time.
     ///
     /// # Errors
-    /// The first broken promise.
+    /// Returns the first broken invariant.
     pub fn run_for(&mut self, duration: Duration) -> Result<(), Violation> {
         let end = self.at + duration;
         while let Some(entry) = self.queue.first_entry()
@@ -156,10 +156,10 @@ impl World {
         self.violation.take().map_or(Ok(()), Err)
     }
 
-    /// Lets time pass until something is true, but not longer than `patience`; whether it is.
+    /// Advances virtual time until `is_true` returns true, but not longer than `patience`. Returns whether it did.
     ///
     /// # Errors
-    /// The first broken promise.
+    /// Returns the first broken invariant.
     pub fn run_until(
         &mut self,
         patience: Duration,
@@ -175,21 +175,21 @@ impl World {
         Ok(true)
     }
 
-    fn plan(&mut self, after: Duration, happening: Happening) {
+    fn plan(&mut self, after: Duration, happening: ScheduledEvent) {
         self.sequence += 1;
         self.queue.insert((self.at + after, self.sequence), happening);
     }
 
-    fn happen(&mut self, happening: Happening) {
+    fn happen(&mut self, happening: ScheduledEvent) {
         match happening {
-            Happening::Datagram { sender, at, bytes, is_damaged } => {
+            ScheduledEvent::Datagram { sender, at, bytes, is_damaged } => {
                 self.come(sender, at, bytes, is_damaged);
             }
-            Happening::Multicast { to, from, bytes, is_damaged } => {
+            ScheduledEvent::Multicast { to, from, bytes, is_damaged } => {
                 self.come_to_all(to, from, bytes, is_damaged);
             }
-            Happening::Wake { machine, incarnation } => self.wake(machine, incarnation),
-            Happening::Written { machine, incarnation } => {
+            ScheduledEvent::Wake { machine, incarnation } => self.wake(machine, incarnation),
+            ScheduledEvent::Written { machine, incarnation } => {
                 if self.machines[machine].incarnation == incarnation {
                     self.finish_write(machine);
                     self.drive(machine);
@@ -214,7 +214,7 @@ impl World {
         self.trace.note(self.at, machine, &format!("{what} {kind:02x}"), bytes);
     }
 
-    /// Notes a broken promise; the first one counts.
+    /// Reports a broken invariant. Only the first one is kept.
     fn violate(&mut self, text: String) {
         let at = self.at.as_secs_f64();
         self.violation.get_or_insert(Violation(format!("at {at:.6} s: {text}")));
@@ -234,11 +234,11 @@ impl World {
         if asleep.wake != Some(deadline) {
             asleep.wake = Some(deadline);
             let incarnation = asleep.incarnation;
-            self.plan(deadline - now, Happening::Wake { machine, incarnation });
+            self.plan(deadline - now, ScheduledEvent::Wake { machine, incarnation });
         }
     }
 
-    /// Whether the Node of a machine runs.
+    /// Whether the Node of a machine is running.
     #[must_use]
     pub fn is_up(&self, machine: usize) -> bool {
         matches!(self.machines[machine].state, State::Up(_))

@@ -1,6 +1,6 @@
-//! Many nodes with nothing but their views and their broadcast: one whole, whatever dies.
+//! Many nodes with only their HyParView and Plumtree state machines: the network stays connected when nodes die.
 
-use sim::crowd::{Crowd, Surroundings};
+use sim::large_network::{Crowd, Surroundings};
 use std::time::Duration;
 
 const fn s(seconds: u64) -> Duration {
@@ -11,7 +11,7 @@ fn is_whole(crowd: &Crowd) -> bool {
     crowd.largest_component() == crowd.alive()
 }
 
-/// A crowd of so many that has come to rest.
+/// A network of `count` nodes that has settled.
 fn crowd(count: u32, surroundings: Surroundings, seed: u64) -> Crowd {
     let mut crowd = Crowd::new(surroundings, seed);
     crowd.join(count, s(60));

@@ -1,4 +1,4 @@
-//! What nodes send while nobody has anything to say, by kind. `--nocapture` prints it.
+//! Measures what idle nodes send, by kind of message. `--nocapture` prints the result.
 
 use sim::nat::Kind;
 use sim::{World, any_member};
@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
-/// After this long all attempts at better paths are over.
+/// After this time, nodes no longer search for better paths.
 const CALM: Duration = Duration::from_secs(600);
-/// How long it is looked at: fifty probes.
+/// Duration of a measurement in seconds: 50 probes.
 const LOOK_S: u32 = 1200;
-/// UDP payload a second for each peer: probes and their answers, and new keys every half an hour.
+/// Maximum UDP payload in bytes per second for each peer: probes with their replies, and a rekey every half an hour.
 const BYTES_PER_PEER_MAX: f64 = 8.0;
 
-/// Bytes that all nodes have sent, by kind.
+/// Bytes that all nodes have sent, by kind of message.
 fn sent(world: &World) -> BTreeMap<&'static str, u64> {
     let mut sum = BTreeMap::new();
     for node in world.machines().iter().filter_map(sim::Machine::node) {
@@ -24,11 +24,18 @@ fn sent(world: &World) -> BTreeMap<&'static str, u64> {
     sum
 }
 
-/// A node among many sends at most so many bytes of UDP payload a second, to all together: neighbours, anchors, and news of them.
-/// It was 274 for probes and keys alone when everybody kept sessions with everybody, and grew with the network.
+/// Maximum UDP payload in bytes per second that a node in a large network sends to all others together: neighbours,
+/// anchors, and gossip. When every node kept sessions with all others, probes and rekeys alone took 274, and this grew
+/// with the network.
 const BYTES_AMONG_MANY_MAX: f64 = 500.0;
 
-/// Machines of some homes, in one network.
+/// The same limit for busy machines, which answer late. It was 3,000 when late answers made nodes change their links
+/// and broadcast each change.
+const BYTES_ON_BUSY_MACHINES_MAX: f64 = 300.0;
+/// Maximum additional delay on such machines, in each direction.
+const BUSY: Duration = Duration::from_millis(300);
+
+/// A settled network with the machines of some homes.
 fn network(homes: &[(Kind, usize)]) -> World {
     let mut world = World::new(11);
     let machines: Vec<usize> = world.homes(homes).into_iter().flat_map(|home| home.machines).collect();
@@ -42,15 +49,18 @@ fn network(homes: &[(Kind, usize)]) -> World {
     world
 }
 
-/// Bytes a second that each node sends, in the mean of so many seconds.
+/// Mean number of bytes per second that each node sends, measured over `look_s` seconds.
 fn idle_rate(name: &str, homes: &[(Kind, usize)], look_s: u32) -> f64 {
-    let mut world = network(homes);
-    let before = sent(&world);
+    rate(name, &mut network(homes), look_s)
+}
+
+fn rate(name: &str, world: &mut World, look_s: u32) -> f64 {
+    let before = sent(world);
     world.run_for(SECOND * look_s).expect("no promise is broken");
     let nodes = world.machines().len() as f64;
     let per_node = |bytes: u64| bytes as f64 / (f64::from(look_s) * nodes);
     let mut total = 0;
-    for (kind, bytes) in sent(&world) {
+    for (kind, bytes) in sent(world) {
         let bytes = bytes - before.get(kind).copied().unwrap_or(0);
         total += bytes;
         let rate = per_node(bytes);
@@ -81,4 +91,12 @@ fn nor_does_one_among_many() {
     let homes: Vec<_> = [(Kind::Open, 8)].into_iter().chain(kinds.map(|kind| (kind, 3))).collect();
     let rate = idle_rate("many", &homes, LOOK_S / 2);
     assert!(rate < BYTES_AMONG_MANY_MAX, "{rate} B/s");
+}
+
+#[test]
+fn nor_does_one_among_many_on_busy_machines() {
+    let mut world = network(&[(Kind::Open, 60)]);
+    world.network.conditions.jitter = BUSY;
+    let rate = rate("busy", &mut world, LOOK_S / 4);
+    assert!(rate < BYTES_ON_BUSY_MACHINES_MAX, "{rate} B/s");
 }

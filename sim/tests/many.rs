@@ -1,5 +1,5 @@
-//! Many nodes behind NATs and firewalls of all kinds: some come and go, the network is divided and loses a fifth of all
-//! datagrams. Half a minute after it has healed, everybody reaches everybody.
+//! Many nodes behind all kinds of NATs and firewalls. Some stop and start, the network is partitioned, and 20 % of the
+//! datagrams are lost. Half a minute after healing, every node must reach every other node.
 
 use overlay::Node;
 use sim::nat::Kind;
@@ -7,22 +7,22 @@ use sim::{Conditions, Home, World, any_member};
 use std::time::{Duration, Instant};
 
 const SECOND: Duration = Duration::from_secs(1);
-/// Nodes of an ordinary run, which takes a minute of one core; `HOPMESH_SIM_NODES` makes it more, for those who have
-/// time (docs/paths.md says how much).
+/// Nodes of a normal run, which takes one core for a minute. `HOPMESH_SIM_NODES` sets a higher number; docs/paths.md
+/// states how long that takes.
 const NODES: usize = 36;
-/// Machines on the internet itself.
+/// Number of machines with public addresses.
 const OPEN: usize = 8;
-/// By then those that can be dialled know it.
+/// After this time, public nodes know that they are anchors.
 const ANCHORS_AFTER: Duration = Duration::from_secs(10);
-/// Machines that join at the same time.
+/// Number of machines that join at the same time.
 const JOINERS: usize = 8;
-/// How long the network is disturbed.
+/// Number of seconds for which the network is disturbed.
 const TROUBLE_S: usize = 40;
-/// A packet of everybody has come to everybody this long after it has healed.
+/// Within this time after healing, every node must have received a packet from every other node.
 const TOGETHER: Duration = Duration::from_secs(30);
-/// Of so many pairs without a packet it is shown what they see.
+/// Maximum number of failed pairs that are described in detail.
 const SHOWN: usize = 12;
-/// Pairs that talk all the time, for each machine: with packets, a dead path shows.
+/// Number of packets that each machine sends per round. Traffic reveals dead paths.
 const TALKS: usize = 3;
 
 fn nodes() -> usize {
@@ -31,7 +31,7 @@ fn nodes() -> usize {
     wish.map_or(NODES, |wish| wish.parse().expect("a number"))
 }
 
-/// Some open machines, then homes of every kind in turn, of one to three machines.
+/// Creates a network of some public machines, then homes of each kind in turn with one to three machines.
 fn settle(world: &mut World, nodes: usize) -> Vec<Home> {
     let mut plan = vec![(Kind::Open, OPEN)];
     let kinds = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Open).cycle();
@@ -59,7 +59,7 @@ fn settle(world: &mut World, nodes: usize) -> Vec<Home> {
     homes
 }
 
-/// Everybody sends a packet to some others, which are others each time; the numbers of the packets.
+/// Each machine sends packets to some others, which differ in each round. Returns the numbers of the packets.
 fn talk(world: &mut World, round: usize) -> Vec<usize> {
     let nodes = world.machines().len();
     let up: Vec<usize> = (0..nodes).filter(|machine| world.is_up(*machine)).collect();
@@ -75,12 +75,12 @@ fn talk(world: &mut World, round: usize) -> Vec<usize> {
     packets
 }
 
-/// What goes on in one second of trouble.
+/// Disturbs the network for one second.
 fn disturb(world: &mut World, homes: &[Home], second: usize) {
     let nodes = world.machines().len();
     let victim = 1 + second * 13 % (nodes - 1);
     match second % 8 {
-        // Everybody is in one of three parts, other ones each time.
+        // Splits the machines into three partitions, which differ each time.
         0 => world.network.groups = (0..nodes).map(|machine| machine * (second + 3) / 5 % 3).collect(),
         2 => world.network.heal(),
         4 => {
@@ -128,7 +128,7 @@ fn many_nodes_come_together_within_half_a_minute() {
     );
 }
 
-/// What a machine says of its way to another, for whoever has to find out why there is none.
+/// Describes how one machine sees another, to explain a missing path.
 fn sight(world: &World, from: usize, to: usize) -> String {
     let [Some(node), Some(other)] = [from, to].map(|machine| world.machines()[machine].node()) else {
         return format!("{from} or {to} does not run\n");
@@ -143,21 +143,22 @@ fn sight(world: &World, from: usize, to: usize) -> String {
     )
 }
 
-/// The machines that are anchors by their own word.
+/// The machines that regard themselves as anchors.
 fn anchors(world: &World) -> Vec<&Node> {
     let now = world.now();
     let nodes = world.machines().iter().filter_map(sim::Machine::node);
     nodes.filter(|node| node.netcheck(now).is_anchor).collect()
 }
 
-/// How one node reaches another.
+/// The path from one node to another, as text.
 fn way(from: &Node, to: &Node, now: Instant) -> String {
     let own = to.view(now).own;
     let peer = from.view(now).peers.into_iter().find(|peer| peer.node == own.node);
     peer.map_or("unknown".to_owned(), |peer| format!("{} {:?} {:?}", peer.name, peer.state, peer.path))
 }
 
-/// One packet for each of some ordered pairs, as many at a time as there are nodes; those of which it does not arrive.
+/// Sends one packet for each pair, in batches of as many packets as there are nodes. Returns the pairs whose packet did
+/// not arrive.
 fn unreached(world: &mut World, pairs: &[(usize, usize)]) -> Vec<(usize, usize)> {
     let mut packets = vec![];
     for some in pairs.chunks(world.machines().len()) {

@@ -1,25 +1,27 @@
-//! Many seeds: random networks, random disturbances, then healing; and histories of names. A seed that fails is printed and reproduces.
+//! Runs many seeds: random networks with random faults, and histories of service names. A failing test prints its seed,
+//! which reproduces the failure.
 
 use sim::scenario::Failure;
 use sim::{names, scenario};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Seeds of an ordinary run of networks.
-const SEEDS: u64 = 1000;
-/// Seeds of an ordinary run of histories of names.
-const HISTORIES: u64 = 300;
-/// Threads that share them.
+/// Number of seeds for networks in a normal run. `cargo xtask test long` runs more of both kinds.
+const SEEDS: u64 = 300;
+/// Number of seeds for histories of names in a normal run.
+const HISTORIES: u64 = 100;
+/// Number of threads that run them.
 const THREADS: usize = 2;
 
-/// One seed instead of all, with its trace: `HOPMESH_SIM_SEED=7`; or how many: `HOPMESH_SIM_SEEDS=100`.
+/// A number from the environment: `HOPMESH_SIM_SEED=7` runs one seed with its trace, `HOPMESH_SIM_SEEDS=100` sets the
+/// number of seeds.
 fn wish(name: &str) -> Option<u64> {
     #[expect(clippy::disallowed_methods, reason = "a person who looks for a failing seed says which one")]
     let value = std::env::var(name).ok()?;
     Some(value.parse().unwrap_or_else(|_| panic!("{name} is no number")))
 }
 
-/// Plays a seed, with or without a trace.
+/// Runs one seed, with or without a trace.
 type Play = fn(u64, bool) -> Result<(), Failure>;
 
 fn play(run: Play, seed: u64, keep_lines: bool) -> Result<(), String> {

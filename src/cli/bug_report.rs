@@ -1,6 +1,6 @@
-//! `bug-report`: one text with all that helps to find a fault, and nothing that is a secret.
+//! `bug-report`: collects all information that helps to find a bug, without secrets.
 //!
-//! It is plain text and no archive: whoever sends it can read it first, and no crate is needed to pack it.
+//! The report is plain text, not an archive, so that users can read it before they send it.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -16,47 +16,47 @@ use super::doctor::{lines, surroundings};
 use super::failure::Failure;
 use super::text::clean;
 use super::view;
-use crate::doctor::{self, Reached, Surroundings};
+use crate::doctor::{self, Inputs, Reached};
 use crate::io::program;
 use crate::redact::Redactor;
 
-/// Lines of the journal that are taken.
+/// Number of lines to include from the journal.
 const JOURNAL_LINES: &str = "500";
-/// Largest configuration that is read, in bytes; ours are far smaller.
+/// Maximum size of an included configuration, in bytes. Ours are far smaller.
 const CONFIG_SIZE_MAX: usize = 1 << 20;
-/// Longest section, in characters; the end of it counts most.
+/// Maximum length of a section, in characters. The end is kept, because it is the most relevant part.
 const SECTION_LENGTH_MAX: usize = 1 << 20;
 
-/// Write a text for a bug report, with secrets and public addresses masked
+/// Write a bug report without secrets and public addresses
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  hopmesh bug-report\n  sudo hopmesh bug-report --output /tmp/report.txt\n\n\
-    Read it before you send it. Keys and invites are left out, public addresses and hosts replaced."
+    Read the report before you send it. It contains no keys or invites; public addresses and host names are masked."
 )]
 pub(super) struct BugReport {
-    /// File that is written and must not exist (default: hopmesh-NETWORK-report.txt)
+    /// New file for the report (default: hopmesh-NETWORK-report.txt)
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
 }
 
-/// A heading and the text below it.
+/// A heading with its text.
 type Section = (&'static str, String);
 
 impl BugReport {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let usual = || format!("hopmesh-{}-report.txt", context.network()).into();
         let path = self.output.clone().unwrap_or_else(usual);
-        // Read once: what is printed is what the masks are made from.
+        // Read the configuration only once, so that the masks are based on the printed text.
         let configuration = configuration::read(context);
         let settings = configuration.as_ref().map(|read| read.settings.clone()).map_err(Clone::clone);
         let around = surroundings(context, settings)?;
         let text = report(sections(&around, &configuration), &redactor(&around));
-        // Made only now, so that nothing is left behind by a command that was ended.
+        // Create the file last, so that an interrupted command leaves nothing behind.
         let mut file =
             OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path).map_err(|error| {
                 let is_there = error.kind() == io::ErrorKind::AlreadyExists;
                 let advice = if is_there {
-                    "it is there already: name another file with --output".to_owned()
+                    "it already exists: choose another file with --output".to_owned()
                 } else {
                     error.to_string()
                 };
@@ -72,7 +72,7 @@ impl BugReport {
     }
 }
 
-/// The whole text, masked.
+/// The complete report, with sensitive data masked.
 fn report(sections: Vec<Section>, redactor: &Redactor) -> String {
     let mut text = String::new();
     for (heading, body) in sections {
@@ -88,7 +88,7 @@ fn report(sections: Vec<Section>, redactor: &Redactor) -> String {
     redactor.mask(&text)
 }
 
-fn redactor(around: &Surroundings) -> Redactor {
+fn redactor(around: &Inputs) -> Redactor {
     let settings = around.settings.clone().unwrap_or_default();
     let bootstrap = settings.dht.bootstrap.iter().flatten();
     let hosts = settings.addresses.seeds.iter().chain(bootstrap).map(|host| host.host.clone());
@@ -101,7 +101,7 @@ fn redactor(around: &Surroundings) -> Redactor {
     Redactor::new(hosts.chain(stun), mesh.filter_map(|prefix| prefix.parse().ok()))
 }
 
-fn sections(around: &Surroundings, configuration: &Result<Configuration, String>) -> Vec<Section> {
+fn sections(around: &Inputs, configuration: &Result<Configuration, String>) -> Vec<Section> {
     let mut sections = vec![
         ("version", format!("hopmesh {}", env!("CARGO_PKG_VERSION"))),
         ("doctor", lines(doctor::examine(around)).join("\n")),
@@ -113,7 +113,7 @@ fn sections(around: &Surroundings, configuration: &Result<Configuration, String>
         }
         Reached::Down => sections.push(("status and peers", "the daemon is not running".to_owned())),
         Reached::NotPermitted => {
-            sections.push(("status and peers", "this user may not ask the daemon".to_owned()));
+            sections.push(("status and peers", "this user may not control the daemon".to_owned()));
         }
         Reached::Silent(why) => {
             sections.push(("status and peers", format!("the daemon does not answer: {why}")))
@@ -160,11 +160,11 @@ fn pretty(value: &impl serde::Serialize) -> String {
 
 fn written(configuration: &Result<Configuration, String>) -> String {
     match configuration {
-        Ok(configuration) if configuration.text.is_empty() => "there is none".to_owned(),
-        Ok(configuration) if configuration.text.len() > CONFIG_SIZE_MAX => "it is too long".to_owned(),
+        Ok(configuration) if configuration.text.is_empty() => "none".to_owned(),
+        Ok(configuration) if configuration.text.len() > CONFIG_SIZE_MAX => "too long".to_owned(),
         Ok(configuration) => configuration.text.clone(),
-        // Which hosts are in it is not known, so none could be masked.
-        Err(_) => "left out: it is wrong, or may not be read".to_owned(),
+        // The host names to mask come from the parsed configuration, so this text could not be masked.
+        Err(_) => "left out, because it is invalid or not readable".to_owned(),
     }
 }
 
@@ -174,7 +174,7 @@ fn system() -> String {
     format!("{}{name}", said("uname", &["--kernel-name", "--kernel-release", "--machine"]))
 }
 
-/// What a program says, or why it does not.
+/// The output of a program, or its error.
 fn said(program: &str, arguments: &[&str]) -> String {
     program::run(program, arguments).unwrap_or_else(|why| format!("{why}\n"))
 }

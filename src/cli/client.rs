@@ -1,10 +1,10 @@
-//! Asks a running daemon.
+//! A client for the running daemon.
 
 use std::future::Future;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::{ConnectError, ControlClient};
+use api::{Client, ConnectError};
 use tokio::runtime::{Builder, Runtime};
 use tonic::{Code, Response, Status, Streaming};
 
@@ -12,21 +12,22 @@ use super::context::Context;
 use super::failure::Failure;
 use crate::control::not_permitted;
 
-/// How long a daemon may take to answer; all answers but those to pings come at once, and `down` takes
-/// as long as the host takes to be left as it was found.
+/// Timeout for a response. The daemon responds immediately to all requests except pings and `down`, which waits until
+/// the changes to the host are undone.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long one of many answers may take: what stays on a screen says rather soon that it is old.
+/// Timeout for each of several repeated requests. It is shorter, so that a live view soon shows that its data is
+/// outdated.
 const REPEATED_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection to the daemon.
 pub(super) struct Daemon {
     runtime: Runtime,
-    client: ControlClient,
+    client: Client,
 }
 
 impl Daemon {
-    /// Connects to the daemon of the network that is meant.
+    /// Connects to the daemon of the selected network.
     pub(super) fn reach(context: &Context<'_>) -> Result<Self, Failure> {
         Self::find(context)?.ok_or_else(|| {
             let advice = format!("start it with `{}`", context.command_line("up"));
@@ -34,7 +35,7 @@ impl Daemon {
         })
     }
 
-    /// Connects to the daemon of the network that is meant, if one is running.
+    /// Connects to the daemon of the selected network. Returns `None` if it is not running.
     pub(super) fn find(context: &Context<'_>) -> Result<Option<Self>, Failure> {
         match Self::connect(context)? {
             Ok(daemon) => Ok(Some(daemon)),
@@ -44,7 +45,7 @@ impl Daemon {
         }
     }
 
-    /// Connects to the daemon of the network that is meant; why that failed is for the caller to judge.
+    /// Connects to the daemon of the selected network. The caller handles connection errors.
     pub(super) fn connect(context: &Context<'_>) -> Result<Result<Self, ConnectError>, Failure> {
         let runtime = Builder::new_current_thread()
             .enable_all()
@@ -54,29 +55,29 @@ impl Daemon {
         Ok(connected.map(|client| Self { runtime, client }))
     }
 
-    /// Makes one call and waits for its answer.
+    /// Sends one request and waits for the response.
     pub(super) fn ask<R>(
         &mut self,
         timeout: Duration,
-        call: impl AsyncFnOnce(&mut ControlClient) -> Result<Response<R>, Status>,
+        call: impl AsyncFnOnce(&Client) -> Result<Response<R>, Status>,
     ) -> Result<R, Status> {
         let Self { runtime, client } = self;
         let answer = runtime.block_on(async { tokio::time::timeout(timeout, call(client)).await });
-        let late = |_| Status::unavailable("the daemon does not answer: look at its log");
+        let late = |_| Status::unavailable("the daemon does not answer: check its log");
         answer.map_err(late)?.map(Response::into_inner)
     }
 
-    /// Waits for the next message of a stream, however long that takes; `None` when the daemon ends it.
+    /// Waits for the next message of a stream, without a timeout. Returns `None` when the daemon ends the stream.
     pub(super) fn next<R>(&mut self, stream: &mut Streaming<R>) -> Result<Option<R>, Status> {
         self.runtime.block_on(stream.message())
     }
 
-    /// Waits, keeping the connection alive.
+    /// Waits while keeping the connection alive.
     pub(super) fn pause(&self, duration: Duration) {
         self.runtime.block_on(async { tokio::time::sleep(duration).await });
     }
 
-    /// For what goes on asking: the runtime, and the connection with all that is needed to make it again.
+    /// Converts this connection to one for repeated requests, which reconnects. Also returns its runtime.
     pub(super) fn stay(self, context: &Context<'_>) -> (Runtime, Line) {
         let line = Line {
             socket: context.paths.socket.clone(),
@@ -87,23 +88,23 @@ impl Daemon {
     }
 }
 
-/// A connection to the daemon that is made again when the daemon has gone and come back.
+/// A connection that is re-established after the daemon restarts.
 pub(super) struct Line {
     socket: PathBuf,
     network: String,
-    client: Option<ControlClient>,
+    client: Option<Client>,
 }
 
 impl Line {
-    /// Makes one call and waits for its answer; a sentence when there is none.
-    pub(super) async fn ask<R, F>(&mut self, call: impl FnOnce(ControlClient) -> F) -> Result<R, String>
+    /// Sends one request and waits for the response. The error is a message for the user.
+    pub(super) async fn ask<R, F>(&mut self, call: impl FnOnce(Client) -> F) -> Result<R, String>
     where
         F: Future<Output = Result<Response<R>, Status>>,
     {
         let client = self.client().await?;
         match tokio::time::timeout(REPEATED_ANSWER_TIMEOUT, call(client)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
-            // A connection that broke is of no use any more; the reason is the next one's to say.
+            // The connection is broken and must be replaced. If the daemon is gone, the next attempt reports why.
             Ok(Err(status))
                 if [Code::Unavailable, Code::Unknown, Code::Cancelled].contains(&status.code()) =>
             {
@@ -116,12 +117,12 @@ impl Line {
             Ok(Err(status)) => Err(status.message().to_owned()),
             Err(_late) => {
                 self.client = None;
-                Err("the daemon does not answer: look at its log".to_owned())
+                Err("the daemon does not answer: check its log".to_owned())
             }
         }
     }
 
-    async fn client(&mut self) -> Result<ControlClient, String> {
+    async fn client(&mut self) -> Result<Client, String> {
         if let Some(client) = &self.client {
             return Ok(client.clone());
         }

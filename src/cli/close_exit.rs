@@ -1,4 +1,5 @@
-//! `close-exit`: closes the way out of a machine that uses an exit, as a boot has opened it. For service units, before the network.
+//! `close-exit`: turns on the kill switch of a machine that uses an exit. A systemd unit runs it at boot, before the
+//! network is up.
 
 use clap::Args;
 use serde_json::json;
@@ -7,10 +8,10 @@ use super::context::Context;
 use super::failure::Failure;
 use crate::daemon;
 
-/// Let nothing leave beside the exit that was chosen, before the node runs
+/// Turn on the kill switch before the node starts
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh close-exit\n\n\
-    `hopmesh up` does so by itself, but not before the network is there; nothing happens where no exit was chosen.")]
+    `hopmesh up` also does this, but only once the network is up. If no exit is selected, the command does nothing.")]
 pub(super) struct CloseExit {}
 
 impl CloseExit {
@@ -19,6 +20,6 @@ impl CloseExit {
         if context.json() {
             return context.print_json(&json!({ "closed": closed }));
         }
-        context.say(if closed { "nothing leaves beside the exit" } else { "no exit was chosen" })
+        context.say(if closed { "the kill switch is on" } else { "no exit is selected" })
     }
 }

@@ -1,4 +1,4 @@
-//! `version`, `completions` and `man`: what needs no daemon.
+//! `version`, `completions` and `man`: commands that need no daemon.
 
 use std::path::PathBuf;
 
@@ -14,20 +14,20 @@ use super::failure::Failure;
 #[command(after_help = "Example:\n  hopmesh version")]
 pub(super) struct Version {}
 
-/// Print the completions of a shell
+/// Print shell completions
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh completions bash > /etc/bash_completion.d/hopmesh")]
 pub(super) struct Completions {
-    /// The shell that is to complete
+    /// The shell
     #[arg(value_name = "SHELL", value_enum)]
     shell: Shell,
 }
 
-/// Write the manual pages into a directory; for packages
+/// Write the manual pages to a directory, for packages
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh man /usr/local/share/man/man1")]
 pub(super) struct Man {
-    /// Directory that is there
+    /// Existing directory
     #[arg(value_name = "DIR")]
     directory: PathBuf,
 }

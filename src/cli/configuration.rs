@@ -1,6 +1,7 @@
-//! The configuration of the network that is meant.
+//! Reads the configuration of the selected network.
 
 use std::path::Path;
+use std::rc::Rc;
 use std::{fs, io};
 
 use config::Settings;
@@ -9,31 +10,31 @@ use super::context::Context;
 use super::log;
 use crate::daemon::Source;
 
-/// A configuration, as it is written and as it is meant.
+/// A configuration as text and as parsed settings.
 #[derive(Default)]
 pub(super) struct Configuration {
-    /// Empty where there is no file.
+    /// Empty if there is no file.
     pub(super) text: String,
     pub(super) settings: Settings,
 }
 
-/// The configuration that was named, or the network's own if it is there, or the defaults; the error is a sentence for
-/// people.
+/// Reads the file from the command line, or else the network's own file if it exists. Otherwise returns the defaults.
+/// The error is a message for the user.
 pub(super) fn read(context: &Context<'_>) -> Result<Configuration, String> {
     let (path, is_named) = place(context);
     read_at(path, is_named)
 }
 
-/// The same for a node that runs.
+/// A source from which a running node can reload its configuration.
 pub(super) fn source(context: &Context<'_>) -> Source {
     let (path, is_named) = place(context);
-    // The node may run elsewhere than where it was started.
+    // The node may run in another working directory.
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let read = move || read_at(&path, is_named).map(|configuration| configuration.settings);
-    Source { read: Box::new(read), set_log_level: log::set_level }
+    Source { read: Rc::new(read), set_log_level: log::set_level }
 }
 
-/// Where it lies, and whether it must be there.
+/// The path of the configuration, and whether the file must exist.
 fn place<'a>(context: &'a Context<'_>) -> (&'a Path, bool) {
     match &context.global.config {
         Some(path) => (path, true),

@@ -1,5 +1,4 @@
-//! What every command has at hand: the global arguments, the paths that follow from them, and the
-//! one way out for text, which lets no control byte through.
+//! The context of a command: global options, the resulting paths, and the output, which removes control characters.
 
 use std::io::{self, Write};
 
@@ -10,7 +9,7 @@ use super::failure::Failure;
 use super::text;
 use crate::paths::{DEFAULT_NETWORK, Paths};
 
-/// The surroundings of one command.
+/// The context of one command.
 pub(super) struct Context<'w> {
     pub(super) global: Global,
     pub(super) paths: Paths,
@@ -23,12 +22,12 @@ impl<'w> Context<'w> {
         Self { global, paths, out }
     }
 
-    /// The name of the network that is meant.
+    /// The name of the selected network.
     pub(super) fn network(&self) -> &str {
         self.global.network.as_deref().unwrap_or(DEFAULT_NETWORK)
     }
 
-    /// `hopmesh` with the global arguments that lead to the same network.
+    /// The `hopmesh` command with the options that select the same network.
     pub(super) fn program(&self) -> String {
         let mut line = "hopmesh".to_owned();
         if let Some(network) = &self.global.network {
@@ -40,23 +39,23 @@ impl<'w> Context<'w> {
         line
     }
 
-    /// A command of that program.
+    /// A command line for the same network.
     pub(super) fn command_line(&self, command: &str) -> String {
         format!("{} {command}", self.program())
     }
 
-    /// Is JSON wanted instead of text?
+    /// Whether the output is JSON instead of text.
     pub(super) fn json(&self) -> bool {
         self.global.json
     }
 
-    /// Prints one line of text. What came from the network may be in it: control bytes are taken out.
+    /// Prints one line of text. Removes control characters, because the text may contain data from the network.
     pub(super) fn say(&mut self, line: impl AsRef<str>) -> Result<(), Failure> {
         let line = text::clean(line.as_ref());
         Ok(writeln!(self.out, "{}", line.trim_end()).and_then(|()| self.out.flush())?)
     }
 
-    /// Prints lines of text, as [`Context::say`] does.
+    /// Prints several lines like [`Context::say`].
     pub(super) fn say_all(
         &mut self,
         lines: impl IntoIterator<Item = impl AsRef<str>>,
@@ -64,12 +63,12 @@ impl<'w> Context<'w> {
         lines.into_iter().try_for_each(|line| self.say(line))
     }
 
-    /// Prints a text that is ours and goes to a program: as it is.
-    pub(super) fn write_raw(&mut self, text: &[u8]) -> Result<(), Failure> {
-        Ok(self.out.write_all(text).and_then(|()| self.out.flush())?)
+    /// Writes bytes for another program, without any change.
+    pub(super) fn write_raw(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+        Ok(self.out.write_all(bytes).and_then(|()| self.out.flush())?)
     }
 
-    /// Prints one JSON object on one line; JSON escapes control bytes by itself.
+    /// Prints a JSON object on one line. JSON already escapes control characters.
     pub(super) fn print_json(&mut self, value: &impl Serialize) -> Result<(), Failure> {
         let mut line = serde_json::to_vec(value).map_err(io::Error::from)?;
         line.push(b'\n');

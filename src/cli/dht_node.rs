@@ -1,4 +1,4 @@
-//! `dht-node`: a node of BitTorrent's DHT for networks that are cut off from the internet's.
+//! `dht-node`: runs a BitTorrent DHT node, for networks without access to the internet.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 
@@ -11,21 +11,21 @@ use super::failure::Failure;
 use super::log;
 use crate::discovery::dht_node;
 
-/// Where it listens unless told otherwise: the port of BitTorrent's DHT.
+/// The default address, with the port of BitTorrent's DHT.
 const LISTEN: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 6881);
 
-/// Serve a DHT node, for networks that are cut off from the internet
+/// Run a DHT node, for networks without internet access
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh dht-node --listen 192.0.2.1:6881\n  \
     hopmesh dht-node --listen 192.0.2.2:6881 --bootstrap 192.0.2.1:6881\n\n\
-    Members find each other by it when `dht.bootstrap` in their configuration names it. It needs no \
-    network of its own and no root, keeps nothing on disk, and stays in the foreground until SIGINT \
-    or SIGTERM. One such node makes a DHT; with more, it outlives each of them.")]
+    Members find each other through this node if `dht.bootstrap` in their configuration contains its address. \
+    The node needs no membership and no root, stores nothing on disk, and runs in the foreground until SIGINT or \
+    SIGTERM. A single node is enough for a DHT; with several, any of them may fail.")]
 pub(super) struct DhtNode {
-    /// IPv4 address and UDP port to listen on; port 0 takes any free one
+    /// IPv4 address and UDP port to listen on; port 0 selects a free one
     #[arg(long, value_name = "ADDR:PORT", default_value_t = LISTEN)]
     listen: SocketAddrV4,
-    /// Another node to enter the DHT by; may be given several times
+    /// Another node of the DHT to contact first; can be repeated
     #[arg(long, value_name = "HOST:PORT")]
     bootstrap: Vec<HostPort>,
 }
@@ -35,7 +35,7 @@ impl DhtNode {
         log::start(LogLevel::Info)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         Ok(runtime.block_on(dht_node::serve(self.listen, &self.bootstrap, |listening| {
-            // Nobody may read our output any more; the node serves all the same.
+            // The node keeps running even if its output is closed.
             let _lost = announce(context, listening);
         }))?)
     }

@@ -1,5 +1,5 @@
-//! `netcheck` and `why`: what stands between nodes. Whoever asks is in trouble: what is wrong and what to do
-//! stands first, the facts below.
+//! `netcheck` and `why`: explain the connectivity between nodes. Users run them when there is a problem, so problems
+//! and solutions come first, followed by the details.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,22 +14,22 @@ use super::observe::path;
 use super::text::{self, Table};
 use super::{value, view};
 
-/// Addresses, names or anchors on one line; the others are in the JSON.
+/// Maximum number of addresses, names or anchors per line. The JSON output contains all of them.
 const SHOWN_MAX: usize = 4;
-/// Tries that `why` shows, the latest first.
+/// Maximum number of attempts that `why` shows, latest first.
 const ATTEMPTS_SHOWN_MAX: usize = 10;
 
-/// Show what stands between this machine and the others: NAT, addresses, anchors
+/// Show this machine's connectivity: NAT, addresses, anchors
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh netcheck\n  hopmesh netcheck --json | jq .nat\n\n\
-    What is unknown is learnt from other nodes; it asks nobody outside the network.")]
+    The information comes from other nodes of the network. The command contacts no other servers.")]
 pub(super) struct Netcheck {}
 
-/// Say why a node is reached as it is, and what would make the path direct
+/// Explain the path to a node, and how to make it direct
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh why laptop\n  hopmesh why 10.7.0.2 --json | jq .advice")]
 pub(super) struct Why {
-    /// Name, mesh address or beginning of the id of a node
+    /// Name, mesh address or ID prefix of a node
     #[arg(value_name = "NODE", value_parser = value::node)]
     node: String,
 }
@@ -37,8 +37,8 @@ pub(super) struct Why {
 impl Netcheck {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let request = api::NetcheckRequest {};
-        let reply =
-            Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.netcheck(request).await)?;
+        let reply = Daemon::reach(context)?
+            .ask(ANSWER_TIMEOUT, async |client| client.diagnosis().netcheck(request).await)?;
         if context.json() {
             return context.print_json(&view::Netcheck::from(&reply));
         }
@@ -49,7 +49,8 @@ impl Netcheck {
 impl Why {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let request = api::WhyRequest { node: self.node.clone() };
-        let reply = Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.why(request).await)?;
+        let reply = Daemon::reach(context)?
+            .ask(ANSWER_TIMEOUT, async |client| client.diagnosis().why(request).await)?;
         if context.json() {
             return context.print_json(&view::Why::from(&reply));
         }
@@ -60,7 +61,7 @@ impl Why {
 fn netcheck_lines(reply: &NetcheckReply) -> Vec<String> {
     let mut lines: Vec<String> = reply.problems.iter().map(|problem| format!("! {problem}")).collect();
     if lines.is_empty() {
-        lines.push("Nothing is known to be wrong.".to_owned());
+        lines.push("No problems found.".to_owned());
     }
     lines.push(String::new());
     let mut table = Table::new();
@@ -72,14 +73,14 @@ fn netcheck_lines(reply: &NetcheckReply) -> Vec<String> {
     row("UDP", view::reach_word(reply.udp()).to_owned());
     row("TCP", view::reach_word(reply.tcp()).to_owned());
     row("IPv6", ipv6(reply));
-    row("seen as", or(seen(reply), "nobody has told yet"));
-    row("dialled at", or(listed(reply.candidates.clone(), "  "), "nowhere"));
+    row("seen as", or(seen(reply), "not known yet"));
+    row("candidates", or(listed(reply.candidates.clone(), "  "), "none"));
     let mapping = reply.port_mapping.as_ref().map(|mapping| mapping.words.clone());
     row("port mapping", or(mapping.unwrap_or_default(), "not known"));
     row("anchors", anchors(reply));
     row(
         "LAN",
-        reply.lan.map_or("not listened to".to_owned(), |lan| format!("{} beacons heard", lan.beacons)),
+        reply.lan.map_or("not listening".to_owned(), |lan| format!("{} beacons received", lan.beacons)),
     );
     row("DHT", dht(reply.dht.as_ref()));
     row("keepalive", seconds(reply.keepalive_s).map_or("not known yet".to_owned(), |s| format!("every {s}")));
@@ -87,12 +88,12 @@ fn netcheck_lines(reply: &NetcheckReply) -> Vec<String> {
     lines
 }
 
-/// The sentence for people.
+/// Describes the NAT in words.
 fn nat(nat: Option<&NatProfile>) -> String {
     or(nat.map_or(String::new(), |nat| nat.words.clone()), "not known yet")
 }
 
-/// The figures behind it, when there are any.
+/// The measured properties of the NAT, if there are any.
 fn nat_detail(nat: &NatProfile) -> Option<String> {
     let known = (nat.mapping(), nat.filtering(), nat.ports()) != <_>::default();
     let ports = match nat.ports() {
@@ -115,10 +116,10 @@ fn ipv6(reply: &NetcheckReply) -> String {
     if !ipv6.has_address {
         return "no global address".to_owned();
     }
-    format!("global address, {}", view::reach_word(ipv6.reach()))
+    format!("global address, connectivity {}", view::reach_word(ipv6.reach()))
 }
 
-/// Each address once, with those who saw it: `203.0.113.5:41641 by b, c`.
+/// Lists each address once, with the nodes that observed it: `203.0.113.5:41641 by b, c`.
 fn seen(reply: &NetcheckReply) -> String {
     let mut by: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for observed in &reply.observed {
@@ -158,13 +159,16 @@ fn why_lines(reply: &WhyReply) -> Vec<String> {
     let mut table = Table::new();
     let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
     if kind(reply) != PathKind::Direct {
-        row("because", reply.reason.clone());
+        row("reason", reply.reason.clone());
     }
     for (at, advice) in reply.advice.iter().enumerate() {
         row(if at == 0 { "to do" } else { "or" }, advice.clone());
     }
-    row("here", nat(reply.ours.as_ref()));
-    row("there", or(reply.theirs.as_ref().map_or(String::new(), |there| nat(Some(there))), "not told yet"));
+    row("NAT here", nat(reply.ours.as_ref()));
+    row(
+        "NAT there",
+        or(reply.theirs.as_ref().map_or(String::new(), |there| nat(Some(there))), "not known yet"),
+    );
     if let Some(wait) = seconds(reply.next_try_s) {
         row("next try", format!("in {wait}"));
     }
@@ -176,11 +180,11 @@ fn why_lines(reply: &WhyReply) -> Vec<String> {
     lines
 }
 
-/// `b: via c (RTT 12.4 ms, loss 0 %)`.
+/// Example: `b: via c (RTT 12.4 ms, loss 0 %)`.
 fn headline(reply: &WhyReply) -> String {
     let (node, way) = (&reply.node, path(reply.path.as_ref()));
     if matches!(kind(reply), PathKind::None | PathKind::Unspecified) {
-        return format!("{node}: not reached");
+        return format!("{node}: no path");
     }
     let rtt = reply.path.as_ref().and_then(|path| path.rtt_ms).map(text::milliseconds);
     let loss = reply.path.as_ref().and_then(|path| path.loss_per_mille).map(text::per_mille);
@@ -200,7 +204,7 @@ fn kind(reply: &WhyReply) -> PathKind {
 }
 
 fn attempts(reply: &WhyReply) -> Vec<String> {
-    let mut table = Table::with_headings(["TRIED", "DATAGRAMS", "TOOK", "RESULT", "BEGAN"]);
+    let mut table = Table::with_headings(["STRATEGY", "DATAGRAMS", "DURATION", "RESULT", "STARTED"]);
     for attempt in reply.attempts.iter().take(ATTEMPTS_SHOWN_MAX) {
         table.row([
             attempt.strategy.clone(),
@@ -212,12 +216,12 @@ fn attempts(reply: &WhyReply) -> Vec<String> {
     }
     let mut lines = table.lines();
     if let Some(more @ 1..) = reply.attempts.len().checked_sub(ATTEMPTS_SHOWN_MAX) {
-        lines.push(format!("and {more} before: see them with --json"));
+        lines.push(format!("and {more} earlier attempts: see --json"));
     }
     lines
 }
 
-/// A short time: some tries end within milliseconds.
+/// Formats a short duration. Some attempts take only milliseconds.
 fn took(s: f64) -> String {
     if (0.0..1.0).contains(&s) {
         text::milliseconds(s * 1000.0)
@@ -226,12 +230,12 @@ fn took(s: f64) -> String {
     }
 }
 
-/// A time that came as seconds and may be anything.
+/// Formats a number of seconds from the daemon. Returns `None` if it is not a valid duration.
 fn seconds(s: Option<f64>) -> Option<String> {
     s.and_then(|s| Duration::try_from_secs_f64(s).ok()).map(text::duration)
 }
 
-/// The first of them, and how many there are besides.
+/// Joins the first items and adds the number of the others.
 fn listed(mut items: Vec<String>, between: &str) -> String {
     let more = items.len().saturating_sub(SHOWN_MAX);
     items.truncate(SHOWN_MAX);

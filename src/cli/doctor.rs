@@ -1,4 +1,4 @@
-//! `doctor`: what is wrong with this machine as a place for a node, worst first.
+//! `doctor`: diagnoses this machine and shows the worst problems first.
 
 use std::cmp::Reverse;
 
@@ -12,16 +12,16 @@ use super::configuration;
 use super::context::Context;
 use super::failure::Failure;
 use super::text::{self, Table};
-use crate::doctor::{self, Answers, Finding, Outcome, Reached, Surroundings};
+use crate::doctor::{self, Answers, Finding, Inputs, Outcome, Reached};
 use crate::io::inspect;
 
-/// Columns of a screen.
+/// Width of the output, in columns.
 const SCREEN_COLUMNS: usize = 80;
 
-/// Check this machine: device, rights, clock, files, port, firewall, routes, names
+/// Check this machine for problems: device, permissions, clock, files, port, firewall, routes, names
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh doctor\n  sudo hopmesh doctor --json | jq .checks\n\n\
-    Nothing is changed. As root it sees more; without a daemon it checks the machine alone.")]
+    The command changes nothing. It can check more as root, and also works without a running daemon.")]
 pub(super) struct Doctor {}
 
 impl Doctor {
@@ -37,12 +37,12 @@ impl Doctor {
     }
 }
 
-/// What the checks are told, the daemon's answers among it.
+/// Collects the input of the checks, including the daemon's responses.
 pub(super) fn surroundings(
     context: &Context<'_>,
     settings: Result<Settings, String>,
-) -> Result<Surroundings, Failure> {
-    Ok(Surroundings {
+) -> Result<Inputs, Failure> {
+    Ok(Inputs {
         network: context.network().to_owned(),
         program: context.program(),
         paths: context.paths.clone(),
@@ -59,8 +59,10 @@ fn reach(context: &Context<'_>) -> Result<Reached, Failure> {
         Err(ConnectError::NotPermitted) => return Ok(Reached::NotPermitted),
         Err(error @ ConnectError::Os(_)) => return Ok(Reached::Silent(error.to_string())),
     };
-    let status = daemon.ask(ANSWER_TIMEOUT, async |client| client.status(api::StatusRequest {}).await);
-    let netcheck = daemon.ask(ANSWER_TIMEOUT, async |client| client.netcheck(api::NetcheckRequest {}).await);
+    let status = daemon
+        .ask(ANSWER_TIMEOUT, async |client| client.diagnosis().status(api::StatusRequest::default()).await);
+    let netcheck =
+        daemon.ask(ANSWER_TIMEOUT, async |client| client.diagnosis().netcheck(api::NetcheckRequest {}).await);
     Ok(match (status, netcheck) {
         (Ok(status), Ok(netcheck)) => Reached::Up(Box::new(Answers { status, netcheck })),
         (Err(refusal), _) | (_, Err(refusal)) if refusal.code() == tonic::Code::PermissionDenied => {
@@ -74,7 +76,7 @@ fn count(findings: &[Finding], word: &str) -> usize {
     findings.iter().filter(|finding| finding.outcome.word() == word).count()
 }
 
-/// The JSON of `doctor`; field names are a promise.
+/// The JSON output of `doctor`. Its field names must not change.
 pub(super) fn findings_json(findings: &[Finding]) -> serde_json::Value {
     let check = |Finding { check, outcome }: &Finding| {
         json!({
@@ -92,7 +94,7 @@ pub(super) fn findings_json(findings: &[Finding]) -> serde_json::Value {
     })
 }
 
-/// What is wrong first, each with what to do; then what could not be judged, and what is well.
+/// Formats problems with their solutions first, then skipped checks, then passed ones.
 pub(super) fn lines(mut findings: Vec<Finding>) -> Vec<String> {
     let headline = headline(&findings);
     findings.sort_by_key(|finding| Reverse(finding.outcome.rank()));
@@ -113,12 +115,12 @@ pub(super) fn lines(mut findings: Vec<Finding>) -> Vec<String> {
 fn headline(findings: &[Finding]) -> String {
     let [failed, warnings, skipped] = ["failed", "warning", "skipped"].map(|word| count(findings, word));
     let unseen = if skipped > 0 {
-        format!("; {skipped} of {} could not be judged", findings.len())
+        format!("; {skipped} of {} could not be checked", findings.len())
     } else {
         String::new()
     };
     match (failed, warnings) {
-        (0, 0) => format!("Nothing is known to be wrong{unseen}."),
+        (0, 0) => format!("No problems found{unseen}."),
         (0, 1) => format!("1 warning{unseen}."),
         (0, warnings) => format!("{warnings} warnings{unseen}."),
         (failed, 0) => format!("{failed} failed{unseen}."),
@@ -127,10 +129,10 @@ fn headline(findings: &[Finding]) -> String {
     }
 }
 
-/// Outcome, check and text.
+/// Outcome, name of the check, and text.
 type Row = (String, String, String);
 
-/// Checks that were skipped for one reason share a row: with the daemon down that is most of them.
+/// Creates the rows. Checks that were skipped for the same reason share a row; without a daemon, these are most of them.
 fn rows(findings: &[Finding]) -> Vec<Row> {
     let mut rows = Vec::new();
     let mut skipped: Vec<(&str, Vec<&str>)> = Vec::new();

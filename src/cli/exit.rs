@@ -1,4 +1,4 @@
-//! `exit`: the way out to the internet by another machine of the network.
+//! `exit`: routes internet traffic through another node.
 
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -11,15 +11,15 @@ use super::value;
 use super::view::exit_json;
 use crate::daemon;
 
-/// What stands for no exit; a node of this name is meant by its address or id.
+/// Stands for no exit. A node with this name can be selected by its address or ID.
 const NONE: &str = "none";
 
-/// Have all traffic leave by another machine: offer to be an exit, use one, see which there are
+/// Route all internet traffic through another machine, with a kill switch
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  hopmesh exit offer\n  hopmesh exit use home-server\n  hopmesh exit use none\n\n\
-    The first on the machine that is to be the exit. While one is used nothing leaves beside it, also when it is lost or\n\
-    the node does not run, until another one is used, or none."
+    Run the first command on the machine that becomes the exit. While an exit is in use, the kill switch blocks all \
+    other traffic, even if the exit fails or the node is not running, until you select another exit or none."
 )]
 pub(super) struct Exit {
     #[command(subcommand)]
@@ -28,13 +28,13 @@ pub(super) struct Exit {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Offer to be an exit for all machines of the network, now and after restarts
+    /// Make this machine an exit for all members, now and after restarts
     Offer(Offer),
-    /// Take the offer back
+    /// Stop being an exit
     Withdraw(Withdraw),
-    /// Have all traffic of this machine leave by a node that offers to be an exit; or by itself again
+    /// Route all traffic of this machine through an exit, or through none
     Use(Use),
-    /// Show all exits, and which is used here
+    /// List all exits, and the one that this machine uses
     List(List),
 }
 
@@ -49,10 +49,10 @@ struct Withdraw {}
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh exit use home-server --allow-lan\n  hopmesh exit use none")]
 struct Use {
-    /// Name, mesh address or beginning of the id of a node, or `none`
+    /// Name, mesh address or ID prefix of a node, or `none`
     #[arg(value_name = "NODE|none", value_parser = value::node)]
     node: String,
-    /// Reach local networks besides: printers, the router. Their name servers are not asked
+    /// Keep local networks reachable, such as printers and the router, but not their name servers
     #[arg(long)]
     allow_lan: bool,
 }
@@ -69,7 +69,7 @@ impl Exit {
             Action::Use(Use { node, allow_lan }) if node == NONE => {
                 if allow_lan {
                     return Err(Failure::Usage(
-                        "without an exit all is reached: leave out --allow-lan".to_owned(),
+                        "--allow-lan has no effect without an exit: leave it out".to_owned(),
                     ));
                 }
                 use_none(context)
@@ -83,35 +83,36 @@ impl Exit {
 fn offer(context: &mut Context<'_>, withdraw: bool) -> Result<(), Failure> {
     let request = api::OfferExitRequest { withdraw };
     let api::OfferExitReply {} =
-        Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.offer_exit(request).await)?;
+        Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.exits().offer(request).await)?;
     if context.json() {
         return context.print_json(&json!({ "ok": true, "is_offered": !withdraw }));
     }
     if withdraw {
-        return context.say("this machine is no exit any more");
+        return context.say("this machine is no longer an exit");
     }
     let command = context.command_line("exit use NODE");
     context
-        .say(format!("this machine is an exit: `{command}` on another, with the name of this one, uses it"))
+        .say(format!("this machine is now an exit: to use it, run `{command}` on another machine, with the name of this one"))
 }
 
 fn use_node(context: &mut Context<'_>, node: String, allow_lan: bool) -> Result<(), Failure> {
-    let request = api::UseExitRequest { node: Some(node), allow_lan };
-    let reply = Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.use_exit(request).await)?;
+    let request = api::SelectExitRequest { node: Some(node), allow_lan };
+    let reply =
+        Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.exits().select(request).await)?;
     if context.json() {
-        let api::UseExitReply { node, id, allow_lan } = reply;
+        let api::SelectExitReply { node, id, allow_lan } = reply;
         return context.print_json(&json!({ "node": node, "id": id, "allow_lan": allow_lan }));
     }
-    let besides = if reply.allow_lan { "; local networks are reached besides" } else { "" };
-    context.say(format!("all traffic of this machine leaves by {}{besides}", reply.node))
+    let besides = if reply.allow_lan { "; local networks remain reachable" } else { "" };
+    context.say(format!("all traffic of this machine now goes through {}{besides}", reply.node))
 }
 
-/// Goes without the daemon where it does not run: who has closed the way out can always open it.
+/// Works without a running daemon, so that users can always turn off the kill switch.
 fn use_none(context: &mut Context<'_>) -> Result<(), Failure> {
     match Daemon::find(context)? {
         Some(mut daemon) => {
-            let request = api::UseExitRequest::default();
-            daemon.ask(ANSWER_TIMEOUT, async |client| client.use_exit(request).await)?;
+            let request = api::SelectExitRequest::default();
+            daemon.ask(ANSWER_TIMEOUT, async |client| client.exits().select(request).await)?;
         }
         None => {
             daemon::open_exit(&context.paths.state_dir)?;
@@ -120,12 +121,12 @@ fn use_none(context: &mut Context<'_>) -> Result<(), Failure> {
     if context.json() {
         return context.print_json(&json!({ "node": null }));
     }
-    context.say("traffic of this machine leaves by no exit")
+    context.say("this machine uses no exit")
 }
 
 fn list(context: &mut Context<'_>) -> Result<(), Failure> {
     let reply = Daemon::reach(context)?
-        .ask(ANSWER_TIMEOUT, async |client| client.exits(api::ExitsRequest {}).await)?;
+        .ask(ANSWER_TIMEOUT, async |client| client.exits().list(api::ListExitsRequest {}).await)?;
     if context.json() {
         let exits: Vec<_> = reply.exits.iter().map(exit_json).collect();
         return context.print_json(
@@ -138,15 +139,15 @@ fn list(context: &mut Context<'_>) -> Result<(), Failure> {
     if reply.exits.is_empty() {
         let command = context.command_line("exit offer");
         return if reply.is_offered {
-            context.say("no other machine is")
+            context.say("there are no other exits")
         } else {
-            context.say(format!("no exits: `{command}` on a machine makes it one"))
+            context.say(format!("no exits yet: run `{command}` on the machine that should become one"))
         };
     }
     context.say_all(lines(&reply))
 }
 
-fn lines(reply: &api::ExitsReply) -> Vec<String> {
+fn lines(reply: &api::ListExitsReply) -> Vec<String> {
     let mut table = Table::with_headings(["EXIT", "FAMILIES", "STATE", "HERE"]);
     for exit in &reply.exits {
         let families = match (exit.ipv4, exit.ipv6) {
@@ -158,20 +159,20 @@ fn lines(reply: &api::ExitsReply) -> Vec<String> {
         let here = match (exit.is_chosen, reply.allow_lan) {
             (false, _) => "-",
             (true, false) => "used",
-            (true, true) => "used, local networks besides",
+            (true, true) => "used, LAN allowed",
         };
         table.row([exit.node.as_str(), families, state_words(exit.state()), here].map(str::to_owned));
     }
     table.lines()
 }
 
-/// For people, here and in `status`.
+/// The state in words, also used by `status`.
 pub(super) fn state_words(state: api::ExitState) -> &'static str {
     match state {
-        api::ExitState::Reached => "reached",
+        api::ExitState::Reached => "reachable",
         api::ExitState::Silent => "does not answer",
-        api::ExitState::NotOffered => "offers no exit",
-        api::ExitState::Gone => "no member any more",
+        api::ExitState::NotOffered => "no longer an exit",
+        api::ExitState::Gone => "no longer a member",
         api::ExitState::Unspecified => "-",
     }
 }

@@ -1,4 +1,4 @@
-//! How commands end when they do not succeed, and the exit code of each end.
+//! The ways in which a command can end without success, with their exit status.
 
 use std::io::{self, Write};
 
@@ -6,42 +6,45 @@ use clap::error::ErrorKind;
 
 use super::{log, text};
 
-/// Exit code: it was tried and failed.
+/// Exit status of a command that failed.
 const FAILED: u8 = 1;
-/// Exit code: it was not tried, the command line makes no sense.
+/// Exit status for an invalid command line. The command was not run.
 const USAGE: u8 = 2;
 
 /// Why a command ended.
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// The command line makes no sense; a sentence.
+    /// The command line is invalid, for this reason.
     Usage(String),
-    /// It was tried and failed; a sentence.
+    /// The command failed, for this reason.
     Failed(String),
-    /// It failed, and the output says so already.
+    /// The command failed, and its output already shows that.
     Said,
-    /// Nobody reads our output any more.
+    /// The output cannot be written.
     Output(io::Error),
-    /// The parser's own end: help, version, or usage.
+    /// The parser printed help, the version, or a usage error.
     Parser(clap::Error),
 }
 
 impl Failure {
-    /// Writes what is to be said, and gives the exit code.
+    /// Prints the message and returns the exit status.
     pub(super) fn report(self, json: bool, out: &mut dyn Write, err: &mut dyn Write) -> u8 {
         match self {
             Self::Said => FAILED,
             Self::Failed(message) => complain(&message, "", FAILED, json, out, err),
             Self::Usage(message) => complain(&message, "", USAGE, json, out, err),
-            // As with `status | head -1`: the reader has what it wanted.
+            // In `status | head -1`, the reader closes the pipe because it has all it needs.
             Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => 0,
-            Self::Output(error) => complain(&format!("cannot write: {error}"), "", FAILED, json, out, err),
+            Self::Output(error) => {
+                complain(&format!("cannot write the output: {error}"), "", FAILED, json, out, err)
+            }
             Self::Parser(error) => report_parser(&error, json, out, err),
         }
     }
 }
 
-/// `hopmesh: MESSAGE` to people, and to programs as JSON. Nothing can be done when that fails as well.
+/// Prints `hopmesh: MESSAGE` to standard error, and an object to standard output if JSON was requested. Write errors
+/// are ignored, because there is no other place to report them.
 fn complain(message: &str, more: &str, code: u8, json: bool, out: &mut dyn Write, err: &mut dyn Write) -> u8 {
     let message = text::clean(message);
     let _lost = write!(err, "{}hopmesh: {message}\n{more}", log::failure_prefix());
@@ -87,7 +90,7 @@ impl From<anyhow::Error> for Failure {
     }
 }
 
-/// A daemon's no. Only a request that makes no sense in any state is the command line's fault.
+/// An error from the daemon. Only requests that are invalid in any state count as invalid usage.
 impl From<tonic::Status> for Failure {
     fn from(status: tonic::Status) -> Self {
         let message = status.message().to_owned();

@@ -1,4 +1,4 @@
-//! `guest add`, `guest list`, `guest remove`: WireGuard clients behind this machine, such as telephones.
+//! `guest add`, `guest list` and `guest remove`: WireGuard clients behind this machine, such as phones.
 
 mod configuration;
 
@@ -18,16 +18,15 @@ use super::{qr, value, view};
 use crate::io::entropy;
 use configuration::Configuration;
 
-/// An admin may have to be found first.
+/// Timeout for adding a guest. The daemon may have to find an admin first.
 const ADD_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Let a device in that runs WireGuard and not Hopmesh, such as a telephone; or list such guests, or remove one
+/// Add, list or remove guests: WireGuard clients without Hopmesh, such as phones
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  hopmesh guest add phone\n  hopmesh guest add phone > phone.conf\n  hopmesh guest add phone --full-tunnel\n  \
     hopmesh guest list\n  hopmesh guest remove phone\n\n\
-    A guest is in the network by the machine that it was added on: add it on one that is always up and can be dialled \
-    from outside."
+    A guest connects through the machine on which it was added. Choose one that is always up and reachable from outside."
 )]
 pub(super) struct Guest {
     #[command(subcommand)]
@@ -36,11 +35,11 @@ pub(super) struct Guest {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Print the configuration of a new guest, for wg-quick, and as a QR code for the WireGuard app
+    /// Add a guest and print its configuration, for wg-quick and as a QR code for the WireGuard app
     Add(Add),
     /// List the guests of all machines
     List,
-    /// Send a guest of this machine away, at once
+    /// Remove a guest of this machine at once
     Remove(Remove),
 }
 
@@ -52,10 +51,10 @@ struct Add {
     /// IPv4 mesh address of the guest (default: a free one)
     #[arg(long, value_name = "A")]
     address: Option<IpAddr>,
-    /// Public key of the guest, as `wg pubkey` prints it (default: keys are made, and shown once)
+    /// Public key of the guest, from `wg pubkey` (default: create a key pair and print it once)
     #[arg(long, value_name = "K", value_parser = value::guest_key, allow_hyphen_values = true)]
     public_key: Option<[u8; 32]>,
-    /// Have the guest send all its traffic by this machine, which has to be an exit or use one
+    /// Route all traffic of the guest through this machine, which must be an exit or use one
     #[arg(long)]
     full_tunnel: bool,
 }
@@ -79,7 +78,7 @@ impl Guest {
 
 impl Add {
     fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
-        // Made here, so that the secret half is never anywhere but in what is printed.
+        // Create the key here, so that the secret key exists only in the output.
         let secret = self.public_key.is_none().then(|| StaticSecret::from(entropy::seed()));
         let made = secret.as_ref().map(|secret| PublicKey::from(secret).to_bytes());
         let public_key = self.public_key.or(made).unwrap_or_default();
@@ -90,7 +89,7 @@ impl Add {
             full_tunnel: self.full_tunnel,
         };
         let reply =
-            Daemon::reach(context)?.ask(ADD_TIMEOUT, async |client| client.add_guest(request).await)?;
+            Daemon::reach(context)?.ask(ADD_TIMEOUT, async |client| client.guests().add(request).await)?;
         let secret = secret.map(|secret| Zeroizing::new(secret.to_bytes()));
         let configuration = Configuration::new(&reply, secret.as_deref());
         if context.json() {
@@ -105,7 +104,7 @@ impl Add {
         context.say_all(configuration.remarks())?;
         context.say_all(text.lines())?;
         if configuration.is_whole() {
-            // As comments, so that all of it can be a file of wg-quick.
+            // The QR code is commented out, so that the complete output is a valid file for wg-quick.
             let code = qr::exact_lines(&text).into_iter().map(|line| format!("# {line}"));
             context.say_all(std::iter::once(String::new()).chain(code))?;
         }
@@ -115,7 +114,7 @@ impl Add {
 
 fn list(context: &mut Context<'_>) -> Result<(), Failure> {
     let reply = Daemon::reach(context)?
-        .ask(ANSWER_TIMEOUT, async |client| client.guests(api::GuestsRequest {}).await)?;
+        .ask(ANSWER_TIMEOUT, async |client| client.guests().list(api::ListGuestsRequest {}).await)?;
     if context.json() {
         let guests: Vec<_> = reply.guests.iter().map(view::Guest::from).collect();
         return context.print_json(&json!({ "guests": guests }));
@@ -127,10 +126,10 @@ fn list(context: &mut Context<'_>) -> Result<(), Failure> {
     context.say_all(table(&reply.guests))
 }
 
-/// A line a guest.
+/// A table with one row per guest.
 pub(super) fn table(guests: &[api::Guest]) -> Vec<String> {
     let mut table =
-        Table::with_headings(["GUEST", "OF", "LAST HANDSHAKE", "FROM", "RECEIVED", "SENT", "ADDRESSES"]);
+        Table::with_headings(["GUEST", "HOST", "LAST HANDSHAKE", "FROM", "RECEIVED", "SENT", "ADDRESSES"]);
     for guest in guests {
         let handshake = guest.last_handshake_s.and_then(|s| Duration::try_from_secs_f64(s).ok());
         let figure = |count| if guest.is_own { text::bytes(count) } else { "-".to_owned() };
@@ -150,11 +149,11 @@ pub(super) fn table(guests: &[api::Guest]) -> Vec<String> {
 impl Remove {
     fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
         let request = api::RemoveGuestRequest { name: self.name };
-        let reply =
-            Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.remove_guest(request).await)?;
+        let reply = Daemon::reach(context)?
+            .ask(ANSWER_TIMEOUT, async |client| client.guests().remove(request).await)?;
         if context.json() {
             return context.print_json(&json!({ "ok": true, "name": reply.name }));
         }
-        context.say(format!("{} is no guest any more", reply.name))
+        context.say(format!("removed guest {}", reply.name))
     }
 }

@@ -1,8 +1,9 @@
-//! `up` and `join` where the service is installed: the machine becomes a member here, and the service runs the node.
+//! `up` and `join` if the systemd service is installed: this process enrols the machine, and the service then runs the
+//! node.
 //!
-//! What must be said to people, and may fail for their reasons, happens at their terminal: enrolment, the first invite.
-//! Units of systemd are for the usual places alone; a state directory or configuration that is named stays in the
-//! foreground.
+//! Enrolment and the first invite need output on the user's terminal, and can fail because of the user's input, so they
+//! happen here. The systemd units work only with the default paths. If the user specifies a state directory or a
+//! configuration, the node runs in the foreground.
 
 use std::path::Path;
 
@@ -18,28 +19,28 @@ use crate::paths::Paths;
 use crate::store::StateDirectory;
 use crate::systemd::{Systemd, SystemdError, unit};
 
-/// The systemd that is to run the node that is meant, if it can.
+/// Returns systemd if it can run the selected node.
 pub(super) fn find(context: &Context<'_>) -> Option<Systemd> {
     let systemd = Systemd::at(Path::new("/"));
     let is_usual = context.global.state_dir.is_none() && context.global.config.is_none();
     (is_usual && systemd.has_booted() && systemd.has_unit()).then_some(systemd)
 }
 
-/// The systemd that starts the node that is meant at boot.
+/// Returns systemd if it starts the selected node at boot.
 pub(super) fn enabled(context: &Context<'_>) -> Option<Systemd> {
     find(context).filter(|systemd| systemd.is_enabled(context.network()))
 }
 
-/// Keeps the node that is meant from starting at boot, if we may, and says how things are then.
+/// Stops the selected node from starting at boot, if we run as root. Returns a description of the result.
 pub(super) fn disable(context: &Context<'_>, systemd: &Systemd) -> Result<&'static str, Failure> {
     if host::effective_uid() != 0 {
-        return Ok("is down until the next boot; `sudo hopmesh down` would keep it down");
+        return Ok("the node is down until the next boot; to keep it down, run `sudo hopmesh down`");
     }
     systemd.disable(context.network())?;
-    Ok("is down, also after the next boot")
+    Ok("the node is down, and will not start at boot")
 }
 
-/// Makes this machine a member where it is none, has the service run the node, and says what came up.
+/// Enrols this machine if it is not a member yet, starts the service, and prints the state of the node.
 pub(super) fn run(
     context: &mut Context<'_>,
     err: &mut dyn std::io::Write,
@@ -48,7 +49,7 @@ pub(super) fn run(
     launch: Launch,
 ) -> Result<(), Failure> {
     if host::effective_uid() != 0 {
-        return Err(Failure::Failed("services are started by root: run it with sudo".to_owned()));
+        return Err(Failure::Failed("only root can start services: run it with sudo".to_owned()));
     }
     let network = network_of(context, &launch)?;
     context.paths = Paths::new(Some(&network), None);
@@ -59,7 +60,7 @@ pub(super) fn run(
         enrol(context, err, node_name, launch)?;
     } else if let Launch::Join { .. } = launch {
         return Err(Failure::Failed(format!(
-            "this machine is a member of a network named {network} already: start it with `{}`, or leave it with `{}` first",
+            "this machine is already a member of a network named {network}: start its node with `{}`, or leave the network with `{}` first",
             context.command_line("up"),
             context.command_line("leave")
         )));
@@ -72,10 +73,10 @@ pub(super) fn run(
     if context.json() {
         return Ok(());
     }
-    context.say(format!("{} runs it, now and after each boot.", unit(&network)))
+    context.say(format!("{} runs the node, now and after each boot.", unit(&network)))
 }
 
-/// The network that is meant: the invite names it where the command line does not.
+/// The name of the selected network. Without `--network`, the invite determines it.
 fn network_of(context: &Context<'_>, launch: &Launch) -> Result<String, Failure> {
     match (launch, &context.global.network) {
         (Launch::Join { invite }, None) => {
@@ -92,28 +93,29 @@ fn enrol(
     node_name: Option<String>,
     launch: Launch,
 ) -> Result<(), Failure> {
-    // The service's user has left it, if it was here before.
+    // If this machine was a member before, the directory still belongs to the service's user.
     StateDirectory::take_over(&context.paths.state_dir).map_err(anyhow::Error::from)?;
     let json = context.json();
     let params = params(context, node_name, launch)?;
     Ok(daemon::prepare(params, &mut |step| show(step, json, err))?)
 }
 
-/// Before the service: a node of root's in the foreground is told of, and what one that was killed has left is undone,
-/// for which the service has no right.
+/// Prepares the start of the service. Fails if root runs this node in the foreground. If such a node was killed, undoes
+/// its changes to the host, because the service has no permission to do so.
 fn make_way(state_dir: &Path) -> Result<(), Failure> {
     use std::os::unix::fs::MetadataExt;
     let is_roots = std::fs::metadata(state_dir).is_ok_and(|metadata| metadata.uid() == 0);
     if is_roots {
-        daemon::restore_host(state_dir)?;
+        daemon::restore_host(state_dir, true)?;
     }
     Ok(())
 }
 
-/// What the service says of its node.
+/// Requests the state of the new node from the service, and an invite if needed.
 fn ready(context: &Context<'_>, has_invite: bool) -> Result<Ready, Failure> {
     let mut daemon = Daemon::reach(context)?;
-    let status = daemon.ask(ANSWER_TIMEOUT, async |client| client.status(api::StatusRequest {}).await)?;
+    let status = daemon
+        .ask(ANSWER_TIMEOUT, async |client| client.diagnosis().status(api::StatusRequest::default()).await)?;
     let invite = match has_invite {
         true => {
             let request = api::InviteRequest {
@@ -121,7 +123,7 @@ fn ready(context: &Context<'_>, has_invite: bool) -> Result<Ready, Failure> {
                 expires_s: FIRST_INVITE_LIFE.as_secs(),
                 ..api::InviteRequest::default()
             };
-            Some(daemon.ask(ANSWER_TIMEOUT, async |client| client.invite(request).await)?.invite)
+            Some(daemon.ask(ANSWER_TIMEOUT, async |client| client.membership().invite(request).await)?.invite)
         }
         false => None,
     };
@@ -159,7 +161,7 @@ mod tests {
     use super::*;
     use crate::cli::Global;
 
-    /// An invite that parses.
+    /// A valid invite.
     const INVITE: &str = include_str!("../../fuzz/corpus/invite/member");
 
     #[test]

@@ -1,4 +1,4 @@
-//! `service install` and `service uninstall`: nodes as services, for a binary that no package has installed.
+//! `service install` and `service uninstall`: run nodes as systemd services if no package has installed the binary.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -10,10 +10,10 @@ use super::context::Context;
 use super::failure::Failure;
 use crate::systemd::{self, InstallError};
 
-/// Install the system service for this binary, or remove it; packages have it installed already
+/// Install or remove the systemd service for this binary; packages already include it
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh service install\n  hopmesh service uninstall\n\n\
-    Nothing is started: `hopmesh up` and `hopmesh join` do that. Keys and memory in /var/lib/hopmesh stay.")]
+    This does not start a node: run `hopmesh up` or `hopmesh join`. Keys and state in /var/lib/hopmesh are never removed.")]
 pub(super) struct Service {
     #[command(subcommand)]
     action: Action,
@@ -21,15 +21,15 @@ pub(super) struct Service {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Install the unit, its user and what they need; networks go up by `hopmesh up`
+    /// Install the units, their user and the files that they need
     Install(Place),
-    /// Stop all nodes that are services, and remove what was installed
+    /// Stop all nodes that run as services, and remove the installed files
     Uninstall(Place),
 }
 
 #[derive(Debug, Args)]
 struct Place {
-    /// Directory that stands for the machine's root
+    /// Directory to use as the root of the file system
     #[arg(long, value_name = "DIR", default_value = "/", hide = true)]
     root: PathBuf,
 }
@@ -49,7 +49,7 @@ impl Service {
 
 fn install(root: &Path) -> Result<Vec<PathBuf>, Failure> {
     let binary = env::current_exe()?;
-    // An image is judged by who makes it.
+    // In an image, the image's builder is responsible for the permissions of the binary.
     if root == Path::new("/") {
         systemd::check_binary(&binary)?;
     }

@@ -1,63 +1,68 @@
-//! `up`, `join`, `down`, `leave`: the life of this machine's node.
+//! `up`, `join`, `down` and `leave`: start and stop the node of this machine.
 
 use std::fs;
-use std::io::{self, Read, Write};
+use std::io::{self, IsTerminal, Read, Write};
 
 use clap::Args;
 use serde_json::json;
+use wire::Invite;
+use zeroize::Zeroizing;
 
 use super::client::{ANSWER_TIMEOUT, Daemon};
 use super::configuration;
 use super::context::Context;
 use super::failure::Failure;
+use super::recovery::ask_line;
 use super::text::{self, Table};
 use super::{handover, log, qr, value};
 use crate::daemon::{self, Launch, LaunchParams, Progress, Ready};
+use crate::io::host;
 
-/// Most that is read of standard input as an invite, in bytes; invites are shorter.
+/// Maximum size of an invite on standard input, in bytes. Invites are shorter.
 const INVITE_LENGTH_MAX: u64 = 4096;
 
-/// Make this machine a node, creating the network where there is none
+/// Start this machine's node, and create a network if this machine is in none
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh up\n  hopmesh --network lab up --node-name desk\n\n\
-    Where the service is installed, has it run the node now and after each boot, and returns; with \
-    --foreground, --state-dir or --config, and elsewhere, stays until `hopmesh down`, SIGINT or SIGTERM. \
-    A new network comes with an invite for the next machine.")]
+    If the systemd service is installed, it runs the node now and after each boot. Otherwise, or with \
+    --foreground, --state-dir or --config, the node runs in the foreground until `hopmesh down`, SIGINT or SIGTERM. \
+    For a new network, the command also prints an invite for the next machine.")]
 pub(super) struct Up {
     /// Name of this machine in a new network (default: the host name)
     #[arg(long, value_name = "N", value_parser = value::label, allow_hyphen_values = true)]
     node_name: Option<String>,
-    /// Run the node here, whatever services there are
+    /// Run the node in the foreground, even if the systemd service is installed
     #[arg(long)]
     foreground: bool,
 }
 
-/// Make this machine a member by an invite, and go up
+/// Join a network with an invite, and start this machine's node
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh join hopmesh1abc…\n  hopmesh join - < invite.txt\n\n\
-    Goes up as `hopmesh up` does, which is enough from then on.")]
+#[command(after_help = "Example:\n  hopmesh join\n  hopmesh join < invite.txt\n\n\
+    Prompts for the invite, because it is secret: as an argument, it would stay in your shell history, and other users of \
+    this machine could briefly see it. Then starts the node like `hopmesh up`, which is enough from then on.")]
 pub(super) struct Join {
-    /// The line that `hopmesh invite` printed, or - to read it from standard input
+    /// Invite from `hopmesh invite` (default: prompt for it, or read it from standard input, as with -)
     #[arg(value_name = "INVITE")]
-    invite: String,
+    invite: Option<String>,
     /// Name of this machine in the network (default: the host name)
     #[arg(long, value_name = "N", value_parser = value::label, allow_hyphen_values = true)]
     node_name: Option<String>,
-    /// Run the node here, whatever services there are
+    /// Run the node in the foreground, even if the systemd service is installed
     #[arg(long)]
     foreground: bool,
 }
 
-/// Stop this machine's node; it stays a member
+/// Stop this machine's node; the machine remains a member
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh down")]
 pub(super) struct Down {}
 
-/// Stop this machine's node and give up its membership
+/// Stop this machine's node and leave the network
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh leave")]
 pub(super) struct Leave {
-    /// Leave even where that loses something for good, such as a network's last admin
+    /// Leave even if something is lost for good, such as the network's last admin
     #[arg(long)]
     force: bool,
 }
@@ -70,7 +75,10 @@ impl Up {
 
 impl Join {
     pub(super) fn run(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
-        let invite = if self.invite == "-" { read_invite(io::stdin())? } else { self.invite };
+        let invite = match self.invite {
+            Some(invite) if invite != "-" => out_of_arguments(invite)?.into(),
+            given => read_invite(given.is_some(), err)?,
+        };
         let launch = Launch::Join { invite: invite.trim().to_owned() };
         go_up(context, err, self.node_name, self.foreground, launch)
     }
@@ -79,14 +87,19 @@ impl Join {
 impl Down {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let service = handover::enabled(context);
-        // One that is down, and would come up at the next boot, is to be kept from that.
+        // If the service is enabled but not running, it still has to be disabled.
         let daemon = if service.is_some() { Daemon::find(context)? } else { Some(Daemon::reach(context)?) };
+        let was_up = daemon.is_some();
         if let Some(mut daemon) = daemon {
             let request = api::DownRequest {};
-            daemon.ask(ANSWER_TIMEOUT, async |client| client.down(request).await)?;
+            daemon.ask(ANSWER_TIMEOUT, async |client| client.daemon().down(request).await)?;
         }
         let stays = service.map(|systemd| handover::disable(context, &systemd)).transpose()?;
-        done(context, stays.unwrap_or("is down"))
+        if !was_up && host::effective_uid() == 0 {
+            // The daemon may have been killed before it could undo its changes.
+            daemon::restore_host(&context.paths.state_dir, false)?;
+        }
+        done(context, stays.unwrap_or("the node is down"))
     }
 }
 
@@ -95,17 +108,17 @@ impl Leave {
         match Daemon::find(context)? {
             Some(mut daemon) => {
                 let request = api::LeaveRequest { force: self.force };
-                daemon.ask(ANSWER_TIMEOUT, async |client| client.leave(request).await)?;
+                daemon.ask(ANSWER_TIMEOUT, async |client| client.daemon().leave(request).await)?;
             }
             None => daemon::leave_offline(&context.paths.state_dir, self.force)?,
         }
         if let Some(systemd) = handover::enabled(context) {
-            // Without its membership the unit does nothing, whoever has asked.
+            // Ignore the result: without a membership the unit does nothing, even if it remains enabled.
             let _word = handover::disable(context, &systemd)?;
         }
-        // The service's user may empty its directory, and only root may remove it; one that is not empty stays.
+        // The service's user can empty its directory, but only root can remove it. A directory that is not empty is kept.
         let _not_empty = fs::remove_dir(&context.paths.state_dir);
-        done(context, "is left: this machine is no member any more")
+        done(context, "this machine is no longer a member")
     }
 }
 
@@ -113,7 +126,7 @@ fn done(context: &mut Context<'_>, what: &str) -> Result<(), Failure> {
     if context.json() {
         return context.print_json(&json!({ "ok": true }));
     }
-    context.say(format!("network {} {what}", context.network()))
+    context.say(format!("network {}: {what}", context.network()))
 }
 
 fn go_up(
@@ -130,12 +143,12 @@ fn go_up(
     let json = context.json();
     let mut on_progress = |step: &Progress| show(step, json, err);
     Ok(daemon::run(params, &mut on_progress, |ready| {
-        // Nobody may read our output any more; the node is up all the same.
+        // The node keeps running even if its output is closed.
         let _lost = announce(context, ready);
     })?)
 }
 
-/// What the node is to run on; starts logging as the configuration has it.
+/// The parameters of the node. Also starts logging at the configured level.
 pub(super) fn params(
     context: &Context<'_>,
     node_name: Option<String>,
@@ -153,27 +166,48 @@ pub(super) fn params(
     })
 }
 
-/// One line for a step, on a terminal as in a log. Programs that want JSON are not told: they wait for the end.
+/// Prints one line per step. With `--json` there is no progress output.
 pub(super) fn show(step: &Progress, json: bool, err: &mut dyn Write) {
     if !json {
-        // Nobody may read it any more; the node comes up all the same.
+        // The node starts even if its output is closed.
         let _lost = writeln!(err, "{}", text::clean(&step.to_string()));
     }
 }
 
-fn read_invite(input: impl Read) -> Result<String, Failure> {
-    let mut text = String::new();
-    input
-        .take(INVITE_LENGTH_MAX)
-        .read_to_string(&mut text)
-        .map_err(|error| Failure::Failed(format!("cannot read an invite from standard input: {error}")))?;
-    if text.trim().is_empty() {
-        return Err(Failure::Failed("standard input is empty: it must hold an invite".to_owned()));
+/// Removes an invite from the arguments of this process, which may run for months. All users of this machine can see
+/// them.
+fn out_of_arguments(invite: String) -> Result<String, Failure> {
+    // Any other text is not a secret, and is rejected soon anyway.
+    if invite.trim().parse::<Invite>().is_ok() {
+        host::move_argument_to_stdin(&invite).map_err(|error| {
+            Failure::Failed(format!("cannot hide the invite ({error}): run `hopmesh join` and paste it"))
+        })?;
     }
-    Ok(text)
+    Ok(invite)
 }
 
-/// Says that the node is up, and as what.
+/// Prompts for an invite on a terminal. Otherwise reads all of standard input.
+fn read_invite(is_announced: bool, err: &mut dyn Write) -> Result<Zeroizing<String>, Failure> {
+    let text = if io::stdin().is_terminal() {
+        ask_line("Invite", err)?
+    } else {
+        let mut text = Zeroizing::new(String::new());
+        let read = io::stdin().lock().take(INVITE_LENGTH_MAX).read_to_string(&mut text);
+        read.map_err(|error| Failure::Failed(format!("cannot read an invite from standard input: {error}")))?;
+        text
+    };
+    match text.trim() {
+        "" if is_announced => {
+            Err(Failure::Failed("standard input is empty: it must contain an invite".to_owned()))
+        }
+        "" => Err(Failure::Usage(
+            "no invite: run `hopmesh invite` on an admin's machine, and paste its output here".to_owned(),
+        )),
+        _ => Ok(text),
+    }
+}
+
+/// Prints that the node is running, with its details.
 pub(super) fn announce(context: &mut Context<'_>, ready: &Ready) -> Result<(), Failure> {
     if context.json() {
         return context.print_json(&json!({
@@ -197,9 +231,9 @@ pub(super) fn announce(context: &mut Context<'_>, ready: &Ready) -> Result<(), F
     context.say_all(summary(ready))?;
     if let Some(invite) = &ready.invite {
         context.say("")?;
-        context.say("Up. Invite for the next machine, a secret that works once:")?;
+        context.say("The node is up. To add another machine, run `hopmesh join` there and paste this invite. It is secret and works only once:")?;
         context.say("")?;
-        context.say(format!("hopmesh join {invite}"))?;
+        context.say(invite)?;
         context.say("")?;
         context.say_all(qr::lines(invite))?;
     }

@@ -1,5 +1,4 @@
-//! What stays until somebody ends it: the status again and again, and the signals by which people and service managers
-//! say that it is enough.
+//! Live output: repeats the status until the user or a service manager sends a signal.
 
 use std::io;
 use std::time::Duration;
@@ -14,23 +13,23 @@ use super::failure::Failure;
 use super::observe::status_lines;
 use super::view;
 
-/// Puts the cursor to the upper left and empties the screen; what was scrolled out of it stays.
+/// Moves the cursor to the top left and clears the screen. The scrollback is kept.
 const CLEAR: &[u8] = b"\x1b[H\x1b[2J";
 
-/// Where the output goes.
+/// The kind of output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Screen {
-    /// A terminal: the new takes the place of the old.
+    /// On a terminal, new output replaces the old one.
     Terminal,
-    /// A file or a program: the new comes after the old.
+    /// In a file or a pipe, new output follows the old one.
     Pipe,
 }
 
-/// SIGINT, SIGTERM or SIGHUP. While it exists, they end nothing by themselves.
+/// Receives SIGINT, SIGTERM and SIGHUP. While it exists, these signals do not end the process.
 pub(super) struct Interruption([Signal; 3]);
 
 impl Interruption {
-    /// Listens from now on. Must be called within a tokio runtime.
+    /// Starts receiving signals. Must be called within a tokio runtime.
     pub(super) fn listen() -> Result<Self, Failure> {
         let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
         let [interrupt, terminate, hangup] = kinds.map(signal);
@@ -39,7 +38,7 @@ impl Interruption {
         signals.map(Self).map_err(cannot)
     }
 
-    /// Waits for any of them.
+    /// Waits for any of the signals.
     pub(super) async fn come(&mut self) {
         let [interrupt, terminate, hangup] = &mut self.0;
         tokio::select! {
@@ -50,7 +49,7 @@ impl Interruption {
     }
 }
 
-/// Prints the status, and again whenever it has changed, until interrupted. The daemon may go and come back meanwhile.
+/// Prints the status, and again after each change, until a signal arrives. The daemon may restart in the meantime.
 pub(super) fn watch_status(
     context: &mut Context<'_>,
     every: Duration,
@@ -69,7 +68,7 @@ pub(super) fn watch_status(
             }
             let answer = tokio::select! {
                 () = interruption.come() => return Ok(()),
-                answer = line.ask(|mut client| async move { client.status(api::StatusRequest {}).await }) => answer,
+                answer = line.ask(|client| async move { client.diagnosis().status(api::StatusRequest::default()).await }) => answer,
             };
             let block = Block::of(context, answer)?;
             if shown.as_ref() != Some(&block) {
@@ -80,7 +79,7 @@ pub(super) fn watch_status(
     })
 }
 
-/// What is printed at once.
+/// One complete output.
 #[derive(Debug, PartialEq)]
 enum Block {
     Lines(Vec<String>),

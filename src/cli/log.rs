@@ -1,5 +1,5 @@
-//! Where the daemon's log goes: standard error, which a service manager keeps. The journal of systemd has clock and
-//! levels of its own, and is told the level of each line (sd-daemon(3)).
+//! The daemon's log on standard error, which a service manager stores. The systemd journal adds the time itself, and
+//! reads the level from a prefix of each line (sd-daemon(3)).
 
 use std::io::{self, IsTerminal};
 use std::sync::OnceLock;
@@ -8,71 +8,65 @@ use std::{env, fmt};
 use config::LogLevel;
 use rustix::fs::fstat;
 use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::{Format, Full, Writer};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
+use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
-use tracing_subscriber::{EnvFilter, reload};
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{Registry, reload};
 
 use super::failure::Failure;
 
-/// Overrides the level of the configuration: a level, or `target=level` and so on.
+/// Overrides the configured level. The value is a level, or a list such as `target=level`.
 const VARIABLE: &str = "HOPMESH_LOG";
-/// Gives the log that was started another filter.
-type SetFilter = Box<dyn Fn(EnvFilter) -> bool + Send + Sync>;
-static SET_FILTER: OnceLock<SetFilter> = OnceLock::new();
-/// Device and inode of the journal, as `DEVICE:INODE`.
+/// The filter of the running log.
+static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
+/// systemd sets this variable to the device and inode of the journal, as `DEVICE:INODE`.
 const JOURNAL: &str = "JOURNAL_STREAM";
 
-/// Starts logging. A second start in one process changes nothing.
+/// Starts logging. Further calls in the same process have no effect.
 pub(super) fn start(level: LogLevel) -> Result<(), Failure> {
-    let filter = filter(env::var(VARIABLE).ok().as_deref(), level)?;
-    // A reader that has gone away is no reason to end: without this the subscriber complains to it, and panics.
-    let subscriber = tracing_subscriber::fmt().log_internal_errors(false).with_writer(io::stderr);
+    let (filter, handle) = reload::Layer::new(filter(env::var(VARIABLE).ok().as_deref(), level)?);
+    let registry = tracing_subscriber::registry().with(filter);
+    // If standard error is closed, the layer would report the write error there and panic.
+    let lines = tracing_subscriber::fmt::layer().log_internal_errors(false).with_writer(io::stderr);
     let started = if is_journal() {
-        let subscriber = subscriber.event_format(Journal::new()).with_env_filter(filter);
-        let subscriber = subscriber.with_filter_reloading();
-        let set_filter = set_filter(subscriber.reload_handle());
-        subscriber.try_init().map(|()| set_filter)
+        registry.with(lines.event_format(Journal::new())).try_init()
     } else {
-        let subscriber = subscriber.with_ansi(io::stderr().is_terminal()).with_env_filter(filter);
-        let subscriber = subscriber.with_filter_reloading();
-        let set_filter = set_filter(subscriber.reload_handle());
-        subscriber.try_init().map(|()| set_filter)
+        registry.with(lines.with_ansi(io::stderr().is_terminal())).try_init()
     };
-    if let Ok(set_filter) = started {
-        let _already_set = SET_FILTER.set(set_filter);
+    if started.is_ok() {
+        let _already_set = FILTER.set(handle);
     }
     Ok(())
 }
 
-fn set_filter<S: 'static>(handle: reload::Handle<EnvFilter, S>) -> SetFilter {
-    Box::new(move |filter| handle.reload(filter).is_ok())
-}
-
-/// Logs as much as the configuration has it by now, unless the environment says otherwise.
+/// Applies the level of a reloaded configuration, unless the environment variable overrides it.
 pub(super) fn set_level(level: LogLevel) {
     let wanted = env::var(VARIABLE).ok();
-    if let (Some(set_filter), Ok(filter)) = (SET_FILTER.get(), filter(wanted.as_deref(), level)) {
-        let _is_set = set_filter(filter);
+    if let (Some(running), Ok(filter)) = (FILTER.get(), filter(wanted.as_deref(), level)) {
+        let _is_set = running.reload(filter);
     }
 }
 
-fn filter(wanted: Option<&str>, level: LogLevel) -> Result<EnvFilter, Failure> {
-    // The DHT's crate complains each second while there is no internet, which the daemon knows and says itself.
-    // And boringtun calls it an error that a telephone was switched off.
+fn filter(wanted: Option<&str>, level: LogLevel) -> Result<Targets, Failure> {
+    // Without internet access, the DHT crate logs an error every second; the daemon reports this itself. boringtun logs
+    // an error when a phone is switched off.
     let configured = format!("{level},mainline=off,boringtun=off");
     let wanted = wanted.filter(|wanted| !wanted.is_empty()).unwrap_or(&configured);
-    EnvFilter::try_new(wanted).map_err(|_| {
+    wanted.parse().map_err(|_| {
         Failure::Failed(format!("{VARIABLE} is {wanted:?}: set it to error, warn, info, debug or trace"))
     })
 }
 
-/// What a line that says why we end begins with.
+/// The prefix of the final error message.
 pub(super) fn failure_prefix() -> &'static str {
     if is_journal() { prefix(Level::ERROR) } else { "" }
 }
 
-/// Is standard error the journal itself? A child whose output goes elsewhere has the variable, too.
+/// Whether standard error is the journal. The variable alone does not prove it, because child processes with other
+/// outputs inherit it.
 fn is_journal() -> bool {
     let Ok(file) = fstat(io::stderr()) else { return false };
     names(env::var(JOURNAL).ok().as_deref(), file.st_dev, file.st_ino)
@@ -85,7 +79,7 @@ fn names(journal: Option<&str>, device: u64, inode: u64) -> bool {
     (named_device.parse(), named_inode.parse()) == (Ok(device), Ok(inode))
 }
 
-/// Lines for the journal.
+/// Formats log lines for the journal.
 struct Journal(Format<Full, ()>);
 
 impl Journal {
@@ -110,7 +104,7 @@ where
     }
 }
 
-/// The level as the journal wants it, which has no trace.
+/// The level as a journal prefix. The journal has no trace level.
 fn prefix(level: Level) -> &'static str {
     match level {
         Level::ERROR => "<3>",
@@ -126,7 +120,7 @@ mod tests {
 
     use super::*;
 
-    /// A log that can be read.
+    /// A log in memory.
     #[derive(Clone, Default)]
     struct Log(Arc<Mutex<Vec<u8>>>);
 

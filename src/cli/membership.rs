@@ -1,4 +1,4 @@
-//! `invite`, `assign`, `delegate`, `revoke`: what an admin decides about other machines.
+//! `invite`, `rename`, `assign`, `delegate` and `revoke`: manage the machines of a network.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -11,40 +11,58 @@ use super::context::Context;
 use super::failure::Failure;
 use super::value;
 
-/// Print an invite, one line of text that lets one machine join once
+/// The daemon tries to reach an admin for 10 s.
+const RENAME_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Print an invite: one line of text that adds one machine
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh invite --node-name laptop --expires 10m\n\n\
-    The line is a secret: whoever uses it first is in.")]
+    Keep the invite secret: the first machine that uses it becomes a member.")]
 pub(super) struct Invite {
-    /// Name the machine will have (default: it chooses)
+    /// Name of the new machine (default: it chooses one)
     #[arg(long, value_name = "N", value_parser = value::label, allow_hyphen_values = true)]
     node_name: Option<String>,
-    /// IPv4 mesh address the machine will have (default: a free one)
+    /// IPv4 mesh address of the new machine (default: a free one)
     #[arg(long, value_name = "A")]
     address: Option<IpAddr>,
-    /// What the machine may do: an admin can invite, assign and revoke
+    /// Role of the new machine; an admin can invite, assign and revoke
     #[arg(long, value_enum, default_value_t = Role::Member)]
     role: Role,
-    /// How long the invite is good for: 30s, 10m, 1h, 7d
+    /// How long the invite is valid: 30s, 10m, 1h, 7d
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = value::expires)]
     expires: Duration,
-    /// Service name that the machine will own, and nobody else; may be given several times
+    /// Service name to reserve for the new machine; can be repeated
     #[arg(long, value_name = "NAME", value_parser = value::label)]
     service: Vec<String>,
+    /// Machine to replace: the new one gets its name, addresses and role, and the old keys are revoked
+    #[arg(long, value_name = "NODE", value_parser = value::node, conflicts_with_all = ["node_name", "address", "role", "service"])]
+    replace: Option<String>,
 }
 
-/// Role of the machine that is invited.
+/// Role of the invited machine.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Role {
     Member,
     Admin,
 }
 
-/// Give a machine a mesh address
+/// Rename this machine; the old name keeps working for 30 days
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  hopmesh rename desk\n  hopmesh rename desk --node laptop")]
+pub(super) struct Rename {
+    /// The new name
+    #[arg(value_name = "NEW", value_parser = value::label, allow_hyphen_values = true)]
+    name: String,
+    /// Name, mesh address or ID prefix of another machine to rename (admins only)
+    #[arg(long, value_name = "NODE", value_parser = value::node)]
+    node: Option<String>,
+}
+
+/// Assign a mesh address to a machine
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh assign laptop 10.7.0.9")]
 pub(super) struct Assign {
-    /// Name, mesh address or beginning of the id of a node
+    /// Name, mesh address or ID prefix of a node
     #[arg(value_name = "NODE", value_parser = value::node)]
     node: String,
     /// IPv4 address in the network's range
@@ -52,23 +70,23 @@ pub(super) struct Assign {
     address: IpAddr,
 }
 
-/// Give a machine service names that nobody else can own then, in place of those it was given before
+/// Reserve service names for a machine, in place of those reserved for it before
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh delegate laptop web db\n  hopmesh delegate laptop")]
 pub(super) struct Delegate {
-    /// Name, mesh address or beginning of the id of a node
+    /// Name, mesh address or ID prefix of a node
     #[arg(value_name = "NODE", value_parser = value::node)]
     node: String,
-    /// All service names that it is to have; none: no names any more
+    /// All service names to reserve; none: release them
     #[arg(value_name = "NAME", value_parser = value::label)]
     services: Vec<String>,
 }
 
-/// Remove a machine from the network, for good
+/// Remove a machine from the network permanently
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh revoke laptop")]
 pub(super) struct Revoke {
-    /// Name, mesh address or beginning of the id of a node
+    /// Name, mesh address or ID prefix of a node
     #[arg(value_name = "NODE", value_parser = value::node)]
     node: String,
 }
@@ -85,9 +103,10 @@ impl Invite {
             role: role.into(),
             expires_s: self.expires.as_secs(),
             services: self.service,
+            replaces: self.replace,
         };
-        let reply =
-            Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.invite(request).await)?;
+        let reply = Daemon::reach(context)?
+            .ask(ANSWER_TIMEOUT, async |client| client.membership().invite(request).await)?;
         if context.json() {
             return context
                 .print_json(&json!({ "invite": reply.invite, "expires_unix": reply.expires_unix }));
@@ -96,29 +115,48 @@ impl Invite {
     }
 }
 
+impl Rename {
+    pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
+        let request = api::RenameRequest { name: self.name, node: self.node };
+        let reply = Daemon::reach(context)?
+            .ask(RENAME_TIMEOUT, async |client| client.membership().rename(request).await)?;
+        if context.json() {
+            let api::RenameReply { node, id, former_name } = reply;
+            return context.print_json(&json!({ "node": node, "id": id, "former_name": former_name }));
+        }
+        if reply.node == reply.former_name {
+            return context.say(format!("{} already has this name", reply.node));
+        }
+        context.say(format!(
+            "renamed {} to {}; the old name keeps working for 30 days",
+            reply.former_name, reply.node
+        ))
+    }
+}
+
 impl Assign {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
         let request = api::AssignRequest { node: self.node, address: self.address.to_string() };
-        let reply =
-            Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.assign(request).await)?;
+        let reply = Daemon::reach(context)?
+            .ask(ANSWER_TIMEOUT, async |client| client.membership().assign(request).await)?;
         if context.json() {
             return context.print_json(&json!({ "node": reply.node, "address": reply.address }));
         }
-        context.say(format!("{} has {}", reply.node, reply.address))
+        context.say(format!("{} now has the address {}", reply.node, reply.address))
     }
 }
 
 impl Delegate {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
         let request = api::DelegateRequest { node: self.node, services: self.services };
-        let reply =
-            Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.delegate(request).await)?;
+        let reply = Daemon::reach(context)?
+            .ask(ANSWER_TIMEOUT, async |client| client.membership().delegate(request).await)?;
         if context.json() {
             return context
                 .print_json(&json!({ "node": reply.node, "id": reply.id, "services": reply.services }));
         }
         match &reply.services[..] {
-            [] => context.say(format!("{} has no service names of its own any more", reply.node)),
+            [] => context.say(format!("{} no longer has reserved service names", reply.node)),
             names => context.say(format!("{} owns {}", reply.node, names.join(", "))),
         }
     }
@@ -127,14 +165,11 @@ impl Delegate {
 impl Revoke {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
         let request = api::RevokeRequest { node: self.node };
-        let reply =
-            Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.revoke(request).await)?;
+        let reply = Daemon::reach(context)?
+            .ask(ANSWER_TIMEOUT, async |client| client.membership().revoke(request).await)?;
         if context.json() {
             return context.print_json(&json!({ "ok": true, "node": reply.node, "id": reply.id }));
         }
-        context.say(format!(
-            "{} is no member any more (id {}); the others are given a new network secret",
-            reply.node, reply.id
-        ))
+        context.say(format!("revoked {} (id {}); rotating the network key", reply.node, reply.id))
     }
 }

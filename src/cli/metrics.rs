@@ -1,4 +1,4 @@
-//! `metrics`: what a node counts.
+//! `metrics`: prints the counters of a node.
 
 use clap::Args;
 use serde_json::json;
@@ -7,17 +7,17 @@ use super::client::{ANSWER_TIMEOUT, Daemon};
 use super::context::Context;
 use super::failure::Failure;
 
-/// Print what this node counts, as Prometheus reads it
+/// Print this node's metrics in the Prometheus text format
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh metrics | grep drops\n\n\
-    `listen` in [metrics] of the configuration gives the same over HTTP, at a loopback port.")]
+    To provide them over HTTP at a loopback port, set `listen` in [metrics] of the configuration.")]
 pub(super) struct Metrics {}
 
 impl Metrics {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let request = api::MetricsRequest {};
-        let reply =
-            Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.metrics(request).await)?;
+        let reply = Daemon::reach(context)?
+            .ask(ANSWER_TIMEOUT, async |client| client.diagnosis().metrics(request).await)?;
         if context.json() {
             return context.print_json(&json!({ "text": reply.text }));
         }

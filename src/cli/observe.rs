@@ -1,4 +1,4 @@
-//! `status` and `peers`: what the daemon sees.
+//! `status` and `peers`: show the state of the node and its peers.
 
 use std::cmp::Reverse;
 use std::io::{self, IsTerminal};
@@ -15,44 +15,49 @@ use super::live::{Screen, watch_status};
 use super::text::{self, Table};
 use super::view;
 
-/// Lines of a `status`: a screen of 24, less the one where the next command is typed.
+/// Maximum number of lines in the output of `status`: a screen of 24 lines without the prompt.
 const SCREEN_LINES: usize = 23;
-/// Columns of the same screen.
+/// Width of that screen, in columns.
 const SCREEN_COLUMNS: usize = 80;
-/// Lines of a `status` that problems may take, so that some of the peers are seen beside them.
+/// Maximum number of lines for problems, so that some peers remain visible.
 const PROBLEM_LINES_MAX: usize = 8;
-/// Lines that stand beside problems and summary: two empty ones, the headings of peers, one of them, and a word on the rest.
+/// Lines in addition to problems and summary: two empty lines, the table headings, one peer, and the number of further
+/// peers.
 const BESIDE_LINES: usize = 5;
-/// Characters of a path that are shown, however narrow the screen is.
+/// Minimum number of characters shown of a path, even on a narrow screen.
 const PATH_SHOWN_MIN: usize = 12;
-/// What is passed on for other hosts that `status` shows, so that it fits a line.
-const STATUS_FRONTS_MAX: usize = 2;
-/// Drop reasons that `status` shows, the most frequent first.
+/// Maximum number of proxied services that `status` shows, so that they fit on one line.
+const STATUS_PROXIED_MAX: usize = 2;
+/// Maximum number of drop reasons that `status` shows, most frequent first.
 const STATUS_DROPS_MAX: usize = 4;
-/// From one look of `status --watch` to the next: people read no faster.
+/// Interval of `status --watch`, in milliseconds. People cannot read faster.
 const WATCH_INTERVAL_MS: u64 = 1000;
-/// Characters of an id that tell nodes apart in any network people look at.
+/// Characters shown of a node ID. They are enough to distinguish the nodes of any network that people read through.
 const ID_SHOWN: usize = 10;
 
 /// Show the state of this node on one screen, problems first
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  hopmesh status\n  hopmesh status --json | jq .peers\n  hopmesh status --watch\n\n\
-    With --watch it goes on until it is interrupted, also while the daemon is away."
+    With --watch, the command runs until you interrupt it, even while the daemon is not running."
 )]
 pub(super) struct Status {
-    /// Show it again whenever it has changed
+    /// Print the status again after each change
     #[arg(long)]
     watch: bool,
-    /// Milliseconds from one look to the next
+    /// Milliseconds between updates
     #[arg(long, value_name = "MS", requires = "watch", default_value_t = WATCH_INTERVAL_MS, value_parser = clap::value_parser!(u64).range(100..=3_600_000))]
     interval_ms: u64,
 }
 
-/// List the other nodes of the network, each with its path
+/// List the other nodes of the network and the paths to them
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  hopmesh peers")]
-pub(super) struct Peers {}
+#[command(after_help = "Example:\n  hopmesh peers\n  hopmesh peers --all")]
+pub(super) struct Peers {
+    /// Include machines that left the network or were revoked
+    #[arg(long)]
+    all: bool,
+}
 
 impl Status {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
@@ -60,7 +65,7 @@ impl Status {
             let screen = if io::stdout().is_terminal() { Screen::Terminal } else { Screen::Pipe };
             return watch_status(context, Duration::from_millis(self.interval_ms), screen);
         }
-        let reply = ask(context)?;
+        let reply = ask(context, false)?;
         if context.json() {
             return context.print_json(&view::Status::from(&reply));
         }
@@ -70,7 +75,7 @@ impl Status {
 
 impl Peers {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let reply = ask(context)?;
+        let reply = ask(context, self.all)?;
         if context.json() {
             let peers: Vec<_> = reply.peers.iter().map(view::Peer::from).collect();
             let guests: Vec<_> = reply.guests.iter().map(view::Guest::from).collect();
@@ -91,12 +96,13 @@ impl Peers {
     }
 }
 
-fn ask(context: &Context<'_>) -> Result<StatusReply, Failure> {
+fn ask(context: &Context<'_>, former_members: bool) -> Result<StatusReply, Failure> {
+    let request = api::StatusRequest { former_members };
     Ok(Daemon::reach(context)?
-        .ask(ANSWER_TIMEOUT, async |client| client.status(api::StatusRequest {}).await)?)
+        .ask(ANSWER_TIMEOUT, async |client| client.diagnosis().status(request).await)?)
 }
 
-/// The screen of `status`; `program` is how `hopmesh` is called to tell of the same network what finds no place on it.
+/// The output of `status`. `program` is the command for the same network, for hints at omitted details.
 pub(super) fn status_lines(reply: &StatusReply, program: &str) -> Vec<String> {
     let summary = summary(reply);
     let room = SCREEN_LINES.saturating_sub(summary.len() + BESIDE_LINES).min(PROBLEM_LINES_MAX);
@@ -113,17 +119,17 @@ pub(super) fn status_lines(reply: &StatusReply, program: &str) -> Vec<String> {
     lines
 }
 
-/// As many problems as find place, each whole: half of one might leave out what to do.
+/// Formats as many complete problems as fit. Part of a problem might lack the solution.
 fn problem_lines(problems: &[String], lines_max: usize, program: &str) -> Vec<String> {
     let mut lines = Vec::new();
     for (told, problem) in problems.iter().enumerate() {
         let text = text::wrap(&text::clean(problem), SCREEN_COLUMNS - 2);
         let is_last = told + 1 == problems.len();
-        // The line that tells of the rest.
+        // Reserve a line for the number of further problems.
         let room = lines_max.saturating_sub(usize::from(!is_last));
         if told > 0 && lines.len() + text.len() > room {
             let more = problems.len() - told;
-            lines.push(format!("! and {more} more: `{program} status --json` has all"));
+            lines.push(format!("! and {more} more: `{program} status --json` shows all"));
             break;
         }
         let marks = std::iter::once("! ").chain(std::iter::repeat("  "));
@@ -152,18 +158,21 @@ fn summary(reply: &StatusReply) -> Vec<String> {
         row("names", names.host.clone());
     }
     if let Some(exit) = &reply.exit {
-        let besides = if reply.allow_lan { ", local networks besides" } else { "" };
+        let besides = if reply.allow_lan { ", LAN allowed" } else { "" };
         let state = super::exit::state_words(exit.state());
-        row("exit", format!("all traffic leaves by {} ({state}){besides}", exit.node));
+        row("exit", format!("all traffic goes through {} ({state}){besides}", exit.node));
     } else if reply.is_exit {
-        row("exit", "this machine is one".to_owned());
+        row("exit", "this machine is an exit".to_owned());
+    }
+    if reply.is_root_key_only_here {
+        row("root key", "only on this machine: `hopmesh recovery create` prints a copy".to_owned());
     }
     if let Some(held) = reply.held.as_ref().filter(|held| held.parts > 1 || !held.is_complete) {
         row("records", records(held));
     }
     row("up", format!("{}  version {}", text::duration(Duration::from_secs(reply.uptime_s)), reply.version));
-    if !reply.fronts.is_empty() {
-        row("passed on", passed_on(&reply.fronts));
+    if !reply.proxied_services.is_empty() {
+        row("proxied", passed_on(&reply.proxied_services));
     }
     row("peers", peer_counts(&reply.peers));
     if !reply.guests.is_empty() {
@@ -175,21 +184,21 @@ fn summary(reply: &StatusReply) -> Vec<String> {
     table.lines()
 }
 
-/// `printer to 192.168.1.9:631, 2 more; 5 connections, 7 refused`.
-fn passed_on(fronts: &[api::Front]) -> String {
-    let one = |front: &api::Front| {
+/// Example: `printer to 192.168.1.9:631, 2 more; 5 connections, 7 refused`.
+fn passed_on(proxied_services: &[api::ProxiedService]) -> String {
+    let one = |front: &api::ProxiedService| {
         let version = front.version.as_ref().map_or_else(String::new, |version| format!(" {version}"));
         format!("{}{version} to {}", front.name, front.to)
     };
-    let mut said: Vec<_> = fronts.iter().take(STATUS_FRONTS_MAX).map(one).collect();
-    if let Some(more @ 1..) = fronts.len().checked_sub(STATUS_FRONTS_MAX) {
+    let mut said: Vec<_> = proxied_services.iter().take(STATUS_PROXIED_MAX).map(one).collect();
+    if let Some(more @ 1..) = proxied_services.len().checked_sub(STATUS_PROXIED_MAX) {
         said.push(format!("{more} more"));
     }
-    let sum = |count: fn(&api::Front) -> u64| fronts.iter().map(count).sum::<u64>();
+    let sum = |count: fn(&api::ProxiedService) -> u64| proxied_services.iter().map(count).sum::<u64>();
     let counts = [
         (sum(|front| front.connections.into()), "connections"),
         (sum(|front| front.refused), "refused"),
-        (sum(|front| front.unreached), "not reached"),
+        (sum(|front| front.unreached), "unreachable"),
     ];
     let counts = counts.iter().filter(|(count, _)| *count > 0);
     let counts: Vec<_> = counts.map(|(count, word)| format!("{count} {word}")).collect();
@@ -200,7 +209,7 @@ fn passed_on(fronts: &[api::Front]) -> String {
 fn records(held: &api::Held) -> String {
     let part = match (held.parts, held.is_complete) {
         (1, true) => return held.records.to_string(),
-        (1, false) => "not all services yet".to_owned(),
+        (1, false) => "services not complete yet".to_owned(),
         (parts, true) => format!("1/{parts} of all services"),
         (parts, false) => format!("1/{parts} of all services, not complete yet"),
     };
@@ -211,7 +220,7 @@ fn peer_counts(peers: &[Peer]) -> String {
     let states = [
         PeerState::Connected,
         PeerState::Connecting,
-        PeerState::Resting,
+        PeerState::Idle,
         PeerState::Offline,
         PeerState::Revoked,
     ];
@@ -225,14 +234,14 @@ fn peer_counts(peers: &[Peer]) -> String {
     if said.is_empty() { "none yet".to_owned() } else { said.join(", ") }
 }
 
-/// `2 here, 1 of them connected; 3 of others`.
+/// Example: `2 on this machine, 1 connected; 3 on others`.
 fn guest_counts(guests: &[api::Guest]) -> String {
     let own = guests.iter().filter(|guest| guest.is_own).count();
     let connected = guests.iter().filter(|guest| guest.last_handshake_s.is_some()).count();
     match (own, guests.len() - own) {
-        (0, others) => format!("{others} of others"),
-        (own, 0) => format!("{own} here, {connected} of them connected"),
-        (own, others) => format!("{own} here, {connected} of them connected; {others} of others"),
+        (0, others) => format!("{others} on other machines"),
+        (own, 0) => format!("{own} on this machine, {connected} connected"),
+        (own, others) => format!("{own} on this machine, {connected} connected; {others} on others"),
     }
 }
 
@@ -247,11 +256,11 @@ fn drops(reply: &StatusReply) -> String {
     said.join(", ")
 }
 
-/// The peers that matter most now, in so many lines.
+/// The most important peers, in at most `room` lines.
 fn peers_on_status(peers: &[Peer], room: usize, program: &str) -> Vec<String> {
     let mut shown: Vec<&Peer> = peers.iter().collect();
     shown.sort_by_key(|peer| peer.state);
-    // One line has the headings, and another what is left out.
+    // One line is needed for the headings, and another for the number of omitted peers.
     let all = peers.len() < room;
     if !all {
         shown.truncate(room.saturating_sub(2).max(1));
@@ -269,7 +278,8 @@ fn peers_on_status(peers: &[Peer], room: usize, program: &str) -> Vec<String> {
     lines
 }
 
-/// A line a peer, with what fits beside a status; longer paths are cut to so many characters.
+/// A table with one row per peer and the columns that fit on the screen. Longer paths are shortened to
+/// `path_length_max` characters.
 fn narrow_peer_table(peers: &[&Peer], path_length_max: usize) -> Vec<String> {
     let mut table = Table::with_headings(["NAME", "ADDRESS", "STATE", "PATH", "RTT", "LOSS"]);
     for peer in peers {
@@ -281,7 +291,7 @@ fn narrow_peer_table(peers: &[&Peer], path_length_max: usize) -> Vec<String> {
     table.lines()
 }
 
-/// A line a peer, with everything that is known.
+/// A table with one row per peer and all columns.
 fn peer_table(peers: &[&Peer]) -> Vec<String> {
     let headings = [
         "NAME",
@@ -294,6 +304,7 @@ fn peer_table(peers: &[&Peer]) -> Vec<String> {
         "RECEIVED",
         "SENT",
         "LAST HANDSHAKE",
+        "KEYS",
         "ADDRESSES",
     ];
     let mut table = Table::with_headings(headings);
@@ -311,6 +322,7 @@ fn peer_table(peers: &[&Peer]) -> Vec<String> {
             text::bytes(peer.rx_bytes),
             text::bytes(peer.tx_bytes),
             handshake.map_or("-".to_owned(), |ago| format!("{} ago", text::duration(ago))),
+            peer.post_quantum.map_or("-", |is| if is { "post-quantum" } else { "X25519" }).to_owned(),
             peer.addresses.join(" "),
         ]);
     }
@@ -321,7 +333,7 @@ fn state(peer: &Peer) -> String {
     view::state_word(peer.state()).to_owned()
 }
 
-/// `direct 203.0.113.5:41641`, `via b, c`, `stream (TCP) 203.0.113.5:443`.
+/// Examples: `direct 203.0.113.5:41641`, `via b, c`, `stream (TCP) 203.0.113.5:443`.
 pub(super) fn path(path: Option<&api::Path>) -> String {
     let Some(path) = path else { return "none".to_owned() };
     let remote = path.remote.as_ref().map_or(String::new(), |remote| format!(" {remote}"));
@@ -336,14 +348,14 @@ pub(super) fn path(path: Option<&api::Path>) -> String {
     }
 }
 
-/// Path, round trip and loss, as cells.
+/// Path, round-trip time and loss, as table cells.
 fn travel(api_path: Option<&api::Path>) -> (String, String, String) {
     let rtt = api_path.and_then(|path| path.rtt_ms).map_or("-".to_owned(), text::milliseconds);
     let loss = api_path.and_then(|path| path.loss_per_mille).map_or("-".to_owned(), text::per_mille);
     (path(api_path), rtt, loss)
 }
 
-/// The beginning of an id; ids come as text from a daemon and may hold anything.
+/// The first characters of an ID. An ID is text from the daemon and may contain any characters.
 fn short(id: &str) -> &str {
     id.char_indices().nth(ID_SHOWN).map_or(id, |(end, _)| &id[..end])
 }

@@ -1,4 +1,4 @@
-//! `ping`: asks a node through the overlay, and says over which path it answered.
+//! `ping`: pings a node through the overlay and shows the path of the response.
 
 use std::time::Duration;
 
@@ -15,29 +15,29 @@ use super::text::{self, milliseconds};
 use super::value;
 use super::view;
 
-/// How long an answer may take; a first handshake and one loss fit.
+/// Timeout for a response. It allows for a handshake and one lost packet.
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
-/// How much longer the daemon may take to say that there was none.
+/// Additional time for the daemon to report a timeout.
 const PING_GRACE: Duration = Duration::from_secs(5);
-/// From one answer to the next ping.
+/// Time between a response and the next ping, in milliseconds.
 const PING_INTERVAL_MS: u64 = 1000;
 
-/// Ask a node through the network and show the path its answer takes
+/// Measure the round-trip time to a node and show the path
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh ping laptop\n  hopmesh ping 10.7.0.2 -c 1")]
 pub(super) struct Ping {
-    /// Name, mesh address or beginning of the id of a node
+    /// Name, mesh address or ID prefix of a node
     #[arg(value_name = "NODE", value_parser = value::node)]
     node: String,
-    /// How many times
+    /// Number of pings
     #[arg(short, long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..))]
     count: u32,
-    /// Milliseconds from an answer to the next ping
+    /// Milliseconds between an answer and the next ping
     #[arg(long, value_name = "MS", default_value_t = PING_INTERVAL_MS, value_parser = clap::value_parser!(u64).range(..=3_600_000))]
     interval_ms: u64,
 }
 
-/// What came back so far. Bounded by the count, which the user chose.
+/// The responses so far. Their number is limited by the count that the user specified.
 #[derive(Debug, Default)]
 struct Tally {
     sent: u32,
@@ -64,7 +64,7 @@ impl Ping {
                 None => {
                     let waited = PING_TIMEOUT.as_secs();
                     context.say(format!(
-                        "no answer from {}: sequence {sequence} within {waited} s",
+                        "no answer from {} within {waited} s: sequence {sequence}",
                         self.node
                     ))?;
                 }
@@ -78,11 +78,11 @@ impl Ping {
         if tally.replies.is_empty() { Err(Failure::Said) } else { Ok(()) }
     }
 
-    /// One ping; `None` when nothing answered in time.
+    /// Sends one ping. Returns `None` if there is no response in time.
     fn once(&self, daemon: &mut Daemon) -> Result<Option<PingReply>, Failure> {
         let timeout_ms = u32::try_from(PING_TIMEOUT.as_millis()).expect("a few seconds are few milliseconds");
         let request = PingRequest { node: self.node.clone(), timeout_ms };
-        match daemon.ask(PING_TIMEOUT + PING_GRACE, async |client| client.ping(request).await) {
+        match daemon.ask(PING_TIMEOUT + PING_GRACE, async |client| client.diagnosis().ping(request).await) {
             Ok(reply) => Ok(Some(reply)),
             Err(status) if status.code() == Code::DeadlineExceeded => Ok(None),
             Err(status) => Err(status.into()),
@@ -102,12 +102,12 @@ impl Tally {
         let counts = format!("{sent} sent, {received} received");
         let times = || self.replies.iter().map(|(_, reply)| reply.rtt_ms);
         let (Some(least), Some(most)) = (times().reduce(f64::min), times().reduce(f64::max)) else {
-            return format!("{counts}: nothing answered, see `hopmesh status`");
+            return format!("{counts}: no answer, see `hopmesh status`");
         };
         #[expect(clippy::cast_precision_loss, reason = "nobody waits for 2^52 pings")]
         let mean = times().sum::<f64>() / received as f64;
         let [least, mean, most] = [least, mean, most].map(milliseconds);
-        format!("{counts}, {} lost, time least {least}, mean {mean}, most {most}", self.lost())
+        format!("{counts}, {} lost, time min {least}, avg {mean}, max {most}", self.lost())
     }
 
     fn lost(&self) -> String {

@@ -1,16 +1,16 @@
-//! An invite as a QR code of half blocks, for a machine with a camera.
+//! Renders an invite as a QR code of half-block characters, for machines with a camera.
 
 use qrcode::render::unicode::Dense1x2;
 use qrcode::{EcLevel, QrCode};
 
-/// The lines of the code, light on dark as most terminals are; nothing when `text` is too long.
+/// The lines of the QR code, for light text on a dark terminal. Empty if `text` is too long.
 ///
-/// An invite is read without regard to case, and capitals make the code a third smaller.
+/// Invites are not case-sensitive, and capital letters make the code a third smaller.
 pub(super) fn lines(text: &str) -> Vec<String> {
     exact_lines(&text.to_ascii_uppercase())
 }
 
-/// As [`lines`] of a text that is read with regard to case.
+/// Like [`lines`], for case-sensitive text.
 pub(super) fn exact_lines(text: &str) -> Vec<String> {
     let Ok(code) = QrCode::with_error_correction_level(text, EcLevel::L) else {
         return Vec::new();

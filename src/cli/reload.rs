@@ -1,4 +1,4 @@
-//! `reload`: the configuration, once more.
+//! `reload`: reloads the configuration.
 
 use clap::Args;
 use serde_json::json;
@@ -7,18 +7,18 @@ use super::client::{ANSWER_TIMEOUT, Daemon};
 use super::context::Context;
 use super::failure::Failure;
 
-/// Have this machine's node read its configuration again, without the end of a connection
+/// Reload the configuration of this machine's node without interrupting connections
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh reload\n\n\
-    What counts only when the node is started again is named. A configuration that is wrong is refused, and the node \
-    keeps the one it has. `systemctl reload` and SIGHUP do the same.")]
+    The command lists the changes that need a restart. If the new configuration is invalid, the node keeps the \
+    current one. `systemctl reload` and SIGHUP do the same.")]
 pub(super) struct Reload {}
 
 impl Reload {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let request = api::ReloadRequest {};
-        let reply =
-            Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.reload(request).await)?;
+        let reply = Daemon::reach(context)?
+            .ask(ANSWER_TIMEOUT, async |client| client.daemon().reload(request).await)?;
         if context.json() {
             let api::ReloadReply { applied, at_start, at_joining } = reply;
             return context
@@ -30,17 +30,13 @@ impl Reload {
 
 fn sentences(reply: &api::ReloadReply) -> Vec<String> {
     let said = [
-        ("counts from now on: ", &reply.applied),
-        ("counts when the node is started again: ", &reply.at_start),
-        ("counts only when a network is created or joined: ", &reply.at_joining),
+        ("applied: ", &reply.applied),
+        ("takes effect at the next start: ", &reply.at_start),
+        ("takes effect only when a network is created or joined: ", &reply.at_joining),
     ];
     let said = said.into_iter().filter(|(_, keys)| !keys.is_empty());
     let lines: Vec<String> = said.map(|(words, keys)| format!("{words}{}", keys.join(", "))).collect();
-    if lines.is_empty() {
-        vec!["the configuration was read again: nothing has changed".to_owned()]
-    } else {
-        lines
-    }
+    if lines.is_empty() { vec!["the configuration has not changed".to_owned()] } else { lines }
 }
 
 #[cfg(test)]
@@ -50,12 +46,12 @@ mod tests {
     #[test]
     fn each_key_is_told_with_its_time() {
         let mut reply = api::ReloadReply::default();
-        assert_eq!(sentences(&reply), ["the configuration was read again: nothing has changed"]);
+        assert_eq!(sentences(&reply), ["the configuration has not changed"]);
         reply.applied = vec!["log.level".to_owned(), "service".to_owned()];
         reply.at_start = vec!["listen.port".to_owned()];
         assert_eq!(
             sentences(&reply),
-            ["counts from now on: log.level, service", "counts when the node is started again: listen.port"]
+            ["applied: log.level, service", "takes effect at the next start: listen.port"]
         );
     }
 }

@@ -1,4 +1,4 @@
-//! `route`: subnets behind machines of the network.
+//! `route`: manages routes to subnets behind nodes.
 
 use clap::{Args, Subcommand};
 use ipnet::IpNet;
@@ -11,11 +11,11 @@ use super::text::Table;
 use super::value;
 use super::view::route_json;
 
-/// Reach subnets behind machines: offer one, approve a machine as its router, see what is taken here
+/// Reach subnets behind machines: advertise, approve and list routes
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  hopmesh route advertise 192.168.9.0/24\n  hopmesh route approve office 192.168.9.0/24\n  \
-    hopmesh route list\n\nThe first on the machine in the subnet, the second on an admin's machine."
+    hopmesh route list\n\nRun the first command on the machine in the subnet, and the second on an admin's machine."
 )]
 pub(super) struct Route {
     #[command(subcommand)]
@@ -24,15 +24,15 @@ pub(super) struct Route {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Offer to be a router for a subnet, now and after restarts; an admin approves it
+    /// Advertise a subnet behind this machine, now and after restarts; an admin must approve it
     Advertise(Advertise),
-    /// Take an offer of this machine back
+    /// Stop advertising a subnet
     Withdraw(Withdraw),
-    /// Make a machine a router for a subnet that it offers; admins can
+    /// Approve a machine as the router for a subnet that it advertises (admins only)
     Approve(Approve),
-    /// Take an approval back; admins can
+    /// Revoke an approval (admins only)
     Reject(Reject),
-    /// Show all subnets, their routers, and what becomes of packets to them here
+    /// List all subnets, their routers, and whether this machine uses them
     List(List),
 }
 
@@ -42,13 +42,13 @@ struct Advertise {
     /// The subnet
     #[arg(value_name = "PREFIX", value_parser = value::prefix)]
     subnet: IpNet,
-    /// Prefix of the same length by which others reach it, one to one: for subnets that somebody else has too
+    /// Prefix of the same length that others see instead, address for address; for subnets that exist more than once
     #[arg(long = "as", value_name = "PREFIX", value_parser = value::prefix)]
     known_as: Option<IpNet>,
-    /// Put this machine's address into the packets of members, so that the subnet needs no way back (the default)
+    /// Replace members' source addresses with this machine's, so that the subnet needs no return route (default)
     #[arg(long, conflicts_with = "no_snat")]
     snat: bool,
-    /// Leave members' addresses in their packets: the subnet knows that the way back to the mesh is by this machine
+    /// Keep members' source addresses; the subnet then needs a route to the mesh via this machine
     #[arg(long)]
     no_snat: bool,
 }
@@ -56,7 +56,7 @@ struct Advertise {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh route withdraw 192.168.9.0/24")]
 struct Withdraw {
-    /// The prefix by which others reach the subnet
+    /// The prefix of the subnet that others see
     #[arg(value_name = "PREFIX", value_parser = value::prefix)]
     prefix: IpNet,
 }
@@ -77,10 +77,10 @@ struct Reject {
 
 #[derive(Debug, Args)]
 struct Target {
-    /// Name, mesh address or beginning of the id of a node
+    /// Name, mesh address or ID prefix of a node
     #[arg(value_name = "NODE", value_parser = value::node)]
     node: String,
-    /// The prefix by which others reach the subnet
+    /// The prefix of the subnet that others see
     #[arg(value_name = "PREFIX", value_parser = value::prefix)]
     prefix: IpNet,
 }
@@ -109,7 +109,7 @@ impl Advertise {
             no_snat: self.no_snat,
         };
         let api::AdvertiseRouteReply { node, prefix, is_approved } = Daemon::reach(context)?
-            .ask(ANSWER_TIMEOUT, async |client| client.advertise_route(request).await)?;
+            .ask(ANSWER_TIMEOUT, async |client| client.routes().advertise(request).await)?;
         if context.json() {
             return context
                 .print_json(&json!({ "node": node, "prefix": prefix, "is_approved": is_approved }));
@@ -118,7 +118,7 @@ impl Advertise {
             return context.say(format!("{node} is a router for {prefix}"));
         }
         let command = context.command_line(&format!("route approve {node} {prefix}"));
-        context.say(format!("{node} offers {prefix}; an admin approves it by `{command}`"))
+        context.say(format!("{node} advertises {prefix}; an admin must approve it with `{command}`"))
     }
 }
 
@@ -127,7 +127,7 @@ impl Target {
         let Self { node, prefix } = self;
         let request = api::ApproveRouteRequest { node, prefix: prefix.to_string() };
         let reply = Daemon::reach(context)?
-            .ask(ANSWER_TIMEOUT, async |client| client.approve_route(request).await)?;
+            .ask(ANSWER_TIMEOUT, async |client| client.routes().approve(request).await)?;
         if context.json() {
             let (node, id) = (reply.node, reply.id);
             return context.print_json(&json!({ "node": node, "id": id, "prefix": prefix.to_string() }));
@@ -138,50 +138,50 @@ impl Target {
     fn reject(self, context: &mut Context<'_>) -> Result<(), Failure> {
         let Self { node, prefix } = self;
         let request = api::RejectRouteRequest { node, prefix: prefix.to_string() };
-        let reply =
-            Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.reject_route(request).await)?;
+        let reply = Daemon::reach(context)?
+            .ask(ANSWER_TIMEOUT, async |client| client.routes().reject(request).await)?;
         if context.json() {
             let (node, id) = (reply.node, reply.id);
             return context.print_json(&json!({ "node": node, "id": id, "prefix": prefix.to_string() }));
         }
-        context.say(format!("{} is no router for {prefix} any more", reply.node))
+        context.say(format!("{} is no longer a router for {prefix}", reply.node))
     }
 }
 
 fn withdraw(context: &mut Context<'_>, prefix: IpNet) -> Result<(), Failure> {
     let request = api::WithdrawRouteRequest { prefix: prefix.to_string() };
-    let api::WithdrawRouteReply {} =
-        Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.withdraw_route(request).await)?;
+    let api::WithdrawRouteReply {} = Daemon::reach(context)?
+        .ask(ANSWER_TIMEOUT, async |client| client.routes().withdraw(request).await)?;
     if context.json() {
         return context.print_json(&json!({ "ok": true, "prefix": prefix.to_string() }));
     }
-    context.say(format!("{prefix} is not offered any more"))
+    context.say(format!("{prefix} is no longer advertised"))
 }
 
 fn list(context: &mut Context<'_>) -> Result<(), Failure> {
     let reply = Daemon::reach(context)?
-        .ask(ANSWER_TIMEOUT, async |client| client.routes(api::RoutesRequest {}).await)?;
+        .ask(ANSWER_TIMEOUT, async |client| client.routes().list(api::ListRoutesRequest {}).await)?;
     if context.json() {
         let routes: Vec<_> = reply.routes.iter().map(route_json).collect();
         return context.print_json(&json!({ "routes": routes }));
     }
     if reply.routes.is_empty() {
         let command = context.command_line("route advertise PREFIX");
-        return context.say(format!("no routes: `{command}` on a machine in the subnet offers one"));
+        return context.say(format!("no routes yet: run `{command}` on a machine in the subnet"));
     }
     context.say_all(lines(&reply.routes))
 }
 
-/// A line for each router of each subnet.
+/// A table with one row per subnet and router.
 fn lines(routes: &[api::Route]) -> Vec<String> {
-    let mut table = Table::with_headings(["PREFIX", "ROUTER", "OFFERED", "APPROVED", "HOW", "HERE"]);
+    let mut table = Table::with_headings(["PREFIX", "ROUTER", "ADVERTISED", "APPROVED", "MODE", "HERE"]);
     for route in routes {
         for router in &route.routers {
             let how = match (router.is_offered, &router.behind, router.no_snat) {
                 (false, _, _) => "-".to_owned(),
                 (true, behind, no_snat) => {
                     let snat = if no_snat { "no snat" } else { "snat" };
-                    behind.as_ref().map_or(snat.to_owned(), |behind| format!("{snat}, {behind} there"))
+                    behind.as_ref().map_or(snat.to_owned(), |behind| format!("{snat}, maps to {behind}"))
                 }
             };
             let yes = |is: bool| if is { "yes" } else { "no" }.to_owned();
@@ -198,16 +198,19 @@ fn lines(routes: &[api::Route]) -> Vec<String> {
     table.lines()
 }
 
-/// What becomes of packets here, beside the router that it is about.
+/// The use of this router on this machine.
 fn here(route: &api::Route, router: &api::SubnetRouter) -> String {
     match route.state() {
-        api::RouteState::Taken if route.via == router.node => "used".to_owned(),
-        api::RouteState::Taken if router.is_approved && router.is_offered => "standby".to_owned(),
-        api::RouteState::Served => "served by this machine".to_owned(),
-        api::RouteState::Refused => format!("refused: {}", route.reason),
-        api::RouteState::Waiting if router.is_offered && !router.is_approved => {
-            "waits for an admin's approval".to_owned()
+        api::RouteState::Active if route.via == router.node => "used".to_owned(),
+        api::RouteState::Active if router.is_approved && router.is_offered => "standby".to_owned(),
+        api::RouteState::Serving => "served by this machine".to_owned(),
+        api::RouteState::Rejected => format!("rejected: {}", route.reason),
+        api::RouteState::PendingApproval if router.is_offered && !router.is_approved => {
+            "waiting for an admin's approval".to_owned()
         }
-        api::RouteState::Taken | api::RouteState::Waiting | api::RouteState::Unspecified => "-".to_owned(),
+        api::RouteState::PendingApproval if !route.reason.is_empty() => route.reason.clone(),
+        api::RouteState::Active | api::RouteState::PendingApproval | api::RouteState::Unspecified => {
+            "-".to_owned()
+        }
     }
 }

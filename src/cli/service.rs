@@ -1,6 +1,6 @@
-//! `services`, `resolve` and `watch`: what names mean.
+//! `services`, `resolve` and `watch`: show services and their instances.
 
-use api::{ChangeKind, Instance, Service, Title, WatchReply};
+use api::{ChangeKind, Instance, OwnershipBasis, Service, WatchReply};
 use clap::Args;
 use serde_json::json;
 
@@ -12,40 +12,40 @@ use super::text::{self, Table};
 use super::value;
 use super::view::{self, protocol_word};
 
-/// List the services of the network: who owns each, how many instances are healthy, where the nearest is
+/// List the network's services: owner, number of healthy instances, nearest instance
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  hopmesh services\n  hopmesh services --json | jq '.services[].instances'\n\n\
-    An owner with a question mark has claimed the name, and no admin has confirmed that yet."
+    If an owner is marked as unconfirmed, no admin has confirmed its claim to the name yet."
 )]
 pub(super) struct Services {}
 
-/// Print where a service is, one ADDRESS:PORT a line, the best healthy instance first
+/// Print the healthy instances of a service, one ADDRESS:PORT per line, best first
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  hopmesh resolve web\n  hopmesh resolve db --version 16 --label zone=eu --nearest\n\n\
-    The instance that this machine uses already comes first while it is healthy, then the nearest. Ends with \
-    code 1 when there is none."
+    An instance that this machine already uses comes first while it is healthy, then the nearest. The exit code is 1 \
+    if there is none."
 )]
 pub(super) struct Resolve {
     /// Name of the service
     #[arg(value_name = "NAME", value_parser = value::label)]
     name: String,
-    /// Only instances that have this label; may be given several times
+    /// Only instances with this label; can be repeated
     #[arg(long, value_name = "K=V", value_parser = value::pair)]
     label: Vec<(String, String)>,
     /// Only this version
     #[arg(long, value_name = "V", value_parser = value::version)]
     version: Option<String>,
-    /// The nearest first, whichever is in use
+    /// Nearest first, regardless of the instance in use
     #[arg(long)]
     nearest: bool,
 }
 
-/// Print each change of services, after what there is now
+/// Print the current services, then each change
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  hopmesh watch\n  hopmesh watch web --json\n\nGoes on until it is interrupted."
+    after_help = "Example:\n  hopmesh watch\n  hopmesh watch web --json\n\nRuns until you interrupt it."
 )]
 pub(super) struct Watch {
     /// Only this service (default: all)
@@ -55,9 +55,9 @@ pub(super) struct Watch {
 
 impl Services {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let request = api::ServicesRequest {};
-        let reply =
-            Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.services(request).await)?;
+        let request = api::ListServicesRequest {};
+        let reply = Daemon::reach(context)?
+            .ask(ANSWER_TIMEOUT, async |client| client.services().list(request).await)?;
         if context.json() {
             let services: Vec<_> = reply.services.iter().map(view::Service::from).collect();
             return context.print_json(&match reply.parts {
@@ -72,7 +72,7 @@ impl Services {
         }
         if reply.services.is_empty() {
             let publish = context.command_line("publish NAME --port P");
-            return context.say(format!("no services yet: `{publish}` makes one"));
+            return context.say(format!("no services yet: publish one with `{publish}`"));
         }
         context.say_all(service_table(&reply.services))?;
         context.say_all(target_lines(&reply.services))
@@ -87,8 +87,8 @@ impl Resolve {
             version: self.version,
             nearest: self.nearest,
         };
-        let reply =
-            Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.resolve(request).await)?;
+        let reply = Daemon::reach(context)?
+            .ask(ANSWER_TIMEOUT, async |client| client.services().resolve(request).await)?;
         if context.json() {
             let instances: Vec<_> = reply.instances.iter().map(view::Instance::from).collect();
             return context.print_json(&json!({ "name": reply.name, "instances": instances }));
@@ -101,7 +101,8 @@ impl Watch {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
         let request = api::WatchRequest { name: self.name };
         let mut daemon = Daemon::reach(context)?;
-        let mut changes = daemon.ask(ANSWER_TIMEOUT, async |client| client.watch(request).await)?;
+        let mut changes =
+            daemon.ask(ANSWER_TIMEOUT, async |client| client.services().watch(request).await)?;
         while let Some(change) = daemon.next(&mut changes)? {
             if context.json() {
                 context.print_json(&view::Change::from(&change))?;
@@ -109,27 +110,27 @@ impl Watch {
                 context.say(change_line(&change))?;
             }
         }
-        Err(Failure::Failed("the daemon has ended the watch: watch again".to_owned()))
+        Err(Failure::Failed("the daemon ended the stream: run the command again".to_owned()))
     }
 }
 
-/// What to think of a list that is not whole.
+/// Explains that the list of services is incomplete.
 fn part_line(parts: u32) -> String {
     let what = match parts {
-        0 => "this node does not know yet which services there are".to_owned(),
-        parts => format!("this node holds 1/{parts} of the services, and what was asked for lately"),
+        0 => "this node does not know the services yet".to_owned(),
+        parts => format!("this node stores 1/{parts} of the services, and recently requested ones"),
     };
-    format!("{what}: `hopmesh resolve NAME` asks others for one of them")
+    format!("{what}; `hopmesh resolve NAME` also queries other nodes")
 }
 
-/// A line for each version of each service.
+/// A table with one row per service and version.
 fn service_table(services: &[Service]) -> Vec<String> {
     let mut table = Table::with_headings(["NAME", "VERSION", "HEALTHY", "OWNER", "NEAREST", "ON", "RTT"]);
     for service in services {
-        let owner = if service.owner.is_empty() { "no member" } else { &service.owner };
-        // While no admin has confirmed it, an older member could still claim the name.
-        let owner = if service.title() == Title::Claimed && !service.owner.is_empty() {
-            format!("{owner}?")
+        let owner = if service.owner.is_empty() { "former member" } else { &service.owner };
+        // Until an admin has confirmed the owner, an older member could still claim the name.
+        let owner = if service.title() == OwnershipBasis::Claimed && !service.owner.is_empty() {
+            format!("{owner} (unconfirmed)")
         } else {
             owner.to_owned()
         };
@@ -143,7 +144,7 @@ fn service_table(services: &[Service]) -> Vec<String> {
         for version in versions {
             let all: Vec<_> = service.instances.iter().filter(|i| i.version == *version).collect();
             let healthy: Vec<_> = all.iter().copied().filter(|instance| instance.is_healthy).collect();
-            // What is not measured is behind what is.
+            // Instances without a measurement rank behind all others.
             let far = |instance: &Instance| instance.rtt_ms.unwrap_or(f64::INFINITY);
             let nearest = healthy.iter().copied().min_by(|a, b| far(a).total_cmp(&far(b)));
             let or_none = |cell: Option<String>| cell.unwrap_or_else(|| "-".to_owned());
@@ -161,35 +162,35 @@ fn service_table(services: &[Service]) -> Vec<String> {
     table.lines()
 }
 
-/// `web 2 of this machine is passed on to 192.168.1.9:80`, for each instance that is.
+/// Example: `web 2 on this machine is proxied to 192.168.1.9:80`. One line per proxied instance.
 fn target_lines(services: &[Service]) -> impl Iterator<Item = String> {
     let instances = services.iter().flat_map(|service| service.instances.iter().map(move |i| (service, i)));
     instances.filter_map(|(Service { name, .. }, instance)| {
         let version = instance.version.as_ref().map_or_else(String::new, |version| format!(" {version}"));
         let to = instance.to.as_ref()?;
-        Some(text::clean(&format!("{name}{version} of this machine is passed on to {to}")))
+        Some(text::clean(&format!("{name}{version} on this machine is proxied to {to}")))
     })
 }
 
-/// `ADDRESS:PORT` by the first address.
+/// `ADDRESS:PORT` with the first address.
 fn socket(instance: &Instance) -> String {
     let address = instance.addresses.first().map_or("", String::as_str);
     let port = instance.port;
     if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") }
 }
 
-/// `+ web 2 on b at 10.7.0.2:8080 tcp, healthy, zone=eu`, and the like.
+/// Example: `+ web 2 on b at 10.7.0.2:8080 tcp, healthy, zone=eu`.
 fn change_line(change: &WatchReply) -> String {
     let service = &change.service;
     let instance = change.instance.as_ref().map(|instance| described(service, instance)).unwrap_or_default();
     match change.kind() {
-        ChangeKind::Owned if change.owner.is_empty() => format!("= {service} belongs to no member"),
+        ChangeKind::Owned if change.owner.is_empty() => format!("= {service} belongs to a former member"),
         ChangeKind::Owned => format!("= {service} belongs to {}", change.owner),
-        ChangeKind::Released => format!("= {service} belongs to nobody any more"),
+        ChangeKind::Released => format!("= {service} no longer has an owner"),
         ChangeKind::Added => format!("+ {instance}"),
         ChangeKind::Changed => format!("~ {instance}"),
         ChangeKind::Removed => format!("- {instance}"),
-        ChangeKind::Present => "-- that is what there is; changes follow --".to_owned(),
+        ChangeKind::Present => "-- end of current services; changes follow --".to_owned(),
         ChangeKind::Unspecified => format!("? {service}: this version of hopmesh does not know this change"),
     }
 }

@@ -1,15 +1,15 @@
-//! Text for people: aligned tables, figures with units, no control characters.
+//! Formats text for people: aligned tables, numbers with units, no control characters.
 
 use std::time::Duration;
 
-/// `text` without control characters, and without those that turn the direction of writing: names and
-/// sentences come from other machines and must not reach the terminal as commands.
+/// Removes control characters and characters that change the writing direction. Names and messages come from other
+/// nodes and must not control the terminal.
 pub(super) fn clean(text: &str) -> String {
     let turns = |c| matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     text.chars().filter(|&c| !c.is_control() && !turns(c)).collect()
 }
 
-/// Lines of cells, each column as wide as its widest cell.
+/// A table. Each column is as wide as its widest cell.
 #[derive(Debug)]
 pub(super) struct Table<const COLUMNS: usize> {
     rows: Vec<[String; COLUMNS]>,
@@ -20,7 +20,7 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
         Self { rows: Vec::new() }
     }
 
-    /// A table with a line of headings.
+    /// A table with a row of headings.
     pub(super) fn with_headings(headings: [&str; COLUMNS]) -> Self {
         Self { rows: vec![headings.map(str::to_owned)] }
     }
@@ -40,8 +40,8 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
     }
 }
 
-/// `text` in lines of at most `width` characters, broken between words. What stands between backquotes is to be copied, and
-/// counts as one word; a word that is longer than a line has one of its own.
+/// Wraps `text` to lines of at most `width` characters. Text between backquotes is meant for copying, so it is never
+/// split. A word that is longer than `width` gets its own line.
 pub(super) fn wrap(text: &str, width: usize) -> Vec<String> {
     let length = |text: &str| text.chars().count();
     let mut lines: Vec<String> = Vec::new();
@@ -66,7 +66,7 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(ends).filter(|word| !word.is_empty())
 }
 
-/// `text`, or the beginning of it and `…`: at most `length_max` characters.
+/// Shortens `text` to at most `length_max` characters. If it is too long, the last character is `…`.
 pub(super) fn shorten(text: &str, length_max: usize) -> String {
     match text.char_indices().nth(length_max) {
         None => text.to_owned(),
@@ -74,7 +74,7 @@ pub(super) fn shorten(text: &str, length_max: usize) -> String {
     }
 }
 
-/// Milliseconds, as precise as is worth reading: 0.08, 0.8, 12.4, 180.
+/// Formats milliseconds with a useful precision: 0.08, 0.8, 12.4, 180.
 pub(super) fn milliseconds(ms: f64) -> String {
     match ms {
         ms if ms < 0.1 => format!("{ms:.2} ms"),
@@ -83,7 +83,7 @@ pub(super) fn milliseconds(ms: f64) -> String {
     }
 }
 
-/// A share in per cent: 0 %, 1.5 %, 100 %.
+/// Formats per mille as a percentage: 0 %, 1.5 %, 100 %.
 pub(super) fn per_mille(share: u32) -> String {
     match share % 10 {
         0 => format!("{} %", share / 10),
@@ -91,7 +91,7 @@ pub(super) fn per_mille(share: u32) -> String {
     }
 }
 
-/// Bytes in decimal units.
+/// Formats bytes in decimal units.
 #[expect(clippy::cast_precision_loss, reason = "one decimal is shown of them")]
 pub(super) fn bytes(count: u64) -> String {
     if count < 1000 {
@@ -107,7 +107,7 @@ pub(super) fn bytes(count: u64) -> String {
     format!("{figure:.1} {unit}")
 }
 
-/// A time with its two largest units: 12 s, 3 min 5 s, 2 h 5 min, 4 d 3 h.
+/// Formats a duration with its two largest units: 12 s, 3 min 5 s, 2 h 5 min, 4 d 3 h.
 pub(super) fn duration(duration: Duration) -> String {
     let s = duration.as_secs();
     let two = |large: u64, large_unit, small: u64, small_unit| match small {

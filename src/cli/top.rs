@@ -1,6 +1,7 @@
-//! `top`: peers, paths and rates as they are now, on the whole terminal.
+//! `top`: shows peers, paths and current rates on the whole terminal.
 //!
-//! `model` is what is shown, `picture` draws it; both are pure. Here are the terminal, the keys and the clock.
+//! `model` contains the data and `picture` draws it. Neither does any I/O. This module handles the terminal, the keys
+//! and the clock.
 
 mod model;
 mod picture;
@@ -26,16 +27,16 @@ use super::failure::Failure;
 use super::live::Interruption;
 use crate::io::clock;
 
-/// From one look to the next: rates over a shorter time jump too much to be read.
+/// Time between two requests, in milliseconds. Rates over shorter times change too much to be readable.
 const INTERVAL_MS: u64 = 1000;
 
-/// Show peers, paths and rates on the whole terminal, as they change
+/// Show peers, paths and rates live in the terminal
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh top\n\n\
-    Keys: q quits, left and right choose the column to sort by, r turns the order, up and down scroll. For a \
-    pipe there are `hopmesh status --watch` and `hopmesh peers --json`.")]
+    Keys: q quits, left and right select the sort column, r reverses the order, up and down scroll. For pipes, \
+    use `hopmesh status --watch` or `hopmesh peers --json`.")]
 pub(super) struct Top {
-    /// Milliseconds from one look to the next
+    /// Milliseconds between updates
     #[arg(long, value_name = "MS", default_value_t = INTERVAL_MS, value_parser = clap::value_parser!(u64).range(100..=60_000))]
     interval_ms: u64,
 }
@@ -45,9 +46,7 @@ impl Top {
         let daemon = Daemon::reach(context)?;
         if context.json() || !io::stdout().is_terminal() || !io::stdin().is_terminal() {
             let instead = context.command_line("status --watch");
-            return Err(Failure::Usage(format!(
-                "top draws on a terminal and reads its keys: elsewhere use `{instead}`"
-            )));
+            return Err(Failure::Usage(format!("top needs a terminal: use `{instead}` instead")));
         }
         let (runtime, line) = daemon.stay(context);
         watch(&runtime, line, Duration::from_millis(self.interval_ms))
@@ -72,7 +71,7 @@ fn watch(runtime: &Runtime, line: Line, every: Duration) -> Result<(), Failure> 
                             return Ok(());
                         }
                     }
-                    // A new size is seen when it is drawn.
+                    // After a resize, the loop draws the new size.
                     Some(Ok(_)) => {}
                     Some(Err(error)) => return Err(unusable(&error)),
                     None => return Ok(()),
@@ -83,20 +82,22 @@ fn watch(runtime: &Runtime, line: Line, every: Duration) -> Result<(), Failure> 
     })
 }
 
-/// Asks until nobody takes the answers any more.
+/// Requests the status repeatedly until the receiver is dropped.
 async fn ask(mut line: Line, every: Duration, answers: mpsc::Sender<Result<StatusReply, String>>) {
     let mut ticks = interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let answer = line.ask(|mut client| async move { client.status(api::StatusRequest {}).await }).await;
+        let answer = line
+            .ask(|client| async move { client.diagnosis().status(api::StatusRequest::default()).await })
+            .await;
         if answers.send(answer).await.is_err() {
             return;
         }
     }
 }
 
-/// The terminal, as long as it is ours; afterwards it is as it was, also when we panic.
+/// The terminal while `top` uses it. Dropping it restores the terminal, even after a panic.
 struct Taken(DefaultTerminal);
 
 impl Taken {

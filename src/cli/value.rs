@@ -1,82 +1,110 @@
-//! Values on the command line, parsed at the edge: what is malformed here ends with exit code 2.
+//! Parses values on the command line. A malformed value ends the command with exit status 2.
 
+use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use ipnet::IpNet;
+use wire::record::AppRecordName;
 
-/// Longest an invite may be good for; the daemon's own limit.
+/// Maximum lifetime of an invite. The daemon has the same limit.
 const EXPIRES_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
-/// Times to live that a lease may have.
+/// Permitted TTLs of a lease.
 const TTL: RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(3600);
-/// Longest text that can name a node: a DNS name is no longer.
+/// Maximum length of a text that identifies a node, in bytes: that of a DNS name.
 const NODE_TEXT_MAX: usize = 255;
 
-/// One DNS label, in lower case.
+/// A single DNS label, converted to lower case.
 pub(super) fn label(text: &str) -> Result<String, String> {
     text.parse::<wire::Name>().map(|name| name.to_string()).map_err(|error| error.to_string())
 }
 
-/// What may name a node: a name, a mesh address or the beginning of an id.
+/// A text that identifies a node: a name, a mesh address or a prefix of its ID.
 pub(super) fn node(text: &str) -> Result<String, String> {
     let names = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.:".contains(&byte));
     if text.is_empty() || text.len() > NODE_TEXT_MAX || !names {
-        return Err("a node is given by its name, mesh address or the beginning of its id".to_owned());
+        return Err("expected a node's name, mesh address or ID prefix".to_owned());
     }
     Ok(text.to_owned())
 }
 
-/// A public key of `WireGuard`: 32 bytes in base64 (RFC 4648).
+/// An IP address, possibly with a port, as programs print the address of a connection.
+pub(super) fn address(text: &str) -> Result<IpAddr, String> {
+    let with_port = |_| text.parse().map(|address: SocketAddr| address.ip());
+    let address = text.parse().or_else(with_port);
+    address.map_err(|_| "expected an address like 10.7.0.2, 10.7.0.2:443 or [fd00::2]:443".to_owned())
+}
+
+/// A WireGuard public key: 32 bytes in base64 (RFC 4648).
 pub(super) fn guest_key(text: &str) -> Result<[u8; 32], String> {
     let bytes = data_encoding::BASE64.decode(text.trim().as_bytes()).ok();
     bytes
         .and_then(|bytes| bytes.try_into().ok())
-        .ok_or_else(|| "a WireGuard key is 44 characters that end in =, as `wg pubkey` prints it".to_owned())
+        .ok_or_else(|| "expected the output of `wg pubkey`: 44 characters that end in =".to_owned())
 }
 
-/// A prefix of a subnet, without host bits.
+/// The prefix of a subnet, without host bits.
 pub(super) fn prefix(text: &str) -> Result<IpNet, String> {
     let prefix: Option<IpNet> = text.parse().ok();
     prefix
         .filter(|prefix| prefix.trunc() == *prefix)
-        .ok_or_else(|| "write a subnet like 192.168.1.0/24 or fd00:1::/64, without host bits".to_owned())
+        .ok_or_else(|| "expected a subnet without host bits, like 192.168.1.0/24 or fd00:1::/64".to_owned())
 }
 
-/// A version of a service.
+/// The version of a service.
 pub(super) fn version(text: &str) -> Result<String, String> {
     text.parse::<wire::service::Version>()
         .map(|version| version.to_string())
         .map_err(|error| error.to_string())
 }
 
-/// A label such as zone=eu.
+/// A label such as `zone=eu`.
 pub(super) fn pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
-        Some(_) | None => Err("write a key and its value: zone=eu".to_owned()),
+        Some(_) | None => Err("expected a key and a value, like zone=eu".to_owned()),
     }
 }
 
-/// How long an invite is good for, at most 30 days.
+/// The lifetime of an invite, at most 30 days.
 pub(super) fn expires(text: &str) -> Result<Duration, String> {
     match duration(text)? {
-        Some(Duration::ZERO) => Err("an invite must be good for at least one second".to_owned()),
+        Some(Duration::ZERO) => Err("an invite must be valid for at least one second".to_owned()),
         Some(duration) if duration <= EXPIRES_MAX => Ok(duration),
-        Some(_) | None => Err("an invite is good for at most 30d".to_owned()),
+        Some(_) | None => Err("an invite can be valid for at most 30d".to_owned()),
     }
 }
 
-/// A time to live.
+/// The TTL of a service.
 pub(super) fn ttl(text: &str) -> Result<Duration, String> {
     match duration(text)? {
         Some(duration) if TTL.contains(&duration) => Ok(duration),
-        Some(_) | None => Err("a time to live is 5s to 1h".to_owned()),
+        Some(_) | None => Err("the time to live must be between 5s and 1h".to_owned()),
     }
 }
 
-/// A time such as 30s, 10m, 1h or 7d; `None`: more than can be counted.
+/// The TTL of an application record in seconds. The daemon checks the limits.
+pub(super) fn seconds(text: &str) -> Result<u32, String> {
+    if let Ok(seconds) = text.parse() {
+        return Ok(seconds);
+    }
+    let seconds = duration(text)?.and_then(|duration| u32::try_from(duration.as_secs()).ok());
+    seconds.ok_or_else(|| "a record can be put for at most 24h, or without --ttl for good".to_owned())
+}
+
+/// The name of an application record, such as notes/door.
+pub(super) fn record(text: &str) -> Result<String, String> {
+    text.parse::<AppRecordName>().map(|name| name.to_string()).map_err(|error| error.to_string())
+}
+
+/// The name or the namespace of application records. Only names contain a slash.
+pub(super) fn record_or_namespace(text: &str) -> Result<String, String> {
+    if text.contains('/') { record(text) } else { label(text) }
+}
+
+/// A duration such as 30s, 10m, 1h or 7d. `None` if it overflows.
 fn duration(text: &str) -> Result<Option<Duration>, String> {
-    let malformed = || "write a number and a unit: 30s, 10m, 1h or 7d".to_owned();
+    let malformed = || "expected a number and a unit, like 30s, 10m, 1h or 7d".to_owned();
     let unit_s = match text.chars().last() {
         Some('s') => 1,
         Some('m') => 60,
@@ -119,6 +147,27 @@ mod tests {
     }
 
     #[test]
+    fn a_record_is_put_for_seconds_or_a_duration() {
+        for (text, parsed) in [("60", 60), ("60s", 60), ("10m", 600), ("0", 0), ("7d", 604_800)] {
+            assert_eq!(seconds(text), Ok(parsed), "{text}");
+        }
+        for text in ["", "soon", "-5", "1.5", "99999999999", "99999999999s", "99999999999999999999d"] {
+            assert!(seconds(text).is_err(), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn records_have_a_namespace_and_a_name() {
+        assert_eq!(record("notes/Door/1").as_deref(), Ok("notes/Door/1"));
+        for text in ["", "notes", "notes/", "Notes/door", "notes/a b", "notes/é"] {
+            assert!(record(text).is_err(), "{text:?}");
+        }
+        assert_eq!(record_or_namespace("Notes").as_deref(), Ok("notes"));
+        assert_eq!(record_or_namespace("notes/Door").as_deref(), Ok("notes/Door"));
+        assert!(record_or_namespace("notes/").is_err() && record_or_namespace("a b").is_err());
+    }
+
+    #[test]
     fn labels_are_pairs_whose_value_may_have_anything() {
         assert_eq!(pair("zone=eu"), Ok(("zone".to_owned(), "eu".to_owned())));
         assert_eq!(pair("k=a=b"), Ok(("k".to_owned(), "a=b".to_owned())));
@@ -135,6 +184,22 @@ mod tests {
         }
         for text in ["", "a b", "a\x1b", "../x", "é", &"x".repeat(256)] {
             assert!(node(text).is_err(), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn addresses_may_have_a_port() {
+        for (text, parsed) in [
+            ("10.7.0.2", "10.7.0.2"),
+            ("10.7.0.2:443", "10.7.0.2"),
+            ("fd00::2", "fd00::2"),
+            ("[fd00::2]:443", "fd00::2"),
+            ("[::ffff:10.7.0.2]:443", "::ffff:10.7.0.2"),
+        ] {
+            assert_eq!(address(text), Ok(parsed.parse().unwrap()), "{text}");
+        }
+        for text in ["", "b", "10.7.0", "10.7.0.2:", "10.7.0.2:65536", "[fd00::2]", "10.7.0.2/16"] {
+            assert!(address(text).is_err(), "{text:?}");
         }
     }
 

@@ -1,4 +1,4 @@
-//! The JSON that programs read: field names are a promise, later versions add and never rename.
+//! The JSON output for programs. Later versions may add fields, but must not rename them.
 
 mod diagnosis;
 mod exit;
@@ -15,7 +15,7 @@ pub(super) use exit::exit_json;
 pub(super) use route::route_json;
 pub(super) use service::{Change, Instance, Service, protocol_word};
 
-/// `status`.
+/// The output of `status`.
 #[derive(Debug, Serialize)]
 pub(super) struct Status<'a> {
     version: &'a str,
@@ -26,26 +26,29 @@ pub(super) struct Status<'a> {
     uptime_s: u64,
     peers: Vec<Peer<'a>>,
     drops: &'a BTreeMap<String, u64>,
-    /// Absent where names are not answered.
+    /// Null if the DNS server is disabled.
     names: Option<Names<'a>>,
-    /// Absent where the daemon is older.
+    /// Omitted if the daemon is too old to provide it.
     #[serde(skip_serializing_if = "Option::is_none")]
     held: Option<Held>,
-    /// WireGuard clients of all nodes; left out where there are none.
+    /// WireGuard clients of all nodes. Omitted if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     guests: Vec<Guest<'a>>,
-    /// Only where this machine passes on for other hosts.
+    /// Omitted if this machine does not proxy services of other hosts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    fronts: Vec<Front<'a>>,
-    /// Only while all traffic of this machine leaves by an exit.
+    proxied_services: Vec<ProxiedService<'a>>,
+    /// Omitted if this machine does not use an exit.
     #[serde(skip_serializing_if = "Option::is_none")]
     exit: Option<serde_json::Value>,
-    /// With an exit: local networks are reached besides.
+    /// Whether local networks remain reachable while an exit is used.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     allow_lan: bool,
-    /// Whether this machine is an exit for others.
+    /// Whether this machine is an exit for other nodes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_exit: bool,
+    /// Whether the network's root key exists only on this machine, because it was never copied.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_root_key_only_here: bool,
     problems: &'a [String],
 }
 
@@ -56,12 +59,12 @@ pub(super) struct Guest<'a> {
     host: &'a str,
     addresses: &'a [String],
     public_key: String,
-    /// Of this machine's own guests only.
+    /// Present only for guests of this machine.
     #[serde(skip_serializing_if = "Option::is_none")]
     tunnel: Option<GuestTunnel<'a>>,
 }
 
-/// How a guest's tunnel is.
+/// The state of a guest's tunnel.
 #[derive(Debug, Serialize)]
 pub(super) struct GuestTunnel<'a> {
     remote: Option<&'a str>,
@@ -71,7 +74,7 @@ pub(super) struct GuestTunnel<'a> {
 }
 
 #[derive(Debug, Serialize)]
-struct Front<'a> {
+struct ProxiedService<'a> {
     name: &'a str,
     version: Option<&'a str>,
     protocol: &'static str,
@@ -122,7 +125,7 @@ struct Interface<'a> {
     mtu: u32,
 }
 
-/// One of `peers`, here and in `status`.
+/// A peer in the output of `peers` and `status`.
 #[derive(Debug, Serialize)]
 pub(super) struct Peer<'a> {
     name: &'a str,
@@ -135,33 +138,36 @@ pub(super) struct Peer<'a> {
     rx_packets: u64,
     tx_packets: u64,
     last_handshake_s: Option<f64>,
-    /// Only once it has told.
+    /// Present only if the peer has reported its time.
     #[serde(skip_serializing_if = "Option::is_none")]
     clock_ahead_s: Option<i64>,
-    /// Only with a session.
+    /// Present only with a session.
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<u32>,
-    /// Only once it has told.
+    /// Present only if the peer has reported its revisions.
     #[serde(skip_serializing_if = "Option::is_none")]
     revision_lowest: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     revision_highest: Option<u32>,
+    /// Present only with a session.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    post_quantum: Option<bool>,
 }
 
-/// How packets travel.
+/// The path to a node.
 #[derive(Debug, Serialize)]
 pub(super) struct Path<'a> {
     kind: &'static str,
     remote: Option<&'a str>,
     rtt_ms: Option<f64>,
     loss_per_mille: Option<u32>,
-    /// Only once it was measured.
+    /// Present only if it was measured.
     #[serde(skip_serializing_if = "Option::is_none")]
     mtu: Option<u32>,
-    /// Only of a path through hops.
+    /// Present only if the path is relayed.
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
     hops: &'a [String],
-    /// Only while the hops have not agreed.
+    /// Present only while the circuit is being set up.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pending: bool,
 }
@@ -205,10 +211,11 @@ impl<'a> From<&'a api::StatusReply> for Status<'a> {
                 is_complete: held.is_complete,
             }),
             guests: reply.guests.iter().map(Guest::from).collect(),
-            fronts: reply.fronts.iter().map(Front::from).collect(),
+            proxied_services: reply.proxied_services.iter().map(ProxiedService::from).collect(),
             exit: reply.exit.as_ref().map(exit_json),
             allow_lan: reply.allow_lan,
             is_exit: reply.is_exit,
+            is_root_key_only_here: reply.is_root_key_only_here,
             problems: &reply.problems,
         }
     }
@@ -231,18 +238,18 @@ impl<'a> From<&'a api::Guest> for Guest<'a> {
     }
 }
 
-impl<'a> From<&'a api::Front> for Front<'a> {
-    fn from(front: &'a api::Front) -> Self {
+impl<'a> From<&'a api::ProxiedService> for ProxiedService<'a> {
+    fn from(service: &'a api::ProxiedService) -> Self {
         Self {
-            name: &front.name,
-            version: front.version.as_deref(),
-            protocol: protocol_word(front.protocol()),
-            port: front.port,
-            to: &front.to,
-            connections: front.connections,
-            passed: front.passed,
-            refused: front.refused,
-            unreached: front.unreached,
+            name: &service.name,
+            version: service.version.as_deref(),
+            protocol: protocol_word(service.protocol()),
+            port: service.port,
+            to: &service.to,
+            connections: service.connections,
+            passed: service.passed,
+            refused: service.refused,
+            unreached: service.unreached,
         }
     }
 }
@@ -264,6 +271,7 @@ impl<'a> From<&'a api::Peer> for Peer<'a> {
             revision: peer.revision,
             revision_lowest: peer.revision_lowest,
             revision_highest: peer.revision_highest,
+            post_quantum: peer.post_quantum,
         }
     }
 }
@@ -282,18 +290,18 @@ impl<'a> From<Option<&'a api::Path>> for Path<'a> {
     }
 }
 
-/// The word for a state, here and in tables.
+/// The name of a state in JSON and tables.
 pub(super) fn state_word(state: PeerState) -> &'static str {
     match state {
         PeerState::Connected => "connected",
         PeerState::Connecting => "connecting",
-        PeerState::Resting => "resting",
+        PeerState::Idle => "idle",
         PeerState::Offline | PeerState::Unspecified => "offline",
         PeerState::Revoked => "revoked",
     }
 }
 
-/// The word for a kind of path, here and in tables.
+/// The name of a kind of path in JSON and tables.
 pub(super) fn kind_word(kind: PathKind) -> &'static str {
     match kind {
         PathKind::Direct => "direct",
@@ -303,7 +311,8 @@ pub(super) fn kind_word(kind: PathKind) -> &'static str {
     }
 }
 
-/// Microseconds of a millisecond, milliseconds of a second: finer is noise.
+/// Rounds to three decimals: microseconds for values in milliseconds, milliseconds for values in seconds. More digits
+/// are noise.
 pub(super) fn thousandths(figure: f64) -> f64 {
     (figure * 1000.0).round() / 1000.0
 }

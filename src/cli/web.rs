@@ -1,11 +1,13 @@
-//! `web`: a page for the browser of this machine, for as long as the command runs.
+//! `web`: serves a status page to a browser on this machine while the command runs.
 //!
-//! The command asks the daemon over the control socket and listens on a loopback port; the daemon knows nothing of it, and
-//! whoever may not use the socket gets nothing here. The straight line of one request: `serve` accepts within bounds,
-//! `door` decides whether it may see anything and what it asks for, `gather` asks the daemon, `picture` says it as JSON.
-//! Nothing can be changed through it.
+//! The command connects to the daemon through the control socket and listens on a loopback port. The daemon does not
+//! know about the page, and a user who may not control the daemon sees nothing on it. For each request, `serve`
+//! accepts the connection within limits, `auth` authorizes the request, `gather` queries the daemon, and `picture`
+//! creates the JSON response.
+//!
+//! Must never: change anything. The page is read-only.
 
-mod door;
+mod auth;
 mod gather;
 mod picture;
 mod serve;
@@ -19,20 +21,20 @@ use clap::Args;
 use serde_json::json;
 use tokio::net::TcpListener;
 
-use self::door::Door;
+use self::auth::Auth;
 use self::serve::{Shared, serve};
 use super::client::Daemon;
 use super::context::Context;
 use super::failure::Failure;
 use super::live::Interruption;
 
-/// Show the network in this machine's browser: a map, peers, services, and who reaches whom
+/// Show the network in a browser on this machine: map, peers, paths between nodes, services
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh web\n  hopmesh web --port 8080\n\n\
-    Prints an address that works once, in one browser of this machine, and serves the page until it is \
-    interrupted. From another machine: `ssh -L 8080:127.0.0.1:8080 HOST hopmesh web --port 8080`.")]
+    Prints a URL that works once, for one browser on this machine, and serves the page until you interrupt it. \
+    To view the page of another machine: `ssh -L 8080:127.0.0.1:8080 HOST hopmesh web --port 8080`.")]
 pub(super) struct Web {
-    /// Port on 127.0.0.1 (default: any that is free)
+    /// Port on 127.0.0.1 (default: a free one)
     #[arg(long, value_name = "P", value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
 }
@@ -44,17 +46,17 @@ impl Web {
             let mut interruption = Interruption::listen()?;
             let asked = SocketAddr::from((Ipv4Addr::LOCALHOST, self.port.unwrap_or(0)));
             let cannot = |error: io::Error| {
-                Failure::Failed(format!("cannot listen on {asked}: {error}; choose another with --port"))
+                Failure::Failed(format!("cannot listen on {asked}: {error}; choose another port with --port"))
             };
             let listener = TcpListener::bind(asked).await.map_err(cannot)?;
-            let (door, url) = Door::new(listener.local_addr().map_err(cannot)?);
+            let (auth, url) = Auth::new(listener.local_addr().map_err(cannot)?);
             if context.json() {
                 context.print_json(&json!({ "url": url }))?;
             } else {
                 context.say(&url)?;
-                context.say("works once, in a browser on this machine; the page is there until ctrl-C")?;
+                context.say("This URL works once, in a browser on this machine. Press Ctrl-C to stop.")?;
             }
-            serve(listener, Shared::new(door, line), interruption.come()).await;
+            serve(listener, Shared::new(auth, line), interruption.come()).await;
             Ok(())
         })
     }

@@ -1,12 +1,11 @@
-//! Users and groups of this machine, as `/etc/passwd` and `/etc/group` list them.
+//! Users and groups of this machine, read from `/etc/passwd` and `/etc/group`.
 //!
-//! Directories behind NSS (LDAP and the like) are not asked: the C library would be needed, and a
-//! daemon that controls the network must not wait for one. Their users reach the daemon by their
-//! primary group, or as root.
+//! NSS sources such as LDAP are not queried: that would require the C library, and a daemon that controls the network
+//! must not wait for a directory server. Their users are authorized by their primary group, or as root.
 
 use std::fs;
 
-/// The two files, as text.
+/// The contents of the two files.
 #[derive(Debug, Default)]
 pub(super) struct Accounts {
     passwd: String,
@@ -14,7 +13,7 @@ pub(super) struct Accounts {
 }
 
 impl Accounts {
-    /// Reads both files; one that cannot be read counts as empty, which lets nobody in by it.
+    /// Reads both files. A file that cannot be read counts as empty, so it authorizes no user.
     pub(super) fn read() -> Self {
         let text =
             |path| fs::read(path).map(|b| String::from_utf8_lossy(&b).into_owned()).unwrap_or_default();
@@ -26,14 +25,19 @@ impl Accounts {
         Self { passwd: passwd.to_owned(), group: group.to_owned() }
     }
 
-    /// The id of the group called `name`.
+    /// The ID of the group `name`.
     pub(super) fn group_id(&self, name: &str) -> Option<u32> {
         groups(&self.group).find(|group| group.name == name).map(|group| group.id)
     }
 
-    /// The ids of the groups that list any of the names the user `uid` has.
+    /// All names of user `uid`.
+    pub(super) fn names_of(&self, uid: u32) -> Vec<&str> {
+        user_names(&self.passwd, uid).collect()
+    }
+
+    /// The IDs of the groups that list any user name of `uid` as a member.
     pub(super) fn groups_of(&self, uid: u32) -> Vec<u32> {
-        let names: Vec<&str> = user_names(&self.passwd, uid).collect();
+        let names = self.names_of(uid);
         groups(&self.group)
             .filter(|group| group.members.split(',').any(|member| names.contains(&member)))
             .map(|group| group.id)
@@ -47,7 +51,7 @@ struct Group<'a> {
     members: &'a str,
 }
 
-/// Lines `name:password:id:member,member`; what is not such a line is passed over.
+/// Parses lines of the form `name:password:id:member,member`. Skips all others.
 fn groups(text: &str) -> impl Iterator<Item = Group<'_>> {
     text.lines().filter_map(|line| {
         let mut fields = line.split(':');
@@ -56,7 +60,7 @@ fn groups(text: &str) -> impl Iterator<Item = Group<'_>> {
     })
 }
 
-/// Lines `name:password:uid:…`; several names may share a uid.
+/// The names of user `uid`, from lines of the form `name:password:uid:…`. Several names may share a UID.
 fn user_names(text: &str, uid: u32) -> impl Iterator<Item = &str> {
     text.lines().filter_map(move |line| {
         let mut fields = line.split(':');
@@ -81,6 +85,7 @@ mod tests {
         assert_eq!(accounts.group_id("hop"), None);
         assert_eq!(accounts.group_id("bad"), None);
         assert_eq!(accounts.groups_of(1000), [990, 991], "both names of the user count");
+        assert_eq!(accounts.names_of(1000), ["ada", "ada2"]);
         assert_eq!(accounts.groups_of(1001), [991]);
         assert!(accounts.groups_of(1002).is_empty(), "an empty name is no member of groups with no members");
         assert!(accounts.groups_of(4242).is_empty());

@@ -1,61 +1,74 @@
-//! Accepts connections and speaks HTTP/2 on them.
+//! Accepts connections and serves HTTP/2 on them.
 //!
-//! Plain hyper carries the gRPC service: tonic's own server would bring a second web framework and
-//! hides the place where connections are counted and callers are looked at.
+//! The gRPC services run on plain hyper. The server in tonic would add a second web framework, and it does not let us
+//! limit connections and authorize callers ourselves.
 
-use std::future::Future;
+use std::convert::Infallible;
+use std::future::{Future, ready};
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
-use api::control_server::ControlServer;
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use hyper::body::Incoming;
 use hyper::server::conn::http2;
+use hyper::service::service_fn;
+use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use hyper_util::service::TowerToHyperService;
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::BoxFuture;
 
-use super::door::Admission;
-use super::request::Request;
-use super::service::Service;
+use super::authorization::{Access, Caller};
 use super::socket::Socket;
+use crate::io::connections::{Calls, Connections};
 
-/// Connections at once; a further one waits in the kernel until another ends. People and scripts
-/// hold one for a moment each, a monitor one for long.
-pub(super) const CONNECTIONS_MAX: usize = 32;
-/// Calls at once on one connection.
+/// The response to one request, as the servers that tonic generates return it.
+pub type Answer = BoxFuture<Response<Body>, Infallible>;
+
+/// Maximum number of connections per user. A further connection closes an idle one of the same user. Most clients need
+/// a connection only for a moment, a monitor for longer.
+pub(super) const CONNECTIONS_PER_USER_MAX: usize = 32;
+/// Maximum number of connections of all users except root, because each needs a file descriptor. Connections of root
+/// are counted separately, so that no other user can displace them.
+const CONNECTIONS_MAX: usize = 128;
+/// Maximum number of concurrent calls per connection.
 const CALLS_MAX: u32 = 16;
-/// Longest message of a caller; the longest sensible one has a few names in it.
-const MESSAGE_MAX: usize = 16 * 1024;
-/// Pause after a failed accept: the usual reason, no free file descriptor, lasts a while.
+/// Maximum size of a request, in bytes. The largest valid request contains a few names.
+const REQUEST_MAX: usize = 16 * 1024;
+/// Pause after a failed accept. The usual cause, a lack of file descriptors, does not pass immediately.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How long answers may take to leave after the shutdown.
+/// How long pending responses may take after the shutdown.
 const DRAIN: Duration = Duration::from_secs(2);
 
-/// Serves the control protocol on `socket` until `shutdown`, then removes the socket, lets the answers
-/// under way leave and returns.
+/// Serves gRPC on `socket` until `shutdown` completes. Then removes the socket, sends the pending responses and returns.
 ///
-/// Each call becomes one [`Request`]; `requests` should hold [`REQUESTS_MAX`](super::REQUESTS_MAX). Must
-/// run on a tokio runtime with I/O and time.
-pub async fn serve(socket: Socket, requests: mpsc::Sender<Request>, shutdown: impl Future<Output = ()>) {
+/// `access` returns who may call the method at a path, such as `/hopmesh.v1.Identity/WhoIs`. `answer` responds to the
+/// requests of callers who may. Must run on a tokio runtime with I/O and time enabled.
+pub async fn serve(
+    socket: Socket,
+    access: fn(&str) -> Access,
+    answer: impl Fn(&Caller, Request<Body>) -> Answer + Clone + Send + 'static,
+    shutdown: impl Future<Output = ()>,
+) {
     let daemon_uid = rustix::process::geteuid().as_raw();
-    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let room = || Connections::new(CONNECTIONS_PER_USER_MAX, CONNECTIONS_MAX);
+    let (mut of_root, mut of_users) = (room(), room());
     let (closing, closed) = watch::channel(());
     let mut conversations = JoinSet::new();
     let mut shutdown = pin!(shutdown);
     loop {
         tokio::select! {
             () = &mut shutdown => break,
-            (stream, slot) = accept(&socket.listener, &slots) => {
-                let admission = Admission::of(&stream, daemon_uid);
-                let service = Service::new(requests.clone());
-                let closed = closed.clone();
-                conversations.spawn(async move {
-                    converse(stream, service, admission, closed).await;
-                    drop(slot);
-                });
+            stream = accept(&socket.listener) => {
+                let caller = Caller::of(&stream, daemon_uid);
+                let connections = if caller.is_root() { &mut of_root } else { &mut of_users };
+                let (user, calls) = (caller.uid, Calls::default());
+                let task = converse(stream, caller, access, answer.clone(), closed.clone(), calls.clone());
+                connections.add(user, conversations.spawn(task), calls);
             }
             Some(_) = conversations.join_next() => {}
         }
@@ -64,16 +77,14 @@ pub async fn serve(socket: Socket, requests: mpsc::Sender<Request>, shutdown: im
     drop(closing);
     let drained = async { while conversations.join_next().await.is_some() {} };
     if time::timeout(DRAIN, drained).await.is_err() {
-        tracing::debug!("control connections were cut off at shutdown");
+        tracing::debug!("closed open control connections at shutdown");
     }
 }
 
-/// The next connection, once there is a slot for it.
-async fn accept(listener: &UnixListener, slots: &Arc<Semaphore>) -> (UnixStream, OwnedSemaphorePermit) {
-    let slot = slots.clone().acquire_owned().await.expect("the semaphore is never closed");
+async fn accept(listener: &UnixListener) -> UnixStream {
     loop {
         match listener.accept().await {
-            Ok((stream, _)) => return (stream, slot),
+            Ok((stream, _)) => return stream,
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a control connection");
                 time::sleep(ACCEPT_PAUSE).await;
@@ -82,23 +93,39 @@ async fn accept(listener: &UnixListener, slots: &Arc<Semaphore>) -> (UnixStream,
     }
 }
 
-/// Serves one connection until its end, or, once `closed` has no sender any more, until the calls
-/// under way are answered.
+/// Serves one connection until the client closes it. After the sender of `closed` is dropped, completes the pending
+/// calls and closes the connection.
 pub(super) async fn converse(
     stream: UnixStream,
-    service: Service,
-    admission: Admission,
+    caller: Caller,
+    access: fn(&str) -> Access,
+    answer: impl Fn(&Caller, Request<Body>) -> Answer,
     mut closed: watch::Receiver<()>,
+    calls: Calls,
 ) {
-    let server = ControlServer::new(service).max_decoding_message_size(MESSAGE_MAX);
-    let guarded =
-        tonic::service::interceptor::InterceptedService::new(server, move |call: tonic::Request<()>| {
-            admission.check().map(|()| call)
-        });
+    let counted = service_fn(move |request: Request<Incoming>| {
+        let call = calls.begin();
+        let answer: Answer = match caller.check(access(request.uri().path())) {
+            Ok(()) => answer(&caller, request.map(limited)),
+            Err(refusal) => Box::pin(ready(Ok(refusal.into_http()))),
+        };
+        async move {
+            // A streaming response counts as one call until the stream ends.
+            let counted = |answer: Response<_>| {
+                answer.map(|body| {
+                    BodyExt::map_frame(body, move |frame| {
+                        let _until_the_body_ends = &call;
+                        frame
+                    })
+                })
+            };
+            answer.await.map(counted)
+        }
+    });
     let mut connection = pin!(
         http2::Builder::new(TokioExecutor::new())
             .max_concurrent_streams(CALLS_MAX)
-            .serve_connection(TokioIo::new(stream), TowerToHyperService::new(guarded))
+            .serve_connection(TokioIo::new(stream), counted)
     );
     let result = tokio::select! {
         result = &mut connection => result,
@@ -108,6 +135,15 @@ pub(super) async fn converse(
         }
     };
     if let Err(error) = result {
-        tracing::debug!(%error, "a control connection broke");
+        tracing::debug!(%error, "a control connection failed");
     }
+}
+
+/// The body of a request, which ends with an error after [`REQUEST_MAX`] bytes.
+fn limited(body: Incoming) -> Body {
+    let too_long = || Status::invalid_argument(format!("a request has at most {REQUEST_MAX} bytes"));
+    Body::new(Limited::new(body, REQUEST_MAX).map_err(move |error| match error.is::<LengthLimitError>() {
+        true => too_long().into(),
+        false => error,
+    }))
 }

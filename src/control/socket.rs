@@ -1,54 +1,51 @@
-//! The daemon's unix socket as a file: made with its final mode and owner before anybody sees it,
-//! taken over when its daemon is dead, removed when ours ends.
+//! The daemon's unix socket as a file. It has its final mode from the start, replaces the socket of a dead daemon, and is
+//! removed when the daemon stops.
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, PermissionsExt, chown};
+use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixStream as StdStream;
 use std::path::{Path, PathBuf};
 
 use tokio::net::UnixListener;
 
-use super::GROUP;
-use super::accounts::Accounts;
-
-/// Read and write, which for a socket is to connect, for owner and group.
-const SOCKET_MODE: u32 = 0o660;
-/// The directory above it is for all to pass: the sockets in it guard themselves.
+/// All users may connect, which requires write permission on the socket. `authorization` decides what they may do.
+const SOCKET_MODE: u32 = 0o666;
+/// All users may enter the directory.
 const DIRECTORY_MODE: u32 = 0o755;
 
-/// Why the socket could not be made.
+/// Why the socket could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum SocketError {
-    /// A daemon answers at this path.
+    /// Another daemon is listening at this path.
     #[error("a daemon is already running: {} is in use", .0.display())]
     InUse(PathBuf),
-    /// There is something at this path that is no socket, and not ours to remove.
-    #[error("{} is in the way and is no socket: remove it", .0.display())]
+    /// The path exists but is not a socket, so we do not remove it.
+    #[error("{} exists but is not a socket: remove it", .0.display())]
     NotASocket(PathBuf),
-    /// The operating system refused.
-    #[error("cannot make the control socket {}: {error}", path.display())]
+    /// The system returned an error.
+    #[error("cannot create the control socket {}: {error}", path.display())]
     Os {
-        /// Where the socket was to be.
+        /// The path of the socket.
         path: PathBuf,
-        /// What it said.
+        /// The system error.
         #[source]
         error: io::Error,
     },
 }
 
-/// The listening control socket. Its file is removed on drop, unless another has taken its place.
+/// The listening control socket. Dropping it removes the file, unless another socket has replaced it.
 #[derive(Debug)]
 pub struct Socket {
     pub(super) listener: UnixListener,
     path: PathBuf,
-    /// Device and inode, by which our file is known.
+    /// Device and inode numbers, which identify our file.
     file: (u64, u64),
 }
 
 impl Socket {
-    /// Makes the socket at `path`, and the directory above it where that is missing; replaces a
-    /// socket nobody listens on. Must be called within a tokio runtime.
+    /// Creates the socket at `path`, and its directory if that does not exist. Replaces a socket on which no process
+    /// listens. Must be called within a tokio runtime.
     ///
     /// # Errors
     ///
@@ -59,11 +56,12 @@ impl Socket {
         if let Some(directory) = path.parent() {
             create_directory(directory).map_err(os)?;
         }
-        // Bound beside its place and renamed, so that no one ever sees it with another mode.
+        // Bind to a temporary path and rename it, so that the socket never exists with another mode at its final path.
         let fresh = beside(path);
         remove_if_there(&fresh).map_err(os)?;
         let listener = UnixListener::bind(&fresh).map_err(os)?;
-        let file = dress(&fresh).and_then(|()| identity(&fresh)).map_err(os)?;
+        fs::set_permissions(&fresh, Permissions::from_mode(SOCKET_MODE)).map_err(os)?;
+        let file = identity(&fresh).map_err(os)?;
         fs::rename(&fresh, path).map_err(os)?;
         Ok(Self { listener, path: path.to_owned(), file })
     }
@@ -79,7 +77,7 @@ impl Drop for Socket {
     }
 }
 
-/// Refuses a path where a daemon listens or something lies that is no socket.
+/// Rejects a path at which a daemon listens, or which is not a socket.
 fn check_free(path: &Path) -> Result<(), SocketError> {
     match fs::symlink_metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -102,11 +100,11 @@ fn create_directory(directory: &Path) -> io::Result<()> {
         return Ok(());
     }
     DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(directory)?;
-    // The umask has taken its share.
+    // The umask may have removed permission bits.
     fs::set_permissions(directory, Permissions::from_mode(DIRECTORY_MODE))
 }
 
-/// `path~`: one character, because socket paths are short (108 bytes on Linux).
+/// Returns `path~`. A single character, because a socket path has at most 108 bytes on Linux.
 fn beside(path: &Path) -> PathBuf {
     let mut text = path.as_os_str().to_owned();
     text.push("~");
@@ -118,19 +116,6 @@ fn remove_if_there(path: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,
     }
-}
-
-/// Gives the socket its group, then its mode. Without the group, or without the right to give it
-/// away, root and the daemon's own user are left.
-fn dress(path: &Path) -> io::Result<()> {
-    // A service's own group is this one, and it may give nothing away.
-    if let Some(gid) = Accounts::read().group_id(GROUP)
-        && fs::symlink_metadata(path)?.gid() != gid
-        && let Err(error) = chown(path, None, Some(gid))
-    {
-        tracing::warn!(%error, "cannot give the control socket to group {GROUP}: its members must use sudo");
-    }
-    fs::set_permissions(path, Permissions::from_mode(SOCKET_MODE))
 }
 
 fn identity(path: &Path) -> io::Result<(u64, u64)> {
@@ -150,12 +135,9 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let path = root.path().join("run/home.sock");
         let socket = Socket::bind(&path).unwrap();
-        assert_eq!(mode(&path), 0o660);
+        assert_eq!(mode(&path), 0o666);
         assert_eq!(mode(path.parent().unwrap()), 0o755);
         assert!(!beside(&path).exists());
-        if let Some(gid) = Accounts::read().group_id(GROUP) {
-            assert_eq!(fs::metadata(&path).unwrap().gid(), gid);
-        }
         drop(socket);
         assert!(!path.exists());
     }

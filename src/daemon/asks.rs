@@ -1,86 +1,86 @@
-//! Names that this node does not know and asks others for: who waits for what is found out, and how they are told.
+//! Lookups of service names that this node does not know. Requests wait here until the Node has queried other nodes.
 
 use std::sync::Arc;
 
 use overlay::{Publication, Zone};
 use wire::Name;
 
+use super::control_thread::Answer;
 use super::driver::Driver;
-use super::requests::Answer;
-use crate::control::{Refusal, RefusalKind, Reply};
+use super::refusal::{Refusal, RefusalKind};
 use crate::dns::{ASKS_MAX, Ask};
 use crate::io::clock;
 
-/// Who waits.
-pub(super) struct WaitingAsk {
+/// A request that waits for the result of a lookup.
+pub(super) struct PendingLookup {
     name: Name,
     wants: Wants,
 }
 
-/// What for.
+/// The purpose of a lookup.
 enum Wants {
-    /// A person wants to know where the service is.
-    Place(Answer),
-    /// A person wants to publish under the name.
-    Publish { publication: Box<Publication>, sharing_nodes: Vec<String>, reply: Answer },
-    /// A program has asked the DNS server.
+    /// The user wants to know what the name means.
+    Place(Answer<Arc<Zone>>),
+    /// The user wants to publish under the name.
+    Publish { publication: Box<Publication>, sharing_nodes: Vec<String>, reply: Answer<api::PublishReply> },
+    /// A program queried the DNS server.
     Name(Ask),
 }
 
 impl Driver {
-    /// The DNS server has a question about a name that is not known here.
+    /// Handles a query of the DNS server for an unknown name.
     pub(super) fn take_ask(&mut self, ask: Ask) {
         self.find(ask.name.clone(), Wants::Name(ask));
     }
 
-    /// Finds out for a person what a name means.
-    pub(super) fn find_place(&mut self, name: Name, reply: Answer) {
+    /// Looks up a name for the user.
+    pub(super) fn find_place(&mut self, name: Name, reply: Answer<Arc<Zone>>) {
         self.find(name, Wants::Place(reply));
     }
 
-    /// Publishes what a person wants, once it is known whose the name is.
+    /// Publishes a service for the user after its name has been looked up, because another node may own it.
     pub(super) fn publish_when_known(
         &mut self,
         publication: Box<Publication>,
         sharing_nodes: Vec<String>,
-        reply: Answer,
+        reply: Answer<api::PublishReply>,
     ) {
         let name = publication.name.clone();
         self.find(name, Wants::Publish { publication, sharing_nodes, reply });
     }
 
     fn find(&mut self, name: Name, wants: Wants) {
-        let is_asked = self.asks.len() < ASKS_MAX && self.node.find(&name, clock::now());
+        let is_asked = self.pending.lookups.len() < ASKS_MAX && self.node.find(&name, clock::now());
         if is_asked {
-            self.asks.push(WaitingAsk { name, wants });
+            self.pending.lookups.push(PendingLookup { name, wants });
         } else {
-            self.tell(&name, wants, None, "too many names are asked for at the moment");
+            self.tell(&name, wants, None, "too many lookups are in progress");
         }
-        self.pump();
+        self.drain_outputs();
     }
 
-    /// Tells what was found out.
+    /// Answers the requests whose lookups have finished.
     pub(super) fn tell_found(&mut self) {
-        while let Some((name, zone)) = self.found.pop() {
-            let (told, others) = std::mem::take(&mut self.asks).into_iter().partition(|ask| ask.name == name);
-            self.asks = others;
-            let told: Vec<WaitingAsk> = told;
+        while let Some((name, zone)) = self.pending.found.pop() {
+            let (told, others) =
+                std::mem::take(&mut self.pending.lookups).into_iter().partition(|ask| ask.name == name);
+            self.pending.lookups = others;
+            let told: Vec<PendingLookup> = told;
             for ask in told {
-                self.tell(&name, ask.wants, zone.clone(), "none of those that hold it answers");
+                self.tell(&name, ask.wants, zone.clone(), "none of them answers");
             }
         }
     }
 
     fn tell(&mut self, name: &Name, wants: Wants, zone: Option<Arc<Zone>>, why: &str) {
         let unknown = || {
-            let message =
-                format!("what is called {name} is held by other machines, and {why}: try again in a moment");
+            let message = format!("{name} is stored on other machines, and {why}: try again in a moment");
             Refusal::new(RefusalKind::Timeout, message)
         };
-        // Whoever asked may have gone: then nobody is told.
+        // The caller may have disconnected, so a failed send is ignored.
         match wants {
             Wants::Name(ask) => drop(ask.reply.send(zone)),
-            Wants::Place(reply) => drop(reply.send(zone.map(Reply::Zone).ok_or_else(unknown))),
+            Wants::Place(reply) => drop(reply.send(zone.ok_or_else(unknown))),
             Wants::Publish { publication, sharing_nodes, reply } => {
                 let published = match zone {
                     Some(_) => self.publish(*publication, &sharing_nodes),

@@ -1,7 +1,7 @@
-//! The carriers of hints, as the driver sees them: the LAN's group, names of seeds, the DHT.
+//! Peer discovery, as the driver uses it: LAN multicast, seed names and the DHT.
 //!
-//! Each has its own module that does the work; here their news become calls of the Node, and what the Node wants goes to
-//! them. What does not get through is lost like a datagram: the Node asks again.
+//! Each mechanism has its own module. This one passes their events to the Node and the Node's requests to them. Lost
+//! messages are not resent here: the Node asks again.
 
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::{Duration, Instant};
@@ -16,41 +16,41 @@ use crate::io::clock;
 use crate::io::multicast::{Heard, Interface, Multicast};
 use crate::io::netlink::Netlink;
 
-/// Room for the longest datagram that means something, and one byte more, so that longer ones are none.
+/// Buffer size: the longest valid datagram plus one byte, so that a longer one is not mistaken for a valid one.
 const DATAGRAM_ROOM: usize = wire::datagram::SLOW_LENGTH_MAX + 1;
 
-/// Nodes of the DHT are written down at most this often, unless there are more of them than before.
+/// Minimum time between two writes of DHT contacts, unless there are more of them than before.
 const CONTACTS_INTERVAL: Duration = Duration::from_secs(600);
 
-/// The parts.
+/// The discovery mechanisms.
 pub(super) struct Discovery {
     lan: Option<Multicast>,
     seeds: Seeds,
     dht: Option<Dht>,
     buffer: Box<[u8]>,
     state: DhtState,
-    /// The nodes of the DHT that were written down last, and when.
+    /// The DHT contacts that were saved last, and when.
     kept: (Vec<SocketAddrV4>, Option<Instant>),
     interfaces: Vec<Interface>,
 }
 
-/// What has happened to one of them.
-pub(super) enum Happening {
-    /// Somebody has sent this to the group.
+/// An event of a discovery mechanism.
+pub(super) enum DiscoveryEvent {
+    /// A datagram to the multicast group, and its sender.
     Heard(SocketAddr, Vec<u8>),
-    /// A seed's name is these addresses.
+    /// The addresses of a seed name.
     Seed(Vec<SocketAddr>),
-    /// The DHT says something.
+    /// An event of the DHT client.
     Dht(dht::Event),
 }
 
 impl Discovery {
-    /// Takes other seeds. To be called in a tokio runtime.
+    /// Replaces the seeds. Must be called in a tokio runtime.
     pub(super) fn set_seeds(&mut self, seeds: Vec<config::HostPort>) {
         self.seeds = Seeds::new(seeds);
     }
 
-    /// Starts what the configuration wants. To be called in a tokio runtime.
+    /// Starts the mechanisms that the configuration enables. Must be called in a tokio runtime.
     pub(super) fn start(settings: &config::Settings, contacts: Vec<SocketAddrV4>) -> Self {
         let dht = dht_settings(settings, contacts.clone()).map(Dht::start);
         Self {
@@ -64,16 +64,19 @@ impl Discovery {
         }
     }
 
-    /// What carries hints here.
+    /// The mechanisms that are in use.
     pub(super) fn carriers(&self) -> Carriers {
         Carriers { lan: self.lan.is_some(), dht: self.dht.is_some() }
     }
 
-    /// The machine's links or addresses may be others: the group is joined on those of now.
-    pub(super) async fn look_at_links(&mut self, netlink: &Netlink) {
+    /// Joins the multicast group on the machine's current interfaces. If these have changed, resolves the seed names
+    /// again.
+    pub(super) async fn refresh_links(&mut self, netlink: &Netlink) {
         let interfaces = match netlink.lan_interfaces().await {
             Ok(interfaces) => interfaces,
-            Err(error) => return tracing::warn!("{error}; beacons go where they went"),
+            Err(error) => {
+                return tracing::warn!("{error}; beacons are still sent on the previous interfaces");
+            }
         };
         for (interface, error) in self.lan.iter_mut().flat_map(|lan| lan.join(&interfaces)) {
             tracing::debug!(interface = interface.name, %error, "no beacons on this interface");
@@ -84,23 +87,23 @@ impl Discovery {
         }
     }
 
-    /// The next thing that happens; can be cancelled without losing any.
-    pub(super) async fn next(&mut self) -> Happening {
+    /// Waits for the next event. Cancel-safe.
+    pub(super) async fn next(&mut self) -> DiscoveryEvent {
         let Self { lan, seeds, dht, buffer, .. } = self;
         tokio::select! {
-            Heard { from, length, .. } = hear(lan, buffer) => Happening::Heard(from, buffer[..length].to_vec()),
-            resolved = seeds.next() => Happening::Seed(resolved.addresses),
-            event = tell(dht) => Happening::Dht(event),
+            Heard { from, length, .. } = hear(lan, buffer) => DiscoveryEvent::Heard(from, buffer[..length].to_vec()),
+            resolved = seeds.next() => DiscoveryEvent::Seed(resolved.addresses),
+            event = tell(dht) => DiscoveryEvent::Dht(event),
         }
     }
 
-    /// Tells the Node.
-    pub(super) fn pass_on(&mut self, happening: Happening, node: &mut Node) {
+    /// Passes an event to the Node.
+    pub(super) fn pass_on(&mut self, happening: DiscoveryEvent, node: &mut Node) {
         let now = clock::now();
         match happening {
-            Happening::Heard(from, bytes) => node.handle_group(&bytes, from, now),
-            Happening::Seed(addresses) => node.handle_seed(&addresses, now),
-            Happening::Dht(event) => {
+            DiscoveryEvent::Heard(from, bytes) => node.handle_group(&bytes, from, now),
+            DiscoveryEvent::Seed(addresses) => node.handle_seed(&addresses, now),
+            DiscoveryEvent::Dht(event) => {
                 if let Some(event) = self.event(event) {
                     node.handle_dht(event, now);
                 }
@@ -116,7 +119,7 @@ impl Discovery {
         Some(event)
     }
 
-    /// Nodes of the DHT that are to be written down now.
+    /// The DHT contacts to save now, if any.
     fn contacts_to_keep(&mut self, now: Instant) -> Option<&[SocketAddrV4]> {
         let (kept, at) = &mut self.kept;
         let found = &self.state.contacts;
@@ -128,24 +131,24 @@ impl Discovery {
         Some(kept)
     }
 
-    /// Sends a datagram to the group.
+    /// Sends a datagram to the multicast group.
     pub(super) fn beacon(&self, bytes: &[u8]) {
         let sent = self.lan.as_ref().map_or(0, |lan| lan.send(bytes));
         tracing::trace!(sent, "beacon");
     }
 
-    /// Asks the DHT.
+    /// Passes a request to the DHT client. `Refresh` also resolves the seed names again.
     pub(super) fn ask_dht(&mut self, request: DhtRequest) {
         if request == DhtRequest::Refresh {
             self.seeds.refresh();
         }
         if self.dht.as_ref().is_some_and(|dht| dht.command(request).is_err()) {
-            tracing::debug!("the DHT has more to do than it can");
+            tracing::debug!("the DHT client is overloaded");
         }
     }
 }
 
-/// How the DHT's client runs by the configuration, if it does; with these nodes to enter by as well.
+/// The settings of the DHT client, or `None` if the DHT is disabled. The client also bootstraps from `contacts`.
 pub(super) fn dht_settings(
     settings: &config::Settings,
     contacts: Vec<SocketAddrV4>,
@@ -154,7 +157,7 @@ pub(super) fn dht_settings(
     settings.dht.enabled.then_some(dht::Settings { bootstrap, contacts, bind: Ipv4Addr::UNSPECIFIED })
 }
 
-/// What the pure side is told of an event, if it is.
+/// Converts an event of the DHT client for the Node, or returns `None` if the Node does not need it.
 pub(super) fn dht_event(event: dht::Event) -> Option<DhtEvent> {
     Some(match event {
         dht::Event::Value { seed, bytes, .. } => DhtEvent::Value { seed, bytes },
@@ -171,24 +174,24 @@ pub(super) fn dht_event(event: dht::Event) -> Option<DhtEvent> {
 }
 
 impl Driver {
-    /// Writes down a few nodes of the DHT, to enter it by after a restart.
+    /// Saves a few DHT contacts, from which the client bootstraps after a restart.
     pub(super) fn keep_dht_contacts(&mut self) {
         if let Some(contacts) = self.discovery.contacts_to_keep(clock::now())
-            && let Err(error) = state::save_dht(&self.directory, contacts)
+            && let Err(error) = state::save_dht(&self.files.directory, contacts)
         {
-            tracing::debug!(%error, "nodes of the DHT are not written down");
+            tracing::debug!(%error, "cannot save the DHT contacts");
         }
     }
 
-    /// What keeps a node waiting that has nobody but the DHT to ask.
+    /// The problem that the DHT does not answer while no peer is connected: the Node has no other way to find peers.
     pub(super) fn dht_problem(&self, view: &View) -> Option<String> {
         let is_connected = |peer: &PeerView| peer.state == PeerState::Connected;
         let is_alone = !view.peers.is_empty() && !view.peers.iter().any(is_connected);
         let waits = self.discovery.dht.is_some() && !self.discovery.state.is_entered && is_alone;
-        waits.then(|| "The DHT does not answer either, by which members find each other: allow UDP to the internet, or name a DHT node by `dht.bootstrap`.".to_owned())
+        waits.then(|| "The DHT, through which members find each other, does not answer either: allow UDP to the internet, or set `dht.bootstrap` to a DHT node.".to_owned())
     }
 
-    /// How it goes with the DHT, for people.
+    /// The state of the DHT client, for reports.
     pub(super) fn dht_view(&self) -> DhtView {
         let state = &self.discovery.state;
         let published = self.node.last_published();

@@ -1,8 +1,8 @@
-//! Enrolment from the joiner's side: the pure `Joiner` on real sockets, before there is a Node.
+//! Enrolment from the joiner's side: runs the sans-IO `Joiner` on real sockets, before there is a Node.
 
-mod mailbox;
+mod rendezvous;
 
-pub(super) use mailbox::DhtWay;
+pub(super) use rendezvous::DhtWay;
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -19,51 +19,55 @@ use crate::io::poll::{Poll, Wake};
 use crate::io::stream::{StreamEvent, Streams};
 use crate::io::udp::{Family, ReceiveBuffers, TEST, Udp};
 use crate::io::{clock, entropy};
-use mailbox::Mailbox;
+use rendezvous::Rendezvous;
 
-/// Shortest sleep, so that a deadline that has just passed is not asked about again and again.
+/// Minimum sleep, so that a deadline that has just passed does not cause a busy loop.
 const SLEEP_MIN: Duration = Duration::from_millis(1);
 
-/// While there are streams, or the LAN or the DHT is asked, the sockets are looked at this often: they have no sleep in common.
+/// Polling interval while streams, the LAN or the DHT are in use, because the loop cannot wait for all sockets at
+/// once.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// By which ways the issuer is asked.
+/// The ways to reach the issuer.
 pub(super) struct Ways<'a> {
-    /// The node's own sockets.
+    /// The node's UDP sockets.
     pub(super) udp: &'a Udp,
-    /// The machine's own networks.
+    /// Multicast on the machine's local networks.
     pub(super) lan: &'a Asker,
-    /// Whether TCP is tried where nobody answers by UDP.
+    /// Whether to try TCP if the issuer does not answer over UDP.
     pub(super) tcp: bool,
-    /// The DHT, if it may be asked.
+    /// The DHT, if it may be used.
     pub(super) dht: Option<DhtWay>,
 }
 
-/// A machine that has become a member.
+/// The result of a successful enrolment.
 pub(super) struct Joined {
-    /// Of what.
+    /// The network that this machine has joined.
     pub(super) network: Network,
-    /// Whom to reach first, the issuer before all.
+    /// The peers to connect to first, starting with the issuer.
     pub(super) contacts: Vec<Contact>,
-    /// Other sockets than the ones it began with, where the issuer's NAT lets through what comes to them.
+    /// New sockets that replace the original ones, if the issuer answered there: its NAT lets their datagrams
+    /// through.
     pub(super) sockets: Option<Udp>,
-    /// Whether the answer came over TCP, since none came by UDP.
+    /// Whether the issuer answered over TCP, because UDP did not work.
     pub(super) by_tcp: bool,
 }
 
-/// Becomes a member by an invite. Ends when the issuer has answered, or has not for 20 s (two minutes when word was left
-/// for it in the DHT), and tells the steps on the way. Where nobody answers by UDP for a while TCP and the DHT are tried.
+/// Joins a network with an invite and reports progress. Fails if the issuer does not answer within 20 s, or within
+/// two minutes if a rendezvous record was published in the DHT. Tries TCP and the DHT if there is no answer over UDP
+/// for a while.
 pub(super) async fn enrol(
     Ways { udp, lan, tcp, dht }: Ways<'_>,
     invite: Invite,
     identity: Identity,
-    name: (Name, bool),
+    name: Name,
+    name_is_firm: bool,
     on_progress: &mut dyn FnMut(&Progress),
 ) -> Result<Joined> {
     let is_lost = invite.addresses.is_empty() && lan.is_empty();
     if is_lost && dht.is_none() {
         bail!(
-            "the invite names no address of the machine that made it: make another there, while it is on a network"
+            "the invite contains no address of the machine that created it: connect that machine to a network, and create a new invite there"
         );
     }
     let wake = Wake::new()?;
@@ -76,52 +80,40 @@ pub(super) async fn enrol(
         to: addresses(&invite),
     };
     let dht_after = if is_lost { Duration::ZERO } else { JOINER_DHT_AFTER };
-    let mut mailbox = Mailbox::new(dht, clock::now() + dht_after);
-    let mut joiner = Joiner::new(invite, identity, name, entropy::seed(), clock::now());
+    let mut rendezvous = Rendezvous::new(dht, clock::now() + dht_after);
+    let mut joiner = Joiner::new(invite, identity, name, name_is_firm, entropy::seed(), clock::now());
     let mut by_tcp = false;
     loop {
         match joiner.poll_output(clock::now()) {
             JoinOutput::Transmit { remote, bytes } => {
                 if let Some(address) = remote.address() {
                     steps.asking(address);
-                    mailbox.send(udp, remote, &bytes);
+                    rendezvous.send(udp, remote, &bytes);
                 } else {
                     tcp.send(remote, bytes);
                 }
             }
-            JoinOutput::Ping { remote, bytes } => mailbox.send(udp, remote, &bytes),
-            JoinOutput::Dht(request) => mailbox.ask(request),
+            JoinOutput::Ping { remote, bytes } => rendezvous.send(udp, remote, &bytes),
+            JoinOutput::Dht(request) => rendezvous.ask(request),
             JoinOutput::Group(bytes) => {
                 if lan.send(&bytes) > 0 {
                     steps.looking_on_lan();
                 }
             }
             JoinOutput::Done(network, contacts) => {
-                let sockets = mailbox.into_sockets(&joiner);
+                let sockets = rendezvous.into_sockets(&joiner);
                 return Ok(Joined { network: *network, contacts, sockets, by_tcp });
             }
             JoinOutput::Failed(error) => return Err(error.into()),
             JoinOutput::Wait(until) => {
                 let timeout = until.saturating_duration_since(clock::now()).max(SLEEP_MIN);
                 let timeout = tcp.take(&mut joiner, timeout).await;
-                let mut timeout = mailbox.take((&mut joiner, udp), &mut buffers, &mut steps, timeout).await;
+                let mut timeout = rendezvous.take(&mut joiner, udp, &mut buffers, &mut steps, timeout).await;
                 if !lan.is_empty() && joiner.answered_by().is_none() {
                     timeout = timeout.min(LOOK_INTERVAL);
                 }
                 let _ready = poll.wait(Some(timeout))?;
-                for family in [Family::V4, Family::V6] {
-                    let take = |from: SocketAddr, datagram: &mut [u8]| {
-                        joiner.handle_datagram(datagram, from.into(), clock::now());
-                    };
-                    // ICMP errors of earlier datagrams come as errors of the socket: the next read goes on.
-                    let _received = udp.receive(family, &mut buffers, take);
-                    // Nothing for a joiner comes there; what lay there would end every sleep.
-                    let _stray = udp.receive_on(TEST, family, &mut buffers, |_, _| {});
-                }
-                let mut buffer = [0; wire::datagram::SLOW_LENGTH_MAX];
-                while let Some((length, from)) = lan.receive(&mut buffer) {
-                    joiner.handle_datagram(&buffer[..length], from.into(), clock::now());
-                }
+                receive(&mut joiner, udp, lan, &mut buffers);
                 by_tcp |= matches!(joiner.answered_by(), Some(Remote::Stream(_)));
                 match joiner.answered_by().and_then(|remote| remote.address()) {
                     Some(address) => steps.answered(address),
@@ -132,7 +124,24 @@ pub(super) async fn enrol(
     }
 }
 
-/// Where the invite's addresses may be dialled by TCP.
+/// Passes all waiting datagrams to the joiner.
+fn receive(joiner: &mut Joiner, udp: &Udp, lan: &Asker, buffers: &mut ReceiveBuffers) {
+    for family in [Family::V4, Family::V6] {
+        let take = |from: SocketAddr, datagram: &mut [u8]| {
+            joiner.handle_datagram(datagram, from.into(), clock::now());
+        };
+        // Sockets report ICMP errors for earlier datagrams. The next read continues.
+        let _received = udp.receive(family, buffers, take);
+        // A joiner expects nothing on this socket, but unread datagrams would end every sleep at once.
+        let _stray = udp.receive_on(TEST, family, buffers, |_, _| {});
+    }
+    let mut buffer = [0; wire::datagram::SLOW_LENGTH_MAX];
+    while let Some((length, from)) = lan.receive(&mut buffer) {
+        joiner.handle_datagram(&buffer[..length], from.into(), clock::now());
+    }
+}
+
+/// The addresses at which the invite's candidates may accept TCP connections.
 fn addresses(invite: &Invite) -> Vec<SocketAddr> {
     let each = |candidate: &wire::Candidate| {
         let address = candidate.socket_address();
@@ -143,9 +152,9 @@ fn addresses(invite: &Invite) -> Vec<SocketAddr> {
     all
 }
 
-/// The way over TCP.
+/// The state of enrolment over TCP.
 struct Tcp {
-    /// When it is tried; never, or it was already.
+    /// When to dial. `None` if TCP is disabled or was already tried.
     dial_at: Option<Instant>,
     streams: Option<Streams>,
     to: Vec<SocketAddr>,
@@ -154,12 +163,12 @@ struct Tcp {
 impl Tcp {
     fn send(&self, remote: Remote, bytes: Vec<u8>) {
         if let (Remote::Stream(number), Some(streams)) = (remote, &self.streams) {
-            // Full or over: the joiner asks again.
+            // If the queue is full or the stream has closed, the joiner retries.
             let _lost = streams.sender().try_send(number, bytes);
         }
     }
 
-    /// Dials when it is time, takes what has come, and says how long the sockets may sleep.
+    /// Dials when it is time and handles stream events. Returns how long the UDP sockets may sleep.
     async fn take(&mut self, joiner: &mut Joiner, timeout: Duration) -> Duration {
         let now = clock::now();
         if joiner.answered_by().is_none() && self.dial_at.take_if(|at| now >= *at).is_some() {
@@ -187,4 +196,4 @@ impl Tcp {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

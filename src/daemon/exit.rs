@@ -1,27 +1,29 @@
-//! Exits, for the control thread: what people want, and what the host, the Node and the DNS server are told of it.
+//! Exit nodes: applies the user's choice to the host, the Node and the DNS server.
 
 use std::net::{IpAddr, SocketAddr};
 
 use anyhow::Result;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use overlay::Selected;
+use overlay::{ExitState, ExitView, Selected};
+use tonic::{Request, Response, Status};
 use wire::NodeId;
-use wire::record::RouteOffer;
+use wire::record::AdvertisedRoute;
 
+use super::control_thread::{Answer, ControlThread};
 use super::driver::Driver;
-use super::report;
-use super::requests::{Answer, refusal};
+use super::parse::parse_node;
+use super::refusal::{Refusal, RefusalKind, refusal};
 use super::routes::everything;
-use crate::control::{Refusal, RefusalKind, Reply};
 use crate::exit::{Choice, ExitError, Guard, Plan};
 use crate::forwarding;
 use crate::io::clock;
 use crate::io::netlink::Netlink;
 use crate::store::StateDirectory;
 
-/// Where an exit answers names.
+/// The port on which an exit answers DNS queries.
 const DNS_PORT: u16 = 53;
-/// Addresses of local networks (RFC 1918, RFC 3927, RFC 4193). What a router calls local beside these may be the internet.
+/// Private and link-local ranges (RFC 1918, RFC 3927, RFC 4193). A route outside them may lead to the internet, even
+/// if a router calls it local.
 const LAN_V4: [Ipv4Net; 4] = [
     Ipv4Net::new_assert(std::net::Ipv4Addr::new(10, 0, 0, 0), 8),
     Ipv4Net::new_assert(std::net::Ipv4Addr::new(172, 16, 0, 0), 12),
@@ -30,77 +32,104 @@ const LAN_V4: [Ipv4Net; 4] = [
 ];
 const LAN_V6: Ipv6Net = Ipv6Net::new_assert(std::net::Ipv6Addr::new(0xfc00, 0, 0, 0, 0, 0, 0, 0), 7);
 
-/// The way out, as people want it.
+#[tonic::async_trait]
+impl api::exits_server::Exits for ControlThread {
+    async fn offer(
+        &self,
+        call: Request<api::OfferExitRequest>,
+    ) -> Result<Response<api::OfferExitReply>, Status> {
+        let api::OfferExitRequest { withdraw } = call.into_inner();
+        self.run(move |driver| driver.offer_exit(!withdraw)).await?;
+        Ok(Response::new(api::OfferExitReply {}))
+    }
+
+    async fn select(
+        &self,
+        call: Request<api::SelectExitRequest>,
+    ) -> Result<Response<api::SelectExitReply>, Status> {
+        let api::SelectExitRequest { node, allow_lan } = call.into_inner();
+        let node = node.map(parse_node).transpose()?;
+        let selected = self.ask(move |driver, answer| driver.use_exit(node.as_deref(), allow_lan, answer));
+        selected.await.map(Response::new)
+    }
+
+    async fn list(&self, _: Request<api::ListExitsRequest>) -> Result<Response<api::ListExitsReply>, Status> {
+        self.run(|driver| Ok(driver.exits())).await.map(Response::new)
+    }
+}
+
+/// The exit that this machine uses, and the kill switch.
 pub(super) struct Exit {
-    guard: Guard,
+    pub(super) guard: Guard,
     /// Prefixes of local networks.
     lan: Vec<IpNet>,
-    /// What is to be done, and who is to hear of it.
-    wish: Option<(Wish, Answer)>,
-    /// Whether local networks are others than the guard knows.
+    /// The change that the user requested, and where to send the answer.
+    wish: Option<(Wish, Answer<api::SelectExitReply>)>,
+    /// Whether the local networks have changed and the kill switch must be updated.
     is_old: bool,
-    /// One sentence, when something is not as it should be.
+    /// One sentence, if something is wrong.
     pub(super) problem: Option<String>,
 }
 
-/// What people want.
+/// A requested change of exit.
 enum Wish {
     Use(Selected, bool),
     None,
 }
 
 impl Exit {
-    /// Closes the guard when it was closed before the start, and before anything is sent.
+    /// Closes the kill switch if it was closed before the start. Runs before the node sends anything.
     pub(super) async fn start(
         directory: &StateDirectory,
-        (netlink, interface, port): (&Netlink, &str, u16),
+        netlink: &Netlink,
+        interface: &str,
         network: &str,
     ) -> Result<Self> {
         let guard = Guard::load(directory, network)?;
         let lan = match guard.choice() {
-            Some(_) => lan(&netlink.routes_beside(interface).await?),
+            Some(_) => lan(&netlink.reached_beside(interface).await?.routes),
             None => vec![],
         };
         let mut exit = Self { guard, lan, wish: None, is_old: false, problem: None };
         if let Some(choice) = exit.guard.choice() {
-            let plan = exit.plan(choice, (interface, port));
+            let plan = exit.plan(choice, interface);
             exit.guard.close(choice, plan, directory).await?;
         }
         Ok(exit)
     }
 
-    /// What people have chosen.
+    /// The user's choice, if an exit is in use.
     pub(super) fn choice(&self) -> Option<Choice> {
         self.guard.choice()
     }
 
-    /// Takes what this machine reaches without the mesh.
+    /// Updates the local networks from the prefixes that this machine reaches without the mesh.
     pub(super) fn see_prefixes(&mut self, host: &[IpNet]) {
         let lan = lan(host);
         self.is_old |= lan != self.lan;
         self.lan = lan;
     }
 
-    /// Lets everything pass: this machine is no member any more.
+    /// Opens the kill switch, because this machine is no longer a member.
     pub(super) async fn leave(&mut self, directory: &StateDirectory) {
         if let Err(error) = self.guard.open(directory).await {
             tracing::error!("{error}");
         }
     }
 
-    fn plan(&self, choice: Choice, (interface, port): (&str, u16)) -> Plan {
+    fn plan(&self, choice: Choice, interface: &str) -> Plan {
         let lan = choice.allow_lan.then(|| self.lan.clone());
-        Plan { interface: Some(interface.to_owned()), port, lan }
+        Plan { interface: Some(interface.to_owned()), lan }
     }
 
-    /// What does not leave by the exit, while there is one.
+    /// The prefixes that bypass the exit, or `None` if no exit is in use.
     fn way_out(&self) -> Option<Vec<IpNet>> {
         let choice = self.choice()?;
         Some(if choice.allow_lan { self.lan.clone() } else { vec![] })
     }
 }
 
-/// Those of the prefixes that are of local networks.
+/// The prefixes that belong to local networks.
 fn lan(prefixes: &[IpNet]) -> Vec<IpNet> {
     let is_local = |prefix: &&IpNet| match prefix {
         IpNet::V4(prefix) => LAN_V4.iter().any(|local| local.contains(prefix)),
@@ -110,17 +139,15 @@ fn lan(prefixes: &[IpNet]) -> Vec<IpNet> {
 }
 
 impl Driver {
-    /// Offers to be an exit, or not any more.
-    pub(super) fn offer_exit(&mut self, is_offered: bool) -> Result<Reply, Refusal> {
+    /// Starts or stops advertising this machine as an exit.
+    fn offer_exit(&mut self, is_offered: bool) -> Result<(), Refusal> {
         let refuse = |message: &str| Err(Refusal::new(RefusalKind::Precondition, message.to_owned()));
         if is_offered && self.exit.choice().is_some() {
-            return refuse(
-                "this machine's own traffic leaves by another exit: `hopmesh exit use none` first, then offer one",
-            );
+            return refuse("this machine uses an exit itself: run `hopmesh exit use none` first");
         }
         if is_offered && !self.answers_members() {
             return refuse(
-                "an exit answers its users' questions for names: have `dns.enabled = true` in the configuration, and `dns.listen` off",
+                "an exit must answer DNS queries at its mesh addresses: in the configuration, set `dns.enabled = true` and remove `dns.listen`",
             );
         }
         let mut offers = self.routes.offers.clone();
@@ -128,20 +155,20 @@ impl Driver {
         if is_offered {
             let has_ipv6 = forwarding::has_ipv6();
             let families = everything().into_iter().filter(|any| any.addr().is_ipv4() || has_ipv6);
-            offers.extend(families.map(RouteOffer::exit));
+            offers.extend(families.map(AdvertisedRoute::exit));
         }
         self.offer_routes(offers)?;
         self.permit_names();
-        Ok(Reply::Done)
+        Ok(())
     }
 
-    /// Takes a wish for an exit, or for none; it is answered when it is so.
-    pub(super) fn use_exit(&mut self, node: Option<&str>, allow_lan: bool, reply: Answer) {
+    /// Requests a change of exit. The caller gets its answer after the change.
+    fn use_exit(&mut self, node: Option<&str>, allow_lan: bool, reply: Answer<api::SelectExitReply>) {
         let wish = match node {
             None => Ok(Wish::None),
             Some(_) if self.routes.is_exit() => Err(Refusal::new(
                 RefusalKind::Precondition,
-                "this machine is an exit itself: `hopmesh exit withdraw` first, then use another".to_owned(),
+                "this machine is an exit itself: run `hopmesh exit withdraw` first".to_owned(),
             )),
             Some(node) => match self.node.select_exit(node) {
                 Ok(selected) => Ok(Wish::Use(selected, allow_lan)),
@@ -150,13 +177,13 @@ impl Driver {
         };
         match wish {
             Ok(wish) => self.exit.wish = Some((wish, reply)),
-            // Whoever asked may have gone.
+            // The caller may have disconnected, so a failed send is ignored.
             Err(refusal) => drop(reply.send(Err(refusal))),
         }
     }
 
-    /// Carries out what people want of exits, and follows changes of local networks.
-    pub(super) async fn follow_exit(&mut self, netlink: &Netlink) {
+    /// Carries out a requested change of exit, and updates the kill switch if the local networks have changed.
+    pub(super) async fn apply_exit(&mut self, netlink: &Netlink) {
         if let Some((wish, reply)) = self.exit.wish.take() {
             let outcome = match &wish {
                 Wish::Use(selected, allow_lan) => {
@@ -173,64 +200,48 @@ impl Driver {
         if std::mem::take(&mut self.exit.is_old)
             && let Some(choice) = self.exit.choice()
         {
-            let plan = self.exit.plan(choice, (&self.interface, self.shared.udp.port()));
+            let plan = self.exit.plan(choice, &self.host.name);
             let followed = self.exit.guard.follow(plan).await;
             self.exit.problem =
-                followed.err().map(|error| format!("Local networks are not reached: {error}."));
+                followed.err().map(|error| format!("Local networks are not reachable: {error}."));
             self.routes.lead(self.exit.way_out());
         }
     }
 
-    /// Puts back what another program has thrown away of our rules of nftables: a firewall that is loaded anew begins with
-    /// `flush ruleset`.
-    pub(super) async fn hold_rules(&self) {
-        let held = [
-            self.exit.guard.hold().await.map_err(|error| error.to_string()),
-            self.routes.hold_rules().await.map_err(|error| error.to_string()),
-        ];
-        for outcome in held {
-            match outcome {
-                Ok(true) => tracing::warn!("another program has removed our rules: they are put back"),
-                Ok(false) => {}
-                Err(error) => tracing::error!("another program has removed our rules: {error}"),
-            }
-        }
-    }
-
-    /// Whatever fails on the way, nothing has leaked: the guard is closed first.
+    /// Closes the kill switch first, so that nothing leaks if a later step fails.
     async fn close_guard(&mut self, choice: Choice, netlink: &Netlink) -> Result<(), ExitError> {
-        let plan = self.exit.plan(choice, (&self.interface, self.shared.udp.port()));
-        self.exit.guard.close(choice, plan, &self.directory).await?;
+        let plan = self.exit.plan(choice, &self.host.name);
+        self.exit.guard.close(choice, plan, &self.files.directory).await?;
         self.routes.lead(self.exit.way_out());
         self.node.handle_exit(Some(choice.node));
-        self.pump();
-        self.follow_routes(netlink).await;
-        self.lead_names();
-        self.names.ask_everything(true, &self.own(), &self.directory).await;
+        self.drain_outputs();
+        self.apply_routes(netlink).await;
+        self.route_dns_to_exit();
+        self.dns.server.ask_everything(true, &self.own(), &self.files.directory).await;
         Ok(())
     }
 
     async fn open_guard(&mut self, netlink: &Netlink) -> Result<(), ExitError> {
-        self.forwarding.lead(None);
-        self.names.ask_everything(false, &self.own(), &self.directory).await;
+        self.dns.forwarding.lead(None);
+        self.dns.server.ask_everything(false, &self.own(), &self.files.directory).await;
         self.node.handle_exit(None);
         self.routes.lead(None);
-        self.pump();
-        self.follow_routes(netlink).await;
-        self.exit.guard.open(&self.directory).await
+        self.drain_outputs();
+        self.apply_routes(netlink).await;
+        self.exit.guard.open(&self.files.directory).await
     }
 
-    /// What was chosen before the start holds on.
+    /// Resumes the use of the exit that was chosen before the start.
     pub(super) fn resume_exit(&mut self) {
         self.node.handle_exit(self.exit.choice().map(|choice| choice.node));
         self.routes.lead(self.exit.way_out());
-        self.lead_names();
+        self.route_dns_to_exit();
     }
 
-    /// Has questions for all names go to the exit, where it answers by now.
-    pub(super) fn lead_names(&self) {
+    /// Sends DNS queries for all names to the exit, at its current addresses.
+    pub(super) fn route_dns_to_exit(&self) {
         let Some(choice) = self.exit.choice() else { return };
-        self.forwarding.lead(Some(self.servers_of(&choice.node)));
+        self.dns.forwarding.lead(Some(self.servers_of(&choice.node)));
     }
 
     fn servers_of(&self, exit: &NodeId) -> Vec<SocketAddr> {
@@ -240,45 +251,66 @@ impl Driver {
         addresses.map(|address| SocketAddr::new(*address, DNS_PORT)).collect()
     }
 
-    /// Passes on questions of those who may know no other server: our guests, and everybody while we are an exit.
-    pub(super) fn permit_names(&self) {
+    /// Forwards DNS queries for names outside the mesh: for our guests, which may know no other server, and for all
+    /// members while this machine is an exit.
+    pub(super) fn permit_names(&mut self) {
         let hosted = self.node.hosted_guests();
         let guests = hosted.values().flat_map(|guest| {
             guest.v4.map(IpAddr::V4).into_iter().chain([IpAddr::V6(guest.v6)]).map(IpNet::from)
         });
         let members = self.own().network_prefixes().into_iter().filter(|_| self.routes.is_exit());
-        self.forwarding.permit(&guests.chain(members).collect::<Vec<_>>());
+        let askers = guests.chain(members).collect::<Vec<_>>();
+        self.dns.forwarding.permit(&askers);
+        self.routes.lead_questions(self.dns.server.port_redirects(), askers);
     }
 
-    /// Whether what comes for the internet goes there, for guests.
+    /// Whether this machine can route a guest's internet traffic: through an exit, or because it is one.
     pub(super) fn leads_out(&self) -> bool {
         self.exit.choice().is_some() || self.routes.is_exit()
     }
 
-    /// Whether members reach our DNS server where they look for an exit's.
+    /// Whether our DNS server listens where members expect an exit's.
     fn answers_members(&self) -> bool {
         let at = SocketAddr::new(IpAddr::V4(self.own().ipv4.addr()), DNS_PORT).to_string();
-        self.names.view().is_some_and(|names| names.listen.contains(&at))
+        self.dns.server.view().is_some_and(|names| names.listen.contains(&at))
     }
 
-    pub(super) fn exits(&self) -> api::ExitsReply {
-        api::ExitsReply {
-            exits: self.node.exits().iter().map(report::exit).collect(),
+    pub(super) fn exits(&self) -> api::ListExitsReply {
+        api::ListExitsReply {
+            exits: self.node.exits().iter().map(exit).collect(),
             allow_lan: self.exit.choice().is_some_and(|choice| choice.allow_lan),
             is_offered: self.routes.is_exit(),
         }
     }
 }
 
-fn used(wish: &Wish) -> Reply {
-    Reply::ExitUsed(match wish {
-        Wish::Use(selected, allow_lan) => api::UseExitReply {
+fn used(wish: &Wish) -> api::SelectExitReply {
+    match wish {
+        Wish::Use(selected, allow_lan) => api::SelectExitReply {
             node: selected.name.to_string(),
             id: selected.node.to_string(),
             allow_lan: *allow_lan,
         },
-        Wish::None => api::UseExitReply::default(),
-    })
+        Wish::None => api::SelectExitReply::default(),
+    }
+}
+
+/// An exit node, as a message of the API.
+fn exit(view: &ExitView) -> api::Exit {
+    let state = match view.state {
+        ExitState::Reached => api::ExitState::Reached,
+        ExitState::Silent => api::ExitState::Silent,
+        ExitState::NotOffered => api::ExitState::NotOffered,
+        ExitState::Gone => api::ExitState::Gone,
+    };
+    api::Exit {
+        node: view.name.to_string(),
+        id: view.node.to_string(),
+        state: state.into(),
+        ipv4: view.families.v4,
+        ipv6: view.families.v6,
+        is_chosen: view.is_chosen,
+    }
 }
 
 #[cfg(test)]

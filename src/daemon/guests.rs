@@ -1,4 +1,4 @@
-//! Guests, for the control thread: what people want, and how the tunnels are.
+//! Guests: carries out the user's commands and reports the state of the tunnels.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -7,120 +7,166 @@ use overlay::fastpath::GUEST_MTU;
 use overlay::{
     GuestRequest, GuestView, HostedGuest, HostedGuests, PortMappingView, RouteState, RouteView, is_private,
 };
+use tonic::{Request, Response, Status};
 use wire::Name;
 
+use super::control_thread::{Answer, ControlThread};
+use super::diagnosis;
 use super::driver::Driver;
-use super::report;
-use super::requests::{Answer, refusal};
+use super::parse::parse_address;
+use super::refusal::{Refusal, RefusalKind, invalid, refusal};
 use super::routes::everything;
 use super::state;
-use crate::control::{Refusal, RefusalKind, Reply};
 use crate::io::clock;
 
-/// An admin that is up gives an address within a second, another one in its stead after `GRANT_DELAY_S` more.
+/// How long a command waits for a new guest's address. A running admin assigns one within a second; if that admin
+/// fails, another one does so `GRANT_DELAY_S` later.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(10);
-/// Where programs ask for names.
+/// The port on which programs query DNS.
 const DNS_PORT: u16 = 53;
 
-/// Somebody who waits for the address of a guest.
+/// A command that waits for a new guest's address.
 pub(super) struct NewGuest {
     name: Name,
-    /// Whether it is to send everything through the tunnel.
+    /// Whether the guest sends all its traffic through the tunnel.
     is_full: bool,
     until: Instant,
-    reply: Answer,
+    reply: Answer<api::AddGuestReply>,
+}
+
+#[tonic::async_trait]
+impl api::guests_server::Guests for ControlThread {
+    async fn add(&self, call: Request<api::AddGuestRequest>) -> Result<Response<api::AddGuestReply>, Status> {
+        let request = call.into_inner();
+        let (guest, is_full) = (parse_guest(&request)?, request.full_tunnel);
+        self.ask(move |driver, answer| driver.add_guest(guest, is_full, answer)).await.map(Response::new)
+    }
+
+    async fn list(
+        &self,
+        _: Request<api::ListGuestsRequest>,
+    ) -> Result<Response<api::ListGuestsReply>, Status> {
+        let guests = self.run(|driver| Ok(driver.guest_views())).await?;
+        Ok(Response::new(api::ListGuestsReply { guests }))
+    }
+
+    async fn remove(
+        &self,
+        call: Request<api::RemoveGuestRequest>,
+    ) -> Result<Response<api::RemoveGuestReply>, Status> {
+        let name = call.into_inner().name.parse().map_err(invalid)?;
+        self.run(move |driver| driver.remove_guest(&name)).await.map(Response::new)
+    }
+}
+
+fn parse_guest(request: &api::AddGuestRequest) -> Result<GuestRequest, Refusal> {
+    let key: [u8; 32] = request
+        .public_key
+        .as_slice()
+        .try_into()
+        .map_err(|_| invalid("a WireGuard public key has 32 bytes: use the output of `wg pubkey`"))?;
+    if key == [0; 32] {
+        return Err(invalid("this is not a valid WireGuard public key: use the output of `wg pubkey`"));
+    }
+    Ok(GuestRequest {
+        name: request.name.parse().map_err(invalid)?,
+        key: wire::GuestKey(key),
+        address: request.address.as_deref().map(parse_address).transpose()?,
+    })
 }
 
 impl Driver {
-    /// Takes a guest in; the answer comes with its address.
-    pub(super) fn add_guest(&mut self, request: GuestRequest, is_full: bool, reply: Answer) {
+    /// Adds a guest. The caller gets its answer when the guest has an address.
+    fn add_guest(&mut self, request: GuestRequest, is_full: bool, reply: Answer<api::AddGuestReply>) {
         if is_full && !self.leads_out() {
-            let message = "this machine leads nowhere but into the mesh: `hopmesh exit offer` makes it an exit, or `hopmesh exit use NODE` \
-                has it use one; then add the guest again";
+            let message = "this machine cannot route a guest's internet traffic: run `hopmesh exit offer` to make it an exit, or \
+                `hopmesh exit use NODE` to use one; then add the guest again";
             let _gone = reply.send(Err(Refusal::new(RefusalKind::Precondition, message.to_owned())));
             return;
         }
         let name = request.name.clone();
-        self.write_failure = None;
+        self.files.failure = None;
         let added = self.node.add_guest(request, clock::now()).map_err(|error| refusal(&error));
         let until = clock::now() + ADDRESS_TIMEOUT;
         let added = added.and_then(|()| {
-            self.pump();
+            self.drain_outputs();
             self.kept()
         });
         match added {
-            Ok(()) => self.new_guests.push(NewGuest { name, is_full, until, reply }),
+            Ok(()) => self.pending.guests.push(NewGuest { name, is_full, until, reply }),
             Err(refusal) => drop(reply.send(Err(refusal))),
         }
-        self.pump();
+        self.drain_outputs();
     }
 
-    /// Takes who our guests are by now: only they have tunnels, and as they may know no other server their questions about names of
-    /// others are passed on.
-    pub(super) fn house(&mut self, hosted: &HostedGuests) {
+    /// Updates the guests of this machine: opens and closes tunnels, and permits their DNS queries for names outside
+    /// the mesh.
+    pub(super) fn set_guests(&mut self, hosted: &HostedGuests) {
         self.shared.guests.set(hosted);
         self.permit_names();
     }
 
-    pub(super) fn remove_guest(&mut self, name: &Name) -> Result<Reply, Refusal> {
-        self.write_failure = None;
+    fn remove_guest(&mut self, name: &Name) -> Result<api::RemoveGuestReply, Refusal> {
+        self.files.failure = None;
         self.node.remove_guest(name, clock::now()).map_err(|error| refusal(&error))?;
-        self.pump();
+        self.drain_outputs();
         self.kept()?;
-        Ok(Reply::GuestRemoved(api::RemoveGuestReply { name: name.to_string() }))
+        Ok(api::RemoveGuestReply { name: name.to_string() })
     }
 
     pub(super) fn guests_deadline(&self) -> Option<Instant> {
-        self.new_guests.iter().map(|new| new.until).min()
+        self.pending.guests.iter().map(|new| new.until).min()
     }
 
-    /// Answers those whose guests have an address by now, or get none.
+    /// Answers the commands whose guests have an address, or have not received one in time.
     pub(super) fn tell_guests(&mut self) {
-        if self.new_guests.is_empty() {
+        if self.pending.guests.is_empty() {
             return;
         }
         let (now, hosted) = (clock::now(), self.node.hosted_guests());
-        for new in std::mem::take(&mut self.new_guests) {
+        for new in std::mem::take(&mut self.pending.guests) {
             let guest = hosted.values().find(|guest| guest.name == new.name);
             match guest {
-                Some(guest) if guest.v4.is_none() && now < new.until => self.new_guests.push(new),
+                Some(guest) if guest.v4.is_none() && now < new.until => self.pending.guests.push(new),
                 Some(guest) if guest.v4.is_some() => {
                     let added = self.guest_added(guest, new.is_full);
-                    let _gone = new.reply.send(Ok(Reply::GuestAdded(Box::new(added))));
+                    let _gone = new.reply.send(Ok(added));
                 }
                 Some(_) | None => {
                     let _was_there = self.node.remove_guest(&new.name, now);
-                    let message = "no admin of the network has given the guest an IPv4 address: start an admin's machine \
-                        (`hopmesh status` there shows the role), then add the guest again. If one runs, the range may be full: \
+                    let message = "no admin has assigned an IPv4 address to the guest: start an admin's machine \
+                        (`hopmesh status` there shows the role), then add the guest again. If one is running, the address range may be full: \
                         remove guests, or revoke machines that are gone";
                     let _gone = new.reply.send(Err(Refusal::new(RefusalKind::Timeout, message.to_owned())));
-                    // Its tunnel ends now, not when something else happens. It is nobody's any more, so this comes once.
-                    self.pump();
+                    // Close the tunnel now, not at the next event. `drain_outputs` calls this function again, but not
+                    // for this guest.
+                    self.drain_outputs();
                 }
             }
         }
     }
 
-    /// Writes where guests are, for who starts next, when that has changed.
+    /// Saves the guests' last known addresses if they have changed, for the next start.
     pub(super) fn keep_guest_places(&mut self) {
         let places = self.shared.guests.places();
-        // Those that have not been heard since the start may still be where they were.
+        // Guests that have sent nothing since the start may still be at their saved address.
         let is_known = |key: &wire::GuestKey| places.iter().any(|(known, _)| known == key);
         let hosted = self.node.hosted_guests();
         let before = self
+            .files
             .guest_places
             .iter()
             .filter(|(key, _)| !is_known(key) && hosted.values().any(|guest| guest.key == *key));
         let places: Vec<state::Place> = before.copied().chain(places.iter().copied()).collect();
-        if places != self.guest_places {
-            self.guest_places = places;
-            if let Err(error) = state::save_places(&self.directory, &self.guest_places) {
-                tracing::warn!("where guests are cannot be kept: {error}");
+        if places != self.files.guest_places {
+            self.files.guest_places = places;
+            if let Err(error) = state::save_places(&self.files.directory, &self.files.guest_places) {
+                tracing::warn!("cannot save the guests' addresses: {error}");
             }
         }
     }
 
-    /// The guests of all nodes, and how our own are.
+    /// The guests of all nodes, with the tunnel state of our own.
     pub(super) fn guest_views(&self) -> Vec<api::Guest> {
         let hosted = self.node.hosted_guests();
         let own = self.node.zone().own;
@@ -142,23 +188,23 @@ impl Driver {
         self.node.guests().into_iter().map(view).collect()
     }
 
-    /// What a guest's configuration needs.
+    /// Everything that a guest's configuration needs.
     fn guest_added(&self, guest: &HostedGuest, is_full: bool) -> api::AddGuestReply {
         let own = self.own();
         let host = own.name.to_string();
         let addresses = guest.v4.map(IpAddr::V4).into_iter().chain([IpAddr::V6(guest.v6)]);
-        let names = self.names.view();
+        let names = self.dns.server.view();
         let listen = names.iter().flat_map(|names| &names.listen);
         let answered: Vec<SocketAddr> = listen.filter_map(|address| address.parse().ok()).collect();
-        let mesh = report::addresses(&own);
+        let mesh = diagnosis::addresses(&own);
         let is_answered = |address: &&String| {
             answered.iter().any(|a| a.port() == DNS_PORT && a.ip().to_string() == **address)
         };
         let dns: Vec<String> = mesh.iter().filter(is_answered).cloned().collect();
         let (endpoints, warning) = self.endpoints();
         let mesh_prefixes = own.network_prefixes().map(|prefix| prefix.to_string());
-        // Subnets that are reached from here are reached by way of here.
-        let reached = |view: &RouteView| matches!(view.state, RouteState::Taken(_) | RouteState::Served);
+        // The guest reaches the same subnets as this machine, through this machine.
+        let reached = |view: &RouteView| matches!(view.state, RouteState::Active(_) | RouteState::Serving);
         let subnets = self.node.routes().into_iter().filter(reached).map(|view| view.prefix.to_string());
         let allowed_ips = match is_full {
             true => everything().map(|any| any.to_string()).to_vec(),
@@ -183,10 +229,10 @@ impl Driver {
         }
     }
 
-    /// Where this machine may be dialled, the best first, and a word when that may not do.
+    /// The addresses at which this machine can be dialled, best first, and a warning if they may not work.
     fn endpoints(&self) -> (Vec<String>, Option<String>) {
         let netcheck = self.node.netcheck(clock::now());
-        let mapped = match self.outside().port_mapping {
+        let mapped = match self.reachability().port_mapping {
             PortMappingView::Mapped { external, .. } => Some(external),
             PortMappingView::Unknown
             | PortMappingView::Off
@@ -194,7 +240,7 @@ impl Driver {
             | PortMappingView::Failed { .. } => None,
         };
         let advertised: Vec<SocketAddr> =
-            self.advertised.iter().map(wire::Candidate::socket_address).collect();
+            self.reach.advertised.iter().map(wire::Candidate::socket_address).collect();
         let told = netcheck.candidates.iter().map(wire::Candidate::socket_address);
         let mut endpoints: Vec<SocketAddr> = advertised.iter().copied().chain(mapped).chain(told).collect();
         let rank = |address: &SocketAddr| {
@@ -208,11 +254,40 @@ impl Driver {
         let is_open = !netcheck.profile.translates && endpoints.first().is_some_and(|a| !is_private(a.ip()));
         let warning = (!is_certain && !is_open).then(|| {
             format!(
-                "Nobody has dialled this machine from outside, so the guest may reach it on its own network only: have the router \
-                 pass UDP port {port} on to it, or set `addresses.advertise` in the configuration to where it can be dialled, or add \
-                 the guest on another machine."
+                "No peer has reached this machine from outside, so the guest may only be able to connect from this machine's local \
+                 network: forward UDP port {port} on the router, or set `addresses.advertise` in the configuration to a public \
+                 address, or add the guest on another machine."
             )
         });
         (endpoints.iter().map(ToString::to_string).collect(), warning)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_guest_needs_a_name_and_a_valid_key() {
+        let good = api::AddGuestRequest {
+            name: "Phone".to_owned(),
+            public_key: vec![5; 32],
+            address: Some("10.7.0.9".to_owned()),
+            full_tunnel: false,
+        };
+        let expected = GuestRequest {
+            name: "phone".parse().unwrap(),
+            key: wire::GuestKey([5; 32]),
+            address: Some(IpAddr::from([10, 7, 0, 9])),
+        };
+        assert_eq!(parse_guest(&good).unwrap(), expected);
+        for request in [
+            api::AddGuestRequest { name: "a.b".to_owned(), ..good.clone() },
+            api::AddGuestRequest { public_key: vec![5; 31], ..good.clone() },
+            api::AddGuestRequest { public_key: vec![0; 32], ..good.clone() },
+            api::AddGuestRequest { address: Some("b".to_owned()), ..good.clone() },
+        ] {
+            assert_eq!(parse_guest(&request).unwrap_err().kind, RefusalKind::InvalidArgument, "{request:?}");
+        }
     }
 }

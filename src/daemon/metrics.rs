@@ -1,25 +1,26 @@
-//! Metrics, for the control thread.
+//! The metrics endpoint, for the control thread.
 
 use std::net::SocketAddr;
+use std::time::Instant;
 
 use tokio::sync::{mpsc, oneshot};
 
+use super::control_thread::{ControlThread, Job};
 use super::driver::Driver;
-use crate::control::Request;
 use crate::io::clock;
-use crate::metrics::{self, Listener, Observed};
+use crate::metrics::{self, Listener, Observed, Tally};
 
-/// The port where metrics are given, as far as it is wanted.
+/// The metrics endpoint, if it is enabled.
 #[derive(Default)]
 pub(super) struct Exporter {
-    /// Where, and what ends it when it is dropped.
+    /// The address, and a sender that stops the endpoint when it is dropped.
     running: Option<(SocketAddr, oneshot::Sender<()>)>,
     problem: Option<String>,
 }
 
 impl Exporter {
-    /// Opens the port that is wanted, and closes any other.
-    pub(super) async fn follow(&mut self, wanted: Option<SocketAddr>, requests: &mpsc::Sender<Request>) {
+    /// Listens on `wanted`, and stops listening anywhere else.
+    pub(super) async fn follow(&mut self, wanted: Option<SocketAddr>, jobs: &mpsc::Sender<Job>) {
         if wanted.is_some() && self.running.as_ref().map(|(address, _)| *address) == wanted {
             return;
         }
@@ -27,12 +28,18 @@ impl Exporter {
         let Some(wanted) = wanted else { return };
         match Listener::bind(wanted).await {
             Ok(listener) => {
-                tracing::info!(address = %listener.address(), "metrics are given");
+                tracing::info!(address = %listener.address(), "metrics are available");
                 let (running, end) = oneshot::channel::<()>();
                 let end = async move {
                     let _dropped = end.await;
                 };
-                tokio::spawn(metrics::serve(listener, requests.clone(), end));
+                // Every local program can reach the endpoint.
+                let thread = ControlThread::new(jobs.clone(), false);
+                let scrape = move || {
+                    let thread = thread.clone();
+                    async move { thread.run(|driver| Ok(driver.metrics())).await.ok() }
+                };
+                tokio::spawn(metrics::serve(listener, scrape, end));
                 self.running = Some((wanted, running));
             }
             Err(error) => {
@@ -43,29 +50,45 @@ impl Exporter {
         }
     }
 
-    /// Why there is no port although one is wanted.
+    /// Why the endpoint is not available, if it is enabled.
     pub(super) fn problem(&self) -> Option<String> {
         self.problem.clone()
     }
 }
 
+/// Event counters, and the endpoint that publishes them.
+pub(super) struct Telemetry {
+    /// Counts events for the metrics.
+    pub(super) tally: Tally,
+    /// The metrics endpoint.
+    pub(super) exporter: Exporter,
+    /// When the node was started.
+    pub(super) started: Instant,
+}
+
+impl Telemetry {
+    pub(super) fn new(now: Instant) -> Self {
+        Self { tally: Tally::default(), exporter: Exporter::default(), started: now }
+    }
+}
+
 impl Driver {
-    /// What the node counts, as Prometheus reads it.
+    /// The node's metrics in the Prometheus text format.
     pub(super) fn metrics(&self) -> String {
         let now = clock::now();
         let view = self.node.view(now);
-        let uptime = now.saturating_duration_since(self.started);
+        let uptime = now.saturating_duration_since(self.telemetry.started);
         metrics::render(&Observed {
             view: &view,
             drops: &self.shared.drops,
             sent: self.node.sent(),
             handshakes: self.node.handshakes(),
-            tally: &self.tally,
-            dns: self.names.counted(),
-            fronts: self.services.fronted(),
+            tally: &self.telemetry.tally,
+            dns: self.dns.server.counted(),
+            proxied_services: self.services.fronted(),
             services: self.node.zone().services.len(),
             problems: view.problems.len() + self.problems(&view).len(),
-            mtu: self.mtu,
+            mtu: self.host.mtu,
             started_unix_s: clock::unix_s().saturating_sub(uptime.as_secs()),
         })
     }

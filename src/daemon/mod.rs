@@ -1,8 +1,8 @@
-//! The daemon: where the pure Node meets sockets, TUN, files and clock.
+//! The daemon: connects the sans-IO Node with sockets, TUN, files and the clock.
 //!
 //! ```text
 //!              ┌──────────── control thread (tokio, current-thread) ────────────┐
-//!  CLI ─gRPC─▶ │ requests ─▶                                    ─▶ state files  │
+//!  CLI ─gRPC─▶ │     jobs ─▶                                    ─▶ state files  │
 //!              │             driver ⇄ overlay::Node             ─▶ netlink      │
 //!              └─────▲───────────┬───────────────────────────────────┬──────────┘
 //!         slow input │           │ tables (arc-swap), packets        │ UDP
@@ -11,28 +11,46 @@
 //!              └────────────────────────────────────┘
 //! ```
 //!
-//! [`run`] goes through `start` (locks, sockets, TUN, membership), starts the workers, and lives in `driver`.
+//! [`run`] calls `start` (locks, sockets, TUN, membership), starts the workers, and then stays in `driver`.
+//!
+//! `grpc` lists the services of the API. Each subject has a file that implements its service, from parsing the request to
+//! building the reply: `diagnosis`, `identity`, `membership`, `services`, `records`, `guests`, `routes`, `exit` and
+//! `lifecycle`. `control_thread` explains how a call reaches the driver.
 
 mod asks;
+mod control_thread;
+mod diagnosis;
 mod discovery;
+mod dns;
 mod driver;
 mod enrol;
 mod events;
 mod exit;
+mod files;
+mod grpc;
 mod guests;
-mod machine;
+mod host_interface;
+mod identity;
+mod lifecycle;
+mod membership;
 mod metrics;
-mod names;
-mod outside;
+mod outputs;
+mod parse;
+mod pending;
 mod progress;
+mod reachability;
+mod records;
+mod refusal;
 mod reload;
-mod report;
-mod requests;
+mod renaming;
+mod rotation;
 mod routes;
 mod services;
+mod snapshots;
 mod start;
 mod state;
 mod supervisor;
+mod upkeep;
 mod worker;
 
 pub use progress::Progress;
@@ -40,54 +58,57 @@ pub use progress::Progress;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::Context;
 use overlay::state::StateFile;
 use tokio::runtime::{Builder, Runtime};
 
+use self::lifecycle::Shutdown;
 use crate::forwarding;
 use crate::io::host;
 use crate::paths::Paths;
 use crate::resolver::{Host, restore};
 use crate::store::StateDirectory;
 
-/// How a node comes up.
+/// How a node starts.
 pub enum Launch {
-    /// With the state it has, creating a network where there is none.
+    /// With its existing state, or by creating a network if there is none.
     Up,
-    /// By an invite.
+    /// By joining a network with an invite.
     Join {
-        /// The line of text.
+        /// The invite, as text.
         invite: String,
     },
 }
 
-/// What the daemon runs on.
+/// The parameters of a launch.
 pub struct LaunchParams {
-    /// Name of the network; `None`: not given.
+    /// Name of the network, if given.
     pub network: Option<String>,
-    /// State directory; `None`: not given.
+    /// State directory, if given.
     pub state_dir: Option<PathBuf>,
-    /// Settings.
+    /// The configuration.
     pub settings: config::Settings,
-    /// The name that this machine wants in a network that it creates or joins; `None`: the host name.
+    /// The name that this machine requests when it creates or joins a network. `None`: the host name.
     pub node_name: Option<String>,
-    /// How.
+    /// How the node starts.
     pub launch: Launch,
-    /// Where settings come from, once more.
+    /// Reads the configuration again later.
     pub source: Source,
 }
 
-/// Where the configuration comes from while a node runs.
+/// Gives access to the configuration while a node is running.
+#[derive(Clone)]
 pub struct Source {
-    /// Reads it again; the error is a sentence for people.
-    pub read: Box<dyn Fn() -> Result<config::Settings, String>>,
-    /// Sets how much is logged from now on.
+    /// Reads the configuration again. The error is a sentence for the user.
+    pub read: Rc<dyn Fn() -> Result<config::Settings, String>>,
+    /// Changes the log level.
     pub set_log_level: fn(config::LogLevel),
 }
 
-/// What came up.
+/// Information about a node that has started.
 #[derive(Debug, Clone)]
 pub struct Ready {
     /// Name of the network.
@@ -98,76 +119,119 @@ pub struct Ready {
     pub ipv4_range: String,
     /// Prefix of the IPv6 mesh addresses.
     pub ipv6_prefix: String,
-    /// Name of the node.
+    /// Name of this node.
     pub node_name: String,
-    /// Id of the node.
+    /// Id of this node.
     pub node_id: String,
     /// Mesh addresses, IPv4 first.
     pub addresses: Vec<IpAddr>,
-    /// Roles.
+    /// Roles of this node.
     pub roles: Vec<String>,
     /// Interface name.
     pub interface: String,
     /// Interface MTU in bytes.
     pub mtu: u32,
-    /// UDP sockets.
+    /// Local addresses of the UDP sockets.
     pub listen: Vec<SocketAddr>,
-    /// For a new network: an invite.
+    /// An invite, if the network is new.
     pub invite: Option<String>,
 }
 
-/// Validity of the invite that a new network comes with.
+/// Validity of the first invite to a new network.
 pub const FIRST_INVITE_LIFE: Duration = Duration::from_secs(3600);
 
-/// Runs the node until it goes down, by a signal or a command. `on_progress` is told the steps until it is up, `on_ready`
-/// is called once, when the interface is up.
+/// Runs the node until a signal or a command stops it. Calls `on_progress` for each step of the start, and `on_ready`
+/// once, when the node is connected and knows the network's names, or no other member has replied within two seconds.
 ///
 /// # Errors
-/// Everything that keeps a node from coming up, as one sentence that says what to do.
+/// Every reason why a node cannot start, as one sentence that says what to do.
 pub fn run(
     params: LaunchParams,
     on_progress: &mut dyn FnMut(&Progress),
     on_ready: impl FnOnce(&Ready),
 ) -> anyhow::Result<()> {
-    to_its_end(async {
+    let again = Again::of(&params);
+    let mut ending = to_its_end(async {
         let started = start::start(params, on_progress).await?;
         driver::run(started, on_ready).await
-    })
+    })?;
+    // Use a new runtime each time, so that tasks of the previous run end with it.
+    while ending == Shutdown::Again {
+        ending = to_its_end(async {
+            let started = start::start(again.params(), on_progress).await?;
+            driver::run(started, |_| {}).await
+        })?;
+    }
+    Ok(())
 }
 
-/// Makes this machine a member, by [`Launch`], and stops before the node goes up: another process will run it.
+/// The parameters for starting a node again in the same process.
+struct Again {
+    network: Option<String>,
+    state_dir: Option<PathBuf>,
+    settings: config::Settings,
+    source: Source,
+}
+
+impl Again {
+    fn of(params: &LaunchParams) -> Self {
+        let LaunchParams { network, state_dir, settings, source, .. } = params;
+        Self {
+            network: network.clone(),
+            state_dir: state_dir.clone(),
+            settings: settings.clone(),
+            source: source.clone(),
+        }
+    }
+
+    fn params(&self) -> LaunchParams {
+        LaunchParams {
+            network: self.network.clone(),
+            state_dir: self.state_dir.clone(),
+            // Read the configuration as at any start. If the file is broken now, use the last one.
+            settings: (self.source.read)().unwrap_or_else(|_| self.settings.clone()),
+            node_name: None,
+            launch: Launch::Up,
+            source: self.source.clone(),
+        }
+    }
+}
+
+/// Makes this machine a member as [`Launch`] says, but does not run the node: another process will.
 ///
 /// # Errors
-/// As [`run`].
+/// See [`run`].
 pub fn prepare(params: LaunchParams, on_progress: &mut dyn FnMut(&Progress)) -> anyhow::Result<()> {
     to_its_end(async { start::start(params, on_progress).await.map(drop) })
 }
 
-/// Does what needs the node's keys, on this thread.
-fn to_its_end(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+/// Runs `work`, which needs the node's keys, to completion on this thread. Keeps the keys out of core files.
+fn to_its_end<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     host::protect_memory().context("cannot keep keys out of core files")?;
     host::raise_descriptor_limit();
     let runtime = runtime()?;
     let outcome = runtime.block_on(work);
-    // A look-up of a name that nobody answers would hold us up for half a minute.
+    // Do not wait for unanswered name lookups: they would block for half a minute.
     runtime.shutdown_background();
     outcome
 }
 
-/// Is this machine a member by this state directory, or was it when somebody last looked? Needs no right but to pass it.
+/// Whether this state directory contains a membership. An admin may have revoked it since. Needs only search
+/// permission on the directory.
 #[must_use]
 pub fn is_member(state_dir: &Path) -> bool {
     state::store_file(StateFile::Network).path_in(state_dir).exists()
 }
 
-/// Gives up the membership of a node that is not running: its keys are overwritten and removed. The other nodes are not
-/// told; an admin may revoke it.
+/// Gives up the membership of a node that is not running, and overwrites and removes its keys. The other nodes are
+/// not notified; an admin may revoke this one.
 ///
 /// # Errors
-/// When there is no membership, when it holds the root key and `force` is not given, or when a file cannot be removed.
+/// When there is no membership, when this machine holds the root key and `force` is not set, or when a file cannot be
+/// removed.
 pub fn leave_offline(state_dir: &Path, force: bool) -> anyhow::Result<()> {
     if !state_dir.exists() {
-        anyhow::bail!("this machine is no member: there is no state in {}", state_dir.display());
+        anyhow::bail!("this machine is not a member: there is no state in {}", state_dir.display());
     }
     StateDirectory::take_over(state_dir)?;
     let directory = StateDirectory::open(state_dir)?;
@@ -179,47 +243,53 @@ pub fn leave_offline(state_dir: &Path, force: bool) -> anyhow::Result<()> {
             Some(_) | None => {}
         }
     }
-    // What a run that was killed has changed on the machine is written here and nowhere else.
-    undo_changes(&directory)?;
+    // Only this directory records the changes that a killed node made to the machine, so undo them first.
+    undo_changes(&directory, false)?;
     open_exit_of(&directory)?;
     let wiped = directory.wipe()?;
     if !wiped.left.is_empty() {
-        tracing::warn!(left = ?wiped.left, "files in the state directory that are not ours were left");
+        tracing::warn!(left = ?wiped.left, "kept files in the state directory that do not belong to Hopmesh");
     }
     Ok(())
 }
 
-/// Undoes what a node that was killed has left on this machine, and says whether there was anything.
+/// Undoes the changes that a killed node left on this machine. Returns whether there were any. If the node is about
+/// to start again (`is_restart`), packets for the mesh are still dropped until then.
 ///
 /// # Errors
-/// When the node runs, or something cannot be undone.
-pub fn restore_host(state_dir: &Path) -> anyhow::Result<bool> {
+/// When the node is running, or a change cannot be undone.
+pub fn restore_host(state_dir: &Path, is_restart: bool) -> anyhow::Result<bool> {
     if !has_entries(state_dir) {
         return Ok(false);
     }
-    undo_changes(&StateDirectory::open(state_dir)?)
+    // A systemd service runs the node as its own user, which gets the directory back at the next start.
+    if host::effective_uid() == 0 {
+        StateDirectory::take_over(state_dir)?;
+    }
+    undo_changes(&StateDirectory::open(state_dir)?, is_restart)
 }
 
-/// Lets all traffic of this machine leave as it did before an exit was chosen, while the node does not run, and says whether there
-/// was one.
+/// Opens the kill switch while the node is not running, so that traffic leaves as it did before an exit was chosen.
+/// Returns whether an exit was in use.
 ///
 /// # Errors
-/// When the node runs, or the guard cannot be opened.
+/// When the node is running, or the kill switch cannot be opened.
 pub fn open_exit(state_dir: &Path) -> anyhow::Result<bool> {
     if !has_entries(state_dir) {
         return Ok(false);
     }
-    // A service's node has a user of its own, who gets the directory back when it is started again.
+    // A systemd service runs the node as its own user, which gets the directory back at the next start.
     if host::effective_uid() == 0 {
         StateDirectory::take_over(state_dir)?;
     }
     open_exit_of(&StateDirectory::open(state_dir)?)
 }
 
-/// Has nothing of this machine leave beside the exit that was chosen, while the node does not run, and says whether there was one.
+/// Closes the kill switch while the node is not running, so that traffic can leave only through the chosen exit.
+/// Returns whether an exit was chosen.
 ///
 /// # Errors
-/// When the node runs, or the guard cannot be closed.
+/// When the node is running, or the kill switch cannot be closed.
 pub fn close_exit(state_dir: &Path) -> anyhow::Result<bool> {
     if !has_entries(state_dir) {
         return Ok(false);
@@ -228,12 +298,12 @@ pub fn close_exit(state_dir: &Path) -> anyhow::Result<bool> {
     Ok(runtime()?.block_on(crate::exit::close_again(&directory))?)
 }
 
-/// Whether there is any state. No lock is made in a directory that somebody has just left.
+/// Whether the directory contains anything. Opening an empty one would create a lock file in it.
 fn has_entries(state_dir: &Path) -> bool {
     state_dir.read_dir().is_ok_and(|mut entries| entries.next().is_some())
 }
 
-/// What runs futures where no node runs.
+/// A runtime for commands that do not run a node.
 fn runtime() -> io::Result<Runtime> {
     Builder::new_current_thread().enable_all().build()
 }
@@ -242,23 +312,26 @@ fn open_exit_of(directory: &StateDirectory) -> anyhow::Result<bool> {
     Ok(runtime()?.block_on(crate::exit::open(directory))?)
 }
 
-/// Undoes what a run that was killed has changed on this machine, and says whether there was anything.
-fn undo_changes(directory: &StateDirectory) -> anyhow::Result<bool> {
+/// Undoes the changes that a killed node made to this machine. Returns whether there were any.
+fn undo_changes(directory: &StateDirectory, is_restart: bool) -> anyhow::Result<bool> {
     runtime()?.block_on(async {
-        // Whatever one of them cannot undo, the other may.
-        let (names, routes) =
-            (restore(&Host::default(), directory).await, forwarding::restore(directory).await);
+        // Restore both, even if one of them fails.
+        let names = restore(&Host::default(), directory).await;
+        let routes = match is_restart {
+            true => forwarding::restore_rules(directory).await,
+            false => forwarding::restore(directory).await,
+        };
         Ok(names? | routes?)
     })
 }
 
-/// A sentence that begins with a capital letter.
+/// The sentence with its first letter capitalised.
 fn capitalised(sentence: &str) -> String {
     let mut letters = sentence.chars();
     letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
 }
 
-/// The paths of a launch; an invite names its network when the command line does not.
+/// The paths for a launch. An invite provides the network name if the command line does not.
 fn paths_of(params: &LaunchParams, network: Option<&str>) -> Paths {
     Paths::new(params.network.as_deref().or(network), params.state_dir.as_deref())
 }

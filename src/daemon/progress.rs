@@ -1,17 +1,17 @@
-//! What a node that comes up is waiting for, step by step, for whoever is waiting too.
+//! The steps of a starting node, for the user who waits for it.
 //!
-//! Steps only tell: nothing depends on them. Each is told once, so what is printed stays short however often
-//! something is tried.
+//! Steps are only for display: nothing depends on them. Each request is reported once, so that the output stays short
+//! however often it is repeated.
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// Without a new step, people are told this often that there still is none.
+/// Interval between reports that there is no answer yet.
 const STILL_WAITING_INTERVAL: Duration = Duration::from_secs(5);
 
-/// One step; as text, a line for people.
+/// One step. Its text is one line for the user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Progress {
     /// A network is created.
@@ -19,28 +19,28 @@ pub enum Progress {
         /// Its name.
         network: String,
     },
-    /// This machine is a member: it looks for the nodes that it knows.
+    /// This machine is a member and connects to the peers that it knows.
     LookingForPeers {
-        /// How many of them it has met before.
+        /// The number of known peers.
         known: usize,
     },
-    /// A node is asked at this address.
+    /// A request is sent to this address.
     Asking {
         /// The address.
         remote: SocketAddr,
     },
-    /// Beacons are sent and listened for on the local network.
+    /// Beacons are sent to the local network.
     LookingOnLan,
-    /// The issuer of an invite is looked for in the DHT.
+    /// The node looks for the issuer of its invite in the DHT.
     AskingDht,
-    /// Somebody who may answer has.
+    /// A node has answered.
     Answered {
-        /// From this address.
+        /// Its address.
         remote: SocketAddr,
     },
     /// There is no answer yet.
     StillWaiting {
-        /// Since the beginning.
+        /// The time since the start.
         waited: Duration,
     },
 }
@@ -49,18 +49,18 @@ impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Creating { network } => write!(f, "creating the network {network}"),
-            Self::LookingForPeers { known: 1 } => f.write_str("looking for the one node met before …"),
-            Self::LookingForPeers { known } => write!(f, "looking for {known} nodes met before …"),
-            Self::Asking { remote } => write!(f, "asking {remote} …"),
-            Self::LookingOnLan => f.write_str("looking on the LAN …"),
-            Self::AskingDht => f.write_str("asking the DHT for the one who invited you …"),
-            Self::Answered { remote } => write!(f, "answered by {remote}"),
+            Self::LookingForPeers { known: 1 } => f.write_str("connecting to the last known peer …"),
+            Self::LookingForPeers { known } => write!(f, "connecting to {known} known peers …"),
+            Self::Asking { remote } => write!(f, "contacting {remote} …"),
+            Self::LookingOnLan => f.write_str("searching the local network …"),
+            Self::AskingDht => f.write_str("searching the DHT for the machine that invited you …"),
+            Self::Answered { remote } => write!(f, "{remote} answered"),
             Self::StillWaiting { waited } => write!(f, "no answer after {} s …", waited.as_secs()),
         }
     }
 }
 
-/// The steps of one wait for somebody's answer; tells each once.
+/// Reports the steps of one enrolment, each only once.
 pub(super) struct Steps<'a> {
     tell: &'a mut dyn FnMut(&Progress),
     asked: BTreeSet<SocketAddr>,
@@ -85,28 +85,29 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// Somebody is asked at this address, perhaps again. Addresses are few: an invite's, and who has answered.
+    /// Reports a request to this address. The set of addresses stays small: those of an invite, and one that
+    /// answered.
     pub(super) fn asking(&mut self, remote: SocketAddr) {
         if self.asked.insert(remote) {
             (self.tell)(&Progress::Asking { remote });
         }
     }
 
-    /// The group of the LAN is asked, perhaps again.
+    /// Reports a request to the multicast group of the LAN.
     pub(super) fn looking_on_lan(&mut self) {
         if !std::mem::replace(&mut self.on_lan, true) {
             (self.tell)(&Progress::LookingOnLan);
         }
     }
 
-    /// The DHT is asked, perhaps again.
+    /// Reports a request to the DHT.
     pub(super) fn asking_dht(&mut self) {
         if !std::mem::replace(&mut self.in_dht, true) {
             (self.tell)(&Progress::AskingDht);
         }
     }
 
-    /// Somebody has answered from this address, perhaps again.
+    /// Reports the first answer.
     pub(super) fn answered(&mut self, remote: SocketAddr) {
         if !std::mem::replace(&mut self.has_answer, true) {
             self.asked.insert(remote);
@@ -114,7 +115,7 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// Nothing has come so far.
+    /// Reports that there is no answer yet, if it is time to do so.
     pub(super) fn waiting(&mut self, now: Instant) {
         if now >= self.next && !self.has_answer {
             self.next = now + STILL_WAITING_INTERVAL;
@@ -152,11 +153,11 @@ mod tests {
         assert_eq!(
             told,
             [
-                "asking 192.0.2.1:7 …",
-                "asking 192.0.2.2:7 …",
+                "contacting 192.0.2.1:7 …",
+                "contacting 192.0.2.2:7 …",
                 "no answer after 5 s …",
                 "no answer after 10 s …",
-                "answered by 192.0.2.2:7",
+                "192.0.2.2:7 answered",
             ]
         );
     }
@@ -165,10 +166,10 @@ mod tests {
     fn every_step_has_its_line() {
         for (step, line) in [
             (Progress::Creating { network: "home".to_owned() }, "creating the network home"),
-            (Progress::LookingForPeers { known: 1 }, "looking for the one node met before …"),
-            (Progress::LookingForPeers { known: 2 }, "looking for 2 nodes met before …"),
-            (Progress::LookingOnLan, "looking on the LAN …"),
-            (Progress::AskingDht, "asking the DHT for the one who invited you …"),
+            (Progress::LookingForPeers { known: 1 }, "connecting to the last known peer …"),
+            (Progress::LookingForPeers { known: 2 }, "connecting to 2 known peers …"),
+            (Progress::LookingOnLan, "searching the local network …"),
+            (Progress::AskingDht, "searching the DHT for the machine that invited you …"),
         ] {
             assert_eq!(step.to_string(), line);
         }

@@ -1,75 +1,79 @@
-//! Another configuration for a node that runs: what can be taken is taken, without the end of a session; the rest waits.
+//! Applies a changed configuration to a running node without closing a session. Some keys take effect only at the
+//! next start.
 
 use config::{Effect, Key, Settings, changes};
 use tokio::sync::mpsc;
 
 use super::Source;
+use super::control_thread::{Answer, Job};
+use super::dns::{HostDns, Sources};
 use super::driver::{Driver, exit_params, hop_params};
-use super::names::Names;
-use super::requests::Answer;
+use super::refusal::{Refusal, RefusalKind};
 use super::start::advertised;
-use crate::control::{Refusal, RefusalKind, Reply, Request};
 use crate::dns::Ask;
 use crate::io::clock;
 use crate::io::netlink::Netlink;
 
-/// The configuration, and what is needed to take another.
+/// The configuration, and everything needed to reload it.
 pub(super) struct Reload {
-    /// What the node was started with.
+    /// The configuration at the start of the node.
     started: Settings,
-    /// What was read last.
+    /// The configuration that was read last.
     current: Settings,
     source: Source,
     asks: mpsc::Sender<Ask>,
-    requests: mpsc::Sender<Request>,
-    /// Index of the interface.
+    jobs: mpsc::Sender<Job>,
+    /// Index of the mesh interface.
     link: u32,
-    /// Somebody wants the configuration read again; and these want to hear of it.
-    asked: Option<Vec<Answer>>,
+    /// `Some` if a reload was requested, with the callers that wait for it.
+    asked: Option<Vec<Answer<api::ReloadReply>>>,
 }
 
 impl Reload {
     pub(super) fn new(
         settings: Settings,
         source: Source,
-        (asks, requests): (mpsc::Sender<Ask>, mpsc::Sender<Request>),
+        asks: mpsc::Sender<Ask>,
+        jobs: mpsc::Sender<Job>,
         link: u32,
     ) -> Self {
-        Self { started: settings.clone(), current: settings, source, asks, requests, link, asked: None }
+        Self { started: settings.clone(), current: settings, source, asks, jobs, link, asked: None }
     }
 
-    /// What is written otherwise than this node was started with, and waits for its next start.
+    /// Whether this node may dial others over TCP.
+    pub(super) fn may_stream(&self) -> bool {
+        self.started.stream.enabled
+    }
+
+    /// One sentence that names the changed keys that take effect only at the next start.
     pub(super) fn problem(&self) -> Option<String> {
         let waiting = names_of(&changes(&self.started, &self.current), Effect::AtStart);
         (!waiting.is_empty()).then(|| {
-            format!(
-                "The configuration has another {}: it counts when the node is started again.",
-                waiting.join(", ")
-            )
+            format!("The configuration of {} has changed: restart the node to apply it.", waiting.join(", "))
         })
     }
 }
 
 impl Driver {
-    /// Has the configuration read again, once the control thread has nothing else to do.
-    pub(super) fn ask_reload(&mut self, reply: Option<Answer>) {
+    /// Requests a reload, which the main loop carries out.
+    pub(super) fn ask_reload(&mut self, reply: Option<Answer<api::ReloadReply>>) {
         self.reload.asked.get_or_insert_default().extend(reply);
     }
 
-    /// Reads the configuration again, if somebody wants it.
+    /// Reloads the configuration if a reload was requested.
     pub(super) async fn run_reload(&mut self, netlink: &Netlink) {
         let Some(asked) = self.reload.asked.take() else { return };
         let outcome = match (self.reload.source.read)() {
             Ok(settings) => Ok(self.take_settings(settings, netlink).await),
             Err(error) => {
-                let message = format!("the configuration stays as it was: {error}");
+                let message = format!("the node keeps its current configuration: {error}");
                 tracing::warn!("{message}");
                 Err(Refusal::new(RefusalKind::Precondition, message))
             }
         };
         for reply in asked {
-            // Whoever asked may have gone: then nobody is told.
-            let _gone = reply.send(outcome.clone().map(Reply::Reloaded));
+            // The caller may have disconnected, so a failed send is ignored.
+            let _gone = reply.send(outcome.clone());
         }
     }
 
@@ -81,47 +85,53 @@ impl Driver {
         let (hop, exit) = (hop_params(&settings), exit_params(&settings));
         self.node.handle_settings(rekey_after, hop, exit, clock::now());
         if has("addresses") {
-            self.advertised = advertised(&settings);
+            self.reach.advertised = advertised(&settings);
             self.discovery.set_seeds(settings.addresses.seeds.clone());
             self.node.handle_carriers(self.discovery.carriers(), clock::now());
-            self.look_at_addresses(netlink).await;
+            self.refresh_addresses(netlink).await;
         }
         if has("dns") {
-            std::mem::take(&mut self.names).close(&self.directory).await;
+            std::mem::take(&mut self.dns.server).close(&self.files.directory).await;
             self.start_names(&settings.dns).await;
+            self.apply_routes(netlink).await;
         }
         if has("metrics") {
-            self.exporter.follow(settings.metrics.listen, &self.reload.requests).await;
+            self.telemetry.exporter.follow(settings.metrics.listen, &self.reload.jobs).await;
         }
         if has("routes") {
             self.routes.accept.clone_from(&settings.routes.accept);
-            self.look_at_prefixes(netlink).await;
+            self.refresh_prefixes(netlink).await;
         }
         if has("service") {
             self.redeclare(settings.service.clone());
         }
-        self.pump();
+        self.drain_outputs();
         let reply = api::ReloadReply {
             applied: names_of(&changed, Effect::AtOnce),
             at_start: names_of(&changes(&self.reload.started, &settings), Effect::AtStart),
             at_joining: names_of(&changed, Effect::AtJoining),
         };
-        tracing::info!(applied = ?reply.applied, at_start = ?reply.at_start, "the configuration was read again");
+        tracing::info!(applied = ?reply.applied, at_start = ?reply.at_start, "reloaded the configuration");
         self.reload.current = settings;
         reply
     }
 
-    /// Answers names as these settings have it.
+    /// Starts the DNS server with these settings.
     pub(super) async fn start_names(&mut self, settings: &config::Dns) {
-        let (own, zone, asks) = (self.own(), self.zone.clone(), self.reload.asks.clone());
-        let link = (self.interface.as_str(), self.reload.link);
-        let forwarding = self.forwarding.clone();
-        let host = (&self.directory, self.exit.choice().is_some());
-        self.names = Names::start(settings, (zone, asks, forwarding), &own, link, host).await;
+        let sources = Sources {
+            zone: self.snapshots.zone.clone(),
+            asks: self.reload.asks.clone(),
+            forwarding: self.dns.forwarding.clone(),
+        };
+        let (interface, index, state) = (&self.host.name, self.reload.link, &self.files.directory);
+        let is_everything = self.exit.choice().is_some();
+        self.dns.server =
+            HostDns::start(settings, sources, &self.own(), interface, index, state, is_everything).await;
+        self.permit_names();
     }
 }
 
-/// The names of those keys that have this effect, as people write them.
+/// The names of the keys that take effect at this point, as written in the configuration.
 fn names_of(keys: &[Key], effect: Effect) -> Vec<String> {
     keys.iter().filter(|key| key.effect() == effect).map(ToString::to_string).collect()
 }

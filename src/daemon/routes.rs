@@ -1,166 +1,301 @@
-//! Subnets on this machine: what it offers, what of others' it takes, and what the kernel is told of both.
+//! Routes to the mesh and to subnets: the ones that this machine advertises and accepts, and their configuration in
+//! the kernel.
+
+mod view;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
-use overlay::HostRoutes;
 use overlay::state::Network;
+use overlay::{HostRoutes, Selected};
+use tonic::{Request, Response, Status};
 use wire::NetworkId;
-use wire::credential::PREFIXES_MAX;
-use wire::record::RouteOffer;
+use wire::credential::{PREFIXES_MAX, is_routable};
+use wire::record::AdvertisedRoute;
 
+use super::control_thread::ControlThread;
 use super::driver::Driver;
-use super::requests::refusal;
+use super::parse::parse_node;
+use super::refusal::{Refusal, RefusalKind, invalid, refusal};
 use super::state;
-use crate::control::{Refusal, RefusalKind, Reply};
+use crate::dns::PortRedirect;
 use crate::forwarding::{self, Forwarding, ForwardingError, Plan};
 use crate::io::clock;
-use crate::io::netlink::Netlink;
+use crate::io::mark::MARK;
+use crate::io::netlink::{Netlink, NetlinkError, Table};
 use crate::store::StateDirectory;
 
-/// What the Node does not know of subnets.
+#[tonic::async_trait]
+impl api::routes_server::Routes for ControlThread {
+    async fn advertise(
+        &self,
+        call: Request<api::AdvertiseRouteRequest>,
+    ) -> Result<Response<api::AdvertiseRouteReply>, Status> {
+        let offer = parse_offer(&call.into_inner())?;
+        self.run(move |driver| driver.advertise_route(offer)).await.map(Response::new)
+    }
+
+    async fn withdraw(
+        &self,
+        call: Request<api::WithdrawRouteRequest>,
+    ) -> Result<Response<api::WithdrawRouteReply>, Status> {
+        let prefix = parse_prefix(&call.into_inner().prefix)?;
+        self.run(move |driver| driver.withdraw_route(prefix)).await?;
+        Ok(Response::new(api::WithdrawRouteReply {}))
+    }
+
+    async fn approve(
+        &self,
+        call: Request<api::ApproveRouteRequest>,
+    ) -> Result<Response<api::ApproveRouteReply>, Status> {
+        let api::ApproveRouteRequest { node, prefix } = call.into_inner();
+        let (node, prefix) = (parse_node(node)?, parse_prefix(&prefix)?);
+        let approved = self.run(move |driver| driver.approve_route(&node, prefix, true)).await?;
+        let (node, id) = (approved.name.to_string(), approved.node.to_string());
+        Ok(Response::new(api::ApproveRouteReply { node, id }))
+    }
+
+    async fn reject(
+        &self,
+        call: Request<api::RejectRouteRequest>,
+    ) -> Result<Response<api::RejectRouteReply>, Status> {
+        let api::RejectRouteRequest { node, prefix } = call.into_inner();
+        let (node, prefix) = (parse_node(node)?, parse_prefix(&prefix)?);
+        let rejected = self.run(move |driver| driver.approve_route(&node, prefix, false)).await?;
+        let (node, id) = (rejected.name.to_string(), rejected.node.to_string());
+        Ok(Response::new(api::RejectRouteReply { node, id }))
+    }
+
+    async fn list(
+        &self,
+        _: Request<api::ListRoutesRequest>,
+    ) -> Result<Response<api::ListRoutesReply>, Status> {
+        self.run(|driver| Ok(view::routes(&driver.node.routes()))).await.map(Response::new)
+    }
+}
+
+fn parse_offer(request: &api::AdvertiseRouteRequest) -> Result<AdvertisedRoute, Refusal> {
+    let prefix = parse_prefix(&request.prefix)?;
+    let behind = request.behind.as_deref().map(parse_prefix).transpose()?;
+    let offer = AdvertisedRoute { prefix, behind, is_masqueraded: !request.no_snat };
+    if let Some(behind) = behind.filter(|_| is_routable(&prefix) && !offer.is_valid()) {
+        return Err(invalid(format!(
+            "{behind} cannot be advertised as {prefix}: they must be different subnets of the same address family and length"
+        )));
+    }
+    Ok(offer)
+}
+
+fn parse_prefix(text: &str) -> Result<IpNet, Refusal> {
+    text.parse().map_err(|_| invalid(format!("{text:?} is not a prefix: expected one like 192.168.1.0/24")))
+}
+
+/// Routing state that the Node does not track.
 pub(super) struct Routes {
     network: String,
-    /// The routing table of the subnets that are taken.
+    /// The number of our routing table.
     table: u32,
-    /// What people have this machine offer.
-    pub(super) offers: Vec<RouteOffer>,
-    /// Prefixes in which routes are taken.
+    /// The content of our routing table.
+    content: Table,
+    /// The routes that this machine advertises, as chosen by the user.
+    pub(super) offers: Vec<AdvertisedRoute>,
+    /// Subnet routes of other members are accepted within these prefixes.
     pub(super) accept: Vec<IpNet>,
-    /// What the kernel is to be told, when it is something else.
+    /// The routes to apply next, if any.
     pub(super) wanted: Option<HostRoutes>,
-    /// What it was told.
+    /// The routes that were applied last.
     told: HostRoutes,
-    /// While all else leaves by an exit: what does not.
+    /// Prefixes that bypass the exit. `None` if no exit is in use.
     way_out: Option<Vec<IpNet>>,
-    forwarding: Forwarding,
-    /// One sentence, when something is not as it should be.
+    pub(super) forwarding: Forwarding,
+    /// DNS queries to redirect to our server: those of this machine and of `askers`.
+    port_redirects: Vec<PortRedirect>,
+    askers: Vec<IpNet>,
+    /// One sentence, if the routes could not be applied.
     pub(super) problem: Option<String>,
 }
 
 impl Routes {
-    pub(super) fn new(network: &Network, offers: &[RouteOffer], settings: &config::Routes) -> Self {
+    pub(super) fn new(network: &Network, offers: &[AdvertisedRoute], settings: &config::Routes) -> Self {
         Self {
             network: network.name.to_string(),
             table: table(&network.id()),
+            content: Table::default(),
             offers: offers.to_vec(),
             accept: settings.accept.clone(),
             wanted: None,
             told: HostRoutes::default(),
             way_out: None,
             forwarding: Forwarding::default(),
+            port_redirects: vec![],
+            askers: vec![],
             problem: None,
         }
     }
 
-    /// Leaves the machine as it was found.
-    pub(super) async fn close(&mut self, netlink: &Netlink, directory: &StateDirectory) {
-        let closed =
-            [self.forwarding.revert(directory).await, self.forwarding.divert(None, netlink, directory).await];
+    /// Restores the machine's routing. If the node is about to start again, packets for the mesh are still dropped
+    /// until then.
+    pub(super) async fn close(&mut self, netlink: &Netlink, directory: &StateDirectory, is_restart: bool) {
+        let mut closed = vec![self.forwarding.revert(directory).await];
+        if !is_restart {
+            closed.push(netlink.undivert(self.table).await.map_err(ForwardingError::from));
+            closed.push(self.forwarding.note_table(None, directory));
+        }
         for error in closed.into_iter().filter_map(Result::err) {
             tracing::warn!("{error}");
         }
     }
 
-    /// Whether this machine offers to be an exit.
+    /// Whether this machine advertises itself as an exit.
     pub(super) fn is_exit(&self) -> bool {
-        self.offers.iter().any(RouteOffer::is_exit)
+        self.offers.iter().any(AdvertisedRoute::is_exit)
     }
 
-    /// Has all traffic go to the interface, but for what is to these prefixes; or, without any, no more than the Node says.
+    /// Routes all traffic into the mesh, except to the prefixes in `way_out`. With `None`, only the Node's routes
+    /// apply.
     pub(super) fn lead(&mut self, way_out: Option<Vec<IpNet>>) {
         if self.way_out != way_out {
             self.way_out = way_out;
-            self.wanted.get_or_insert_with(|| self.told.clone());
+            self.tell_again();
         }
     }
 
-    /// As [`Forwarding::hold_rules`].
-    pub(super) async fn hold_rules(&self) -> Result<bool, ForwardingError> {
-        self.forwarding.hold_rules().await
+    /// Redirects DNS queries from this machine and from `askers` to our server.
+    pub(super) fn lead_questions(&mut self, port_redirects: Vec<PortRedirect>, askers: Vec<IpNet>) {
+        if (&self.port_redirects, &self.askers) != (&port_redirects, &askers) {
+            (self.port_redirects, self.askers) = (port_redirects, askers);
+            self.tell_again();
+        }
     }
 
-    /// Tells the kernel what the Node wants.
+    /// Applies the routes again, because something that they depend on has changed.
+    pub(super) fn tell_again(&mut self) {
+        self.wanted.get_or_insert_with(|| self.told.clone());
+    }
+
+    /// Applies the Node's routes to the kernel.
     async fn follow(
         &mut self,
         wanted: HostRoutes,
-        (netlink, interface): (&Netlink, &str),
+        netlink: &Netlink,
+        interface: &str,
+        own: Vec<IpAddr>,
+        port: u16,
         directory: &StateDirectory,
     ) -> Result<(), ForwardingError> {
-        // Before the rule leads there: the table holds what is wanted.
-        let mut through = wanted.taken.clone();
-        through.extend(self.way_out.iter().flat_map(|_| everything()));
-        let beside = self.way_out.as_deref().unwrap_or_default();
-        netlink.fill_table(self.table, interface, (&through, beside)).await?;
-        let table = (!through.is_empty()).then_some(self.table);
-        self.told.clone_from(&wanted);
-        self.forwarding.divert(table, netlink, directory).await?;
-        let plan =
-            Plan { network: self.network.clone(), interface: interface.to_owned(), served: wanted.served };
-        self.forwarding.apply(plan, directory).await
+        // Peers may have addresses in prefixes that are routed into the mesh. A strict reverse-path filter would drop
+        // their datagrams, unless these are marked.
+        let leads_beyond = !wanted.taken.is_empty() || self.way_out.is_some();
+        let plan = Plan {
+            network: self.network.clone(),
+            interface: interface.to_owned(),
+            own,
+            port_redirects: self.port_redirects.clone(),
+            askers: self.askers.clone(),
+            marked_port: (leads_beyond && forwarding::is_strict()).then_some(port),
+            served: wanted.served.clone(),
+        };
+        self.content = content(&wanted, self.way_out.as_deref());
+        self.told = wanted;
+        // Try every step even if another one fails. Traffic must not leave unencrypted, even without a disk or
+        // nftables.
+        let done = [
+            self.forwarding.note_table(Some(self.table), directory),
+            self.forwarding.apply(plan, directory).await,
+            self.hold(netlink, interface).await.map(drop).map_err(ForwardingError::from),
+        ];
+        done.into_iter().collect()
+    }
+
+    /// Restores missing routes in our table, and the rule that selects the table. Returns whether anything was
+    /// missing.
+    pub(super) async fn hold(&self, netlink: &Netlink, interface: &str) -> Result<bool, NetlinkError> {
+        // Fill the table before the rule selects it.
+        let is_filled = netlink.fill_table(self.table, interface, &self.content).await?;
+        Ok(netlink.divert(self.table, MARK).await? | is_filled)
     }
 }
 
-/// The default routes.
+/// The content of our routing table. With `way_out`, all traffic uses the exit, except to these prefixes.
+fn content(wanted: &HostRoutes, way_out: Option<&[IpNet]>) -> Table {
+    let through = || wanted.members.iter().chain(&wanted.taken);
+    // Mesh prefixes never bypass the exit: a route from a DHCP server must not divert their packets, which would
+    // leave unencrypted.
+    let is_ours = |prefix: &IpNet| {
+        through().chain(&wanted.mesh).chain(&wanted.blocked).any(|ours| ours.contains(prefix))
+    };
+    let beside = way_out.into_iter().flatten().filter(|prefix| !is_ours(prefix));
+    Table {
+        beside: wanted.local.iter().chain(beside).copied().collect(),
+        blocked: wanted.blocked.clone(),
+        mesh: wanted.mesh.clone(),
+        through: through().copied().chain(way_out.into_iter().flat_map(|_| everything())).collect(),
+    }
+}
+
+/// The default routes of both address families.
 pub(super) fn everything() -> [IpNet; 2] {
     [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()].map(|any: IpAddr| IpNet::new_assert(any, 0))
 }
 
-/// The routing table of a network: "HM", and two bytes of its id, so that two networks on a machine do not meet.
+/// The number of a network's routing table: "HM" and two bytes of the network's id, which keeps several networks on
+/// one machine apart.
 fn table(network: &NetworkId) -> u32 {
     u32::from_be_bytes([b'H', b'M', network.0[0], network.0[1]])
 }
 
-/// Undoes what a run that was killed has left of routes and forwarding.
+/// Undoes changes to forwarding that a killed node left behind.
 pub(super) async fn restore_host(state: &StateDirectory) {
-    match forwarding::restore(state).await {
-        Ok(true) => tracing::info!("forwarding is as it was before the last run"),
+    match forwarding::restore_rules(state).await {
+        Ok(true) => tracing::info!("restored the host's forwarding settings after the last run"),
         Ok(false) => {}
         Err(error) => tracing::warn!("{error}"),
     }
 }
 
 impl Driver {
-    /// Tells the Node what this machine reaches without the network.
-    pub(super) async fn look_at_prefixes(&mut self, netlink: &Netlink) {
-        match netlink.routes_beside(&self.interface).await {
-            Ok(host) => {
-                self.exit.see_prefixes(&host);
-                self.node.handle_host_prefixes(host, self.routes.accept.clone());
+    /// Updates the Node with the prefixes that this machine reaches without the mesh.
+    pub(super) async fn refresh_prefixes(&mut self, netlink: &Netlink) {
+        match netlink.reached_beside(&self.host.name).await {
+            Ok(reached) => {
+                self.exit.see_prefixes(&reached.routes);
+                self.node.handle_host_prefixes(reached.attached, self.routes.accept.clone());
             }
-            Err(error) => tracing::warn!("{error}; routes are taken as they were"),
+            Err(error) => tracing::warn!("{error}; using the previous list of routes"),
         }
     }
 
-    /// Puts back our rule of routing where another program has thrown it away, as systemd-networkd does with what it does not know.
-    pub(super) async fn hold_diversion(&self, netlink: &Netlink) {
-        if let Err(error) = self.routes.forwarding.hold_diversion(netlink).await {
-            tracing::error!("{error}");
-        }
-    }
-
-    /// Tells the kernel what of subnets has changed.
-    pub(super) async fn follow_routes(&mut self, netlink: &Netlink) {
+    /// Applies changed routes to the kernel.
+    pub(super) async fn apply_routes(&mut self, netlink: &Netlink) {
         let Some(wanted) = self.routes.wanted.take() else { return };
-        let followed = self.routes.follow(wanted, (netlink, &self.interface), &self.directory).await;
+        let claims = self.own();
+        let own = vec![claims.ipv4.addr().into(), claims.ipv6().into()];
+        let (interface, port) = (&self.host.name, self.shared.udp.port());
+        let directory = &self.files.directory;
+        let followed = self.routes.follow(wanted, netlink, interface, own, port, directory).await;
+        if !self.routes.forwarding.has_rules() {
+            self.dns.server.answer_at_own_ports(&self.own(), &self.files.directory).await;
+            self.routes.port_redirects.clear();
+        }
         self.routes.problem = followed.err().map(|error| {
-            let problem = format!("Routes are not as they should be: {error}.");
+            let problem = format!("Cannot configure all routes: {error}.");
             tracing::error!("{problem}");
             problem
         });
     }
 
-    pub(super) fn advertise_route(&mut self, offer: RouteOffer) -> Result<Reply, Refusal> {
+    fn advertise_route(&mut self, offer: AdvertisedRoute) -> Result<api::AdvertiseRouteReply, Refusal> {
         self.node.check_prefix(offer.prefix).map_err(|error| refusal(&error))?;
         let mut offers = self.routes.offers.clone();
         offers.retain(|other| other.prefix != offer.prefix);
         if offers.iter().filter(|offer| !offer.is_exit()).count() >= PREFIXES_MAX {
-            let message = format!("this machine offers {PREFIXES_MAX} subnets already: withdraw one first");
+            let message =
+                format!("this machine already advertises {PREFIXES_MAX} subnets: withdraw one first");
             return Err(Refusal::new(RefusalKind::Precondition, message));
         }
         if let Some(other) = offers.iter().find(|other| other.subnet() == offer.subnet()) {
             let message =
-                format!("{} is offered as {} already: withdraw that first", offer.subnet(), other.prefix);
+                format!("{} is already advertised as {}: withdraw that first", offer.subnet(), other.prefix);
             return Err(Refusal::new(RefusalKind::Precondition, message));
         }
         offers.push(offer);
@@ -168,40 +303,32 @@ impl Driver {
         let own = self.own();
         let is_approved = own.prefixes.contains(&offer.prefix);
         let (node, prefix) = (own.name.to_string(), offer.prefix.to_string());
-        Ok(Reply::Advertised(api::AdvertiseRouteReply { node, prefix, is_approved }))
+        Ok(api::AdvertiseRouteReply { node, prefix, is_approved })
     }
 
-    pub(super) fn withdraw_route(&mut self, prefix: IpNet) -> Result<Reply, Refusal> {
+    fn withdraw_route(&mut self, prefix: IpNet) -> Result<(), Refusal> {
         let mut offers = self.routes.offers.clone();
         offers.retain(|offer| offer.prefix != prefix || offer.is_exit());
         if offers.len() == self.routes.offers.len() {
             let message =
-                format!("this machine does not offer {prefix}: `hopmesh route list` shows what it does");
+                format!("this machine does not advertise {prefix}: `hopmesh route list` shows its routes");
             return Err(Refusal::new(RefusalKind::NotFound, message));
         }
-        self.offer_routes(offers)?;
-        Ok(Reply::Done)
+        self.offer_routes(offers)
     }
 
-    pub(super) fn approve_route(
-        &mut self,
-        node: &str,
-        prefix: IpNet,
-        is_approved: bool,
-    ) -> Result<Reply, Refusal> {
+    fn approve_route(&mut self, node: &str, prefix: IpNet, is_approved: bool) -> Result<Selected, Refusal> {
         let now = clock::now();
         let outcome = match is_approved {
             true => self.node.approve_route(node, prefix, now),
             false => self.node.reject_route(node, prefix, now),
         };
-        self.answer_written(outcome, |selected| {
-            Reply::Approved(selected.name.to_string(), selected.node.to_string())
-        })
+        self.answer_written(outcome, |selected| selected)
     }
 
-    /// Writes down what this machine offers before anybody is told.
-    pub(super) fn offer_routes(&mut self, offers: Vec<RouteOffer>) -> Result<(), Refusal> {
-        state::save_offers(&self.directory, &offers)
+    /// Saves the routes that this machine advertises before the Node advertises them.
+    pub(super) fn offer_routes(&mut self, offers: Vec<AdvertisedRoute>) -> Result<(), Refusal> {
+        state::save_offers(&self.files.directory, &offers)
             .map_err(|error| Refusal::new(RefusalKind::Internal, error.to_string()))?;
         self.routes.offers.clone_from(&offers);
         self.node.handle_offers(offers, clock::now());
@@ -212,6 +339,40 @@ impl Driver {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_route_may_translate_a_subnet_of_the_same_length() {
+        let offer = |prefix: &str, behind: Option<&str>| {
+            let behind = behind.map(str::to_owned);
+            parse_offer(&api::AdvertiseRouteRequest { prefix: prefix.to_owned(), behind, no_snat: true })
+        };
+        let (prefix, behind) = ("10.50.1.0/24", "192.168.1.0/24");
+        let expected = AdvertisedRoute {
+            prefix: prefix.parse().unwrap(),
+            behind: behind.parse().ok(),
+            is_masqueraded: false,
+        };
+        assert_eq!(offer(prefix, Some(behind)).unwrap(), expected);
+        for (prefix, behind) in [("nonsense", None), (prefix, Some("10.0.0.0/8")), (prefix, Some(prefix))] {
+            let refused = offer(prefix, behind).unwrap_err();
+            assert_eq!(refused.kind, RefusalKind::InvalidArgument, "{prefix} {behind:?}");
+        }
+    }
+
+    #[test]
+    fn what_is_local_beside_an_exit_takes_nothing_from_the_mesh() {
+        let net = |text: &str| text.parse::<IpNet>().unwrap();
+        let wanted = HostRoutes {
+            mesh: vec![net("10.77.0.0/16")],
+            taken: vec![net("192.168.9.0/24")],
+            ..HostRoutes::default()
+        };
+        let lan = ["10.77.0.2/32", "10.0.0.0/8", "192.168.9.5/32", "192.168.1.0/24"].map(net);
+        let table = content(&wanted, Some(&lan));
+        assert_eq!(table.beside, ["10.0.0.0/8", "192.168.1.0/24"].map(net));
+        assert_eq!((table.mesh.len(), table.through.len()), (1, 3));
+        assert_eq!(content(&wanted, None).through, [net("192.168.9.0/24")]);
+    }
 
     #[test]
     fn networks_have_tables_of_their_own_beside_those_that_the_kernel_knows() {

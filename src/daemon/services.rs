@@ -1,68 +1,166 @@
-//! Services, for the control thread: what people and the configuration publish, how it fares, and who watches.
+//! Services that the user or the configuration publishes, their health, and the clients that watch the zone.
+//!
+//! Most answers are views of an [`overlay::Zone`], an immutable snapshot of all names: `zone` creates responses from it, and
+//! `watch` a stream of changes.
 
 mod declared;
+mod publication;
+#[cfg(test)]
+mod tests;
+mod watch;
+mod zone;
 
 use std::collections::BTreeSet;
+use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use overlay::{HealthCheck, Publication, PublishError, Sharing, Target, Zone};
 use tokio::sync::broadcast;
+use tonic::{Request, Response, Status};
 use wire::Name;
 use wire::service::Version;
 
+use self::publication::{parse_publish, parse_unpublish};
+use self::watch::{Changes, Watching};
+use self::zone::Query;
+use super::control_thread::ControlThread;
 use super::driver::Driver;
-use super::requests::refusal;
-use crate::control::{Refusal, RefusalKind, Reply, WATCHERS_MAX, Watching, ZONES_MAX};
-use crate::front::{FrontError, Fronts, Reach, ReachError};
+use super::refusal::{Refusal, RefusalKind, invalid, refusal};
 use crate::health::{Checker, Identity, Verdict};
 use crate::io::clock;
-use crate::metrics::Fronted;
+use crate::metrics::ProxyCounts;
+use crate::proxy::{DialError, ProxyError, ServiceProxy, UpstreamDialer};
 
-/// What the Node does not know of services.
+/// Maximum number of concurrent watchers. Each keeps a connection open for a long time, and some must remain for other
+/// commands.
+const WATCHERS_MAX: usize = 16;
+/// Number of zones that a watcher may lag behind. After that, its stream ends with an error. All watchers share the
+/// same zones.
+const ZONES_MAX: usize = 32;
+
+#[tonic::async_trait]
+impl api::services_server::Services for ControlThread {
+    async fn publish(
+        &self,
+        call: Request<api::PublishRequest>,
+    ) -> Result<Response<api::PublishReply>, Status> {
+        let (publication, nodes) = parse_publish(call.into_inner())?;
+        let published = self.ask(move |driver, answer| {
+            if driver.node.zone().knows(&publication.name) {
+                drop(answer.send(driver.publish(publication, &nodes)));
+            } else {
+                driver.publish_when_known(Box::new(publication), nodes, answer);
+            }
+        });
+        published.await.map(Response::new)
+    }
+
+    async fn unpublish(
+        &self,
+        call: Request<api::UnpublishRequest>,
+    ) -> Result<Response<api::UnpublishReply>, Status> {
+        let (name, version) = parse_unpublish(&call.into_inner())?;
+        self.run(move |driver| driver.unpublish(&name, version.as_ref())).await.map(Response::new)
+    }
+
+    async fn list(
+        &self,
+        _: Request<api::ListServicesRequest>,
+    ) -> Result<Response<api::ListServicesReply>, Status> {
+        self.run(|driver| Ok(driver.services_view())).await.map(Response::new)
+    }
+
+    async fn resolve(
+        &self,
+        call: Request<api::ResolveRequest>,
+    ) -> Result<Response<api::ResolveReply>, Status> {
+        let query = Query::parse(call.into_inner())?;
+        let zone = self.run(|driver| Ok(driver.node.zone())).await?;
+        let zone = complete(zone, query.name(), self.find(query.name().clone())).await?;
+        Ok(Response::new(query.answer(&zone)?))
+    }
+
+    type WatchStream = Changes;
+
+    async fn watch(&self, call: Request<api::WatchRequest>) -> Result<Response<Changes>, Status> {
+        let name = call.into_inner().name.map(|name| name.parse::<Name>().map_err(invalid)).transpose()?;
+        let mut watching = self.run(|driver| driver.watch()).await?;
+        let unknown = name.as_ref().filter(|name| !watching.zone.knows(name));
+        if let Some(name) = unknown {
+            let found = self.find(name.clone()).await?;
+            let mut zone = Zone::clone(&watching.zone);
+            zone.services.extend(found.services.get(name).map(|service| (name.clone(), service.clone())));
+            watching.zone = Arc::new(zone);
+        }
+        Ok(Response::new(watch::stream(watching, name, self.clone())))
+    }
+}
+
+impl ControlThread {
+    /// Looks up a service on other nodes.
+    async fn find(&self, name: Name) -> Result<Arc<Zone>, Status> {
+        self.ask(move |driver, answer| driver.find_place(name, answer)).await
+    }
+}
+
+/// `zone` if it is complete for this service name, otherwise the result of `lookup`.
+async fn complete(
+    zone: Arc<Zone>,
+    name: &Name,
+    lookup: impl Future<Output = Result<Arc<Zone>, Status>>,
+) -> Result<Arc<Zone>, Status> {
+    if zone.knows(name) { Ok(zone) } else { lookup.await }
+}
+
+/// Service state that the Node does not track.
 pub(super) struct Services {
-    /// Whether what we publish is well.
+    /// Health checks of our published services.
     pub(super) health: Checker,
-    /// What we listen to for other hosts.
-    pub(super) fronts: Fronts,
-    /// What the configuration declares, and is published.
+    /// Proxies for services on other hosts.
+    pub(super) proxied_services: ServiceProxy,
+    /// Published services that the configuration declares.
     declared: BTreeSet<Identity>,
-    /// What it declares and is not: it is tried again.
+    /// Declared services that could not be published, with the reason. They are retried.
     failed: Vec<(config::Service, String)>,
-    /// To everybody who watches.
+    /// Sends each new zone to all watchers.
     zones: broadcast::Sender<Arc<Zone>>,
 }
 
 impl Services {
     pub(super) fn new(interface: &str, zone: Arc<ArcSwap<Zone>>) -> Self {
         let (zones, _nobody) = broadcast::channel(ZONES_MAX);
-        let reach = Reach::new(zone);
-        let (health, fronts) = (Checker::new(reach.clone()), Fronts::new(interface, reach));
-        Self { health, fronts, declared: BTreeSet::new(), failed: vec![], zones }
+        let reach = UpstreamDialer::new(zone);
+        let (health, proxied_services) = (Checker::new(reach.clone()), ServiceProxy::new(interface, reach));
+        Self { health, proxied_services, declared: BTreeSet::new(), failed: vec![], zones }
     }
 
-    /// What is passed on, for metrics.
-    pub(super) fn fronted(&self) -> Fronted {
-        let (connections, clients) = self.fronts.taken();
-        let fronts = self.fronts.views().count();
-        Fronted { fronts, connections: connections + clients, counted: self.fronts.counted() }
+    /// Counters of the proxied services, for the metrics.
+    pub(super) fn fronted(&self) -> ProxyCounts {
+        let (connections, clients) = self.proxied_services.taken();
+        let proxied_services = self.proxied_services.views().count();
+        ProxyCounts {
+            proxied_services,
+            connections: connections + clients,
+            counted: self.proxied_services.counted(),
+        }
     }
 
-    /// Tells all who watch; nobody is waited for.
+    /// Sends a new zone to all watchers, without waiting for slow ones.
     pub(super) fn handle_zone(&self, zone: Arc<Zone>) {
         let _nobody = self.zones.send(zone);
     }
 }
 
 impl Driver {
-    /// Publishes what a person wants.
+    /// Publishes a service for the user.
     pub(super) fn publish(
         &mut self,
         publication: Publication,
         sharing_nodes: &[String],
-    ) -> Result<Reply, Refusal> {
-        self.write_failure = None;
+    ) -> Result<api::PublishReply, Refusal> {
+        self.files.failure = None;
         let (identity, port) = (identity(&publication), publication.port);
         let to = publication.target.as_ref().map(ToString::to_string);
         self.offer(publication, sharing_nodes, false)?;
@@ -71,28 +169,27 @@ impl Driver {
         self.kept()?;
         let addresses = self.mesh_addresses().map(|address| SocketAddr::new(address, port));
         let (name, version) = identity;
-        Ok(Reply::Published(api::PublishReply {
+        Ok(api::PublishReply {
             name: name.to_string(),
             version: version.map(|version| version.to_string()),
             addresses: addresses.iter().map(ToString::to_string).collect(),
             to,
-        }))
+        })
     }
 
-    /// Withdraws one version of a service, or all that we publish.
-    pub(super) fn unpublish(&mut self, name: &Name, version: Option<&Version>) -> Result<Reply, Refusal> {
+    /// Withdraws one version of a service, or all versions that this machine publishes.
+    fn unpublish(&mut self, name: &Name, version: Option<&Version>) -> Result<api::UnpublishReply, Refusal> {
         let is_meant = |ours: &Identity| {
             ours.0 == *name && version.is_none_or(|version| ours.1.as_ref() == Some(version))
         };
         let meant: Vec<Identity> = self.node.publications().map(identity).filter(is_meant).collect();
         if meant.is_empty() {
-            let what = version.map_or_else(String::new, |version| format!(" of version {version}"));
-            let message = format!(
-                "this machine publishes no {name}{what}: `hopmesh services` lists what is published, and by whom"
-            );
+            let what = version.map_or_else(String::new, |version| format!(" version {version}"));
+            let message =
+                format!("this machine does not publish {name}{what}: `hopmesh services` lists all services");
             return Err(Refusal::new(RefusalKind::NotFound, message));
         }
-        self.write_failure = None;
+        self.files.failure = None;
         let mut is_declared = false;
         for ours in &meant {
             self.node.unpublish(&ours.0, ours.1.as_ref(), clock::now()).map_err(|error| no(&error))?;
@@ -100,30 +197,35 @@ impl Driver {
         }
         self.look_after_services();
         self.kept()?;
-        Ok(Reply::Unpublished(api::UnpublishReply {
+        Ok(api::UnpublishReply {
             name: name.to_string(),
             withdrawn: u32::try_from(meant.len()).unwrap_or(u32::MAX),
             is_declared,
-        }))
+        })
     }
 
-    /// Somebody who wants to be told of changes.
-    pub(super) fn watch(&self) -> Result<Reply, Refusal> {
+    /// Starts to watch the zone for a client.
+    fn watch(&self) -> Result<Watching, Refusal> {
         if self.services.zones.receiver_count() >= WATCHERS_MAX {
-            let message = format!("{WATCHERS_MAX} watches are open already: end one of them first");
+            let message = format!("{WATCHERS_MAX} watches are already open: close one of them first");
             return Err(Refusal::new(RefusalKind::Exhausted, message));
         }
-        Ok(Reply::Watching(Watching { zone: self.node.zone(), zones: self.services.zones.subscribe() }))
+        Ok(Watching { zone: self.node.zone(), zones: self.services.zones.subscribe() })
     }
 
-    /// What names mean, and where we pass on what comes for ours.
-    pub(super) fn services_view(&self) -> Reply {
-        let targets = self.services.fronts.views().map(|front| ((front.name, front.version), front.target));
-        Reply::Services(self.node.zone(), targets.collect())
+    /// All services, with the targets of our proxied ones.
+    fn services_view(&self) -> api::ListServicesReply {
+        let targets = self
+            .services
+            .proxied_services
+            .views()
+            .map(|service| ((service.name, service.version), service.target));
+        zone::services(&self.node.zone(), &targets.collect())
     }
 
-    /// Gives a publication to the Node, once we listen for its target, if it has one. What is to be checked counts as unhealthy until it was: a name never leads to
-    /// what nobody has seen well.
+    /// Starts the service's proxy if it needs one, then passes the publication to the Node. A new service with a
+    /// health check counts as unhealthy until the first check succeeds, so that its name never resolves to an
+    /// untested instance.
     fn offer(
         &mut self,
         mut publication: Publication,
@@ -142,7 +244,7 @@ impl Driver {
             !self.node.publications().any(|ours| (&ours.name, &ours.version) == (&identity.0, &identity.1));
         let now = clock::now();
         let addresses = self.mesh_addresses();
-        let offered = match self.services.fronts.open(&publication, &addresses) {
+        let offered = match self.services.proxied_services.open(&publication, &addresses) {
             Err(error) => Err(cannot_pass_on(&error)),
             Ok(()) if is_declared => {
                 self.node.publish_configured(publication, now).map_err(|error| no(&error))
@@ -150,8 +252,8 @@ impl Driver {
             Ok(()) => self.node.publish(publication, now).map_err(|error| no(&error)),
         };
         if offered.is_err() {
-            // What was published before under that name and version still is.
-            self.services.fronts.keep(self.node.publications(), &addresses);
+            // An earlier publication with this name and version is still valid, so restore its proxy.
+            self.services.proxied_services.keep(self.node.publications(), &addresses);
         }
         offered?;
         if is_new || !is_checked {
@@ -161,51 +263,52 @@ impl Driver {
         Ok(())
     }
 
-    /// Carries out what a change of publications brings, and checks those that there are now.
+    /// Updates proxies and health checks after a change of publications or addresses.
     pub(super) fn look_after_services(&mut self) {
-        self.pump();
+        self.drain_outputs();
         let addresses = self.mesh_addresses();
-        self.services.fronts.keep(self.node.publications(), &addresses);
+        self.services.proxied_services.keep(self.node.publications(), &addresses);
         self.services.health.keep(self.node.publications(), &addresses);
         self.judge_fronts();
     }
 
-    /// Listens once more for what could not be passed on: whoever had the port may have gone.
+    /// Retries proxies that could not listen: their port may be free now.
     pub(super) fn open_fronts_again(&mut self) {
-        if self.services.fronts.views().any(|front| front.problem.is_some()) {
+        if self.services.proxied_services.views().any(|service| service.problem.is_some()) {
             self.look_after_services();
         }
     }
 
-    /// What is not passed on is not well, however its target is; what is, and is not checked, is well.
+    /// A service is unhealthy while its proxy is not listening. Without a health check, a listening proxy is enough
+    /// to be healthy.
     fn judge_fronts(&mut self) {
         let judged = self.node.publications().filter(|ours| ours.target.is_some()).filter_map(|ours| {
-            let is_open = self.services.fronts.is_open(&identity(ours));
+            let is_open = self.services.proxied_services.is_open(&identity(ours));
             (!is_open || ours.health == HealthCheck::None).then(|| (identity(ours), is_open))
         });
         for ((name, version), is_well) in judged.collect::<Vec<_>>() {
             self.node.handle_health(&name, version.as_ref(), is_well, clock::now());
         }
-        self.pump();
+        self.drain_outputs();
     }
 
-    /// Tells the Node how a publication fares.
+    /// Passes the result of a health check to the Node.
     pub(super) fn take_verdict(&mut self, verdict: &Verdict) {
         let Verdict { identity: ours @ (name, version), is_healthy } = verdict;
-        let is_passed_on = self.services.fronts.is_open(ours) || self.target(ours).is_none();
+        let is_passed_on = self.services.proxied_services.is_open(ours) || self.target(ours).is_none();
         self.node.handle_health(name, version.as_ref(), *is_healthy && is_passed_on, clock::now());
-        self.pump();
+        self.drain_outputs();
     }
 
-    /// One sentence for each service of the configuration that could not be published, and for each that is not passed on to its target;
-    /// of names that are others' the Node tells.
+    /// One sentence for each configured service that could not be published, and for each service that cannot be
+    /// proxied. The Node reports names that belong to other members.
     pub(super) fn service_problems(&self) -> Vec<String> {
         let failed = self.services.failed.iter().map(|(_, problem)| problem.clone());
-        let fronts = self.services.fronts.views().filter_map(|front| {
-            let problem = front.problem?;
-            Some(format!("Service {} is not passed on to {}: {problem}.", front.name, front.target))
+        let proxied_services = self.services.proxied_services.views().filter_map(|service| {
+            let problem = service.problem?;
+            Some(format!("Service {} cannot be proxied to {}: {problem}.", service.name, service.target))
         });
-        failed.chain(fronts).collect()
+        failed.chain(proxied_services).collect()
     }
 
     fn target(&self, (name, version): &Identity) -> Option<&Target> {
@@ -218,13 +321,13 @@ impl Driver {
         [IpAddr::V4(own.ipv4.addr()), IpAddr::V6(own.ipv6())]
     }
 
-    /// Whether what was just done would survive a crash.
+    /// Returns an error if the last change could not be saved and would be lost in a restart.
     pub(super) fn kept(&mut self) -> Result<(), Refusal> {
-        match self.write_failure.take() {
+        match self.files.failure.take() {
             None => Ok(()),
             Some(failure) => Err(Refusal::new(
                 RefusalKind::Internal,
-                format!("it is done, but a restart would undo it: {failure}"),
+                format!("done, but not saved, so a restart would undo it: {failure}"),
             )),
         }
     }
@@ -234,15 +337,15 @@ fn identity(publication: &Publication) -> Identity {
     (publication.name.clone(), publication.version.clone())
 }
 
-fn cannot_pass_on(error: &FrontError) -> Refusal {
+fn cannot_pass_on(error: &ProxyError) -> Refusal {
     let kind = match error {
-        FrontError::Reach(ReachError::Node(_)) => RefusalKind::InvalidArgument,
-        FrontError::Thread(_) => RefusalKind::Internal,
-        FrontError::Reach(_)
-        | FrontError::InUse { .. }
-        | FrontError::NotPermitted { .. }
-        | FrontError::TooMany
-        | FrontError::Os { .. } => RefusalKind::Precondition,
+        ProxyError::UpstreamDialer(DialError::Node(_)) => RefusalKind::InvalidArgument,
+        ProxyError::Thread(_) => RefusalKind::Internal,
+        ProxyError::UpstreamDialer(_)
+        | ProxyError::InUse { .. }
+        | ProxyError::NotPermitted { .. }
+        | ProxyError::TooMany
+        | ProxyError::Os { .. } => RefusalKind::Precondition,
     };
     Refusal::new(kind, error.to_string())
 }
@@ -255,6 +358,7 @@ fn no(error: &PublishError) -> Refusal {
         PublishError::NotPublished(_) => RefusalKind::NotFound,
         PublishError::Revoked
         | PublishError::NodeName(_)
+        | PublishError::GuestName(_)
         | PublishError::Taken { .. }
         | PublishError::TooManyShared
         | PublishError::TooMany => RefusalKind::Precondition,

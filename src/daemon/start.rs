@@ -1,7 +1,7 @@
-//! From nothing to all that a running node needs: state, membership, sockets, TUN.
+//! Prepares everything that a running node needs: state, membership, sockets and TUN.
 //!
-//! Nothing is created, used up or announced before everything that can fail on this machine has been tried: the TUN
-//! device is made before a network is founded or an invite is used.
+//! Everything that can fail on this machine is tried before a network is created or an invite is used. For example,
+//! the TUN device is created first.
 
 use anyhow::{Context, Result, anyhow, bail};
 use overlay::state::{Contact, Network, StateFile};
@@ -14,7 +14,7 @@ use super::discovery::dht_settings;
 use super::enrol::{DhtWay, Joined, Ways};
 use super::exit::Exit;
 use super::state::{self, Loaded};
-use super::{Launch, LaunchParams, Progress, Source, enrol, names, paths_of, routes, worker};
+use super::{Launch, LaunchParams, Progress, Source, dns, enrol, paths_of, routes, worker};
 use crate::control::Socket;
 use crate::io::multicast::Asker;
 use crate::io::netlink::Netlink;
@@ -24,10 +24,10 @@ use crate::io::{clock, entropy, host};
 use crate::paths::Paths;
 use crate::store::StateDirectory;
 
-/// The port that is tried first; a second network on the machine gets another.
+/// The first UDP port to try. A second network on the same machine gets another one.
 const PORT_FIRST: u16 = 41820;
 
-/// All that a running node needs.
+/// Everything that a running node needs.
 pub(super) struct Started {
     pub(super) paths: Paths,
     pub(super) directory: StateDirectory,
@@ -42,7 +42,7 @@ pub(super) struct Started {
     pub(super) exit: Exit,
 }
 
-/// Brings a node to the point where its Node can be made.
+/// Prepares everything that is needed to create the Node.
 pub(super) async fn start(params: LaunchParams, on_progress: &mut dyn FnMut(&Progress)) -> Result<Started> {
     let invite = match &params.launch {
         Launch::Up => None,
@@ -60,8 +60,7 @@ pub(super) async fn start(params: LaunchParams, on_progress: &mut dyn FnMut(&Pro
     let mut udp = bind(&directory, params.settings.listen.port)?;
     let queues = worker::queues(worker::count(params.settings.interface.workers));
     let tun = Tun::create(&interface_name(&params.settings, &network_name)?, queues)?;
-    let link = (&netlink, tun.name(), udp.port());
-    let exit = Exit::start(&directory, link, network_name.as_str()).await?;
+    let exit = Exit::start(&directory, &netlink, tun.name(), network_name.as_str()).await?;
     let socket = Socket::bind(&paths.socket)?;
     let is_new = loaded.is_none() && invite.is_none();
     let mut loaded = match (loaded, invite) {
@@ -77,6 +76,7 @@ pub(super) async fn start(params: LaunchParams, on_progress: &mut dyn FnMut(&Pro
                 false => Asker::default(),
             };
             let local = netlink.local_addresses(tun.name()).await?;
+            let local = local.into_iter().map(|address| address.ip).collect();
             let may_move = params.settings.listen.port == 0;
             let dht = dht_settings(&params.settings, state::load_dht(&directory));
             let dht = dht.map(|settings| DhtWay { settings, local, may_move });
@@ -109,11 +109,12 @@ pub(super) async fn start(params: LaunchParams, on_progress: &mut dyn FnMut(&Pro
     })
 }
 
-/// The state directory, if this version may use it, and the host as it was before a run that was killed.
+/// Opens the state directory, unless a later version has written to it. Undoes changes that a killed node left on the
+/// host.
 async fn open(paths: &Paths) -> Result<StateDirectory> {
     let directory = StateDirectory::open(&paths.state_dir)?;
     directory.refuse_later()?;
-    names::restore_host(&directory).await;
+    dns::restore_host(&directory).await;
     routes::restore_host(&directory).await;
     Ok(directory)
 }
@@ -123,12 +124,12 @@ fn check_invite(params: &LaunchParams, invite: Option<&Invite>) -> Result<()> {
     if let Some(network) = &params.network
         && network.to_ascii_lowercase() != invite.network_name.as_str()
     {
-        bail!("this invite is to the network {}, not to {network}: leave out --network", invite.network_name);
+        bail!("this invite is for network {}, not {network}: leave out --network", invite.network_name);
     }
     let now = clock::unix_s();
     if now > invite.expires_s + wire::credential::CLOCK_SKEW_S {
         bail!(
-            "this invite has expired, by this machine's clock {} minutes ago: make another with `hopmesh invite`, or set the clock",
+            "this invite expired {} minutes ago by this machine's clock: create a new one with `hopmesh invite`, or set the clock",
             (now - invite.expires_s) / 60
         );
     }
@@ -140,21 +141,18 @@ fn check_membership(params: &LaunchParams, loaded: &Loaded, invite: Option<&Invi
     if let Some(invite) = invite {
         if invite.network == network.id() {
             bail!(
-                "this machine is a member of the network {} already: start it with `hopmesh up`",
+                "this machine is already a member of network {}: start its node with `hopmesh up`",
                 network.name
             );
         }
         bail!(
-            "this machine is a member of another network named {}: give a --state-dir of its own to this one, or `hopmesh leave` first",
+            "this machine is already a member of another network named {}: use a separate --state-dir for the new one, or run `hopmesh leave` first",
             network.name
         );
     }
     match &params.network {
         Some(name) if name.to_ascii_lowercase() != network.name.as_str() => {
-            bail!(
-                "this state directory belongs to the network {}, not to {name}: leave out --network",
-                network.name
-            )
+            bail!("this state directory belongs to network {}, not {name}: leave out --network", network.name)
         }
         Some(_) | None => {}
     }
@@ -163,13 +161,14 @@ fn check_membership(params: &LaunchParams, loaded: &Loaded, invite: Option<&Invi
         && wanted.to_ascii_lowercase() != own_name
     {
         tracing::warn!(
-            "this machine is called {own_name} in the network; the name {wanted} counts only when a network is created or joined"
+            "this machine keeps its name {own_name}, because {wanted} only applies when a network is created or joined: use `hopmesh rename`"
         );
     }
     Ok(())
 }
 
-/// What the network is called: as it is known, else as it is wished.
+/// The name of the network: from the state or the invite if there is one, otherwise from the command line or the
+/// default.
 fn network_name(params: &LaunchParams, loaded: Option<&Loaded>, invite: Option<&Invite>) -> Result<Name> {
     let known = loaded.map(|loaded| &loaded.network.name).or(invite.map(|invite| &invite.network_name));
     match known {
@@ -182,13 +181,13 @@ fn interface_name(settings: &config::Settings, network: &Name) -> Result<String>
     let name = settings.interface.name.clone().unwrap_or_else(|| format!("hm-{network}"));
     if name.len() > NAME_LENGTH_MAX {
         bail!(
-            "the interface would be called {name}, which is longer than {NAME_LENGTH_MAX} characters: set `interface.name` in the configuration"
+            "the interface name {name} is longer than {NAME_LENGTH_MAX} characters: set `interface.name` in the configuration"
         );
     }
     Ok(name)
 }
 
-/// Opens the sockets: on the configured port, else on the one of the last start, else on a free one.
+/// Binds the sockets to the configured port, otherwise to the port of the last start, otherwise to a free one.
 fn bind(directory: &StateDirectory, configured: u16) -> Result<Udp> {
     if configured != 0 {
         return Ok(Udp::bind(configured)?);
@@ -198,7 +197,7 @@ fn bind(directory: &StateDirectory, configured: u16) -> Result<Udp> {
         Ok(udp) => udp,
         Err(error @ BindError::PortInUse { .. }) => {
             if last.is_some() {
-                tracing::warn!("{error}; another port is used, which peers learn by themselves");
+                tracing::warn!("{error}; using another port, which peers detect automatically");
             }
             Udp::bind(0)?
         }
@@ -210,7 +209,7 @@ fn bind(directory: &StateDirectory, configured: u16) -> Result<Udp> {
     Ok(udp)
 }
 
-/// The name that this machine asks for, and whether no other will do.
+/// The name that this machine requests, and whether it accepts no other.
 fn node_name(params: &LaunchParams) -> Result<(Name, bool)> {
     match &params.node_name {
         Some(name) => {
@@ -230,7 +229,7 @@ fn identity_of(directory: &StateDirectory) -> Result<Identity> {
         return Ok(identity);
     }
     let identity = Identity::generate(entropy::seed());
-    // Written before it is shown to anybody: a joiner that is cut off asks again as the same node.
+    // Save the keys before another node sees them, so that an interrupted joiner retries as the same node.
     state::write(directory, StateFile::Identity, &identity.encode())?;
     Ok(identity)
 }
@@ -262,11 +261,13 @@ async fn join(
     ways: Ways<'_>,
     on_progress: &mut dyn FnMut(&Progress),
 ) -> Result<(Loaded, Option<Udp>)> {
-    let name = node_name(params)?;
+    let (name, is_firm) = node_name(params)?;
     let identity = identity_of(directory)?;
     tracing::info!(network = %invite.network_name, "joining");
     let Joined { network, contacts, sockets, by_tcp } =
-        enrol::enrol(ways, invite, identity.clone(), name, on_progress).await.context("cannot join")?;
+        enrol::enrol(ways, invite, identity.clone(), name, is_firm, on_progress)
+            .await
+            .context("cannot join")?;
     state::write(directory, StateFile::Network, &network.encode())?;
     state::write(directory, StateFile::Contacts, &overlay::state::encode_contacts(&contacts))?;
     Ok((Loaded { by_tcp, ..fresh(identity, network, contacts) }, sockets))
@@ -281,13 +282,14 @@ fn fresh(identity: Identity, network: Network, contacts: Vec<Contact>) -> Loaded
         contacts,
         publications: vec![],
         guests: vec![],
+        app_records: vec![],
         leases: overlay::state::Leases::default(),
         offers: vec![],
         by_tcp: false,
     }
 }
 
-/// The ciphers that this machine is quick at, best first.
+/// The cipher suites that are fast on this machine, best first.
 pub(super) fn quick_suites() -> Vec<Suite> {
     #[cfg(target_arch = "x86_64")]
     let aes = std::arch::is_x86_feature_detected!("aes") && std::arch::is_x86_feature_detected!("pclmulqdq");
@@ -299,13 +301,13 @@ pub(super) fn quick_suites() -> Vec<Suite> {
     if aes { vec![Suite::Aes256Gcm, Suite::ChaCha20Poly1305] } else { vec![Suite::ChaCha20Poly1305] }
 }
 
-/// Whether an address from the configuration can be dialled; nonsense is told and left out.
+/// The candidates from `addresses.advertise`. Addresses that cannot be dialled are logged and ignored.
 pub(super) fn advertised(settings: &config::Settings) -> Vec<wire::Candidate> {
     let candidate = |address: &SocketAddr| {
         let candidate = wire::Candidate::new(*address);
         if candidate.is_none() {
             tracing::warn!(
-                "{address} in `addresses.advertise` is no address that anybody can dial: left out"
+                "ignoring {address} in `addresses.advertise`: no machine can connect to this address"
             );
         }
         candidate

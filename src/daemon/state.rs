@@ -1,35 +1,108 @@
-//! The node's state in its directory: read at the start, with a clear word on what is damaged.
+//! The node's state files. Errors about damaged files say what to do.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use anyhow::{Context, Result, anyhow};
+use minicbor::bytes::ByteVec;
+use minicbor::{Decode, Encode};
 use overlay::state::{self, Contact, IssuedInvite, Leases, Network, StateError};
-use overlay::{Guest, Identity, Publication};
-use wire::record::{ROUTE_OFFERS_MAX, RouteOffer};
-use wire::{Candidate, GuestKey, Record};
+use overlay::{Guest, Identity, OwnAppRecord, Publication};
+use wire::record::{AdvertisedRoute, ROUTE_OFFERS_MAX};
+use wire::{Candidate, GuestKey, Invite, Record};
+use zeroize::Zeroizing;
 
 use crate::store::{StateDirectory, StateFile, StoreError};
 
-/// The UDP port that was chosen at the first start.
+/// The UDP port of the last start.
 const LISTEN: StateFile = StateFile::rebuildable("listen");
 
-/// Subnets that this machine is to be a router for.
+/// Routes that this machine advertises.
 const OFFERS: StateFile = StateFile::precious("offers");
 
-/// Nodes of the DHT, to enter it by again.
+/// DHT contacts, from which the client bootstraps after a restart.
 const DHT: StateFile = StateFile::rebuildable("dht");
-/// Bytes of one of them: IPv4 address and port, as BEP 5 writes them.
+/// Length of a contact in bytes: IPv4 address and port, as in BEP 5.
 const DHT_CONTACT_LENGTH: usize = 6;
-/// Most that are read: the client takes no more.
+/// Maximum number of contacts to read. The DHT client uses no more.
 const DHT_CONTACTS_MAX: usize = 8;
 
-/// Where guests were heard last.
+/// The guests' last known addresses.
 const PLACES: StateFile = StateFile::rebuildable("places");
 
-/// A guest, and where it was heard last.
+/// New keys that this machine does not use yet.
+const ROTATION: StateFile = StateFile::precious("rotation");
+
+/// The progress of a key rotation.
+#[derive(Encode, Decode)]
+pub(super) enum Rotation {
+    /// The invite's admin has been asked.
+    #[n(0)]
+    Asked {
+        #[n(0)]
+        identity: ByteVec,
+        #[n(1)]
+        invite: String,
+    },
+    /// The admin has agreed. The next start uses the new keys.
+    #[n(1)]
+    Agreed {
+        #[n(0)]
+        identity: ByteVec,
+        #[n(1)]
+        network: ByteVec,
+    },
+}
+
+impl Rotation {
+    pub(super) fn asked(next: &Identity, invite: &Invite) -> Self {
+        Self::Asked { identity: next.encode().to_vec().into(), invite: invite.to_string() }
+    }
+
+    pub(super) fn agreed(next: &Identity, network: &Network) -> Self {
+        Self::Agreed { identity: next.encode().to_vec().into(), network: network.encode().to_vec().into() }
+    }
+}
+
+/// Saves the progress of a key rotation.
+pub(super) fn save_rotation(directory: &StateDirectory, rotation: &Rotation) -> Result<(), StoreError> {
+    directory.write(ROTATION, &Zeroizing::new(wire::cbor::encode(rotation)))
+}
+
+/// Deletes the progress of a key rotation.
+pub(super) fn forget_rotation(directory: &StateDirectory) -> Result<(), StoreError> {
+    directory.remove(ROTATION)
+}
+
+/// The new keys and the invite of a request that was open before the restart.
+pub(super) fn load_asked(directory: &StateDirectory) -> Option<(Identity, Invite)> {
+    let bytes = directory.read(ROTATION).ok()??;
+    match wire::cbor::decode(&bytes).ok()? {
+        Rotation::Asked { identity, invite } => {
+            Some((Identity::decode(&identity).ok()?, invite.parse().ok()?))
+        }
+        Rotation::Agreed { .. } => None,
+    }
+}
+
+/// Replaces this machine's keys with the new ones. After a crash, the next start does it again.
+fn take_new_keys(directory: &StateDirectory) -> Result<()> {
+    let Some(bytes) = directory.read(ROTATION)? else { return Ok(()) };
+    let rotation =
+        wire::cbor::decode(&bytes).map_err(|error| unreadable(directory, "rotation", error.into()))?;
+    if let Rotation::Agreed { identity, network } = rotation {
+        write(directory, state::StateFile::Identity, &identity)?;
+        write(directory, state::StateFile::Network, &network)?;
+        // If the old keys were stolen, so were the invites.
+        directory.remove(store_file(state::StateFile::Invites))?;
+        forget_rotation(directory)?;
+    }
+    Ok(())
+}
+
+/// A guest and its last known address.
 pub(super) type Place = (GuestKey, Candidate);
 
-/// All that survives a restart.
+/// Everything that survives a restart.
 pub(super) struct Loaded {
     pub(super) identity: Identity,
     pub(super) network: Network,
@@ -38,14 +111,15 @@ pub(super) struct Loaded {
     pub(super) contacts: Vec<Contact>,
     pub(super) publications: Vec<Publication>,
     pub(super) guests: Vec<Guest>,
+    pub(super) app_records: Vec<OwnAppRecord>,
     pub(super) leases: Leases,
-    /// Subnets that this machine is to be a router for.
-    pub(super) offers: Vec<RouteOffer>,
-    /// Whether a moment ago only TCP led to anybody.
+    /// Routes that this machine advertises.
+    pub(super) offers: Vec<AdvertisedRoute>,
+    /// Whether this machine has just joined over TCP, because UDP did not work.
     pub(super) by_tcp: bool,
 }
 
-/// The store's name for a file of the overlay.
+/// The store's name and category for a state file of `overlay`.
 pub(super) fn store_file(file: state::StateFile) -> StateFile {
     match file {
         state::StateFile::Identity => const { StateFile::precious("identity") },
@@ -55,19 +129,21 @@ pub(super) fn store_file(file: state::StateFile) -> StateFile {
         state::StateFile::Contacts => const { StateFile::rebuildable("contacts") },
         state::StateFile::Services => const { StateFile::precious("services") },
         state::StateFile::Guests => const { StateFile::precious("guests") },
+        state::StateFile::AppRecords => const { StateFile::precious("app-records") },
         state::StateFile::Leases => const { StateFile::rebuildable("leases") },
     }
 }
 
-/// Reads everything; `None` when this machine is no member.
+/// Reads all state files. Returns `None` if this machine is not a member.
 pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
+    take_new_keys(directory)?;
     let identity = load_identity(directory)?;
     let network = directory.read(store_file(state::StateFile::Network))?;
     let (identity, network) = match (identity, network) {
         (_, None) => return Ok(None),
         (None, Some(_)) => {
             return Err(anyhow!(
-                "{} has a membership but no identity: restore identity.state from a backup, or `hopmesh leave --force` and join again",
+                "{} contains a membership but no keys: restore identity.state from a backup, or run `hopmesh leave --force` and join again",
                 directory.path().display()
             ));
         }
@@ -89,6 +165,12 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
         Some(bytes) => state::decode_guests(&bytes).map_err(|e| unreadable(directory, "guests", e))?,
         None => vec![],
     };
+    let app_records = match directory.read(store_file(state::StateFile::AppRecords))? {
+        Some(bytes) => {
+            state::decode_app_records(&bytes).map_err(|e| unreadable(directory, "app-records", e))?
+        }
+        None => vec![],
+    };
     let leases = load_rebuildable(directory, state::StateFile::Leases, state::decode_leases)?;
     let records = load_rebuildable(directory, state::StateFile::Records, state::decode_records)?;
     let contacts = load_rebuildable(directory, state::StateFile::Contacts, state::decode_contacts)?;
@@ -102,29 +184,33 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
         contacts,
         publications,
         guests,
+        app_records,
         leases,
         offers,
         by_tcp,
     }))
 }
 
-/// Reads what people have this machine offer.
-fn load_offers(directory: &StateDirectory) -> Result<Vec<RouteOffer>> {
+/// Reads the routes that this machine advertises.
+fn load_offers(directory: &StateDirectory) -> Result<Vec<AdvertisedRoute>> {
     let Some(bytes) = directory.read(OFFERS)? else { return Ok(vec![]) };
-    let offers: Vec<RouteOffer> =
+    let offers: Vec<AdvertisedRoute> =
         wire::cbor::decode(&bytes).map_err(|error| unreadable(directory, "offers", error.into()))?;
-    if offers.len() > ROUTE_OFFERS_MAX || !offers.iter().all(RouteOffer::is_valid) {
+    if offers.len() > ROUTE_OFFERS_MAX || !offers.iter().all(AdvertisedRoute::is_valid) {
         return Err(unreadable(directory, "offers", StateError::Malformed));
     }
     Ok(offers)
 }
 
-/// Remembers the subnets that this machine offers to be a router for.
-pub(super) fn save_offers(directory: &StateDirectory, offers: &Vec<RouteOffer>) -> Result<(), StoreError> {
+/// Saves the routes that this machine advertises.
+pub(super) fn save_offers(
+    directory: &StateDirectory,
+    offers: &Vec<AdvertisedRoute>,
+) -> Result<(), StoreError> {
     directory.write(OFFERS, &wire::cbor::encode(offers))
 }
 
-/// Reads the keys; `None` when none were made yet.
+/// Reads the node's keys. Returns `None` if there are none yet.
 pub(super) fn load_identity(directory: &StateDirectory) -> Result<Option<Identity>> {
     let Some(bytes) = directory.read(store_file(state::StateFile::Identity))? else { return Ok(None) };
     Identity::decode(&bytes).map(Some).map_err(|e| unreadable(directory, "identity", e))
@@ -132,12 +218,12 @@ pub(super) fn load_identity(directory: &StateDirectory) -> Result<Option<Identit
 
 fn unreadable(directory: &StateDirectory, file: &str, error: StateError) -> anyhow::Error {
     anyhow!(
-        "{}/{file}.state cannot be used: {error}; if a later version of Hopmesh was here, install that one again, else restore it from a backup, or `hopmesh leave --force` and join again",
+        "cannot use {}/{file}.state: {error}; if a later version of Hopmesh wrote it, install that version again; otherwise restore it from a backup, or run `hopmesh leave --force` and join again",
         directory.path().display()
     )
 }
 
-/// A file that other nodes can tell us again is set aside when it is damaged, and the start goes on.
+/// Reads a file that can be rebuilt from other nodes. A damaged one is set aside, and the start continues.
 fn load_rebuildable<T: Default>(
     directory: &StateDirectory,
     file: state::StateFile,
@@ -154,11 +240,11 @@ fn load_rebuildable<T: Default>(
         Err(error) => return Err(error.into()),
     };
     let aside = directory.set_aside(stored)?;
-    tracing::warn!("{why}; it is kept as {} and learnt again from other nodes", aside.display());
+    tracing::warn!("{why}; the file was moved to {} and will be rebuilt from other nodes", aside.display());
     Ok(T::default())
 }
 
-/// Writes one file.
+/// Writes one state file.
 pub(super) fn write(
     directory: &StateDirectory,
     file: state::StateFile,
@@ -167,36 +253,36 @@ pub(super) fn write(
     directory.write(store_file(file), bytes)
 }
 
-/// Counts a start and writes that, before anything is signed or sent: timestamps of handshakes grow with it.
+/// Increments the start counter and saves it. This must happen before anything is signed or sent, because handshake
+/// timestamps depend on it.
 pub(super) fn count_start(directory: &StateDirectory, identity: &mut Identity) -> Result<()> {
     identity.starts += 1;
-    write(directory, state::StateFile::Identity, &identity.encode())
-        .context("the node's keys cannot be written")
+    write(directory, state::StateFile::Identity, &identity.encode()).context("cannot save the node's keys")
 }
 
-/// The port that was chosen at the first start.
+/// The UDP port of the last start.
 pub(super) fn load_port(directory: &StateDirectory) -> Option<u16> {
     let bytes = directory.read(LISTEN).ok()??;
     Some(u16::from_be_bytes(bytes.as_slice().try_into().ok()?))
 }
 
-/// Remembers the port.
+/// Saves the UDP port.
 pub(super) fn save_port(directory: &StateDirectory, port: u16) -> Result<(), StoreError> {
     directory.write(LISTEN, &port.to_be_bytes())
 }
 
-/// Where guests were heard before the restart; nowhere when there is no such file, or it is damaged.
+/// The guests' addresses before the restart. Empty if the file is missing or damaged.
 pub(super) fn load_places(directory: &StateDirectory) -> Vec<Place> {
     let bytes = directory.read(PLACES).ok().flatten();
     bytes.and_then(|bytes| wire::cbor::decode(&bytes).ok()).unwrap_or_default()
 }
 
-/// Remembers where guests were heard.
+/// Saves the guests' addresses.
 pub(super) fn save_places(directory: &StateDirectory, places: &Vec<Place>) -> Result<(), StoreError> {
     directory.write(PLACES, &wire::cbor::encode(places))
 }
 
-/// Nodes of the DHT that were known before the restart; none when there is no such file, or it is damaged.
+/// The DHT contacts before the restart. Empty if the file is missing or damaged.
 pub(super) fn load_dht(directory: &StateDirectory) -> Vec<SocketAddrV4> {
     let bytes = directory.read(DHT).ok().flatten();
     let contact = |bytes: &[u8; DHT_CONTACT_LENGTH]| {
@@ -207,7 +293,7 @@ pub(super) fn load_dht(directory: &StateDirectory) -> Vec<SocketAddrV4> {
     contacts.iter().map(contact).filter(|contact| contact.port() != 0).take(DHT_CONTACTS_MAX).collect()
 }
 
-/// Remembers nodes of the DHT, the first few of these.
+/// Saves the first few of these DHT contacts.
 pub(super) fn save_dht(directory: &StateDirectory, contacts: &[SocketAddrV4]) -> Result<(), StoreError> {
     let contacts = contacts.iter().take(DHT_CONTACTS_MAX);
     let bytes: Vec<u8> =

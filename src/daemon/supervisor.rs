@@ -1,5 +1,5 @@
-//! What the service manager hears of the control thread: each word is said by the driver's own loop, so a loop that is
-//! stuck says nothing, and the watchdog ends it.
+//! Notifies the service manager. Only the main loop sends notifications, so a stuck loop sends none and the watchdog
+//! ends the process.
 
 use overlay::{PeerState, View};
 use tokio::time::Interval;
@@ -9,16 +9,16 @@ use crate::io::clock;
 use crate::io::notify::Notifier;
 
 impl Driver {
-    /// Tells the state, by `word`; makes no state where nobody listens.
+    /// Sends the node's state with the notification `word`, if a service manager is listening.
     pub(super) fn tell_supervisor(&mut self, word: fn(&mut Notifier, &str)) {
-        if self.notifier.interval().is_some() {
+        if self.lifecycle.notifier.interval().is_some() {
             let state = state(&self.node.view(clock::now()));
-            word(&mut self.notifier, &state);
+            word(&mut self.lifecycle.notifier, &state);
         }
     }
 }
 
-/// The next beat; never, where nobody wants one.
+/// Waits for the next heartbeat, or forever if none is needed.
 pub(super) async fn beat(heart: &mut Option<Interval>) {
     match heart {
         Some(heart) => drop(heart.tick().await),
@@ -26,7 +26,7 @@ pub(super) async fn beat(heart: &mut Option<Interval>) {
     }
 }
 
-/// The state in one line: who we are, how many of the others we have, and whether something is wrong.
+/// The node's state in one line: its name and address, the number of connected peers, and whether there are problems.
 fn state(view: &View) -> String {
     let is_connected = |peer: &&overlay::PeerView| peer.state == PeerState::Connected;
     let is_member = |peer: &&overlay::PeerView| peer.state != PeerState::Revoked;
@@ -34,5 +34,9 @@ fn state(view: &View) -> String {
         (view.peers.iter().filter(is_connected).count(), view.peers.iter().filter(is_member).count());
     let (own, network) = (&view.own, &view.network_name);
     let problems = if view.problems.is_empty() { "" } else { "; see `hopmesh status`" };
-    format!("{} in {network}, {}, connected to {connected} of {known}{problems}", own.name, own.ipv4.addr())
+    format!(
+        "{} in {network}, {}, connected to {connected} of {known} peers{problems}",
+        own.name,
+        own.ipv4.addr()
+    )
 }

@@ -1,21 +1,23 @@
-//! A worker: a thread that moves packets between its queue of the TUN and its lane of the UDP port by the fast path.
+//! A worker: a thread that moves packets between its TUN queue and its UDP sockets via the fast path.
 //!
 //! ```text
-//! TUN ─read─▶ superpacket ─fastpath::outbound─▶ split, sealed in place ─▶ train ─one call─▶ UDP
-//! UDP ─batch─▶ datagrams ─fastpath::inbound─▶ opened in place ─▶ merged ─one gather write─▶ TUN
+//! TUN ─read─▶ superpacket ─fastpath::outbound─▶ segmented, encrypted in place ─▶ batch ─one call─▶ UDP
+//! UDP ─batch─▶ datagrams ─fastpath::inbound─▶ decrypted in place ─▶ coalesced ─one gather write─▶ TUN
 //! ```
 //!
-//! There is one for each core, up to some; the kernel gives all datagrams of a remote to one of them, and a flow's packets to the
-//! one that its answers come by, so that what belongs together stays in order.
+//! There is one worker per core, up to a limit. The kernel gives all datagrams of a remote to the same worker, and
+//! the packets of a flow to the worker that receives its replies, so their order is preserved.
 //!
-//! It takes the Node's latest tables once a round, drains what is there before it sleeps, and hands to the
-//! Node what it cannot decide through a bounded channel: full means dropped and counted, never waited for.
+//! In each round, a worker loads the Node's latest tables and drains its inputs before it sleeps. If it cannot decide
+//! something, it passes it to the Node through a bounded channel. If the channel is full, the worker drops and counts
+//! the message instead of waiting.
 
-mod crew;
-mod guests;
 mod inbound;
 mod outbound;
+mod ports;
+mod worker_pool;
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc;
@@ -23,116 +25,145 @@ use std::sync::{Arc, Mutex};
 
 use anyhow::Result;
 use arc_swap::ArcSwap;
-use overlay::fastpath::{Joins, Merger, Opened, RUN_MAX, SlowInput, Train, Trains};
-use overlay::{DropReason, Drops, Remote, SocketId, Tables};
+use overlay::fastpath::{Coalescer, Joins, Opened, RUN_MAX, SegmentBatch, SlowInput, Trains};
+use overlay::{DropReason, Drops, Node, Remote, SocketId, Tables};
 use wire::icmp::Unreachable;
-use wire::offload::{OFFLOAD_LENGTH, Offload};
+use wire::offload::OFFLOAD_LENGTH;
 
 use crate::guests::{Guests, Scratch};
+use crate::io::clock;
 use crate::io::poll::{Poll, Ready, Wake};
 use crate::io::stream::StreamSender;
 use crate::io::tun::{Offloads, Tun};
 use crate::io::udp::{Family, Lane as FurtherLane, ReceiveBuffers, TRAINS_MAX, Udp};
 use crate::reach::stun::Budget;
 
-pub(super) use crew::{Crew, count, queues};
+pub(super) use worker_pool::{WorkerPool, count, queues};
 
-/// Messages that may wait for the Node; some 20 ms of its work.
+/// Maximum number of messages that wait for the Node: about 20 ms of its work.
 pub(super) const SLOW_MAX: usize = 512;
-/// Packets that may wait for the worker: what one peer stages, many times over.
+/// Maximum number of packets that wait for the first worker: many times the number that one peer stages.
 pub(super) const RELEASED_MAX: usize = 4096;
-/// Longest packet or superpacket.
+/// Maximum length of a packet or superpacket.
 const PACKET_LENGTH_MAX: usize = 65_535;
-/// Datagrams of one batch of a size that is usual; more make room for themselves.
+/// Usual number of datagrams in a batch. Buffers grow if there are more.
 const BATCH_USUAL: usize = TRAINS_MAX * RUN_MAX;
 
-/// From the worker to the Node.
+/// A message from a worker to the Node.
 #[derive(Debug)]
 pub(super) enum ToNode {
-    /// A datagram that the fast path could not decide, and where it came from.
+    /// A datagram that the fast path could not handle, and its sender.
     Slow(SlowInput, Remote),
-    /// What a STUN server may have answered.
+    /// A datagram that may be the answer of a STUN server.
     Stun(SocketAddr, Vec<u8>),
     /// A packet for the peer at this position, which has no session.
     Packet(usize, Vec<u8>),
-    /// Packets to this remote had to go in fragments.
+    /// Datagrams to this remote had to be fragmented.
     TooLong(Remote),
 }
 
-/// From the Node to the first worker.
+/// A message from the Node to the first worker.
 pub(super) enum ToWorker {
-    /// A packet that had waited for a session.
+    /// A packet that was waiting for a session.
     Released(Vec<u8>),
-    /// A packet that came over TCP, for the TUN, and where in the bytes it stands.
+    /// A packet that arrived over TCP, and its position in the bytes.
     Received(Opened, Vec<u8>),
     /// A packet that cannot be delivered.
     Unreachable(Vec<u8>, Unreachable),
 }
 
-/// What workers and control thread share.
+/// The state that the workers and the control thread share.
 pub(super) struct Shared {
     pub(super) udp: Udp,
     pub(super) tables: ArcSwap<Tables>,
     pub(super) drops: Arc<Drops>,
-    /// By which datagrams go over TCP.
+    /// Sends datagrams over TCP.
     pub(super) streams: Option<StreamSender>,
-    /// Set by a worker that has told the Node of fragments, cleared when it has looked.
+    /// Set by a worker when it reports fragmentation, cleared when the Node handles the report.
     pub(super) too_long_told: AtomicBool,
-    /// Whether we ask STUN servers, so that answers mean something.
+    /// Whether we query STUN servers. If not, their answers are unexpected.
     pub(super) asks_stun: bool,
-    /// Whom we answer for.
+    /// The WireGuard guests of this machine.
     pub(super) guests: Arc<Guests>,
-    /// What STUN may cost.
+    /// Limits how many STUN requests we answer.
     pub(super) stun_budget: Mutex<Budget>,
-    /// Of each worker, by its number.
+    /// Limits the ICMP errors for other machines behind this one (RFC 4443 section 2.4 f).
+    pub(super) report_budget: Mutex<Budget>,
+    /// One for each worker, by its number.
     pub(super) wakes: Box<[Wake]>,
     pub(super) stop: AtomicBool,
 }
 
 impl Shared {
-    /// Wakes the worker that the Node talks to.
+    /// # Errors
+    /// If the system has no more file descriptors.
+    pub(super) fn new(
+        node: &mut Node,
+        udp: Udp,
+        streams: Option<StreamSender>,
+        guests: Arc<Guests>,
+        settings: &config::Settings,
+    ) -> io::Result<Self> {
+        Ok(Self {
+            udp,
+            tables: ArcSwap::new(node.snapshot()),
+            drops: node.drops(),
+            streams,
+            too_long_told: AtomicBool::new(false),
+            guests,
+            asks_stun: !settings.stun.servers.is_empty(),
+            stun_budget: Mutex::new(Budget::new(clock::now())),
+            report_budget: Mutex::new(Budget::new(clock::now())),
+            wakes: (0..count(settings.interface.workers).get())
+                .map(|_| Wake::new())
+                .collect::<io::Result<_>>()?,
+            stop: AtomicBool::new(false),
+        })
+    }
+
+    /// Wakes the worker that receives the Node's messages.
     pub(super) fn wake_first(&self) {
         self.wakes[0].wake();
     }
 
-    /// Sends a datagram to where it can go; what the system does not take is counted.
+    /// Sends a datagram. Failures are counted.
     pub(super) fn send(&self, remote: Remote, bytes: &[u8]) {
         self.send_with_ttl(remote, bytes, None);
     }
 
-    /// Sends a datagram in one piece; whether it went: not, when the machine knows it to be too long for that.
+    /// Sends a datagram without fragmentation. Returns false if the machine knows that it is too long for the path.
     pub(super) fn send_whole(&self, remote: Remote, bytes: &[u8]) -> bool {
         let Remote::Udp { socket, address } = remote else {
             self.send(remote, bytes);
             return true;
         };
         self.udp.send_whole(socket, address, bytes).unwrap_or_else(|_| {
-            self.drops.count(DropReason::Os);
+            self.drops.count(DropReason::SendError);
             true
         })
     }
 
-    /// As [`Shared::send`], with a limit of routers on the way.
+    /// Like [`Shared::send`], with an optional TTL.
     pub(super) fn send_with_ttl(&self, remote: Remote, bytes: &[u8], ttl: Option<u8>) {
         let sent = match remote {
             Remote::Udp { socket, address } => self.udp.send_from(socket, address, bytes, ttl).is_ok(),
             Remote::Stream(number) => {
                 self.streams.as_ref().is_some_and(|streams| streams.try_send(number, bytes.to_vec()).is_ok())
             }
-            // Circuits are resolved before: their datagrams go to the first hop.
+            // Circuits are resolved earlier: their datagrams are sent to the first hop.
             Remote::Circuit(_) => false,
         };
         if !sent {
-            self.drops.count(DropReason::Os);
+            self.drops.count(DropReason::SendError);
         }
     }
 }
 
-/// What a worker receives by.
+/// The sockets that a worker reads, and its number.
 enum Lane {
-    /// The sockets that there are in any case, and what the Node says.
+    /// The sockets that always exist, and the channel from the Node.
     First(mpsc::Receiver<ToWorker>),
-    /// Further sockets on the main port.
+    /// Additional sockets on the main port.
     Further { number: usize, lane: FurtherLane },
 }
 
@@ -145,7 +176,7 @@ impl Lane {
     }
 }
 
-/// A worker's own side.
+/// The state of one worker.
 struct Worker {
     tun: Tun,
     lane: Lane,
@@ -153,13 +184,18 @@ struct Worker {
     to_node: tokio::sync::mpsc::Sender<ToNode>,
 }
 
-/// What a worker reads into and writes from: made once.
+/// A worker's buffers, which are allocated once.
 struct Buffers {
-    /// What stands before a packet, and the packet.
+    /// The offload header, followed by the packet.
     packet: Box<[u8]>,
-    trains: Trains,
     received: ReceiveBuffers,
-    merger: Merger,
+    merger: Coalescer,
+    sending: Sending,
+}
+
+/// What a worker needs to send packets to peers and guests.
+struct Sending {
+    trains: Trains,
     guest: Scratch,
 }
 
@@ -172,16 +208,15 @@ impl Buffers {
         };
         Self {
             packet: vec![0; OFFLOAD_LENGTH + PACKET_LENGTH_MAX].into_boxed_slice(),
-            trains: Trains::new(),
             received: ReceiveBuffers::new(),
-            merger: Merger::with_room_for(BATCH_USUAL, joins),
-            guest: Scratch::default(),
+            merger: Coalescer::with_room_for(BATCH_USUAL, joins),
+            sending: Sending { trains: Trains::new(), guest: Scratch::default() },
         }
     }
 }
 
 impl Worker {
-    /// Moves packets until it is told to stop, or the interface is gone.
+    /// Moves packets until the worker is stopped or the interface is gone.
     fn run(&self) -> Result<()> {
         let mut buffers = Buffers::new(self.tun.offloads());
         let wake = &self.shared.wakes[self.lane.number()];
@@ -221,17 +256,18 @@ impl Worker {
         let Lane::First(from_node) = &self.lane else { return };
         while let Ok(message) = from_node.try_recv() {
             match message {
-                ToWorker::Released(packet) => {
-                    buffers.packet[OFFLOAD_LENGTH..][..packet.len()].copy_from_slice(&packet);
-                    self.send_packet(tables, (Offload::NONE, packet.len()), buffers);
-                }
+                ToWorker::Released(mut packet) => self.send_own(tables, &mut packet, &mut buffers.sending),
                 ToWorker::Received(opened, mut bytes) => {
-                    self.take_opened(tables, &opened, &mut bytes, buffers);
+                    let Buffers { merger, sending, .. } = &mut *buffers;
+                    self.deliver_opened(tables, &opened, &mut bytes, merger, sending);
+                    self.write_merged(merger, &mut bytes);
                 }
-                ToWorker::Unreachable(packet, reason) => self.refuse(tables, &packet, reason, buffers),
+                ToWorker::Unreachable(packet, reason) => {
+                    self.refuse(tables, &packet, reason, &mut buffers.sending);
+                }
             }
         }
-        buffers.trains.flush(&mut |train: &Train| self.send_train(train));
+        buffers.sending.trains.flush(&mut |train: &SegmentBatch| self.send_train(train));
     }
 
     fn tell_node(&self, message: ToNode) {

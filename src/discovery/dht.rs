@@ -1,9 +1,9 @@
-//! The client of BitTorrent's DHT: an actor over the `mainline` crate, with a bounded channel in and one out.
+//! The client for BitTorrent's DHT: an actor that wraps the `mainline` crate, with a bounded channel in each direction.
 //!
-//! A task of the control thread's runtime takes commands and gives events; the sockets and the queries are in a thread of
-//! `mainline`'s. It never serves: a DHT node of that crate has no limit on what strangers make it do. That is one reason
-//! why its node is replaced from time to time: it would begin to serve after a quarter of an hour with a public address. The
-//! other is that nobody can follow a machine by a DHT id that changes. A query that hangs ends with its node, too.
+//! A task on the control thread's runtime receives commands and sends events. Sockets and queries run on a thread of
+//! `mainline`. The client must never serve requests, because `mainline` does not limit what others can make it do. It
+//! would start to serve after 15 minutes with a public address, so its DHT node is replaced before that. This also changes
+//! the DHT id, so that a machine cannot be tracked by it, and ends queries that hang.
 
 pub(super) mod entries;
 mod message;
@@ -23,39 +23,40 @@ pub use message::{Busy, Ended, Event, State};
 use operation::{Operations, Outcome};
 use overlay::DhtRequest;
 
-/// Commands that wait: what a Node wants at once is a lookup of each known member and call, and it asks again.
+/// Queued commands: room for all lookups that a Node starts at once. It retries rejected ones.
 pub const COMMANDS_MAX: usize = 64;
-/// Events that wait for the control thread. When it does not take them, further ones are lost, as datagrams would be.
+/// Queued events for the control thread. If the queue is full, further events are lost, like datagrams.
 pub const EVENTS_MAX: usize = 256;
-/// Operations at a time: each is some 50 datagrams in a few seconds.
+/// Simultaneous operations: each sends about 50 datagrams within a few seconds.
 const OPERATIONS_MAX: usize = 16;
-/// Most DHT nodes that are kept to enter by again.
+/// Number of DHT nodes to remember for the next bootstrap.
 const CONTACTS_MAX: usize = 8;
-/// Age at which the node of the crate is replaced: just before the 15 minutes after which it would serve.
+/// Age at which our DHT node is replaced: just before the 15 minutes after which it would start to serve.
 const LIFE: Duration = Duration::from_secs(14 * 60);
-/// How long to wait for the answer of one DHT node: most answer in 200 ms, and the dead ones set the pace.
+/// Timeout of a request to one DHT node: most respond within 200 ms, and unreachable ones delay the whole query.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(750);
-/// How long to try to enter before the network is taken for cut off: the crate asks four times a second meanwhile.
+/// How long to try to bootstrap before the network counts as cut off. The crate sends four requests per second
+/// meanwhile.
 const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
-/// First and longest pause between two tries to enter: soon after a short fault, and quiet on an island.
+/// Shortest and longest delay between attempts to bootstrap: short after a brief outage, long on an isolated network.
 const RETRY_MIN: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(300);
-/// How often to look whether the DHT is entered, and afterwards how many nodes are known.
+/// Interval of checks whether the DHT is bootstrapped, and afterwards how many nodes are known.
 const LOOK_EARLY: Duration = Duration::from_millis(250);
 const LOOK_LATE: Duration = Duration::from_secs(30);
 
-/// How the client runs.
+/// Settings of the client.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Where the DHT is entered. `None`: the well-known nodes of BitTorrent.
+    /// DHT nodes for the bootstrap. `None` stands for BitTorrent's well-known ones.
     pub bootstrap: Option<Vec<HostPort>>,
-    /// DHT nodes remembered from before, to enter by as well; the first eight count.
+    /// Remembered DHT nodes, also used for the bootstrap. Only the first eight are used.
     pub contacts: Vec<SocketAddrV4>,
-    /// Where the socket is bound; unspecified but for tests. The port is any free one.
+    /// The local address of the socket; unspecified except in tests. The port is any free one.
     pub bind: Ipv4Addr,
 }
 
-/// A running client. Ends when it is dropped.
+/// A running client. Dropping it stops the client.
 #[derive(Debug)]
 pub struct Dht {
     commands: mpsc::Sender<DhtRequest>,
@@ -64,8 +65,8 @@ pub struct Dht {
 }
 
 impl Dht {
-    /// Starts the client as a task of the current tokio runtime. Nothing can fail here: whatever is wrong shows as a state
-    /// that does not become bootstrapped, and is tried again.
+    /// Starts the client as a task of the current tokio runtime. This cannot fail: on an error, the client reports that
+    /// it is not bootstrapped, and retries.
     #[must_use]
     pub fn start(mut settings: Settings) -> Self {
         settings.contacts.truncate(CONTACTS_MAX);
@@ -82,19 +83,19 @@ impl Dht {
         Self { commands, events, task: tokio::spawn(actor.run()) }
     }
 
-    /// Asks for something; its events follow.
+    /// Starts an operation. Its results arrive as events.
     ///
     /// # Errors
-    /// [`Busy`] when too much waits already: ask again later.
+    /// [`Busy`] if the queue is full. Retry later.
     pub fn command(&self, command: DhtRequest) -> Result<(), Busy> {
         self.commands.try_send(command).map_err(|_| Busy)
     }
 
-    /// Waits for the next event. May be dropped at any point without losing one.
+    /// Waits for the next event. Cancel-safe.
     pub async fn next(&mut self) -> Event {
         match self.events.recv().await {
             Some(event) => event,
-            // The actor ends only by being aborted, or by a defect in it: either way nothing more comes.
+            // The actor only ends if it is aborted or panics. In both cases there are no more events.
             None => std::future::pending().await,
         }
     }
@@ -115,14 +116,14 @@ struct Actor {
     state: State,
 }
 
-/// Why a node of the crate is given up.
+/// Why a DHT node is replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum GivenUp {
-    /// It is old, or the machine's network is another: a new one at once.
+    /// It is too old, or the machine's network has changed. Start a new one immediately.
     Renewed,
-    /// It does not get anywhere: a new one later.
+    /// It cannot bootstrap. Start a new one after a delay.
     CutOff,
-    /// Nobody commands any more.
+    /// The command channel is closed.
     Stopped,
 }
 
@@ -148,10 +149,11 @@ impl Actor {
         }
     }
 
-    /// Makes a node of the crate that knows where to enter; `None` when no name resolves or no socket can be had.
+    /// Starts a DHT node with addresses for its bootstrap. Returns `None` if no name can be resolved or no socket can
+    /// be opened.
     async fn enter(&self) -> Option<AsyncDht> {
         let entries = entries::resolve(self.settings.bootstrap.as_deref(), &self.settings.contacts).await;
-        // Without an entry the crate's node would believe whoever asks it something.
+        // Without bootstrap nodes, the crate would trust any node that sends it a request.
         if entries.is_empty() {
             return None;
         }
@@ -160,20 +162,21 @@ impl Actor {
         builder.bootstrap(&entries).request_timeout(REQUEST_TIMEOUT);
         match entries::start(builder, SocketAddrV4::new(bind, 0)).await {
             Ok(node) => {
-                // What finds the others goes the machine's own way, also where all else leaves by one of them.
+                // The DHT helps to find other nodes, including the exit, so its datagrams must not be routed through
+                // the exit.
                 if let Err(error) = mark_port(node.info().await.local_addr().port()) {
-                    tracing::warn!(%error, "the DHT's datagrams go the way of all others");
+                    tracing::warn!(%error, "datagrams of the DHT may be routed through the exit");
                 }
                 Some(node)
             }
             Err(error) => {
-                tracing::warn!(%error, "no socket for the DHT");
+                tracing::warn!(%error, "cannot open a socket for the DHT");
                 None
             }
         }
     }
 
-    /// Carries out commands until the node is to be replaced. Operations that run then go on with the old one.
+    /// Executes commands until the DHT node must be replaced. Running operations continue with the old one.
     async fn serve(&mut self, node: AsyncDht) -> GivenUp {
         let born = Instant::now();
         let mut entered = false;
@@ -189,13 +192,13 @@ impl Actor {
                     Ok(Outcome::Done) => {}
                     Ok(Outcome::Looked(of, state)) if of == born => {
                         entered |= state.bootstrapped;
-                        // A new node knows nobody for a moment; that is no news.
+                        // A new DHT node has no contacts at first. Do not report that as a change.
                         if entered {
                             self.tell(state);
                         }
                     }
                     Ok(Outcome::Looked(_, _)) => {}
-                    // A query that hangs, or a node of the crate that broke: another one will do better.
+                    // A query hangs or the crate has panicked. Replace the DHT node.
                     Ok(Outcome::TimedOut) | Err(_) => return GivenUp::Renewed,
                 },
                 () = sleep_until(look) => {
@@ -210,7 +213,8 @@ impl Actor {
         }
     }
 
-    /// Waits to enter again; commands fail at once meanwhile. False when nobody commands any more.
+    /// Waits before the next bootstrap. Commands fail immediately in the meantime. Returns `false` if the command
+    /// channel is closed.
     async fn wait(&mut self, pause: Duration) -> bool {
         let end = Instant::now() + pause;
         loop {
@@ -220,14 +224,14 @@ impl Actor {
                     Some(DhtRequest::Refresh) => return true,
                     Some(command) => self.operations.fail(&command),
                 },
-                // What is left of operations with nodes that were given up.
+                // Operations that are still running with replaced DHT nodes.
                 Some(_) = self.running.join_next() => {}
                 () = sleep_until(end) => return true,
             }
         }
     }
 
-    /// Remembers a state, and tells it when it is another one.
+    /// Stores the state, and reports it if it has changed.
     fn tell(&mut self, mut state: State) {
         state.contacts.truncate(CONTACTS_MAX);
         if !state.contacts.is_empty() {

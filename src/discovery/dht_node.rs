@@ -1,7 +1,7 @@
-//! A serving node of BitTorrent's DHT, for networks that are cut off from the internet's.
+//! A node that serves BitTorrent's DHT, for networks without access to the public one.
 //!
-//! It is no part of a Hopmesh network and knows no secret: it stores what anybody gives it, within limits, and forgets it
-//! at its end. Members enter by it when it stands in their `dht.bootstrap`.
+//! It does not belong to a Hopmesh network and knows no secret. It stores any value within limits, and only in memory.
+//! Members use it if it is in their `dht.bootstrap`.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -18,17 +18,17 @@ use super::dht::entries;
 use super::seeds;
 use crate::io::clock;
 
-/// Requests that one address may make in a [`WINDOW`]: a member's busiest second is some 100.
+/// Requests per address in one [`WINDOW`]: a member sends about 100 in its busiest second.
 const REQUESTS_MAX: u32 = 200;
-/// Addresses that are counted in a window; what others ask in it is not heard.
+/// Addresses counted in one window. Requests from further addresses are ignored.
 const ADDRESSES_MAX: usize = 4096;
-/// What the counts are for.
+/// The period to which the counts apply.
 const WINDOW: Duration = Duration::from_secs(1);
 
-/// Serves until SIGINT or SIGTERM. `on_ready` is told once where it listens.
+/// Serves until SIGINT or SIGTERM. Calls `on_ready` once with the address that it listens on.
 ///
 /// # Errors
-/// One sentence: the port is taken, or no name of `bootstrap` resolves.
+/// The port is in use, or a name in `bootstrap` cannot be resolved.
 pub async fn serve(
     listen: SocketAddrV4,
     bootstrap: &[HostPort],
@@ -49,14 +49,14 @@ pub async fn serve(
 async fn resolve(bootstrap: &[HostPort]) -> Result<Vec<SocketAddrV4>> {
     let mut entries = Vec::new();
     for host in bootstrap {
-        let resolved = seeds::lookup(host).await.with_context(|| format!("cannot look up {host}"))?;
+        let resolved = seeds::lookup(host).await.with_context(|| format!("cannot resolve {host}"))?;
         entries.extend(resolved.into_iter().filter_map(|address| match address {
             std::net::SocketAddr::V4(address) => Some(address),
             std::net::SocketAddr::V6(_) => None,
         }));
     }
     if entries.is_empty() && !bootstrap.is_empty() {
-        bail!("no host to enter the DHT by has an IPv4 address, and this DHT knows no other");
+        bail!("no bootstrap node has an IPv4 address, and the DHT supports no other");
     }
     Ok(entries)
 }
@@ -68,7 +68,7 @@ async fn start(listen: SocketAddrV4, entries: Vec<SocketAddrV4>) -> Result<Async
     Ok(entries::start(builder, listen).await?)
 }
 
-/// How much each address has asked lately.
+/// Counts the recent requests of each address.
 #[derive(Debug, Clone, Default)]
 struct Budget(Arc<Mutex<Option<Window>>>);
 

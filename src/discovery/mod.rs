@@ -1,7 +1,8 @@
-//! Where peers may be found when nobody remembered answers: the carriers of hints between machines.
+//! Finds peers when no remembered address responds.
 //!
-//! What to publish and what to look up is decided by the Node; here are the DHT, the names of seeds and, in `io`, the
-//! LAN's multicast. Whatever comes out of these is a stranger's word: a place to try, never a fact.
+//! The Node decides what to publish and look up. This folder provides access to the DHT and resolves the names of
+//! seeds; LAN multicast is in `io`. All results come from unauthenticated sources: they are candidates to try, never
+//! facts.
 
 pub mod dht;
 pub mod dht_node;

@@ -1,7 +1,7 @@
-//! Seeds: names of hosts where members may be found, looked up again and again.
+//! Seeds: configured hosts at which members may be reachable.
 //!
-//! A name that resolves is looked up anew every [`AGAIN_AFTER`], since home addresses change; one that does not is tried
-//! with growing pauses. When to look is a pure schedule; looking is the resolver's of the host.
+//! A resolved name is resolved again after [`AGAIN_AFTER`], since home addresses change. After a failure, the next
+//! attempt follows with exponential backoff. The schedule is pure; the host's resolver does the lookups.
 
 use std::future::Future;
 use std::io;
@@ -14,30 +14,30 @@ use tokio::task::JoinSet;
 
 use crate::io::clock;
 
-/// How long an answer is good: a home address that changed is found within this.
+/// How long a result is used: a changed home address is found within this time.
 pub const AGAIN_AFTER: Duration = Duration::from_secs(600);
-/// First and longest pause after a failure.
+/// Shortest and longest delay after a failure.
 pub const RETRY_MIN: Duration = Duration::from_secs(2);
 /// See [`RETRY_MIN`].
 pub const RETRY_MAX: Duration = Duration::from_secs(300);
-/// Most addresses of one name: a resolver may answer with any number.
+/// Maximum number of addresses per name: a resolver may return any number.
 pub const ADDRESSES_MAX: usize = 8;
-/// How long one look-up may take: resolvers give up after some 10 to 30 s.
+/// Timeout of a lookup: resolvers give up after 10 to 30 s.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What a seed is found to be.
+/// A seed and its current addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Resolved {
-    /// As configured.
+    /// The seed as configured.
     pub seed: HostPort,
-    /// Where it is now, at most [`ADDRESSES_MAX`]; never empty.
+    /// The current addresses, at most [`ADDRESSES_MAX`]; never empty.
     pub addresses: Vec<SocketAddr>,
 }
 
-/// Looks a host up once, by the resolver of the machine; an address is itself.
+/// Resolves a host once with the system's resolver. An IP address needs no lookup.
 ///
 /// # Errors
-/// What the resolver said, or `TimedOut`.
+/// The resolver's error, or `TimedOut`.
 pub async fn lookup(host: &HostPort) -> io::Result<Vec<SocketAddr>> {
     if let Some(address) = host.address() {
         return Ok(vec![SocketAddr::new(address, host.port)]);
@@ -50,7 +50,7 @@ pub async fn lookup(host: &HostPort) -> io::Result<Vec<SocketAddr>> {
 type Answer = (usize, io::Result<Vec<SocketAddr>>);
 type Lookup = fn(HostPort) -> Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
 
-/// All seeds of the configuration.
+/// All configured seeds.
 pub struct Seeds {
     seeds: Vec<HostPort>,
     schedule: Schedule,
@@ -59,7 +59,7 @@ pub struct Seeds {
 }
 
 impl Seeds {
-    /// All are due at once.
+    /// Schedules all seeds immediately.
     #[must_use]
     pub fn new(seeds: Vec<HostPort>) -> Self {
         Self::with_lookup(seeds, |host| Box::pin(async move { lookup(&host).await }))
@@ -70,12 +70,12 @@ impl Seeds {
         Self { seeds, schedule, running: JoinSet::new(), lookup }
     }
 
-    /// The machine's network is another: all are due at once.
+    /// Schedules all seeds immediately, after the machine's network has changed.
     pub fn refresh(&mut self) {
         self.schedule.refresh(clock::now());
     }
 
-    /// Waits until a seed is resolved. May be dropped at any point. Without seeds it waits for ever.
+    /// Waits until a seed is resolved. Cancel-safe. Without seeds, it waits forever.
     pub async fn next(&mut self) -> Resolved {
         loop {
             for index in self.schedule.take_due(clock::now()) {
@@ -101,7 +101,7 @@ impl Seeds {
             Ok(addresses) if !addresses.is_empty() => addresses,
             failed => {
                 let error = failed.err().map(|error| error.to_string());
-                tracing::debug!(seed = %self.seeds[index], error, "a seed does not resolve");
+                tracing::debug!(seed = %self.seeds[index], error, "cannot resolve a seed");
                 self.schedule.failed(index, clock::now());
                 return None;
             }
@@ -118,16 +118,16 @@ async fn wait_until(due: Option<Instant>) {
     }
 }
 
-/// When each seed is to be looked up.
+/// The time of each seed's next lookup.
 #[derive(Debug)]
 struct Schedule(Vec<Seed>);
 
 #[derive(Debug, Clone, Copy)]
 struct Seed {
-    /// `None` while it is being looked up.
+    /// `None` during a lookup.
     due: Option<Instant>,
     pause: Duration,
-    /// The network changed while it was being looked up: what comes back may be of before.
+    /// The network changed during the lookup, so the result may be outdated.
     stale: bool,
 }
 

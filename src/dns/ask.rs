@@ -1,4 +1,4 @@
-//! Asks a server for the addresses of a name, as a program would that asks it alone.
+//! A minimal DNS client: queries a single server for the addresses of a name.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -8,15 +8,15 @@ use std::time::Duration;
 use hickory_proto::op::{Message, MessageType, OpCode, Query};
 use hickory_proto::rr::{Name, RData, RecordType};
 
-/// Longest that the server may take; ours has the answer in memory.
+/// Timeout of a query. Our own server answers from memory.
 const TIME_MAX: Duration = Duration::from_secs(2);
-/// Longest answer that is read, in bytes.
+/// Maximum size of a response, in bytes.
 const ANSWER_LENGTH_MAX: usize = 4096;
 
-/// All addresses of `name` that the server at `address` knows; none when it says that there is no such name.
+/// All addresses of `name` according to the server at `address`. The set is empty if the name does not exist.
 ///
 /// # Errors
-/// The system's own, or that no answer came within 2 s, or none that is understood.
+/// An I/O error, no response within 2 s, or a response that cannot be parsed.
 pub fn ask(address: SocketAddr, name: &str) -> io::Result<BTreeSet<IpAddr>> {
     let mut found = BTreeSet::new();
     for kind in [RecordType::A, RecordType::AAAA] {
@@ -29,7 +29,7 @@ fn ask_for(address: SocketAddr, name: &str, kind: RecordType) -> io::Result<Vec<
     let socket = UdpSocket::bind(if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
     socket.connect(address)?;
     socket.set_read_timeout(Some(TIME_MAX))?;
-    // The server is on this machine and nobody else can answer a connected socket, so the number need not be random.
+    // The server is on this machine, and only it can reply to a connected socket, so the id need not be random.
     let mut message = Message::new(1, MessageType::Query, OpCode::Query);
     message.add_query(Query::query(Name::from_ascii(format!("{name}.")).map_err(io::Error::other)?, kind));
     socket.send(&message.to_vec().map_err(io::Error::other)?)?;

@@ -1,6 +1,7 @@
-//! What we have authority over: one zone and the domain it is seen in, with what is asked for often made ready.
+//! Answers queries from one zone in one domain, with an index for service discovery.
 //!
-//! It is a value, made anew for each zone; nothing in here waits, reads a clock or keeps anything between questions.
+//! An `Authority` is an immutable value, rebuilt for each new zone. It must never wait, read a clock or keep state
+//! between queries.
 
 mod answer;
 mod meaning;
@@ -12,39 +13,39 @@ use std::sync::Arc;
 
 use hickory_proto::rr::Name;
 use overlay::{Instance, Zone};
-use wire::Part;
+use wire::Shard;
 use wire::service::Protocol;
 
 use super::domain::Domain;
 
 pub(super) use answer::Answer;
 
-/// A zone that can be asked.
+/// A zone that is ready to answer queries.
 #[derive(Debug)]
 pub(super) struct Authority {
     domain: Arc<Domain>,
     zone: Arc<Zone>,
-    /// Name of our own node, which serves the zone; the domain's while nobody is called so.
+    /// Name of our own node, which serves the zone; the apex if our node has no name in the zone.
     server: Name,
-    /// What can be browsed (RFC 6763): instances by what they are.
+    /// Instances that can be browsed (RFC 6763), by service type.
     kinds: BTreeMap<Kind, Vec<Offer>>,
 }
 
-/// What DNS-SD calls a service type: `_http._tcp`.
+/// A DNS-SD service type, such as `_http._tcp`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Kind {
     protocol: Protocol,
-    /// Without the underscore.
+    /// Without the leading underscore.
     name: String,
 }
 
 /// An instance that can be browsed.
 #[derive(Debug)]
 struct Offer {
-    /// Its one label, in the case in which we tell it.
+    /// The instance's label, in its original case.
     label: String,
     service: wire::Name,
-    /// Its place in the service's list.
+    /// Index in the service's list of instances.
     position: usize,
 }
 
@@ -57,19 +58,19 @@ impl Authority {
         Self { domain, zone, server, kinds }
     }
 
-    /// Whether this was made of that very zone.
+    /// Whether this was built from exactly that zone.
     pub(super) fn is_of(&self, zone: &Arc<Zone>) -> bool {
         Arc::ptr_eq(&self.zone, zone)
     }
 
-    /// Whether a name is ours to answer, there or not.
+    /// Whether we are authoritative for a name, whether or not it exists.
     pub(super) fn is_ours(&self, name: &Name) -> bool {
         self.place(name).is_some()
     }
 
-    /// Whether what is not in the zone is nowhere.
+    /// Whether a name that is not in the zone does not exist.
     pub(super) fn knows_all(&self) -> bool {
-        self.zone.known == Part::WHOLE
+        self.zone.known == Shard::WHOLE
     }
 
     fn instance(&self, offer: &Offer) -> &Instance {
@@ -77,13 +78,13 @@ impl Authority {
     }
 }
 
-/// A name one label below another; `None` where it would be too long for DNS.
+/// Prepends a label to a name. Returns `None` if the result is too long for DNS.
 fn below(label: &str, parent: &Name) -> Option<Name> {
     parent.prepend_label(label.as_bytes()).ok()
 }
 
-/// Sorts healthy instances by what they are. Every service is of the kind that its own name says, and there over TCP
-/// even without an instance; the label `type` says a second one, such as `http`.
+/// Groups healthy instances by service type. Each service has a type of its own name, which exists for TCP even without
+/// an instance. An instance's `type` label, such as `http`, adds a second one.
 fn kinds(zone: &Zone) -> BTreeMap<Kind, Vec<Offer>> {
     let mut kinds: BTreeMap<Kind, Vec<Offer>> = BTreeMap::new();
     for (name, service) in &zone.services {
@@ -114,8 +115,8 @@ fn kinds(zone: &Zone) -> BTreeMap<Kind, Vec<Offer>> {
     kinds
 }
 
-/// How an instance is called when it is browsed: `web on laptop`, or `web 2 on laptop`. Names have no spaces, so no two
-/// are called the same. Where this is too long for a label it is the node's name.
+/// The DNS-SD instance name: `web on laptop`, or `web 2 on laptop` with a version. Names contain no spaces, so it is
+/// unique. If it is too long for a label, the node's name replaces it.
 fn offer_label(service: &wire::Name, instance: &Instance) -> String {
     let node = &instance.node_name;
     let label = match &instance.version {
@@ -125,7 +126,7 @@ fn offer_label(service: &wire::Name, instance: &Instance) -> String {
     if label.len() <= LABEL_LENGTH_MAX { label } else { node.to_string() }
 }
 
-/// Longest label, in bytes (RFC 1035 section 2.3.4).
+/// Maximum length of a label, in bytes (RFC 1035 section 2.3.4).
 const LABEL_LENGTH_MAX: usize = 63;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What is counted of questions and answers.
+//! Counters of DNS queries and responses.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -6,42 +6,42 @@ use hickory_proto::op::ResponseCode;
 
 use super::message::Outcome;
 
-/// What was counted since the start.
+/// The counters since the start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counted {
-    /// Messages that came, of any kind, from whom may ask.
+    /// Messages of any kind from sources that may send queries.
     pub questions: u64,
-    /// Answers with records.
+    /// Responses with records.
     pub found: u64,
-    /// Answers that there is such a name, but nothing of the type.
+    /// Responses for names that exist but have no records of the requested type.
     pub without_data: u64,
-    /// Answers that there is no such name (NXDOMAIN).
+    /// Responses for names that do not exist (NXDOMAIN).
     pub not_found: u64,
-    /// Questions for names that are not ours (REFUSED).
+    /// Refused queries, for names outside our domain (REFUSED).
     pub refused: u64,
-    /// Answers that say that the question makes no sense or is not supported (FORMERR, NOTIMP, BADVERS).
+    /// Responses to malformed or unsupported queries (FORMERR, NOTIMP, BADVERS), and SERVFAIL.
     pub faulty: u64,
-    /// Answers that were cut because they did not fit.
+    /// Responses that were truncated.
     pub truncated: u64,
-    /// Answers that the socket did not take.
+    /// Responses that the socket did not accept.
     pub unsent: u64,
-    /// Datagrams and connections from addresses that are neither this machine's nor a member's.
+    /// Datagrams and connections from sources that may not send queries.
     pub strangers: u64,
-    /// Connections that were one too many.
+    /// Connections above the limit.
     pub connections_refused: u64,
-    /// Questions that were passed on to the host's resolvers.
+    /// Queries that were forwarded to the host's resolvers or the exit.
     pub forwarded: u64,
-    /// Those of them that an upstream has answered.
+    /// Forwarded queries that an upstream answered.
     pub forward_answered: u64,
-    /// Those that none has answered in time (SERVFAIL).
+    /// Forwarded queries that no upstream answered in time (SERVFAIL).
     pub forward_failed: u64,
-    /// Those that were one too many (SERVFAIL).
+    /// Queries that were not forwarded because too many were in progress (SERVFAIL).
     pub forward_refused: u64,
-    /// What came in place of an answer of an upstream and was none.
+    /// Messages from upstreams that did not match the query.
     pub forward_unfit: u64,
 }
 
-/// The counters, written by one thread and read by any.
+/// The counters. One thread writes them, any thread may read them.
 #[derive(Debug, Default)]
 pub(super) struct Counters {
     questions: AtomicU64,

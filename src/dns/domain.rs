@@ -1,4 +1,4 @@
-//! Which names are ours: the network's own domain, and the reverse names of its mesh addresses.
+//! The names that we are authoritative for: the network's own domain and the reverse names of its mesh addresses.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -8,7 +8,7 @@ use wire::NetworkId;
 
 use super::limits::SUFFIX_LENGTH_MAX;
 
-/// Names under which a network answers. All others are refused.
+/// The domain that a network answers for. Queries for all other names are refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Domain {
     apex: Name,
@@ -16,21 +16,21 @@ pub struct Domain {
     v6: Ipv6Net,
 }
 
-/// Why there is no domain under a suffix.
+/// Why a suffix cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DomainError {
-    /// A label of the suffix is none.
+    /// A label of the suffix is invalid.
     #[error(
-        "`{suffix}` cannot be the suffix of names: {reason}. Use labels with dots between, such as `internal`"
+        "`{suffix}` is not a valid suffix for names: {reason}. Use labels separated by dots, such as `internal`"
     )]
     Label {
         /// The suffix.
         suffix: String,
-        /// What is wrong with the label.
+        /// The problem with the label.
         reason: wire::NameError,
     },
-    /// Names would not fit DNS.
-    #[error("`{0}` is too long for the suffix of names: it may have {SUFFIX_LENGTH_MAX} characters")]
+    /// The suffix is so long that names would exceed DNS limits.
+    #[error("`{0}` is too long as a suffix for names: use at most {SUFFIX_LENGTH_MAX} characters")]
     TooLong(String),
 }
 
@@ -57,12 +57,12 @@ impl Domain {
         self.apex.to_ascii().trim_end_matches('.').to_owned()
     }
 
-    /// The name that ends all others.
+    /// The apex of the domain.
     pub(super) fn apex(&self) -> &Name {
         &self.apex
     }
 
-    /// Whether an address can be a mesh address.
+    /// Whether an address is in the network's mesh ranges.
     pub(super) fn contains(&self, address: IpAddr) -> bool {
         match address {
             IpAddr::V4(address) => self.v4.contains(&address),
@@ -70,13 +70,14 @@ impl Domain {
         }
     }
 
-    /// Whether a question from this address may be answered: from this machine, or from the mesh, whose addresses are
-    /// checked where packets enter. An answer to a forged one ends in the mesh.
+    /// Whether a source address may send queries: this machine and the mesh may. Mesh source addresses are verified
+    /// when packets enter, and the response to a forged one stays in the mesh.
     pub(super) fn may_ask(&self, source: IpAddr) -> bool {
         source.is_loopback() || self.contains(source)
     }
 
-    /// Bits that the reverse zones of a family have in their names: those of the range, rounded up to whole labels.
+    /// Length of the prefix that the reverse zone of an address family covers, in bits: that of the range, rounded up
+    /// to whole labels.
     pub(super) fn reverse_bits(&self, is_ipv6: bool) -> u8 {
         if is_ipv6 {
             self.v6.prefix_len().next_multiple_of(4)
@@ -86,12 +87,12 @@ impl Domain {
     }
 }
 
-/// The loopback address at which a network's names are answered: its own, so that several networks on a machine do not
-/// clash.
+/// The loopback address at which a network's names are answered. It is derived from the network's id, so that several
+/// networks on one machine do not collide.
 #[must_use]
 pub fn loopback_address(network: &NetworkId) -> Ipv4Addr {
     let [high, low, ..] = network.0;
-    // Neither the first nor the last address of a /24, which some programs take for a network or a broadcast.
+    // Avoids the first and last address of a /24, which some programs take for a network or broadcast address.
     Ipv4Addr::new(127, 77, high, low.clamp(1, 254))
 }
 

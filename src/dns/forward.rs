@@ -1,28 +1,33 @@
-//! Questions about names that are not ours, for those who have no other resolver than this node: they are passed on to the
-//! host's own resolvers.
+//! Forwards queries for other names to the host's own resolvers, for clients that have no other resolver than this
+//! node.
 //!
-//! Nobody is permitted unless the daemon says so ([`Forwarding::permit`]); all others are refused, as ever. What decides:
+//! Nothing is forwarded unless the daemon permits a source with [`Forwarding::permit`]. The source address decides:
 //!
-//! | who asks | own names | other names |
+//! | source | our own names | other names |
 //! |---|---|---|
-//! | this machine: loopback, or an address that we answer at | answered | refused, also where a permitted prefix holds the address; passed on to the exit while there is one |
-//! | a mesh address | answered | refused |
-//! | a permitted source, of the mesh or not | answered | passed on, but for those below |
-//! | anybody else | no answer at all | no answer at all |
+//! | this machine: loopback, or an address that we listen on | answered | refused, with the two exceptions below |
+//! | another mesh address | answered | refused |
+//! | a permitted source, in the mesh or not | answered | forwarded, unless the name must stay here ([`foreign`]) |
+//! | any other source | no response | no response |
 //!
-//! The first row is what keeps questions from going in a circle: the host's resolver may well ask us, but it asks from this
-//! machine. Our own addresses are left out of the upstreams besides, and the loopback addresses of other networks' nodes here.
+//! This machine's own queries are refused, even if a permitted prefix such as `0.0.0.0/0` contains its address, to
+//! prevent loops: the host's resolver may use us as its server, and it sends its queries from this machine. The
+//! exceptions:
 //!
-//! Some names never leave this machine, whoever asks ([`foreign`]): they mean something in the mesh or on one machine, and who hears
-//! of them outside learns what is inside.
+//! * While the host sends us queries for all names ([`Forwarding::serve_host`]), they are forwarded. If another server
+//!   on this machine sends such a query back to us, we refuse it.
+//! * While an exit is in use ([`Forwarding::lead`]), all forwarded queries go to the exit, including this machine's
+//!   own. The exit uses its host's resolvers, which do not use us.
 //!
-//! Questions and answers pass untouched but for their id. Each question has a socket and an id of its own (RFC 5452), and what
-//! comes is believed when it comes from the upstream that was asked, with that id and that question.
+//! Neither our own addresses nor the loopback addresses of other networks' nodes on this machine are used as upstreams.
 //!
-//! While all traffic of this machine leaves by an exit ([`Forwarding::lead`]), all questions that are passed on go to the exit, and this
-//! machine's own are among them: the exit asks its host's resolvers, which do not ask us.
+//! Some names must not leave this machine ([`foreign`]): they only have a meaning in the mesh or on one machine, and
+//! would reveal internal names to outsiders.
 //!
-//! Must never: keep an answer, or ask anybody but the host's resolvers, or the exit.
+//! Queries and responses pass unchanged except for their id. Each query has its own socket and id (RFC 5452). A
+//! response is accepted only from the upstream that was queried, with the same id and question.
+//!
+//! This module must never cache a response, or query any server other than the host's resolvers or the exit.
 
 mod exchange;
 mod foreign;
@@ -34,6 +39,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -48,33 +54,36 @@ use upstreams::Upstreams;
 
 pub(super) use foreign::{Foreign, foreign};
 
-/// For whom is passed on, and to whom. Its clones are one and the same, also over a new start of the server.
+/// Which sources we forward for, and to which upstreams. Clones share their state, which survives a restart of the
+/// server.
 #[derive(Debug, Clone)]
 pub struct Forwarding(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
     permitted: ArcSwap<Vec<IpNet>>,
-    /// Where we answer ourselves.
+    /// The addresses that we listen on.
     own: ArcSwap<BTreeSet<IpAddr>>,
-    /// Where the exit answers, while there is one.
+    /// The DNS servers of the exit, while one is in use.
     exit: ArcSwapOption<Vec<SocketAddr>>,
+    /// Whether this machine sends us its queries for all names.
+    serves_host: AtomicBool,
     to: To,
     timeout: Duration,
 }
 
-/// To whom.
+/// The upstreams.
 #[derive(Debug)]
 enum To {
-    /// To whom this host asks.
+    /// The host's resolvers.
     Host(Host),
-    /// To these, as a test has it.
+    /// Fixed servers, for tests.
     #[cfg_attr(not(test), expect(dead_code, reason = "resolvers of tests have no port 53"))]
     These(Vec<SocketAddr>),
 }
 
 impl Forwarding {
-    /// Passes on to the resolvers of `host`, for nobody yet.
+    /// Forwards to the resolvers of `host`. No source is permitted yet.
     #[must_use]
     pub fn new(host: Host) -> Self {
         Self::to(To::Host(host), UPSTREAM_TIMEOUT)
@@ -85,41 +94,57 @@ impl Forwarding {
             permitted: ArcSwap::default(),
             own: ArcSwap::default(),
             exit: ArcSwapOption::empty(),
+            serves_host: AtomicBool::new(false),
             to,
             timeout,
         }))
     }
 
-    /// Passes on for sources in these prefixes from now on, and for no others. This machine's own addresses are never meant;
-    /// a loopback address is where a prefix lies within loopback.
+    /// Replaces the permitted prefixes. They never include the addresses that we listen on, and include loopback
+    /// addresses only if the prefix itself is a loopback one.
     pub fn permit(&self, prefixes: &[IpNet]) {
         self.0.permitted.store(Arc::new(prefixes.to_vec()));
     }
 
-    /// For whom is passed on.
+    /// The permitted prefixes.
     #[must_use]
     pub fn permitted(&self) -> Arc<Vec<IpNet>> {
         self.0.permitted.load_full()
     }
 
-    /// Passes everything on to an exit that answers at these addresses, and this machine's own questions too; without any as before.
+    /// Forwards all queries to the exit's DNS servers at these addresses, including this machine's own. `None` ends
+    /// this.
     pub fn lead(&self, exit: Option<Vec<SocketAddr>>) {
         self.0.exit.store(exit.map(Arc::new));
     }
 
-    /// Takes where we answer ourselves.
+    /// Sets whether to forward this machine's own queries, for any name, to the servers that it used before us.
+    pub fn serve_host(&self, serves_host: bool) {
+        self.0.serves_host.store(serves_host, Relaxed);
+    }
+
+    /// Whether a source is this machine, and it sends us its queries for all names.
+    pub(super) fn is_served_host(&self, source: IpAddr) -> bool {
+        self.0.serves_host.load(Relaxed) && self.is_host(source)
+    }
+
+    fn is_host(&self, source: IpAddr) -> bool {
+        source.is_loopback() || self.0.own.load().contains(&source)
+    }
+
+    /// Sets the addresses that we listen on.
     pub(super) fn set_own(&self, addresses: impl Iterator<Item = SocketAddr>) {
         self.0.own.store(Arc::new(addresses.map(|address| address.ip()).collect()));
     }
 
-    /// Whether is passed on for this source.
+    /// Whether to forward queries of this source.
     pub(super) fn is_permitted(&self, source: IpAddr) -> bool {
         let holds = |prefix: &IpNet| {
             prefix.contains(&source) && (!source.is_loopback() || prefix.network().is_loopback())
         };
         let is_own = self.0.own.load().contains(&source);
-        let is_led = (is_own || source.is_loopback()) && self.0.exit.load().is_some();
-        is_led || (self.0.permitted.load().iter().any(holds) && !is_own)
+        let is_led = self.is_host(source) && self.0.exit.load().is_some();
+        is_led || self.is_served_host(source) || (self.0.permitted.load().iter().any(holds) && !is_own)
     }
 }
 
@@ -129,23 +154,41 @@ impl Default for Forwarding {
     }
 }
 
-/// What passes on, on the thread of the server.
+/// Forwards queries, on the server's thread.
 #[derive(Debug)]
 pub(super) struct Forwarder {
     forwarding: Forwarding,
     upstreams: RefCell<Upstreams>,
+    /// Questions that we have sent to another server on this machine and that are not answered yet.
+    asked_here: RefCell<BTreeSet<Vec<u8>>>,
+}
+
+/// Marks a question as sent to another server on this machine. Dropping it removes the mark.
+struct AskedHere<'a>(&'a Forwarder, Vec<u8>);
+
+impl Drop for AskedHere<'_> {
+    fn drop(&mut self) {
+        self.0.asked_here.borrow_mut().remove(&self.1);
+    }
 }
 
 impl Forwarder {
     pub(super) fn new(forwarding: Forwarding) -> Self {
-        Self { forwarding, upstreams: RefCell::default() }
+        Self { forwarding, upstreams: RefCell::default(), asked_here: RefCell::default() }
     }
 
-    /// Puts what an upstream says to `question`, whose own question ends at `end`, into `answer`. Each is asked in turn until one
-    /// has more to say than that it cannot. Whether there is an answer.
+    /// Whether we have just sent this question to another server on this machine, which now sends it back to us. `end`
+    /// is the end of the question section.
+    pub(super) fn comes_back(&self, question: &[u8], end: usize) -> bool {
+        self.asked_here.borrow().contains(&key_of(question, end))
+    }
+
+    /// Forwards `question`, whose question section ends at `end`, and writes the response into `answer`. Tries the
+    /// upstreams in turn until one returns something other than an error. Returns whether there is a response.
     pub(super) async fn forward(
         &self,
-        (question, end): (&[u8], usize),
+        question: &[u8],
+        end: usize,
         transport: Transport,
         counters: &Counters,
         answer: &mut Vec<u8>,
@@ -160,6 +203,11 @@ impl Forwarder {
         let question = Question { bytes: question, end };
         let mut last = None;
         for upstream in upstreams {
+            let _asked_here = upstream.ip().is_loopback().then(|| {
+                let key = key_of(question.bytes, end);
+                self.asked_here.borrow_mut().insert(key.clone());
+                AskedHere(self, key)
+            });
             let asked = tokio::time::timeout(*timeout, exchange(upstream, transport, &question, counters));
             match asked.await {
                 Ok(Ok(said)) if !says_no(&said) => {
@@ -168,8 +216,8 @@ impl Forwarder {
                     return true;
                 }
                 Ok(Ok(said)) => last = Some(said),
-                Ok(Err(error)) => tracing::debug!(%upstream, %error, "an upstream cannot be asked"),
-                Err(_) => tracing::debug!(%upstream, "an upstream does not answer"),
+                Ok(Err(error)) => tracing::debug!(%upstream, %error, "cannot query an upstream"),
+                Err(_) => tracing::debug!(%upstream, "an upstream does not respond"),
             }
         }
         let Some(said) = last else {
@@ -180,4 +228,11 @@ impl Forwarder {
         counters.forward_answered();
         true
     }
+}
+
+/// The name in lower case, the type and the class.
+fn key_of(question: &[u8], end: usize) -> Vec<u8> {
+    /// Length of the header, in bytes.
+    const HEADER_LENGTH: usize = 12;
+    question[HEADER_LENGTH..end].to_ascii_lowercase()
 }

@@ -1,72 +1,74 @@
-//! Every deadline and limit of this folder, with its why.
+//! Every deadline and limit of this folder, with its reason.
 
 use std::time::Duration;
 
-/// Least answer over UDP that every resolver takes, in bytes (RFC 1035 section 4.2.1).
+/// Size of a UDP response that every resolver accepts, in bytes (RFC 1035 section 4.2.1).
 pub(super) const UDP_ANSWER_LENGTH_MIN: u16 = 512;
-/// Longest answer over UDP, in bytes, whatever the resolver offers: fits a packet of IPv6's least MTU, so that no
-/// answer is fragmented (DNS flag day 2020).
+/// Maximum size of a UDP response, in bytes, whatever the resolver advertises. It fits IPv6's minimum MTU, so that no
+/// response is fragmented (DNS flag day 2020).
 pub(super) const UDP_ANSWER_LENGTH_MAX: u16 = 1232;
-/// Longest question that is read, in bytes: a name has 255, and EDNS options some dozens.
+/// Maximum size of a query, in bytes: a name has up to 255, and EDNS options a few dozen.
 pub(super) const QUESTION_LENGTH_MAX: usize = 1232;
-/// Questions answered at one socket before the others get their turn.
+/// Queries answered at one socket before the other sockets get their turn.
 pub(super) const UDP_BATCH: usize = 64;
 
-/// Connections at all addresses together: each costs a descriptor and some kilobytes.
+/// TCP connections at all addresses together: each needs a file descriptor and a few kilobytes.
 pub(super) const TCP_CONNECTIONS_MAX: usize = 64;
-/// Connections of one source: nobody holds them all.
+/// TCP connections per source, so that one source cannot use them all.
 pub(super) const TCP_CONNECTIONS_PER_SOURCE: usize = 8;
-/// How long a connection may be silent, or a message may take to pass: resolvers keep theirs open for seconds
-/// (RFC 7766 section 6.2.3).
+/// How long a connection may be idle, or a message may take to transfer. Resolvers keep connections open for a few
+/// seconds (RFC 7766 section 6.2.3).
 pub(super) const TCP_IDLE: Duration = Duration::from_secs(10);
-/// Time to the next attempt when a socket gives neither question nor connection, as when descriptors have run out.
+/// Delay after a socket error, for example when the process has run out of file descriptors.
 pub(super) const SOCKET_AGAIN: Duration = Duration::from_millis(200);
 
-/// Questions that wait for what a name means that other machines know; one more is answered that we cannot say (SERVFAIL).
+/// Queries that may wait for information from other members. Any further query gets SERVFAIL.
 pub(crate) const ASKS_MAX: usize = 256;
-/// How long one waits at most: the control thread says it after 2 s, unless it is busy. Resolvers ask again after 5 s.
+/// Maximum wait for such a query. The control thread replies within 2 s unless it is busy; resolvers retry after 5 s.
 pub(super) const ASK_PATIENCE: Duration = Duration::from_millis(2500);
 
-/// Questions that are passed on at the same time: each is a descriptor.
+/// Queries forwarded at the same time: each needs a file descriptor.
 pub(super) const FORWARDS_MAX: usize = 128;
-/// Of them, those of one source: a browser that opens a page full of strangers' names asks some dozens at once.
+/// Forwarded queries per source: a browser that opens a page with many third-party domains sends a few dozen at once.
 pub(super) const FORWARDS_PER_SOURCE_MAX: usize = 48;
-/// How long an upstream may take before the next one is asked: all three have had their turn before a resolver that asks again
-/// after 5 s has given up.
+/// Time for one upstream to respond before the next one is tried. All three get their turn before a resolver that
+/// retries after 5 s gives up.
 pub(super) const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
-/// Upstreams that are asked, one after the other: as many as the C library asks of a resolv.conf.
+/// Upstreams tried in sequence: as many as the C library uses from a resolv.conf.
 pub(super) const UPSTREAMS_MAX: usize = 3;
-/// Longest answer of an upstream over UDP, in bytes: what resolvers have offered at most since EDNS.
+/// Maximum size of an upstream's UDP response, in bytes: the largest that resolvers usually advertise with EDNS.
 pub(super) const UPSTREAM_ANSWER_LENGTH_MAX: usize = 4096;
-/// Answers of one upstream that are to other questions, until it is given up: somebody is guessing (RFC 5452 section 9.3).
+/// Responses from one upstream that do not match the query before we give up on it: an attacker may be guessing the
+/// id (RFC 5452 section 9.3).
 pub(super) const UNFIT_ANSWERS_MAX: usize = 8;
 
-/// Instances named in one answer, the nearest: nobody tries more, and as many TXT records of full length fit a
-/// message of 64 KiB.
+/// Instances in one response, the nearest first. No client tries more, and this many TXT records of maximum length fit
+/// a message of 64 KiB.
 pub(super) const INSTANCES_MAX: usize = 32;
-/// Names in one answer to somebody who browses: with names of usual length they fit a message.
+/// Names in one response to a browse query: names of usual length fit a message.
 pub(super) const BROWSED_MAX: usize = 500;
-/// Browsed instances whose SRV, TXT and addresses are put in the same answer: what fits 1232 bytes.
+/// Browsed instances whose SRV, TXT and address records go into the same response: about as many as fit 1232 bytes.
 pub(super) const DESCRIBED_MAX: usize = 8;
-/// Longest text of one instance, in bytes (RFC 6763 section 6.2: more than 1300 is not recommended).
+/// Maximum length of an instance's TXT record, in bytes (RFC 6763 section 6.2 does not recommend more than 1300).
 pub(super) const TXT_LENGTH_MAX: usize = 1300;
-/// Longest string in a text record, in bytes (RFC 1035 section 3.3).
+/// Maximum length of one string in a TXT record, in bytes (RFC 1035 section 3.3).
 pub(super) const TXT_STRING_LENGTH_MAX: usize = 255;
 
-/// How long the addresses of a node, and what belongs to the zone itself, may be kept, in seconds: they hardly ever
-/// change, but a revoked node must not be found for longer.
+/// TTL of a node's addresses and of the zone's own records, in seconds. They hardly ever change, but a revoked node
+/// must disappear from caches soon.
 pub(super) const NODE_TTL_S: u32 = 30;
-/// How long may be kept that there is no such name or record, in seconds (RFC 2308): a name that is published is to be
-/// found everywhere within 3 s.
+/// TTL of negative answers, in seconds (RFC 2308): a newly published name must resolve everywhere within 3 s.
 pub(super) const NEGATIVE_TTL_S: u32 = 1;
-/// Longest TTL that is passed on, in seconds (RFC 2181 section 8: more is no TTL).
+/// Maximum TTL, in seconds (RFC 2181 section 8).
 pub(super) const TTL_MAX_S: u32 = i32::MAX as u32;
-/// Times of the SOA record for secondary servers, in seconds. There are none; the values are RIPE-203's.
+/// Timers in the SOA record for secondary servers, in seconds. There are no secondaries; the values are those of
+/// RIPE-203.
 pub(super) const SOA_REFRESH_S: i32 = 86_400;
 /// See [`SOA_REFRESH_S`].
 pub(super) const SOA_RETRY_S: i32 = 7_200;
 /// See [`SOA_REFRESH_S`].
 pub(super) const SOA_EXPIRE_S: i32 = 3_600_000;
 
-/// Longest suffix in bytes: with a service, a node and a network in front of it, each of 63, a name stays below 255.
+/// Maximum length of the suffix, in bytes: a service, a node and a network of 63 bytes each still fit in front of it
+/// without exceeding 255.
 pub(super) const SUFFIX_LENGTH_MAX: usize = 62;

@@ -1,8 +1,8 @@
-//! Messages: from the bytes of a question to the bytes of its answer (RFC 1035, RFC 6891).
+//! DNS messages: from the bytes of a query to the bytes of its response (RFC 1035, RFC 6891).
 //!
-//! The one place that reads what others wrote. The header is looked at before anything is allocated by its word, and
-//! a message has exactly one question (RFC 9619). What is no question gets no answer at all, so that two servers never
-//! answer each other.
+//! All queries are parsed here. The header is checked before anything is allocated according to its counts, and a
+//! message must have exactly one question (RFC 9619). Messages that are not queries get no response, so that two
+//! servers never answer each other.
 
 use hickory_proto::ProtoError;
 use hickory_proto::op::{
@@ -14,43 +14,43 @@ use hickory_proto::serialize::binary::{BinDecodable, BinDecoder, BinEncodable, B
 use super::authority::{Answer, Authority};
 use super::limits::{UDP_ANSWER_LENGTH_MAX, UDP_ANSWER_LENGTH_MIN};
 
-/// What carries a message.
+/// The transport of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Transport {
     Udp,
     Tcp,
 }
 
-/// What an answer was, to be counted.
+/// Properties of a response, for the counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Outcome {
     pub(super) code: ResponseCode,
-    /// Whether the name is there, but not what was asked for.
+    /// Whether the name exists but has no records of the requested type.
     pub(super) is_without_data: bool,
     pub(super) is_truncated: bool,
 }
 
-/// A question that was understood.
+/// A valid query.
 struct Request {
     metadata: Metadata,
     question: Query,
-    /// Where the question ends in the message, in bytes.
+    /// End of the question section, in bytes from the start of the message.
     end: usize,
     edns: Option<Edns>,
 }
 
-/// What is wrong with a request, and what of it is answered to.
+/// An error in a query, and the header fields needed to report it.
 struct Fault {
     metadata: Metadata,
     code: ResponseCode,
 }
 
-/// Length of the header.
+/// Length of the header, in bytes.
 const HEADER_LENGTH: usize = 12;
-/// Length of an OPT record without options.
+/// Length of an OPT record without options, in bytes.
 const OPT_LENGTH: u16 = 11;
 
-/// Puts the answer to `request` into `answer`; `None` when there is to be none.
+/// Writes the response to `request` into `answer`. Returns `None` if the request gets no response.
 pub(super) fn respond(
     request: &[u8],
     transport: Transport,
@@ -64,17 +64,17 @@ pub(super) fn respond(
             encode(metadata, None, &Answer::empty(code), None, UDP_ANSWER_LENGTH_MIN, answer)
         }
     };
-    // Every answer fits, or is cut: an error would be one of ours.
+    // Responses are truncated to fit, so an error here is a bug of ours.
     outcome.inspect_err(|error| tracing::warn!(%error, "a DNS answer cannot be encoded")).ok()
 }
 
-/// Puts into `answer` that we cannot say; `None` when there is to be no answer.
+/// Writes a SERVFAIL response into `answer`. Returns `None` if the request gets no response.
 pub(super) fn respond_unable(request: &[u8], answer: &mut Vec<u8>) -> Option<Outcome> {
     respond_empty(request, ResponseCode::ServFail, answer)
 }
 
-/// Puts into `answer` that there is no such name, without a word on how long that may be kept, so that nobody keeps it
-/// (RFC 2308 section 5); `None` when there is to be no answer.
+/// Writes an NXDOMAIN response into `answer`, without an SOA record, so that resolvers do not cache it (RFC 2308
+/// section 5). Returns `None` if the request gets no response.
 pub(super) fn respond_nowhere(request: &[u8], answer: &mut Vec<u8>) -> Option<Outcome> {
     respond_empty(request, ResponseCode::NXDomain, answer)
 }
@@ -86,13 +86,13 @@ fn respond_empty(request: &[u8], code: ResponseCode, answer: &mut Vec<u8>) -> Op
     encode(metadata, Some(&request.question), &empty, edns.as_ref(), UDP_ANSWER_LENGTH_MIN, answer).ok()
 }
 
-/// The question of a request, and where it ends in the message, in bytes.
+/// The question of a request, and the end of the question section in bytes from the start of the message.
 pub(super) fn parse_question_of(request: &[u8]) -> Option<(Query, usize)> {
     let request = parse(request)?.ok()?;
     Some((request.question, request.end))
 }
 
-/// The service that the answer to `request` depends on, when the zone does not know it.
+/// The service that the response to `request` depends on, if the zone does not know it.
 pub(super) fn unknown(request: &[u8], authority: &Authority) -> Option<wire::Name> {
     if authority.knows_all() {
         return None;
@@ -125,7 +125,7 @@ fn respond_to(
     encode(metadata, Some(&request.question), &answer, edns.as_ref(), limit, into)
 }
 
-/// Reads a request; `None` for what is none.
+/// Parses a query. Returns `None` for messages that must not get a response.
 fn parse(bytes: &[u8]) -> Option<Result<Request, Fault>> {
     let mut decoder = BinDecoder::new(bytes);
     let Header { metadata, counts } = Header::read(&mut decoder).ok()?;
@@ -147,7 +147,8 @@ fn parse(bytes: &[u8]) -> Option<Result<Request, Fault>> {
     }
 }
 
-/// Reads the question. Its name comes first, so there is nothing that a pointer in it could point to.
+/// Parses the question. Rejects compression pointers: the name is the first in the message, so a pointer has no valid
+/// target.
 fn parse_question(decoder: &mut BinDecoder<'_>) -> Option<Query> {
     let question = Query::read(decoder).ok()?;
     let length: usize = question.name.iter().map(|label| 1 + label.len()).sum();
@@ -166,8 +167,8 @@ fn own_edns(code: ResponseCode) -> Edns {
     edns
 }
 
-/// Writes a message of at most `limit` bytes. What does not fit of the answer is cut, and the message says so; what will
-/// be asked for next is left out without a word.
+/// Writes a message of at most `limit` bytes. If the answer or authority section does not fit, it is cut and the TC bit
+/// is set. Additional records that do not fit are left out without setting it.
 fn encode(
     mut metadata: Metadata,
     question: Option<&Query>,
@@ -203,14 +204,14 @@ fn encode(
     }
     metadata.truncation = !is_whole;
     header.replace(&mut encoder, Header { metadata, counts })?;
-    // Where a record did not fit, its beginning is still there.
+    // If a record did not fit, the buffer still contains its beginning.
     let end = encoder.offset();
     into.truncate(end);
     let is_without_data = metadata.response_code == ResponseCode::NoError && answer.answers.is_empty();
     Ok(Outcome { code: metadata.response_code, is_without_data, is_truncated: !is_whole })
 }
 
-/// Writes records as long as they fit: how many, and whether these were all.
+/// Writes records while they fit. Returns their number, and whether all were written.
 fn emit(encoder: &mut BinEncoder<'_>, records: &[Record]) -> Result<(u16, bool), ProtoError> {
     let (count, is_whole) = match encoder.emit_all(records.iter()) {
         Ok(count) => (count, true),

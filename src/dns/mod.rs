@@ -1,35 +1,35 @@
-//! The DNS server: the zone as programs ask for it, at the node's own addresses.
+//! The DNS server: serves the network's zone on the node's own addresses.
 //!
 //! ```text
 //!   zone (arc-swap) ──▶ authority: name → meaning → records ──▶ message: bytes ⇄ records ──▶ server: udp, tcp
 //! ```
 //!
-//! The first two are pure; the server is a thread of its own, so that a flood of questions takes nothing from the control
-//! thread. Only names of our own [`Domain`] are answered, to this machine and to the mesh; all others are refused. For whom the
-//! daemon names by [`Forwarding::permit`], and for nobody else, other names are passed on to the host's own resolvers (`forward`,
-//! which says who is answered what).
+//! The authority and the message codec are pure. The server runs on its own thread, so that a flood of queries does not
+//! slow down the control thread. It answers names in our own [`Domain`], for this machine and the mesh, and refuses all
+//! other names. Only for sources that the daemon has permitted with [`Forwarding::permit`], it forwards other names to
+//! the host's own resolvers; the table in `forward` has the details.
 //!
-//! | name, below `<network>.<suffix>` | what is there |
+//! | name, below `<network>.<suffix>` | records |
 //! |---|---|
 //! | `<node>` | A, AAAA |
 //! | `<guest>`, `<guest>.<node>` | A, AAAA |
-//! | `<service>` | of all instances that are well, the nearest first: A, AAAA, SRV, TXT |
-//! | `<service>.<node>`, `<node>.<service>` | the same of the instance on that node |
-//! | `v<version>.<service>` | the same of that version, dots as hyphens: `v1-4.web` |
-//! | `<any host name>.<service>` | as `<service>` |
+//! | `<service>` | A, AAAA, SRV, TXT of all healthy instances, the nearest first |
+//! | `<service>.<node>`, `<node>.<service>` | the same, for the instance on that node |
+//! | `v<version>.<service>` | the same, for that version, with hyphens for dots: `v1-4.web` |
+//! | `<any host name>.<service>` | same as `<service>` |
 //! | `_<service>._tcp`, `_<type>._tcp` (`_udp`) | SRV; PTR to browse. `<type>` is an instance's label `type`, such as `http` |
 //! | `<service> on <node>._<type>._tcp` | SRV, TXT; with a version `<service> <version> on <node>` |
 //! | `_services._dns-sd._udp`, `b._dns-sd._udp`, `lb._dns-sd._udp` | PTR (RFC 6763) |
 //! | reverse names of mesh addresses | PTR |
 //!
-//! Where a node holds only a part of what is published, the zone says what it does not know; the control thread is asked for
-//! that, and the question waits, while others are answered.
+//! A node may hold only some shards of the published services. The zone then knows which names it cannot decide. The
+//! server asks the control thread about such a name and answers other queries in the meantime.
 //!
-//! A node hides a service of the same name, both hide a guest, and below a service a node hides a version.
+//! If names collide, a node hides a service, and both hide a guest. Below a service, a node hides a version.
 //!
-//! hickory-proto reads and writes the messages, and is named only in this folder. hickory-server is not used, because its
-//! limits are not ours to set: it takes any number of TCP connections, reserves memory for as many questions as a header
-//! of 12 bytes claims, spawns a task and logs a line at INFO for each question. What is left is two short loops.
+//! hickory-proto encodes and decodes the messages; only this folder uses it. We do not use hickory-server because its
+//! limits are not configurable: it accepts any number of TCP connections, allocates memory for as many questions as a
+//! 12-byte header claims, and spawns a task and logs a line at INFO for each query. Two short loops replace it.
 //!
 //! # Example
 //!
@@ -46,7 +46,7 @@
 //!     tracing::warn!("{problem}");
 //! }
 //! // When a mesh address changes, or to try again where a port was taken; the others are not interrupted:
-//! dns.rebind(own);
+//! dns.rebind(own, false);
 //! println!("{:?}: {:?}", dns.addresses(), dns.counted());
 //! dns.shutdown();
 //! # Ok(())
@@ -86,16 +86,25 @@ pub use domain::{Domain, DomainError, loopback_address};
 pub use forward::Forwarding;
 pub(crate) use limits::ASKS_MAX;
 
-/// A name of a service that the zone does not know.
+/// A query for a service that the zone does not know.
 #[derive(Debug)]
 pub struct Ask {
     /// The name.
     pub name: wire::Name,
-    /// Takes a zone that knows it; nothing when nobody says what it means.
+    /// Receives a zone that covers the name, or `None` if no member replied.
     pub reply: oneshot::Sender<Option<Arc<Zone>>>,
 }
 
-/// The running server. It ends when this is dropped.
+/// A DNS address whose port may belong to another program. Queries sent to it must be redirected to our port.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PortRedirect {
+    /// The address that programs send queries to.
+    pub asked: SocketAddr,
+    /// The port that we listen on, at the same IP address.
+    pub port: u16,
+}
+
+/// The running DNS server. Dropping it stops the server.
 #[derive(Debug)]
 pub struct Dns {
     listening: watch::Sender<Listening>,
@@ -106,31 +115,32 @@ pub struct Dns {
 }
 
 impl Dns {
-    /// Answers the names of `domain` by the latest `zone` at `addresses`, UDP and TCP. An address that cannot be had is
-    /// a problem of [`Dns::problems`], and the others are answered at.
+    /// Serves `domain` from the latest `zone` at `addresses`, over UDP and TCP. If an address cannot be bound, it is
+    /// listed in [`Dns::problems`] and the other addresses are served.
     ///
     /// # Errors
-    /// When there can be no thread.
+    /// If the runtime or the thread cannot be created.
     pub fn start(
         zone: Arc<ArcSwap<Zone>>,
         domain: Domain,
         addresses: impl IntoIterator<Item = SocketAddr>,
     ) -> io::Result<Self> {
-        // Nobody takes it: what the zone does not know nobody knows.
+        // The channel has no receiver, so names that the zone does not know get SERVFAIL.
         let (nobody, _) = mpsc::channel(1);
-        Self::start_asking(zone, domain, addresses, (nobody, Forwarding::default()))
+        Self::start_asking(zone, domain, addresses, nobody, Forwarding::default())
     }
 
-    /// As [`Dns::start`], and who knows more than the zone is asked through `asks`; other names go to others as `forwarding`
-    /// says.
+    /// Like [`Dns::start`], but sends an [`Ask`] for services that the zone does not know, and forwards other names
+    /// according to `forwarding`.
     ///
     /// # Errors
-    /// When there can be no thread.
+    /// If the runtime or the thread cannot be created.
     pub fn start_asking(
         zone: Arc<ArcSwap<Zone>>,
         domain: Domain,
         addresses: impl IntoIterator<Item = SocketAddr>,
-        (asks, forwarding): (mpsc::Sender<Ask>, Forwarding),
+        asks: mpsc::Sender<Ask>,
+        forwarding: Forwarding,
     ) -> io::Result<Self> {
         let runtime = Builder::new_current_thread().enable_io().enable_time().build()?;
         let (domain, counters) = (Arc::new(domain), Default::default());
@@ -140,18 +150,20 @@ impl Dns {
         let thread = std::thread::Builder::new().name("dns".to_owned());
         let thread = thread.spawn(move || server::run(&runtime, of_thread, to_thread))?;
         let mut dns = Self { listening, problems: vec![], shared, runtime: handle, thread };
-        dns.rebind(addresses);
+        dns.rebind(addresses, false);
         Ok(dns)
     }
 
-    /// Answers at these addresses from now on. Those that stay are not interrupted; those that could not be had are
-    /// tried again.
-    pub fn rebind(&mut self, addresses: impl IntoIterator<Item = SocketAddr>) {
+    /// Replaces the set of addresses. Addresses that stay are served without interruption; addresses that could not be
+    /// bound are tried again. With `is_led`, the server binds free ports instead, and queries must be redirected as
+    /// listed in [`Dns::port_redirects`].
+    pub fn rebind(&mut self, addresses: impl IntoIterator<Item = SocketAddr>, is_led: bool) {
         self.problems.clear();
         let mut listening = Listening::new();
         for address in addresses.into_iter().collect::<BTreeSet<_>>() {
-            let kept = self.listening.borrow().get(&address).cloned();
-            match kept.map_or_else(|| self.open(address), |sockets| Ok((address, sockets))) {
+            let stays = |sockets: &&Arc<Sockets>| (sockets.port != address.port()) == is_led;
+            let kept = self.listening.borrow().get(&address).filter(stays).cloned();
+            match kept.map_or_else(|| self.open(address, is_led), |sockets| Ok((address, sockets))) {
                 Ok((address, sockets)) => drop(listening.insert(address, sockets)),
                 Err(problem) => self.problems.push(problem),
             }
@@ -160,43 +172,50 @@ impl Dns {
         self.listening.send_replace(listening);
     }
 
-    fn open(&self, address: SocketAddr) -> Result<(SocketAddr, Arc<Sockets>), DnsBindError> {
-        let (udp, tcp) = bind(address)?;
+    fn open(&self, address: SocketAddr, is_led: bool) -> Result<(SocketAddr, Arc<Sockets>), DnsBindError> {
+        let (udp, tcp) = bind(if is_led { SocketAddr::new(address.ip(), 0) } else { address })?;
         let _entered = self.runtime.enter();
         let register = || {
             let bound = udp.local_addr()?;
-            Ok((
-                bound,
-                Arc::new(Sockets { udp: UdpSocket::from_std(udp)?, tcp: TcpListener::from_std(tcp)? }),
-            ))
+            let (udp, tcp) = (UdpSocket::from_std(udp)?, TcpListener::from_std(tcp)?);
+            let asked = if is_led { address } else { bound };
+            Ok((asked, Arc::new(Sockets { port: bound.port(), udp, tcp })))
         };
         register().map_err(|error| DnsBindError::Os { address, error })
     }
 
-    /// Where names are answered.
+    /// The redirects that queries need to reach us.
+    #[must_use]
+    pub fn port_redirects(&self) -> Vec<PortRedirect> {
+        let listening = self.listening.borrow();
+        let all = listening.iter().map(|(asked, sockets)| PortRedirect { asked: *asked, port: sockets.port });
+        all.filter(|door| door.port != door.asked.port()).collect()
+    }
+
+    /// The addresses at which names are answered.
     #[must_use]
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.listening.borrow().keys().copied().collect()
     }
 
-    /// Where they are not, and what to do about it.
+    /// The addresses that could not be bound, and what to do about them.
     #[must_use]
     pub fn problems(&self) -> &[DnsBindError] {
         &self.problems
     }
 
-    /// What was counted since the start.
+    /// The counters since the start.
     #[must_use]
     pub fn counted(&self) -> Counted {
         self.shared.counters.counted()
     }
 
-    /// Ends the server, and returns when its sockets are closed.
+    /// Stops the server. Returns when its sockets are closed.
     pub fn shutdown(self) {
         let Self { listening, thread, .. } = self;
         drop(listening);
         if thread.join().is_err() {
-            tracing::error!("the DNS server had failed");
+            tracing::error!("the DNS server had crashed");
         }
     }
 }

@@ -1,20 +1,20 @@
-//! Reverse names: addresses, or the beginnings of such, spelled backwards (RFC 1035 section 3.5, RFC 3596 section 2.5).
+//! Reverse names: whole addresses or prefixes in reverse order (RFC 1035 section 3.5, RFC 3596 section 2.5).
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// An address, or the beginning of one, as a reverse name spells it.
+/// An address or prefix that was parsed from a reverse name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Reverse {
-    /// The address; bits that the name does not spell are zero.
+    /// The address. Bits that the name does not contain are zero.
     pub(super) address: IpAddr,
-    /// How many bits the name spells.
+    /// Number of bits that the name contains.
     pub(super) bits: u8,
-    /// Whether labels follow that spell nothing.
+    /// Whether there are further labels that are not part of an address.
     pub(super) has_more: bool,
 }
 
 impl Reverse {
-    /// Reads a name in lower case; `None` where it ends neither in `in-addr.arpa` nor in `ip6.arpa`.
+    /// Parses a name in lower case. Returns `None` unless it ends in `in-addr.arpa` or `ip6.arpa`.
     pub(super) fn parse(labels: &[&str]) -> Option<Self> {
         match labels {
             [labels @ .., "in-addr", "arpa"] => Some(Self::parse_v4(labels)),
@@ -23,7 +23,7 @@ impl Reverse {
         }
     }
 
-    /// The last address that the name may mean; the first is `address`.
+    /// The last address of the range that starts at `address`.
     pub(super) fn last(&self) -> IpAddr {
         match self.address {
             IpAddr::V4(first) => {
@@ -37,7 +37,7 @@ impl Reverse {
         }
     }
 
-    /// Whether the name spells a whole address.
+    /// Whether the name contains a whole address.
     pub(super) fn is_whole(&self) -> bool {
         self.bits == if self.address.is_ipv6() { 128 } else { 32 }
     }

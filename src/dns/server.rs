@@ -1,6 +1,6 @@
-//! The thread that answers: one task for each address, and what they share.
+//! The DNS server's thread: one task per address, and their shared state.
 
-mod seats;
+mod connection_limit;
 mod tcp;
 mod udp;
 
@@ -27,19 +27,20 @@ use super::limits::{
     TCP_CONNECTIONS_PER_SOURCE,
 };
 use super::message::{Outcome, Transport, respond, respond_nowhere, respond_unable, unknown};
-use seats::{Seat, Seats};
+use connection_limit::{ConnectionLimit, Seat};
 
-/// Where to answer: replaced as a whole, so that whoever changes it never waits for the thread.
+/// The addresses and their sockets. The map is replaced as a whole, so that a change never waits for the thread.
 pub(super) type Listening = BTreeMap<SocketAddr, Arc<Sockets>>;
 
 /// The sockets of one address.
 #[derive(Debug)]
 pub(super) struct Sockets {
+    pub(super) port: u16,
     pub(super) udp: UdpSocket,
     pub(super) tcp: TcpListener,
 }
 
-/// What the thread shares with others.
+/// State that the thread shares with [`super::Dns`].
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) domain: Arc<Domain>,
@@ -49,7 +50,7 @@ pub(super) struct Shared {
     pub(super) counters: Counters,
 }
 
-/// Answers until whoever says where has gone.
+/// Serves until the sender of `listening` is dropped.
 pub(super) fn run(runtime: &Runtime, shared: Arc<Shared>, listening: watch::Receiver<Listening>) {
     LocalSet::new().block_on(runtime, serve_all(Rc::new(Server::new(shared)), listening));
 }
@@ -62,13 +63,13 @@ async fn serve_all(server: Rc<Server>, mut listening: watch::Receiver<Listening>
         tokio::select! {
             changed = listening.changed() => if changed.is_err() { return },
             Some(ended) = tasks.join_next() => if ended.is_err_and(|error| error.is_panic()) {
-                tracing::error!("a question made the DNS server fail; it goes on. Please report this");
+                tracing::error!("a query caused an internal error in the DNS server, which continues to run. Please report this");
             },
         }
     }
 }
 
-/// Has a task for each address that is listened at, and for no other; one that failed begins anew.
+/// Runs one task per listening address. Stops tasks of removed addresses and restarts failed ones.
 fn open_and_close(
     server: &Rc<Server>,
     listening: &Listening,
@@ -92,37 +93,37 @@ async fn serve(server: Rc<Server>, sockets: Arc<Sockets>) {
     tokio::join!(udp::serve(&server, &sockets), tcp::serve(&server, &sockets.tcp));
 }
 
-/// What the tasks share.
+/// State that the tasks share.
 struct Server {
     shared: Arc<Shared>,
-    /// Made of the latest zone that was asked.
+    /// Built from the latest zone on the first query that needs it.
     authority: RefCell<Rc<Authority>>,
-    connections: Rc<Seats>,
-    /// Questions that are passed on.
-    forwards: Rc<Seats>,
+    connections: Rc<ConnectionLimit>,
+    /// Queries that are being forwarded.
+    forwards: Rc<ConnectionLimit>,
     forwarder: Forwarder,
-    /// Questions that wait for what members know.
+    /// Number of queries that wait for information from other members.
     waiting: Cell<usize>,
 }
 
-/// What becomes of a question.
+/// How a query is answered.
 #[derive(Debug)]
 enum Response {
-    /// There is an answer.
+    /// The response is in the buffer.
     Answer,
-    /// There is none to be.
+    /// The query gets no response.
     Nothing,
-    /// It depends on what others say.
+    /// The response depends on other servers or members.
     Later(Later),
 }
 
-/// On whose word an answer depends.
+/// The source that a deferred response depends on.
 #[derive(Debug)]
 enum Later {
-    /// Members', about a service that the zone does not know.
+    /// Other members, about a service that the zone does not know.
     Unknown(wire::Name),
-    /// The host's resolvers', about a name that is not ours: so many bytes of the message have the question, and this is its place
-    /// among those that are passed on, if there was one.
+    /// The host's resolvers, about a name outside our domain. The number is the end of the question section, in bytes
+    /// from the start of the message. The permit is `None` if too many queries are being forwarded.
     Foreign(usize, Option<Seat>),
 }
 
@@ -131,8 +132,8 @@ impl Server {
         let authority = Authority::new(shared.domain.clone(), shared.zone.load_full());
         Self {
             authority: RefCell::new(Rc::new(authority)),
-            connections: Seats::new(TCP_CONNECTIONS_MAX, TCP_CONNECTIONS_PER_SOURCE),
-            forwards: Seats::new(FORWARDS_MAX, FORWARDS_PER_SOURCE_MAX),
+            connections: ConnectionLimit::new(TCP_CONNECTIONS_MAX, TCP_CONNECTIONS_PER_SOURCE),
+            forwards: ConnectionLimit::new(FORWARDS_MAX, FORWARDS_PER_SOURCE_MAX),
             forwarder: Forwarder::new(shared.forwarding.clone()),
             waiting: Cell::new(0),
             shared,
@@ -148,7 +149,7 @@ impl Server {
         authority.clone()
     }
 
-    /// Puts the answer to `request` into `answer`, if there is one at once.
+    /// Writes the response to `request` into `answer` if it is available immediately.
     fn respond(
         &self,
         source: IpAddr,
@@ -166,7 +167,11 @@ impl Server {
         if let Some(name) = unknown(request, &authority) {
             return Response::Later(Later::Unknown(name));
         }
-        match is_permitted.then(|| foreign(request, &authority)).flatten() {
+        let is_host = self.shared.forwarding.is_served_host(source);
+        match is_permitted.then(|| foreign(request, &authority, is_host)).flatten() {
+            Some(Foreign::Passes(end)) if is_host && self.forwarder.comes_back(request, end) => {
+                self.counted(respond(request, transport, &authority, answer))
+            }
             Some(Foreign::Passes(end)) => Response::Later(Later::Foreign(end, self.forwards.take(source))),
             Some(Foreign::Stays) => self.counted(respond_nowhere(request, answer)),
             None => self.counted(respond(request, transport, &authority, answer)),
@@ -177,7 +182,7 @@ impl Server {
         if self.count(outcome) { Response::Answer } else { Response::Nothing }
     }
 
-    /// Counts an answer, and says whether there is one.
+    /// Counts a response. Returns whether there is one.
     fn count(&self, outcome: Option<Outcome>) -> bool {
         outcome.is_some_and(|outcome| {
             self.shared.counters.answered(outcome);
@@ -185,8 +190,8 @@ impl Server {
         })
     }
 
-    /// Puts the answer to `request` into `answer`, once others have had their say: it is that we cannot say when nobody says it in
-    /// time, or too many wait. Whether there is an answer.
+    /// Waits for others, then writes the response to `request` into `answer`: SERVFAIL if they do not reply in time or
+    /// too many queries are waiting. Returns whether there is a response.
     async fn respond_later(
         &self,
         later: Later,
@@ -202,13 +207,13 @@ impl Server {
                 self.count(respond_unable(request, answer))
             }
             Later::Foreign(end, Some(_seat)) => {
-                self.forwarder.forward((request, end), transport, counters, answer).await
+                self.forwarder.forward(request, end, transport, counters, answer).await
                     || self.count(respond_unable(request, answer))
             }
         }
     }
 
-    /// Asks members for what the zone does not know. Whether there is an answer.
+    /// Asks other members about a service that the zone does not know. Returns whether there is a response.
     async fn respond_known(
         &self,
         name: wire::Name,
@@ -240,7 +245,7 @@ impl Server {
         tokio::time::timeout(ASK_PATIENCE, answer).await.ok()?.ok()?
     }
 
-    /// Admits a connection, unless the source may not ask or there are too many.
+    /// Accepts a connection unless its source is not allowed to send queries or there are too many connections.
     fn admit(&self, source: IpAddr) -> Option<Seat> {
         if !self.shared.domain.may_ask(source) && !self.shared.forwarding.is_permitted(source) {
             self.shared.counters.stranger();
@@ -254,7 +259,7 @@ impl Server {
     }
 }
 
-/// A question that waits; no more when this is dropped.
+/// A waiting query. Dropping it decrements the counter.
 struct Waiting<'a>(&'a Cell<usize>);
 
 impl Drop for Waiting<'_> {

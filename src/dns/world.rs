@@ -1,17 +1,17 @@
-//! A network to ask about: three nodes and a printer, and services in every state. Tests beside the code, tests with
-//! sockets and the benchmark ask about the same one.
+//! A test network of three nodes, a printer, and services in every state. Unit tests, tests with sockets and the
+//! benchmark share it.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
-use overlay::{Instance, Title, Zone, ZoneGuest, ZoneNode, ZoneService};
+use overlay::{Instance, OwnershipBasis, Zone, ZoneGuest, ZoneNode, ZoneService};
 use wire::NodeId;
 use wire::service::Protocol;
 
 /// The ranges of mesh addresses.
 pub(crate) const RANGES: (&str, &str) = ("10.77.0.0/16", "fd77::/48");
 
-/// Nodes by name and number; ours is the first.
+/// Names and numbers of the nodes; our own is the first.
 const NODES: [(&str, u8); 4] = [("laptop", 1), ("server", 2), ("nas", 3), ("printer", 4)];
 
 /// The zone `home`.
@@ -48,14 +48,16 @@ pub(crate) fn add_node(zone: &mut Zone, node: &str, number: u16) {
     zone.addresses.extend([IpAddr::from(v4), IpAddr::from(v6)].map(|address| (address, name(node))));
 }
 
-/// Adds a service of our own node's.
+/// Adds a service that our own node owns.
 pub(crate) fn add_service(zone: &mut Zone, service: &str, instances: impl IntoIterator<Item = Instance>) {
     let instances = instances.into_iter().collect();
-    zone.services
-        .insert(name(service), ZoneService { owner: NodeId([1; 32]), title: Title::Claimed, instances });
+    zone.services.insert(
+        name(service),
+        ZoneService { owner: NodeId([1; 32]), title: OwnershipBasis::Claimed, instances },
+    );
 }
 
-/// A healthy instance without version or labels on one of the nodes.
+/// A healthy instance on one of the nodes, without version or labels.
 pub(crate) fn instance(node: &str, port: u16) -> Instance {
     let (_, number) = NODES.into_iter().find(|(known, _)| *known == node).expect("a node of the world");
     let (v4, v6) = addresses(number.into());
@@ -74,7 +76,7 @@ pub(crate) fn instance(node: &str, port: u16) -> Instance {
     }
 }
 
-/// Adds a guest of a node; an admin has given it an IPv4 address or not.
+/// Adds a guest of a node. `number` is `None` if no admin has assigned it an IPv4 address.
 fn add_guest(zone: &mut Zone, guest: &str, host: &str, number: Option<u16>) {
     let guest = ZoneGuest {
         name: name(guest),

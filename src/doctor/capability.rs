@@ -1,14 +1,14 @@
-//! May the daemon do what it has to?
+//! Checks the capabilities of the daemon.
 
-use super::{Outcome, Surroundings};
+use super::{Inputs, Outcome};
 use crate::io::inspect;
 
-/// Sets addresses, routes and the interface: without it nothing works. Numbers as in capabilities(7).
+/// Required to configure addresses, routes and the interface. The numbers are those of capabilities(7).
 const NET_ADMIN: u32 = 12;
-/// Port 53, where names are answered, and 443, where streams begin.
+/// Required to listen on ports below 1024, such as 443 for streams.
 const NET_BIND_SERVICE: u32 = 10;
 
-pub(super) fn check(around: &Surroundings) -> Outcome {
+pub(super) fn check(around: &Inputs) -> Outcome {
     match around.daemon {
         Some((pid, _)) => judge(inspect::capabilities(pid)),
         None => around.answers().err().unwrap_or_else(|| judge(None)),
@@ -17,15 +17,15 @@ pub(super) fn check(around: &Surroundings) -> Outcome {
 
 fn judge(effective: Option<u64>) -> Outcome {
     let Some(effective) = effective else {
-        return Outcome::skipped("this user does not see the daemon's process");
+        return Outcome::skipped("this user cannot see the daemon's process");
     };
     let has = |number: u32| effective & (1 << number) != 0;
-    let grant = "let the unit have it (AmbientCapabilities=, `hopmesh service install` writes it), or run `hopmesh up` as root";
+    let grant = "add it to AmbientCapabilities= in the unit (`hopmesh service install` does this), or run `hopmesh up` as root";
     match (has(NET_ADMIN), has(NET_BIND_SERVICE)) {
         (true, true) => Outcome::ok("the daemon has CAP_NET_ADMIN and CAP_NET_BIND_SERVICE"),
         (false, _) => Outcome::failed("the daemon lacks CAP_NET_ADMIN", grant),
         (true, false) => Outcome::warning(
-            "the daemon lacks CAP_NET_BIND_SERVICE, so it can neither answer names at port 53 nor take streams at 443",
+            "the daemon lacks CAP_NET_BIND_SERVICE, so it cannot use ports below 1024, such as 443 for streams",
             grant,
         ),
     }

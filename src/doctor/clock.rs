@@ -1,4 +1,4 @@
-//! Is the clock right? Credentials and invites are judged by it, with an hour of tolerance.
+//! Checks the clock. It determines whether credentials and invites are valid, with an hour of tolerance.
 
 use std::fs;
 use std::time::UNIX_EPOCH;
@@ -6,28 +6,29 @@ use std::time::UNIX_EPOCH;
 use overlay::rough_time;
 use wire::credential::CLOCK_SKEW_S;
 
-use super::{Outcome, Surroundings};
+use super::{Inputs, Outcome};
 use crate::io::{clock, inspect};
 
-/// Seconds that clocks may be apart without a word: as much as a time service keeps them together, and a slow answer.
+/// Clocks that differ by at most this many seconds count as equal. This covers the error of a time service and a slow
+/// response.
 const AGREEMENT_S: u64 = 30;
-/// Peers that a sentence names.
+/// Maximum number of peers named in a message.
 const NAMED_MAX: usize = 3;
 
-/// What is known of the clock.
+/// Facts about the clock.
 #[derive(Debug, Clone)]
 struct Facts {
-    /// Seconds since 1970 that it shows.
+    /// The current time, in seconds since 1970.
     now_s: u64,
-    /// When the newest of our own files was written, in seconds since 1970: it was that late at least.
+    /// Modification time of the newest of our own files, in seconds since 1970. The true time cannot be earlier.
     written_s: u64,
-    /// Whether something keeps it right; `None` where the kernel does not say.
+    /// Whether a time service keeps the clock synchronised; `None` if the kernel does not provide this.
     is_synchronised: Option<bool>,
-    /// Peers that have told what their clocks show, and how many seconds those are ahead.
+    /// Connected peers that reported their time, and by how many seconds their clocks are ahead of ours.
     peers: Vec<(String, i64)>,
 }
 
-pub(super) fn check(around: &Surroundings) -> Outcome {
+pub(super) fn check(around: &Inputs) -> Outcome {
     let peers = around.answers().map_or(vec![], |answers| told(&answers.status));
     judge(&Facts {
         now_s: clock::unix_s(),
@@ -42,8 +43,9 @@ fn told(status: &api::StatusReply) -> Vec<(String, i64)> {
     connected.filter_map(|peer| Some((peer.name.clone(), peer.clock_ahead_s?))).collect()
 }
 
-/// The program and the state directory bear dates: there is no build date in the program, so that builds are repeatable.
-fn written_s(around: &Surroundings) -> u64 {
+/// Uses the modification times of the executable and the state directory. The executable contains no build date, so
+/// that builds are reproducible.
+fn written_s(around: &Inputs) -> u64 {
     let files = [std::env::current_exe().ok(), Some(around.paths.state_dir.clone())];
     let times = files.into_iter().flatten().filter_map(|path| fs::metadata(path).ok()?.modified().ok());
     times.filter_map(|time| time.duration_since(UNIX_EPOCH).ok()).map(|age| age.as_secs()).max().unwrap_or(0)
@@ -54,7 +56,7 @@ fn judge(facts: &Facts) -> Outcome {
     if now_s.saturating_add(CLOCK_SKEW_S) < *written_s {
         return Outcome::failed(
             format!(
-                "the clock stands {} before the time when Hopmesh was installed or last wrote a file",
+                "the clock is {} before the time when Hopmesh was installed or last wrote a file",
                 rough_time(written_s - now_s)
             ),
             SET,
@@ -62,13 +64,13 @@ fn judge(facts: &Facts) -> Outcome {
     }
     let by_peers = judge_peers(peers);
     let by_kernel = match is_synchronised {
-        Some(true) => Outcome::ok(format!("kept right by a time service; {}", agreement(peers))),
+        Some(true) => Outcome::ok(format!("synchronized by a time service; {}", agreement(peers))),
         Some(false) => Outcome::warning(
-            "nothing keeps the clock right; credentials are refused once it is an hour off",
-            "switch a time service on: `timedatectl set-ntp true` (systemd-timesyncd), or install chrony",
+            "the clock is not synchronized; credentials are rejected once it is wrong by an hour",
+            "turn on a time service: `timedatectl set-ntp true` (systemd-timesyncd), or install chrony",
         ),
         None => Outcome::skipped(format!(
-            "the kernel does not say whether something keeps the clock right; {}",
+            "the kernel does not report whether the clock is synchronized; {}",
             agreement(peers)
         )),
     };
@@ -76,10 +78,11 @@ fn judge(facts: &Facts) -> Outcome {
     Outcome::worst(found, || Outcome::ok(agreement(peers)))
 }
 
-/// What to do about a wrong clock.
-const SET: &str = "set it: `timedatectl set-ntp true`, or `date --set` where there is no network yet";
+/// How to correct the clock.
+const SET: &str = "set it with `timedatectl set-ntp true`, or with `date --set` if there is no network yet";
 
-/// Whose clock is wrong nobody knows: ours, when most of those who told say so and agree with each other.
+/// A difference alone does not show which clock is wrong. Ours is, if most of the peers that reported their time
+/// disagree with it and agree with each other.
 fn judge_peers(peers: &[(String, i64)]) -> Option<Outcome> {
     let is_apart = |(_, ahead_s): &&(String, i64)| ahead_s.unsigned_abs() > CLOCK_SKEW_S;
     let apart: Vec<&(String, i64)> = peers.iter().filter(is_apart).collect();
@@ -103,16 +106,18 @@ fn judge_peers(peers: &[(String, i64)]) -> Option<Outcome> {
     });
     Some(Outcome::warning(
         each.collect::<Vec<_>>().join(", "),
-        "set the clock that is wrong: peers refuse credentials that are out of date by theirs",
+        "set the clock that is wrong: peers reject credentials that are outdated according to their own clock",
     ))
 }
 
-/// What the clocks of peers say of ours, when none is far away.
+/// Compares our clock with those of peers if none of them differs much.
 fn agreement(peers: &[(String, i64)]) -> String {
     match peers.iter().map(|(_, ahead_s)| ahead_s.unsigned_abs()).max() {
-        None => "no peer has told what its clock shows".to_owned(),
-        Some(apart_s) if apart_s <= AGREEMENT_S => format!("those of {} peers agree with it", peers.len()),
-        Some(apart_s) => format!("those of {} peers are {} away at most", peers.len(), rough_time(apart_s)),
+        None => "no peer has reported its time".to_owned(),
+        Some(apart_s) if apart_s <= AGREEMENT_S => format!("the clocks of {} peers agree", peers.len()),
+        Some(apart_s) => {
+            format!("the clocks of {} peers differ by at most {}", peers.len(), rough_time(apart_s))
+        }
     }
 }
 
@@ -120,7 +125,7 @@ fn agreement(peers: &[(String, i64)]) -> String {
 mod tests {
     use super::*;
 
-    /// Autumn of 2026.
+    /// A time in autumn 2026.
     const DAY: u64 = 1_790_000_000;
 
     fn facts(now_s: u64, written_s: u64, is_synchronised: Option<bool>) -> Facts {
@@ -150,18 +155,15 @@ mod tests {
     #[test]
     fn clocks_of_peers_tell_which_one_is_wrong() {
         let said = |outcome: &Outcome| format!("{}: {}", outcome.word(), outcome.reason());
-        assert_eq!(
-            said(&beside(&[])),
-            "ok: kept right by a time service; no peer has told what its clock shows"
-        );
+        assert_eq!(said(&beside(&[])), "ok: synchronized by a time service; no peer has reported its time");
         assert_eq!(
             said(&beside(&[("b", 3), ("c", -30)])),
-            "ok: kept right by a time service; those of 2 peers agree with it"
+            "ok: synchronized by a time service; the clocks of 2 peers agree"
         );
         let near = beside(&[("b", 3), ("c", -3600)]);
         assert_eq!(
             said(&near),
-            "ok: kept right by a time service; those of 2 peers are 60 minutes away at most"
+            "ok: synchronized by a time service; the clocks of 2 peers differ by at most 60 minutes"
         );
         let one = beside(&[("b", 7200), ("c", 1)]);
         assert_eq!(said(&one), "warning: the clock of b was 2 hours ahead of this one at the last handshake");

@@ -1,11 +1,11 @@
-//! Does the daemon run, and what does it say is wrong?
+//! Checks that the daemon is running, and repeats the problems that it reports.
 
-use super::{Outcome, Reached, Surroundings};
+use super::{Inputs, Outcome, Reached};
 
-/// Problems of the daemon's own that are repeated; `status` has all.
+/// Maximum number of the daemon's problems to repeat. `status` shows all of them.
 const PROBLEMS_MAX: usize = 3;
 
-pub(super) fn check(around: &Surroundings) -> Outcome {
+pub(super) fn check(around: &Inputs) -> Outcome {
     judge(&around.reached, &around.network, &around.program)
 }
 
@@ -14,18 +14,18 @@ fn judge(reached: &Reached, network: &str, program: &str) -> Outcome {
         Reached::Down => Outcome::failed(
             format!("no daemon is running for network {network}"),
             format!(
-                "start it with `{program} up`; on a machine that is no member yet, `{program} join INVITE`"
+                "start it with `{program} up`; on a machine that is not a member yet, use `{program} join`"
             ),
         ),
         Reached::NotPermitted => Outcome::skipped(crate::control::not_permitted(network)),
         Reached::Silent(why) => Outcome::failed(
             format!("the daemon of network {network} does not answer: {why}"),
-            format!("look at its log with `journalctl --unit {}`", crate::systemd::unit(network)),
+            format!("check its log with `journalctl --unit {}`", crate::systemd::unit(network)),
         ),
         Reached::Up(answers) if answers.status.problems.is_empty() => {
-            Outcome::ok(format!("answers, version {}", answers.status.version))
+            Outcome::ok(format!("running, version {}", answers.status.version))
         }
-        // A sentence of the daemon's says what to do as well.
+        // The daemon's messages already contain solutions.
         Reached::Up(answers) => {
             let problems = &answers.status.problems;
             let told = problems.iter().take(PROBLEMS_MAX).map(|problem| problem.trim_end_matches('.'));
@@ -35,8 +35,8 @@ fn judge(reached: &Reached, network: &str, program: &str) -> Outcome {
                 more => format!("; and {more} more"),
             };
             Outcome::warning(
-                format!("the daemon says: {told}{more}"),
-                format!("as it says; `{program} status` shows it beside all else that the daemon sees"),
+                format!("the daemon reports: {told}{more}"),
+                format!("follow the advice in the message; `{program} status` shows more"),
             )
         }
     }
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn a_daemon_that_is_down_fails_and_one_that_may_not_be_asked_does_not() {
-        assert_eq!(judge(&up(&[]), "home", "hopmesh"), Outcome::ok("answers, version 0.1.0"));
+        assert_eq!(judge(&up(&[]), "home", "hopmesh"), Outcome::ok("running, version 0.1.0"));
         let down = judge(&Reached::Down, "lab", "hopmesh --network lab");
         assert!(down.rank() == 3 && down.to_do().unwrap().contains("`hopmesh --network lab up`"), "{down:?}");
         assert_eq!(judge(&Reached::NotPermitted, "home", "hopmesh").word(), "skipped");
@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn what_the_daemon_complains_of_is_repeated_within_bounds() {
         let outcome = judge(&up(&["UDP is blocked: open a port.", "b", "c", "d"]), "home", "hopmesh");
-        let words = "the daemon says: UDP is blocked: open a port; b; c; and 1 more";
+        let words = "the daemon reports: UDP is blocked: open a port; b; c; and 1 more";
         assert_eq!((outcome.word(), outcome.reason()), ("warning", words));
     }
 }

@@ -1,8 +1,8 @@
-//! Does the DHT answer, by which members find each other when all else has changed?
+//! Checks the connection to the DHT, through which members find each other after all their addresses have changed.
 
-use super::{Outcome, Surroundings};
+use super::{Inputs, Outcome};
 
-pub(super) fn check(around: &Surroundings) -> Outcome {
+pub(super) fn check(around: &Inputs) -> Outcome {
     match around.answers() {
         Ok(answers) => judge(answers.netcheck.dht.as_ref()),
         Err(outcome) => outcome,
@@ -10,14 +10,14 @@ pub(super) fn check(around: &Surroundings) -> Outcome {
 }
 
 fn judge(dht: Option<&api::Dht>) -> Outcome {
-    let Some(dht) = dht else { return Outcome::skipped("the daemon says nothing of the DHT") };
+    let Some(dht) = dht else { return Outcome::skipped("the daemon does not report the state of the DHT") };
     if !dht.enabled {
-        return Outcome::ok("switched off in the configuration");
+        return Outcome::ok("disabled in the configuration");
     }
     if !dht.bootstrapped || dht.nodes == 0 {
         return Outcome::warning(
-            "the DHT does not answer: members whose addresses all change do not find each other by it",
-            "let UDP out to any port; where the network forbids that, name one of your own by `[dht] bootstrap`",
+            "the DHT does not answer, so members cannot find each other if all their addresses change",
+            "allow outgoing UDP to all ports; if the network forbids this, set `[dht] bootstrap` to a node of your own",
         );
     }
     Outcome::ok(format!("answers, {} nodes known", dht.nodes))

@@ -1,4 +1,4 @@
-//! Does this machine find its own mesh name, and if not, which link of the chain is broken?
+//! Checks that this machine resolves its own mesh name. If it does not, finds the part that fails.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,37 +9,37 @@ use std::time::Duration;
 
 use config::DnsHost;
 
-use super::{Outcome, Surroundings};
+use super::{Inputs, Outcome};
 use crate::dns;
 
-/// Longest that the host's resolver may take.
+/// Maximum time for the host's resolver.
 const HOST_TIME_MAX: Duration = Duration::from_secs(6);
 
-/// What each link of the chain said.
+/// The results of each part of name resolution.
 #[derive(Debug)]
 struct Facts {
     name: String,
     /// The node's own addresses.
     own: BTreeSet<IpAddr>,
-    /// What the daemon's server answers, or why it does not.
+    /// The response of the daemon's DNS server, or why there is none.
     server: Result<BTreeSet<IpAddr>, String>,
-    /// Whether the configuration leaves the host's resolver alone; `None`: it is not readable.
+    /// Whether the configuration leaves the host's resolver unchanged; `None` if the configuration is not readable.
     is_host_off: Option<bool>,
-    /// The `hosts` line of nsswitch.conf; `None`: there is no such file or line.
+    /// The `hosts` line of nsswitch.conf; `None` if the file or the line does not exist.
     nsswitch: Option<String>,
-    /// What programs are told, or why they are told nothing.
+    /// The result that programs get from the host's resolver, or its error.
     host: Result<BTreeSet<IpAddr>, String>,
-    /// How the daemon describes the host's resolver.
+    /// The daemon's description of the host's resolver.
     described: String,
 }
 
-pub(super) fn check(around: &Surroundings) -> Outcome {
+pub(super) fn check(around: &Inputs) -> Outcome {
     let status = match around.answers() {
         Ok(answers) => &answers.status,
         Err(outcome) => return outcome,
     };
     let Some(names) = &status.names else {
-        return Outcome::ok("names are not answered: so the configuration wants it");
+        return Outcome::ok("the DNS server is disabled in the configuration");
     };
     let node = status.node.clone().unwrap_or_default();
     let name = format!("{}.{}", node.name, names.domain);
@@ -61,11 +61,12 @@ fn hosts_line(text: &str) -> Option<String> {
 
 fn ask_server(listen: &[String], name: &str) -> Result<BTreeSet<IpAddr>, String> {
     let address: SocketAddr =
-        listen.iter().find_map(|text| text.parse().ok()).ok_or("it listens nowhere".to_owned())?;
+        listen.iter().find_map(|text| text.parse().ok()).ok_or("it is not listening".to_owned())?;
     dns::ask(address, name).map_err(|error| format!("{address}: {error}"))
 }
 
-/// As any program would: by the C library, in a thread of its own, since it may take as long as it likes.
+/// Resolves the name with the C library, like any program. It runs in its own thread because the C library has no
+/// timeout.
 fn ask_host(name: &str) -> Result<BTreeSet<IpAddr>, String> {
     let (sender, answer) = mpsc::channel();
     let asked = (name.to_owned(), 0);
@@ -84,17 +85,17 @@ fn judge(facts: &Facts) -> Outcome {
         Err(why) => {
             return Outcome::failed(
                 format!("the daemon's DNS server does not answer ({why})"),
-                "see whether a firewall drops port 53 on this machine, or another program has it; the daemon's log says which",
+                "check whether a firewall on this machine drops port 53, or another program uses it; the daemon's log shows which",
             );
         }
         Ok(answered) if answered != own => {
             return Outcome::failed(
                 format!(
-                    "the daemon's DNS server says {} for {name}, and the node has {}",
+                    "the daemon's DNS server returns {} for {name}, but the node has {}",
                     listed(answered),
                     listed(own)
                 ),
-                "restart the daemon; when it lasts, tell us with `hopmesh bug-report`",
+                "restart the daemon; if this does not help, report the problem with `hopmesh bug-report`",
             );
         }
         Ok(_) => {}
@@ -102,24 +103,26 @@ fn judge(facts: &Facts) -> Outcome {
     let ways = nsswitch.as_deref().map(|line| line.split_whitespace().collect::<Vec<_>>());
     let asks_dns = ways.is_none_or(|ways| ways.iter().any(|way| matches!(*way, "dns" | "resolve")));
     match host {
-        // The C library leaves out a family that this machine has no other address of.
+        // The C library omits an address family if this machine has no other address of that family.
         Ok(found) if !found.is_empty() && found.is_subset(own) => {
-            Outcome::ok(format!("{name} is found as programs find it"))
+            Outcome::ok(format!("programs can resolve {name}"))
         }
         _ if *is_host_off == Some(true) => Outcome::skipped(
-            "`[dns] host` is off: names are answered, and this machine's resolver is left alone",
+            "`[dns] host` is off, so this machine's resolver does not know names of the mesh",
         ),
         Ok(found) => Outcome::failed(
-            format!("programs are told {} for {name}, and the node has {}", listed(found), listed(own)),
+            format!("programs get {} for {name}, but the node has {}", listed(found), listed(own)),
             "remove that name from /etc/hosts, or from the other DNS server that has it",
         ),
         Err(why) if !asks_dns => Outcome::failed(
-            format!("{name} is not found ({why}): /etc/nsswitch.conf asks no DNS for hosts"),
-            "add `dns` (or `resolve`, with systemd-resolved) to its line `hosts:`",
+            format!("programs cannot resolve {name} ({why}): /etc/nsswitch.conf does not use DNS for hosts"),
+            "add `dns` (or `resolve`, with systemd-resolved) to its `hosts:` line",
         ),
         Err(why) => Outcome::failed(
-            format!("{name} is not found ({why}), although the daemon's server knows it; {described}"),
-            "install systemd-resolved, or see docs/dns.md for what else the daemon can set up",
+            format!(
+                "programs cannot resolve {name} ({why}), although the daemon's DNS server can; {described}"
+            ),
+            "install systemd-resolved, or see docs/service.md for other resolvers that the daemon can configure",
         ),
     }
 }
@@ -159,7 +162,7 @@ mod tests {
         assert_eq!(judge(&Facts { host: Ok(set(&["10.77.0.1"])), ..healthy() }).word(), "ok");
         for (facts, word) in [
             (Facts { server: Err("10.77.0.1:53: no answer".to_owned()), ..healthy() }, "no answer"),
-            (Facts { server: Ok(set(&[])), ..healthy() }, "says nothing"),
+            (Facts { server: Ok(set(&[])), ..healthy() }, "returns nothing"),
             (
                 Facts { host: unknown(), nsswitch: Some("files myhostname".to_owned()), ..healthy() },
                 "nsswitch",

@@ -1,9 +1,9 @@
-//! Does this machine's own firewall drop our packets?
+//! Checks whether this machine's firewall drops our packets.
 //!
-//! The rules of nftables (iptables of today writes such rules, too) are followed for our datagrams and for pings of the
-//! mesh, in the base chains of the hooks input and output; where this machine is a router or an exit, for TCP on the hook
-//! forward, too. What a rule asks that is not known of such a packet is neither yes nor no,
-//! and nothing is concluded from it: only what is dropped for certain is told.
+//! Evaluates the nftables rules, which include those of current iptables versions, for our datagrams and for pings
+//! within the mesh, in the base chains of the hooks `input` and `output`. If this machine forwards traffic as a subnet
+//! router or an exit, also evaluates the hook `forward` for TCP. A rule may match on a property that we do not know.
+//! Its result is then unknown, and only packets that are certainly dropped are reported.
 
 mod packet;
 mod ruleset;
@@ -11,32 +11,32 @@ mod ruleset;
 use packet::{Carried, Direction, Family, Packet};
 use ruleset::{Fate, Ruleset};
 
-use super::{Outcome, Surroundings, mtu, port};
+use super::{Inputs, Outcome, mtu, port};
 use crate::io::{inspect, program};
 
-/// What is known of the firewall.
+/// Facts about the firewall.
 #[derive(Debug)]
 struct Facts {
     network: String,
     port: u16,
     interface: String,
     underlay: Option<String>,
-    /// Tables of the older kind of iptables, which are not judged.
+    /// Tables of iptables-legacy, whose rules are not evaluated.
     legacy: Vec<String>,
 }
 
-pub(super) fn check(around: &Surroundings) -> Outcome {
+pub(super) fn check(around: &Inputs) -> Outcome {
     let status = match around.answers() {
         Ok(answers) => &answers.status,
         Err(outcome) => return outcome,
     };
     let Some(port) = port::listened(status) else {
-        return Outcome::skipped("the daemon does not say its port");
+        return Outcome::skipped("the daemon does not report its port");
     };
     let ruleset = program::run("nft", &["--json", "list", "ruleset"]);
     let ruleset = match ruleset.and_then(|text| Ruleset::parse(&text)) {
         Ok(ruleset) => ruleset,
-        Err(why) => return Outcome::skipped(format!("rules cannot be read: {why}")),
+        Err(why) => return Outcome::skipped(format!("cannot read the rules: {why}")),
     };
     let facts = Facts {
         network: status.network.clone().unwrap_or_default().name,
@@ -75,37 +75,40 @@ fn judge(facts: &Facts, ruleset: &Ruleset) -> Outcome {
         if ruleset.forwards(network)
             && let Some(underlay) = underlay
         {
-            found.extend(judge_forwarding(family, ruleset, (interface, underlay)));
+            found.extend(judge_forwarding(family, ruleset, interface, underlay));
         }
     }
     if !legacy.is_empty() {
         found.push(Outcome::skipped(format!(
-            "iptables-legacy has tables ({}) that are not judged: see `iptables-legacy -L -v -n`",
+            "the tables of iptables-legacy ({}) are not checked: see `iptables-legacy -L -v -n`",
             legacy.join(", ")
         )));
     }
-    Outcome::worst(found, || Outcome::ok("no rule of nftables is known to drop our packets"))
+    Outcome::worst(found, || Outcome::ok("no nftables rule is known to drop our packets"))
 }
 
 fn judge_udp<'a>(packet: &dyn Fn(bool) -> Packet<'a>, ruleset: &Ruleset, port: u16) -> Option<Outcome> {
     let (first, later) = (packet(true), packet(false));
-    // Without IPv6 there is IPv4.
+    // IPv4 still works without IPv6, so a problem with IPv6 is only a warning.
     let tell = if first.family == Family::V4 { Outcome::failed } else { Outcome::warning };
     match (first.direction, ruleset.fate(&first), ruleset.fate(&later)) {
         (Direction::Input, _, Fate::Dropped(rule)) => Some(tell(
-            format!("{rule} drops what arrives at UDP port {port} ({})", first.family.word()),
-            format!("remove it, or accept before it: `udp dport {port} accept`"),
+            format!("{rule} drops packets to UDP port {port} ({})", first.family.word()),
+            format!("remove it, or add this rule before it: `udp dport {port} accept`"),
         )),
         (Direction::Input, Fate::Dropped(rule), _) => Some(Outcome::warning(
-            format!("{rule} drops what others send first to UDP port {port} ({})", first.family.word()),
             format!(
-                "accept before it: `udp dport {port} accept`; until then others reach this machine only once it has sent to them"
+                "{rule} drops packets that others send first to UDP port {port} ({})",
+                first.family.word()
+            ),
+            format!(
+                "add this rule before it: `udp dport {port} accept`; until then, others reach this machine only after it has sent to them"
             ),
         )),
         (Direction::Output, Fate::Dropped(rule), _) | (Direction::Output, _, Fate::Dropped(rule)) => {
             Some(tell(
-                format!("{rule} drops what is sent from UDP port {port} ({})", first.family.word()),
-                format!("remove it, or accept before it: `udp sport {port} accept`"),
+                format!("{rule} drops packets from UDP port {port} ({})", first.family.word()),
+                format!("remove it, or add this rule before it: `udp sport {port} accept`"),
             ))
         }
         (Direction::Forward, _, _) | (_, Fate::Passed | Fate::Unknown, Fate::Passed | Fate::Unknown) => None,
@@ -119,21 +122,21 @@ fn judge_mesh<'a>(
 ) -> Option<Outcome> {
     let (first, later) = (packet(true), packet(false));
     let word = first.family.word();
-    let accept = |key| format!("remove it, or accept before it: `{key} \"{interface}\" accept`");
+    let accept = |key| format!("remove it, or add this rule before it: `{key} \"{interface}\" accept`");
     match (first.direction, ruleset.fate(&first), ruleset.fate(&later)) {
         (Direction::Input, _, Fate::Dropped(rule)) => Some(Outcome::failed(
-            format!("{rule} drops pings that arrive by {interface} ({word}), and the answers to our own"),
+            format!("{rule} drops pings that arrive on {interface} ({word}), and the replies to our own"),
             accept("iifname"),
         )),
         (Direction::Input, Fate::Dropped(rule), _) => Some(Outcome::warning(
             format!(
-                "{rule} drops pings of other nodes that arrive by {interface} ({word}), and maybe all that they begin"
+                "{rule} drops pings from other nodes on {interface} ({word}), and possibly all connections that they open"
             ),
             accept("iifname"),
         )),
         (Direction::Output, Fate::Dropped(rule), _) | (Direction::Output, _, Fate::Dropped(rule)) => {
             Some(Outcome::failed(
-                format!("{rule} drops pings that leave by {interface} ({word})"),
+                format!("{rule} drops pings that leave through {interface} ({word})"),
                 accept("oifname"),
             ))
         }
@@ -141,8 +144,8 @@ fn judge_mesh<'a>(
     }
 }
 
-/// What members send beyond this machine, and what comes back.
-fn judge_forwarding(family: Family, ruleset: &Ruleset, (mesh, underlay): (&str, &str)) -> Option<Outcome> {
+/// Evaluates packets that members send through this machine to other networks, and the replies.
+fn judge_forwarding(family: Family, ruleset: &Ruleset, mesh: &str, underlay: &str) -> Option<Outcome> {
     let there = Packet {
         family,
         direction: Direction::Forward,
@@ -163,12 +166,12 @@ fn judge_forwarding(family: Family, ruleset: &Ruleset, (mesh, underlay): (&str, 
     let (rule, from, to) = dropped?;
     Some(Outcome::failed(
         format!(
-            "{rule} drops what is forwarded from {from} to {to} ({}): nobody gets further than here",
+            "{rule} drops packets forwarded from {from} to {to} ({}), so members cannot reach anything behind this machine",
             family.word()
         ),
         format!(
-            "accept before it what has to do with {mesh}: with Docker `iptables -I DOCKER-USER -i {mesh} -j ACCEPT` and the same with `-o`, with ufw \
-            `ufw route allow in on {mesh}`, else `iifname \"{mesh}\" accept` and `oifname \"{mesh}\" accept`"
+            "accept packets from and to {mesh} before it: with Docker, `iptables -I DOCKER-USER -i {mesh} -j ACCEPT` and the same with `-o`; with ufw, \
+            `ufw route allow in on {mesh}`; otherwise, `iifname \"{mesh}\" accept` and `oifname \"{mesh}\" accept`"
         ),
     ))
 }

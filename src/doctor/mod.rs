@@ -1,8 +1,8 @@
-//! What is wrong with this machine as a place for a node, and what to do about it.
+//! Diagnoses problems of this machine that affect a node, each with a solution.
 //!
-//! One file per check. Each has its facts, `judge`, which is pure and tested with real examples, and `gather`, which
-//! fills the facts from the machine. **Invariant:** nothing is changed and nothing leaves the machine; what cannot be
-//! seen is said to be skipped, never taken for good.
+//! There is one file per check. `check` collects facts from the machine, and `judge`, a pure function that is tested
+//! with real examples, evaluates them. **Invariant:** checks change nothing and send nothing to other machines. A check
+//! that cannot see its facts is reported as skipped, never as passed.
 
 mod capability;
 mod clock;
@@ -24,61 +24,61 @@ use config::Settings;
 
 use crate::paths::Paths;
 
-/// All that the checks are told; what the daemon says is absent where it was not asked or did not answer.
+/// The input of all checks. Answers of the daemon are missing if it was not reached or did not respond.
 #[derive(Debug)]
-pub struct Surroundings {
-    /// The network that is meant.
+pub struct Inputs {
+    /// The name of the network.
     pub network: String,
-    /// How the command is called for it: `hopmesh`, with `--network` where it is not the usual one.
+    /// The command for this network: `hopmesh`, with `--network` if it is not the default network.
     pub program: String,
-    /// Where its files are.
+    /// The paths of the network's files.
     pub paths: Paths,
-    /// The configuration, or why it cannot be told.
+    /// The configuration, or why it cannot be read.
     pub settings: Result<Settings, String>,
-    /// The process of the daemon and its user; `None`: it is down, or this user may not ask it.
+    /// Process ID and user ID of the daemon. `None` if it is not running or this user cannot reach its socket.
     pub daemon: Option<(u32, u32)>,
-    /// How far the daemon was reached.
+    /// Whether the daemon was reached, with its answers.
     pub reached: Reached,
 }
 
-/// How far the daemon was reached.
+/// The result of connecting to the daemon.
 #[derive(Debug)]
 pub enum Reached {
-    /// It answers.
+    /// The daemon responded.
     Up(Box<Answers>),
-    /// None is running.
+    /// No daemon is running.
     Down,
-    /// This user may not ask it.
+    /// This user may not control the daemon.
     NotPermitted,
-    /// It runs, and did not answer: why.
+    /// The daemon is running but did not respond, for this reason.
     Silent(String),
 }
 
-/// What the daemon says.
+/// The daemon's responses.
 #[derive(Debug)]
 pub struct Answers {
-    /// To `status`.
+    /// The response to `status`.
     pub status: api::StatusReply,
-    /// To `netcheck`.
+    /// The response to `netcheck`.
     pub netcheck: api::NetcheckReply,
 }
 
-impl Surroundings {
-    /// What the daemon says, or why there is nothing of it.
+impl Inputs {
+    /// The daemon's responses, or the outcome of a check that cannot run without them.
     fn answers(&self) -> Result<&Answers, Outcome> {
         match &self.reached {
             Reached::Up(answers) => Ok(answers),
             Reached::Down => Err(Outcome::skipped("the daemon is not running")),
-            Reached::NotPermitted => Err(Outcome::skipped("this user may not ask the daemon")),
+            Reached::NotPermitted => Err(Outcome::skipped("this user may not control the daemon")),
             Reached::Silent(_) => Err(Outcome::skipped("the daemon does not answer")),
         }
     }
 }
 
-/// A check and its name.
-type Check = (&'static str, fn(&Surroundings) -> Outcome);
+/// The name and function of a check.
+type Check = (&'static str, fn(&Inputs) -> Outcome);
 
-/// All checks, in the order in which what depends on what is looked at.
+/// All checks. Each comes after those that it depends on.
 const CHECKS: [Check; 12] = [
     ("daemon", daemon::check),
     ("TUN", tun::check),
@@ -94,8 +94,8 @@ const CHECKS: [Check; 12] = [
     ("version", version::check),
 ];
 
-/// Makes every check. Takes seconds at most: each that waits for something has a bound.
+/// Runs all checks. This takes a few seconds at most, because every wait has a timeout.
 #[must_use]
-pub fn examine(around: &Surroundings) -> Vec<Finding> {
+pub fn examine(around: &Inputs) -> Vec<Finding> {
     CHECKS.iter().map(|&(check, look)| Finding { check, outcome: look(around) }).collect()
 }

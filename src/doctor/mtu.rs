@@ -1,32 +1,32 @@
-//! Do packets fit?
+//! Checks the MTU of our interface and of the underlay.
 
 use overlay::MTU_MIN;
 use wire::datagram::OVERHEAD;
 
-use super::{Outcome, Surroundings};
+use super::{Inputs, Outcome};
 use crate::io::{inspect, program};
 
-/// The least that every path must carry for packets of the mesh, in bytes.
+/// The minimum MTU for mesh packets on every path, in bytes.
 const LEAST: u32 = MTU_MIN as u32;
-/// Below this an interface to other machines has datagrams cut up: the least, our header and tag, and those of
-/// UDP and IPv4.
+/// Minimum MTU of the underlay interface, in bytes, without IP fragmentation: the smallest mesh MTU, our header and
+/// tag, and the headers of UDP and IPv4.
 const UNDERLAY_LEAST: u32 = LEAST + OVERHEAD as u32 + 8 + 20;
 
-/// Lengths in bytes.
+/// Facts about MTUs, in bytes.
 #[derive(Debug, Default)]
 struct Facts {
     interface: String,
-    /// What the daemon has set.
+    /// The MTU that the daemon has set.
     wanted: u32,
-    /// What the interface has; `None`: there is none of that name.
+    /// The current MTU of the interface; `None` if the interface does not exist.
     actual: Option<u32>,
-    /// What the widest path to a peer was found to carry.
+    /// The largest MTU measured on a path to a peer.
     widest: Option<u32>,
-    /// The interface that packets to elsewhere leave by.
+    /// Name and MTU of the interface for packets to other networks.
     underlay: Option<(String, u32)>,
 }
 
-pub(super) fn check(around: &Surroundings) -> Outcome {
+pub(super) fn check(around: &Inputs) -> Outcome {
     let status = match around.answers() {
         Ok(answers) => &answers.status,
         Err(outcome) => return outcome,
@@ -57,29 +57,29 @@ fn judge(facts: &Facts) -> Outcome {
     match actual {
         None => found.push(Outcome::failed(
             format!("there is no interface {interface}"),
-            "ask in the daemon's own network namespace, or restart the daemon",
+            "run this command in the daemon's network namespace, or restart the daemon",
         )),
         Some(actual) if actual != wanted => found.push(Outcome::failed(
-            format!("{interface} has an MTU of {actual}, and the daemon had set {wanted}"),
-            format!("`ip link set {interface} mtu {wanted}`, and keep other programs from changing it"),
+            format!("{interface} has an MTU of {actual}, but the daemon set {wanted}"),
+            format!("run `ip link set {interface} mtu {wanted}`, and stop other programs from changing it"),
         )),
         Some(_) => {}
     }
     if let Some(widest) = widest.filter(|widest| *widest >= LEAST && widest < wanted) {
         found.push(Outcome::warning(
-            format!("{interface} has an MTU of {wanted}, and no path carries more than {widest}"),
-            "nothing, if it lasts less than ten minutes; else leave `[interface] mtu` out of the configuration",
+            format!("{interface} has an MTU of {wanted}, but no path supports more than {widest}"),
+            "if this lasts for more than ten minutes, remove `[interface] mtu` from the configuration",
         ));
     }
     if let Some((name, mtu)) = underlay.as_ref().filter(|(_, mtu)| *mtu < UNDERLAY_LEAST) {
         found.push(Outcome::warning(
-            format!("{name} has an MTU of {mtu}: datagrams are cut up on their way, which is slow"),
-            format!("raise it to {UNDERLAY_LEAST} at least, if that network carries it"),
+            format!("{name} has an MTU of {mtu}, so datagrams are fragmented, which is slow"),
+            format!("increase it to at least {UNDERLAY_LEAST}, if that network supports this"),
         ));
     }
     Outcome::worst(found, || match widest {
-        Some(widest) => Outcome::ok(format!("{interface} has {wanted}, the widest path carries {widest}")),
-        None => Outcome::ok(format!("{interface} has {wanted}; no path was measured yet")),
+        Some(widest) => Outcome::ok(format!("{interface} has {wanted}, the widest path supports {widest}")),
+        None => Outcome::ok(format!("{interface} has {wanted}; no path has been measured yet")),
     })
 }
 

@@ -1,33 +1,33 @@
-//! What a check found.
+//! The result of a check.
 
-/// A check and what came of it.
+/// A check with its result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
     /// The name of the check.
     pub check: &'static str,
-    /// What came of it.
+    /// The result.
     pub outcome: Outcome,
 }
 
-/// What came of a check, the worst last.
+/// The result of a check, from best to worst.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// All is well; what was seen.
+    /// No problem was found. Contains a summary.
     Ok(String),
-    /// It could not be judged; why.
+    /// The check could not run, for this reason.
     Skipped(String),
-    /// It works, less well than it could.
+    /// The node works, but not as well as it could.
     Warning(Trouble),
-    /// It does not work.
+    /// The node does not work.
     Failed(Trouble),
 }
 
-/// Something that is wrong.
+/// A problem with its solution.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Trouble {
-    /// What.
+    /// Description of the problem.
     pub reason: String,
-    /// What to do about it.
+    /// How to solve it.
     pub to_do: String,
 }
 
@@ -48,14 +48,14 @@ impl Outcome {
         Self::Failed(Trouble { reason: reason.into(), to_do: to_do.into() })
     }
 
-    /// The worst of `found`, the first of equals; all of that kind are told. `otherwise`: nothing was found.
+    /// Combines all outcomes of the worst kind in `found`. Returns `otherwise` if `found` is empty.
     pub(super) fn worst(found: Vec<Self>, otherwise: impl FnOnce() -> Self) -> Self {
         let rank = found.iter().map(Self::rank).max();
         let worst = found.into_iter().filter(|outcome| Some(outcome.rank()) == rank);
         worst.reduce(Self::and).unwrap_or_else(otherwise)
     }
 
-    /// Both in one, of the same kind.
+    /// Combines two outcomes of the same kind. If the kinds differ, returns the worse one.
     fn and(self, other: Self) -> Self {
         let join = |one: String, other: String| if one == other { one } else { format!("{one}; {other}") };
         let both = |one: Trouble, other: Trouble| Trouble {
@@ -77,7 +77,7 @@ impl Outcome {
         }
     }
 
-    /// The worse, the higher.
+    /// The severity: a higher rank is worse.
     #[must_use]
     pub fn rank(&self) -> u8 {
         match self {
@@ -88,7 +88,7 @@ impl Outcome {
         }
     }
 
-    /// One word for it, here and in JSON.
+    /// The name of this outcome in text and JSON output.
     #[must_use]
     pub fn word(&self) -> &'static str {
         match self {
@@ -99,7 +99,7 @@ impl Outcome {
         }
     }
 
-    /// What was seen, or what is wrong.
+    /// The summary, or the description of the problem.
     #[must_use]
     pub fn reason(&self) -> &str {
         match self {
@@ -108,7 +108,7 @@ impl Outcome {
         }
     }
 
-    /// What to do about it; `None` where nothing is known to be wrong.
+    /// The solution; `None` if no problem was found.
     #[must_use]
     pub fn to_do(&self) -> Option<&str> {
         match self {

@@ -1,21 +1,21 @@
-//! Who holds our UDP port?
+//! Checks which process uses our UDP port.
 
-use super::{Outcome, Reached, Surroundings};
+use super::{Inputs, Outcome, Reached};
 use crate::io::inspect;
 
-/// What is known of the port.
+/// Facts about the port.
 #[derive(Debug)]
 struct Facts {
     port: u16,
-    /// Sockets that are bound to it.
+    /// Number of sockets bound to the port.
     sockets: usize,
-    /// Processes that have them, as far as they are seen.
+    /// ID and name of the processes that own these sockets, as far as this user can see them.
     holders: Vec<(u32, String)>,
-    /// The daemon's process; `None`: it is down.
+    /// Process ID of the daemon; `None` if it is not running.
     daemon: Option<u32>,
 }
 
-pub(super) fn check(around: &Surroundings) -> Outcome {
+pub(super) fn check(around: &Inputs) -> Outcome {
     match port(around) {
         Ok(port) => match inspect::udp_sockets(port) {
             Ok(sockets) => judge(&Facts {
@@ -24,14 +24,14 @@ pub(super) fn check(around: &Surroundings) -> Outcome {
                 holders: if sockets.is_empty() { vec![] } else { inspect::holders(&sockets) },
                 daemon: around.daemon.map(|(pid, _)| pid),
             }),
-            Err(error) => Outcome::skipped(format!("the kernel shows no UDP sockets: {error}")),
+            Err(error) => Outcome::skipped(format!("cannot list the UDP sockets: {error}")),
         },
         Err(outcome) => outcome,
     }
 }
 
-/// The port that is listened to, or that the configuration wants.
-fn port(around: &Surroundings) -> Result<u16, Outcome> {
+/// The port on which the daemon listens, or else the port in the configuration.
+fn port(around: &Inputs) -> Result<u16, Outcome> {
     if let Reached::Up(answers) = &around.reached
         && let Some(port) = listened(&answers.status)
     {
@@ -39,16 +39,17 @@ fn port(around: &Surroundings) -> Result<u16, Outcome> {
     }
     match &around.settings {
         Ok(settings) if settings.listen.port != 0 => Ok(settings.listen.port),
-        Ok(_) => {
-            Err(Outcome::skipped("the daemon does not say its port, and the configuration leaves it open"))
-        }
-        Err(why) => {
-            Err(Outcome::failed(why.as_str(), "mend the configuration: `config/example.toml` has every key"))
-        }
+        Ok(_) => Err(Outcome::skipped(
+            "the daemon does not report its port, and the configuration does not set one",
+        )),
+        Err(why) => Err(Outcome::failed(
+            why.as_str(),
+            "correct the configuration: `config/example.toml` lists every key",
+        )),
     }
 }
 
-/// The UDP port in what the daemon says of itself.
+/// The UDP port in the daemon's status.
 pub(super) fn listened(status: &api::StatusReply) -> Option<u16> {
     status.listen.first()?.rsplit_once(':')?.1.parse().ok()
 }
@@ -62,20 +63,20 @@ fn judge(facts: &Facts) -> Outcome {
         .collect();
     match (daemon, *sockets, others.is_empty()) {
         (Some(_), 0, _) => Outcome::failed(
-            format!("nobody listens to UDP port {port}, although the daemon says that it does"),
-            "ask in the daemon's own network namespace, or restart the daemon",
+            format!("no program listens on UDP port {port}, although the daemon reports that it does"),
+            "run this command in the daemon's network namespace, or restart the daemon",
         ),
-        (Some(_), _, true) => Outcome::ok(format!("the daemon has UDP port {port}")),
+        (Some(_), _, true) => Outcome::ok(format!("the daemon uses UDP port {port}")),
         (Some(_), _, false) => Outcome::warning(
-            format!("UDP port {port} is also held by {}", others.join(", ")),
-            "end that program, or give the daemon another port (`[listen] port` in the configuration)",
+            format!("UDP port {port} is also used by {}", others.join(", ")),
+            "stop that program, or give the daemon another port (`[listen] port` in the configuration)",
         ),
         (None, 0, _) => Outcome::ok(format!("UDP port {port} is free")),
         (None, _, _) => {
             let by = if others.is_empty() { "another user's program".to_owned() } else { others.join(", ") };
             Outcome::failed(
-                format!("UDP port {port} is held by {by}, so the daemon cannot have it"),
-                format!("end that program (`ss -lnup sport = :{port}`), or set another `[listen] port`"),
+                format!("UDP port {port} is used by {by}, so the daemon cannot use it"),
+                format!("stop that program (`ss -lnup sport = :{port}`), or set another `[listen] port`"),
             )
         }
     }

@@ -1,21 +1,32 @@
-//! Does another interface take packets that are the network's?
+//! Checks that packets for the mesh are routed to its interface, through our routing table and its rule.
 
 use ipnet::IpNet;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
-use super::{Outcome, Surroundings};
+use super::{Inputs, Outcome};
 use crate::io::program;
 
-/// A route as `ip -j route` shows it; what else is there does not matter here.
+/// A route in the output of `ip -j route`, reduced to the fields that we need.
 #[derive(Debug, Deserialize)]
 struct Route {
     dst: String,
     dev: Option<String>,
     #[serde(rename = "type")]
     kind: Option<String>,
+    /// `None` for the main table.
+    table: Option<String>,
 }
 
-pub(super) fn check(around: &Surroundings) -> Outcome {
+/// A rule in the output of `ip -j rule`.
+#[derive(Debug, Deserialize)]
+struct Rule {
+    #[serde(skip)]
+    is_ipv6: bool,
+    table: Option<String>,
+}
+
+pub(super) fn check(around: &Inputs) -> Outcome {
     let answers = match around.answers() {
         Ok(answers) => answers,
         Err(outcome) => return outcome,
@@ -24,44 +35,58 @@ pub(super) fn check(around: &Surroundings) -> Outcome {
     let ours: Vec<IpNet> =
         [network.ipv4_range, network.ipv6_prefix].iter().filter_map(|text| text.parse().ok()).collect();
     let interface = answers.status.interface.clone().unwrap_or_default().name;
-    let mut routes = Vec::new();
+    let (mut routes, mut rules) = (Vec::new(), Vec::new());
     for family in ["-4", "-6"] {
-        match program::run("ip", &["-j", family, "route", "show", "table", "all"])
-            .and_then(|text| parse(&text))
-        {
-            Ok(part) => routes.extend(part),
-            Err(why) => return Outcome::skipped(format!("routes cannot be read: {why}")),
+        let read = |words: &[&str]| program::run("ip", &[&["-j", family], words].concat());
+        let part = read(&["route", "show", "table", "all"]).and_then(|text| parse(&text));
+        match part.and_then(|part| Ok((part, parse::<Rule>(&read(&["rule", "show"])?)?))) {
+            Ok((some_routes, some_rules)) => {
+                routes.extend(some_routes);
+                rules.extend(some_rules.into_iter().map(|rule| Rule { is_ipv6: family == "-6", ..rule }));
+            }
+            Err(why) => return Outcome::skipped(format!("cannot read the routes: {why}")),
         }
     }
-    judge(&routes, &ours, &interface)
+    judge(&routes, &rules, &ours, &interface)
 }
 
-fn parse(text: &str) -> Result<Vec<Route>, String> {
-    // Without a route `ip` says nothing at all.
+fn parse<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
+    // Without routes, the output of `ip` is empty.
     if text.trim().is_empty() {
         return Ok(vec![]);
     }
-    serde_json::from_str(text).map_err(|error| format!("ip says what is not understood: {error}"))
+    serde_json::from_str(text).map_err(|error| format!("cannot parse the output of ip: {error}"))
 }
 
-fn judge(routes: &[Route], ours: &[IpNet], interface: &str) -> Outcome {
+fn judge(routes: &[Route], rules: &[Rule], ours: &[IpNet], interface: &str) -> Outcome {
     let mut found = Vec::new();
     for prefix in ours {
-        let own = |route: &&Route| {
-            route.dev.as_deref() == Some(interface)
-                && destination(&route.dst).is_some_and(|to| to.contains(prefix))
+        // If this machine is attached to a network with the same addresses, the daemon reports that and adds a `throw`
+        // route, which leaves these addresses to other tables.
+        let leads = |route: &&Route| {
+            let is_way = route.dev.as_deref() == Some(interface) || route.kind.as_deref() == Some("throw");
+            is_way && destination(&route.dst).is_some_and(|to| to.contains(prefix))
         };
-        if !routes.iter().any(|route| own(&route)) {
-            found.push(Outcome::failed(
-                format!("no route leads {prefix} into {interface}"),
-                "restart the daemon, which sets it; keep other programs from taking it away",
-            ));
+        let is_ipv6 = prefix.addr().is_ipv6();
+        let looks_there = |table: &String| {
+            rules.iter().any(|rule| rule.is_ipv6 == is_ipv6 && rule.table.as_ref() == Some(table))
+        };
+        let restart = "restart the daemon, which sets it, and stop other programs from removing it";
+        match routes.iter().find(leads).map(|route| &route.table) {
+            None => {
+                found.push(Outcome::failed(format!("there is no route for {prefix} to {interface}"), restart))
+            }
+            Some(Some(table)) if !looks_there(table) => found.push(Outcome::failed(
+                format!("no rule selects table {table}, which contains the route for {prefix}"),
+                restart,
+            )),
+            Some(_) => {}
         }
         found.extend(routes.iter().filter_map(|route| clash(route, *prefix, interface)));
     }
     Outcome::worst(found, || {
         let ours = ours.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ");
-        Outcome::ok(format!("{ours} lead into {interface}, and no other route is in their way"))
+        Outcome::ok(format!("{ours} are routed to {interface}, and no other route conflicts"))
     })
 }
 
@@ -69,27 +94,33 @@ fn clash(route: &Route, prefix: IpNet, interface: &str) -> Option<Outcome> {
     let to = destination(&route.dst)?;
     let dev = route.dev.as_deref().unwrap_or("nowhere");
     let is_local = matches!(route.kind.as_deref(), Some("local" | "broadcast" | "multicast" | "anycast"));
-    if dev == interface || to.prefix_len() == 0 || (is_local && dev == "lo") {
+    // `unreachable` and `throw` routes belong to our own table, where the routes into the interface take precedence.
+    if matches!(route.kind.as_deref(), Some("unreachable" | "throw"))
+        || dev == interface
+        || to.prefix_len() == 0
+        || (is_local && dev == "lo")
+    {
         return None;
     }
     if prefix.contains(&to) {
-        // The kernel takes the most specific route, and of equals the one of the lower metric.
+        // Our own table takes precedence, so no mesh packet leaves unencrypted. Another program may still need that
+        // route.
         return Some(Outcome::failed(
-            format!("{to} goes to {dev}, although it is part of the network's {prefix}"),
+            format!("{to} is routed to {dev}, although it belongs to the network's range {prefix}"),
             format!(
-                "remove it (`ip route del {to} dev {dev}`) or renumber that network: the mesh range cannot change later"
+                "remove this route (`ip route del {to} dev {dev}`), or renumber that network: the mesh range cannot be changed"
             ),
         ));
     }
     to.contains(&prefix).then(|| {
         Outcome::warning(
-            format!("the network's {prefix} lies in {to}, which goes to {dev}: machines there with such addresses are hidden"),
-            "renumber one of the two, if any such machine is needed",
+            format!("the network's range {prefix} is part of {to}, which is routed to {dev}, so machines there with mesh addresses are not reachable"),
+            "if you need any of these machines, renumber one of the two networks",
         )
     })
 }
 
-/// A prefix, or an address that stands for one.
+/// Parses a prefix, or a single address as a prefix.
 fn destination(text: &str) -> Option<IpNet> {
     text.parse().ok().or_else(|| text.parse().ok().map(|address: std::net::IpAddr| address.into()))
 }
@@ -106,7 +137,7 @@ mod tests {
 
     fn judged(more: &str) -> Outcome {
         let routes = parse(&format!("{HEALTHY}{more}]")).unwrap();
-        judge(&routes, &["10.77.0.0/16".parse().unwrap()], "hm-home")
+        judge(&routes, &[], &["10.77.0.0/16".parse().unwrap()], "hm-home")
     }
 
     #[test]
@@ -124,8 +155,22 @@ mod tests {
 
     #[test]
     fn a_route_that_is_gone_is_missed() {
-        let outcome = judge(&parse("").unwrap(), &["fd12::/48".parse().unwrap()], "hm-home");
+        let outcome = judge(&parse("").unwrap(), &[], &["fd12::/48".parse().unwrap()], "hm-home");
         assert!(outcome.word() == "failed" && outcome.reason().contains("fd12::/48"), "{outcome:?}");
-        assert!(parse("no JSON").is_err());
+        assert!(parse::<Route>("no JSON").is_err());
+    }
+
+    #[test]
+    fn a_rule_that_is_gone_is_missed() {
+        let routes = r#"[{"dst":"10.77.0.0/16","dev":"hm-home","table":"1212","scope":"link","flags":[]},
+            {"type":"unreachable","dst":"10.77.0.0/16","table":"1212","metric":4294967295,"flags":[]}]"#;
+        let judged = |rules: &str| {
+            let (routes, rules) = (parse(routes).unwrap(), parse(rules).unwrap());
+            judge(&routes, &rules, &["10.77.0.0/16".parse().unwrap()], "hm-home")
+        };
+        let ours = r#"{"priority":30000,"not":null,"src":"all","fwmark":"0x484d","table":"1212"}"#;
+        assert_eq!(judged(&format!("[{ours}]")).word(), "ok");
+        let missed = judged(r#"[{"priority":32766,"src":"all","table":"main"}]"#);
+        assert!(missed.word() == "failed" && missed.reason().contains("1212"), "{missed:?}");
     }
 }

@@ -1,43 +1,43 @@
-//! Is the state directory in order: owner, mode, space, damage, leftovers?
+//! Checks the state directory: owner, mode, free space, damaged files and leftovers.
 
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 
-use super::{Outcome, Surroundings};
+use super::{Inputs, Outcome};
 use crate::io::host::effective_uid;
 use crate::io::inspect;
 use crate::store::{self, Damage, Found};
 
-/// Bytes below which the disk is as good as full: the largest files need some MB.
+/// Minimum free space, in bytes. The largest state files need a few MB.
 const FREE_SPACE_LEAST: u64 = 64 << 20;
 
-/// What is known of the directory.
+/// Facts about the state directory.
 #[derive(Debug)]
 struct Facts {
     path: String,
     mode: u32,
     owner: u32,
-    /// Whose it should be.
+    /// The user ID that should own the directory.
     user: u32,
     free: Option<u64>,
     files: Vec<(String, Found)>,
 }
 
-pub(super) fn check(around: &Surroundings) -> Outcome {
+pub(super) fn check(around: &Inputs) -> Outcome {
     let path = &around.paths.state_dir;
     let metadata = match fs::metadata(path) {
         Ok(metadata) => metadata,
         Err(error) => return absent(&path.display().to_string(), &error),
     };
     let (owner, mode) = (metadata.uid(), metadata.mode() & 0o7777);
-    // While the daemon is down whose it is to be depends on how it starts: a service takes its directory over.
+    // While the daemon is not running, the correct owner is unknown: a service takes over the directory when it starts.
     let user = around.daemon.map_or(owner, |(_, user)| user);
     let path_text = path.display().to_string();
     if !metadata.is_dir() {
         return Outcome::failed(
-            format!("{path_text} is no directory"),
-            "move it away, and hopmesh makes a directory",
+            format!("{path_text} is not a directory"),
+            "move it away, and hopmesh creates a directory",
         );
     }
     match store::survey(path) {
@@ -50,26 +50,23 @@ pub(super) fn check(around: &Surroundings) -> Outcome {
             if outcome.rank() > 1 {
                 return outcome;
             }
-            Outcome::skipped("its owner and mode are right; only root and the daemon see what is in it")
+            Outcome::skipped("its owner and mode are correct; only root and the daemon can check its content")
         }
         Err(error) => Outcome::failed(
             format!("{path_text} cannot be read: {error}"),
-            "look at `dmesg`: the disk may be damaged",
+            "check `dmesg`: the disk may be damaged",
         ),
     }
 }
 
 fn absent(path: &str, error: &io::Error) -> Outcome {
     if error.kind() == io::ErrorKind::NotFound {
-        return Outcome::skipped(format!("there is no {path}: this machine is no member of that network"));
+        return Outcome::skipped(format!("there is no {path}: this machine is not a member of that network"));
     }
     if error.kind() == io::ErrorKind::PermissionDenied {
-        return Outcome::skipped(format!("this user does not see {path}"));
+        return Outcome::skipped(format!("this user cannot access {path}"));
     }
-    Outcome::failed(
-        format!("{path} cannot be looked at: {error}"),
-        "look at `dmesg`: the disk may be damaged",
-    )
+    Outcome::failed(format!("cannot access {path}: {error}"), "check `dmesg`: the disk may be damaged")
 }
 
 fn judge(facts: &Facts) -> Outcome {
@@ -77,25 +74,25 @@ fn judge(facts: &Facts) -> Outcome {
     let mut found = Vec::new();
     if mode & 0o077 != 0 {
         found.push(Outcome::failed(
-            format!("{path} has mode {mode:04o}: others can look at the keys in it"),
-            format!("`chmod 700 {path}`; the daemon does not start before"),
+            format!("{path} has mode {mode:04o}, so other users can access the keys in it"),
+            format!("run `chmod 700 {path}`; until then, the daemon does not start"),
         ));
     }
     if owner != user {
         found.push(Outcome::failed(
-            format!("{path} belongs to user {owner}, and the daemon is user {user}"),
-            format!("stop the daemon, `chown -R {user} {path}`, and start it again"),
+            format!("{path} belongs to user {owner}, but the daemon runs as user {user}"),
+            format!("stop the daemon, run `chown -R {user} {path}`, and start it again"),
         ));
     }
     if let Some(free) = free.filter(|free| *free < FREE_SPACE_LEAST) {
         found.push(Outcome::warning(
-            format!("only {} MB are free where {path} is", free / 1_000_000),
-            "make room: without it nothing new is remembered over a restart",
+            format!("only {} MB are free on the disk of {path}", free / 1_000_000),
+            "free some space; otherwise, a restart loses new changes",
         ));
     }
     found.extend(files.iter().filter_map(|(name, file)| judge_file(path, name, file)));
     Outcome::worst(found, || {
-        Outcome::ok(format!("{path} is ours alone, and its {} files are whole", files.len()))
+        Outcome::ok(format!("{path} is private, and its {} files are intact", files.len()))
     })
 }
 
@@ -104,27 +101,27 @@ fn judge_file(path: &str, name: &str, file: &Found) -> Option<Outcome> {
         Found::Whole => None,
         Found::Damaged(Damage::Later) => Some(Outcome::failed(
             format!("{path}/{name} was written by a later version of Hopmesh"),
-            "install that version again; this one does not start with it",
+            "install that version again; this one cannot use the file",
         )),
         Found::Damaged(damage) => Some(Outcome::failed(
             format!("{path}/{name} is damaged: {damage}"),
-            "restart the daemon: it sets the file aside, or says that only a backup helps",
+            "restart the daemon: it sets the file aside, or reports that you need a backup",
         )),
         Found::Exposed(mode) => Some(Outcome::failed(
-            format!("{path}/{name} has mode {mode:04o}: others can read it"),
-            format!("`chmod 600 {path}/{name}`"),
+            format!("{path}/{name} has mode {mode:04o}, so other users can read it"),
+            format!("run `chmod 600 {path}/{name}`"),
         )),
         Found::SetAside => Some(Outcome::warning(
             format!("{path}/{name} was damaged and set aside"),
-            "look at the disk's health (`smartctl -a`), and remove the file when it is of no more use",
+            "check the disk's health (`smartctl -a`), and remove the file when you no longer need it",
         )),
         Found::Leftover => Some(Outcome::warning(
-            format!("{path}/{name} is left over from a write that was cut off"),
+            format!("{path}/{name} is left over from an interrupted write"),
             "restart the daemon, which removes it",
         )),
         Found::Unreadable(error) => Some(Outcome::failed(
             format!("{path}/{name} cannot be read: {error}"),
-            "look at `dmesg`: the disk may be damaged",
+            "check `dmesg`: the disk may be damaged",
         )),
     }
 }

@@ -1,13 +1,13 @@
-//! Can TUN interfaces be made?
+//! Checks whether TUN interfaces can be created.
 
 use std::io;
 
 use rustix::io::Errno;
 
-use super::{Outcome, Surroundings};
+use super::{Inputs, Outcome};
 use crate::io::inspect;
 
-pub(super) fn check(_: &Surroundings) -> Outcome {
+pub(super) fn check(_: &Inputs) -> Outcome {
     judge(inspect::tun_obstacle().as_ref())
 }
 
@@ -16,21 +16,23 @@ fn judge(obstacle: Option<&io::Error>) -> Outcome {
     match error.raw_os_error().map(Errno::from_raw_os_error) {
         Some(Errno::NOENT) => Outcome::failed(
             "there is no /dev/net/tun",
-            "load the module with `modprobe tun`; in a container, pass the device in (`--device /dev/net/tun`)",
+            "load the module with `modprobe tun`; in a container, add the device (`--device /dev/net/tun`)",
         ),
         Some(Errno::NODEV | Errno::NXIO) => Outcome::failed(
-            "/dev/net/tun has no driver behind it",
+            "/dev/net/tun has no driver",
             "load the module with `modprobe tun`; if there is none, boot the newest installed kernel",
         ),
         Some(Errno::PERM) => Outcome::failed(
-            "/dev/net/tun is kept from this process, as containers and device policies do",
+            "this process has no access to /dev/net/tun, for example because of a container or a device policy",
             "allow the device 10:200 (`--device /dev/net/tun`, or `DeviceAllow=/dev/net/tun rw`)",
         ),
         Some(Errno::ACCESS) => Outcome::warning(
-            "/dev/net/tun may not be opened by this user",
-            "run the doctor as root; Debian's own mode is 0666",
+            "this user may not open /dev/net/tun",
+            "run the doctor as root; Debian's default mode is 0666",
         ),
-        _ => Outcome::failed(format!("/dev/net/tun cannot be opened: {error}"), "look at `dmesg` for why"),
+        _ => {
+            Outcome::failed(format!("/dev/net/tun cannot be opened: {error}"), "check `dmesg` for the reason")
+        }
     }
 }
 

@@ -1,35 +1,35 @@
-//! Are command line, daemon and unit of one version, and is any peer of a later one?
+//! Compares the versions of the command, the daemon and the unit, and looks for peers with a later version.
 
 use std::path::{Path, PathBuf};
 
 use wire::Revision;
 
-use super::{Outcome, Surroundings};
+use super::{Inputs, Outcome};
 use crate::io::{inspect, program};
 use crate::systemd::{self, Systemd};
 
-/// Behind the path of a file that is gone, as the kernel writes it.
+/// The kernel appends this to the path of an executable that was deleted.
 const DELETED: &str = " (deleted)";
-/// Peers that are named; of more it is said how many.
+/// Maximum number of peers to name. Further ones are only counted.
 const NAMED_MAX: usize = 3;
 
-/// What is known of programs; `None`: not seen.
+/// Facts about programs; `None` if unknown.
 #[derive(Debug, Default)]
 struct Facts {
     ours: &'static str,
     /// The version of the daemon.
     daemon: Option<String>,
-    /// What the daemon's process runs.
+    /// The executable of the running daemon.
     running: Option<PathBuf>,
-    /// What the unit would start.
+    /// The executable that the unit starts.
     unit: Option<PathBuf>,
-    /// What was called now.
+    /// The executable of this command.
     called: Option<PathBuf>,
-    /// Peers that have told, and the highest revision of the protocol that each speaks.
+    /// Peers that reported their highest protocol revision.
     peers: Vec<(String, u32)>,
 }
 
-pub(super) fn check(around: &Surroundings) -> Outcome {
+pub(super) fn check(around: &Inputs) -> Outcome {
     let status = around.answers().ok().map(|answers| &answers.status);
     let told = |peer: &api::Peer| Some((peer.name.clone(), peer.revision_highest?));
     let systemd = Systemd::at(Path::new("/"));
@@ -44,13 +44,13 @@ pub(super) fn check(around: &Surroundings) -> Outcome {
     })
 }
 
-/// The program that the unit starts.
+/// The executable that the unit starts.
 fn unit_binary(network: &str) -> Option<PathBuf> {
     let unit = systemd::unit(network);
     started(&program::run("systemctl", &["show", "--property=ExecStart", &unit]).ok()?)
 }
 
-/// `ExecStart={ path=/usr/bin/hopmesh ; argv[]=… }`.
+/// Parses a line like `ExecStart={ path=/usr/bin/hopmesh ; argv[]=… }`.
 fn started(text: &str) -> Option<PathBuf> {
     let (path, _) = text.split_once("path=")?.1.split_once(" ;")?;
     Some(path.into())
@@ -61,13 +61,13 @@ fn judge(facts: &Facts) -> Outcome {
     let mut found = Vec::new();
     if let Some(daemon) = daemon.as_ref().filter(|daemon| daemon != ours) {
         found.push(Outcome::warning(
-            format!("the daemon is version {daemon}, this command {ours}"),
-            "restart the daemon, so that both are of one version",
+            format!("the daemon has version {daemon}, but this command has {ours}"),
+            "restart the daemon, so that both have the same version",
         ));
     }
     if running.as_ref().is_some_and(|path| path.to_string_lossy().ends_with(DELETED)) {
         found.push(Outcome::warning(
-            "the daemon runs a program that was replaced since it started",
+            "the daemon's program was replaced after it started",
             "restart the daemon, so that it runs the new one",
         ));
     }
@@ -75,23 +75,23 @@ fn judge(facts: &Facts) -> Outcome {
         && unit != called
     {
         found.push(Outcome::warning(
-            format!("the unit starts {}, and this command is {}", unit.display(), called.display()),
-            "remove one of the two, or have the unit start this one with `hopmesh service install`",
+            format!("the unit starts {}, but this command is {}", unit.display(), called.display()),
+            "remove one of the two, or run `hopmesh service install` so that the unit starts this one",
         ));
     }
     found.extend(judge_peers(peers));
     Outcome::worst(found, || match daemon {
         Some(_) if peers.is_empty() => {
-            Outcome::ok(format!("daemon and command are both {ours}; what peers run is not known"))
+            Outcome::ok(format!("daemon and command are both {ours}; peers' versions are unknown"))
         }
-        Some(_) => Outcome::ok(format!(
-            "daemon and command are both {ours}; no peer speaks a later revision of the protocol"
-        )),
-        None => Outcome::ok(format!("this command is {ours}; the daemon's version is not known")),
+        Some(_) => {
+            Outcome::ok(format!("daemon and command are both {ours}; no peer has a later protocol revision"))
+        }
+        None => Outcome::ok(format!("this command is {ours}; the daemon's version is unknown")),
     })
 }
 
-/// Whether this machine is behind others: what those tell each other it does not understand.
+/// Warns if peers support later protocol revisions than this machine.
 fn judge_peers(peers: &[(String, u32)]) -> Option<Outcome> {
     let ours = u32::from(Revision::CURRENT.number());
     let later: Vec<&(String, u32)> = peers.iter().filter(|(_, theirs)| *theirs > ours).collect();
@@ -101,10 +101,10 @@ fn judge_peers(peers: &[(String, u32)]) -> Option<Outcome> {
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     Some(Outcome::warning(
         format!(
-            "this machine is older than {}{more}: revision {latest} of the protocol is spoken there, {ours} here",
+            "this machine is older than {}{more}: they support protocol revision {latest}, this machine {ours}",
             names.join(", ")
         ),
-        "upgrade Hopmesh here, then restart the daemon",
+        "upgrade Hopmesh on this machine, then restart the daemon",
     ))
 }
 
@@ -138,9 +138,9 @@ mod tests {
         };
         let ours = u32::from(Revision::CURRENT.number());
         let same = beside(&[("b", ours), ("c", 1)]);
-        assert!(same.word() == "ok" && same.reason().contains("no peer speaks a later"), "{same:?}");
+        assert!(same.word() == "ok" && same.reason().contains("no peer has a later"), "{same:?}");
         let late = beside(&[("b", ours), ("c", 900), ("d", 901)]);
-        let words = format!("older than c, d: revision 901 of the protocol is spoken there, {ours} here");
+        let words = format!("older than c, d: they support protocol revision 901, this machine {ours}");
         assert!(late.word() == "warning" && late.reason().contains(&words), "{late:?}");
         let many: Vec<(&str, u32)> = ["b", "c", "d", "e", "f"].map(|name| (name, 900)).to_vec();
         assert!(beside(&many).reason().contains("older than b, c, d and 2 more"));

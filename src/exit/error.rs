@@ -1,25 +1,21 @@
-//! What can go wrong with the guard, each with what to do about it.
+//! Errors of the kill switch, each with a solution.
 
-use crate::forwarding::ForwardingError;
 use crate::store::StoreError;
 
-/// Why the guard is not as it should be.
+/// Why the kill switch could not be changed.
 #[derive(Debug, thiserror::Error)]
 pub enum ExitError {
-    /// The program `nft` is absent or refuses our rules.
+    /// The program `nft` is missing or rejects our rules.
     #[error(
-        "the rules that keep traffic from leaving beside the exit cannot be set: {0}; they need nftables (`apt install nftables`)"
+        "cannot set the rules that block traffic outside the exit: {0}; they need nftables (`apt install nftables`)"
     )]
     Nft(String),
-    /// A switch of the kernel's.
-    #[error(transparent)]
-    Switch(#[from] ForwardingError),
     /// The choice cannot be read or written.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// What was written is no choice.
+    /// The saved choice is malformed.
     #[error(
-        "which exit was chosen cannot be read: put exit.state back from a backup; or remove it, and the rules that keep all traffic back by `nft delete table inet hopmesh-NETWORK-exit`"
+        "exit.state, which contains the chosen exit, is damaged: restore it from a backup; or remove it, and the rules that block all traffic with `nft delete table inet hopmesh-NETWORK-exit`"
     )]
     Malformed,
 }

@@ -1,15 +1,17 @@
-//! The way out by another machine: while one is chosen, nothing of this machine leaves but through the mesh.
+//! The exit and its kill switch: while an exit is chosen, all traffic of this machine leaves through the mesh.
 //!
 //! ```text
-//! chosen: written down ──▶ the guard closed ──▶ default routes into the mesh ──▶ all names asked of the exit
-//! none:   names as before ──▶ routes as before ──▶ the guard opened ──▶ not written down any more
+//! exit chosen:  save it ──▶ turn on the kill switch ──▶ default routes into the mesh ──▶ DNS through the exit
+//! none chosen:  restore DNS ──▶ restore routes ──▶ turn off the kill switch ──▶ delete the saved choice
 //! ```
 //!
-//! The guard is a table of nftables of our own. It stays when the node ends, in whatever way, and is opened by nothing but
-//! the people's word: so nothing leaks while no exit is there, while the node starts, or after it was killed. What a boot has
-//! opened is closed before the network comes, by [`close_again`]; what another program has thrown away, as soon as that is known.
+//! The kill switch is a separate nftables table. It stays when the node ends for any reason, and only the user can open
+//! it. Nothing leaks while the exit is unreachable, while the node starts, or after it was killed. A reboot removes the
+//! rules; [`close_again`] restores them before the network is up. If another program removes them, [`Guard::hold`]
+//! restores them as soon as the change is noticed.
 //!
-//! **Must never** open what people have closed: neither a stop, a crash nor [`crate::daemon::restore_host`] does.
+//! **Must never** open a kill switch that the user has closed. Neither a stop nor a crash nor
+//! [`crate::daemon::restore_host`] opens it.
 
 mod error;
 mod record;
@@ -20,36 +22,33 @@ pub use record::Choice;
 
 use ipnet::IpNet;
 
-use crate::forwarding::Mark;
 use crate::io::nftables;
 use crate::store::StateDirectory;
 use record::Record;
 
-/// What passes the guard.
+/// The traffic that the kill switch lets through.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// The mesh interface, once there is one.
+    /// The mesh interface, if it exists.
     pub interface: Option<String>,
-    /// Where datagrams of peers arrive.
-    pub port: u16,
-    /// Prefixes of local networks, where they may be reached besides.
+    /// Prefixes of local networks, if they may be reached directly.
     pub lan: Option<Vec<IpNet>>,
 }
 
-/// The guard, and what it is closed for.
+/// The kill switch, and the exit that it is closed for.
 #[derive(Debug)]
 pub struct Guard {
-    /// Name of our table of rules.
+    /// Name of our nftables table.
     table: String,
     record: Option<Record>,
     applied: Option<Plan>,
 }
 
 impl Guard {
-    /// Reads what people have chosen in `network`.
+    /// Loads the user's choice for `network`.
     ///
     /// # Errors
-    /// [`ExitError`] when it cannot be told.
+    /// [`ExitError`] if the choice cannot be read.
     pub fn load(state: &StateDirectory, network: &str) -> Result<Self, ExitError> {
         let record = record::read(state)?;
         let table = record.as_ref().map(|record| record.table.clone());
@@ -57,16 +56,17 @@ impl Guard {
         Ok(Self { table, record, applied: None })
     }
 
-    /// What people have chosen.
+    /// The exit that the user has chosen.
     #[must_use]
     pub fn choice(&self) -> Option<Choice> {
         self.record.as_ref().map(|record| record.choice)
     }
 
-    /// Lets nothing pass any more but what `plan` says, now and after restarts. The choice is on disk first.
+    /// Closes the kill switch for all traffic except that in `plan`, until it is opened again, even after restarts.
+    /// Saves the choice first.
     ///
     /// # Errors
-    /// [`ExitError`]; the guard, and the choice, are what they were before.
+    /// [`ExitError`]; the kill switch and the choice are then unchanged.
     pub async fn close(
         &mut self,
         choice: Choice,
@@ -74,14 +74,10 @@ impl Guard {
         state: &StateDirectory,
     ) -> Result<(), ExitError> {
         let before = self.record.clone();
-        let mark = match before.as_ref().and_then(|before| before.mark.clone()) {
-            Some(mark) => Some(mark),
-            None => Mark::needed()?,
-        };
-        let record = Record { choice, table: self.table.clone(), mark };
+        let record = Record { choice, table: self.table.clone() };
         record::write(state, Some(&record))?;
         self.record = Some(record);
-        let closed = self.shut(plan).await;
+        let closed = self.apply(plan).await;
         if closed.is_err() {
             if before.is_none() {
                 self.take_back().await;
@@ -92,21 +88,13 @@ impl Guard {
         closed
     }
 
-    /// Undoes what was done of closing the guard. Where a part of that fails there was nothing to undo.
+    /// Removes rules after a failed attempt to close the kill switch. If this fails too, there were none.
     async fn take_back(&self) {
-        let Some(Record { table, mark, .. }) = &self.record else { return };
-        let _never_set = mark.as_ref().map(Mark::turn_back);
+        let Some(Record { table, .. }) = &self.record else { return };
         let _never_there = nftables::apply(&nftables::removal(table)).await;
     }
 
-    async fn shut(&mut self, plan: Plan) -> Result<(), ExitError> {
-        if let Some(mark) = self.record.as_ref().and_then(|record| record.mark.as_ref()) {
-            mark.turn_on()?;
-        }
-        self.apply(plan).await
-    }
-
-    /// Follows a change of local networks.
+    /// Updates the rules after a change of the local networks.
     ///
     /// # Errors
     /// [`ExitError`].
@@ -119,30 +107,25 @@ impl Guard {
 
     async fn apply(&mut self, plan: Plan) -> Result<(), ExitError> {
         if self.applied.as_ref() != Some(&plan) {
-            nftables::apply(&self.rules(&plan)).await.map_err(ExitError::Nft)?;
+            nftables::apply(&ruleset::ruleset(&self.table, &plan)).await.map_err(ExitError::Nft)?;
             self.applied = Some(plan);
         }
         Ok(())
     }
 
-    fn rules(&self, plan: &Plan) -> String {
-        let has_mark = self.record.as_ref().is_some_and(|record| record.mark.is_some());
-        ruleset::ruleset(&self.table, plan, has_mark)
-    }
-
-    /// Closes it again where another program has thrown our rules away, and says whether it was so.
+    /// Restores our rules if another program has removed them. Returns whether this was necessary.
     ///
     /// # Errors
-    /// [`ExitError`]; the next change of anybody's rules is the next occasion.
+    /// [`ExitError`]; the next change of any nftables rules is an opportunity to retry.
     pub async fn hold(&self) -> Result<bool, ExitError> {
         let Some(plan) = &self.applied else { return Ok(false) };
-        nftables::put_back(&self.table, &self.rules(plan)).await.map_err(ExitError::Nft)
+        nftables::put_back(&self.table, &ruleset::ruleset(&self.table, plan)).await.map_err(ExitError::Nft)
     }
 
-    /// Lets everything pass again.
+    /// Opens the kill switch.
     ///
     /// # Errors
-    /// [`ExitError`]; the choice is still written down then.
+    /// [`ExitError`]; the choice is still saved then.
     pub async fn open(&mut self, state: &StateDirectory) -> Result<(), ExitError> {
         self.applied = None;
         if let Some(record) = &self.record {
@@ -153,19 +136,19 @@ impl Guard {
     }
 }
 
-/// Closes a guard that was closed before the machine was booted, before there is an interface, and says whether it was. A node that
-/// starts lets through what else may pass.
+/// Restores a closed kill switch after a reboot, before there is a mesh interface. Returns whether it was closed. When
+/// the node starts, it allows the mesh interface and local networks.
 ///
 /// # Errors
 /// [`ExitError`].
 pub async fn close_again(state: &StateDirectory) -> Result<bool, ExitError> {
     let Some(record) = record::read(state)? else { return Ok(false) };
-    let plan = Plan { interface: None, port: 0, lan: None };
-    nftables::apply(&ruleset::ruleset(&record.table, &plan, false)).await.map_err(ExitError::Nft)?;
+    let plan = Plan { interface: None, lan: None };
+    nftables::apply(&ruleset::ruleset(&record.table, &plan)).await.map_err(ExitError::Nft)?;
     Ok(true)
 }
 
-/// Opens the guard of a network whose node does not run, and says whether it was closed.
+/// Opens the kill switch of a network whose node is not running. Returns whether it was closed.
 ///
 /// # Errors
 /// [`ExitError`].
@@ -176,9 +159,6 @@ pub async fn open(state: &StateDirectory) -> Result<bool, ExitError> {
 }
 
 async fn undo(record: &Record, state: &StateDirectory) -> Result<(), ExitError> {
-    if let Some(mark) = &record.mark {
-        mark.turn_back()?;
-    }
     nftables::apply(&nftables::removal(&record.table)).await.map_err(ExitError::Nft)?;
     record::write(state, None)
 }

@@ -1,37 +1,34 @@
-//! The choice of an exit on disk, and what is to be undone when it is taken back.
+//! The saved choice of an exit, and the changes to undo when it is withdrawn.
 
 use minicbor::{Decode, Encode};
 use wire::NodeId;
 
 use super::error::ExitError;
-use crate::forwarding::Mark;
 use crate::store::{StateDirectory, StateFile};
 
-/// It cannot be learnt again, and what it says is a matter of safety. Empty, when there is no choice.
+/// Precious: the choice cannot be recovered from elsewhere, and without it, a reboot would open the kill switch. Empty if
+/// no exit is chosen.
 const EXIT: StateFile = StateFile::precious("exit");
 
-/// What people have chosen.
+/// The user's choice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Choice {
-    /// The exit.
+    /// The exit node.
     #[n(0)]
     pub node: NodeId,
-    /// Whether local networks may be reached besides.
+    /// Whether local networks may be reached directly.
     #[n(1)]
     pub allow_lan: bool,
 }
 
-/// The choice, and what was changed for its sake.
+/// The choice, and the change that was made for it.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Record {
     #[n(0)]
     pub(super) choice: Choice,
-    /// Our table of rules.
+    /// Name of our nftables table.
     #[n(1)]
     pub(super) table: String,
-    /// The switch that we have set.
-    #[n(2)]
-    pub(super) mark: Option<Mark>,
 }
 
 pub(super) fn read(state: &StateDirectory) -> Result<Option<Record>, ExitError> {
@@ -60,7 +57,7 @@ mod tests {
         let state = StateDirectory::open(&path).unwrap();
         assert_eq!(read(&state).unwrap(), None);
         let choice = Choice { node: NodeId([7; 32]), allow_lan: true };
-        let record = Record { choice, table: "hopmesh-home-exit".to_owned(), mark: None };
+        let record = Record { choice, table: "hopmesh-home-exit".to_owned() };
         write(&state, Some(&record)).unwrap();
         assert_eq!(read(&state).unwrap(), Some(record));
         write(&state, None).unwrap();

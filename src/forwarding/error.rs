@@ -1,4 +1,4 @@
-//! What can go wrong when this machine is to be a router, each with what to do about it.
+//! Errors of our nftables rules and the kernel's switches, each with a solution.
 
 use std::io;
 use std::path::PathBuf;
@@ -6,32 +6,32 @@ use std::path::PathBuf;
 use crate::io::netlink::NetlinkError;
 use crate::store::StoreError;
 
-/// Why nothing is forwarded, or something was not undone.
+/// Why forwarding failed, or a change could not be undone.
 #[derive(Debug, thiserror::Error)]
 pub enum ForwardingError {
-    /// The program `nft` is absent or refuses our rules.
+    /// The program `nft` is missing or rejects our rules.
     #[error(
-        "the rules for forwarding cannot be set: {0}; routers and exit nodes need nftables (`apt install nftables`)"
+        "cannot set nftables rules: {0}; install nftables (`apt install nftables`). Until then, neighbours on local networks can reach services at this machine's mesh addresses, and nothing is forwarded"
     )]
     Nft(String),
-    /// A switch of the kernel's.
-    #[error("{} cannot be set: {source}; as a service, the unit must allow it (`hopmesh service install` writes one that does)", path.display())]
+    /// A kernel switch cannot be read or written.
+    #[error("cannot set {}: {source}; if hopmesh runs as a service, its unit must allow this (`hopmesh service install` creates one that does)", path.display())]
     Switch {
-        /// The file.
+        /// The file of the switch.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// Rules of routing.
+    /// The routing rules cannot be changed.
     #[error(transparent)]
     Netlink(#[from] NetlinkError),
-    /// What is about to be changed cannot be written down, so it is not changed.
+    /// The journal cannot be read or written. Without it, nothing is changed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The journal is damaged, so a killed run's changes cannot be told.
-    #[error("what an earlier run has changed for forwarding cannot be read; it is kept as {}: look at `nft list tables`, `ip rule` and `sysctl net.ipv4.ip_forward`", aside.display())]
+    /// The journal is damaged, so the changes of a killed run are unknown.
+    #[error("the record of earlier changes for forwarding is damaged and was moved to {}: check `nft list tables`, `ip rule` and `sysctl net.ipv4.ip_forward`", aside.display())]
     JournalDamaged {
-        /// Where it is now.
+        /// The file that the journal was moved to.
         aside: PathBuf,
     },
 }

@@ -1,4 +1,5 @@
-//! What a run has changed for forwarding, on disk before it is changed, so that whoever comes after a kill -9 can undo it.
+//! The journal of changes for forwarding. It is written to disk before each change, so that the next run can undo it
+//! after a kill -9.
 
 use minicbor::{Decode, Encode};
 
@@ -8,28 +9,28 @@ use crate::store::{StateDirectory, StateFile, StoreError};
 
 const JOURNAL: StateFile = StateFile::rebuildable("forwarding");
 
-/// What is to be undone; nothing, in a file that is empty.
+/// The changes to undo. An empty file stands for none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Undo {
-    /// Our table of rules.
+    /// Name of our nftables table.
     #[n(0)]
     pub(super) rules: Option<String>,
-    /// Files of the kernel's switches with what they held, in the order in which they were set.
+    /// The files of changed kernel switches with their original values, in the order of the changes.
     #[n(1)]
     pub(super) switches: Vec<(String, String)>,
-    /// The routing table that packets are diverted to.
+    /// The routing table that packets for the mesh use.
     #[n(2)]
     pub(super) table: Option<u32>,
 }
 
 impl Undo {
-    /// Whether we have set a switch ourselves.
+    /// Whether we have changed a switch.
     pub(super) fn has(&self, switch: Switch) -> bool {
         self.switches.iter().any(|(path, _)| path == switch.path())
     }
 }
 
-/// What a run before this one has left to undo.
+/// The changes that an earlier run has not undone.
 pub(super) fn read(state: &StateDirectory) -> Result<Undo, ForwardingError> {
     let content = match state.read(JOURNAL) {
         Ok(content) => content.unwrap_or_default(),
@@ -45,7 +46,7 @@ pub(super) fn read(state: &StateDirectory) -> Result<Undo, ForwardingError> {
     }
 }
 
-/// Says what is about to be done, before it is. A machine that nothing was ever changed on gets no file.
+/// Records changes. Must be called before they are made. Creates no file on a machine that was never changed.
 pub(super) fn write(state: &StateDirectory, undo: &Undo) -> Result<(), ForwardingError> {
     let is_nothing = *undo == Undo::default();
     if is_nothing && state.read(JOURNAL).is_ok_and(|content| content.is_none()) {
@@ -56,7 +57,7 @@ pub(super) fn write(state: &StateDirectory, undo: &Undo) -> Result<(), Forwardin
     Ok(state.write(JOURNAL, &content)?)
 }
 
-/// Sets the journal aside, so that the next start is not held up by it.
+/// Moves a damaged journal aside, so that it does not block the next start.
 fn damaged(state: &StateDirectory) -> Result<ForwardingError, ForwardingError> {
     Ok(ForwardingError::JournalDamaged { aside: state.set_aside(JOURNAL)? })
 }

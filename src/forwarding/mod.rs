@@ -1,14 +1,18 @@
-//! This machine as a router: the kernel forwards between the mesh and the subnets that it serves, and nothing else. And the
-//! rule by which this machine's packets find the subnets that others serve.
+//! Our nftables rules while the node is running. They drop packets for our mesh addresses that arrive on other
+//! interfaces, redirect DNS queries to our server and, on a subnet router, forward packets between the mesh and the
+//! subnets.
 //!
 //! ```text
-//! journal ──▶ rules in a table of our own ──▶ forwarding switched on, where it was off
-//! forwarding as it was ──▶ no rules ──▶ an empty journal
+//! start:  write the journal ──▶ create our nftables table ──▶ turn on forwarding where it was off
+//! stop:   restore forwarding ──▶ delete the table ──▶ empty the journal
 //! ```
 //!
-//! **Must never** make the machine a router for anything that nobody asked for: where forwarding was off, our rules drop
-//! all that is not ours; where it was on, they judge only what comes from the mesh or goes there. Whenever we are killed,
-//! [`restore`] leaves the machine as it was found.
+//! The journal also contains the routing table for the mesh (`io::netlink`). This table outlives a crash, so that
+//! packets for the mesh do not leave unencrypted until the next start.
+//!
+//! **Must never** forward traffic that the user did not ask for. If forwarding was off, our rules drop everything
+//! except our own traffic. If it was on, they only affect packets from and to the mesh. Even if the process is killed
+//! at any moment, [`restore`] leaves the machine as it was found.
 
 mod error;
 mod journal;
@@ -16,31 +20,42 @@ mod ruleset;
 mod switch;
 
 pub use error::ForwardingError;
-pub use switch::{Mark, has_ipv6};
+pub use switch::{has_ipv6, is_strict};
 
+use std::net::IpAddr;
 use std::path::Path;
 
-use wire::record::RouteOffer;
+use ipnet::IpNet;
+use wire::record::AdvertisedRoute;
 
-use crate::io::mark::MARK;
+use crate::dns::PortRedirect;
 use crate::io::netlink::Netlink;
 use crate::io::nftables;
 use crate::store::StateDirectory;
 use journal::Undo;
 use switch::Switch;
 
-/// What the machine is to forward, and by which interface.
+/// The packets that the machine accepts and forwards.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// Name of the network, which our table of rules is called after.
+    /// Name of the network, which is part of our nftables table's name.
     pub network: String,
     /// The mesh interface.
     pub interface: String,
-    /// The subnets.
-    pub served: Vec<RouteOffer>,
+    /// Our mesh addresses. Packets for them are accepted only from the mesh.
+    pub own: Vec<IpAddr>,
+    /// DNS addresses whose port may belong to another program.
+    pub port_redirects: Vec<PortRedirect>,
+    /// Mesh addresses whose DNS queries are redirected, in addition to this machine's own.
+    pub askers: Vec<IpNet>,
+    /// The port on which peers' datagrams arrive, if they must be marked. This is necessary if the kernel checks source
+    /// addresses and the route to some of these sources otherwise leads into the mesh.
+    pub marked_port: Option<u16>,
+    /// The subnets to forward packets to.
+    pub served: Vec<AdvertisedRoute>,
 }
 
-/// What was changed on this machine.
+/// Our changes on this machine.
 #[derive(Debug, Default)]
 pub struct Forwarding {
     applied: Option<Plan>,
@@ -52,35 +67,40 @@ impl Plan {
         format!("hopmesh-{}", self.network)
     }
 
-    /// The switches that it needs.
+    /// The kernel switches that the plan needs.
     fn switches(&self) -> impl Iterator<Item = Switch> {
-        Switch::ALL.into_iter().filter(|switch| {
-            self.served.iter().any(|offer| offer.prefix.addr().is_ipv4() == switch.is_ipv4())
+        let serves = |is_ipv4| self.served.iter().any(|offer| offer.prefix.addr().is_ipv4() == is_ipv4);
+        Switch::ALL.into_iter().filter(move |switch| match switch {
+            Switch::V4 => serves(true),
+            Switch::V6 => serves(false),
+            Switch::Marks => self.marked_port.is_some(),
         })
     }
 }
 
 impl Forwarding {
-    /// Has the kernel forward what `plan` says, instead of what it was told before. Nothing changes when that is the same.
+    /// Applies `plan`, replacing the previous one. Does nothing if both are the same.
     ///
     /// # Errors
-    /// [`ForwardingError`]; nothing is forwarded then.
+    /// [`ForwardingError`]; no subnet is forwarded then.
     pub async fn apply(&mut self, plan: Plan, state: &StateDirectory) -> Result<(), ForwardingError> {
         if self.applied.as_ref() == Some(&plan) {
             return Ok(());
         }
-        // A switch that is needed no more is set back at once, not at the end of the last subnet.
-        let is_less =
-            Switch::ALL.iter().any(|s| self.undo.has(*s) && plan.switches().all(|needed| needed != *s));
-        if is_less || plan.served.is_empty() {
-            self.revert(state).await?;
+        // Restore a switch as soon as it is no longer needed, even if other subnets remain.
+        if Switch::ALL.iter().any(|s| self.undo.has(*s) && plan.switches().all(|needed| needed != *s)) {
+            set_back(&mut self.undo)?;
         }
-        if !plan.served.is_empty()
-            && let Err(error) = self.change(&plan, state).await
-        {
-            // What cannot be undone now is in the journal, and what went wrong first says more.
-            if let Err(second) = self.revert(state).await {
+        if let Err(error) = self.change(&plan, state).await {
+            self.applied = None;
+            // Changes that cannot be undone now remain in the journal. Return the first error, because it explains
+            // more.
+            if let Err(second) = set_back(&mut self.undo) {
                 tracing::warn!("{second}");
+            }
+            let bare = Plan { served: vec![], marked_port: None, ..plan };
+            if self.change(&bare, state).await.is_ok() {
+                self.applied = Some(bare);
             }
             return Err(error);
         }
@@ -88,70 +108,74 @@ impl Forwarding {
         Ok(())
     }
 
-    /// Forwards nothing any more: the machine is as it was found, but for the rule of [`Forwarding::divert`].
+    /// Whether our rules are in place. They are not on a machine without nftables.
+    #[must_use]
+    pub fn has_rules(&self) -> bool {
+        self.applied.is_some()
+    }
+
+    /// Stops forwarding and removes our rules. The machine is then as it was found, except for the routing table.
     ///
     /// # Errors
-    /// [`ForwardingError`]; what is left is undone by [`restore`].
+    /// [`ForwardingError`]; remaining changes are undone by [`restore`].
     pub async fn revert(&mut self, state: &StateDirectory) -> Result<(), ForwardingError> {
         self.applied = None;
         undo_forwarding(&mut self.undo).await?;
         journal::write(state, &self.undo)
     }
 
-    /// Has packets that do not carry the mesh itself look for a route in `table` first, where those to the mesh are; or,
-    /// without one, no more.
+    /// Records our routing table in the journal, or that there is none.
     ///
     /// # Errors
-    /// [`ForwardingError`].
-    pub async fn divert(
-        &mut self,
-        table: Option<u32>,
-        netlink: &Netlink,
-        state: &StateDirectory,
-    ) -> Result<(), ForwardingError> {
-        if self.undo.table == table {
-            return Ok(());
+    /// [`ForwardingError::Store`]; the next call tries again.
+    pub fn note_table(&mut self, table: Option<u32>, state: &StateDirectory) -> Result<(), ForwardingError> {
+        if self.undo.table != table {
+            let before = std::mem::replace(&mut self.undo.table, table);
+            journal::write(state, &self.undo).inspect_err(|_| self.undo.table = before)?;
         }
-        if let Some(before) = self.undo.table {
-            netlink.undivert(before).await?;
-        }
-        self.undo.table = table;
-        journal::write(state, &self.undo)?;
-        self.hold_diversion(netlink).await
+        Ok(())
     }
 
-    /// Has the rule of [`Forwarding::divert`] there, also where another program has thrown it away.
+    /// Restores our nftables rules if another program has removed them. Returns whether this was necessary.
     ///
     /// # Errors
-    /// [`ForwardingError`].
-    pub async fn hold_diversion(&self, netlink: &Netlink) -> Result<(), ForwardingError> {
-        match self.undo.table {
-            Some(table) => Ok(netlink.divert(table, MARK).await?),
-            None => Ok(()),
-        }
-    }
-
-    /// Puts back our rules of nftables where another program has thrown them away, and says whether it was so.
-    ///
-    /// # Errors
-    /// [`ForwardingError`]; the next change of anybody's rules is the next occasion.
+    /// [`ForwardingError`]; the next change of any nftables rules is an opportunity to retry.
     pub async fn hold_rules(&self) -> Result<bool, ForwardingError> {
-        let Some(plan) = self.applied.as_ref().filter(|plan| !plan.served.is_empty()) else {
-            return Ok(false);
-        };
+        let Some(plan) = &self.applied else { return Ok(false) };
         nftables::put_back(&plan.table(), &self.rules(plan)).await.map_err(ForwardingError::Nft)
+    }
+
+    /// Turns forwarding on again if another program has turned it off. Returns whether this was necessary.
+    ///
+    /// # Errors
+    /// [`ForwardingError::Switch`].
+    pub fn hold_switches(&self) -> Result<bool, ForwardingError> {
+        let Some(plan) = &self.applied else { return Ok(false) };
+        let mut is_off = false;
+        for switch in plan.switches() {
+            if !switch.is_on()? {
+                switch.turn_on()?;
+                is_off = true;
+            }
+        }
+        Ok(is_off)
     }
 
     async fn change(&mut self, plan: &Plan, state: &StateDirectory) -> Result<(), ForwardingError> {
         for switch in plan.switches() {
-            // Of one that we have switched on ourselves the journal knows how it was.
+            // If we turned it on earlier, the journal already has the original value.
             if !self.undo.has(switch) && !switch.is_on()? {
                 self.undo.switches.extend(switch.changes()?);
             }
         }
-        self.undo.rules = Some(plan.table());
+        let before = self.undo.rules.replace(plan.table());
         journal::write(state, &self.undo)?;
-        nftables::apply(&self.rules(plan)).await.map_err(ForwardingError::Nft)?;
+        if let Err(error) = nftables::apply(&self.rules(plan)).await {
+            // Either all rules were rejected or there is no `nft`, so there is nothing to remove.
+            self.undo.rules = before;
+            journal::write(state, &self.undo)?;
+            return Err(ForwardingError::Nft(error));
+        }
         self.turned_on(plan).iter().try_for_each(|switch| switch.turn_on())
     }
 
@@ -159,40 +183,55 @@ impl Forwarding {
         ruleset::ruleset(plan, &self.turned_on(plan))
     }
 
-    /// The switches of a plan that we turn on ourselves: nothing was forwarded before.
+    /// The switches of a plan that we turn on ourselves because they were off before.
     fn turned_on(&self, plan: &Plan) -> Vec<Switch> {
         plan.switches().filter(|switch| self.undo.has(*switch)).collect()
     }
 }
 
-/// Undoes what a run that was killed has left of `state`'s network on this machine, and says whether there was anything.
-/// Once undone, doing so again does nothing.
+/// Undoes the changes that a killed run made on this machine for the network of `state`. Returns whether there were
+/// any. Calling it again does nothing.
 ///
 /// # Errors
-/// [`ForwardingError`]; what is left stays in the journal.
+/// [`ForwardingError`]; changes that were not undone stay in the journal.
 pub async fn restore(state: &StateDirectory) -> Result<bool, ForwardingError> {
-    let mut undo = journal::read(state)?;
-    if undo == Undo::default() {
-        return Ok(false);
-    }
-    undo_forwarding(&mut undo).await?;
-    journal::write(state, &undo)?;
-    if let Some(table) = undo.table {
-        Netlink::open()?.undivert(table).await?;
-    }
+    let restored = restore_rules(state).await?;
+    let Some(table) = journal::read(state)?.table else { return Ok(restored) };
+    Netlink::open()?.undivert(table).await?;
     journal::write(state, &Undo::default())?;
     Ok(true)
 }
 
-/// First nothing is forwarded any more, then nothing drops it.
-async fn undo_forwarding(undo: &mut Undo) -> Result<(), ForwardingError> {
-    while let Some((path, before)) = undo.switches.last() {
-        switch::set(Path::new(path), before)?;
-        undo.switches.pop();
+/// Like [`restore`], but keeps the routing table: the node is about to start, and until then packets for the mesh must
+/// be dropped.
+///
+/// # Errors
+/// [`ForwardingError`]; changes that were not undone stay in the journal.
+pub async fn restore_rules(state: &StateDirectory) -> Result<bool, ForwardingError> {
+    let mut undo = journal::read(state)?;
+    let is_clean = undo.rules.is_none() && undo.switches.is_empty();
+    if !is_clean {
+        undo_forwarding(&mut undo).await?;
+        journal::write(state, &undo)?;
     }
+    Ok(!is_clean)
+}
+
+/// Turns forwarding off before removing the rules that restrict it.
+async fn undo_forwarding(undo: &mut Undo) -> Result<(), ForwardingError> {
+    set_back(undo)?;
     if let Some(table) = &undo.rules {
         nftables::apply(&nftables::removal(table)).await.map_err(ForwardingError::Nft)?;
         undo.rules = None;
+    }
+    Ok(())
+}
+
+/// Restores the kernel's switches.
+fn set_back(undo: &mut Undo) -> Result<(), ForwardingError> {
+    while let Some((path, before)) = undo.switches.last() {
+        switch::set(Path::new(path), before)?;
+        undo.switches.pop();
     }
     Ok(())
 }

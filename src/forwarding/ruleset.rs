@@ -1,32 +1,99 @@
-//! The rules of nftables that a router needs, as a text for `nft -f -`: one table of our own, made anew as a whole.
+//! Generates our nftables rules as input for `nft -f -`: a single table, always replaced as a whole.
+//!
+//! Linux accepts packets for any of its addresses on any interface (the weak host model of RFC 1122 section 3.3.4.2).
+//! Without our rules, neighbours on a local network could connect to services at a mesh address.
 //!
 //! ```text
-//! mesh ──prerouting: the subnet's own addresses──▶ forward: members to the subnet──▶ postrouting: our address ──▶ subnet
+//! mesh ──▶ prerouting: DNAT to the real subnet ──▶ forward: members to the subnet ──▶ postrouting: SNAT ──▶ subnet
 //! ```
 
 use std::fmt::Write;
 
 use ipnet::IpNet;
-use wire::record::RouteOffer;
+use wire::record::AdvertisedRoute;
 
 use super::Plan;
 use super::switch::Switch;
+use crate::dns::PortRedirect;
 use crate::io::mark::MARK;
 use crate::io::nftables::removal;
 
-/// The rules for a plan. Of the families in `off` nothing was forwarded before, and nothing but ours will be.
+/// The rules for a plan. `off` lists the families for which forwarding was off: for them, only our own traffic is
+/// forwarded.
 pub(super) fn ruleset(plan: &Plan, off: &[Switch]) -> String {
     let table = plan.table();
     let mut text = removal(&table);
-    // Writing to a String does not fail.
+    // Writing to a `String` cannot fail.
     let _ = writeln!(text, "table inet {table} {{");
-    forward(&mut text, plan, off);
-    translate(&mut text, plan);
+    arrive(&mut text, plan);
+    answer_names(&mut text, plan);
+    if !plan.served.is_empty() {
+        forward(&mut text, plan, off);
+        translate(&mut text, plan);
+    }
     text.push_str("}\n");
     text
 }
 
-/// What is forwarded is marked as ours, so that another network of this machine does not drop it.
+/// Filters and marks packets on arrival, before destination NAT: container engines redirect packets for any address of
+/// this machine to containers.
+fn arrive(text: &mut String, plan: &Plan) {
+    text.push_str("\tchain arriving {\n\t\ttype filter hook prerouting priority mangle; policy accept;\n");
+    for address in &plan.own {
+        let (word, mesh) = (family_word(&IpNet::from(*address)), &plan.interface);
+        let _ = writeln!(text, "\t\tiifname != {{ \"lo\", \"{mesh}\" }} {word} daddr {address} drop");
+    }
+    let Some(port) = plan.marked_port else { return text.push_str("\t}\n") };
+    let _ = write!(
+        text,
+        "\t\tct mark {MARK:#x} meta mark set {MARK:#x}
+\t\tfib daddr type local udp dport {port} meta mark set {MARK:#x}
+\t}}
+\tchain leaving {{
+\t\ttype filter hook output priority mangle; policy accept;
+\t\tmeta mark {MARK:#x} ct mark set {MARK:#x}
+\t}}
+"
+    );
+}
+
+/// Redirects DNS queries to the port of our server. Many machines run another DNS server that occupies port 53 at every
+/// address. The port is rewritten between the sockets and all other rules, so that firewalls and connection tracking
+/// see port 53.
+fn answer_names(text: &mut String, plan: &Plan) {
+    if plan.port_redirects.is_empty() {
+        return;
+    }
+    text.push_str("\tchain asked {\n\t\ttype filter hook input priority security + 10; policy accept;\n");
+    for PortRedirect { asked, port } in &plan.port_redirects {
+        let (word, ip, asked_port) = (family_word(&IpNet::from(asked.ip())), asked.ip(), asked.port());
+        let askers =
+            plan.askers.iter().filter(|asker| asker.addr().is_ipv4() == ip.is_ipv4() && !ip.is_loopback());
+        let from_mesh = askers.map(|asker| format!("iifname \"{}\" {word} saddr {asker}", plan.interface));
+        for from in from_mesh.chain(["iifname \"lo\"".to_owned()]) {
+            for transport in ["udp", "tcp"] {
+                let _ = writeln!(
+                    text,
+                    "\t\t{from} {word} daddr {ip} {transport} dport {asked_port} {transport} dport set {port}"
+                );
+            }
+        }
+    }
+    text.push_str("\t}\n\tchain answered {\n\t\ttype filter hook output priority raw; policy accept;\n");
+    for PortRedirect { asked, port } in &plan.port_redirects {
+        let (word, ip, asked_port) = (family_word(&IpNet::from(asked.ip())), asked.ip(), asked.port());
+        for transport in ["udp", "tcp"] {
+            let _ = writeln!(
+                text,
+                "\t\t{word} saddr {ip} {transport} sport {port} {transport} sport set {asked_port}"
+            );
+        }
+    }
+    text.push_str("\t}\n");
+}
+
+/// Accepts and marks our forwarded packets. The mark prevents the rules of another network on this machine from
+/// dropping them.
 fn forward(text: &mut String, plan: &Plan, off: &[Switch]) {
     let mesh = &plan.interface;
     let accept = format!("meta mark set {MARK:#x} accept");
@@ -34,19 +101,19 @@ fn forward(text: &mut String, plan: &Plan, off: &[Switch]) {
     for offer in subnets(plan).chain(exits(plan)) {
         let (word, subnet) = (family_word(&offer.prefix), offer.subnet());
         let _ = writeln!(text, "\t\tiifname \"{mesh}\" oifname != \"{mesh}\" {word} daddr {subnet} {accept}");
-        // A subnet that knows the way to the mesh may begin; and its answers may come by another router than the questions.
+        // Without masquerading, the subnet has a route to the mesh and may open connections. Its replies may also take
+        // another router than the requests did.
         let begun = if offer.is_masqueraded { "ct state established,related " } else { "" };
         let _ = writeln!(
             text,
             "\t\tiifname != \"{mesh}\" oifname \"{mesh}\" {word} saddr {subnet} {begun}{accept}"
         );
     }
-    // ICMP errors of routers on the way to a subnet.
+    // ICMP errors from routers on the path to a subnet.
     let _ = writeln!(text, "\t\tiifname != \"{mesh}\" oifname \"{mesh}\" ct state related {accept}");
     let _ = writeln!(text, "\t\tiifname \"{mesh}\" drop\n\t\toifname \"{mesh}\" drop\n\t}}");
     text.push_str("\tchain others {\n\t\ttype filter hook forward priority filter + 10; policy accept;\n");
-    for switch in off {
-        let family = if switch.is_ipv4() { "ipv4" } else { "ipv6" };
+    for family in off.iter().filter_map(|switch| switch.family()) {
         let _ = writeln!(text, "\t\tmeta mark != {MARK:#x} meta nfproto {family} drop");
     }
     text.push_str("\t}\n");
@@ -54,10 +121,10 @@ fn forward(text: &mut String, plan: &Plan, off: &[Switch]) {
 
 fn translate(text: &mut String, plan: &Plan) {
     let mesh = &plan.interface;
-    let mapped: Vec<(&RouteOffer, IpNet)> =
+    let mapped: Vec<(&AdvertisedRoute, IpNet)> =
         plan.served.iter().filter_map(|offer| Some((offer, offer.behind?))).collect();
     text.push_str("\tchain prerouting {\n\t\ttype nat hook prerouting priority dstnat; policy accept;\n");
-    for (RouteOffer { prefix, .. }, behind) in &mapped {
+    for (AdvertisedRoute { prefix, .. }, behind) in &mapped {
         let word = family_word(prefix);
         let _ = writeln!(
             text,
@@ -71,14 +138,14 @@ fn translate(text: &mut String, plan: &Plan) {
         let (word, subnet) = (family_word(&offer.prefix), offer.subnet());
         let verdict = match offer.is_masqueraded {
             true => "masquerade",
-            // It may lie within what is masqueraded below.
+            // Exempt it from the masquerading of an exit, whose prefix may contain it.
             false if exits(plan).next().is_some() => "accept",
             false => continue,
         };
         let _ =
             writeln!(text, "\t\tiifname \"{mesh}\" oifname != \"{mesh}\" {word} daddr {subnet} {verdict}");
     }
-    for (RouteOffer { prefix, .. }, behind) in &mapped {
+    for (AdvertisedRoute { prefix, .. }, behind) in &mapped {
         let word = family_word(prefix);
         let _ = writeln!(
             text,
@@ -88,16 +155,17 @@ fn translate(text: &mut String, plan: &Plan) {
     text.push_str("\t}\n");
 }
 
-fn subnets(plan: &Plan) -> impl Iterator<Item = &RouteOffer> {
+fn subnets(plan: &Plan) -> impl Iterator<Item = &AdvertisedRoute> {
     plan.served.iter().filter(|offer| !offer.is_exit())
 }
 
-/// What is for the internet comes last: which addresses those are, the fast path has judged.
-fn exits(plan: &Plan) -> impl Iterator<Item = &RouteOffer> {
+/// Exit routes. Their rules come last because they match every address. The fast path has already checked which packets
+/// are for the internet.
+fn exits(plan: &Plan) -> impl Iterator<Item = &AdvertisedRoute> {
     plan.served.iter().filter(|offer| offer.is_exit())
 }
 
-/// The family of a prefix, in the words of nft.
+/// The address family of a prefix, as nft names it.
 fn family_word(prefix: &IpNet) -> &'static str {
     if prefix.addr().is_ipv4() { "ip" } else { "ip6" }
 }
@@ -107,7 +175,7 @@ mod tests {
     use super::*;
 
     fn plan(offers: &[(&str, Option<&str>, bool)]) -> Plan {
-        let offer = |(prefix, behind, is_masqueraded): &(&str, Option<&str>, bool)| RouteOffer {
+        let offer = |(prefix, behind, is_masqueraded): &(&str, Option<&str>, bool)| AdvertisedRoute {
             prefix: prefix.parse().unwrap(),
             behind: behind.map(|behind| behind.parse().unwrap()),
             is_masqueraded: *is_masqueraded,
@@ -115,6 +183,10 @@ mod tests {
         Plan {
             network: "home".to_owned(),
             interface: "hm-home".to_owned(),
+            own: vec!["10.77.0.1".parse().unwrap(), "fd77::1".parse().unwrap()],
+            port_redirects: vec![],
+            askers: vec![],
+            marked_port: None,
             served: offers.iter().map(offer).collect(),
         }
     }
@@ -125,6 +197,11 @@ mod tests {
         let expected = r#"table inet hopmesh-home
 delete table inet hopmesh-home
 table inet hopmesh-home {
+	chain arriving {
+		type filter hook prerouting priority mangle; policy accept;
+		iifname != { "lo", "hm-home" } ip daddr 10.77.0.1 drop
+		iifname != { "lo", "hm-home" } ip6 daddr fd77::1 drop
+	}
 	chain forward {
 		type filter hook forward priority filter; policy accept;
 		iifname "hm-home" oifname != "hm-home" ip daddr 192.168.9.0/24 meta mark set 0x484d accept
@@ -147,6 +224,40 @@ table inet hopmesh-home {
 }
 "#;
         assert_eq!(rules, expected);
+    }
+
+    #[test]
+    fn a_machine_that_serves_nothing_judges_only_what_is_for_its_mesh_addresses() {
+        let rules = ruleset(&plan(&[]), &[]);
+        assert_eq!((rules.matches("chain").count(), rules.matches("drop").count()), (1, 2), "{rules}");
+        let marked = ruleset(&Plan { marked_port: Some(41820), ..plan(&[]) }, &[Switch::Marks]);
+        for line in [
+            "fib daddr type local udp dport 41820 meta mark set 0x484d",
+            "meta mark 0x484d ct mark set 0x484d",
+        ] {
+            assert!(marked.lines().any(|written| written.trim() == line), "no {line:?} in\n{marked}");
+        }
+    }
+
+    #[test]
+    fn questions_for_names_go_to_our_port_and_those_of_others_do_not() {
+        let door = |asked: &str| PortRedirect { asked: asked.parse().unwrap(), port: 4053 };
+        let port_redirects = ["10.77.0.1:53", "127.77.1.2:53"].map(door).to_vec();
+        let rules = ruleset(
+            &Plan { port_redirects, askers: vec!["10.77.9.0/24".parse().unwrap()], ..plan(&[]) },
+            &[],
+        );
+        let asked: Vec<&str> =
+            rules.lines().filter(|line| line.contains("udp dport set")).map(str::trim).collect();
+        assert_eq!(
+            asked,
+            [
+                "iifname \"hm-home\" ip saddr 10.77.9.0/24 ip daddr 10.77.0.1 udp dport 53 udp dport set 4053",
+                "iifname \"lo\" ip daddr 10.77.0.1 udp dport 53 udp dport set 4053",
+                "iifname \"lo\" ip daddr 127.77.1.2 udp dport 53 udp dport set 4053",
+            ]
+        );
+        assert_eq!(rules.matches("tcp sport 4053 tcp sport set 53").count(), 2, "{rules}");
     }
 
     #[test]

@@ -1,10 +1,10 @@
-//! The kernel's switches for forwarding, one a family. Both are of the network namespace.
+//! The kernel's switches for IPv4 forwarding, IPv6 forwarding and packet marks. They apply to the network namespace.
 //!
-//! Each changes others, which are set back with it (`ip-sysctl.rst` of the kernel): that of every interface, and whether
-//! redirects are heeded. A machine that forwards IPv6 takes no router advertisements unless it is told to, and would
-//! lose its own default route: so it is told to, wherever it took them before.
+//! The forwarding switches also change others (`ip-sysctl.rst` in the kernel's documentation): those of each interface,
+//! and whether ICMP redirects are accepted. We restore these too. A machine that forwards IPv6 ignores router
+//! advertisements by default, and would lose its own default route. We therefore enable them explicitly on each
+//! interface that accepted them before.
 
-use minicbor::{Decode, Encode};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -13,54 +13,72 @@ use super::error::ForwardingError;
 const IPV4: &str = "/proc/sys/net/ipv4/ip_forward";
 const IPV4_INTERFACES: &str = "/proc/sys/net/ipv4/conf";
 const IPV4_REDIRECTS: &str = "/proc/sys/net/ipv4/conf/all/accept_redirects";
+const IPV4_MARKS: &str = "/proc/sys/net/ipv4/conf/all/src_valid_mark";
 const IPV6: &str = "/proc/sys/net/ipv6/conf/all/forwarding";
 const IPV6_INTERFACES: &str = "/proc/sys/net/ipv6/conf";
 
-/// Whether the kernel has IPv6, so that it could be forwarded.
+/// Whether the kernel supports IPv6.
 #[must_use]
 pub fn has_ipv6() -> bool {
     Path::new(IPV6).exists()
 }
 
-/// A family's switch.
+/// Whether an interface accepts only packets whose replies would leave through it (`rp_filter`, RFC 3704).
+#[must_use]
+pub fn is_strict() -> bool {
+    with_one(IPV4_INTERFACES, "rp_filter").next().is_some()
+}
+
+/// A kernel switch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Switch {
+    /// Forwards IPv4.
     V4,
+    /// Forwards IPv6.
     V6,
+    /// Considers packet marks when checking the route back to a source address.
+    Marks,
 }
 
 impl Switch {
-    pub(super) const ALL: [Self; 2] = [Self::V4, Self::V6];
+    pub(super) const ALL: [Self; 3] = [Self::V4, Self::V6, Self::Marks];
 
-    pub(super) fn is_ipv4(self) -> bool {
-        self == Self::V4
+    /// The address family that the switch forwards, as nft names it.
+    pub(super) fn family(self) -> Option<&'static str> {
+        match self {
+            Self::V4 => Some("ipv4"),
+            Self::V6 => Some("ipv6"),
+            Self::Marks => None,
+        }
     }
 
     pub(super) fn path(self) -> &'static str {
         match self {
             Self::V4 => IPV4,
             Self::V6 => IPV6,
+            Self::Marks => IPV4_MARKS,
         }
     }
 
-    /// Whether the kernel forwards already.
+    /// Whether the switch is on.
     pub(super) fn is_on(self) -> Result<bool, ForwardingError> {
         Ok(read(Path::new(self.path()))? != "0")
     }
 
-    /// Files that [`Switch::turn_on`] changes, and what they hold now, the switch itself last: set back in the opposite
-    /// order, what it changes with it comes after it.
+    /// The files that [`Switch::turn_on`] changes, and their current values. The switch itself is the last. It is
+    /// restored first, because changing it also changes the others.
     pub(super) fn changes(self) -> Result<Vec<(String, String)>, ForwardingError> {
         let change = |path: PathBuf| Ok((path.display().to_string(), read(&path)?));
         let mut changes: Vec<PathBuf> = match self {
             Self::V4 => with_one(IPV4_INTERFACES, "forwarding").chain([IPV4_REDIRECTS.into()]).collect(),
             Self::V6 => with_one(IPV6_INTERFACES, "forwarding").chain(taking_advertisements()).collect(),
+            Self::Marks => vec![],
         };
         changes.push(self.path().into());
         changes.into_iter().map(change).collect()
     }
 
-    /// Has the kernel forward.
+    /// Turns it on.
     pub(super) fn turn_on(self) -> Result<(), ForwardingError> {
         if self == Self::V6 {
             taking_advertisements().try_for_each(|path| set(&path, "2"))?;
@@ -69,50 +87,12 @@ impl Switch {
     }
 }
 
-/// The switch by which a kernel that checks whence packets come (`rp_filter`) heeds their marks in that.
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Mark {
-    /// What it held.
-    #[n(0)]
-    before: String,
-}
-
-impl Mark {
-    const PATH: &str = "/proc/sys/net/ipv4/conf/all/src_valid_mark";
-
-    /// The switch, where it is off and an interface is checked strictly (RFC 3704); nothing where it need not be set.
-    ///
-    /// # Errors
-    /// [`ForwardingError::Switch`].
-    pub fn needed() -> Result<Option<Self>, ForwardingError> {
-        let before = read(Path::new(Self::PATH))?;
-        let is_strict = with_one(IPV4_INTERFACES, "rp_filter").next().is_some();
-        Ok((is_strict && before == "0").then_some(Self { before }))
-    }
-
-    /// Has marks heeded.
-    ///
-    /// # Errors
-    /// [`ForwardingError::Switch`].
-    pub fn turn_on(&self) -> Result<(), ForwardingError> {
-        set(Path::new(Self::PATH), "1")
-    }
-
-    /// Sets it back.
-    ///
-    /// # Errors
-    /// [`ForwardingError::Switch`].
-    pub fn turn_back(&self) -> Result<(), ForwardingError> {
-        set(Path::new(Self::PATH), &self.before)
-    }
-}
-
-/// Where it says that an interface takes router advertisements unless it forwards.
+/// The files for interfaces that accept router advertisements only while they do not forward.
 fn taking_advertisements() -> impl Iterator<Item = PathBuf> {
     with_one(IPV6_INTERFACES, "accept_ra")
 }
 
-/// The files of this name for those interfaces of which it holds 1.
+/// The files with this name, for all interfaces where their value is 1.
 fn with_one(interfaces: &str, name: &'static str) -> impl Iterator<Item = PathBuf> {
     let entries = fs::read_dir(interfaces).into_iter().flatten();
     let files = entries.filter_map(move |entry| Some(entry.ok()?.path().join(name)));
@@ -126,7 +106,7 @@ fn read(path: &Path) -> Result<String, ForwardingError> {
     }
 }
 
-/// Sets a switch. That of an interface that has gone is as good as set.
+/// Sets a switch. Ignores switches of interfaces that no longer exist.
 pub(super) fn set(path: &Path, value: &str) -> Result<(), ForwardingError> {
     match fs::write(path, value) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),

@@ -1,5 +1,5 @@
-//! How much of a second's handshake messages each prefix has had: counters that workers share without a lock, and that nobody can
-//! make more of.
+//! Counts handshake messages per source prefix and second. The number of counters is fixed, and workers share them
+//! without a lock.
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
@@ -9,7 +9,7 @@ use super::limits::{COUNTED_PREFIXES, PER_PREFIX_PER_SECOND};
 
 pub(super) struct Budgets {
     counters: Box<[AtomicU32]>,
-    /// Keyed by chance, so that nobody knows whose counter they share.
+    /// Randomly keyed, so that an attacker cannot know which prefixes share a counter.
     hasher: RandomState,
 }
 
@@ -21,7 +21,7 @@ impl Default for Budgets {
 }
 
 impl Budgets {
-    /// Counts a message; whether its prefix may have one more.
+    /// Counts a message. Returns whether its prefix is still within the budget.
     pub(super) fn permits(&self, ip: IpAddr) -> bool {
         let prefix = match ip {
             IpAddr::V4(v4) => v4.to_bits().into(),
@@ -29,7 +29,7 @@ impl Budgets {
         };
         let at = self.hasher.hash_one(prefix) as usize % self.counters.len();
         let counter = &self.counters[at];
-        // Two workers may each let one more through; none counts so far that it begins again.
+        // A race between workers can let a few more through. The counter cannot overflow.
         let count = counter.load(Ordering::Relaxed);
         if count < PER_PREFIX_PER_SECOND {
             counter.store(count + 1, Ordering::Relaxed);
@@ -37,7 +37,7 @@ impl Budgets {
         count < PER_PREFIX_PER_SECOND
     }
 
-    /// A second has passed.
+    /// Resets all counters. Called once per second.
     pub(super) fn renew(&self) {
         self.counters.iter().for_each(|counter| counter.store(0, Ordering::Relaxed));
     }
@@ -53,7 +53,7 @@ mod tests {
         let taken = |ip: &str| (0..1000).filter(|_| budgets.permits(ip.parse().unwrap())).count();
         assert_eq!(taken("2001:db8::1"), PER_PREFIX_PER_SECOND as usize);
         assert_eq!(taken("2001:db8::2"), 0, "of the same /64");
-        // Of so many others hardly any shares a counter with it, or with another.
+        // Few of these prefixes share a counter with it or with each other.
         let others = (0..16).filter(|n| taken(&format!("198.51.100.{n}")) == PER_PREFIX_PER_SECOND as usize);
         assert!(others.count() >= 12);
         budgets.renew();

@@ -1,4 +1,4 @@
-//! One guest: its tunnel, and where it was heard last.
+//! One guest: its tunnel and its last known address.
 
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,7 +9,7 @@ use wire::GuestKey;
 
 use super::{GuestState, Scratch};
 
-/// A guest.
+/// A guest's key and tunnel.
 pub(super) struct Guest {
     key: GuestKey,
     inner: Mutex<Inner>,
@@ -17,7 +17,7 @@ pub(super) struct Guest {
 
 struct Inner {
     tunnel: Tunn,
-    /// Where it was heard last; by what its session authenticates only.
+    /// Remote address of the last message that the session authenticated.
     remote: Option<Remote>,
 }
 
@@ -34,7 +34,8 @@ impl Guest {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Opens a data message: the length of its packet in the scratch, 0 for a keepalive; nothing when it does not verify.
+    /// Decrypts a data message into `scratch`. Returns the length of the packet, 0 for a keepalive, or `None` if the
+    /// message is invalid.
     pub(super) fn open(
         &self,
         datagram: &[u8],
@@ -53,16 +54,17 @@ impl Guest {
         Some(length)
     }
 
-    /// Takes a handshake message; whether it was this guest's.
+    /// Processes a handshake message. Returns whether it was valid for this guest.
     pub(super) fn shake_hands(
         &self,
         message: &[u8],
-        (remote, ip): (Remote, Option<IpAddr>),
+        remote: Remote,
+        ip: Option<IpAddr>,
         room: &mut [u8],
         send: &mut dyn FnMut(Remote, &[u8]),
     ) -> bool {
         let mut inner = self.lock();
-        // A tunnel goes by the time of its last tick: without one now a new session would be as old as that.
+        // A tunnel uses the time of its last tick. Without a tick now, the new session would start with that age.
         inner.tick(room, send);
         let is_answer = message.first() != Some(&1);
         match inner.tunnel.decapsulate(ip, message, room) {
@@ -79,7 +81,8 @@ impl Guest {
         true
     }
 
-    /// Seals and sends a packet, or keeps it while it asks for a session; whether it knows where to.
+    /// Encrypts and sends a packet, or stages it and starts a handshake. Returns `false` if the guest's address is
+    /// unknown.
     pub(super) fn seal(&self, packet: &[u8], room: &mut [u8], send: &mut dyn FnMut(Remote, &[u8])) -> bool {
         let mut inner = self.lock();
         let Some(remote) = inner.remote else { return false };
@@ -93,8 +96,8 @@ impl Guest {
         true
     }
 
-    /// Begins where it was heard before a restart, unless it has been heard since: its session ended with the restart, of which it knows
-    /// nothing.
+    /// Starts a handshake with the address from before a restart, unless the guest has sent something since. The
+    /// restart ended the session, but the guest does not know that.
     pub(super) fn begin(&self, remote: Remote, room: &mut [u8], send: &mut dyn FnMut(Remote, &[u8])) {
         let mut inner = self.lock();
         if inner.remote.is_none()
@@ -106,7 +109,7 @@ impl Guest {
         }
     }
 
-    /// Lets time pass.
+    /// Runs the timers of the tunnel.
     pub(super) fn tick(&self, room: &mut [u8], send: &mut dyn FnMut(Remote, &[u8])) {
         self.lock().tick(room, send);
     }
@@ -131,7 +134,7 @@ impl Inner {
         }
     }
 
-    /// Sends what had waited for a session.
+    /// Sends the packets that were staged until there was a session.
     fn send_queued(&mut self, room: &mut [u8], send: &mut dyn FnMut(Remote, &[u8])) {
         while let (TunnResult::WriteToNetwork(message), Some(remote)) =
             (self.tunnel.decapsulate(None, &[], room), self.remote)

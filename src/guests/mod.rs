@@ -1,19 +1,20 @@
-//! `WireGuard` guests: one boringtun tunnel for each, on the node's own UDP port.
+//! `WireGuard` guests: one boringtun tunnel per guest, on the node's own UDP port.
 //!
 //! ```text
-//! UDP ─▶ worker ─ data ─▶ index → guest → opened under its lock ─▶ overlay::fastpath::from_guest ─▶ TUN, or another peer
-//!           └─ handshake ─▶ door: budget, MAC, cookies ─▶ bounded queue ─▶ thread: whose is it? ─▶ its tunnel answers
-//! overlay::fastpath::for_guest ─▶ worker ─▶ sealed under the guest's lock ─▶ UDP
+//! UDP ─▶ worker ─ data ─▶ index → guest → decrypt under its lock ─▶ overlay::fastpath::outbound ─▶ a peer, or the TUN
+//!           └─ handshake ─▶ handshake_limiter: budget, MAC, cookies ─▶ bounded queue ─▶ thread: find the guest ─▶ its tunnel answers
+//! overlay::fastpath::for_guest ─▶ worker ─▶ encrypt under the guest's lock ─▶ UDP
 //! ```
 //!
-//! Which guests there are the Node says. boringtun reads the clock itself, so tunnels live here and not below the sans-IO line; each
-//! method of a tunnel wants it alone, hence a lock a guest. **Invariant**: a stranger's message costs a MAC in the worker, and is
-//! answered with a cookie at most, and of many from one place most cost a counter; whatever is in a tunnel is the guest's word
-//! only, which the fast path checks.
+//! The Node decides who the guests are. boringtun reads the clock itself, so the tunnels live here and not below the
+//! sans-IO line. Each tunnel needs exclusive access, hence one lock per guest.
+//!
+//! **Invariant**: an unauthenticated message costs the worker at most a MAC check and a cookie reply. Most messages of
+//! a flood from one prefix only cost a counter. The content of a tunnel is not trusted; the fast path checks it.
 
 mod budgets;
-mod door;
 mod guest;
+mod handshake_limiter;
 mod limits;
 mod thread;
 
@@ -27,28 +28,28 @@ use boringtun::x25519::{PublicKey, StaticSecret};
 use overlay::{DropReason, Drops, HostedGuests, Remote};
 use wire::{Candidate, GuestKey};
 
-use door::Door;
-pub(crate) use door::Knock;
 use guest::Guest;
+pub(crate) use handshake_limiter::Attempt;
+use handshake_limiter::HandshakeLimiter;
 use limits::{KNOCKS_MAX, QUEUED_LENGTH_MAX};
 pub(crate) use thread::GuestThread;
 
-/// By position.
+/// The guests, indexed by position.
 type Table = Vec<Option<Arc<Guest>>>;
 
 /// The guests of a node, for its workers.
 pub(crate) struct Guests {
     table: ArcSwap<Table>,
-    door: Door,
+    handshake_limiter: HandshakeLimiter,
     drops: Arc<Drops>,
 }
 
-/// A guest as it is.
+/// The current state of a guest.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct GuestState {
-    /// Where it was heard last.
+    /// Remote address of the last authenticated message.
     pub(crate) remote: Option<Remote>,
-    /// Age of its session; none when it has none.
+    /// Age of the session, if there is one.
     pub(crate) last_handshake: Option<Duration>,
     /// Bytes of inner packets received.
     pub(crate) rx_bytes: u64,
@@ -56,43 +57,43 @@ pub(crate) struct GuestState {
     pub(crate) tx_bytes: u64,
 }
 
-/// What a worker opens into and seals into: made once.
+/// A worker's buffers for decrypted and encrypted packets. Allocated once.
 pub(crate) struct Scratch {
-    /// A packet of any length that a datagram can have.
+    /// Large enough for the packet in any datagram.
     packet: Box<[u8]>,
-    /// A packet that had waited for a session.
+    /// An encrypted message to a guest.
     queued: Box<[u8]>,
 }
 
 impl Default for Scratch {
     fn default() -> Self {
         let room = |length: usize| vec![0; length].into_boxed_slice();
-        // The kernel gives them memory only when they are used.
+        // The kernel allocates this memory only when it is used.
         Self { packet: room(usize::from(u16::MAX)), queued: room(QUEUED_LENGTH_MAX) }
     }
 }
 
 impl Scratch {
-    /// The packet that was opened last, of this length.
+    /// The last decrypted packet, which has this length.
     pub(crate) fn opened(&mut self, length: usize) -> &mut [u8] {
         &mut self.packet[..length]
     }
 }
 
 impl Guests {
-    /// Nobody, behind a door of this secret key; and what [`GuestThread::start`] takes.
-    pub(crate) fn new(secret: [u8; 32], drops: Arc<Drops>) -> (Arc<Self>, Receiver<Knock>) {
+    /// An empty set of guests for a host with this secret key, and the queue for [`GuestThread::start`].
+    pub(crate) fn new(secret: [u8; 32], drops: Arc<Drops>) -> (Arc<Self>, Receiver<Attempt>) {
         let (queue, knocks) = sync_channel(KNOCKS_MAX);
-        let door = Door::new(StaticSecret::from(secret), queue);
-        (Arc::new(Self { table: ArcSwap::default(), door, drops }), knocks)
+        let handshake_limiter = HandshakeLimiter::new(StaticSecret::from(secret), queue);
+        (Arc::new(Self { table: ArcSwap::default(), handshake_limiter, drops }), knocks)
     }
 
-    /// The key by which guests know us.
+    /// The host's public key, for the guests' configuration.
     pub(crate) fn public_key(&self) -> GuestKey {
-        GuestKey(self.door.public().to_bytes())
+        GuestKey(self.handshake_limiter.public().to_bytes())
     }
 
-    /// Takes who the guests are by now: tunnels of others are gone at once.
+    /// Replaces the set of guests. The tunnels of removed guests stop working immediately.
     pub(crate) fn set(&self, hosted: &HostedGuests) {
         let before = self.table.load();
         let mut table = Table::new();
@@ -103,22 +104,23 @@ impl Guests {
             table[at] = Some(known.unwrap_or_else(|| Arc::new(self.tunnel(*position, hosted.key))));
         }
         self.table.store(Arc::new(table));
-        self.door.wake();
+        self.handshake_limiter.wake();
     }
 
     fn tunnel(&self, position: u32, key: GuestKey) -> Guest {
         let tunnel = Tunn::new(
-            self.door.secret().clone(),
+            self.handshake_limiter.secret().clone(),
             PublicKey::from(key.0),
             None,
             None,
             position,
-            Some(self.door.limiter().clone()),
+            Some(self.handshake_limiter.limiter().clone()),
         );
         Guest::new(key, tunnel)
     }
 
-    /// Takes a message of `WireGuard`. When it is a packet of a guest: whose, and its length in [`Scratch::opened`].
+    /// Processes a `WireGuard` message. For a guest's packet, returns the position of the guest and the length of the
+    /// packet in [`Scratch::opened`].
     pub(crate) fn take(
         &self,
         datagram: &[u8],
@@ -128,7 +130,7 @@ impl Guests {
     ) -> Option<(u32, usize)> {
         let table = self.table.load();
         let opened = match Tunn::parse_incoming_packet(datagram) {
-            // Who has no guests has no door.
+            // A node without guests ignores all `WireGuard` messages.
             _ if table.is_empty() => None,
             Ok(Packet::PacketData(data)) => {
                 let position = data.receiver_idx >> 8;
@@ -137,7 +139,7 @@ impl Guests {
                 opened.map(|length| (position, length))
             }
             Ok(Packet::HandshakeInit(_) | Packet::HandshakeResponse(_) | Packet::PacketCookieReply(_)) => {
-                self.door.knock(datagram, remote, send).then_some((0, 0))
+                self.handshake_limiter.knock(datagram, remote, send).then_some((0, 0))
             }
             Err(_) => None,
         };
@@ -147,7 +149,8 @@ impl Guests {
         opened.filter(|(_, length)| *length > 0)
     }
 
-    /// Seals a packet for the guest at a position, and sends it; one that has no session gets it once it has.
+    /// Encrypts a packet for the guest at a position and sends it. Without a session, the packet is staged until there
+    /// is one.
     pub(crate) fn send(
         &self,
         position: u32,
@@ -163,20 +166,20 @@ impl Guests {
         }
     }
 
-    /// How the guest at a position is.
+    /// The state of the guest at a position.
     pub(crate) fn state(&self, position: u32) -> GuestState {
         let table = self.table.load();
         table.get(position as usize).and_then(Option::as_ref).map(|guest| guest.state()).unwrap_or_default()
     }
 
-    /// Where guests were heard last.
+    /// The last known address of each guest.
     pub(crate) fn places(&self) -> Vec<(GuestKey, Candidate)> {
         let table = self.table.load();
         let place = |guest: &Arc<Guest>| Some((*guest.key(), guest.state().remote?.candidate()?));
         table.iter().flatten().filter_map(place).collect()
     }
 
-    /// The guest that has a key.
+    /// The guest with this public key.
     fn by_key(&self, key: &[u8; 32]) -> Option<Arc<Guest>> {
         self.table.load().iter().flatten().find(|guest| guest.key().0 == *key).cloned()
     }

@@ -8,10 +8,10 @@ use overlay::HostedGuest;
 use super::*;
 use crate::io::clock;
 
-/// Longer than anything takes that happens at all.
+/// Longer than any step takes unless something is broken.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A client, as its own implementation of the protocol would behave.
+/// A `WireGuard` client.
 struct Client {
     secret: StaticSecret,
     tunnel: Tunn,
@@ -30,13 +30,13 @@ impl Client {
         GuestKey(PublicKey::from(&self.secret).to_bytes())
     }
 
-    /// What it sends for a packet, or to begin.
+    /// The message for a packet: data, or an initiation if there is no session.
     fn say(&mut self, packet: &[u8]) -> Vec<u8> {
         let mut room = [0; QUEUED_LENGTH_MAX];
         sent(self.tunnel.encapsulate(packet, &mut room))
     }
 
-    /// What it reads in a message: a packet, or an answer to send.
+    /// Processes a message. Returns the decrypted packet and a reply to send.
     fn hear(&mut self, message: &[u8]) -> (Vec<u8>, Option<Vec<u8>>) {
         let mut room = [0; QUEUED_LENGTH_MAX];
         match self.tunnel.decapsulate(None, message, &mut room) {
@@ -50,7 +50,7 @@ impl Client {
     }
 }
 
-/// A host, and the thread behind its door.
+/// A host with its guest thread.
 struct Host {
     guests: Arc<Guests>,
     scratch: Scratch,
@@ -64,13 +64,13 @@ impl Host {
         Self::which_remembers(&[], vec![])
     }
 
-    /// With guests from the beginning, and where they were.
+    /// A host that starts with these guests and their last known addresses.
     fn which_remembers(clients: &[&Client], places: Vec<(GuestKey, Candidate)>) -> Self {
         let (guests, knocks) = Guests::new([9; 32], Arc::default());
         guests.set(&hosted(clients));
         let (sender, by_thread) = channel();
         let send = move |remote: Remote, bytes: &[u8]| drop(sender.send((remote, bytes.to_vec())));
-        let thread = Some(GuestThread::start(guests.clone(), (knocks, places), send).unwrap());
+        let thread = Some(GuestThread::start(guests.clone(), knocks, places, send).unwrap());
         Self { guests, scratch: Scratch::default(), sent: VecDeque::new(), by_thread, thread }
     }
 
@@ -84,7 +84,7 @@ impl Host {
         self.guests.set(&hosted(clients));
     }
 
-    /// What a worker does with a message: whose packet it was.
+    /// Processes a message like a worker. Returns the position of the guest and its packet.
     fn hear(&mut self, message: &[u8], from: Remote) -> Option<(u32, Vec<u8>)> {
         let sent = &mut self.sent;
         let mut send = |remote: Remote, bytes: &[u8]| sent.push_back((remote, bytes.to_vec()));
@@ -98,7 +98,7 @@ impl Host {
         self.guests.send(guest, packet, &mut self.scratch, &mut send);
     }
 
-    /// Lets a client have a session, with a cookie if it is asked for one; what its packet is taken for.
+    /// Establishes a session, with a cookie if one is required. Returns the position and packet that the host receives.
     fn connect(&mut self, client: &mut Client, packet: &[u8]) -> Option<(u32, Vec<u8>)> {
         let (mut initiation, mut room) = (client.say(packet), [0; QUEUED_LENGTH_MAX]);
         let response = loop {
@@ -118,12 +118,12 @@ impl Host {
         self.hear(&queued, client.address)
     }
 
-    /// What the thread sends next.
+    /// The next message that the thread sends.
     fn answer(&self) -> (Remote, Vec<u8>) {
         self.by_thread.recv_timeout(PATIENCE).expect("it sends something")
     }
 
-    /// Lets a client begin, without a cookie, until it is answered.
+    /// Sends initiations without a cookie until the host responds.
     fn await_answer(&mut self, client: &mut Client, otherwise: &str) {
         let deadline = clock::now() + PATIENCE;
         loop {
@@ -156,17 +156,17 @@ fn hosted(clients: &[&Client]) -> HostedGuests {
     (0..).zip(clients.iter().map(hosted)).collect()
 }
 
-/// Any number of places.
+/// Any number of source addresses.
 fn addresses() -> impl Iterator<Item = Remote> {
     (0xc633_6401u32..).map(|ip| Remote::udp(SocketAddr::from((ip.to_be_bytes(), 9))))
 }
 
-/// An initiation.
+/// A new initiation.
 fn begin(client: &mut Client) -> Vec<u8> {
     sent(client.tunnel.format_handshake_initiation(&mut [0; QUEUED_LENGTH_MAX], true))
 }
 
-/// The message that a tunnel wants sent.
+/// The message that a tunnel wants to send.
 fn sent(result: TunnResult<'_>) -> Vec<u8> {
     let TunnResult::WriteToNetwork(message) = result else { panic!("{result:?}") };
     message.to_vec()
@@ -215,12 +215,12 @@ fn a_guest_that_moves_is_followed_by_what_it_authenticates_only() {
     assert_eq!(host.guests.state(0).remote, Some(elsewhere));
     assert_eq!(host.hear(&message, home), None, "a replay moves nothing");
     assert_eq!((host.guests.state(0).remote, host.refused()), (Some(elsewhere), 2));
-    // Who has caught an initiation on its way can send it from anywhere, first.
+    // An attacker who intercepts an initiation can send it from another address before the original arrives.
     let initiation = begin(&mut phone);
     assert_eq!(host.hear(&initiation, home), None);
     assert_eq!(host.answer().0, home);
     assert_eq!(host.guests.state(0).remote, Some(elsewhere), "a handshake that begins moves nothing");
-    // What was written down before a restart counts no more once it was heard.
+    // The address from before a restart is ignored once the guest has sent something.
     let mut begun = 0;
     host.guests.at(0).unwrap().begin(home, &mut [0; QUEUED_LENGTH_MAX], &mut |_, _| begun += 1);
     assert_eq!((begun, host.guests.state(0).remote), (0, Some(elsewhere)));
@@ -240,7 +240,7 @@ fn who_is_removed_is_gone_and_who_stays_keeps_the_session() {
     host.say(1, &packet(b"to tablet"));
     assert!(host.sent.is_empty());
     assert_eq!(host.guests.drops.of(DropReason::GuestOffline), 1);
-    // Another one in its place is another one.
+    // A new guest at the same position does not inherit the session.
     let mut watch = Client::new(3, key_of_door());
     host.host(&[&phone, &watch]);
     let message = tablet.say(&packet(b"still here"));
@@ -255,10 +255,10 @@ fn who_is_removed_is_gone_and_who_stays_keeps_the_session() {
 fn strangers_get_no_answer_and_a_flood_is_asked_for_cookies() {
     let (mut phone, mut stranger) = (Client::new(1, key_of_door()), Client::new(7, key_of_door()));
     let mut host = Host::with(&[&phone]);
-    // It knows the host's key, and is nobody's guest.
+    // It knows the host's key, but is not a guest.
     let initiation = stranger.say(&[]);
     assert_eq!(host.hear(&initiation, stranger.address), None);
-    // Its MAC is wrong, or it is no message.
+    // These have a wrong MAC or are malformed.
     let mut lost = Client::new(7, GuestKey([4; 32]));
     for bytes in [lost.say(&[]), vec![1, 0, 0, 0], vec![4; 40], initiation[..147].to_vec()] {
         assert_eq!(host.hear(&bytes, stranger.address), None);
@@ -269,7 +269,7 @@ fn strangers_get_no_answer_and_a_flood_is_asked_for_cookies() {
         cookies += host.sent.drain(..).filter(|(_, reply)| reply.len() == 64).count();
     }
     assert_eq!(host.by_thread.try_iter().count(), 0, "the thread has answered nothing of it");
-    // A guest shows its cookie, and gets in.
+    // A guest that returns its cookie gets a session.
     let mut initiation = phone.say(&packet(b"me"));
     assert_eq!(host.hear(&initiation, phone.address), None);
     if let Some((_, cookie)) = host.sent.pop_front() {
@@ -311,7 +311,7 @@ fn a_packet_for_a_guest_without_a_session_waits_for_it() {
     host.say(0, &packet(b"nobody knows where it is"));
     assert!(host.sent.is_empty());
     host.connect(&mut phone, &packet(b"here"));
-    // Its session is new, the host's own handshake is not needed: it goes at once.
+    // The new session makes the host's own handshake unnecessary, so the packet is sent immediately.
     host.say(0, &packet(b"now"));
     assert_eq!(phone.hear(&host.sent.pop_front().unwrap().1).0, packet(b"now"));
 }
@@ -354,7 +354,7 @@ fn after_a_restart_the_host_begins_where_its_guests_were() {
     assert_eq!(host.hear(&message, phone.address), Some((0, packet(b"again"))));
     host.say(0, &packet(b"me too"));
     assert_eq!(phone.hear(&host.sent.pop_front().unwrap().1).0, packet(b"me too"));
-    // What it begins with is lost, and then the guest begins: what waits comes with its session.
+    // The host's initiation is lost, then the guest starts a handshake: the staged packet is sent in its session.
     let mut host = Host::which_remembers(&[&phone], places);
     let _lost = host.answer();
     host.say(0, &packet(b"waits"));
@@ -379,7 +379,7 @@ fn what_a_host_begins_with_is_sent_again_when_it_is_lost() {
 fn a_second_later_all_is_permitted_again() {
     let mut phone = Client::new(1, key_of_door());
     let mut host = Host::with(&[&phone]);
-    // Its MAC is of no door, so that it counts for its address and not for the load.
+    // The MAC is for another host's key, so the message uses the budget of its address but does not count as load.
     let foreign = Client::new(7, GuestKey([4; 32])).say(&[]);
     (0..1000).for_each(|_| drop(host.hear(&foreign, phone.address)));
     host.await_answer(&mut phone, "its address has no budget any more");

@@ -1,4 +1,4 @@
-//! The thread behind the door: finds whose a handshake is, and lets time pass for all tunnels.
+//! The thread that processes handshake messages and runs the timers of all tunnels.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -11,39 +11,40 @@ use overlay::{DropReason, Remote};
 use wire::{Candidate, GuestKey};
 
 use super::Guests;
-use super::door::Knock;
 use super::guest::Guest;
+use super::handshake_limiter::Attempt;
 use super::limits::{HANDSHAKES_PER_SECOND, QUEUED_LENGTH_MAX, TICK};
 use crate::io::clock;
 
-/// The thread.
+/// Handle of the running thread.
 pub(crate) struct GuestThread {
     guests: Arc<Guests>,
     thread: JoinHandle<()>,
 }
 
 impl GuestThread {
-    /// Starts it, with how to send, and where guests were heard before.
+    /// Starts the thread, with a function to send messages and the guests' last known addresses.
     ///
     /// # Errors
-    /// When the system gives no thread.
+    /// If the thread cannot be created.
     pub(crate) fn start(
         guests: Arc<Guests>,
-        (knocks, places): (Receiver<Knock>, Vec<(GuestKey, Candidate)>),
+        datagrams: Receiver<Attempt>,
+        places: Vec<(GuestKey, Candidate)>,
         send: impl FnMut(Remote, &[u8]) + Send + 'static,
     ) -> std::io::Result<Self> {
         let mut keeper = Keeper { guests: guests.clone(), send, room: [0; QUEUED_LENGTH_MAX], budget: 0 };
         let thread = Builder::new().name("guests".into()).spawn(move || {
             keeper.begin(&places);
-            keeper.run(&knocks);
+            keeper.run(&datagrams);
         })?;
         Ok(Self { guests, thread })
     }
 
-    /// Ends it, and waits until it has.
+    /// Stops the thread and waits for its end.
     pub(crate) fn stop(self) {
-        self.guests.door.stop();
-        // What it failed for has been printed: nobody else depends on it.
+        self.guests.handshake_limiter.stop();
+        // A panic has already been logged, and nothing else depends on the thread.
         let _failed = self.thread.join();
     }
 }
@@ -52,18 +53,18 @@ struct Keeper<S> {
     guests: Arc<Guests>,
     send: S,
     room: [u8; QUEUED_LENGTH_MAX],
-    /// Handshakes that may be worked on before the next second.
+    /// Handshakes that may still be processed in this second.
     budget: u32,
 }
 
 impl<S: FnMut(Remote, &[u8])> Keeper<S> {
-    fn run(mut self, knocks: &Receiver<Knock>) {
+    fn run(mut self, knocks: &Receiver<Attempt>) {
         let (mut next_tick, mut next_second) = (clock::now(), clock::now());
         loop {
             let now = clock::now();
             if now >= next_second {
                 self.budget = HANDSHAKES_PER_SECOND;
-                self.guests.door.renew();
+                self.guests.handshake_limiter.renew();
                 next_second = now + 2 * TICK;
             }
             if now >= next_tick {
@@ -71,9 +72,9 @@ impl<S: FnMut(Remote, &[u8])> Keeper<S> {
                 next_tick = now + TICK;
             }
             match self.wait(knocks, next_tick) {
-                Ok(Knock::Message(message, remote)) => self.take(&message, remote),
-                Ok(Knock::Changed) | Err(RecvTimeoutError::Timeout) => {}
-                Ok(Knock::Stop) | Err(RecvTimeoutError::Disconnected) => return,
+                Ok(Attempt::Message(message, remote)) => self.take(&message, remote),
+                Ok(Attempt::Changed) | Err(RecvTimeoutError::Timeout) => {}
+                Ok(Attempt::Stop) | Err(RecvTimeoutError::Disconnected) => return,
             }
         }
     }
@@ -86,8 +87,8 @@ impl<S: FnMut(Remote, &[u8])> Keeper<S> {
         }
     }
 
-    /// Without guests there is nothing to be done in time.
-    fn wait(&self, knocks: &Receiver<Knock>, until: Instant) -> Result<Knock, RecvTimeoutError> {
+    /// Waits for the next message or tick. Without guests there are no timers to run.
+    fn wait(&self, knocks: &Receiver<Attempt>, until: Instant) -> Result<Attempt, RecvTimeoutError> {
         if self.guests.table.load().is_empty() {
             return knocks.recv().map_err(|_| RecvTimeoutError::Disconnected);
         }
@@ -106,18 +107,20 @@ impl<S: FnMut(Remote, &[u8])> Keeper<S> {
         let guest = if is_within { self.whose(message) } else { None };
         let ip = remote.address().map(|address| address.ip());
         let is_taken =
-            guest.is_some_and(|g| g.shake_hands(message, (remote, ip), &mut self.room, &mut self.send));
+            guest.is_some_and(|g| g.shake_hands(message, remote, ip, &mut self.room, &mut self.send));
         if !is_taken {
             self.guests.drops.count(DropReason::Guest);
         }
     }
 
-    /// Who has sent it, or whose handshake it goes on with.
+    /// The guest that sent an initiation, or whose handshake the message continues.
     fn whose(&self, message: &[u8]) -> Option<Arc<Guest>> {
-        let door = &self.guests.door;
+        let handshake_limiter = &self.guests.handshake_limiter;
         match Tunn::parse_incoming_packet(message).ok()? {
             Packet::HandshakeInit(initiation) => {
-                let half = parse_handshake_anon(door.secret(), door.public(), &initiation).ok()?;
+                let half =
+                    parse_handshake_anon(handshake_limiter.secret(), handshake_limiter.public(), &initiation)
+                        .ok()?;
                 self.guests.by_key(&half.peer_static_public)
             }
             Packet::HandshakeResponse(response) => self.guests.at(response.receiver_idx >> 8),

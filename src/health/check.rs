@@ -1,4 +1,4 @@
-//! One check of one instance: a connection, or an HTTP request on it.
+//! A single health check: a TCP connection, optionally with an HTTP request.
 
 use std::io;
 
@@ -7,36 +7,40 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::front::{Reach, ReachError};
+use crate::proxy::{DialError, UpstreamDialer};
 
 use super::Place;
 use super::limits::{CHECK_TIMEOUT, HEAD_LENGTH_MAX, REST_LENGTH_MAX, REST_TIMEOUT};
 
-/// What an answer may have as its status: success, or a redirection, which is as much alive.
+/// HTTP status codes of a healthy service. A redirection also shows that the service is alive.
 const GOOD_STATUS: std::ops::RangeInclusive<u16> = 200..=399;
 
 /// Why a check failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CheckFailure {
-    /// No connection, or one that broke.
+    /// The connection failed or broke.
     #[error("{0}")]
     Connection(#[from] io::Error),
     /// The target cannot be reached.
     #[error("{0}")]
-    Target(#[from] ReachError),
-    /// Nothing came in time.
+    Target(#[from] DialError),
+    /// The check did not finish within [`CHECK_TIMEOUT`].
     #[error("no answer within {} s", CHECK_TIMEOUT.as_secs())]
     Timeout,
-    /// Something came that is no HTTP.
-    #[error("what it answers is no HTTP")]
+    /// The response is not HTTP.
+    #[error("the response is not HTTP")]
     NoHttp,
-    /// It says that it is not well.
-    #[error("it answers with status {0}")]
+    /// The response has an error status.
+    #[error("the response has status {0}")]
     Status(u16),
 }
 
-/// Carries out a check.
-pub(super) async fn check(health: &HealthCheck, at: &Place, reach: &Reach) -> Result<(), CheckFailure> {
+/// Runs one check.
+pub(super) async fn check(
+    health: &HealthCheck,
+    at: &Place,
+    reach: &UpstreamDialer,
+) -> Result<(), CheckFailure> {
     let path = match health {
         HealthCheck::None => return Ok(()),
         HealthCheck::Tcp => None,
@@ -61,8 +65,8 @@ pub(super) async fn check(health: &HealthCheck, at: &Place, reach: &Reach) -> Re
     }
 }
 
-/// Asks for `path` of a host, which is called as its address where it has no name, and reads no further than to the status of
-/// the answer.
+/// Requests `path` and reads the response up to its status code. Without a `host`, the `Host` header contains the
+/// address.
 async fn status(
     mut stream: TcpStream,
     host: Option<String>,
@@ -82,7 +86,7 @@ async fn status(
         if (&mut stream).take((HEAD_LENGTH_MAX - head.len()) as u64).read_buf(&mut head).await? == 0 {
             break;
         }
-        // Headers are of no interest, so there is no place for any.
+        // We need no headers, so the parser gets no space for them. It still returns the status code.
         let mut response = httparse::Response::new(&mut []);
         let parsed = response.parse(&head);
         match (response.code, parsed) {

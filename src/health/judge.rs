@@ -1,8 +1,8 @@
-//! From results of checks to a verdict.
+//! Turns check results into a verdict.
 
 use super::limits::FAILURES_MAX;
 
-/// What is known of one instance.
+/// The check history of one instance.
 #[derive(Debug, Default)]
 pub(super) struct Judge {
     was_well: bool,
@@ -10,8 +10,9 @@ pub(super) struct Judge {
 }
 
 impl Judge {
-    /// Whether the instance is well after one more check. The first check decides alone, later ones need two failures
-    /// in a row: a name must never lead to what was not there to begin with.
+    /// Whether the instance is healthy after this result. The first check decides alone, so that a name never resolves
+    /// to a service that was not running when it was published. After that, [`FAILURES_MAX`] failures in a row are
+    /// needed.
     pub(super) fn judge(&mut self, passed: bool) -> bool {
         if passed {
             *self = Self { was_well: true, failures: 0 };

@@ -1,24 +1,26 @@
-//! Every deadline and limit of this folder, with its why.
+//! All deadlines and limits of health checks, with their reasons.
 
 use std::time::Duration;
 
-/// From the start of a check to that of the next. With two failures of [`CHECK_TIMEOUT`] each, who dies is out of the
-/// answers after 12 s at the latest, and the news of it has 3 s left to travel.
+/// Time between two checks. With two failures of [`CHECK_TIMEOUT`] each, a dead instance is removed from DNS answers
+/// after at most 12 s, which leaves 3 s for the change to reach other nodes.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a check may take: a service on this machine that needs longer is of no use to others.
+/// Longest duration of a check. A local service that needs longer is of no use to peers.
 pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
-/// Failures in a row that make an instance unhealthy that was well: one can be a full backlog.
+/// Failures in a row that make a healthy instance unhealthy. A single failure can be caused by a full backlog.
 pub(super) const FAILURES_MAX: u32 = 2;
-/// Checks at once. Of the most that a node may publish, all are done within one interval even when each takes its
-/// whole timeout.
+/// Checks that run concurrently. Even if every check times out, 64 publications are checked within one interval. A node
+/// may have up to 256 (`OWNER_SERVICES_MAX`); if many of them fail at once, detection takes longer.
 pub(super) const CHECKS_AT_ONCE_MAX: usize = 32;
-/// Verdicts that wait for the control thread; a check whose verdict finds no place waits, and its next one with it.
+/// Verdicts queued for the control thread. If the queue is full, a check task waits before it checks again.
 pub(super) const VERDICTS_MAX: usize = 64;
-/// Checks are spread over the interval in so many steps, since those of a configuration all begin at once.
+/// Number of steps over which checks are spread within the interval, because all checks of a configuration start at the
+/// same time.
 pub(super) const PHASES: u32 = 8;
-/// Longest status line and what comes in one piece with it, in bytes.
+/// Maximum size of the data read while looking for the status line, in bytes.
 pub(super) const HEAD_LENGTH_MAX: usize = 4096;
-/// The answer's rest is read so far, and so long: a server that is cut off in the middle logs an error for each check.
+/// How much of the rest of the response is read, in bytes. Some servers log an error if the connection closes in the
+/// middle of a response.
 pub(super) const REST_LENGTH_MAX: u64 = 64 * 1024;
-/// See [`REST_LENGTH_MAX`].
+/// How long the rest of the response is read. See [`REST_LENGTH_MAX`].
 pub(super) const REST_TIMEOUT: Duration = Duration::from_millis(200);

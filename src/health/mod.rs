@@ -1,11 +1,11 @@
-//! Health of what this node publishes: one task for each publication that wants to be checked.
+//! Health checks for the services that this node publishes: one task per publication with a health check.
 //!
-//! Checks go to the node's own mesh addresses, IPv4 first, since that is where others reach the service: one that listens
-//! to 127.0.0.1 alone is well for nobody. Of a publication with a target it is the target that is checked, since our own front
-//! would take any connection. They always go by TCP, also where the service speaks UDP. What comes out are
-//! [`Verdict`]s through a bounded channel; the control thread awaits them beside everything else and never a check.
+//! Checks connect to the node's own mesh addresses, IPv4 first, because that is where peers reach the service. A
+//! service that listens only on 127.0.0.1 is therefore unhealthy. If a publication has a target, the check connects to
+//! the target, because our own proxy would accept any connection. Checks always use TCP, even if the service uses UDP.
+//! Results are sent as [`Verdict`]s through a bounded channel, so the control thread never waits for a check.
 //!
-//! Must never: decide what becomes of an unhealthy instance, which is the Node's business.
+//! Must never: decide how to treat an unhealthy instance. The Node does that.
 
 mod check;
 mod judge;
@@ -25,24 +25,24 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use wire::Name;
 use wire::service::Version;
 
-use crate::front::Reach;
+use crate::proxy::UpstreamDialer;
 use check::check;
 use judge::Judge;
 use limits::{CHECK_INTERVAL, CHECKS_AT_ONCE_MAX, PHASES, VERDICTS_MAX};
 
-/// Which publication: a node has one of each name and version.
+/// Identifies a publication: a node has at most one per name and version.
 pub type Identity = (Name, Option<Version>);
 
-/// How an instance is.
+/// The result of a health check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verdict {
-    /// Of what.
+    /// The publication that was checked.
     pub identity: Identity,
-    /// Whether it is well.
+    /// Whether the instance is healthy.
     pub is_healthy: bool,
 }
 
-/// All checks of a node. They end with it.
+/// All health checks of a node. Dropping it stops them.
 #[derive(Debug)]
 pub struct Checker {
     running: BTreeMap<Identity, Running>,
@@ -50,13 +50,13 @@ pub struct Checker {
     sender: mpsc::Sender<(u32, Verdict)>,
     verdicts: mpsc::Receiver<(u32, Verdict)>,
     slots: Arc<Semaphore>,
-    reach: Reach,
+    reach: UpstreamDialer,
     interval: Duration,
-    /// Counts tasks, so that the last word of one that was ended is not taken for that of its successor.
+    /// Numbers the tasks, so that a late verdict from an aborted task is not attributed to its successor.
     started: u32,
 }
 
-/// A check that goes on.
+/// A running check task.
 #[derive(Debug)]
 struct Running {
     health: HealthCheck,
@@ -65,24 +65,24 @@ struct Running {
     task: AbortHandle,
 }
 
-/// Where a check goes.
+/// The address that a check connects to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Place {
-    /// To this machine, at the first of these addresses that takes a connection.
+    /// This machine, at the first of these addresses that accepts a connection.
     Own(Vec<SocketAddr>),
-    /// To another host.
+    /// Another host.
     Target(Target),
 }
 
 impl Checker {
-    /// Checks nothing yet; later what may be reached by `reach`.
+    /// Creates a checker without checks. Later checks connect to targets through `reach`.
     #[must_use]
-    pub fn new(reach: Reach) -> Self {
+    pub fn new(reach: UpstreamDialer) -> Self {
         Self::every(CHECK_INTERVAL, reach)
     }
 
-    /// Tests do not wait as long.
-    fn every(interval: Duration, reach: Reach) -> Self {
+    /// Like [`Checker::new`] with another interval, so that tests run faster.
+    fn every(interval: Duration, reach: UpstreamDialer) -> Self {
         let (sender, verdicts) = mpsc::channel(VERDICTS_MAX);
         Self {
             running: BTreeMap::new(),
@@ -96,8 +96,9 @@ impl Checker {
         }
     }
 
-    /// Checks these publications at their targets or these addresses from now on, each new one at once, and no others. Must run on a
-    /// tokio runtime with I/O and time.
+    /// Replaces the set of checked publications. New and changed ones are checked immediately; checks of publications that
+    /// are no longer listed stop. A publication without a target is checked at `addresses`. Must run on a tokio runtime
+    /// with I/O and time enabled.
     pub fn keep<'a>(&mut self, publications: impl Iterator<Item = &'a Publication>, addresses: &[IpAddr]) {
         while self.tasks.try_join_next().is_some() {}
         let mut before = std::mem::take(&mut self.running);
@@ -121,14 +122,14 @@ impl Checker {
         before.into_values().for_each(|gone| gone.task.abort());
     }
 
-    /// Forgets what is known of a publication: the next [`Checker::keep`] begins with a check at once.
+    /// Discards the state of a publication. The next [`Checker::keep`] checks it again immediately.
     pub fn forget(&mut self, identity: &Identity) {
         if let Some(running) = self.running.remove(identity) {
             running.task.abort();
         }
     }
 
-    /// The result of the next check that ends. Cancel-safe.
+    /// Returns the next verdict. Cancel-safe.
     pub async fn next(&mut self) -> Verdict {
         loop {
             let (number, verdict) = self.verdicts.recv().await.expect("a sender is kept beside the receiver");
@@ -157,21 +158,21 @@ impl Checker {
 }
 
 impl Place {
-    /// What to look at when a check fails.
+    /// A hint for the operator when a check fails.
     fn question(&self) -> String {
         match self {
-            Self::Own(_) => "is it running, and listening at the mesh address?".to_owned(),
-            Self::Target(target) => format!("is {target} switched on, and reached from this machine?"),
+            Self::Own(_) => "is it running and listening at the mesh address?".to_owned(),
+            Self::Target(target) => format!("is {target} running and reachable from this machine?"),
         }
     }
 }
 
-/// The checks of one publication, one after the other.
+/// The check task of one publication.
 struct Course {
     identity: Identity,
     health: HealthCheck,
     at: Place,
-    reach: Reach,
+    reach: UpstreamDialer,
     number: u32,
     interval: Duration,
     slots: Arc<Semaphore>,
@@ -186,7 +187,7 @@ impl Course {
         sleep(self.interval / PHASES * (self.number % PHASES)).await;
         let mut ticks = interval(self.interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // The first tick comes at once.
+        // The first tick completes immediately.
         ticks.tick().await;
         loop {
             ticks.tick().await;
@@ -194,7 +195,8 @@ impl Course {
         }
     }
 
-    /// One check. Its verdict is told whether it is news or not, so that nothing said before can be lost.
+    /// Runs one check. Always sends the verdict, even if it has not changed, so that a lost verdict is corrected by the
+    /// next one.
     async fn once(&self, judge: &mut Judge, said: &mut Option<bool>) {
         let slot = self.slots.acquire().await.expect("the semaphore is never closed");
         let result = check(&self.health, &self.at, &self.reach).await;
@@ -204,12 +206,12 @@ impl Course {
         match result {
             _ if said.replace(is_healthy) == Some(is_healthy) => {}
             Err(error) if !is_healthy => tracing::warn!(
-                %service, %check, "is unhealthy, so others are not sent here: {error}; {}", self.at.question()
+                %service, %check, "the service is unhealthy, so other machines do not use it: {error}; {}", self.at.question()
             ),
-            Ok(()) | Err(_) => tracing::info!(%service, %check, "is healthy"),
+            Ok(()) | Err(_) => tracing::info!(%service, %check, "the service is healthy"),
         }
         let verdict = Verdict { identity: self.identity.clone(), is_healthy };
-        // Nobody listens any more: then the daemon is going down, and ends this task.
+        // Sending fails only while the daemon shuts down, which also ends this task.
         let _gone = self.verdicts.send((self.number, verdict)).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Checks of real sockets, in quick succession.
+//! Checks against real sockets, with short intervals.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -13,7 +13,7 @@ use wire::service::Protocol;
 use super::check::CheckFailure;
 use super::*;
 
-/// From check to check.
+/// Time between two checks.
 const QUICK: Duration = Duration::from_millis(10);
 const LOCAL: [IpAddr; 1] = [IpAddr::V4(Ipv4Addr::LOCALHOST)];
 
@@ -35,10 +35,10 @@ fn verdict(name: &str, is_healthy: bool) -> Verdict {
     Verdict { identity: (name.parse().unwrap(), None), is_healthy }
 }
 
-/// The way to targets in a network without nodes.
-fn reach() -> Reach {
+/// A dialer for targets in a network without nodes.
+fn reach() -> UpstreamDialer {
     let zone = overlay::Zone::empty("home".parse().unwrap(), wire::NodeId([1; 32]));
-    Reach::new(Arc::new(arc_swap::ArcSwap::from_pointee(zone)))
+    UpstreamDialer::new(Arc::new(arc_swap::ArcSwap::from_pointee(zone)))
 }
 
 async fn at(health: &HealthCheck, addresses: &[SocketAddr]) -> Result<(), CheckFailure> {
@@ -51,7 +51,7 @@ async fn listener() -> (TcpListener, SocketAddr) {
     (listener, address)
 }
 
-/// Answers every connection with `answer` in two pieces, and tells what was asked.
+/// Answers every connection with `answer`, in two pieces, and returns a channel with the requests.
 async fn serve(answer: &'static [u8]) -> (SocketAddr, mpsc::Receiver<String>) {
     let (listener, address) = listener().await;
     let (asked, requests) = mpsc::channel(8);
@@ -123,7 +123,7 @@ async fn the_second_address_is_tried_where_the_first_refuses() {
 
 #[tokio::test]
 async fn who_does_not_answer_fails_after_the_timeout() {
-    // Nobody accepts: the kernel completes the connection all the same, and the request is never answered.
+    // The server never accepts. The kernel completes the connection anyway, but the request gets no response.
     let (_listener, address) = listener().await;
     let outcome = at(&"http:/".parse().unwrap(), &[address]).await;
     assert!(matches!(outcome, Err(CheckFailure::Timeout)), "{outcome:?}");

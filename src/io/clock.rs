@@ -1,21 +1,35 @@
-//! The only clock reads of Hopmesh. Everything below `src/` is told the time.
+//! The only place in Hopmesh that reads the clock. Code below `src/` receives the time as an argument.
 
 use std::time::{Duration, Instant, SystemTime};
 
-/// Monotonic time: what deadlines, leases and rekeys count by. It stands still while the machine sleeps.
+use rustix::time::{ClockId, Timespec, clock_gettime};
+
+/// Monotonic time, for deadlines, leases and rekeys. It stops while the machine is suspended.
 #[must_use]
 pub fn now() -> Instant {
     Instant::now()
 }
 
-/// Wall-clock time in seconds since 1970, 0 for a clock that stands before that: what credentials and invites
-/// expire by. It jumps when somebody sets the clock.
+/// How long the machine has been suspended since it booted. [`now`] does not include this time.
+#[must_use]
+pub fn suspended() -> Duration {
+    let time = |id| {
+        let Timespec { tv_sec, tv_nsec } = clock_gettime(id);
+        Duration::new(u64::try_from(tv_sec).unwrap_or(0), u32::try_from(tv_nsec).unwrap_or(0))
+    };
+    // Read the smaller one first, so that the difference is never negative.
+    let running = time(ClockId::Monotonic);
+    time(ClockId::Boottime).saturating_sub(running)
+}
+
+/// Wall-clock time in seconds since 1970, or 0 if the clock is set to an earlier time. Credentials and invites expire
+/// by it. It jumps when the clock is set.
 #[must_use]
 pub fn unix_s() -> u64 {
     since_1970().as_secs()
 }
 
-/// Wall-clock time in milliseconds since 1970, 0 for a clock that stands before that.
+/// Wall-clock time in milliseconds since 1970, or 0 if the clock is set to an earlier time.
 #[must_use]
 pub fn unix_ms() -> u64 {
     u64::try_from(since_1970().as_millis()).unwrap_or(u64::MAX)
@@ -36,5 +50,6 @@ mod tests {
         assert!(s >= ms / 1000 && s - ms / 1000 <= 1, "{ms} ms and {s} s");
         assert!(s > 1_700_000_000, "the machine's clock stands at {s}");
         assert!(now() >= before);
+        assert!(suspended() <= suspended() + Duration::from_millis(1), "it only grows");
     }
 }

@@ -1,4 +1,4 @@
-//! The sockets of the DNS server: UDP and TCP at one address, also before the machine has the address.
+//! The sockets of the DNS server: UDP and TCP at the same address, which the machine may not have yet.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -7,46 +7,46 @@ use rustix::io::Errno;
 use rustix::net::sockopt::set_socket_recv_buffer_size_force;
 use socket2::{Domain, Protocol, Socket, Type};
 
-/// Connections that the kernel accepts before we do; more of them try again.
+/// Connections that the kernel queues until we accept them. Further clients have to retry.
 const BACKLOG: i32 = 64;
-/// Bytes of questions that may wait: some thousands, while nobody reads.
+/// Receive buffer in bytes. It holds some thousands of queries while the server is busy.
 const RECEIVE_BUFFER_SIZE: usize = 1 << 20;
-/// Attempts to find a port that is free for both, where any will do.
+/// Attempts to find a port that is free for both protocols, if any port will do.
 const ATTEMPTS_MAX: usize = 8;
 
-/// Why names cannot be answered at an address.
+/// The reason why the DNS server cannot listen at an address.
 #[derive(Debug, thiserror::Error)]
 pub enum DnsBindError {
-    /// Another program answers there.
+    /// Another program is listening there.
     #[error(
-        "names are not answered at {address}: another program has the port. \
-         See who with `ss -lnp sport = :{port}`, and keep it off this address", port = address.port()
+        "The DNS server cannot listen at {address}: another program uses the port. \
+         Find it with `ss -lnp sport = :{port}`, and keep it off this address", port = address.port()
     )]
     InUse {
-        /// Where.
+        /// The address.
         address: SocketAddr,
     },
-    /// The port is a privileged one.
+    /// The port is privileged.
     #[error(
-        "names are not answered at {address}: the port needs CAP_NET_BIND_SERVICE. \
-             Run hopmesh as the service that `hopmesh service install` makes, or as root"
+        "The DNS server cannot listen at {address}: the port needs CAP_NET_BIND_SERVICE. \
+             Run hopmesh as the service that `hopmesh service install` creates, or as root"
     )]
     NotPermitted {
-        /// Where.
+        /// The address.
         address: SocketAddr,
     },
-    /// Anything else the system said.
-    #[error("names are not answered at {address}: {error}. See whether `dns.listen` is right")]
+    /// Any other system error.
+    #[error("The DNS server cannot listen at {address}: {error}. Check `dns.listen`")]
     Os {
-        /// Where.
+        /// The address.
         address: SocketAddr,
-        /// What it said.
+        /// The system error.
         #[source]
         error: io::Error,
     },
 }
 
-/// Opens both sockets at `address`, non-blocking. Port 0 stands for any that is free for both.
+/// Opens both sockets at `address`, non-blocking. Port 0 selects a port that is free for both.
 ///
 /// # Errors
 /// [`DnsBindError`].
@@ -66,12 +66,12 @@ pub fn bind(address: SocketAddr) -> Result<(UdpSocket, TcpListener), DnsBindErro
 
 fn bind_both(address: SocketAddr) -> io::Result<(UdpSocket, TcpListener)> {
     let udp = open(address, Type::DGRAM, Protocol::UDP)?;
-    // Without the privilege the kernel's own limit has to do.
+    // Without the privilege, the kernel's default limit has to suffice.
     let _refused = set_socket_recv_buffer_size_force(&udp, RECEIVE_BUFFER_SIZE);
     udp.bind(&address.into())?;
     let udp = UdpSocket::from(udp);
     let tcp = open(address, Type::STREAM, Protocol::TCP)?;
-    // The last connections of an earlier run are no reason to wait.
+    // Remaining connections of an earlier run must not block the port.
     tcp.set_reuse_address(true)?;
     tcp.bind(&udp.local_addr()?.into())?;
     tcp.listen(BACKLOG)?;
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn an_address_may_come_later() {
-        // TEST-NET-1: nobody's.
+        // TEST-NET-1: no machine has this address.
         let (udp, tcp) = bind("192.0.2.1:0".parse().unwrap()).unwrap();
         assert_eq!(udp.local_addr().unwrap(), tcp.local_addr().unwrap());
         bind("[2001:db8::1]:0".parse().unwrap()).unwrap();

@@ -1,9 +1,9 @@
-//! Randomness from the kernel: the only source of keys, secrets and of every seeded generator below `src/`.
+//! Randomness from the kernel: the only source of keys, secrets and seeds.
 
 use rustix::io::Errno;
 use rustix::rand::{GetRandomFlags, getrandom};
 
-/// 32 random bytes, to seed a generator with.
+/// 32 random bytes to seed a generator.
 #[must_use]
 pub fn seed() -> [u8; 32] {
     let mut seed = [0; 32];
@@ -11,15 +11,15 @@ pub fn seed() -> [u8; 32] {
     seed
 }
 
-/// Fills `bytes` with random ones. Waits, at the very start of a machine, until the kernel has gathered enough.
+/// Fills `bytes` with random data. Right after boot, this waits until the kernel's generator is initialised.
 pub fn fill(bytes: &mut [u8]) {
     let mut filled = 0;
     while filled < bytes.len() {
         match getrandom(&mut bytes[filled..], GetRandomFlags::empty()) {
             Ok(n) => filled += n,
             Err(Errno::INTR) => {}
-            // A node without randomness must not run: there is nothing to fall back to.
-            Err(error) => panic!("the kernel gives no random bytes (getrandom: {error})"),
+            // A node must not run without randomness, and there is no fallback.
+            Err(error) => panic!("the kernel provides no random bytes (getrandom: {error})"),
         }
     }
 }

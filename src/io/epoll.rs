@@ -1,7 +1,9 @@
-//! A set of descriptors of which the kernel says which are readable, at a cost that goes by the ready ones, not by all.
+//! A set of descriptors that reports which of them are readable. The cost depends on the number of ready descriptors,
+//! not on the size of the set.
 //!
-//! Level-triggered: what is not read to its end is told again. Descriptors come and go from any thread, also while
-//! another one sleeps on the set. A set never owns what is in it, and never says more than that a read is worth it.
+//! The set is level-triggered: it reports a descriptor again until all its data has been read. Any thread can add and
+//! remove descriptors, even while another thread sleeps on the set. The set never owns its descriptors, and a report
+//! only means that a read is worth a try.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -14,18 +16,18 @@ use rustix::io::Errno;
 
 use super::udp::Family;
 
-/// What is readable.
+/// The source that is readable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Token {
     /// The TUN queue.
     Tun,
-    /// The wake of the thread that sleeps.
+    /// The `Wake` of the sleeping thread.
     Wake,
     /// One of the UDP sockets.
     Udp(SocketId, Family),
 }
 
-/// Above every socket's number and its bit for the family.
+/// Larger than any value that a socket's id and family bit can have.
 const TUN: u64 = 1 << 32;
 const WAKE: u64 = 2 << 32;
 
@@ -50,57 +52,57 @@ impl Token {
     }
 }
 
-/// Room for what is ready at once: made once, used for every wait.
+/// Buffer for the events of one wait. It is allocated once.
 pub(super) struct Events(Vec<Event>);
 
 impl Events {
-    /// Room for `count` descriptors; of more than that, some are told by the next wait.
+    /// Space for `count` events. If more descriptors are ready, the next wait reports the rest.
     pub(super) fn with_room_for(count: usize) -> Self {
         let none = Event { flags: EventFlags::empty(), data: EventData::new_u64(0) };
         Self(vec![none; count])
     }
 }
 
-/// The set.
+/// The set of descriptors.
 #[derive(Debug)]
 pub(super) struct Epoll {
     fd: OwnedFd,
 }
 
 impl Epoll {
-    /// An empty set.
+    /// Creates an empty set.
     ///
     /// # Errors
-    /// When the process has no descriptors left.
+    /// When the process has no free descriptors.
     pub(super) fn new() -> io::Result<Self> {
         Ok(Self { fd: epoll::create(CreateFlags::CLOEXEC)? })
     }
 
-    /// Takes `source` into the set. A thread that sleeps on the set wakes if `source` is readable.
+    /// Adds `source` to the set. Wakes a thread that sleeps on the set if `source` is readable.
     ///
     /// # Errors
-    /// When it is in the set already, or the kernel has no memory for it.
+    /// When `source` is in the set already, or when the kernel has no memory for it.
     pub(super) fn add(&self, source: impl AsFd, token: Token) -> io::Result<()> {
         Ok(epoll::add(&self.fd, source, EventData::new_u64(token.to_u64()), EventFlags::IN)?)
     }
 
-    /// Takes `source` out of the set; does nothing when it is not in there.
+    /// Removes `source` from the set, if it is there.
     pub(super) fn remove(&self, source: impl AsFd) {
         let _absent = epoll::delete(&self.fd, source);
     }
 
-    /// Sleeps until something is ready or `timeout` is over, and tells `each` what is; nothing after a signal. An error
-    /// of a descriptor counts as readiness, so that the next read tells which.
+    /// Sleeps until a descriptor is ready or `timeout` has passed, and calls `each` for every ready one. A signal
+    /// ends the wait with none. A descriptor with an error counts as ready, so that the next read returns the error.
     ///
     /// # Errors
-    /// The kernel's own.
+    /// Any error of the kernel, except for interruptions.
     pub(super) fn wait(
         &self,
         events: &mut Events,
         timeout: Option<Duration>,
         mut each: impl FnMut(Token),
     ) -> io::Result<()> {
-        // A timeout too long for the kernel is none.
+        // If the timeout is too long for the kernel, wait without one.
         let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
         let count = match epoll::wait(&self.fd, &mut *events.0, timeout.as_ref()) {
             Ok(count) => count,

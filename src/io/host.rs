@@ -1,26 +1,29 @@
-//! What the daemon asks of its own process and machine: a name to suggest, who it runs as, no core files.
+//! The daemon's own process and machine: host name, user, memory protection and descriptor limit.
 
-use std::io;
+use std::ffi::OsString;
+use std::io::{self, Write};
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 
 use rustix::process::{
     DumpableBehavior, Resource, Rlimit, geteuid, getrlimit, set_dumpable_behavior, setrlimit,
 };
 
-/// Where the kernel keeps the machine's name.
+/// The file that contains the machine's name.
 const HOSTNAME: &str = "/proc/sys/kernel/hostname";
-/// Descriptors that we would have.
+/// The number of descriptors that we want.
 const DESCRIPTORS: u64 = 4096;
-/// Longest DNS label, in bytes (RFC 1035).
+/// Maximum length of a DNS label in bytes (RFC 1035).
 const LABEL_LENGTH_MAX: usize = 63;
 
-/// The machine's name as a DNS label in lower case, to be suggested as the node's name; `None` when the machine
-/// has none worth the name.
+/// The machine's name as a DNS label in lower case, as a default for the node's name. `None` if the machine has no
+/// meaningful name.
 #[must_use]
 pub fn hostname() -> Option<String> {
     label(&std::fs::read_to_string(HOSTNAME).ok()?)
 }
 
-/// The first label of `hostname`, made valid: what is no letter or digit becomes a hyphen.
+/// The first label of `hostname`. Characters other than letters and digits become hyphens.
 fn label(hostname: &str) -> Option<String> {
     let first = hostname.trim().split('.').next()?;
     let mapped: String = first
@@ -32,30 +35,53 @@ fn label(hostname: &str) -> Option<String> {
     (!label.is_empty() && label != "localhost" && label != "none").then(|| label.to_owned())
 }
 
-/// The user this process acts as; 0 is root.
+/// The effective user id of this process. 0 is root.
 #[must_use]
 pub fn effective_uid() -> u32 {
     geteuid().as_raw()
 }
 
-/// Keeps the keys in memory out of core files, and other processes of this user from attaching to us.
-/// To be called before the first key is made or read.
+/// Hides a secret in this process's arguments: executes the program again in the same process, with `-` instead of
+/// the secret and the secret on standard input. Returns if no argument is the secret. The secret must be shorter than
+/// 4096 bytes, to fit into a pipe.
 ///
 /// # Errors
-/// The kernel's own, when it refuses.
+/// Any system error that prevents the program from being executed again.
+pub fn move_argument_to_stdin(secret: &str) -> io::Result<()> {
+    let arguments: Vec<OsString> = std::env::args_os().collect();
+    if !arguments.iter().any(|argument| argument == secret) {
+        return Ok(());
+    }
+    let (input, mut secret_goes_in) = io::pipe()?;
+    secret_goes_in.write_all(secret.as_bytes())?;
+    drop(secret_goes_in);
+    let mut visible =
+        arguments.into_iter().map(|argument| if argument == secret { "-".into() } else { argument });
+    let mut command = Command::new(std::env::current_exe()?);
+    if let Some(name) = visible.next() {
+        command.arg0(name);
+    }
+    Err(command.args(visible).stdin(input).exec())
+}
+
+/// Keeps the keys in memory out of core files, and prevents other processes of the same user from attaching to this
+/// one. Must be called before the first key is created or read.
+///
+/// # Errors
+/// Any error of the kernel.
 pub fn protect_memory() -> io::Result<()> {
     set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
     setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
     Ok(())
 }
 
-/// Lets this process have more descriptors than most are given, as far as it may: 1024 would do for all that we bound, but not for
-/// what libraries and descriptors that were inherited take besides.
+/// Raises the limit of open descriptors, as far as permitted. The usual 1024 would suffice for everything that we
+/// limit, but not for those that libraries open or that were inherited.
 pub fn raise_descriptor_limit() {
     let limit = getrlimit(Resource::Nofile);
     let wanted = limit.maximum.map_or(DESCRIPTORS, |maximum| maximum.min(DESCRIPTORS));
     if limit.current.is_some_and(|current| current < wanted) {
-        // Then it is as it was.
+        // If this fails, the old limit remains.
         let _refused = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), ..limit });
     }
 }

@@ -1,4 +1,5 @@
-//! What `doctor` and `bug-report` read of the machine without changing it: processes, sockets, interfaces, disk and clock.
+//! Information about the machine for `doctor` and `bug-report`: processes, sockets, interfaces, disk and clock. Never
+//! changes anything.
 
 use std::fs::{self, File};
 use std::io;
@@ -6,23 +7,25 @@ use std::mem::MaybeUninit;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
+use super::netlink::Netlink;
 use super::tun::DEVICE;
 use nix::libc;
 use rustix::fs::statvfs;
 use rustix::net::sockopt::socket_peercred;
+use tokio::runtime::Builder;
 
-/// Open files of a process that are looked at; a daemon has some dozens.
+/// Maximum number of open files to check per process. A daemon has some dozens.
 const OPEN_FILES_MAX: usize = 4096;
-/// Processes that are looked at, and sockets of one protocol.
+/// Maximum number of processes, and of sockets of one protocol, to check.
 const LISTED_MAX: usize = 65_536;
 
-/// Why a TUN device cannot be opened; `None`: it can.
+/// The error when the TUN device is opened, or `None` if that works.
 #[must_use]
 pub fn tun_obstacle() -> Option<io::Error> {
     File::options().read(true).write(true).open(DEVICE).err()
 }
 
-/// The process that listens at a unix socket, and its user; `None` where nobody does, or we may not ask.
+/// The process that listens on a unix socket, and its user id. `None` if there is none, or if we lack permission.
 #[must_use]
 pub fn listener(socket: &Path) -> Option<(u32, u32)> {
     let credentials = socket_peercred(UnixStream::connect(socket).ok()?).ok()?;
@@ -37,19 +40,20 @@ pub fn capabilities(pid: u32) -> Option<u64> {
     u64::from_str_radix(line.trim(), 16).ok()
 }
 
-/// The file that a process runs; the kernel writes ` (deleted)` behind one that was replaced. `None`: we may not look.
+/// The executable of a process. If the file was replaced, the kernel appends ` (deleted)`. `None` if we lack
+/// permission.
 #[must_use]
 pub fn executable(pid: u32) -> Option<PathBuf> {
     fs::read_link(format!("/proc/{pid}/exe")).ok()
 }
 
-/// Inodes of the UDP sockets that are bound to `port`, in either family.
+/// The inodes of the UDP sockets that are bound to `port`, in both families.
 ///
 /// # Errors
-/// The kernel's own, when it shows none.
+/// When the kernel does not provide the list.
 pub fn udp_sockets(port: u16) -> io::Result<Vec<u64>> {
     let mut inodes = sockets_of(&fs::read_to_string("/proc/net/udp")?, port);
-    // A kernel without IPv6 has no such file.
+    // This file does not exist if the kernel has no IPv6.
     if let Ok(table) = fs::read_to_string("/proc/net/udp6") {
         inodes.extend(sockets_of(&table, port));
     }
@@ -66,7 +70,7 @@ fn sockets_of(table: &str, port: u16) -> Vec<u64> {
     table.lines().skip(1).take(LISTED_MAX).filter_map(inode).collect()
 }
 
-/// Processes that have one of these sockets open, with their names, as far as we may look.
+/// The processes that have one of these sockets open, with their names, as far as we have permission to see them.
 #[must_use]
 pub fn holders(inodes: &[u64]) -> Vec<(u32, String)> {
     let wanted: Vec<PathBuf> =
@@ -87,36 +91,34 @@ pub fn holders(inodes: &[u64]) -> Vec<(u32, String)> {
     holders
 }
 
-/// The largest packet of an interface, in bytes; `None` where there is no such interface.
+/// The MTU of an interface in bytes, or `None` if there is no such interface. Must not be called in a tokio runtime.
 #[must_use]
 pub fn interface_mtu(interface: &str) -> Option<u32> {
-    // A name with a slash would lead elsewhere.
-    if interface.is_empty() || interface.contains('/') || interface.starts_with('.') {
-        return None;
-    }
-    fs::read_to_string(format!("/sys/class/net/{interface}/mtu")).ok()?.trim().parse().ok()
+    // Do not use /sys, which may show a different network namespace.
+    let runtime = Builder::new_current_thread().enable_all().build().ok()?;
+    runtime.block_on(async { Netlink::open().ok()?.mtu(interface).await.ok() })
 }
 
-/// Bytes that this user can still write where `path` is.
+/// The number of bytes that this user can still write to the file system of `path`.
 ///
 /// # Errors
-/// The kernel's own.
+/// Any error of the kernel.
 pub fn free_space(path: &Path) -> io::Result<u64> {
     let space = statvfs(path)?;
     Ok(space.f_bavail.saturating_mul(space.f_frsize))
 }
 
-/// Whether something keeps the clock right, as the kernel sees it; `None` where it does not say.
+/// Whether the clock is synchronised according to the kernel, or `None` if the kernel does not say.
 #[must_use]
 #[expect(unsafe_code, reason = "no crate of ours has this system call")]
 pub fn is_clock_synchronised() -> Option<bool> {
     let mut state = MaybeUninit::<libc::timex>::zeroed();
-    // SAFETY: all zeros are a valid `timex`, and one with no mode is only written to, for the time of the call.
+    // SAFETY: all zeros is a valid `timex`. Without a mode, the kernel only writes to it, and only during the call.
     let (said, state) = unsafe { (libc::adjtimex(state.as_mut_ptr()), state.assume_init()) };
     (said >= 0).then_some(said != libc::TIME_ERROR && state.status & libc::STA_UNSYNC == 0)
 }
 
-/// Tables of the older kind of iptables, which `nft` does not show. `None`: we may not look.
+/// The tables of legacy iptables, which `nft` does not show. `None` if we lack permission.
 #[must_use]
 pub fn legacy_firewall_tables() -> Option<Vec<String>> {
     let mut tables = Vec::new();

@@ -1,4 +1,4 @@
-//! One daemon at a time for a state directory: an advisory lock that dies with its process, kill -9 included.
+//! Allows only one daemon per state directory. The advisory lock ends with its process, even after kill -9.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
@@ -11,27 +11,27 @@ use rustix::io::Errno;
 /// Name of the lock file inside the state directory.
 pub const LOCK_FILE: &str = "lock";
 
-/// The right to use a state directory, held until dropped or until the process ends in any way.
+/// The right to use a state directory. It ends when this is dropped or the process ends.
 #[derive(Debug)]
 pub struct StateLock {
     file: File,
 }
 
-/// Why a [`StateLock`] was not given.
+/// The reason why a [`StateLock`] was not acquired.
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
-    /// Another process holds it.
-    #[error("a hopmesh daemon is already running{}: end it with `hopmesh down` first", pid_text(*.pid))]
+    /// Another process holds the lock.
+    #[error("a hopmesh daemon is already running{}: stop it with `hopmesh down` first", pid_text(*.pid))]
     AlreadyRunning {
-        /// The process that holds it, where it has said so.
+        /// The id of that process, if the lock file contains it.
         pid: Option<u32>,
     },
-    /// The lock file cannot be made or locked.
+    /// The lock file cannot be created or locked.
     #[error("cannot lock {}: {source}", path.display())]
     Os {
         /// The lock file.
         path: PathBuf,
-        /// What the system said.
+        /// The system error.
         source: io::Error,
     },
 }
@@ -41,7 +41,7 @@ fn pid_text(pid: Option<u32>) -> String {
 }
 
 impl StateLock {
-    /// Takes the lock of `directory` and writes this process's id into it; never waits.
+    /// Acquires the lock of `directory` and writes this process's id into the lock file. Never waits.
     ///
     /// # Errors
     /// [`LockError`].
@@ -63,8 +63,8 @@ impl StateLock {
                 Err(Errno::INTR) => continue,
                 Err(error) => return Err(os(error.into())),
             }
-            // Whoever leaves a network removes the lock file while holding it: locking what is no longer in the
-            // directory excludes nobody, so look again.
+            // A node that leaves its network removes the lock file while it holds the lock. A lock on a file that is
+            // no longer in the directory protects nothing, so try again.
             if !is_same_file(&file, &path) {
                 continue;
             }
@@ -76,7 +76,7 @@ impl StateLock {
 
 impl Drop for StateLock {
     fn drop(&mut self) {
-        // Closing the file releases the lock; the emptied file only keeps a stale number out of messages.
+        // Closing the file releases the lock. Emptying it keeps outdated process ids out of error messages.
         let _ = self.file.set_len(0);
     }
 }
@@ -94,7 +94,7 @@ fn write_pid(file: &mut File) -> io::Result<()> {
 
 fn read_pid(file: &mut File) -> Option<u32> {
     let mut text = String::new();
-    // Ten digits hold any process id.
+    // No process id has more than ten digits.
     file.take(10).read_to_string(&mut text).ok()?;
     text.trim().parse().ok()
 }

@@ -1,13 +1,12 @@
-//! Plain HTTP/1.1 on a loopback port of this machine: one request a connection, everything bounded.
+//! A minimal HTTP/1.1 server on a loopback port. It serves one request per connection, and everything is bounded.
 //!
-//! Every program of this machine reaches such a port, and so does every web site that a browser of this machine shows, by a
-//! name that it lets mean 127.0.0.1 (DNS rebinding): who answers looks with [`is_meant`] whether it is meant at all.
+//! Every program on this machine can reach such a port. So can every web site in a local browser, if it resolves its
+//! own name to 127.0.0.1 (DNS rebinding). Handlers must therefore check each request with [`is_meant`].
 
 use std::convert::Infallible;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::Full;
@@ -20,25 +19,26 @@ use hyper::service::service_fn;
 use hyper::{Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time;
 
-/// Connections at once; a browser opens six. A further one waits in the kernel.
+use super::connections::{Calls, Connections};
+
+/// Maximum number of connections. A browser opens six. A further connection closes an idle one.
 const CONNECTIONS_MAX: usize = 16;
-/// Longest head of a request, in bytes; hyper takes no less.
+/// Maximum size of a request's head in bytes. hyper accepts no smaller limit.
 const REQUEST_MAX: usize = 8 * 1024;
-/// How long a head may take to come.
+/// Deadline for receiving a request's head.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a connection may live: a slow daemon's answers and a slow reader fit.
+/// Maximum lifetime of a connection. It leaves time for a slow daemon and a slow reader.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
-/// Pause after a failed accept: the usual reason, no free file descriptor, lasts a while.
+/// Pause after a failed accept. The usual reason, a lack of file descriptors, persists for a while.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// What a request gets.
+/// The response to a request.
 pub type Answer = Response<Full<Bytes>>;
 
-/// Answers requests until `end`; then connections are cut off. Bodies of requests are never read.
+/// Answers requests until `end`, then closes all connections. Never reads the body of a request.
 pub async fn serve<F>(
     listener: TcpListener,
     answer: impl Fn(Parts) -> F + Clone + Send + 'static,
@@ -46,36 +46,36 @@ pub async fn serve<F>(
 ) where
     F: Future<Output = Answer> + Send + 'static,
 {
-    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let mut connections = JoinSet::new();
+    // TCP does not identify the user at the other end, so all connections count as one caller.
+    let mut connections = Connections::new(CONNECTIONS_MAX, CONNECTIONS_MAX);
+    let mut tasks = JoinSet::new();
     let mut end = pin!(end);
     loop {
-        let accepted = async {
-            let slot = slots.clone().acquire_owned().await.expect("the semaphore is never closed");
-            (listener.accept().await, slot)
-        };
         tokio::select! {
             () = &mut end => return,
-            (accepted, slot) = accepted => match accepted {
+            accepted = listener.accept() => match accepted {
                 Ok((stream, _)) => {
-                    let answer = answer.clone();
-                    connections.spawn(async move {
-                        converse(stream, answer).await;
-                        drop(slot);
-                    });
+                    let calls = Calls::default();
+                    let task = tasks.spawn(converse(stream, answer.clone(), calls.clone()));
+                    connections.add((), task, calls);
                 }
                 Err(_) => time::sleep(ACCEPT_PAUSE).await,
             },
-            Some(_) = connections.join_next() => {}
+            Some(_) = tasks.join_next() => {}
         }
     }
 }
 
-async fn converse<F: Future<Output = Answer>>(stream: TcpStream, answer: impl Fn(Parts) -> F) {
+async fn converse<F: Future<Output = Answer>>(stream: TcpStream, answer: impl Fn(Parts) -> F, calls: Calls) {
     let service = service_fn(move |request: Request<Incoming>| {
+        let call = calls.begin();
         let (parts, _never_read) = request.into_parts();
         let answering = answer(parts);
-        async move { Ok::<_, Infallible>(answering.await) }
+        async move {
+            let answer = answering.await;
+            drop(call);
+            Ok::<_, Infallible>(answer)
+        }
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -83,28 +83,28 @@ async fn converse<F: Future<Output = Answer>>(stream: TcpStream, answer: impl Fn
         .max_buf_size(REQUEST_MAX)
         .keep_alive(false)
         .serve_connection(TokioIo::new(stream), service);
-    // Who goes away or is too slow is told nothing.
+    // A client that disconnects or is too slow gets no answer.
     let _broken_or_late = time::timeout(CONNECTION_TIMEOUT, connection).await;
 }
 
-/// The names by which the server at this address is meant.
+/// The values of the `Host` header that name the server at this address.
 #[must_use]
 pub fn hosts(address: SocketAddr) -> [String; 2] {
     [address.to_string(), format!("localhost:{}", address.port())]
 }
 
-/// Whether a request names one of these hosts, once, and no other in its request line.
+/// Whether a request names exactly one host, and that host is one of `hosts`. Checks the request line as well.
 #[must_use]
 pub fn is_meant(request: &Parts, hosts: &[String]) -> bool {
     let is_ours = |host: &str| hosts.iter().any(|ours| ours.eq_ignore_ascii_case(host));
     let mut named = request.headers.get_all(header::HOST).iter();
     let (host, another) = (named.next().and_then(|host| host.to_str().ok()), named.next());
-    // A request line may name a host as well.
+    // The request line may contain a host too.
     let also = request.uri.authority().is_none_or(|authority| is_ours(authority.as_str()));
     also && another.is_none() && host.is_some_and(is_ours)
 }
 
-/// A body of this content type.
+/// A response with this content type and body.
 #[must_use]
 pub fn text(kind: &'static str, body: Bytes) -> Answer {
     let mut answer = Response::new(Full::new(body));
@@ -112,7 +112,7 @@ pub fn text(kind: &'static str, body: Bytes) -> Answer {
     answer
 }
 
-/// The same with this status.
+/// The response with another status.
 #[must_use]
 pub fn with_status(status: StatusCode, mut answer: Answer) -> Answer {
     *answer.status_mut() = status;

@@ -1,13 +1,13 @@
-//! All access to the operating system: TUN, UDP, streams, netlink, clock, entropy, process and lock.
+//! All access to the operating system: TUN, UDP, streams, netlink, clock, entropy, processes and locks.
 //!
-//! The one place that may assume Linux. Everything here is a thin, tested face on a system call: no decision is
-//! taken, no message is parsed, and what goes wrong comes back as a closed error that says what to do about it.
+//! Only this module may assume Linux. It is a thin, tested layer over system calls. It never makes decisions or
+//! parses messages of the mesh, and its errors say what to do.
 
 pub mod clock;
+pub mod connections;
 pub mod dns;
 pub mod entropy;
 mod epoll;
-pub mod front;
 pub mod host;
 pub mod inspect;
 pub mod lock;
@@ -19,6 +19,8 @@ pub mod nftables;
 pub mod notify;
 pub mod poll;
 pub mod program;
+pub mod proxy;
 pub mod stream;
 pub mod tun;
 pub mod udp;
+pub mod watch;

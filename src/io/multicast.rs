@@ -1,8 +1,8 @@
-//! Multicast on the machine's own networks: a datagram to everybody who listens there, and theirs to us.
+//! Multicast on the machine's local networks.
 //!
-//! One socket for each interface and family, bound to its device, so that what comes in says where from and what goes out
-//! goes there and nowhere else. Several programs, and several networks of Hopmesh, share the port. What we send comes
-//! back to us as to everybody: who made a beacon is told above.
+//! There is one socket per interface and family, bound to the device. Each datagram therefore has a known interface,
+//! and leaves only through the intended one. Several programs, and several Hopmesh networks, share the port. We also
+//! receive our own datagrams, which the caller has to recognise.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -16,42 +16,44 @@ use tokio::net::UdpSocket;
 
 use super::mark::mark;
 
-/// The group in IPv4: of local scope (RFC 2365), otherwise without meaning.
+/// The IPv4 group: of local scope (RFC 2365), with no other meaning.
 pub const GROUP_V4: Ipv4Addr = Ipv4Addr::new(239, 255, 104, 109);
-/// The group in IPv6: link-local and not assigned by anybody (RFC 4291, RFC 3307).
+/// The IPv6 group: link-local and unassigned (RFC 4291, RFC 3307).
 pub const GROUP_V6: Ipv6Addr = Ipv6Addr::new(0xff12, 0, 0, 0, 0, 0, 0xe86f, 0x706d);
-/// The UDP port of both groups: before the first that a node listens on, for the one behind it is its test port.
+/// The UDP port of both groups. It is below the first port that a node listens on, because the port above that one is
+/// its test port.
 pub const PORT: u16 = 41_819;
-/// Interfaces that are used at most: a machine with hundreds of containers has as many, and no people behind them.
+/// Maximum number of interfaces to use. A machine with hundreds of containers has hundreds of interfaces, and no
+/// user's machine behind them.
 pub const INTERFACES_MAX: usize = 32;
-/// Datagrams do not leave the network they are sent on.
+/// Datagrams do not leave the local network.
 const TTL: u32 = 1;
 
 /// A network interface of the machine.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Interface {
-    /// The kernel's number.
+    /// The kernel's index of the interface.
     pub index: u32,
-    /// The kernel's name.
+    /// The kernel's name of the interface.
     pub name: String,
 }
 
-/// A datagram that came to the group.
+/// A datagram that arrived at the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Heard {
-    /// Who sent it; an IPv6 address is link-local and has its scope.
+    /// The sender. An IPv6 address is link-local and includes its scope.
     pub from: SocketAddr,
-    /// Index of the interface that it came by.
+    /// Index of the interface on which it arrived.
     pub interface: u32,
     /// Its length in bytes, at most that of the buffer.
     pub length: usize,
 }
 
-/// The group on all interfaces that were joined.
+/// Membership in the group, on all joined interfaces.
 #[derive(Debug, Default)]
 pub struct Multicast {
     joined: BTreeMap<u32, Joined>,
-    /// Index of the interface that is listened to first, the next time: none shall drown the others.
+    /// Index of the interface to read first the next time, so that no interface starves the others.
     first: u32,
 }
 
@@ -63,16 +65,16 @@ struct Joined {
 }
 
 impl Multicast {
-    /// On no interface yet.
+    /// Creates a membership without interfaces.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Joins the group on these interfaces, at most [`INTERFACES_MAX`], and leaves all others. A family that could not be
-    /// joined is tried again at the next call: an interface has often no address of it yet. To be called in a tokio
-    /// runtime, at the start and whenever links or addresses change. Gives what failed on interfaces where neither family
-    /// works.
+    /// Joins the group on these interfaces, up to [`INTERFACES_MAX`], and leaves it on all others. Must be called in
+    /// a tokio runtime, at the start and whenever links or addresses change. If joining fails in one family, the next
+    /// call tries again: a new interface often has no address yet. Returns the interfaces on which neither family
+    /// works, with the error.
     pub fn join(&mut self, interfaces: &[Interface]) -> Vec<(Interface, io::Error)> {
         let wanted = &interfaces[..interfaces.len().min(INTERFACES_MAX)];
         self.joined.retain(|index, joined| {
@@ -95,7 +97,7 @@ impl Multicast {
         failed
     }
 
-    /// The interfaces on which the group is joined in either family, by index.
+    /// The interfaces on which the group is joined in at least one family, with their index.
     pub fn interfaces(&self) -> impl Iterator<Item = (u32, &str)> {
         let works = |joined: &Joined| joined.v4.is_ok() || joined.v6.is_ok();
         self.joined
@@ -104,8 +106,8 @@ impl Multicast {
             .map(|(i, joined)| (*i, joined.name.as_str()))
     }
 
-    /// Sends a datagram to the group on every interface, in both families, and says how many went out. That one does not
-    /// is ordinary: no address yet, a cable that is out, a full queue.
+    /// Sends a datagram to the group on every interface, in both families. Returns how many were sent. Single
+    /// failures are normal: an interface may have no address, no cable or a full queue.
     pub fn send(&self, bytes: &[u8]) -> usize {
         let mut sent = 0;
         for (index, joined) in &self.joined {
@@ -113,15 +115,16 @@ impl Multicast {
             let v6 = SocketAddr::V6(SocketAddrV6::new(GROUP_V6, PORT, 0, *index));
             for (socket, group) in [(&joined.v4, v4), (&joined.v6, v6)] {
                 let Ok(socket) = socket else { continue };
-                // Not tokio's: it waits to be told that a new socket can send, and an idle one always can.
+                // Do not use tokio's method: it waits for a notification that a new socket is writable, but an idle
+                // socket always is.
                 sent += usize::from(SockRef::from(socket).send_to(bytes, &group.into()).is_ok());
             }
         }
         sent
     }
 
-    /// Waits for a datagram to the group; a longer one than the buffer is cut. May be dropped at any point. On no
-    /// interface it waits for ever: wait anew after [`Multicast::join`].
+    /// Waits for a datagram to the group. Truncates it if it is longer than the buffer. Cancel-safe. Without
+    /// interfaces, this waits forever, so call it again after [`Multicast::join`].
     pub async fn receive(&mut self, buffer: &mut [u8]) -> Heard {
         poll_fn(|context| self.poll(context, buffer)).await
     }
@@ -140,12 +143,13 @@ impl Multicast {
     }
 }
 
-/// Who asks the group, and is answered by unicast, each on sockets of its own: those of [`Multicast`] hear the group only.
+/// Sends requests to the group and receives unicast answers. It has its own sockets, because those of [`Multicast`]
+/// receive only datagrams to the group.
 #[derive(Debug, Default)]
 pub struct Asker(Vec<(std::net::UdpSocket, SocketAddr)>);
 
 impl Asker {
-    /// On these interfaces, at most [`INTERFACES_MAX`], where it can; what fails there is left out.
+    /// Opens sockets on these interfaces, up to [`INTERFACES_MAX`]. Skips those that fail.
     #[must_use]
     pub fn new(interfaces: &[Interface]) -> Self {
         let open = |interface: &Interface| {
@@ -159,18 +163,19 @@ impl Asker {
         Self(interfaces.iter().take(INTERFACES_MAX).flat_map(open).filter_map(io::Result::ok).collect())
     }
 
-    /// Whether there is no interface to ask on.
+    /// Whether no socket could be opened.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Sends a datagram to the group on every interface, in both families, and says how many went out.
+    /// Sends a datagram to the group on every interface, in both families. Returns how many were sent.
     pub fn send(&self, bytes: &[u8]) -> usize {
         self.0.iter().filter(|(socket, group)| socket.send_to(bytes, group).is_ok()).count()
     }
 
-    /// An answer that has come, and who sent it. Does not wait; a longer one than the buffer is cut.
+    /// Returns the length and sender of an answer, if one has arrived. Never waits. Truncates the answer if it is
+    /// longer than the buffer.
     pub fn receive(&self, buffer: &mut [u8]) -> Option<(usize, SocketAddr)> {
         self.0.iter().find_map(|(socket, _)| socket.recv_from(buffer).ok())
     }
@@ -199,9 +204,9 @@ impl Joined {
     }
 }
 
-/// Errors that a socket has waiting are passed over, so that its waker is registered in the end.
+/// Skips pending socket errors, so that the waker is registered in the end.
 fn poll_one(socket: &UdpSocket, context: &mut Context<'_>, buffer: &mut [u8]) -> Poll<(usize, SocketAddr)> {
-    /// As many errors as may wait in a row: one for the device that is gone, and one to spare.
+    /// Maximum number of consecutive errors to skip: one if the device is gone, and some in reserve.
     const ERRORS_MAX: usize = 4;
     for _ in 0..ERRORS_MAX {
         let mut bytes = ReadBuf::new(buffer);
@@ -217,7 +222,7 @@ fn poll_one(socket: &UdpSocket, context: &mut Context<'_>, buffer: &mut [u8]) ->
 
 fn open_v4(interface: &Interface) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::IPV4, Type::DGRAM, Some(Protocol::UDP))?;
-    // Bound to the group, so that nothing but the group's datagrams comes in.
+    // Bind to the group's address, so that the socket receives only datagrams to the group.
     prepare(&socket, interface, SocketAddr::V4(SocketAddrV4::new(GROUP_V4, PORT)))?;
     let index = InterfaceIndexOrAddress::Index(interface.index);
     socket.join_multicast_v4_n(&GROUP_V4, &index)?;
@@ -235,8 +240,8 @@ fn open_v6(interface: &Interface) -> io::Result<UdpSocket> {
     UdpSocket::from_std(socket.into())
 }
 
-/// Shared by address, which for multicast gives each program a copy; bound to the device, which since Linux 5.7 needs no
-/// privilege.
+/// Binds a socket to the group and the device. With address reuse, each program receives its own copy of a multicast
+/// datagram. Binding to a device needs no privilege since Linux 5.7.
 fn prepare(socket: &Socket, interface: &Interface, group: SocketAddr) -> io::Result<()> {
     mark(socket)?;
     socket.set_nonblocking(true)?;

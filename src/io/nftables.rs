@@ -1,4 +1,4 @@
-//! Rules of nftables, by the program `nft`; and when somebody has changed any.
+//! Applies nftables rules with the program `nft`, and reports changes to the rules.
 
 use std::io;
 
@@ -10,39 +10,40 @@ use super::program;
 /// `NFNLGRP_NFTABLES` of linux/netfilter/nfnetlink.h, 7, as a bit.
 const GROUP: u32 = 1 << 6;
 
-/// Gives the kernel a file of rules: all of it, or nothing.
+/// Applies a set of rules atomically.
 ///
 /// # Errors
-/// A sentence for people.
+/// A sentence for the user.
 pub async fn apply(rules: &str) -> Result<(), String> {
     program::feed("nft", &["-f", "-"], rules).await
 }
 
-/// Gives the kernel the rules of a table of the family `inet` again where that is gone, and says whether it was. Where that cannot be
-/// told it may be.
+/// Applies `rules` again if the `inet` table with this name is missing. Returns whether it was. If `nft` cannot list
+/// the table, it counts as missing.
 ///
 /// # Errors
-/// A sentence for people.
+/// A sentence for the user.
 pub async fn put_back(table: &str, rules: &str) -> Result<bool, String> {
     let is_there = program::feed("nft", &["list", "table", "inet", table], "").await.is_ok();
     if is_there { Ok(false) } else { apply(rules).await.map(|()| true) }
 }
 
-/// Notices that anybody's rules have changed; there are none where the kernel has no nftables, or we may not look.
+/// Notifications that the rules of any program have changed. There are none if the kernel has no nftables, or if we
+/// lack permission.
 #[derive(Debug)]
 pub struct Notices(Option<Changes>);
 
 impl Notices {
-    /// From now on.
+    /// Subscribes to changes.
     #[must_use]
     pub fn open() -> Self {
         Self(Changes::open(Some(netlink::NETFILTER), GROUP).ok())
     }
 
-    /// Waits for the next, as [`Changes::next`].
+    /// Waits for the next change, like [`Changes::next`].
     ///
     /// # Errors
-    /// As there.
+    /// See [`Changes::next`].
     pub async fn next(&mut self) -> io::Result<()> {
         match &mut self.0 {
             Some(changes) => changes.next().await,
@@ -51,7 +52,7 @@ impl Notices {
     }
 }
 
-/// Rules that take a table of the family `inet` away, whether it is there or not.
+/// Rules that remove an `inet` table, whether it exists or not.
 #[must_use]
 pub fn removal(table: &str) -> String {
     format!("table inet {table}\ndelete table inet {table}\n")

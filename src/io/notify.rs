@@ -1,6 +1,6 @@
-//! What a service manager is told of this process, by datagrams on the socket that it names (sd_notify(3)).
+//! Sends notifications to the service manager, on the socket that it has named (sd_notify(3)).
 //!
-//! Nothing is ever waited for: a manager that does not listen is no reason to stand still.
+//! Never waits: a service manager that does not read must not stop the node.
 
 use std::env;
 use std::io;
@@ -10,28 +10,28 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::Path;
 use std::time::Duration;
 
-/// Names the socket: a path, or `@` and an abstract name.
+/// Contains the socket's address: a path, or `@` and an abstract name.
 const SOCKET: &str = "NOTIFY_SOCKET";
-/// Microseconds after which a process that was not heard of counts as stuck.
+/// Contains the time in microseconds after which a silent process counts as stuck.
 const WATCHDOG: &str = "WATCHDOG_USEC";
-/// The process that the watchdog is about.
+/// Contains the id of the process that the watchdog monitors.
 const WATCHDOG_PID: &str = "WATCHDOG_PID";
-/// A tick of the watchdog comes so many times in its time, as sd_watchdog_enabled(3) advises.
+/// Number of notifications in one watchdog interval, as sd_watchdog_enabled(3) recommends.
 const TICKS_PER_WATCHDOG: u32 = 2;
-/// How often the state is told where there is no watchdog.
+/// Interval between status updates if there is no watchdog.
 const STATUS_INTERVAL: Duration = Duration::from_secs(15);
 
-/// The way to the service manager; without one all is said to nobody.
+/// The connection to the service manager. Without one, notifications are discarded.
 #[derive(Debug, Default)]
 pub struct Notifier {
     manager: Option<(UnixDatagram, SocketAddr)>,
     watchdog: Option<Duration>,
-    /// What was last told as the state.
+    /// The last reported status.
     status: String,
 }
 
 impl Notifier {
-    /// The manager that has started this process, if one has, and wants to hear of it.
+    /// Connects to the service manager that has started this process and wants notifications, if there is one.
     #[must_use]
     pub fn from_environment() -> Self {
         let socket = env::var_os(SOCKET).filter(|socket| !socket.is_empty());
@@ -42,7 +42,7 @@ impl Notifier {
             std::process::id(),
         );
         Self::new(socket.as_bytes(), watchdog).unwrap_or_else(|error| {
-            tracing::warn!(%error, "{SOCKET} cannot be used: the service manager is told nothing");
+            tracing::warn!(%error, "cannot use {SOCKET}, so the service manager is not notified");
             Self::default()
         })
     }
@@ -57,20 +57,20 @@ impl Notifier {
         Ok(Self { manager: Some((datagram, address)), watchdog, status: String::new() })
     }
 
-    /// How often [`Notifier::tick`] is to be called; `None` when nobody listens.
+    /// How often to call [`Notifier::tick`]. `None` if there is no service manager.
     #[must_use]
     pub fn interval(&self) -> Option<Duration> {
         self.manager.as_ref()?;
         Some(self.watchdog.map_or(STATUS_INTERVAL, |watchdog| watchdog / TICKS_PER_WATCHDOG))
     }
 
-    /// The node is up.
+    /// Reports that the node is up, with a status line.
     pub fn ready(&mut self, status: &str) {
         status.clone_into(&mut self.status);
         self.send(&format!("READY=1\nSTATUS={}", one_line(status)));
     }
 
-    /// We are alive, and this is our state, in one line.
+    /// Reports that the node is alive, and its status line if that has changed.
     pub fn tick(&mut self, status: &str) {
         if self.watchdog.is_some() {
             self.send("WATCHDOG=1");
@@ -81,25 +81,25 @@ impl Notifier {
         }
     }
 
-    /// The node goes down.
+    /// Reports that the node is shutting down.
     pub fn stopping(&self) {
-        self.send("STOPPING=1\nSTATUS=going down");
+        self.send("STOPPING=1\nSTATUS=shutting down");
     }
 
     fn send(&self, message: &str) {
         let Some((socket, manager)) = &self.manager else { return };
         if let Err(error) = socket.send_to_addr(message.as_bytes(), manager) {
-            tracing::debug!(%error, "the service manager does not listen");
+            tracing::debug!(%error, "cannot notify the service manager");
         }
     }
 }
 
-/// A line end would begin another assignment.
+/// Replaces control characters: a line break would start another assignment.
 fn one_line(text: &str) -> String {
     text.replace(char::is_control, " ")
 }
 
-/// The time of the watchdog, if there is one and it is about the process `us`.
+/// The watchdog interval, if there is a watchdog for this process (`us`).
 fn watchdog(microseconds: Option<&str>, pid: Option<&str>, us: u32) -> Option<Duration> {
     let is_for_us = pid.is_none_or(|pid| pid.parse() == Ok(us));
     let microseconds = microseconds?.parse::<u64>().ok().filter(|time| is_for_us && *time > 0)?;
@@ -138,7 +138,7 @@ mod tests {
             "WATCHDOG=1",
             "WATCHDOG=1",
             "STATUS=up READY=0",
-            "STOPPING=1\nSTATUS=going down",
+            "STOPPING=1\nSTATUS=shutting down",
         ];
         assert_eq!(heard(&manager), said);
     }

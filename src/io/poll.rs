@@ -1,7 +1,9 @@
-//! What a worker sleeps on: its TUN queue, the UDP sockets and a [`Wake`], until one has something or a time is over.
+//! The wait of a worker: until its TUN queue or a UDP socket is readable, a [`Wake`] is triggered, or a timeout has
+//! passed.
 //!
-//! The UDP sockets are a set that [`Udp`] keeps, because spare ones come and go on another thread; a [`Poll`] adds the
-//! TUN and the wake to it. One system call a round, whose cost goes by what is ready.
+//! [`Udp`] maintains the set of its sockets, because another thread opens and closes spare ones. A [`Poll`] adds the
+//! TUN and the wake to that set. Each round takes one system call, whose cost depends on the number of ready
+//! descriptors.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -14,27 +16,28 @@ use super::epoll::{Epoll, Events, Token};
 use super::tun::Tun;
 use super::udp::{Family, Lane, SPARES_MAX, Udp};
 
-/// TUN, wake, and two sockets in two families besides the spares: all may be ready at once, so that nothing starves.
+/// Space for the TUN, the wake, the main and test sockets in both families, and [`SPARES_MAX`] spares, so that one
+/// wait can report them all.
 const EVENTS_MAX: usize = SPARES_MAX + 6;
 
-/// Ends another thread's wait. Waking an awake thread makes its next wait end at once; many wakes are one.
+/// Ends another thread's wait. If that thread is awake, its next wait ends at once. Several wakes count as one.
 #[derive(Debug)]
 pub struct Wake {
     event: OwnedFd,
 }
 
 impl Wake {
-    /// A new one, to be shared by `Arc`.
+    /// Creates a wake. Share it with an `Arc`.
     ///
     /// # Errors
-    /// When the process has no descriptors left.
+    /// When the process has no free descriptors.
     pub fn new() -> io::Result<Self> {
         Ok(Self { event: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)? })
     }
 
-    /// Ends the current or the next wait of whoever waits on this.
+    /// Ends the current or the next wait on this.
     pub fn wake(&self) {
-        // Fails only when the counter is full, and then a wake is on its way anyhow.
+        // This fails only if the counter is full, and then a wake is pending anyway.
         let _ = rustix::io::write(&self.event, &1u64.to_ne_bytes());
     }
 
@@ -43,24 +46,25 @@ impl Wake {
     }
 }
 
-/// What a wait ended for; nothing of it when the time was over. An error on a descriptor counts as readiness, so that
-/// the next read tells which.
+/// The reasons why a wait ended. All are unset after a timeout. A descriptor with an error counts as ready, so that
+/// the next read returns the error.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Ready<'a> {
-    /// A packet of this machine waits.
+    /// The TUN has a packet from this machine.
     pub tun: bool,
-    /// A datagram over IPv4 waits at the main socket.
+    /// The main IPv4 socket has a datagram.
     pub udp_v4: bool,
-    /// A datagram over IPv6 waits at the main socket.
+    /// The main IPv6 socket has a datagram.
     pub udp_v6: bool,
-    /// Another thread called [`Wake::wake`]; it is taken note of, and the next wait sleeps again.
+    /// Another thread called [`Wake::wake`]. The wake has been reset.
     pub wake: bool,
-    /// Datagrams wait at these other sockets, spare ones and those on the test port: whoever does not take them
-    /// ([`Udp::receive_on`]) is told again. One that was closed meanwhile may still be named.
+    /// Other sockets with datagrams: spare ones and those on the test port. They are reported again until their
+    /// datagrams are read ([`Udp::receive_on`]). A socket in this list may have been closed since.
     pub others: &'a [(SocketId, Family)],
 }
 
-/// What one thread sleeps on. There is one at a time for a [`Udp`] or a [`Lane`]: two would take each other's wakes.
+/// The descriptors on which one thread sleeps. Each [`Udp`] or [`Lane`] can have only one `Poll` at a time, because
+/// two would consume each other's wakes.
 pub struct Poll<'a> {
     tun: Option<&'a Tun>,
     epoll: &'a Epoll,
@@ -70,7 +74,7 @@ pub struct Poll<'a> {
 }
 
 impl<'a> Poll<'a> {
-    /// Prepares to sleep on all of these; the TUN may not be there yet.
+    /// Prepares to wait for all of these. `tun` is `None` if there is no TUN yet.
     ///
     /// # Errors
     /// When the kernel has no memory for it.
@@ -78,7 +82,7 @@ impl<'a> Poll<'a> {
         Self::on(udp.epoll(), tun, wake)
     }
 
-    /// As [`Poll::new`], for the thread of a further lane.
+    /// Like [`Poll::new`], for the thread of an additional lane.
     ///
     /// # Errors
     /// When the kernel has no memory for it.
@@ -96,10 +100,10 @@ impl<'a> Poll<'a> {
         Ok(poll)
     }
 
-    /// Sleeps until something is to be read or `timeout` is over; without a timeout, for as long as it takes.
+    /// Sleeps until something is readable or `timeout` has passed. Without a timeout, this may take forever.
     ///
     /// # Errors
-    /// The kernel's own; a signal is none, it ends the wait with nothing ready.
+    /// Any error of the kernel. A signal is not an error: it ends the wait with nothing ready.
     pub fn wait(&mut self, timeout: Option<Duration>) -> io::Result<Ready<'_>> {
         let (mut ready, others) = (Ready::default(), &mut self.others);
         others.clear();

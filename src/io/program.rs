@@ -1,4 +1,4 @@
-//! Programs of the machine that are asked what they see: bounded in time and in what they say.
+//! Runs other programs on the machine, with limits on their time and their output.
 
 use std::io::{self, Read};
 use std::process::{Command, Stdio};
@@ -10,29 +10,29 @@ use tokio::io::AsyncWriteExt;
 
 use super::clock;
 
-/// Longest that a program may take.
+/// Maximum running time of a program.
 const TIME_MAX: Duration = Duration::from_secs(5);
-/// Most bytes of its output that are read.
+/// Maximum size of its output in bytes. The rest is discarded.
 const OUTPUT_SIZE_MAX: u64 = 8 << 20;
-/// Where administrators' programs are, which the path of a plain user leaves out.
+/// Includes the directories of administrative programs, which the `PATH` of an ordinary user lacks.
 const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
-/// Longest piece of a program's own words that is repeated, in characters.
+/// Maximum length of a program's error message in our own errors, in characters.
 const WORDS_LENGTH_MAX: usize = 200;
-/// How often its end is looked for.
+/// Polling interval while the program is running.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
-/// What `program` says on standard output.
+/// Runs `program` and returns its standard output. Blocks the thread.
 ///
 /// # Errors
-/// A sentence for people.
+/// A sentence for the user.
 pub fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
     run_within(program, arguments, TIME_MAX)
 }
 
-/// Has `program` read `input`, and says nothing when it succeeds; this thread does other things meanwhile.
+/// Runs `program` with `input` on its standard input. Does not block the thread.
 ///
 /// # Errors
-/// A sentence for people.
+/// A sentence for the user.
 pub async fn feed(program: &str, arguments: &[&str], input: &str) -> Result<(), String> {
     let mut command = tokio::process::Command::new(program);
     command.args(arguments).env("PATH", PATH).env("LC_ALL", "C").kill_on_drop(true);
@@ -40,7 +40,7 @@ pub async fn feed(program: &str, arguments: &[&str], input: &str) -> Result<(), 
     let mut child = spawned.map_err(|error| not_run(program, &error))?;
     let ended = tokio::time::timeout(TIME_MAX, async {
         let mut stdin = child.stdin.take().expect("it was asked for");
-        // A program that reads nothing may be gone already; what counts is how it ends.
+        // A program that does not read its input may have ended already. Only its exit status matters.
         let _ = stdin.write_all(input.as_bytes()).await;
         drop(stdin);
         child.wait_with_output().await
@@ -52,7 +52,7 @@ pub async fn feed(program: &str, arguments: &[&str], input: &str) -> Result<(), 
             Err(format!("{program} failed: {}", first_words(&complaint, WORDS_LENGTH_MAX)))
         }
         Ok(Err(error)) => Err(not_run(program, &error)),
-        Err(_) => Err(format!("{program} did not end within {} s", TIME_MAX.as_secs())),
+        Err(_) => Err(format!("{program} did not exit within {} s", TIME_MAX.as_secs())),
     }
 }
 
@@ -80,26 +80,27 @@ fn run_within(program: &str, arguments: &[&str], time_max: Duration) -> Result<S
             Ok(None) | Err(_) => {
                 let _gone_already = child.kill();
                 let _reaped = child.wait();
-                return Err(format!("{program} did not end within {} s", time_max.as_secs()));
+                return Err(format!("{program} did not exit within {} s", time_max.as_secs()));
             }
         }
     };
     let text =
         |heard: Option<mpsc::Receiver<String>>| heard.and_then(|text| text.recv_timeout(TIME_MAX).ok());
     if status.success() {
-        return text(said).ok_or_else(|| format!("{program} said nothing"));
+        return text(said).ok_or_else(|| format!("{program} printed nothing"));
     }
     Err(format!("{program} failed: {}", first_words(&text(complaint).unwrap_or_default(), WORDS_LENGTH_MAX)))
 }
 
-/// The line by which a program that failed begins to complain, cut off after so many characters.
+/// The first non-empty line of a program's error output, truncated to `length_max` characters.
 #[must_use]
 pub fn first_words(complaint: &str, length_max: usize) -> String {
-    let first = complaint.lines().find(|line| !line.trim().is_empty()).unwrap_or("it did not say why");
+    let first = complaint.lines().find(|line| !line.trim().is_empty()).unwrap_or("it gave no reason");
     first.trim().chars().take(length_max).collect()
 }
 
-/// Reads a stream to its end; what is beyond the bound is thrown away, so that the program does not wait for us.
+/// Reads a stream to its end and discards everything beyond the limit, so that the program never blocks on its
+/// output.
 fn listen(mut stream: impl Read + Send + 'static) -> mpsc::Receiver<String> {
     let (sender, heard) = mpsc::channel();
     thread::spawn(move || {
@@ -135,7 +136,7 @@ mod tests {
     #[test]
     fn a_program_that_hangs_is_ended() {
         let hung = run_within("sleep", &["600"], Duration::from_millis(50));
-        assert!(hung.unwrap_err().contains("did not end"));
+        assert!(hung.unwrap_err().contains("did not exit"));
     }
 
     #[test]

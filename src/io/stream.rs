@@ -1,10 +1,11 @@
-//! Streams: the datagrams of UDP inside a WebSocket over TCP, for networks that let nothing else through.
+//! Streams carry datagrams in a WebSocket over TCP, for networks that block UDP.
 //!
-//! One binary message is one datagram. It is sealed end to end already, so there is no TLS around it: a plain WebSocket
-//! on port 443 passes what filters by port, and not what looks for TLS inside. [`Streams`] owns every connection,
-//! whichever side began it, on the control thread's runtime; the worker sends by a [`StreamSender`]. Nothing here
-//! knows who is at the other end: until the Node has proof, it is a stranger, whose number, rate, time and
-//! memory are limited (`limits`). A datagram that finds a queue full is dropped and counted, as UDP would.
+//! One binary message is one datagram. Datagrams are already encrypted end to end, so there is no TLS: a plain
+//! WebSocket on port 443 passes a firewall that filters by port, but not one that inspects the traffic for TLS.
+//! [`Streams`] owns all connections in both directions, on the control thread's runtime. Workers send through a
+//! [`StreamSender`]. This module does not authenticate the other end. Until the Node has done so, the number, rate,
+//! duration and memory of connections are limited (`limits`). If a queue is full, the datagram is dropped and
+//! counted, as with UDP.
 
 mod admission;
 mod connection;
@@ -30,69 +31,70 @@ pub use outbound::{SendError, StreamSender};
 pub use server::StreamServer;
 pub use upgrade::PATH;
 
-/// What happened on the streams. Of one number: first `Opened`, then datagrams, then `Closed`; of a dialled one that
-/// came to nothing only `Closed`.
+/// An event on a stream. Each number has one `Opened`, then datagrams, then one `Closed`. If dialling fails, there is
+/// only `Closed`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StreamEvent {
-    /// Datagrams go both ways from now on.
+    /// The stream can carry datagrams in both directions.
     Opened {
-        /// Its number, for `nat::Remote::Stream`.
+        /// The stream's number, for `Remote::Stream`.
         number: u32,
-        /// The other end; never an IPv4-mapped IPv6 address.
+        /// The address of the other end. Never an IPv4-mapped IPv6 address.
         remote: SocketAddr,
-        /// Whether we began it.
+        /// Whether this node dialled.
         dialled: bool,
     },
-    /// A datagram came.
+    /// A datagram has arrived.
     Datagram {
-        /// Over which stream.
+        /// The stream's number.
         number: u32,
-        /// Its bytes, [`DATAGRAM_LENGTH_MAX`] at most.
+        /// The datagram, of at most [`DATAGRAM_LENGTH_MAX`] bytes.
         bytes: Vec<u8>,
     },
-    /// It is over, and not by [`Streams::close`].
+    /// The stream has closed, but not through [`Streams::close`].
     Closed {
-        /// Its number, which is not given again for a long time.
+        /// The stream's number. It is not reused for a long time.
         number: u32,
-        /// Why.
+        /// The reason.
         reason: CloseReason,
     },
 }
 
-/// Why a stream is over.
+/// The reason why a stream has closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CloseReason {
-    /// The other end closed it.
+    /// The other end has closed it.
     Ended,
-    /// Nothing came for too long, not even an answer to a ping.
+    /// Nothing has arrived for too long, not even the answer to a ping.
     Idle,
-    /// The other end took nothing for too long.
+    /// The other end has accepted no data for too long.
     Stuck,
-    /// It sent what is no datagram: text, too much at once, or what is no WebSocket.
+    /// The other end has sent something other than datagrams: text, an oversized message, or an invalid WebSocket
+    /// frame.
     NoDatagrams,
-    /// Dialled, and no node answered in time.
+    /// Dialled, but no node has answered in time.
     NoAnswer,
-    /// Dialled, and what answered is no node that takes streams.
+    /// Dialled, but the server is not a node that accepts streams.
     NoNode,
-    /// What the system said.
+    /// A system error.
     Os(io::ErrorKind),
 }
 
 impl fmt::Display for CloseReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Ended => "the other end closed it",
-            Self::Idle => "nothing came for too long",
-            Self::Stuck => "the other end takes nothing",
-            Self::NoDatagrams => "what came is no datagram",
+            Self::Ended => "the other end closed the stream",
+            Self::Idle => "nothing was received for too long",
+            Self::Stuck => "the other end does not read",
+            Self::NoDatagrams => "the received data is not a datagram",
             Self::NoAnswer => "no answer",
-            Self::NoNode => "what answered is no Hopmesh node",
+            Self::NoNode => "the server is not a Hopmesh node",
             Self::Os(kind) => return write!(f, "{kind}"),
         })
     }
 }
 
-/// What the tasks of all connections share.
+/// The state that the tasks of all connections share.
 struct Shared {
     outbound: Arc<Outbound>,
     ledger: Mutex<Ledger>,
@@ -105,13 +107,13 @@ impl Shared {
         self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tells the owner, as soon as there is room; when there is no owner, nobody.
+    /// Sends an event to the owner, and waits if the queue is full. The event is lost if there is no owner.
     async fn tell(&self, event: StreamEvent) {
         let _no_owner = self.events.send(event).await;
     }
 }
 
-/// Every stream of this node. Lives in a tokio runtime; when dropped, all are closed.
+/// All streams of this node. Requires a tokio runtime. Dropping this closes all streams.
 pub struct Streams {
     shared: Arc<Shared>,
     events: mpsc::Receiver<StreamEvent>,
@@ -120,7 +122,7 @@ pub struct Streams {
 }
 
 impl Streams {
-    /// No streams yet; `server` is where others may begin some.
+    /// Starts without streams. Other nodes can open some if there is a `server`.
     #[must_use]
     pub fn new(server: Option<StreamServer>) -> Self {
         Self::with_timing(server, Timing::default())
@@ -139,13 +141,13 @@ impl Streams {
         Self { shared, events, accepting, port }
     }
 
-    /// Waits for what happens next. May be given up and called again: nothing is lost.
+    /// Waits for the next event. Cancel-safe.
     pub async fn next_event(&mut self) -> StreamEvent {
         self.events.recv().await.expect("`shared` holds a sender as long as this lives")
     }
 
-    /// Begins a stream to `remote`, and gives its number at once. What is sent before it is open waits in its queue.
-    /// `None` when [`DIALLED_MAX`] are open or on their way.
+    /// Dials `remote` and immediately returns the stream's number. Datagrams that are sent before the stream is open
+    /// wait in its queue. Returns `None` if there are [`DIALLED_MAX`] dialled streams already.
     #[must_use]
     pub fn dial(&self, remote: SocketAddr) -> Option<u32> {
         let slot = Slot::dialled(&self.shared)?;
@@ -155,25 +157,25 @@ impl Streams {
         Some(number)
     }
 
-    /// Ends a stream at once: what waits in its queue is lost, and no `Closed` follows; what came before may still be
-    /// told. Does nothing when it is over.
+    /// Closes a stream at once. Its queue is lost, and there is no `Closed` event, but earlier events may still
+    /// arrive. Does nothing if the stream is closed already.
     pub fn close(&self, number: u32) {
         self.shared.outbound.close(number);
     }
 
-    /// A handle to send by, from any thread.
+    /// Returns a handle with which any thread can send datagrams.
     #[must_use]
     pub fn sender(&self) -> StreamSender {
         StreamSender::new(Arc::clone(&self.shared.outbound))
     }
 
-    /// The TCP port that others dial, if there is one.
+    /// The TCP port on which streams are accepted, if any.
     #[must_use]
     pub fn port(&self) -> Option<u16> {
         self.port
     }
 
-    /// How many streams are open or on their way: those that others began, and those that we did.
+    /// The numbers of accepted and of dialled streams, including those that are not open yet.
     #[must_use]
     pub fn counts(&self) -> (usize, usize) {
         self.shared.ledger().counts()
@@ -185,7 +187,7 @@ impl Drop for Streams {
         if let Some(accepting) = &self.accepting {
             accepting.abort();
         }
-        // The tasks of the streams see that nobody takes their events any more.
+        // The tasks of the streams end by themselves, because the receiver of their events is gone.
     }
 }
 

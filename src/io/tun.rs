@@ -1,11 +1,11 @@
-//! The TUN device: where packets of the machine enter and leave the network.
+//! The TUN device, through which packets enter and leave the machine's network stack.
 //!
-//! Synchronous and non-blocking; a worker polls it. Addresses, routes, MTU and up are netlink's business. The device
-//! is not persistent: it goes when the last descriptor closes, kill -9 included.
+//! It is synchronous and non-blocking; a worker polls it. Addresses, routes, MTU and link state are set through
+//! netlink. The device is not persistent: it disappears when its last descriptor closes, even after kill -9.
 //!
-//! With offload (IFF_VNET_HDR; every Linux that we run on has it) one read brings a superpacket of up to 64 KiB that the kernel
-//! has not cut yet, and one write takes one that it need not cut; an [`Offload`] says how it stands. Where the kernel refuses,
-//! packets go one by one, whole, and [`Tun::offloads`] says so.
+//! With offload (IFF_VNET_HDR, which every supported Linux has), one read returns a superpacket of up to 64 KiB that
+//! the kernel has not segmented, and one write accepts such a superpacket. An [`Offload`] describes its segments. If
+//! the kernel refuses offload, packets are read and written one by one, and [`Tun::offloads`] says so.
 
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -18,32 +18,34 @@ use rustix::io::Errno;
 use tun_rs::{DeviceBuilder, DeviceBuilderGuard, SyncDevice};
 use wire::offload::{OFFLOAD_LENGTH, Offload};
 
-/// The kernel's door to TUN.
+/// The device file through which TUN interfaces are created.
 pub(super) const DEVICE: &str = "/dev/net/tun";
-/// Longest interface name, in bytes (IFNAMSIZ less the zero behind it).
+/// Maximum length of an interface name in bytes (IFNAMSIZ without the terminating zero).
 pub const NAME_LENGTH_MAX: usize = 15;
 
-/// How many threads are to read and write a TUN interface.
+/// The number of threads that read and write a TUN interface.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Queues {
     /// One.
     One,
-    /// Several ([`Tun::another_queue`]): the kernel gives a flow to the queue by which its other direction came last. A device
-    /// that may have several costs the kernel a queueing discipline for each of 256.
+    /// Several, each with its own queue ([`Tun::another_queue`]). The kernel sends a flow's packets to the queue that
+    /// last received the flow's other direction. For such a device, the kernel allocates a queueing discipline for
+    /// each of 256 queues.
     Several,
 }
 
-/// One queue of a TUN interface of our own.
+/// One queue of our TUN interface.
 pub struct Tun {
     device: SyncDevice,
     name: String,
     index: u32,
 }
 
-/// What the kernel does for us at a TUN: cuts what we join and leaves to us to cut what it has joined, and completes checksums.
+/// The offloads of a TUN device. The kernel segments the superpackets that we write, passes on unsegmented ones, and
+/// completes checksums.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Offloads {
-    /// Nothing: packets go one by one.
+    /// None: packets are read and written one by one.
     None,
     /// For TCP (Linux 2.6.27).
     Tcp,
@@ -51,40 +53,40 @@ pub enum Offloads {
     TcpAndUdp,
 }
 
-/// Why there is no TUN interface.
+/// The reason why there is no TUN interface.
 #[derive(Debug, thiserror::Error)]
 pub enum TunError {
-    /// The kernel has no TUN support, or the container does not pass it on.
+    /// The kernel has no TUN support, or the container lacks the device.
     #[error(
-        "{DEVICE} is missing: load it with `modprobe tun`, or give the container the device (--device {DEVICE})"
+        "{DEVICE} is missing: load it with `modprobe tun`, or add it to the container (`--device {DEVICE}`)"
     )]
     NoDevice,
-    /// The process may not make interfaces.
-    #[error("making a network interface needs root or CAP_NET_ADMIN: run hopmesh with sudo")]
+    /// The process lacks permission to create interfaces.
+    #[error("creating a network interface needs root or CAP_NET_ADMIN: run hopmesh with sudo")]
     NotPermitted,
-    /// Some interface of that name exists, of whatever kind; it was left alone.
+    /// There is already an interface with this name, which was not changed.
     #[error(
-        "an interface named {name} exists already: set another `interface.name` in the configuration, or remove it with `ip link del {name}`"
+        "an interface named {name} already exists: set another `interface.name` in the configuration, or remove it with `ip link del {name}`"
     )]
     NameInUse {
-        /// The name asked for.
+        /// The requested name.
         name: String,
     },
-    /// The kernel would not take that name, or take it for a pattern.
+    /// The kernel would reject the name or treat it as a pattern.
     #[error(
-        "{name:?} is no interface name: use 1 to {NAME_LENGTH_MAX} characters, none of them a blank, `/`, `:` or `%`"
+        "{name:?} is not a valid interface name: use 1 to {NAME_LENGTH_MAX} characters without spaces, `/`, `:` or `%`"
     )]
     BadName {
-        /// The name asked for.
+        /// The requested name.
         name: String,
     },
-    /// Anything else the system said.
-    #[error("cannot make a TUN interface: {0}")]
+    /// Any other system error.
+    #[error("cannot create a TUN interface: {0}")]
     Os(#[from] io::Error),
 }
 
 impl Tun {
-    /// Makes the interface `name`, down and without addresses, in the network namespace of the calling thread.
+    /// Creates the interface `name` in the network namespace of the calling thread. It is down and has no addresses.
     ///
     /// # Errors
     /// [`TunError`].
@@ -92,11 +94,12 @@ impl Tun {
         if !is_name(name) {
             return Err(TunError::BadName { name: name.to_owned() });
         }
-        // Asked before tun-rs is, which would make the device file where it is missing.
+        // Check this first, because tun-rs would create a missing device file.
         if !Path::new(DEVICE).exists() {
             return Err(TunError::NoDevice);
         }
-        // The kernel would hand us a persistent TUN of that name, whoever made it.
+        // Otherwise, the kernel would give us an existing persistent TUN with this name, whichever program has
+        // created it.
         if index_of(name)?.is_some() {
             return Err(TunError::NameInUse { name: name.to_owned() });
         }
@@ -117,17 +120,17 @@ impl Tun {
         Ok(Self { device, name: name.to_owned(), index })
     }
 
-    /// One more queue of an interface that was made for several.
+    /// Opens another queue of an interface that was created for several.
     ///
     /// # Errors
-    /// `Unsupported` for one that was not, and the kernel's own.
+    /// `Unsupported` if the interface was created for one queue, or any error of the kernel.
     pub fn another_queue(&self) -> io::Result<Self> {
         let device = self.device.try_clone()?;
         device.set_nonblocking(true)?;
         Ok(Self { device, name: self.name.clone(), index: self.index })
     }
 
-    /// What the kernel does for us at this device.
+    /// The offloads that the kernel supports for this device.
     #[must_use]
     pub fn offloads(&self) -> Offloads {
         match (self.device.tcp_gso(), self.device.udp_gso()) {
@@ -137,11 +140,11 @@ impl Tun {
         }
     }
 
-    /// Reads one packet or superpacket into `buffer`, behind [`OFFLOAD_LENGTH`] bytes that are ours, and says how it stands and how
-    /// long it is; nothing is in it when the kernel gives something that it was not asked for.
+    /// Reads one packet or superpacket into `buffer`, after the first [`OFFLOAD_LENGTH`] bytes, which are for the
+    /// header. Returns its offload information and its length. The length is 0 if the kernel's header is invalid.
     ///
     /// # Errors
-    /// `WouldBlock` when there is none; otherwise the interface is gone.
+    /// `WouldBlock` if there is no packet. Any other error means that the interface is gone.
     pub fn recv(&self, buffer: &mut [u8]) -> io::Result<(Offload, usize)> {
         if self.offloads() == Offloads::None {
             return Ok((Offload::NONE, self.device.recv(&mut buffer[OFFLOAD_LENGTH..])?));
@@ -151,11 +154,11 @@ impl Tun {
         Ok(header.map_or((Offload::NONE, 0), |offload| (offload, read - OFFLOAD_LENGTH)))
     }
 
-    /// Hands the machine one packet or superpacket, gathered from its parts, of which [`RUN_MAX`] are taken, and says how many bytes
-    /// it took. Without offload it must be a whole packet.
+    /// Writes one packet or superpacket, which is composed of up to [`RUN_MAX`] parts. Returns the number of bytes
+    /// written. Without offload support, it must be a single complete packet.
     ///
     /// # Errors
-    /// The kernel's own: `InvalidInput` for what is no IP packet, EIO while the interface is down.
+    /// Any error of the kernel: `InvalidInput` if this is not an IP packet, EIO while the interface is down.
     pub fn send<'a>(&self, offload: Offload, parts: impl Iterator<Item = &'a [u8]>) -> io::Result<usize> {
         let header = offload.encode();
         let mut slices = [IoSlice::new(&[]); RUN_MAX + 1];
@@ -169,13 +172,13 @@ impl Tun {
         self.device.send_vectored(&slices[begin..end])
     }
 
-    /// The interface's name.
+    /// The name of the interface.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The interface's index in its network namespace.
+    /// The index of the interface in its network namespace.
     #[must_use]
     pub fn index(&self) -> u32 {
         self.index
@@ -194,8 +197,9 @@ impl fmt::Debug for Tun {
     }
 }
 
-/// What the kernel takes for a name (`dev_valid_name`), less the pattern `%d`, which it would fill in.
-fn is_name(name: &str) -> bool {
+/// Whether the kernel accepts the name (`dev_valid_name`). Excludes patterns with `%d`, which the kernel would fill
+/// in.
+pub(crate) fn is_name(name: &str) -> bool {
     (1..=NAME_LENGTH_MAX).contains(&name.len())
         && name != "."
         && name != ".."
@@ -203,7 +207,7 @@ fn is_name(name: &str) -> bool {
 }
 
 fn index_of(name: &str) -> io::Result<Option<u32>> {
-    // Any socket will do: it only says which network namespace is meant.
+    // Any socket will do: it only identifies the network namespace.
     let socket = UnixDatagram::unbound()?;
     match rustix::net::netdevice::name_to_index(&socket, name) {
         Ok(index) => Ok(Some(index)),
@@ -212,7 +216,7 @@ fn index_of(name: &str) -> io::Result<Option<u32>> {
     }
 }
 
-/// Whether a kernel may give the device without offload.
+/// Whether the error means that the kernel may provide the device without offload.
 fn refuses_offload(error: &io::Error) -> bool {
     matches!(
         error.raw_os_error().map(Errno::from_raw_os_error),
@@ -252,7 +256,7 @@ mod tests {
     fn an_interface_that_exists_is_left_alone() {
         let error = Tun::create("lo", Queues::One).unwrap_err();
         assert!(matches!(&error, TunError::NameInUse { name } if name == "lo"), "{error}");
-        assert!(error.to_string().contains("interface named lo exists"), "{error}");
+        assert!(error.to_string().contains("interface named lo already exists"), "{error}");
     }
 
     #[test]

@@ -1,12 +1,11 @@
-//! The UDP sockets: a main pair, for IPv4 and IPv6 on the same port, that carries everything between nodes; a second
-//! pair on the test port, which only shows others what a NAT does with another port of ours; and spare IPv4 sockets
-//! for hard punches. Further threads have lanes of their own on the main port ([`Lane`]).
+//! The node's UDP sockets. The main pair, IPv4 and IPv6 on the same port, carries all traffic between nodes. A second
+//! pair on the test port lets peers observe how a NAT treats another port of ours. Spare IPv4 sockets are for
+//! punching through hard NATs. Additional threads have their own sockets on the main port ([`Lane`]).
 //!
-//! Sending and receiving take `&self`, so the workers and the control thread share one [`Udp`]; no lock is taken per
-//! datagram, but for those that must go in one piece or in fragments. Nothing is allocated per datagram: batches,
-//! segmentation on send (UDP_SEGMENT) and coalescing on receive (UDP_GRO) are the kernel's. A datagram too long for the
-//! path goes in fragments, by what the kernel has learnt of the path's MTU, unless it is sent as one that must not, or must
-//! whatever the kernel knows.
+//! All methods take `&self`, so the workers and the control thread share one [`Udp`]. Only datagrams that must be
+//! sent whole or in fragments take a lock. There is no allocation per datagram: the kernel provides batches,
+//! segmentation (UDP_SEGMENT) and coalescing (UDP_GRO). By default, the kernel fragments a datagram that is longer
+//! than the path MTU it knows. Callers can forbid fragmentation, or allow it on the whole path.
 
 mod fragmenting;
 mod half;
@@ -17,7 +16,7 @@ mod spares;
 mod ttl;
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd};
 
 use rustix::io::Errno;
@@ -35,12 +34,12 @@ pub use half::{ReceiveBuffers, ReceivedTrain, Sent, TRAINS_MAX};
 pub use lane::Lane;
 pub use spares::{SPARE_FIRST, SPARES_MAX};
 
-/// The pair on the test port, beside [`SocketId::MAIN`].
+/// The pair of sockets on the test port. The main pair is [`SocketId::MAIN`].
 pub const TEST: SocketId = SocketId(1);
-/// Buffers of the test port: some dozens of questions and answers, never data.
+/// Buffer size of the test port in bytes. It receives some dozens of requests and answers, but never data.
 const TEST_BUFFER_SIZE: usize = 128 << 10;
 
-/// Which of the two sockets of a pair.
+/// The address family, which selects a socket of a pair.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Family {
     /// IPv4.
@@ -58,29 +57,29 @@ pub struct Udp {
     epoll: Epoll,
 }
 
-/// Why the sockets could not be opened.
+/// The reason why the sockets could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// Another program has the port, in IPv4 or in IPv6.
+    /// Another program uses the port, for IPv4 or IPv6.
     #[error("UDP port {port} is in use by another program: set another `listen.port`, or 0 for any free one")]
     PortInUse {
-        /// The port asked for.
+        /// The requested port.
         port: u16,
     },
-    /// The port is a privileged one.
+    /// The port is privileged.
     #[error("UDP port {port} needs root: set a `listen.port` of 1024 or higher, or 0 for any free one")]
     NotPermitted {
-        /// The port asked for.
+        /// The requested port.
         port: u16,
     },
-    /// Anything else the system said.
+    /// Any other system error.
     #[error("cannot open a UDP socket: {0}")]
     Os(#[from] io::Error),
 }
 
 impl Udp {
-    /// Opens the main sockets on `port` of every address; 0 picks one that is free in both families. The test port is
-    /// the next one, so that a firewall can be told of it, or any other where that is taken.
+    /// Opens the main sockets on `port` of every address. 0 selects a port that is free in both families. The test
+    /// port is the next one, so that a firewall can allow it, or any other port if that is in use.
     ///
     /// # Errors
     /// [`BindError`].
@@ -100,19 +99,19 @@ impl Udp {
     /// Sends one datagram to `remote` from the main socket.
     ///
     /// # Errors
-    /// Ordinary results of a network, to be counted as drops: `WouldBlock` (socket buffer full), `InvalidInput` (no
-    /// address to send to), ECONNREFUSED, ENETUNREACH, EHOSTUNREACH, EMSGSIZE (larger than any datagram),
-    /// EAFNOSUPPORT (IPv6 on a machine without).
+    /// Normal results in a network, which the caller counts as drops: `WouldBlock` (socket buffer full),
+    /// `InvalidInput` (not a possible destination), ECONNREFUSED, ENETUNREACH, EHOSTUNREACH, EMSGSIZE (longer than
+    /// any datagram), EAFNOSUPPORT (IPv6 on a machine without it).
     pub fn send(&self, remote: SocketAddr, bytes: &[u8]) -> io::Result<()> {
         let remote = reachable(remote)?;
         self.main.half(remote)?.send(remote, bytes, None)
     }
 
-    /// Sends `bytes` to `remote` from any of the sockets as datagrams of `segment_size` bytes, the last one of what is left: in one
-    /// system call where the kernel can, one by one where it cannot.
+    /// Sends `bytes` to `remote` from any of the sockets, as datagrams of `segment_size` bytes; the last one may be
+    /// shorter. Uses one system call if the kernel supports that.
     ///
     /// # Errors
-    /// As [`Udp::send_from`]; `InvalidInput` for a `segment_size` of 0.
+    /// See [`Udp::send_from`]. `InvalidInput` if `segment_size` is 0.
     pub fn send_segments(
         &self,
         socket: SocketId,
@@ -132,11 +131,11 @@ impl Udp {
         self.with(socket, remote, send)
     }
 
-    /// Sends one datagram to `remote` from any of the sockets, with a time to live of `ttl` hops instead of the
-    /// system's. That of other datagrams stays what it is, also of those that another thread sends at the same time.
+    /// Sends one datagram to `remote` from any of the sockets. `ttl` replaces the system's default for this datagram
+    /// only, even if other threads are sending at the same time.
     ///
     /// # Errors
-    /// As [`Udp::send`]; besides, `NotFound` when there is no such socket, `InvalidInput` for a `ttl` of 0, and
+    /// See [`Udp::send`]. In addition, `NotFound` if there is no such socket, `InvalidInput` if `ttl` is 0, and
     /// EAFNOSUPPORT for IPv6 from a spare socket.
     pub fn send_from(
         &self,
@@ -153,11 +152,11 @@ impl Udp {
         self.with(socket, remote, send)
     }
 
-    /// As [`Udp::send_segments`], for a path that is too narrow for what must go by it: over IPv4 in fragments, by any router too.
-    /// Over IPv6 no router makes any, and the kernel by what it knows only.
+    /// Like [`Udp::send_segments`], for datagrams that may be longer than the path's MTU. Over IPv4, any router may
+    /// fragment them. Over IPv6, only the kernel can, if it knows the path MTU.
     ///
     /// # Errors
-    /// As [`Udp::send_segments`].
+    /// See [`Udp::send_segments`].
     pub fn send_in_fragments(
         &self,
         socket: SocketId,
@@ -169,11 +168,11 @@ impl Udp {
         self.with(socket, remote, |half| half.send_as(Fragmenting::Anywhere, remote, bytes, segment_size))
     }
 
-    /// Sends one datagram to `remote` in one piece: nobody on the way may fragment it. Whether it went: not, when the interface
-    /// takes none that is so long.
+    /// Sends one datagram to `remote` and forbids fragmentation on the whole path. Returns false if the datagram is
+    /// too long for the interface.
     ///
     /// # Errors
-    /// As [`Udp::send_from`].
+    /// See [`Udp::send_from`].
     pub fn send_whole(&self, socket: SocketId, remote: SocketAddr, bytes: &[u8]) -> io::Result<bool> {
         let remote = reachable(remote)?;
         let send = |half: &Half| half.send_as(Fragmenting::Never, remote, bytes, bytes.len());
@@ -183,7 +182,7 @@ impl Udp {
         }
     }
 
-    /// Lets the socket of this number act that reaches `remote`.
+    /// Calls `act` with the socket for this id and the family of `remote`.
     fn with<T>(
         &self,
         socket: SocketId,
@@ -193,16 +192,21 @@ impl Udp {
         match socket {
             SocketId::MAIN => act(self.main.half(remote)?),
             TEST => act(self.test.half(remote)?),
-            _ if remote.is_ipv6() => Err(Errno::AFNOSUPPORT.into()),
-            spare => self.spares.with(spare, act).unwrap_or_else(|| Err(no_such_socket(spare))),
+            spare => {
+                let act = |half: &Half| {
+                    let fits = half.local.is_ipv4() == remote.is_ipv4();
+                    if fits { act(half) } else { Err(Errno::AFNOSUPPORT.into()) }
+                };
+                self.spares.with(spare, act).unwrap_or_else(|| Err(no_such_socket(spare)))
+            }
         }
     }
 
-    /// Hands every datagram of one batch of `family` at the main socket to `each`, with its sender, and says how many
-    /// there were: 0 when the socket is empty. A sender is never an IPv4-mapped IPv6 address.
+    /// Receives one batch from the main socket of `family`, and calls `each` with every datagram and its sender.
+    /// Returns the number of datagrams, or 0 if the socket is empty. A sender is never an IPv4-mapped IPv6 address.
     ///
     /// # Errors
-    /// The kernel's own; the socket stays usable.
+    /// Any error of the kernel. The socket remains usable.
     pub fn receive(
         &self,
         family: Family,
@@ -212,10 +216,10 @@ impl Udp {
         self.main.of(family).map_or(Ok(0), |half| half.receive(buffers, each))
     }
 
-    /// As [`Udp::receive`], at any of the sockets; nothing comes from one that does not exist (any more).
+    /// Like [`Udp::receive`], for any of the sockets. Returns 0 if the socket does not exist.
     ///
     /// # Errors
-    /// As [`Udp::receive`].
+    /// See [`Udp::receive`].
     pub fn receive_on(
         &self,
         socket: SocketId,
@@ -226,10 +230,11 @@ impl Udp {
         self.receiving(socket, family, |half| half.receive(buffers, each))
     }
 
-    /// Receives one batch at any of the sockets, and says how many trains there are now in `buffers`: 0 when the socket is empty.
+    /// Receives one batch from any of the sockets. Returns the number of trains in `buffers`, or 0 if the socket is
+    /// empty.
     ///
     /// # Errors
-    /// As [`Udp::receive`].
+    /// See [`Udp::receive`].
     pub fn receive_batch(
         &self,
         socket: SocketId,
@@ -239,7 +244,7 @@ impl Udp {
         self.receiving(socket, family, |half| half.receive_batch(buffers))
     }
 
-    /// Lets the socket of this number and family receive, if there is one.
+    /// Calls `receive` with the socket for this id and family, if it exists.
     fn receiving(
         &self,
         socket: SocketId,
@@ -249,52 +254,68 @@ impl Udp {
         let half = match (socket, family) {
             (SocketId::MAIN, _) => self.main.of(family),
             (TEST, _) => self.test.of(family),
-            (_, Family::V6) => None,
-            (spare, Family::V4) => return self.spares.with(spare, receive).unwrap_or(Ok(0)),
+            (spare, _) => return self.spares.with(spare, receive).unwrap_or(Ok(0)),
         };
         half.map_or(Ok(0), receive)
     }
 
-    /// Opens a spare IPv4 socket on a free port, under a number of the caller's from [`SPARE_FIRST`] on. Whoever
-    /// sleeps on these sockets ([`super::poll::Poll`]) wakes for it from now on.
+    /// Opens a spare IPv4 socket on a free port. The caller chooses its id, from [`SPARE_FIRST`] on. A thread that
+    /// sleeps on these sockets ([`super::poll::Poll`]) includes the new one immediately.
     ///
     /// # Errors
-    /// `InvalidInput` for a number below [`SPARE_FIRST`], `AlreadyExists` for one in use, `QuotaExceeded` when there
-    /// are [`SPARES_MAX`], and the kernel's own, above all EMFILE.
+    /// `InvalidInput` for an id below [`SPARE_FIRST`], `AlreadyExists` for one that is in use, `QuotaExceeded` if
+    /// there are [`SPARES_MAX`] already, or any error of the kernel, especially EMFILE.
     pub fn open_spare(&self, id: SocketId) -> io::Result<()> {
         self.spares.open(id, &self.epoll)
     }
 
-    /// Closes a spare socket, and what waits there is lost; does nothing when there is none of this number.
+    /// Opens a socket on the main port for each of these local addresses, and closes those for all others. Replies
+    /// then leave from the address that received the request, even if the kernel would choose another source.
+    /// Failures are logged, and such addresses use the main socket as before.
+    pub fn answer_from(&self, addresses: &[IpAddr]) {
+        if !addresses.is_empty()
+            && let Err(error) = self.main.share()
+        {
+            return tracing::warn!(%error, "replies may have another source address than the one that was contacted");
+        }
+        self.spares.keep_at(addresses, self.port(), &self.epoll);
+    }
+
+    /// Closes a spare socket and discards its received datagrams. Does nothing if there is no such socket.
     pub fn close_spare(&self, id: SocketId) {
         self.spares.close(id, &self.epoll);
     }
 
-    /// Gives a spare socket the main ones' large buffers: it has won its punch and will carry data. Does nothing when
-    /// there is none of this number.
+    /// Gives a spare socket buffers as large as the main ones, because it will carry data after a successful hole
+    /// punch. Does nothing if there is no such socket.
     pub fn enlarge_spare(&self, id: SocketId) {
         let _absent = self.spares.with(id, |half| half.set_buffers(SOCKET_BUFFER_SIZE));
     }
 
-    /// How many spare sockets are open.
+    /// Tries segmentation again on interfaces that have refused it.
+    pub fn retry_segmentation(&self) {
+        [Some(&self.main.v4), self.main.v6.as_ref()].into_iter().flatten().for_each(Half::retry_segmentation);
+    }
+
+    /// The number of open spare sockets, including those for single addresses.
     #[must_use]
     pub fn spare_count(&self) -> usize {
         self.spares.count()
     }
 
-    /// The main port, the same in both families.
+    /// The main port, which is the same in both families.
     #[must_use]
     pub fn port(&self) -> u16 {
         self.main.v4.local.port()
     }
 
-    /// The test port, the same in both families.
+    /// The test port, which is the same in both families.
     #[must_use]
     pub fn test_port(&self) -> u16 {
         self.test.v4.local.port()
     }
 
-    /// The port of a socket, if there is such a socket.
+    /// The port of a socket, if it exists.
     #[must_use]
     pub fn port_of(&self, socket: SocketId) -> Option<u16> {
         match socket {
@@ -304,31 +325,31 @@ impl Udp {
         }
     }
 
-    /// What the main sockets are bound to: `0.0.0.0:PORT`, and `[::]:PORT` where there is IPv6.
+    /// The addresses of the main sockets: `0.0.0.0:PORT`, and `[::]:PORT` if the machine has IPv6.
     #[must_use]
     pub fn local_addresses(&self) -> Vec<SocketAddr> {
         [Some(&self.main.v4), self.main.v6.as_ref()].into_iter().flatten().map(|half| half.local).collect()
     }
 
-    /// The main IPv4 socket's descriptor.
+    /// The descriptor of the main IPv4 socket.
     #[must_use]
     pub fn v4_fd(&self) -> BorrowedFd<'_> {
         self.main.v4.socket.as_fd()
     }
 
-    /// The main IPv6 socket's descriptor.
+    /// The descriptor of the main IPv6 socket, if the machine has IPv6.
     #[must_use]
     pub fn v6_fd(&self) -> Option<BorrowedFd<'_>> {
         self.main.v6.as_ref().map(|half| half.socket.as_fd())
     }
 
-    /// The set in which all the sockets are.
+    /// The set that contains all sockets.
     pub(super) fn epoll(&self) -> &Epoll {
         &self.epoll
     }
 }
 
-/// `remote` as the sockets take it, unless no datagram can go there.
+/// Converts `remote` to the form that the sockets expect. Fails if no datagram can be sent there.
 fn reachable(remote: SocketAddr) -> io::Result<SocketAddr> {
     let remote = canonical(remote);
     if is_reachable(remote) { Ok(remote) } else { Err(io::ErrorKind::InvalidInput.into()) }

@@ -1,27 +1,27 @@
-//! The text format of Prometheus, version 0.0.4: families, each with a line of help, its type, and its samples.
+//! The text format of Prometheus, version 0.0.4. Each metric family has a help line, a type and samples.
 
 use std::fmt::{Display, Write};
 
-/// Content type of the text.
+/// The value of the `Content-Type` header.
 pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// What a family's samples do.
+/// The type of a metric family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// They only grow, and begin at zero with the daemon.
+    /// Only increases, and starts at zero with the daemon.
     Counter,
-    /// They are what they are now.
+    /// The current value, which can increase and decrease.
     Gauge,
 }
 
-/// A text that grows by families.
+/// A text to which metric families are added.
 #[derive(Debug, Default)]
 pub(super) struct Exposition {
     text: String,
 }
 
 impl Exposition {
-    /// Begins a family. `name` is of letters and underscores, a counter's ends in `_total`.
+    /// Starts a metric family. `name` contains letters and underscores; the name of a counter ends in `_total`.
     pub(super) fn family(&mut self, name: &'static str, kind: Kind, help: &'static str) -> Family<'_> {
         let kind = match kind {
             Kind::Counter => "counter",
@@ -31,25 +31,25 @@ impl Exposition {
         Family { text: &mut self.text, name }
     }
 
-    /// A family of one sample without labels.
+    /// Adds a metric family with one sample and no labels.
     pub(super) fn single(&mut self, name: &'static str, kind: Kind, help: &'static str, value: impl Display) {
         self.family(name, kind, help).sample(&[], value);
     }
 
-    /// All of it.
+    /// Returns the complete text.
     pub(super) fn finish(self) -> String {
         self.text
     }
 }
 
-/// A family that takes samples.
+/// A metric family to which samples are added.
 pub(super) struct Family<'a> {
     text: &'a mut String,
     name: &'static str,
 }
 
 impl Family<'_> {
-    /// Adds a sample. Values are integers or finite floats.
+    /// Adds a sample. `value` is an integer or a finite float.
     pub(super) fn sample(&mut self, labels: &[(&str, &str)], value: impl Display) {
         self.text.push_str(self.name);
         for (number, (label, value)) in labels.iter().enumerate() {

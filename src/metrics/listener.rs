@@ -1,7 +1,7 @@
-//! Metrics over HTTP, at a loopback port that the configuration names.
+//! Metrics over HTTP, on a loopback port from the configuration.
 //!
-//! Who can open a loopback port is a program of this machine; what it reads is names of nodes and counts. It changes nothing,
-//! and each scrape is one [`Command::Metrics`], as from the control socket, within the same bounds.
+//! Any program on this machine can connect to a loopback port. It can read node names and counters, but change nothing.
+//! Each scrape is one call to the control thread, with the same limits as calls from the control socket.
 
 use std::future::Future;
 use std::io;
@@ -12,23 +12,21 @@ use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use tokio::net::TcpListener;
-use tokio::sync::{mpsc, oneshot};
 
 use super::exposition::CONTENT_TYPE;
-use crate::control::{Command, Reply, Request};
 use crate::io::loopback::{self, Answer, hosts, is_meant, text, with_status};
 
 const PLAIN: &str = "text/plain; charset=utf-8";
 
-/// Why nobody can scrape.
+/// The port for metrics cannot be opened.
 #[derive(Debug, thiserror::Error)]
-#[error("metrics cannot be given at {address}: {error}; set `listen` in [metrics] to another loopback port")]
+#[error("cannot serve metrics at {address}: {error}; set `listen` in [metrics] to another loopback port")]
 pub struct ListenerError {
     address: SocketAddr,
     error: io::Error,
 }
 
-/// A port that is open.
+/// The listening port for metrics.
 #[derive(Debug)]
 pub struct Listener {
     socket: TcpListener,
@@ -39,7 +37,7 @@ impl Listener {
     /// Opens the port.
     ///
     /// # Errors
-    /// [`ListenerError`] when another program has it, say.
+    /// [`ListenerError`], for example if another program uses the port.
     pub async fn bind(address: SocketAddr) -> Result<Self, ListenerError> {
         let bind = async {
             let socket = TcpListener::bind(address).await?;
@@ -49,21 +47,27 @@ impl Listener {
         bind.await.map_err(|error| ListenerError { address, error })
     }
 
-    /// Where it is.
+    /// The address of the port.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 }
 
-/// Answers scrapes until `end`.
-pub async fn serve(listener: Listener, requests: mpsc::Sender<Request>, end: impl Future<Output = ()>) {
+/// Serves metrics until `end` completes. `scrape` returns their text, or `None` if the daemon is busy or shutting down.
+pub async fn serve<F>(
+    listener: Listener,
+    scrape: impl Fn() -> F + Clone + Send + 'static,
+    end: impl Future<Output = ()>,
+) where
+    F: Future<Output = Option<String>> + Send + 'static,
+{
     let hosts: Arc<[String]> = hosts(listener.address).into();
     let answer = move |request: Parts| {
-        let (hosts, requests) = (hosts.clone(), requests.clone());
+        let (hosts, scrape) = (hosts.clone(), scrape.clone());
         async move {
             let mut answer = match refusal(&request, &hosts) {
-                None => scrape(&requests).await,
+                None => scraped(scrape().await),
                 Some(refusal) => refusal,
             };
             answer.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -73,14 +77,15 @@ pub async fn serve(listener: Listener, requests: mpsc::Sender<Request>, end: imp
     loopback::serve(listener.socket, answer, end).await;
 }
 
-/// Why a request gets no metrics.
+/// The error response for an invalid request; `None` if the request is valid.
 fn refusal(request: &Parts, hosts: &[String]) -> Option<Answer> {
     let refused = |status, sentence: &'static str| Some(with_status(status, text(PLAIN, sentence.into())));
     if !is_meant(request, hosts) {
-        return refused(StatusCode::MISDIRECTED_REQUEST, "This is asked by another name than ours.\n");
+        return refused(StatusCode::MISDIRECTED_REQUEST, "This server does not accept this host name.\n");
     }
     if request.method != Method::GET {
-        let mut answer = with_status(StatusCode::METHOD_NOT_ALLOWED, text(PLAIN, "It takes GET.\n".into()));
+        let mut answer =
+            with_status(StatusCode::METHOD_NOT_ALLOWED, text(PLAIN, "Only GET is allowed.\n".into()));
         answer.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET"));
         return Some(answer);
     }
@@ -90,14 +95,10 @@ fn refusal(request: &Parts, hosts: &[String]) -> Option<Answer> {
     None
 }
 
-async fn scrape(requests: &mpsc::Sender<Request>) -> Answer {
-    let (reply, answer) = oneshot::channel();
-    let asked = requests.try_send(Request { command: Command::Metrics, reply });
-    let busy = "The daemon is busy or going down.\n";
-    if asked.is_ok()
-        && let Ok(Ok(Reply::Metrics(metrics))) = answer.await
-    {
-        return text(CONTENT_TYPE, metrics.into());
+fn scraped(metrics: Option<String>) -> Answer {
+    let busy = "The daemon is busy or shutting down.\n";
+    match metrics {
+        Some(metrics) => text(CONTENT_TYPE, metrics.into()),
+        None => with_status(StatusCode::SERVICE_UNAVAILABLE, text(PLAIN, busy.into())),
     }
-    with_status(StatusCode::SERVICE_UNAVAILABLE, text(PLAIN, busy.into()))
 }

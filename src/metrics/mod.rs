@@ -1,10 +1,10 @@
-//! Metrics: what a node counts, as Prometheus reads it.
+//! Metrics of a node in the text format of Prometheus.
 //!
-//! Everything is read from counters and views that are there anyway, at the moment of the scrape: nobody who scrapes costs a
-//! packet anything. The straight line: [`render`] writes families of samples from what is [`Observed`], the control socket
-//! gives the text (`hopmesh metrics`), and [`serve`] does so over HTTP where the configuration names a loopback port.
+//! All values are read at the time of the scrape, from counters and views that exist anyway, so metrics add no cost per
+//! packet. [`render`] converts [`Observed`] to text. The control socket returns this text (`hopmesh metrics`), and so
+//! does [`serve`] over HTTP if the configuration specifies a loopback port.
 //!
-//! A name once given is never given another meaning: dashboards are built on it.
+//! Must never: change the meaning of a metric. Dashboards depend on it.
 
 mod exposition;
 mod listener;
@@ -14,5 +14,5 @@ mod tally;
 mod tests;
 
 pub use listener::{Listener, ListenerError, serve};
-pub use node::{Fronted, Observed, PEERS_MAX, render};
+pub use node::{Observed, PEERS_MAX, ProxyCounts, render};
 pub use tally::Tally;

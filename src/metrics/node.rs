@@ -1,58 +1,58 @@
-//! What is told of a node.
+//! The metrics of a node.
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use overlay::{Drops, Handshakes, PathView, PeerState, PeerView, Remote, Sent, View};
+use overlay::{Drops, Handshakes, PathView, PeerState, PeerView, Remote, TrafficStats, View};
 
 use super::exposition::{Exposition, Kind};
 use super::tally::Tally;
 use crate::dns::Counted;
-use crate::front;
+use crate::proxy;
 
-/// Peers that have samples of their own, those with the most traffic first. A network may have many thousands, and each is seven
-/// series that somebody keeps.
+/// Maximum number of peers with individual samples; those with the most traffic are included. A network can have
+/// thousands of nodes, and Prometheus stores seven series for each.
 pub const PEERS_MAX: usize = 1000;
 
-/// What is passed on to other hosts.
+/// Counters of the services that are proxied to other hosts.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Fronted {
-    /// Services.
-    pub fronts: usize,
-    /// Connections, and clients that speak UDP.
+pub struct ProxyCounts {
+    /// Proxied services.
+    pub proxied_services: usize,
+    /// Open connections, including UDP clients.
     pub connections: usize,
-    /// What was counted since the start.
-    pub counted: front::Counted,
+    /// Totals since the start.
+    pub counted: proxy::Counted,
 }
 
-/// What a node looks like at the moment of a scrape.
+/// The state of a node at the time of a scrape.
 #[derive(Debug)]
 pub struct Observed<'a> {
-    /// Its picture of itself and the others.
+    /// The node's view of itself and its peers.
     pub view: &'a View,
-    /// What was refused.
+    /// Dropped packets, datagrams and messages, by reason.
     pub drops: &'a Drops,
-    /// What it has sent of its own accord.
-    pub sent: &'a Sent,
-    /// Handshakes that came to an end.
+    /// Control traffic that the node has sent.
+    pub sent: &'a TrafficStats,
+    /// Completed handshakes.
     pub handshakes: Handshakes,
-    /// What has happened.
+    /// Counted events.
     pub tally: &'a Tally,
-    /// What was asked of the DNS server; `None` where there is none.
+    /// Counters of the DNS server; `None` if it is disabled.
     pub dns: Option<Counted>,
-    /// What is passed on to other hosts.
-    pub fronts: Fronted,
-    /// Services that have a name in the network.
+    /// Counters of proxied services.
+    pub proxied_services: ProxyCounts,
+    /// Services with a name in the network.
     pub services: usize,
-    /// Things that are wrong.
+    /// Problems that `hopmesh status` reports.
     pub problems: usize,
-    /// Longest packet of the interface, in bytes.
+    /// MTU of the interface, in bytes.
     pub mtu: u32,
-    /// When the node came up, in seconds since 1970.
+    /// Start time of the node, in seconds since 1970.
     pub started_unix_s: u64,
 }
 
-/// All of it as text.
+/// Renders all metrics as text.
 #[must_use]
 pub fn render(observed: &Observed<'_>) -> String {
     let mut out = Exposition::default();
@@ -64,11 +64,11 @@ pub fn render(observed: &Observed<'_>) -> String {
     let mut drops = out.family(
         "hopmesh_drops_total",
         Kind::Counter,
-        "Packets, datagrams and messages that were refused, by reason.",
+        "Packets, datagrams and messages that were dropped, by reason.",
     );
     observed.drops.all().for_each(|(reason, count)| drops.sample(&[("reason", reason)], count));
     registry(&mut out, observed);
-    fronts(&mut out, observed);
+    proxied_services(&mut out, observed);
     if let Some(counted) = &observed.dns {
         dns(&mut out, counted);
     }
@@ -78,21 +78,25 @@ pub fn render(observed: &Observed<'_>) -> String {
 fn node(out: &mut Exposition, observed: &Observed<'_>) {
     let view = observed.view;
     let version = env!("CARGO_PKG_VERSION");
-    out.family("hopmesh_build_info", Kind::Gauge, "1, with the version of the daemon.")
+    out.family("hopmesh_build_info", Kind::Gauge, "Always 1; the label is the version of the daemon.")
         .sample(&[("version", version)], 1);
     let labels = [("network", view.network_name.as_str()), ("node", view.own.name.as_str())];
-    out.family("hopmesh_node_info", Kind::Gauge, "1, with the names of the network and of this node.")
-        .sample(&labels, 1);
+    out.family(
+        "hopmesh_node_info",
+        Kind::Gauge,
+        "Always 1; the labels are the names of the network and of this node.",
+    )
+    .sample(&labels, 1);
     let start = observed.started_unix_s;
     out.single(
         "hopmesh_start_time_seconds",
         Kind::Gauge,
-        "When the node came up, in seconds since 1970.",
+        "Start time of the node, in seconds since 1970.",
         start,
     );
     let problems = observed.problems;
-    out.single("hopmesh_problems", Kind::Gauge, "Things that `hopmesh status` says are wrong.", problems);
-    out.single("hopmesh_interface_mtu_bytes", Kind::Gauge, "Longest packet of the interface.", observed.mtu);
+    out.single("hopmesh_problems", Kind::Gauge, "Problems that `hopmesh status` reports.", problems);
+    out.single("hopmesh_interface_mtu_bytes", Kind::Gauge, "MTU of the interface.", observed.mtu);
     out.single(
         "hopmesh_epoch",
         Kind::Gauge,
@@ -105,7 +109,7 @@ fn state_of(state: PeerState) -> &'static str {
     match state {
         PeerState::Connected => "connected",
         PeerState::Connecting => "connecting",
-        PeerState::Resting => "resting",
+        PeerState::Idle => "idle",
         PeerState::Offline => "offline",
         PeerState::Revoked => "revoked",
     }
@@ -125,7 +129,7 @@ fn peers(out: &mut Exposition, peers: &[PeerView]) {
     let all = [
         PeerState::Connected,
         PeerState::Connecting,
-        PeerState::Resting,
+        PeerState::Idle,
         PeerState::Offline,
         PeerState::Revoked,
     ];
@@ -142,7 +146,7 @@ fn peers(out: &mut Exposition, peers: &[PeerView]) {
     let mut trips = out.family(
         "hopmesh_peer_round_trip_seconds",
         Kind::Gauge,
-        "Round trip of the path to a connected peer, as last measured.",
+        "Latest round trip of the path to a connected peer.",
     );
     for peer in chosen.iter().filter(|peer| peer.state == PeerState::Connected) {
         if let Some(round_trip) = peer.round_trip {
@@ -152,7 +156,7 @@ fn peers(out: &mut Exposition, peers: &[PeerView]) {
     let mut losses = out.family(
         "hopmesh_peer_loss_ratio",
         Kind::Gauge,
-        "Share of the probes of the path to a connected peer that had no answer lately.",
+        "Share of recent probes of the path to a connected peer that were not answered.",
     );
     for peer in chosen.iter().filter(|peer| peer.state == PeerState::Connected) {
         if let Some(loss) = peer.loss_per_mille {
@@ -162,7 +166,7 @@ fn peers(out: &mut Exposition, peers: &[PeerView]) {
     let mut ages = out.family(
         "hopmesh_peer_last_handshake_age_seconds",
         Kind::Gauge,
-        "How long ago the last handshake with a peer was.",
+        "Time since the last handshake with a peer.",
     );
     for peer in &chosen {
         if let Some(age) = peer.last_handshake {
@@ -171,7 +175,7 @@ fn peers(out: &mut Exposition, peers: &[PeerView]) {
     }
 }
 
-/// The peers that have samples of their own, by name.
+/// The peers with individual samples, sorted by name.
 fn chosen(peers: &[PeerView]) -> Vec<&PeerView> {
     let mut chosen: Vec<&PeerView> = peers.iter().filter(|peer| peer.state != PeerState::Revoked).collect();
     chosen.sort_by_key(|peer| Reverse(peer.rx_bytes.saturating_add(peer.tx_bytes)));
@@ -180,10 +184,10 @@ fn chosen(peers: &[PeerView]) -> Vec<&PeerView> {
     chosen
 }
 
-/// One of a peer's counters.
+/// Reads one of a peer's counters.
 type Counter = fn(&PeerView) -> u64;
 
-/// There is no sum of them: a revoked peer would take its share out of it, and a counter may not fall.
+/// There is no total over all peers: it would decrease when a peer is revoked, and a counter must not decrease.
 const TRAFFIC: [(&str, &str, Counter); 4] = [
     ("hopmesh_peer_received_bytes_total", "Bytes of packets received from a peer.", |peer| peer.rx_bytes),
     ("hopmesh_peer_sent_bytes_total", "Bytes of packets sent to a peer.", |peer| peer.tx_bytes),
@@ -210,20 +214,20 @@ fn changes(out: &mut Exposition, observed: &Observed<'_>) {
     let mut family = out.family(
         "hopmesh_path_changes_total",
         Kind::Counter,
-        "Changes of the path to a connected peer, by kind of the new one.",
+        "Changes of the path to a connected peer, by kind of the new path.",
     );
     tally.moved.each().into_iter().for_each(|(kind, count)| family.sample(&[("kind", kind)], count));
     let mut family = out.family(
         "hopmesh_disconnects_total",
         Kind::Counter,
-        "Peers that are connected no more: silent, or closed by themselves.",
+        "Peers that disconnected, by reason: no response (silent), or closed by the peer.",
     );
     family.sample(&[("reason", "silent")], tally.lost);
     family.sample(&[("reason", "closed")], tally.closed);
     let mut family = out.family(
         "hopmesh_handshakes_total",
         Kind::Counter,
-        "Handshakes by their outcome, rekeys included: a session that we or the peer began, or the peer's refusal.",
+        "Handshakes including rekeys, by outcome: session initiated by this node, by the peer, or refused by the peer.",
     );
     family.sample(&[("outcome", "initiated")], observed.handshakes.initiated);
     family.sample(&[("outcome", "answered")], observed.handshakes.answered);
@@ -231,72 +235,85 @@ fn changes(out: &mut Exposition, observed: &Observed<'_>) {
     out.single(
         "hopmesh_enrolments_total",
         Kind::Counter,
-        "Nodes that joined by an invite of this node.",
+        "Nodes that joined with an invite of this node.",
         tally.enrolled,
     );
     out.single("hopmesh_revocations_total", Kind::Counter, "Nodes that were revoked.", tally.revoked);
 }
 
-fn control(out: &mut Exposition, sent: &Sent) {
+fn control(out: &mut Exposition, sent: &TrafficStats) {
     let mut family = out.family(
         "hopmesh_control_datagrams_total",
         Kind::Counter,
-        "Datagrams that the node has sent of its own accord, by kind.",
+        "Control datagrams that the node has sent, by kind.",
     );
     sent.iter().for_each(|(kind, tally)| family.sample(&[("kind", kind)], tally.datagrams));
-    let mut family =
-        out.family("hopmesh_control_bytes_total", Kind::Counter, "Their UDP payload in bytes, by kind.");
+    let mut family = out.family(
+        "hopmesh_control_bytes_total",
+        Kind::Counter,
+        "UDP payload of these control datagrams in bytes, by kind.",
+    );
     sent.iter().for_each(|(kind, tally)| family.sample(&[("kind", kind)], tally.bytes));
 }
 
 fn registry(out: &mut Exposition, observed: &Observed<'_>) {
     let held = &observed.view.held;
-    out.single("hopmesh_registry_records", Kind::Gauge, "Records that this node holds.", held.records);
     out.single(
-        "hopmesh_registry_shared_out",
+        "hopmesh_registry_records",
         Kind::Gauge,
-        "Records of services and claims among them, which count against the most.",
+        "Registry records that this node holds.",
+        held.records,
+    );
+    out.single(
+        "hopmesh_registry_sharded",
+        Kind::Gauge,
+        "Records of services and claims that this node holds.",
         held.shared_out,
     );
     out.single(
-        "hopmesh_registry_shared_out_max",
+        "hopmesh_registry_sharded_max",
         Kind::Gauge,
-        "The most of these that this node is to hold.",
+        "Maximum number of records of services and claims before this node holds a smaller part.",
         held.full_replication_max,
     );
     out.single(
-        "hopmesh_registry_parts",
+        "hopmesh_registry_shards",
         Kind::Gauge,
-        "This node holds one of so many parts of all services and claims.",
+        "Number of parts into which services and claims are split. This node holds one.",
         held.parts,
     );
     out.single(
         "hopmesh_registry_complete",
         Kind::Gauge,
-        "1 when this node knows that it has all of its part, else 0.",
+        "1 if this node knows that its part is complete, otherwise 0.",
         u8::from(held.is_complete),
     );
     out.single(
         "hopmesh_services",
         Kind::Gauge,
-        "Services with a name in the network, as far as this node knows.",
+        "Services with a name in the network that this node knows.",
         observed.services,
     );
 }
 
-fn fronts(out: &mut Exposition, observed: &Observed<'_>) {
-    let Fronted { fronts, connections, counted } = observed.fronts;
-    out.single("hopmesh_fronts", Kind::Gauge, "Services that are passed on to other hosts.", fronts);
+fn proxied_services(out: &mut Exposition, observed: &Observed<'_>) {
+    let ProxyCounts { proxied_services, connections, counted } = observed.proxied_services;
     out.single(
-        "hopmesh_front_connections",
+        "hopmesh_proxied_services",
         Kind::Gauge,
-        "Their connections, and clients that speak UDP, at this moment.",
+        "Services that are proxied to other hosts.",
+        proxied_services,
+    );
+    out.single(
+        "hopmesh_proxied_connections",
+        Kind::Gauge,
+        "Open connections of proxied services, including UDP clients.",
         connections,
     );
     let mut family = out.family(
-        "hopmesh_front_connections_total",
+        "hopmesh_proxied_connections_total",
         Kind::Counter,
-        "Connections and clients by outcome: passed on, one too many, or the target was not reached.",
+        "Connections of proxied services, by outcome: passed, refused because of a limit, or target unreachable.",
     );
     let outcomes =
         [("passed", counted.passed), ("refused", counted.refused), ("unreached", counted.unreached)];
@@ -304,8 +321,9 @@ fn fronts(out: &mut Exposition, observed: &Observed<'_>) {
 }
 
 fn dns(out: &mut Exposition, counted: &Counted) {
-    out.single("hopmesh_dns_questions_total", Kind::Counter, "Questions that came.", counted.questions);
-    let mut family = out.family("hopmesh_dns_answers_total", Kind::Counter, "Answers, by outcome.");
+    out.single("hopmesh_dns_queries_total", Kind::Counter, "Queries that were received.", counted.questions);
+    let mut family =
+        out.family("hopmesh_dns_answers_total", Kind::Counter, "Answers to queries, by outcome.");
     let outcomes = [
         ("found", counted.found),
         ("no_data", counted.without_data),
@@ -317,7 +335,7 @@ fn dns(out: &mut Exposition, counted: &Counted) {
     let mut family = out.family(
         "hopmesh_dns_forwarded_total",
         Kind::Counter,
-        "Questions for the host's resolvers, by outcome: answered, by none of them, or one too many.",
+        "Queries for the host's resolvers, by outcome: answered, failed, or refused because of a limit.",
     );
     let outcomes = [
         ("answered", counted.forward_answered),
@@ -326,33 +344,33 @@ fn dns(out: &mut Exposition, counted: &Counted) {
     ];
     outcomes.into_iter().for_each(|(outcome, count)| family.sample(&[("outcome", outcome)], count));
     out.single(
-        "hopmesh_dns_forward_unfit_total",
+        "hopmesh_dns_upstream_invalid_total",
         Kind::Counter,
-        "What came of the host's resolvers and was no answer to the question.",
+        "Invalid answers from the host's resolvers.",
         counted.forward_unfit,
     );
     out.single(
         "hopmesh_dns_truncated_total",
         Kind::Counter,
-        "Answers that did not fit a datagram.",
+        "Answers that did not fit into a datagram.",
         counted.truncated,
     );
     out.single(
-        "hopmesh_dns_unsent_total",
+        "hopmesh_dns_send_errors_total",
         Kind::Counter,
-        "Answers that the socket did not take.",
+        "Answers that could not be sent.",
         counted.unsent,
     );
     out.single(
-        "hopmesh_dns_strangers_total",
+        "hopmesh_dns_unauthorized_total",
         Kind::Counter,
-        "Questions and connections of nobody who may ask.",
+        "Queries and connections from unauthorized sources.",
         counted.strangers,
     );
     out.single(
         "hopmesh_dns_connections_refused_total",
         Kind::Counter,
-        "Connections that were one too many.",
+        "Connections that were refused because of a limit.",
         counted.connections_refused,
     );
 }

@@ -1,8 +1,8 @@
-//! Changes of state, counted as they are told.
+//! Counts the events of a node.
 
 use overlay::{Event, Remote};
 
-/// Counts of one thing by the kind of path that it is about.
+/// Counts of one event, by kind of path.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct ByPath {
     pub(super) direct: u64,
@@ -19,33 +19,33 @@ impl ByPath {
         } += 1;
     }
 
-    /// Each with the label of its kind.
+    /// Each count with the label of its kind.
     pub(super) fn each(&self) -> [(&'static str, u64); 3] {
         [("direct", self.direct), ("stream", self.stream), ("hop", self.hop)]
     }
 }
 
-/// What has happened since the node came up.
+/// Events since the node started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Peers that were connected, by their first path.
+    /// Peers that became connected, by kind of their first path.
     pub(super) connected: ByPath,
-    /// Primary paths that became others, by what they became.
+    /// Changes of a primary path, by kind of the new path.
     pub(super) moved: ByPath,
-    /// Peers that did not answer any more.
+    /// Peers that stopped responding.
     pub(super) lost: u64,
-    /// Peers that said that they go down.
+    /// Peers that closed the session because they shut down.
     pub(super) closed: u64,
-    /// Nodes enrolled by invites of ours.
+    /// Nodes that joined with an invite from this node.
     pub(super) enrolled: u64,
-    /// Nodes that were revoked.
+    /// Revoked nodes.
     pub(super) revoked: u64,
-    /// Peers that refused us.
+    /// Peers that rejected our handshake.
     pub(super) refused: u64,
 }
 
 impl Tally {
-    /// Counts one change of state.
+    /// Counts an event.
     pub fn note(&mut self, event: &Event) {
         match event {
             Event::Connected(_, _, remote) => self.connected.count(*remote),
@@ -57,6 +57,7 @@ impl Tally {
             Event::RefusedBy(..) => self.refused += 1,
             Event::Epoch(_)
             | Event::SelfRevoked
+            | Event::SelfReinstated
             | Event::Reissued(..)
             | Event::NameLost(..)
             | Event::Routed(..)

@@ -1,4 +1,4 @@
-//! The whole text, read as a scraper reads it; and the dashboard, held against it.
+//! Tests that parse the complete text like a scraper, and compare the dashboard with it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -10,11 +10,10 @@ use overlay::{
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use wire::Name;
 
-use super::{Fronted, Listener, Observed, PEERS_MAX, Tally, render, serve};
-use crate::control::{Command, Reply, Request};
+use super::{Listener, Observed, PEERS_MAX, ProxyCounts, Tally, render, serve};
 use crate::dns::Counted;
 use crate::io::clock;
 
@@ -33,6 +32,7 @@ fn node() -> Node {
         contacts: vec![],
         publications: vec![],
         guests: vec![],
+        app_records: vec![],
         leases: overlay::state::Leases::default(),
         rekey_after: Duration::from_secs(120),
         suites: vec![],
@@ -43,6 +43,7 @@ fn node() -> Node {
         full_replication_max: 1000,
         streams: overlay::DialStreams::Never,
         mtu_max: overlay::MTU_MAX,
+        test_port: 1,
         unix_s: clock::unix_s(),
     };
     Node::new(params, clock::now())
@@ -67,15 +68,16 @@ fn peer(view: &View, number: u64) -> PeerView {
         clock_ahead_s: None,
         revision: None,
         revisions: None,
+        is_post_quantum: None,
     }
 }
 
-/// The text of a node with some peers.
+/// The metrics of a node with this number of peers.
 fn text(peers: u64) -> String {
     let (node, drops, mut tally) = (node(), Drops::default(), Tally::default());
     let mut view = node.view(clock::now());
     view.peers = (0..peers).map(|number| peer(&view, number)).collect();
-    drops.count(DropReason::Gate);
+    drops.count(DropReason::BadMac1);
     let direct = Remote::udp(([192, 0, 2, 1], 7).into());
     tally.note(&Event::Connected(view.own.node, name("b"), direct));
     tally.note(&Event::Moved(view.own.node, name("b"), Remote::Circuit(1)));
@@ -87,10 +89,10 @@ fn text(peers: u64) -> String {
         handshakes: Handshakes { initiated: 5, answered: 6 },
         tally: &tally,
         dns: Some(Counted { questions: 8, forward_failed: 4, forward_unfit: 5, ..Counted::default() }),
-        fronts: Fronted {
-            fronts: 2,
+        proxied_services: ProxyCounts {
+            proxied_services: 2,
             connections: 9,
-            counted: crate::front::Counted { passed: 40, refused: 7, unreached: 1 },
+            counted: crate::proxy::Counted { passed: 40, refused: 7, unreached: 1 },
         },
         services: 3,
         problems: 1,
@@ -99,14 +101,14 @@ fn text(peers: u64) -> String {
     })
 }
 
-/// Families with their types, and samples with their values.
+/// Metric families with their types, and samples with their values.
 #[derive(Default)]
 struct Scrape {
     families: BTreeMap<String, String>,
     samples: BTreeMap<String, f64>,
 }
 
-/// Reads the text by the rules of the format; what breaks one is a failure of the test.
+/// Parses the text and panics if it violates the format.
 fn scraped(text: &str) -> Scrape {
     let mut scrape = Scrape::default();
     let (mut helped, mut current) = (String::new(), String::new());
@@ -154,13 +156,13 @@ fn everything_is_told_as_it_is() {
         ("hopmesh_disconnects_total{reason=\"silent\"}", 1.0),
         ("hopmesh_handshakes_total{outcome=\"initiated\"}", 5.0),
         ("hopmesh_handshakes_total{outcome=\"answered\"}", 6.0),
-        ("hopmesh_drops_total{reason=\"gate\"}", 1.0),
-        ("hopmesh_dns_questions_total", 8.0),
+        ("hopmesh_drops_total{reason=\"bad_mac1\"}", 1.0),
+        ("hopmesh_dns_queries_total", 8.0),
         ("hopmesh_dns_forwarded_total{outcome=\"failed\"}", 4.0),
-        ("hopmesh_dns_forward_unfit_total", 5.0),
-        ("hopmesh_fronts", 2.0),
-        ("hopmesh_front_connections", 9.0),
-        ("hopmesh_front_connections_total{outcome=\"refused\"}", 7.0),
+        ("hopmesh_dns_upstream_invalid_total", 5.0),
+        ("hopmesh_proxied_services", 2.0),
+        ("hopmesh_proxied_connections", 9.0),
+        ("hopmesh_proxied_connections_total{outcome=\"refused\"}", 7.0),
         ("hopmesh_services", 3.0),
         ("hopmesh_interface_mtu_bytes", 1420.0),
     ] {
@@ -190,7 +192,7 @@ fn peers_beyond_the_most_are_those_with_the_least_traffic() {
     assert_eq!(scrape.samples["hopmesh_peers{state=\"connected\"}"], PEERS_MAX as f64 + 5.0);
 }
 
-/// The names of ours in a query of Prometheus.
+/// The names of our metrics in a Prometheus query.
 fn names_in(query: &str) -> Vec<&str> {
     let words = query.split(|letter: char| !(letter.is_ascii_alphanumeric() || letter == '_'));
     words.filter(|word| word.starts_with("hopmesh_")).collect()
@@ -222,19 +224,13 @@ fn the_dashboard_asks_for_what_there_is() {
     }
 }
 
-/// A control thread that has one text; the port, and what ends it.
+/// Serves a constant text. Returns the address, and a channel that stops the server when dropped.
 async fn exporter() -> (SocketAddr, oneshot::Sender<()>) {
-    let (requests, mut requested) = mpsc::channel::<Request>(4);
-    tokio::spawn(async move {
-        while let Some(request) = requested.recv().await {
-            assert_eq!(request.command, Command::Metrics);
-            let _gone = request.reply.send(Ok(Reply::Metrics("hopmesh_problems 0\n".to_owned())));
-        }
-    });
     let listener = Listener::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
     let address = listener.address();
     let (running, end) = oneshot::channel::<()>();
-    tokio::spawn(serve(listener, requests, async move {
+    let scrape = || async { Some("hopmesh_problems 0\n".to_owned()) };
+    tokio::spawn(serve(listener, scrape, async move {
         let _dropped = end.await;
     }));
     (address, running)

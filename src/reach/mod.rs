@@ -1,8 +1,8 @@
-//! How this machine is reached from outside: ports that its router maps to it, and what STUN says of its address.
+//! Finds out how this machine can be reached from outside: port mappings on the router, and addresses reported by STUN.
 //!
-//! All of this is hearsay about ourselves: a router or a server says at which address others would reach us. It becomes
-//! a candidate, which a peer must still prove; nothing here may change a path, a session or the machine's settings.
-//! It never sends from the data socket itself: what must leave from there is handed out as bytes.
+//! Routers and STUN servers are not trusted. Their addresses become candidates, which a peer must verify. This folder
+//! must never change a path, a session or the machine's settings, and must never send from the data socket: it returns
+//! the bytes to send.
 
 pub mod limits;
 pub mod port_mapping;

@@ -1,14 +1,14 @@
-//! The port that the router maps to ours: asked for, kept, and given back.
+//! Requests a mapping of our port from the router, renews it, and releases it at the end.
 //!
-//! An actor of its own, because routers take seconds to answer. It asks the default gateway by PCP, NAT-PMP and
-//! UPnP, in this order, and keeps the first mapping it gets. The driver tells it of the network and hears events:
+//! This runs as a separate actor, because routers take seconds to respond. It tries PCP, NAT-PMP and UPnP with the
+//! default gateway, in this order, and keeps the first mapping. The driver reports the network and receives events:
 //!
 //! ```text
 //! PortMapping::start ─▶ set_network ─▶ next_event: Asking, Mapped, Mapped (renewed), Lost … ─▶ close
 //! ```
 //!
-//! Must never: ask anybody but the gateway of the default route, map another port than ours, or believe that a mapping
-//! works: it is a candidate like any other.
+//! Must never request a mapping from a host other than the default gateway, map a port other than ours, or assume that
+//! a mapping works: it is a candidate like any other.
 
 mod actor;
 mod nat_pmp;
@@ -28,7 +28,7 @@ pub use report::{Answer, Outcome, Report};
 
 use super::limits::{CLOSE_WAIT, EVENTS_MAX, LEASE};
 
-/// How a router is asked.
+/// A protocol for port mappings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Protocol {
     /// The Port Control Protocol (RFC 6887).
@@ -40,10 +40,11 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// All of them, in the order in which a router is asked: those that answer at once and say most come first.
+    /// All protocols, in the order in which they are tried: the ones with the fastest and most detailed responses
+    /// first.
     pub const ALL: [Self; 3] = [Self::Pcp, Self::NatPmp, Self::Upnp];
 
-    /// Its name, for people.
+    /// Display name of the protocol.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -54,78 +55,79 @@ impl Protocol {
     }
 }
 
-/// What is asked for.
+/// The requested mapping.
 #[derive(Debug, Clone)]
 pub struct Params {
-    /// The UDP port of the data socket. The same port is wished for outside; routers may give another.
+    /// The UDP port of the data socket. We request the same external port, but routers may assign another.
     pub port: NonZeroU16,
-    /// The lease that is asked for; routers may give another.
+    /// The requested lifetime. Routers may assign another.
     pub lease: Duration,
-    /// Which protocols are tried, in this order.
+    /// The protocols to try, in this order.
     pub protocols: Vec<Protocol>,
 }
 
 impl Params {
-    /// Everything as usual, for `port`.
+    /// The default parameters for `port`.
     #[must_use]
     pub fn new(port: NonZeroU16) -> Self {
         Self { port, lease: LEASE, protocols: Protocol::ALL.to_vec() }
     }
 }
 
-/// Whom to ask, and for whom.
+/// The router, and our address on its network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Network {
     /// The gateway of the IPv4 default route.
     pub gateway: Ipv4Addr,
-    /// Our address towards it.
+    /// Our address on the gateway's network.
     pub local: Ipv4Addr,
 }
 
-/// A mapping that the router gave us.
+/// A mapping on the router.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mapping {
-    /// The address and port outside.
+    /// The external address and port.
     pub external: SocketAddr,
-    /// How it was given.
+    /// The protocol that created it.
     pub protocol: Protocol,
-    /// When it ends unless renewed; `None`: when it is given back.
+    /// When it expires unless it is renewed. `None` if it lasts until it is released.
     pub expires: Option<Instant>,
 }
 
 impl Mapping {
-    /// Whether the address outside is one that the internet cannot reach: another NAT is in front of the router. Peers
-    /// behind that same NAT can use the mapping all the same.
+    /// Whether the external address is not public, so there is another NAT in front of the router. The mapping is still
+    /// useful for peers behind that same NAT.
     #[must_use]
     pub fn is_behind_another_nat(&self) -> bool {
         !report::is_public(self.external.ip())
     }
 }
 
-/// What the driver hears.
+/// An event for the driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// There is a mapping: new, renewed, or at another address or port than before.
+    /// There is a mapping: a new or renewed one, or one with a changed address or port.
     Mapped(Mapping),
-    /// The mapping that was there is gone.
+    /// The mapping no longer exists.
     Lost,
-    /// What `netcheck` shows changed.
+    /// The information for `netcheck` has changed.
     State(Report),
 }
 
-/// The actor, from outside. Dropping it ends it at once and leaves the mapping to its lease; see [`PortMapping::close`].
+/// Handle of the actor. Dropping it stops the actor immediately and lets the mapping expire; to release it, use
+/// [`PortMapping::close`].
 #[derive(Debug)]
 pub struct PortMapping {
     network: watch::Sender<Option<Network>>,
     events: mpsc::Receiver<Event>,
-    /// Dropped or sent: the end.
+    /// Dropping this stops the actor.
     closing: Option<oneshot::Sender<()>>,
     task: JoinHandle<()>,
 }
 
 impl PortMapping {
-    /// Starts a task of the current tokio runtime, which needs its time and its input and output enabled. Nothing is asked
-    /// before the network is known.
+    /// Starts the actor as a task of the current tokio runtime, which needs time and I/O enabled. It sends nothing
+    /// until it knows the network.
     #[must_use]
     pub fn start(params: Params) -> Self {
         let (network, network_told) = watch::channel(None);
@@ -135,26 +137,27 @@ impl PortMapping {
         Self { network, events, closing: Some(closing), task }
     }
 
-    /// Tells of the network at the start and after each change of addresses or routes; `None` without an IPv4 default
-    /// route. Telling the same again lets the router be asked again, within limits: another network may look the same.
+    /// Sets the network. Call this at the start and after each change of addresses or routes, with `None` if there is
+    /// no IPv4 default route. If the network looks the same, the actor still checks the mapping, within limits: it may
+    /// be a different network.
     pub fn set_network(&self, network: Option<Network>) {
         self.network.send_replace(network);
     }
 
-    /// The next event. Waits for ever when there is none; can be cancelled and called again without losing any.
+    /// Waits for the next event. Cancel-safe.
     pub async fn next_event(&mut self) -> Event {
         match self.events.recv().await {
             Some(event) => event,
-            // The task ends before its handle only by a panic, which the log shows.
+            // The task ends before its handle only if it panics, which is logged.
             None => std::future::pending().await,
         }
     }
 
-    /// Gives the mapping back and ends the actor: 2 s at most, and 4 s when an answer is awaited right now.
+    /// Releases the mapping and stops the actor. Takes at most 2 s, or 4 s if a request is in progress.
     pub async fn close(mut self) {
         self.events.close();
         drop(self.closing.take());
-        // Twice: an answer that is under way, and the giving back.
+        // Twice: for a request in progress, and for the release.
         let _late = tokio::time::timeout(CLOSE_WAIT * 2, &mut self.task).await;
     }
 }

@@ -1,12 +1,13 @@
-//! Names of servers to addresses, by the host's own resolver.
+//! Resolves the names of servers with the host's resolver.
 
 use std::net::SocketAddr;
 
 use super::limits::LOOK_UP_WAIT;
 
-/// The addresses of `name`, which is `host:port`; none when it has none or nobody answers in time.
+/// The addresses of `name`, which has the form `host:port`. Empty if it has none or the resolver does not respond in
+/// time.
 ///
-/// The host's resolver runs in a thread of the runtime, and may go on there for a while after this has given up.
+/// The lookup runs on a thread of the runtime, and may continue there after a timeout.
 pub async fn resolve(name: &str) -> Vec<SocketAddr> {
     match tokio::time::timeout(LOOK_UP_WAIT, tokio::net::lookup_host(name)).await {
         Ok(Ok(addresses)) => addresses.collect(),

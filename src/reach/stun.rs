@@ -1,16 +1,16 @@
-//! STUN (RFC 8489): answers to Binding requests that reach the node's own port, and the bytes of our own questions.
+//! STUN (RFC 8489): answers Binding requests that arrive on the node's own port, and encodes our own requests.
 //!
-//! Whoever asks is a stranger whose address may be forged, so:
+//! Requests are unauthenticated and their source may be forged. Therefore:
 //!
-//! * only Binding requests are answered, only from a possible address, and only within a [`Budget`]; everything else
-//!   costs a few comparisons and no allocation;
-//! * the answer is the least there is: XOR-MAPPED-ADDRESS and nothing else, 32 bytes to IPv4 and 44 to IPv6. The least
-//!   request has 20, so a plain request is answered by 1.6 or 2.2 times its payload (1.25 or 1.35 with the headers
-//!   of IP and UDP). STUN allows no less; what bounds the damage is the budget;
-//! * a request with attributes that must be understood and are not gets error 420, as the RFC wants, without a phrase,
-//!   within the same budget and at most 16 bytes longer than itself.
+//! * Only Binding requests are answered, only to valid addresses, and only within a [`Budget`]. All other messages cost
+//!   a few comparisons and no allocation.
+//! * The response contains only XOR-MAPPED-ADDRESS: 32 bytes for IPv4, 44 for IPv6. It must not exceed half the size of
+//!   the request, including the IP and UDP headers. Requests shorter than 92 or 136 bytes therefore get no response.
+//!   Our own are long enough.
+//! * A request with unknown mandatory attributes gets error 420, as the RFC requires, without a reason phrase and
+//!   within the same limits.
 //!
-//! It must never believe a request, nor keep anything of it but a count.
+//! This module must never trust a request, or store anything about it except for a count.
 
 mod budget;
 
@@ -19,10 +19,7 @@ use std::time::Instant;
 
 use stun_rs::attributes::stun::{ErrorCode, UnknownAttributes, XorMappedAddress};
 use stun_rs::methods::BINDING;
-use stun_rs::{
-    MessageClass, MessageDecoder, MessageEncoder, StunAttribute, StunMessage, StunMessageBuilder,
-    TransactionId,
-};
+use stun_rs::{MessageClass, MessageDecoder, MessageEncoder, StunAttribute, StunMessage, StunMessageBuilder};
 
 pub use budget::Budget;
 
@@ -34,23 +31,34 @@ const HEADER_LENGTH: usize = 20;
 const MAGIC_COOKIE: [u8; 4] = [0x21, 0x12, 0xa4, 0x42];
 /// The first two bytes of a Binding request.
 const BINDING_REQUEST: [u8; 2] = [0, 1];
-/// Types of attributes below this must be understood (RFC 8489 section 14).
+/// Attribute types below this value are mandatory to understand (RFC 8489 section 14).
 const OPTIONAL_FROM: u16 = 0x8000;
-/// Longest message that is made here: an error with all it may list, or an IPv6 address.
+/// Maximum length of a response, in bytes: an error with a full list of attributes, or an IPv6 address.
 const ANSWER_LENGTH_MAX: usize = 64;
+/// Length of a success response with an IPv4 address, in bytes.
+const ANSWER_LENGTH_V4: usize = HEADER_LENGTH + 12;
+/// Length of a success response with an IPv6 address, in bytes.
+const ANSWER_LENGTH_V6: usize = HEADER_LENGTH + 24;
+/// Type and length of the SOFTWARE attribute, which pads our requests to 136 bytes including the header.
+const SOFTWARE: [u8; 4] = [0x80, 0x22, 0, 112];
+const SOFTWARE_NAME: &[u8] = b"hopmesh ";
 
-/// Whether a datagram is STUN's rather than ours: cheap enough for every datagram of the worker.
+/// Whether a datagram is a STUN message and not one of ours. Cheap enough for the workers to check every datagram.
 #[must_use]
 pub fn looks_like_stun(datagram: &[u8]) -> bool {
     datagram.len() >= HEADER_LENGTH && datagram[0] <= 1 && datagram[4..8] == MAGIC_COOKIE
 }
 
-/// The answer to a Binding request from `from`, to be sent there from the socket that it came to; `None` for whatever
-/// is no such request, and when the budget is spent.
+/// The response to a Binding request from `from`. Send it there from the socket that received the request. Returns
+/// `None` if the datagram is not a valid request or the budget is used up.
 #[must_use]
 pub fn answer(datagram: &[u8], from: SocketAddr, budget: &mut Budget, now: Instant) -> Option<Vec<u8>> {
     let from = SocketAddr::new(from.ip().to_canonical(), from.port());
-    if !is_whole_request(datagram) || !is_possible(from) || !budget.take(from.ip(), now) {
+    if !is_whole_request(datagram) || !is_possible(from) {
+        return None;
+    }
+    let shortest = if from.is_ipv4() { ANSWER_LENGTH_V4 } else { ANSWER_LENGTH_V6 };
+    if !is_within_half(shortest, datagram, from) || !budget.take(from.ip(), now) {
         return None;
     }
     let (request, _) = MessageDecoder::default().decode(datagram).ok()?;
@@ -71,27 +79,34 @@ pub fn answer(datagram: &[u8], from: SocketAddr, budget: &mut Budget, now: Insta
         .with_transaction_id(transaction)
         .with_attribute(ErrorCode::new(error))
         .with_attribute(unknown);
-    encode(&answer.build())
+    encode(&answer.build()).filter(|answer| is_within_half(answer.len(), datagram, from))
 }
 
-/// A Binding request without attributes. `transaction` is random and new for each question: it alone proves that an
-/// answer is to it.
+/// Whether a response of this length is at most half as large as its request on the wire. This makes us useless for
+/// amplification attacks.
+fn is_within_half(answer: usize, request: &[u8], from: SocketAddr) -> bool {
+    let headers = if from.is_ipv4() { 20 + 8 } else { 40 + 8 };
+    2 * (answer + headers) <= request.len() + headers
+}
+
+/// A Binding request, padded so that our nodes respond to it. `transaction` must be random and new for each request,
+/// because only this id proves that a response belongs to it.
 #[must_use]
 pub fn request(transaction: [u8; 12]) -> Vec<u8> {
-    let request = StunMessageBuilder::new(BINDING, MessageClass::Request)
-        .with_transaction_id(TransactionId::from(transaction))
-        .build();
-    encode(&request).expect("a header fits")
+    let value = SOFTWARE_NAME.iter().copied().cycle().take(usize::from(SOFTWARE[3]));
+    let length = [0, SOFTWARE[3] + SOFTWARE.len() as u8];
+    let header = [&BINDING_REQUEST[..], &length, &MAGIC_COOKIE, &transaction, &SOFTWARE];
+    header.concat().into_iter().chain(value).collect()
 }
 
-/// The transaction of a Binding response, to find the question by; `None` for anything else.
+/// The transaction id of a Binding response, which identifies the request. Returns `None` for other datagrams.
 #[must_use]
 pub fn response_transaction(datagram: &[u8]) -> Option<[u8; 12]> {
     let is_response = looks_like_stun(datagram) && datagram[0] == 1 && is_length_right(datagram);
     if is_response { datagram[8..HEADER_LENGTH].try_into().ok() } else { None }
 }
 
-/// The address that a server saw us at; `None` unless this is its success response to `transaction`.
+/// The address at which a server sees us. Returns `None` unless this is a success response to `transaction`.
 #[must_use]
 pub fn parse_response(datagram: &[u8], transaction: [u8; 12]) -> Option<SocketAddr> {
     if response_transaction(datagram)? != transaction {
@@ -107,7 +122,7 @@ pub fn parse_response(datagram: &[u8], transaction: [u8; 12]) -> Option<SocketAd
     is_possible(address).then_some(address)
 }
 
-/// What can be told of a request without decoding it.
+/// Checks a request as far as possible without decoding it.
 fn is_whole_request(datagram: &[u8]) -> bool {
     looks_like_stun(datagram)
         && datagram[..2] == BINDING_REQUEST
@@ -120,7 +135,7 @@ fn is_length_right(datagram: &[u8]) -> bool {
     told.is_multiple_of(4) && told + HEADER_LENGTH == datagram.len()
 }
 
-/// Whether one machine can have this address and port.
+/// Whether this can be the address and port of a single host.
 fn is_possible(address: SocketAddr) -> bool {
     let broadcast = matches!(address.ip(), IpAddr::V4(ip) if ip.is_broadcast());
     address.port() != 0 && !address.ip().is_unspecified() && !address.ip().is_multicast() && !broadcast

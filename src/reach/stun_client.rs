@@ -1,9 +1,9 @@
-//! The configured STUN servers: which is asked when, and what they say of our address.
+//! Queries the configured STUN servers for our public address.
 //!
-//! Bytes and time in, bytes and deadlines out: the questions must leave from the data socket, which this never sees.
-//! Each server is asked over IPv4 and IPv6 every [`STUN_INTERVAL`], twice more when it is silent. An answer counts only
-//! from the address that was asked and with the transaction of that question. No server is believed here: one can lie,
-//! and what its word is worth is decided where the other observations are.
+//! This is a sans-IO component, because the requests must leave from the data socket, to which it has no access. It
+//! queries each server over IPv4 and IPv6 every [`STUN_INTERVAL`], with up to two retransmissions. A response must come
+//! from the server's address and have the request's transaction id. Servers may still lie: the addresses are evaluated
+//! together with all other observations.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -15,37 +15,37 @@ use super::limits::{
 use super::stun;
 use crate::io::entropy;
 
-/// What is to be done, by [`StunClient::poll_output`].
+/// An action for the driver, returned by [`StunClient::poll_output`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
-    /// Look up this `host:port`, and bring the result, be it empty, to [`StunClient::handle_resolved`].
+    /// Resolve this `host:port` and pass the result to [`StunClient::handle_resolved`], even if it is empty.
     Resolve(String),
-    /// Send this from the data socket of that family.
+    /// Send this from the data socket of the address family.
     Send {
-        /// The server.
+        /// Address of the server.
         to: SocketAddr,
         /// A Binding request.
         bytes: Vec<u8>,
     },
-    /// A server saw the data socket at an address.
+    /// A server sees the data socket at this address.
     Observed {
-        /// The server.
+        /// Address of the server.
         server: SocketAddr,
-        /// Our address there.
+        /// Our address as the server sees it.
         observed: SocketAddr,
     },
-    /// A server did not answer this round, at any of its addresses.
+    /// A server did not respond in this interval, at any of its addresses.
     Silent {
-        /// It, as the configuration names it.
+        /// The server, as configured.
         server: String,
-        /// Whether not even an address was found for it.
+        /// Whether its name could not be resolved.
         unresolved: bool,
     },
-    /// Nothing to do until then; never again without input when `None`.
+    /// Nothing to do until this time, or until the next input if it is `None`.
     Wait(Option<Instant>),
 }
 
-/// Questions to the configured servers.
+/// The state of the queries to all configured servers.
 #[derive(Debug)]
 pub struct StunClient {
     servers: Vec<Server>,
@@ -56,18 +56,18 @@ pub struct StunClient {
 struct Server {
     name: String,
     addresses: Vec<SocketAddr>,
-    /// Until when `addresses` are good enough.
+    /// How long `addresses` may be used before the name is resolved again.
     fresh_until: Instant,
     state: State,
 }
 
 #[derive(Debug)]
 enum State {
-    /// Until the next round.
+    /// Waits for the next interval, which starts at this time.
     Resting(Instant),
     /// The name is being looked up.
     Resolving,
-    /// Questions are under way; `answered` once any of them was.
+    /// Requests have been sent. `answered` is set after the first response.
     Asking { questions: Vec<Question>, answered: bool, next_round: Instant },
 }
 
@@ -80,7 +80,8 @@ struct Question {
 }
 
 impl StunClient {
-    /// For the servers of the configuration, each `host:port`; they are asked at once. Without any, it waits for ever.
+    /// Creates a client for the configured servers, each `host:port`. It queries them immediately. Without servers, it
+    /// has nothing to do.
     #[must_use]
     pub fn new(servers: &[String], now: Instant) -> Self {
         let server = |name: &String| Server {
@@ -92,7 +93,7 @@ impl StunClient {
         Self { servers: servers.iter().map(server).collect(), outputs: VecDeque::new() }
     }
 
-    /// What the name of a server was resolved to.
+    /// Takes the addresses of a server's name.
     pub fn handle_resolved(&mut self, name: &str, addresses: &[SocketAddr], now: Instant) {
         let resolving =
             |server: &&mut Server| server.name == name && matches!(server.state, State::Resolving);
@@ -104,14 +105,14 @@ impl StunClient {
                 self.outputs.push_back(Output::Silent { server: server.name.clone(), unresolved: true });
                 server.state = State::Resting(now + STUN_INTERVAL);
             } else {
-                // The resolver may be ill while the addresses are well: they are asked until it is healthy again.
+                // If the resolver failed, keep using the old addresses.
                 server.fresh_until = now + STUN_NAME_LIFE;
                 server.ask(&mut self.outputs, now);
             }
         }
     }
 
-    /// A datagram that looks like STUN and came to the data socket. False when it is no answer to a question of ours.
+    /// Takes a STUN datagram from the data socket. Returns `false` if it is not a response to one of our requests.
     pub fn handle_datagram(&mut self, from: SocketAddr, datagram: &[u8]) -> bool {
         let Some(transaction) = stun::response_transaction(datagram) else { return false };
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
@@ -119,7 +120,7 @@ impl StunClient {
             let State::Asking { questions, answered, .. } = &mut server.state else { continue };
             let ours = |question: &Question| question.to == from && question.transaction == transaction;
             let Some(at) = questions.iter().position(ours) else { continue };
-            // An error answers nothing: the question stays open, and the server counts as silent in the end.
+            // Ignore error responses. The request stays open, and the server finally counts as silent.
             let Some(observed) = stun::parse_response(datagram, transaction) else { return true };
             questions.remove(at);
             *answered = true;
@@ -129,14 +130,14 @@ impl StunClient {
         false
     }
 
-    /// The machine's addresses or routes changed: every server is asked again at once.
+    /// Queries all servers immediately, after the machine's addresses or routes have changed.
     pub fn handle_network_change(&mut self, now: Instant) {
         for server in self.servers.iter_mut().filter(|server| !matches!(server.state, State::Resolving)) {
             server.state = State::Resting(now);
         }
     }
 
-    /// What is to be done next.
+    /// The next action.
     pub fn poll_output(&mut self, now: Instant) -> Output {
         if self.outputs.is_empty() {
             for server in &mut self.servers {
@@ -164,7 +165,7 @@ impl Server {
                     let (answered, next_round) = (*answered, *next_round);
                     if !answered {
                         outputs.push_back(Output::Silent { server: self.name.clone(), unresolved: false });
-                        // It may have moved.
+                        // Its address may have changed.
                         self.fresh_until = now;
                     }
                     self.state = State::Resting(next_round);
@@ -196,7 +197,7 @@ impl Server {
 }
 
 impl Question {
-    /// Repeats the question when that is due; false when it was asked often enough.
+    /// Retransmits the request if it is due. Returns `false` after the last retransmission has timed out.
     fn advance(&mut self, outputs: &mut VecDeque<Output>, now: Instant) -> bool {
         if self.deadline > now {
             return true;

@@ -1,28 +1,28 @@
-//! Finds in a text what may have to be masked.
+//! Finds the parts of a text that may have to be masked.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Shortest run of letters and digits that is taken for a key or an id, in characters: 16 bytes in base64 are 22, in
-/// base32 26, in hexadecimal 32.
+/// Shortest run of letters and digits that counts as a key or an ID, in characters. 16 bytes have 22 characters in
+/// base64, 26 in base32 and 32 in hexadecimal.
 const SECRET_LENGTH_MIN: usize = 22;
-/// Longest spelling of an IPv6 address, with an IPv4 address at its end.
+/// Longest text form of an IPv6 address, which ends in an IPv4 address.
 const IPV6_LENGTH_MAX: usize = 45;
-/// Length of a hardware address.
+/// Length of a MAC address in text form.
 const MAC_LENGTH: usize = 17;
 
 /// A part of a text.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Piece<'a> {
     Plain(&'a str),
-    /// An address, and how it is written.
+    /// An IP address, and its text form.
     Address(IpAddr, &'a str),
     Mac(&'a str),
     Host(&'a str),
-    /// Something that looks like a key, an id or an invite.
+    /// A string that looks like a key, an ID or an invite.
     Secret(&'a str),
 }
 
-/// Cuts `text` into pieces, which are together the whole of it.
+/// Splits `text` into pieces. Together they contain the whole text.
 pub(super) fn pieces<'a>(text: &'a str, hosts: &[String]) -> Vec<Piece<'a>> {
     let mut pieces = Vec::new();
     let (mut plain_from, mut at) = (0, 0);
@@ -45,7 +45,7 @@ pub(super) fn pieces<'a>(text: &'a str, hosts: &[String]) -> Vec<Piece<'a>> {
     pieces
 }
 
-/// What begins at `at`, and its length.
+/// The sensitive piece that starts at `at`, and its length.
 fn find<'a>(text: &'a str, at: usize, hosts: &[String]) -> Option<(Piece<'a>, usize)> {
     let rest = &text[at..];
     let before = text[..at].bytes().next_back();
@@ -59,7 +59,7 @@ fn find<'a>(text: &'a str, at: usize, hosts: &[String]) -> Option<(Piece<'a>, us
     if let Some((address, length)) = ipv6(rest, before).or_else(|| ipv4(rest, before)) {
         return Some((Piece::Address(address, &rest[..length]), length));
     }
-    // Anything may stand before a key, a backslash and a letter of JSON among it.
+    // Any character may precede a key, even the letter of an escape sequence in JSON.
     let length = secret(rest, before)?;
     Some((Piece::Secret(&rest[..length]), length))
 }
@@ -74,7 +74,7 @@ fn host(rest: &str, hosts: &[String]) -> Option<usize> {
     hosts.iter().find(fits).map(String::len)
 }
 
-/// Six pairs of digits, with colons or hyphens between.
+/// Matches six pairs of hexadecimal digits, separated by colons or hyphens.
 fn mac(rest: &str) -> Option<usize> {
     let bytes = rest.as_bytes().get(..MAC_LENGTH)?;
     let between = bytes[2];
@@ -85,17 +85,17 @@ fn mac(rest: &str) -> Option<usize> {
     (matches!(between, b':' | b'-') && !goes_on && bytes.iter().enumerate().all(fits)).then_some(MAC_LENGTH)
 }
 
-/// The longest beginning of `rest` that is an IPv6 address.
+/// Matches the longest prefix of `rest` that is an IPv6 address.
 fn ipv6(rest: &str, before: Option<u8>) -> Option<(IpAddr, usize)> {
     let is_part = |byte: u8| byte.is_ascii_hexdigit() || matches!(byte, b':' | b'.');
-    // In the middle of a number none begins; the `n` of a line's end in JSON may stand before.
+    // An address cannot start in the middle of a number. The `n` of an escaped newline in JSON may precede it.
     if before.is_some_and(|byte| byte.is_ascii_hexdigit()) {
         return None;
     }
     let run = rest.bytes().take(IPV6_LENGTH_MAX).take_while(|byte| is_part(*byte)).count();
     (3..=run).rev().find_map(|length| {
         let behind = rest.as_bytes().get(length);
-        // `::dae` of `hopmesh::daemon` is a path of Rust.
+        // In the Rust path `hopmesh::daemon`, `::dae` is not an address.
         if behind.is_some_and(u8::is_ascii_alphanumeric) {
             return None;
         }
@@ -104,7 +104,7 @@ fn ipv6(rest: &str, before: Option<u8>) -> Option<(IpAddr, usize)> {
     })
 }
 
-/// Four numbers with dots between, also such as no library writes: with zeros in front.
+/// Matches four numbers separated by dots, including forms with leading zeros, which standard parsers reject.
 fn ipv4(rest: &str, before: Option<u8>) -> Option<(IpAddr, usize)> {
     if before.is_some_and(|byte| byte.is_ascii_digit()) {
         return None;
@@ -121,7 +121,8 @@ fn ipv4(rest: &str, before: Option<u8>) -> Option<(IpAddr, usize)> {
     Some((Ipv4Addr::from(octets).into(), at))
 }
 
-/// A run of what base64, base32 and hexadecimal are made of, long and mixed enough to be no word and no path.
+/// Matches a run of characters from the base64, base32 and hexadecimal alphabets that is too long and too mixed to be a
+/// word or a path.
 fn secret(rest: &str, before: Option<u8>) -> Option<usize> {
     let is_part = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/' | b'_' | b'-');
     if before.is_some_and(is_part) {
@@ -131,7 +132,8 @@ fn secret(rest: &str, before: Option<u8>) -> Option<usize> {
     let padding = rest[run..].bytes().take_while(|byte| *byte == b'=').count();
     let word = &rest[..run];
     let has = |is: fn(&u8) -> bool| word.bytes().any(|byte| is(&byte));
-    // Base64 has letters of both sizes; without them what is between hyphens and slashes counts.
+    // Base64 contains upper-case and lower-case letters. Without both, each part between hyphens, slashes, `+` and `_`
+    // is measured separately.
     let is_mixed = has(u8::is_ascii_uppercase) && has(u8::is_ascii_lowercase);
     let plain = |part: &str| part.len() < SECRET_LENGTH_MIN;
     let is_words = !is_mixed && padding == 0 && word.split(['/', '+', '-', '_']).all(plain);

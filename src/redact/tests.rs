@@ -1,10 +1,10 @@
-//! What must never survive, in every spelling; and what has to stay for a report to be of use.
+//! Tests that secrets are masked in every encoding, and that the data that a report needs is kept.
 
 use data_encoding::{BASE32_NOPAD, BASE64, BASE64URL_NOPAD, HEXLOWER, HEXUPPER};
 
 use super::*;
 
-/// A generator of numbers, the same at every run (splitmix64).
+/// A deterministic random number generator (splitmix64).
 struct Numbers(u64);
 
 impl Numbers {
@@ -26,7 +26,7 @@ fn redactor() -> Redactor {
     Redactor::new(["Seed.example.org.".to_owned(), "example.org".to_owned(), "192.0.2.7".to_owned()], mesh)
 }
 
-/// Texts in which a thing may stand, `@` for it.
+/// Contexts in which a value may occur; `@` marks its place.
 const AROUND: [&str; 10] = [
     "@",
     "from @ to b",
@@ -56,7 +56,7 @@ fn secrets_never_survive() {
         for secret in &spelt {
             for around in AROUND {
                 let masked = redactor().mask(&around.replace('@', secret));
-                // Not the half of it either.
+                // Neither half of the secret may survive.
                 for part in [&secret[..secret.len() / 2], &secret[secret.len() / 2..]] {
                     let part = part.trim_end_matches('=');
                     assert!(!masked.contains(part), "{secret} in {around}: {masked}");
@@ -74,7 +74,7 @@ fn public_addresses_never_survive_and_private_ones_do() {
         let v4 = std::net::Ipv4Addr::from([203, numbers.bytes::<1>()[0], numbers.bytes::<1>()[0], 77]);
         let mut octets: [u8; 16] = numbers.bytes();
         octets[..4].copy_from_slice(&[0x20, 0x01, 0x0d, 0xb8]);
-        // Zeros in a row, which are written in short.
+        // A run of zeros, which the short form abbreviates.
         octets[6..10].fill(0);
         let v6 = Ipv6Addr::from(octets);
         let groups = v6.segments();

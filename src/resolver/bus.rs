@@ -1,4 +1,4 @@
-//! The system bus: calls with a deadline, and errors that name who failed at what.
+//! The system bus: calls with a timeout, and errors that name the service and the method.
 
 use serde::Serialize;
 use tokio::time::timeout;
@@ -9,17 +9,17 @@ use super::error::ResolverError;
 use super::host::Host;
 use super::limits::BUS_WAIT;
 
-/// What is called: an interface of an object of a service.
+/// The target of a call: an interface of an object that a service provides.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Object {
     pub(super) service: &'static str,
     pub(super) path: &'static str,
     pub(super) interface: &'static str,
-    /// The unit whose log says more.
+    /// The systemd unit whose log has details of an error.
     pub(super) unit: &'static str,
 }
 
-/// A connection to the host's system bus, for a few calls.
+/// A short-lived connection to the host's system bus.
 pub(super) struct Bus(Connection);
 
 impl Bus {
@@ -46,7 +46,7 @@ impl Bus {
         answer.map_err(|source| ResolverError::Call { service, method, unit, source })
     }
 
-    /// Whether somebody has `service`'s name; asking starts nobody.
+    /// Whether `service` is on the bus. The call does not start it.
     pub(super) async fn has_owner(&self, service: &'static str) -> bool {
         const BUS: Object = Object {
             service: "org.freedesktop.DBus",
@@ -59,7 +59,7 @@ impl Bus {
     }
 }
 
-/// Whether a service said that it does not know the method: it is older than that.
+/// Whether a service rejected a method as unknown, because its version is too old.
 pub(super) fn is_unknown_method(error: &ResolverError) -> bool {
     let ResolverError::Call { source: zbus::Error::FDO(answer), .. } = error else { return false };
     matches!(**answer, zbus::fdo::Error::UnknownMethod(_))

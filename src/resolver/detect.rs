@@ -1,4 +1,4 @@
-//! How names are resolved on this host, and why a host's DNS is left alone.
+//! Detects how this host resolves names, and reasons not to change its DNS settings.
 
 use std::fmt;
 use std::fs;
@@ -9,17 +9,17 @@ use super::bus::Bus;
 use super::host::Host;
 use super::{network_manager, resolved};
 
-/// Where systemd-resolved's stub listens.
+/// The addresses of systemd-resolved's stub listener.
 const STUBS: [IpAddr; 2] =
     [IpAddr::V4(Ipv4Addr::new(127, 0, 0, 53)), IpAddr::V4(Ipv4Addr::new(127, 0, 0, 54))];
-/// Where /etc/resolv.conf leads when systemd-resolved is meant, and it may not run.
+/// Targets of the /etc/resolv.conf link if systemd-resolved should be used. It may not be running.
 const STUB_FILES: [&str; 2] = ["systemd/resolve/stub-resolv.conf", "lib/systemd/resolv.conf"];
-/// Where it leads when systemd-resolved is passed by.
+/// The target if programs bypass systemd-resolved.
 const UPLINK_FILE: &str = "systemd/resolve/resolv.conf";
-/// What both programs of the name `resolvconf` leave: Debian's in the link, openresolv in the file.
+/// Identifies both implementations of `resolvconf`: Debian's in the target of the link, openresolv in the file.
 const RESOLVCONF: &str = "resolvconf";
 
-/// Words in the comments of a resolv.conf that somebody writes, and who that is.
+/// Words in the comments of a generated resolv.conf, and the program that writes them.
 const WRITERS: [(&str, &str); 7] = [
     ("networkmanager", "NetworkManager"),
     ("resolvconf", "resolvconf"),
@@ -30,39 +30,47 @@ const WRITERS: [(&str, &str); 7] = [
     ("wsl", "WSL"),
 ];
 
-/// What resolves names on a host.
+/// How a host resolves names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Kind {
     /// systemd-resolved.
     Resolved,
     /// NetworkManager's dnsmasq.
     NetworkManager,
-    /// The C library, by a file that `resolvconf` writes.
+    /// The C library, with a resolv.conf that `resolvconf` writes.
     Resolvconf,
-    /// The C library, by a file that nobody manages.
+    /// The C library, with a resolv.conf that no program manages.
     File,
-    /// Something that is left alone.
+    /// In a way that we do not change.
     Nothing(Obstacle),
 }
 
-/// Why a host's DNS is left alone.
+impl Kind {
+    /// Whether the host sends queries for all names to the first server that it knows.
+    #[must_use]
+    pub fn asks_everything(&self) -> bool {
+        matches!(self, Self::Resolvconf | Self::File)
+    }
+}
+
+/// Why a host's DNS settings are not changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Obstacle {
-    /// systemd-resolved is meant to resolve names and does not answer.
+    /// systemd-resolved should resolve names, but does not respond.
     ResolvedSilent,
-    /// systemd-resolved runs, and programs do not ask it.
+    /// systemd-resolved is running, but programs do not use it.
     ResolvedBypassed,
-    /// Somebody else writes the file.
+    /// Another program manages the file.
     Managed {
-        /// Who.
+        /// Name of the program.
         by: &'static str,
     },
-    /// The file is a link to a place that we do not know.
+    /// The file is a link with an unknown target.
     Link {
-        /// Where it leads.
+        /// Target of the link.
         target: PathBuf,
     },
-    /// There is no file.
+    /// The file does not exist.
     Missing,
 }
 
@@ -70,30 +78,30 @@ impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::ResolvedSilent => f.write_str(
-                "/etc/resolv.conf leads to systemd-resolved, which does not answer: `systemctl start systemd-resolved`",
+                "/etc/resolv.conf refers to systemd-resolved, which does not respond: run `systemctl start systemd-resolved`",
             ),
             Self::ResolvedBypassed => f.write_str(
-                "/etc/resolv.conf leads past systemd-resolved: `ln -sf ../run/systemd/resolve/stub-resolv.conf /etc/resolv.conf`",
+                "/etc/resolv.conf bypasses systemd-resolved: run `ln -sf ../run/systemd/resolve/stub-resolv.conf /etc/resolv.conf`",
             ),
             Self::Managed { by: "NetworkManager" } => f.write_str(
-                "/etc/resolv.conf is managed by NetworkManager: install systemd-resolved, or put `dns=dnsmasq` into its configuration",
+                "/etc/resolv.conf is managed by NetworkManager: install systemd-resolved, or set `dns=dnsmasq` in its configuration",
             ),
             Self::Managed { by } => {
                 write!(f, "/etc/resolv.conf is managed by {by}: install systemd-resolved")
             }
             Self::Link { target } => write!(
                 f,
-                "/etc/resolv.conf leads to {}, which hopmesh does not know: install systemd-resolved",
+                "/etc/resolv.conf links to {}, which hopmesh does not support: install systemd-resolved",
                 target.display()
             ),
             Self::Missing => f.write_str(
-                "there is no /etc/resolv.conf: name your network's DNS server in one, or install systemd-resolved",
+                "there is no /etc/resolv.conf: create it with your network's DNS server, or install systemd-resolved",
             ),
         }
     }
 }
 
-/// What resolves names on `host`.
+/// Detects how `host` resolves names.
 pub(super) async fn detect(host: &Host) -> Kind {
     let link = fs::read_link(host.resolv_conf()).ok();
     let leads_to = |place: &str| link.as_ref().is_some_and(|link| link.to_string_lossy().contains(place));
@@ -129,7 +137,7 @@ pub(super) async fn detect(host: &Host) -> Kind {
     }
 }
 
-/// Who says in a comment of the file that it is theirs.
+/// The program that a comment in the file names as its manager.
 fn writer(text: &[u8]) -> Option<&'static str> {
     let text = String::from_utf8_lossy(text).to_ascii_lowercase();
     let says_so =

@@ -1,4 +1,4 @@
-//! What can go wrong with the host's DNS, each with what to do about it.
+//! Errors when changing the host's DNS, each with a solution.
 
 use std::io;
 use std::path::PathBuf;
@@ -7,101 +7,131 @@ use rustix::io::Errno;
 
 use crate::store::StoreError;
 
-/// Why the host's DNS was not set, or not set back. Whatever it is, the host resolves what it resolved before.
+/// Why the host's DNS could not be changed or restored. In every case, names that resolved before still resolve.
 #[derive(Debug, thiserror::Error)]
 pub enum ResolverError {
-    /// There is no system bus to talk to the resolver by.
+    /// The system bus cannot be reached.
     #[error("the system bus ({address}) does not answer: {source}; start dbus")]
     NoBus {
-        /// Where it was looked for.
+        /// Address of the bus.
         address: String,
-        /// What it said.
+        /// The bus error.
         source: zbus::Error,
     },
-    /// A service on the bus refused a call or did not answer it.
-    #[error("{service} failed at {method}: {source}; `journalctl --unit {unit}` says more")]
+    /// A service on the bus rejected a call or did not respond.
+    #[error("{method} of {service} failed: {source}; see `journalctl --unit {unit}`")]
     Call {
-        /// The service's name on the bus.
+        /// Name of the service on the bus.
         service: &'static str,
-        /// What it was asked for.
+        /// The method that was called.
         method: &'static str,
-        /// Its unit.
+        /// The service's systemd unit.
         unit: &'static str,
-        /// What it said.
+        /// The bus error.
         source: zbus::Error,
     },
-    /// A file of the host's could not be read or written.
+    /// A file on the host could not be read or written.
     #[error("cannot change {}: {source}{}", path.display(), advice(source))]
     File {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// Behind ours there would be nobody to ask.
-    #[error("{} names no server but ours, which answers for the mesh alone: name the one of your network in it", path.display())]
+    /// The file lists no server that could resolve names outside the mesh.
+    #[error("{} lists no server except ours, which only knows names of the mesh: add your network's DNS server", path.display())]
     NoOtherServer {
         /// The file.
         path: PathBuf,
     },
-    /// The servers are asked in turn.
+    /// The servers are used in rotation.
     #[error(
-        "{} has `options rotate`, by which names of the mesh would be asked of others too: take it out, or install systemd-resolved",
+        "{} has `options rotate`, so other servers would receive queries for names of the mesh: remove this option, or install systemd-resolved",
         path.display()
     )]
     Rotates {
         /// The file.
         path: PathBuf,
     },
-    /// Two networks are there already.
+    /// Two networks have already added their servers.
     #[error(
-        "{} has room for the servers of two networks: install systemd-resolved, which has no such limit",
+        "{} has room for the servers of only two networks: install systemd-resolved, which has no such limit",
         path.display()
     )]
     TooManyNetworks {
         /// The file.
         path: PathBuf,
     },
-    /// Somebody writes it all the time, or it is larger than any resolv.conf.
-    #[error("{} {what}: look who writes it, and start hopmesh again", path.display())]
+    /// Another program keeps rewriting the file, or it is larger than any real resolv.conf.
+    #[error("{} {what}: check which program writes it, then restart hopmesh", path.display())]
     Unfit {
         /// The file.
         path: PathBuf,
-        /// What is the matter with it.
+        /// The problem.
         what: &'static str,
     },
-    /// Our DNS server does not listen where this resolver needs it to.
-    #[error("there is no address of our DNS server that {resolver} could use: it needs one {place}")]
+    /// Our DNS server does not listen on an address that this resolver can use.
+    #[error("our DNS server has no address that {resolver} can use: it needs one {place}")]
     NoServer {
         /// The host's resolver.
         resolver: &'static str,
-        /// Where.
+        /// The kind of address that it needs.
         place: &'static str,
     },
-    /// `resolvconf` did not do as told.
-    #[error("{} failed: {words}; `{} -l` shows what it knows", program.display(), program.display())]
+    /// `resolvconf` failed.
+    #[error("{} failed: {words}; `{} -l` shows its records", program.display(), program.display())]
     Program {
         /// The program.
         program: PathBuf,
-        /// What it, or the system, said.
+        /// The error output of the program, or the I/O error.
         words: String,
     },
-    /// `resolvconf` did as told, and it came to nothing.
+    /// `resolvconf` succeeded, but our server is not the first one.
     #[error(
-        "{} was not given our server first, perhaps because a resolver on this machine or another VPN is: let that one forward the mesh's names to it",
+        "{} does not list our server first, perhaps because of a resolver on this machine or another VPN: configure that one to forward names of the mesh to our server",
         path.display()
     )]
     NotFirst {
-        /// The file that names the servers.
+        /// The file that lists the servers.
         path: PathBuf,
     },
-    /// The journal cannot be read.
+    /// The privileged helper cannot be reached.
     #[error(
-        "what the last run changed for the host's DNS cannot be read and is now in {}: if lines marked `hopmesh` are in /etc/resolv.conf, or a file of that name in /etc/NetworkManager/dnsmasq.d, remove them",
+        "cannot reach the helper that changes the resolver for nodes without root ({source}): run `systemctl start hopmesh-resolver.socket`"
+    )]
+    NoHelper {
+        /// The I/O error.
+        source: io::Error,
+    },
+    /// systemd could not start the privileged helper, or ended it because it took too long.
+    #[error(
+        "the helper that changes the resolver for nodes without root did not respond: see `journalctl --unit 'hopmesh-resolver@*'`"
+    )]
+    HelperSilent,
+    /// The privileged helper rejected the request.
+    #[error(
+        "the helper rejected the request of this node ({what}): restart the node, as it may have another version"
+    )]
+    Request {
+        /// The problem with the request.
+        what: String,
+    },
+    /// The privileged helper already serves as many networks as it can.
+    #[error("the helper cannot serve more networks on this machine: leave one of them with `hopmesh leave`")]
+    TooManyInterfaces,
+    /// The privileged helper could not make the change.
+    #[error("{sentence}")]
+    Helper {
+        /// The helper's error message.
+        sentence: String,
+    },
+    /// The journal is damaged.
+    #[error(
+        "the record of earlier changes to the host's DNS is damaged and was moved to {}: if /etc/resolv.conf has lines marked `hopmesh`, or /etc/NetworkManager/dnsmasq.d has a file named after it, remove them",
         aside.display()
     )]
     JournalDamaged {
-        /// Where the journal is now.
+        /// The file that the journal was moved to.
         aside: PathBuf,
     },
     /// The state directory cannot be read or written.
@@ -109,14 +139,14 @@ pub enum ResolverError {
     Store(#[from] StoreError),
 }
 
-/// What to do about the errors that have a reason of their own with resolv.conf.
+/// The solution for errors that have a typical cause with resolv.conf.
 fn advice(error: &io::Error) -> &'static str {
     match error.raw_os_error().map(Errno::from_raw_os_error) {
-        Some(Errno::BUSY | Errno::XDEV) => {
-            "; it is mounted from outside, as in a container: give the container's own settings our DNS server"
+        Some(Errno::ROFS) => {
+            "; it is read-only: if hopmesh runs as a service, run `systemctl start hopmesh-resolver.socket`; otherwise, add our DNS server to the container's settings"
         }
         Some(Errno::PERM | Errno::ACCESS) => {
-            "; run hopmesh as root, and `chattr -i` the file if it is immutable"
+            "; run hopmesh as root, and run `chattr -i` on the file if it is immutable"
         }
         _ => "",
     }

@@ -1,13 +1,16 @@
-//! A bare /etc/resolv.conf: our lines go in front, by a rename, and come out again, whatever others wrote meanwhile.
+//! A bare /etc/resolv.conf: our lines are added at the top and removed again, whatever other programs wrote in the
+//! meantime.
 //!
-//! Where the file has changed since, only our lines are taken out: an old copy is never put over a new file. A file that
-//! has become a link, or is gone, is not ours any more and left alone.
+//! If the file has changed since, only our lines are removed: an old copy never replaces a newer file. If the file has
+//! become a link or has disappeared, another program manages it and we leave it alone.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Read, Write};
 use std::net::IpAddr;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
+
+use rustix::io::Errno;
 
 use super::error::ResolverError;
 use super::host::Host;
@@ -17,14 +20,14 @@ use super::plan::Plan;
 use super::text::{self, Refusal};
 use crate::store::StateDirectory;
 
-/// A file as it was read.
+/// The content and metadata of the file.
 struct Found {
     text: Vec<u8>,
     metadata: fs::Metadata,
 }
 
-/// The server that the file is to name: loopback refuses at once when we are gone, where an address of a mesh that is
-/// gone leaves the C library waiting.
+/// The server to add. Loopback is preferred because it refuses queries immediately when our server is not running. With
+/// a mesh address, the C library would have to wait for a timeout.
 pub(super) fn server(plan: &Plan) -> Option<IpAddr> {
     plan.loopback_server().or(plan.mesh_server())
 }
@@ -45,13 +48,19 @@ pub(super) fn apply(host: &Host, plan: &Plan, state: &StateDirectory) -> Result<
 
 pub(super) fn undo(host: &Host, lines: &Lines) -> Result<(), ResolverError> {
     edit(&host.resolv_conf(), &lines.interface, |found| {
-        if found == lines.after {
+        // If the file is written in place, we may have been killed in the middle.
+        if lines.after.starts_with(found) {
             return Ok(lines.before.clone());
         }
         let rest = text::remove(found, &lines.interface);
         let was_there = text::has_server(&lines.before, lines.server);
         Ok(if was_there { rest } else { text::remove_server(&rest, lines.server) })
     })
+}
+
+/// Removes all lines that are marked with an interface, without a journal.
+pub(super) fn remove_marked(host: &Host, interface: &str) -> Result<(), ResolverError> {
+    edit(&host.resolv_conf(), interface, |found| Ok(text::remove(found, interface)))
 }
 
 fn refused(refusal: Refusal, path: &Path) -> ResolverError {
@@ -63,7 +72,7 @@ fn refused(refusal: Refusal, path: &Path) -> ResolverError {
     }
 }
 
-/// Replaces the file by what `change` makes of it; nothing is done where there is no plain file.
+/// Replaces the content of the file with the result of `change`. Does nothing if it is not a regular file.
 fn edit(
     path: &Path,
     interface: &str,
@@ -71,7 +80,7 @@ fn edit(
 ) -> Result<(), ResolverError> {
     let os = |source| ResolverError::File { path: path.to_owned(), source };
     let temporary = temporary(path, interface);
-    // From a run that was killed.
+    // Left by a run that was killed.
     remove_if_there(&temporary).map_err(os)?;
     for _ in 0..EDITS_MAX {
         let Some(found) = read(path).map_err(os)? else { return Ok(()) };
@@ -88,10 +97,10 @@ fn edit(
             return Ok(());
         }
     }
-    Err(ResolverError::Unfit { path: path.to_owned(), what: "is being written by somebody else" })
+    Err(ResolverError::Unfit { path: path.to_owned(), what: "is constantly changed by another program" })
 }
 
-/// The file, one byte more than [`FILE_SIZE_MAX`] at most; `None` where there is no plain one.
+/// Reads the file, at most one byte more than [`FILE_SIZE_MAX`]. Returns `None` if there is no regular file.
 fn read(path: &Path) -> io::Result<Option<Found>> {
     let metadata = match fs::symlink_metadata(path) {
         Ok(metadata) if metadata.is_file() => metadata,
@@ -104,8 +113,25 @@ fn read(path: &Path) -> io::Result<Option<Found>> {
     Ok(Some(Found { text, metadata }))
 }
 
-/// Puts `text` in the place of what was found, with its owner and mode; `false` when it is no longer there.
+/// Replaces the file with `text`. Returns `false` if it has changed since it was read. If it cannot be replaced by a
+/// rename, because it is a mount point as in containers or its directory is read-only, it is written in place.
 fn replace(path: &Path, temporary: &Path, found: &Found, text: &[u8]) -> io::Result<bool> {
+    match rename_over(path, temporary, found, text) {
+        Err(error) if is_fixed_in_place(&error) => {
+            fs::write(path, text)?;
+            Ok(true)
+        }
+        outcome => outcome,
+    }
+}
+
+fn is_fixed_in_place(error: &io::Error) -> bool {
+    let errno = error.raw_os_error().map(Errno::from_raw_os_error);
+    matches!(errno, Some(Errno::BUSY | Errno::XDEV | Errno::ROFS))
+}
+
+/// Keeps the owner and mode of the file.
+fn rename_over(path: &Path, temporary: &Path, found: &Found, text: &[u8]) -> io::Result<bool> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(temporary)?;
     file.write_all(text)?;
     fchown(&file, Some(found.metadata.uid()), Some(found.metadata.gid()))?;
@@ -129,7 +155,8 @@ fn directory(path: &Path) -> &Path {
 
 pub(super) fn remove_if_there(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        // On a read-only file system, the kernel returns an error even if the file does not exist.
+        Err(error) if fs::symlink_metadata(path).is_ok() => Err(error),
         Ok(()) | Err(_) => Ok(()),
     }
 }

@@ -1,17 +1,20 @@
-//! What a run has changed on the host, on disk before it is changed, so that whoever comes after a kill -9 can undo it.
+//! The journal of changes to the host's resolver. It is written to disk before each change, so that the next run can
+//! undo the change after a kill -9.
 //!
-//! The file is never removed but emptied: a removal erases first, and a kill in between would leave damage behind.
+//! The file is cleared, not deleted: deletion overwrites it first, and a kill in between would leave a damaged file.
 
 use std::net::IpAddr;
 
 use minicbor::{Decode, Encode};
 
 use super::error::ResolverError;
+use super::resolvconf;
 use crate::store::{StateDirectory, StateFile, StoreError};
 
 const JOURNAL: StateFile = StateFile::rebuildable("resolver");
 
-/// What is to be undone. What systemd-resolved is told is not here: it forgets that with the link, which ends with us.
+/// A change to undo. Settings of systemd-resolved are not listed: they disappear with the link, and the link with our
+/// process.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) enum Undo {
     /// Our lines in /etc/resolv.conf.
@@ -24,33 +27,51 @@ pub(super) enum Undo {
         #[n(0)]
         interface: String,
     },
-    /// Our record with resolvconf.
+    /// Our record in resolvconf.
     #[n(2)]
     Record {
         /// Its name.
         #[n(0)]
         name: String,
     },
+    /// Changes made by the privileged helper, which keeps its own journal.
+    #[n(3)]
+    ByHelper {
+        /// The interface for which the helper made the change.
+        #[n(0)]
+        interface: String,
+    },
 }
 
-/// Lines of ours in /etc/resolv.conf, and the file before and after.
+impl Undo {
+    /// The mesh interface for which the change was made.
+    pub(super) fn interface(&self) -> &str {
+        match self {
+            Self::Lines(lines) => &lines.interface,
+            Self::Dnsmasq { interface } | Self::ByHelper { interface } => interface,
+            Self::Record { name } => resolvconf::interface(name),
+        }
+    }
+}
+
+/// Our lines in /etc/resolv.conf, and the file before and after the change.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Lines {
-    /// The interface that marks them.
+    /// The interface in the marker line.
     #[n(0)]
     pub(super) interface: String,
-    /// The server that they name.
+    /// The server in our lines.
     #[cbor(n(1), with = "address")]
     pub(super) server: IpAddr,
-    /// The file as it was found.
+    /// The file before the change.
     #[cbor(n(2), with = "minicbor::bytes")]
     pub(super) before: Vec<u8>,
-    /// The file as we write it.
+    /// The file after the change.
     #[cbor(n(3), with = "minicbor::bytes")]
     pub(super) after: Vec<u8>,
 }
 
-/// What a run before this one has left to undo.
+/// The change that an earlier run has not undone.
 pub(super) fn read(state: &StateDirectory) -> Result<Option<Undo>, ResolverError> {
     let content = match state.read(JOURNAL) {
         Ok(content) => content,
@@ -66,23 +87,23 @@ pub(super) fn read(state: &StateDirectory) -> Result<Option<Undo>, ResolverError
     }
 }
 
-/// Says what is about to be done, before it is.
+/// Records a change. Must be called before the change is made.
 pub(super) fn write(state: &StateDirectory, undo: &Undo) -> Result<(), ResolverError> {
     let content = minicbor::to_vec(undo).expect("writing to memory does not fail");
     Ok(state.write(JOURNAL, &content)?)
 }
 
-/// Says that everything is undone.
+/// Records that everything is undone.
 pub(super) fn clear(state: &StateDirectory) -> Result<(), ResolverError> {
     Ok(state.write(JOURNAL, &[])?)
 }
 
-/// Sets the journal aside, so that the next start is not held up by it.
+/// Moves a damaged journal aside, so that it does not block the next start.
 fn damaged(state: &StateDirectory) -> Result<ResolverError, ResolverError> {
     Ok(ResolverError::JournalDamaged { aside: state.set_aside(JOURNAL)? })
 }
 
-/// Addresses as text.
+/// Encodes addresses as text.
 mod address {
     use std::net::IpAddr;
 
@@ -123,6 +144,7 @@ mod tests {
             Undo::Lines(lines),
             Undo::Dnsmasq { interface: "hm0".into() },
             Undo::Record { name: "vpn.hm0".into() },
+            Undo::ByHelper { interface: "hm0".into() },
         ] {
             write(&state, &undo).unwrap();
             assert_eq!(read(&state).unwrap(), Some(undo));

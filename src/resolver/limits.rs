@@ -1,17 +1,25 @@
-//! Every deadline and limit of this folder, with its why.
+//! Every deadline and limit of this folder, with its reason.
 
 use std::time::Duration;
 
-/// How long one call on the system bus may take: a service that is started by the call needs a second or two, and
-/// the daemon's start must not hang on one that never answers.
+/// Timeout of a call on the system bus. A service that the call starts needs a second or two, and a service that never
+/// responds must not block the start of the daemon.
 pub(super) const BUS_WAIT: Duration = Duration::from_secs(5);
-/// How long `resolvconf` may run: Debian's waits up to 10 s for another run of itself.
+/// Timeout of `resolvconf`: Debian's waits up to 10 s for another run of itself.
 pub(super) const PROGRAM_WAIT: Duration = Duration::from_secs(15);
-/// Longest piece of a program's own words that is repeated, in characters.
+/// How long to wait for a response of the privileged helper. systemd ends the helper sooner (`RuntimeMaxSec=`): after
+/// the time for two calls on the system bus and two runs of `resolvconf`, the second of which undoes a failed change.
+pub(super) const HELPER_WAIT: Duration = Duration::from_secs(45);
+/// Interfaces for which the privileged helper keeps changes at the same time: no machine is in this many networks.
+pub(super) const HELPER_INTERFACES_MAX: usize = 16;
+/// Maximum size of a message to or from the privileged helper, in bytes: a plan has at most about 130 zones of 80
+/// bytes.
+pub(super) const HELPER_MESSAGE_LENGTH_MAX: u64 = 64 << 10;
+/// Maximum length of another program's error output that we repeat, in characters.
 pub(super) const WORDS_LENGTH_MAX: usize = 120;
-/// Largest resolv.conf that is edited, in bytes: real ones have some hundred.
+/// Maximum size of a resolv.conf that we edit, in bytes: real ones have a few hundred.
 pub(super) const FILE_SIZE_MAX: usize = 64 << 10;
-/// Servers of resolv.conf that the C library asks (`MAXNS` of resolv.h); it never reads those behind.
+/// Number of servers in resolv.conf that the C library uses (`MAXNS` in resolv.h). It ignores the rest.
 pub(super) const SERVERS_MAX: usize = 3;
-/// How often a resolv.conf that somebody else writes at the same moment is edited anew.
+/// How often to retry an edit of resolv.conf if another program writes it at the same time.
 pub(super) const EDITS_MAX: usize = 3;

@@ -1,11 +1,14 @@
-//! Split DNS on this host: names of the mesh are asked of our DNS server, all others of whoever was asked before.
+//! Split DNS on this host: names in the mesh are resolved by our DNS server, all other names by the servers used
+//! before.
 //!
-//! What resolves names differs from host to host ([`Kind`]). systemd-resolved and NetworkManager's dnsmasq route our
-//! zones to us; where there is only resolv.conf, our server stands first in it and refuses what is not ours, whereupon
-//! the C library asks the next one. All names are asked of us while all traffic leaves by an exit. A host whose DNS somebody else manages is left alone, and `status` says why.
+//! Hosts resolve names in different ways ([`Kind`]). systemd-resolved and NetworkManager's dnsmasq send us only queries
+//! for our zones. On a host that has just a resolv.conf, our server is the first in it and forwards other names to the
+//! ones below. While an exit is in use, we receive all queries. If another program manages the host's DNS, we change
+//! nothing, and `status` explains why.
 //!
-//! **Must never** leave the host without names, whenever we are killed: what is about to change is first written to the
-//! state directory, [`restore`] undoes what a killed run has left, and takes out nothing but what is ours.
+//! **Must never** leave the host without working DNS, even if the process is killed at any moment. Each change is
+//! journalled in the state directory before it is made. [`restore`] undoes the changes of a killed run, and removes
+//! only what we added.
 //!
 //! ```no_run
 //! # use hopmesh::resolver::{Host, Plan, Resolver, Zone, restore};
@@ -28,6 +31,7 @@ mod bus;
 mod detect;
 mod error;
 mod file;
+mod helper;
 mod host;
 mod journal;
 mod limits;
@@ -39,15 +43,17 @@ mod text;
 
 pub use detect::{Kind, Obstacle};
 pub use error::ResolverError;
+pub use helper::serve;
 pub use host::Host;
 pub use plan::{Plan, Zone};
 
 use bus::Bus;
+use helper::Request;
 use journal::Undo;
 
 use crate::store::StateDirectory;
 
-/// The host's resolver, and what it was told of us.
+/// The host's resolver, and the plan that was applied to it.
 #[derive(Debug)]
 pub struct Resolver {
     host: Host,
@@ -56,30 +62,31 @@ pub struct Resolver {
 }
 
 impl Resolver {
-    /// Looks what resolves names on `host`; changes nothing.
+    /// Detects how `host` resolves names. Changes nothing.
     pub async fn detect(host: Host) -> Self {
         let kind = detect::detect(&host).await;
         Self { host, kind, applied: None }
     }
 
-    /// What resolves names on the host.
+    /// How the host resolves names.
     #[must_use]
     pub fn kind(&self) -> &Kind {
         &self.kind
     }
 
-    /// Has the host ask us for the zones of `plan`, instead of what was asked of us before. Where the host's DNS is left
-    /// alone ([`Kind::Nothing`]), nothing happens.
+    /// Makes the host send us queries for the zones of `plan`, replacing an earlier plan. Does nothing if the host's
+    /// DNS is managed by another program ([`Kind::Nothing`]).
     ///
     /// # Errors
-    /// [`ResolverError`]; the host is as it was found.
+    /// [`ResolverError`]; the host is then as it was before.
     pub async fn apply(&mut self, plan: &Plan, state: &StateDirectory) -> Result<(), ResolverError> {
         self.applied = None;
         restore(&self.host, state).await?;
         match self.change(plan, state).await {
             Ok(()) => self.applied = Some(plan.clone()),
             Err(error) => {
-                // What cannot be undone now is in the journal, and what went wrong first says more.
+                // Changes that cannot be undone now remain in the journal. Return the first error, because it explains
+                // more.
                 if let Err(second) = self.take_back(plan, state).await {
                     tracing::warn!("{second}");
                 }
@@ -89,10 +96,10 @@ impl Resolver {
         Ok(())
     }
 
-    /// Leaves the host as it was found.
+    /// Restores the host's settings.
     ///
     /// # Errors
-    /// [`ResolverError`]; what is left is undone by [`restore`], or ends with the link.
+    /// [`ResolverError`]; remaining changes are undone by [`restore`], or disappear with the link.
     pub async fn revert(&mut self, state: &StateDirectory) -> Result<(), ResolverError> {
         match self.applied.take() {
             Some(plan) => self.take_back(&plan, state).await,
@@ -100,8 +107,8 @@ impl Resolver {
         }
     }
 
-    /// Whether the host still asks us, as far as files tell: a DHCP client may have written resolv.conf anew. Then
-    /// [`Resolver::apply`] puts us back.
+    /// Whether the host's files still name our server. A DHCP client, for example, may have rewritten resolv.conf. In
+    /// that case, [`Resolver::apply`] adds our server again.
     #[must_use]
     pub fn is_in_effect(&self) -> bool {
         let Some(plan) = &self.applied else { return false };
@@ -113,31 +120,46 @@ impl Resolver {
         }
     }
 
-    /// For `status`: how names of the mesh are resolved on this host, or what to do so that they are.
+    /// Whether the applied settings have been overwritten since.
+    #[must_use]
+    pub fn is_lost(&self) -> bool {
+        self.applied.is_some() && !self.is_in_effect()
+    }
+
+    /// For `status`: how mesh names are resolved on this host, or what to do if they are not.
     #[must_use]
     pub fn describe(&self) -> String {
         let by = match &self.kind {
-            Kind::Nothing(obstacle) => return format!("names of the mesh are not resolved here: {obstacle}"),
+            Kind::Nothing(obstacle) => {
+                return format!("this machine does not resolve names of the mesh: {obstacle}");
+            }
             Kind::Resolved => "systemd-resolved",
             Kind::NetworkManager => "NetworkManager's dnsmasq",
-            Kind::Resolvconf => "resolvconf, which has all names asked of us first",
-            Kind::File => "/etc/resolv.conf, which has all names asked of us first",
+            Kind::Resolvconf => "resolvconf, which sends all queries to hopmesh first",
+            Kind::File => "/etc/resolv.conf, which sends all queries to hopmesh first",
         };
         match &self.applied {
-            Some(_) if !self.is_in_effect() => format!(
-                "names of the mesh are not resolved here: /etc/resolv.conf was written anew; restart hopmesh ({by})"
-            ),
+            Some(_) if !self.is_in_effect() => {
+                format!(
+                    "this machine does not resolve names of the mesh: /etc/resolv.conf was overwritten ({by})"
+                )
+            }
             Some(plan) if plan.is_everything => format!("all names are resolved by the exit (by {by})"),
             Some(plan) => {
                 let zone = plan.zones.first().map_or("no zone", Zone::as_str);
                 format!("names under {zone} are resolved by {by}")
             }
-            None => format!("names of the mesh are not resolved here yet (by {by})"),
+            None => format!("this machine does not resolve names of the mesh yet ({by})"),
         }
     }
 
     async fn change(&self, plan: &Plan, state: &StateDirectory) -> Result<(), ResolverError> {
         match self.kind {
+            Kind::NetworkManager | Kind::Resolvconf | Kind::File if helper::is_used(&self.host) => {
+                let interface = plan.interface.clone();
+                journal::write(state, &Undo::ByHelper { interface })?;
+                helper::ask(&self.host, Request::Apply(plan.clone())).await
+            }
             Kind::Resolved => resolved::apply(&Bus::connect(&self.host).await?, plan).await,
             Kind::NetworkManager => network_manager::apply(&self.host, plan, state).await,
             Kind::Resolvconf => resolvconf::apply(&self.host, plan, state).await,
@@ -154,16 +176,21 @@ impl Resolver {
     }
 }
 
-/// Undoes what a run that was killed has left of `state`'s network on `host`, and says whether there was anything.
-/// Once undone, doing so again does nothing.
+/// Undoes the changes that a killed run made on `host` for the network of `state`. Returns whether there were any.
+/// Calling it again does nothing.
 ///
 /// # Errors
-/// [`ResolverError`]; what is left stays in the journal.
+/// [`ResolverError`]; changes that were not undone stay in the journal.
 pub async fn restore(host: &Host, state: &StateDirectory) -> Result<bool, ResolverError> {
     let Some(undo) = journal::read(state)? else { return Ok(false) };
     match undo {
+        // The journal may be from a run as root, whose changes only the helper can undo.
+        undo if helper::is_used(host) => {
+            helper::ask(host, Request::Restore { interface: undo.interface().to_owned() }).await?;
+        }
         Undo::Lines(lines) => file::undo(host, &lines)?,
         Undo::Dnsmasq { interface } => network_manager::undo(host, &interface).await?,
+        Undo::ByHelper { interface } => helper::ask(host, Request::Restore { interface }).await?,
         Undo::Record { name } => resolvconf::undo(host, &name).await?,
     }
     journal::clear(state)?;

@@ -1,6 +1,6 @@
-//! NetworkManager with `dns=dnsmasq`: a file of ours tells its dnsmasq which zones are asked of us.
+//! NetworkManager with `dns=dnsmasq`: a settings file makes its dnsmasq send us queries for our zones.
 //!
-//! When we are gone and the file is not, names of the mesh fail and all others are as ever.
+//! If the file remains after our process has ended, mesh names fail to resolve and all others still work.
 
 use std::fmt::Write as _;
 use std::fs::{self, File, OpenOptions};
@@ -30,10 +30,10 @@ const DNS_PROPERTIES: Object = Object {
     ..MANAGER
 };
 const DNS_MANAGER: &str = "org.freedesktop.NetworkManager.DnsManager";
-/// `NM_MANAGER_RELOAD_FLAG_DNS_FULL`: dnsmasq is started anew, and so reads its files.
+/// `NM_MANAGER_RELOAD_FLAG_DNS_FULL`: restarts dnsmasq, so that it reads its settings files again.
 const RELOAD_DNS_FULL: u32 = 4;
 
-/// Whether it runs and has a dnsmasq to resolve names.
+/// Whether NetworkManager is running and resolves names with dnsmasq.
 pub(super) async fn has_dnsmasq(bus: &Bus) -> bool {
     if !bus.has_owner(MANAGER.service).await {
         return false;
@@ -50,12 +50,17 @@ pub(super) async fn apply(host: &Host, plan: &Plan, state: &StateDirectory) -> R
     reload(&Bus::connect(host).await?).await
 }
 
+/// Whether our settings file for an interface exists.
+pub(super) fn is_told(host: &Host, interface: &str) -> bool {
+    path(host, interface).exists()
+}
+
 pub(super) async fn undo(host: &Host, interface: &str) -> Result<(), ResolverError> {
     let path = path(host, interface);
     for path in [temporary(&path), path] {
         remove_if_there(&path).map_err(|source| ResolverError::File { path, source })?;
     }
-    // Without a bus or NetworkManager on it there is no dnsmasq that has read the file.
+    // If the bus or NetworkManager is not running, no dnsmasq has read the file.
     let Ok(bus) = Bus::connect(host).await else { return Ok(()) };
     if bus.has_owner(MANAGER.service).await { reload(&bus).await } else { Ok(()) }
 }
@@ -65,15 +70,18 @@ async fn reload(bus: &Bus) -> Result<(), ResolverError> {
 }
 
 fn settings(plan: &Plan) -> String {
-    let mut text = format!("# Names of the mesh on {}, by hopmesh; removed when it ends.\n", plan.interface);
+    let mut text =
+        format!("# Names of the mesh on {}, written by hopmesh; removed when it stops.\n", plan.interface);
     for zone in &plan.zones {
         for server in &plan.servers {
             writeln!(text, "server=/{zone}/{server}").expect("writing to memory does not fail");
         }
-        // Where private addresses in answers are refused, ours are not.
+        // dnsmasq may be set up to reject private addresses in responses (DNS rebinding protection). Allow them for our
+        // zones.
         writeln!(text, "rebind-domain-ok=/{zone}/").expect("writing to memory does not fail");
     }
-    // Beside those of other links, which reach nobody while all traffic leaves by an exit: dnsmasq keeps to who answers.
+    // Added to the servers of other links, which are unreachable while an exit is in use. dnsmasq prefers servers that
+    // respond.
     for server in plan.servers.iter().filter(|_| plan.is_everything) {
         writeln!(text, "server={server}").expect("writing to memory does not fail");
     }
@@ -84,17 +92,20 @@ fn path(host: &Host, interface: &str) -> PathBuf {
     host.dnsmasq_directory().join(format!("hopmesh-{interface}.conf"))
 }
 
-/// A name that dnsmasq reads no file of.
+/// dnsmasq ignores files whose names end in `~`.
 fn temporary(path: &Path) -> PathBuf {
     path.with_extension("conf~")
 }
 
-/// By a rename, so that dnsmasq, which refuses to start over a line that is cut short, never reads half of it.
+/// Writes a temporary file and renames it, so that dnsmasq never reads half a file: it refuses to start if a line is
+/// cut short.
 fn write(path: &Path, text: &str) -> io::Result<()> {
     let directory = path.parent().expect("the file is in dnsmasq's directory");
     fs::create_dir_all(directory)?;
     let temporary = temporary(path);
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o644).open(&temporary)?;
+    // Left by a run that was killed.
+    remove_if_there(&temporary)?;
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o644).open(&temporary)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     fs::rename(&temporary, path)?;

@@ -1,41 +1,53 @@
-//! What the host is to ask us: which zones, at which address, and by which interface it gets there.
+//! The settings that the host's resolver needs to send us queries: zones, server addresses and interface.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
 
-/// Longest name of DNS in text, in bytes (RFC 1035).
+/// Maximum length of a DNS name in text form, in bytes (RFC 1035).
 const NAME_LENGTH_MAX: usize = 253;
-/// Longest label, in bytes (RFC 1035).
+/// Maximum length of a label, in bytes (RFC 1035).
 const LABEL_LENGTH_MAX: usize = 63;
-/// Bits that a label of `in-addr.arpa` stands for.
+/// Bits per label of `in-addr.arpa`.
 const OCTET: u8 = 8;
-/// Bits that a label of `ip6.arpa` stands for.
+/// Bits per label of `ip6.arpa`.
 const NIBBLE: u8 = 4;
 
-/// What the host is to ask us.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The settings to apply to the host's resolver.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
-    /// The mesh's interface.
+    /// The mesh interface.
     pub interface: String,
-    /// Its index.
+    /// Index of the interface.
     pub index: u32,
-    /// Where our DNS server listens, on port 53, the preferred address first. Resolvers that would ask nobody else
-    /// beside a loopback address need one of the mesh among them; a bare resolv.conf is best served by loopback.
+    /// The addresses at which our DNS server listens on port 53, the preferred one first. `resolvconf` needs a mesh
+    /// address among them, because it drops all other servers if one is a loopback address. A bare resolv.conf works
+    /// best with a loopback address.
     pub servers: Vec<IpAddr>,
-    /// The zones that are asked of us.
+    /// The zones that we resolve.
     pub zones: Vec<Zone>,
-    /// Whether all other names are asked of us, too.
+    /// Whether we also resolve all other names.
     pub is_everything: bool,
 }
 
-/// A zone whose names are asked of us: `home.internal`, `77.10.in-addr.arpa`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+/// A zone that we resolve: `home.internal`, `77.10.in-addr.arpa`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String")]
 pub struct Zone(String);
 
+impl TryFrom<String> for Zone {
+    type Error = &'static str;
+
+    fn try_from(name: String) -> Result<Self, Self::Error> {
+        Self::new(&name).ok_or("no host name of DNS")
+    }
+}
+
 impl Zone {
-    /// The zone of that name, in lower case and without a final dot; `None` when it is no host name of DNS, or the root.
+    /// The zone with this name, in lower case. Returns `None` for the root, and for a name that is not a valid host
+    /// name or ends in a dot.
     #[must_use]
     pub fn new(name: &str) -> Option<Self> {
         let is_plain = |b: u8| b.is_ascii_alphanumeric() || b == b'-';
@@ -49,8 +61,8 @@ impl Zone {
             .then(|| Self(name.to_ascii_lowercase()))
     }
 
-    /// The zones of the addresses in `prefix`: one where it ends between two labels, else as many as cover it exactly,
-    /// at most 128.
+    /// The reverse zones of `prefix`: one if its length is a whole number of labels, otherwise as many as cover it
+    /// exactly, at most 128.
     #[must_use]
     pub fn reverse(prefix: IpNet) -> Vec<Self> {
         let label = if prefix.addr().is_ipv4() { OCTET } else { NIBBLE };
@@ -74,18 +86,18 @@ impl fmt::Display for Zone {
 }
 
 impl Plan {
-    /// The first address that only this machine reaches, which is refused at once when nobody listens.
+    /// The first loopback address. Queries to it fail immediately when our server is not running.
     pub(super) fn loopback_server(&self) -> Option<IpAddr> {
         self.servers.iter().copied().find(IpAddr::is_loopback)
     }
 
-    /// The first address that is not a loopback one.
+    /// The first address that is not a loopback address.
     pub(super) fn mesh_server(&self) -> Option<IpAddr> {
         self.servers.iter().copied().find(|server| !server.is_loopback())
     }
 }
 
-/// The name of a prefix that ends between two labels.
+/// The reverse name of a prefix whose length is a whole number of labels.
 fn reverse_name(prefix: IpNet) -> String {
     let count = usize::from(prefix.prefix_len());
     let (labels, zone) = match prefix.addr() {

@@ -1,7 +1,8 @@
-//! The program `resolvconf`, Debian's or openresolv: a record of ours puts our server before all others.
+//! The program `resolvconf`, from Debian or openresolv: a record of ours puts our server before all others.
 //!
-//! Both take other servers out beside a loopback address, which would leave the host with ours alone: so ours is one of
-//! the mesh. After a kill -9 it is silent, and until the record is taken back names take one time-out longer.
+//! Both versions drop all other servers if one is a loopback address, which would leave only ours. We therefore add a
+//! mesh address. After a kill -9 it does not respond, so each lookup takes one timeout longer until the record is
+//! removed.
 
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
@@ -18,8 +19,11 @@ use super::plan::Plan;
 use crate::io::program::first_words;
 use crate::store::StateDirectory;
 
+/// Prefix of our records' names.
+const RECORD: &str = "vpn.";
+
 pub(super) async fn apply(host: &Host, plan: &Plan, state: &StateDirectory) -> Result<(), ResolverError> {
-    let place = "on an address of the mesh";
+    let place = "in the mesh";
     let server = plan.mesh_server().ok_or(ResolverError::NoServer { resolver: "resolvconf", place })?;
     let Some(program) = host.resolvconf() else { return Ok(()) };
     let name = record(&plan.interface);
@@ -36,23 +40,28 @@ pub(super) async fn apply(host: &Host, plan: &Plan, state: &StateDirectory) -> R
 }
 
 pub(super) async fn undo(host: &Host, name: &str) -> Result<(), ResolverError> {
-    // With the program, its records have gone from the host.
+    // If the program was uninstalled, its records are gone too.
     let Some(program) = host.resolvconf() else { return Ok(()) };
-    // openresolv is not to mind when there is none; Debian's reads no further than the name.
+    // `-f` makes openresolv ignore a missing record. Debian's version ignores everything after the name.
     run(&program, &["-d", name, "-f"], "").await
 }
 
-/// Both put records that begin so before those of networks, unless they were told another order; a metric would put
-/// ours last with openresolv.
-fn record(interface: &str) -> String {
-    format!("vpn.{interface}")
+/// Both versions put records with this prefix before those of other interfaces, unless configured otherwise. A metric
+/// would make openresolv put ours last.
+pub(super) fn record(interface: &str) -> String {
+    format!("{RECORD}{interface}")
+}
+
+/// The interface of one of our records.
+pub(super) fn interface(record: &str) -> &str {
+    record.strip_prefix(RECORD).unwrap_or(record)
 }
 
 async fn run(program: &Path, arguments: &[&str], input: &str) -> Result<(), ResolverError> {
     let failed = |words: String| ResolverError::Program { program: program.to_owned(), words };
     let output = match timeout(PROGRAM_WAIT, output(program.to_owned(), arguments, input)).await {
         Ok(output) => output.map_err(|error| failed(error.to_string()))?,
-        Err(_) => return Err(failed(format!("no end after {} s", PROGRAM_WAIT.as_secs()))),
+        Err(_) => return Err(failed(format!("it did not exit within {} s", PROGRAM_WAIT.as_secs()))),
     };
     if output.status.success() {
         return Ok(());
@@ -69,7 +78,7 @@ async fn output(program: PathBuf, arguments: &[&str], input: &str) -> std::io::R
         .kill_on_drop(true)
         .spawn()?;
     let mut stdin = child.stdin.take().expect("it was asked for");
-    // A program that reads nothing may be gone already; what counts is how it ends.
+    // The program may exit without reading its input. Only its exit status matters.
     let _ = stdin.write_all(input.as_bytes()).await;
     drop(stdin);
     child.wait_with_output().await

@@ -1,6 +1,8 @@
-//! systemd-resolved: our zones, and nothing else, are routed to the mesh's link; all names while there is an exit.
+//! systemd-resolved: routes queries for our zones to the mesh interface, and queries for all names while an exit is in
+//! use.
 //!
-//! Nothing of this needs undoing after a kill -9: systemd-resolved keeps it with the link, and the TUN ends with us.
+//! Nothing needs to be undone after a kill -9: systemd-resolved drops the settings with the link, and the TUN
+//! disappears with our process.
 
 use std::net::IpAddr;
 
@@ -16,27 +18,27 @@ const MANAGER: Object = Object {
     interface: "org.freedesktop.resolve1.Manager",
     unit: UNIT,
 };
-/// What every service answers.
+/// The interface that every D-Bus service implements.
 const PEER: Object = Object { interface: "org.freedesktop.DBus.Peer", ..MANAGER };
-/// Its error when the link has gone before us.
+/// The error if the link has already disappeared.
 const NO_SUCH_LINK: &str = "org.freedesktop.resolve1.NoSuchLink";
-/// Address families, as the kernel numbers them.
+/// Address families, with the kernel's numbers.
 const AF_INET: i32 = 2;
 const AF_INET6: i32 = 10;
 
-/// What would be wrong on our link, whatever the host's settings say elsewhere: our zones are not signed, our server
-/// speaks no TLS, and a host's guesses at names are none of the mesh's business.
+/// Features to turn off on our link, whatever the host's global settings are: our zones are not signed, our server has
+/// no TLS, and LLMNR and multicast DNS queries must not reach the mesh.
 const SWITCHED_OFF: [&str; 4] = ["SetLinkDNSSEC", "SetLinkDNSOverTLS", "SetLinkLLMNR", "SetLinkMulticastDNS"];
 
-/// Whether it runs, or starts when it is asked.
+/// Whether systemd-resolved is running, or is started by the call.
 pub(super) async fn answers(bus: &Bus) -> bool {
     bus.call(PEER, "Ping", &()).await.is_ok()
 }
 
 pub(super) async fn apply(bus: &Bus, plan: &Plan) -> Result<(), ResolverError> {
     let index = index(plan);
-    // The zones come before the servers: a link with servers and no zone is asked for every name.
-    // The root beats the other links' claim to all names, which is none when a link has it.
+    // Set the zones before the servers: systemd-resolved would send every query to a link that has servers but no
+    // zones. The root zone takes precedence over other links that are used by default only because no link has it.
     let everything = plan.is_everything.then_some(".");
     let zones = plan.zones.iter().map(Zone::as_str).chain(everything);
     let zones: Vec<(&str, bool)> = zones.map(|zone| (zone, true)).collect();
@@ -45,10 +47,10 @@ pub(super) async fn apply(bus: &Bus, plan: &Plan) -> Result<(), ResolverError> {
     for method in SWITCHED_OFF {
         set_if_known(bus, method, &(index, "no")).await?;
     }
-    // Not SetLinkDNSEx: the port is always 53, and this one is known to every version.
+    // Not SetLinkDNSEx: the port is always 53, and every version supports this method.
     let servers: Vec<(i32, Vec<u8>)> = plan.servers.iter().map(bytes).collect();
     bus.call(MANAGER, "SetLinkDNS", &(index, servers)).await?;
-    // What others answered for our names meanwhile is forgotten.
+    // The cache may contain negative responses of other servers for our names.
     bus.call(MANAGER, "FlushCaches", &()).await?;
     Ok(())
 }

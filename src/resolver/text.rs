@@ -1,30 +1,30 @@
-//! Our lines in a resolv.conf: put in, found again and taken out, and not a byte of anybody else's touched.
+//! Adds, finds and removes our lines in a resolv.conf. All other bytes stay unchanged.
 //!
-//! A bare resolv.conf knows no zones: the C library asks its servers in order, and goes to the next one when a server
-//! refuses. Ours refuses all but its own zones, so it comes first and costs every other name one packet to ourselves.
+//! A resolv.conf cannot assign servers to zones. Programs use its servers in order, and some only the first one. Our
+//! server is therefore the first, and forwards other names to those below it. If our server is not running, programs
+//! use the others.
 
 use std::net::IpAddr;
 
 use super::limits::SERVERS_MAX;
 
-/// What our lines begin with, before the interface's name.
+/// The start of our marker line, before the interface's name.
 const MARK: &str = "# hopmesh ";
-/// What follows the interface's name, for who reads the file.
-const REASON: &str =
-    ": the next line answers names of the mesh and refuses others; it goes when hopmesh ends";
+/// The end of the marker line: an explanation for readers of the file.
+const REASON: &str = ": the next server resolves names of the mesh and forwards others to the servers below; removed when hopmesh stops";
 
-/// Why our server cannot come first.
+/// Why our server cannot be the first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Refusal {
-    /// Nobody else is named: behind ours there would be nobody to answer all other names.
+    /// There is no other server to resolve names outside the mesh.
     NoOtherServer,
-    /// The servers are asked in turn: names of the mesh would be asked of others.
+    /// The servers are used in rotation, so other servers would receive queries for mesh names.
     Rotates,
-    /// So many networks have put theirs first that the C library would not get to anybody else's.
+    /// The servers of other mesh networks leave no room for an ordinary server within the C library's limit.
     TooManyNetworks,
 }
 
-/// `text` with our server first.
+/// Adds our server at the top of `text`.
 pub(super) fn insert(text: &[u8], interface: &str, server: IpAddr) -> Result<Vec<u8>, Refusal> {
     let mut ours = 0;
     let mut others = 0;
@@ -41,7 +41,7 @@ pub(super) fn insert(text: &[u8], interface: &str, server: IpAddr) -> Result<Vec
     if lines(text).any(rotates) {
         return Err(Refusal::Rotates);
     }
-    // One more of ours, and at least one of the others'.
+    // One more of ours, and at least one other server.
     if ours + 2 > SERVERS_MAX {
         return Err(Refusal::TooManyNetworks);
     }
@@ -50,7 +50,7 @@ pub(super) fn insert(text: &[u8], interface: &str, server: IpAddr) -> Result<Vec
     Ok(edited)
 }
 
-/// `text` without what [`insert`] put in for `interface`.
+/// Removes the lines that [`insert`] added for `interface`.
 pub(super) fn remove(text: &[u8], interface: &str) -> Vec<u8> {
     let mark = mark(interface);
     let mut after_mark = false;
@@ -66,17 +66,17 @@ pub(super) fn remove(text: &[u8], interface: &str) -> Vec<u8> {
     rest
 }
 
-/// `text` without lines that name `server`: for what a program has written anew from our lines, without the mark.
+/// Removes all lines with `server`, for a file that a program has rewritten with our server but without the marker.
 pub(super) fn remove_server(text: &[u8], server: IpAddr) -> Vec<u8> {
     lines(text).filter(|line| !names(line, server)).collect::<Vec<_>>().concat()
 }
 
-/// Whether a line of `text` names `server`.
+/// Whether `text` lists `server`.
 pub(super) fn has_server(text: &[u8], server: IpAddr) -> bool {
     lines(text).any(|line| names(line, server))
 }
 
-/// The addresses of the servers that `text` names, in order.
+/// The servers that `text` lists, in order.
 pub(super) fn servers(text: &[u8]) -> impl Iterator<Item = IpAddr> {
     lines(text).filter_map(address)
 }
@@ -89,7 +89,7 @@ fn server_line(server: IpAddr) -> String {
     format!("nameserver {server}")
 }
 
-/// Lines with what ends them.
+/// The lines of `text`, including their line breaks.
 fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     text.split_inclusive(|b| *b == b'\n')
 }
@@ -98,7 +98,7 @@ fn trimmed(line: &[u8]) -> &[u8] {
     line.trim_ascii_end()
 }
 
-/// As the C library reads it: the word begins the line, and a blank follows.
+/// Matches like the C library: the keyword starts the line and is followed by a blank.
 fn is_server(line: &[u8]) -> bool {
     line.strip_prefix(b"nameserver")
         .is_some_and(|rest| rest.first().is_some_and(|b| matches!(b, b' ' | b'\t')))

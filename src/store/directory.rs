@@ -1,4 +1,4 @@
-//! The directory itself: opened with care, read, written, and left without a trace of us.
+//! Opens, reads, writes and wipes the state directory.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read};
@@ -13,40 +13,41 @@ use super::{CONTENT_SIZE_MAX, EXTENSION, StateFile, frame};
 use crate::io::host::effective_uid;
 use crate::io::lock::{LOCK_FILE, StateLock};
 
-/// Who may do everything.
+/// The user ID of root.
 const ROOT: u32 = 0;
-/// Permission bits that let in anyone but the owner.
+/// Permission bits that give access to other users.
 const OTHERS: u32 = 0o077;
-/// Between the name of a damaged file and its number, once it is set aside.
+/// Separates the name of a damaged file from its number after the file was set aside.
 const CORRUPT: &str = ".corrupt-";
-/// Damaged files kept per file; the last number is used again.
+/// Maximum number of damaged copies kept per file. After that, the last one is overwritten.
 const CORRUPT_MAX: u32 = 9;
 
-/// A state directory, locked for this process while this exists.
+/// An open state directory. It stays locked for this process until this value is dropped.
 #[derive(Debug)]
 pub struct StateDirectory {
     path: PathBuf,
     _lock: StateLock,
 }
 
-/// What [`StateDirectory::wipe`] did.
+/// The result of [`StateDirectory::wipe`].
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Wiped {
-    /// Names of the files overwritten and removed.
+    /// Names of the files that were overwritten and removed.
     pub removed: Vec<String>,
-    /// Names of what is not ours and was left, with the directory.
+    /// Names of files that are not ours. They were kept, and so was the directory.
     pub left: Vec<String>,
 }
 
 impl StateDirectory {
-    /// Opens the directory at `path`, made 0700 with its parents where it is missing, and removes what a write cut off
-    /// by kill -9 or a power cut has left.
+    /// Opens the directory at `path`. Creates it and its parents with mode 0700 if they do not exist, and removes
+    /// temporary files of interrupted writes.
     ///
     /// # Errors
-    /// [`StoreError`]: a daemon has it open, or it is not a directory of this user's alone that can be written to.
+    /// [`StoreError`] if a daemon has the directory open, if it belongs to another user, if other users can access it,
+    /// or if it is not writable.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
         DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|error| {
-            // A file of that name.
+            // `path` is a file.
             if error.kind() == io::ErrorKind::AlreadyExists {
                 StoreError::NotADirectory { path: path.to_owned() }
             } else {
@@ -64,18 +65,18 @@ impl StateDirectory {
         Ok(directory)
     }
 
-    /// As root, makes a directory that a service's user has left our own, with all that is in it, so that it can be
-    /// opened; else, and where there is none, nothing happens.
+    /// If this process runs as root and the directory belongs to another user, changes the owner of the directory and
+    /// its entries to root, so that it can be opened. Otherwise, or if there is no directory, does nothing.
     ///
     /// # Errors
-    /// [`StoreError`]: a daemon has it open, or the system refuses.
+    /// [`StoreError`] if a daemon has the directory open or the system denies the change.
     pub fn take_over(path: &Path) -> Result<(), StoreError> {
         let is_others = |metadata: fs::Metadata| metadata.is_dir() && metadata.uid() != ROOT;
         if effective_uid() != ROOT || !fs::symlink_metadata(path).is_ok_and(is_others) {
             return Ok(());
         }
         let _lock = StateLock::acquire(path).map_err(|error| StoreError::of_lock(path, error))?;
-        // The directory first: from then on nobody else can put another file in a file's place.
+        // The directory comes first: after that, no other user can replace a file in it.
         let own =
             |path: &Path| lchown(path, Some(ROOT), Some(ROOT)).map_err(|error| StoreError::new(path, error));
         own(path)?;
@@ -85,23 +86,23 @@ impl StateDirectory {
         Ok(())
     }
 
-    /// Where it is.
+    /// The path of the directory.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Refuses a directory with files of a later version, before anything in it is written or set aside: they are whole, and
-    /// nobody but that version can read them.
+    /// Rejects a directory that contains files of a later version. Call it before anything is written or set aside:
+    /// these files are intact, but only the later version can read them.
     ///
     /// # Errors
-    /// [`StoreError::Later`], or the system's own.
+    /// [`StoreError::Later`], or a system error if the directory cannot be listed.
     pub fn refuse_later(&self) -> Result<(), StoreError> {
         for name in self.names()?.into_iter().filter(|name| name.ends_with(EXTENSION)) {
             let path = self.path.join(name);
             let mut beginning = [0; frame::BEGINNING_SIZE];
             let read = File::open(&path).and_then(|mut file| read_up_to(&mut file, &mut beginning));
-            // Whoever needs a file that cannot be read says so.
+            // Ignore unreadable files here. [`StateDirectory::read`] reports them when they are needed.
             if read.is_ok_and(|length| frame::is_later(&beginning[..length])) {
                 return Err(StoreError::Later { path });
             }
@@ -109,10 +110,10 @@ impl StateDirectory {
         Ok(())
     }
 
-    /// What was last written to `file`; `None` when nothing was.
+    /// Returns the last content written to `file`, or `None` if the file does not exist.
     ///
     /// # Errors
-    /// [`StoreError`]; [`StoreError::Corrupt`] for anything but what was written.
+    /// [`StoreError`]; [`StoreError::Corrupt`] if the content differs from what was written.
     pub fn read(&self, file: StateFile) -> Result<Option<Zeroizing<Vec<u8>>>, StoreError> {
         let path = self.path_of(file);
         let os = |error| StoreError::new(&path, error);
@@ -126,8 +127,8 @@ impl StateDirectory {
         if metadata.mode() & OTHERS != 0 {
             return Err(too_open(&path, &metadata, Precaution::File));
         }
-        // One byte more than may be there, so that a file that grows meanwhile is noticed and no reading grows the
-        // vector, which would leave copies of keys behind.
+        // One extra byte detects a file that grows while it is read. The vector must never be reallocated, because that
+        // would leave copies of keys in memory.
         let size = usize::try_from(metadata.len()).unwrap_or(usize::MAX).min(frame::FRAME_SIZE_MAX) + 1;
         let mut bytes = Zeroizing::new(vec![0; size]);
         let length = read_up_to(&mut opened, &mut bytes).map_err(os)?;
@@ -136,11 +137,11 @@ impl StateDirectory {
         frame::open(file, &bytes[..length]).map(Some).map_err(corrupt)
     }
 
-    /// Makes `content` what [`StateDirectory::read`] gives, at once and for good: after an error, a crash or a power
-    /// cut it is either the old content or the new.
+    /// Atomically replaces the content of `file`. After an error, a crash or a power failure, the file has either the
+    /// old or the new content.
     ///
     /// # Errors
-    /// [`StoreError`]; the old content is kept.
+    /// [`StoreError`]; the file keeps its old content.
     pub fn write(&self, file: StateFile, content: &[u8]) -> Result<(), StoreError> {
         let path = self.path_of(file);
         if content.len() > CONTENT_SIZE_MAX {
@@ -151,10 +152,10 @@ impl StateDirectory {
             .map_err(|error| StoreError::new(&path, error))
     }
 
-    /// Renames a damaged file to `NAME.state.corrupt-N`, so that a new one can be written, and says where it is.
+    /// Renames a damaged file to `NAME.state.corrupt-N`, so that a new one can be written. Returns the new path.
     ///
     /// # Errors
-    /// [`StoreError::Precious`] for a file that only a backup can bring back.
+    /// [`StoreError::Precious`] for a file that can only be restored from a backup; otherwise, a system error.
     pub fn set_aside(&self, file: StateFile) -> Result<PathBuf, StoreError> {
         let path = self.path_of(file);
         if file.is_precious {
@@ -169,7 +170,7 @@ impl StateDirectory {
         Ok(aside)
     }
 
-    /// Removes `file`, if it is there.
+    /// Removes `file` if it exists.
     ///
     /// # Errors
     /// [`StoreError`].
@@ -182,11 +183,11 @@ impl StateDirectory {
         }
     }
 
-    /// Removes every file of ours, damaged ones and the lock included, and the directory when nothing else is in it.
-    /// Keys are overwritten first, as far as the disk goes along with that.
+    /// Removes all our files, including damaged copies and the lock. Removes the directory too if nothing else is in
+    /// it. File contents are overwritten first, although the file system may still keep copies.
     ///
     /// # Errors
-    /// [`StoreError`]; what was not reached is left.
+    /// [`StoreError`]; files that were not reached are kept.
     pub fn wipe(self) -> Result<Wiped, StoreError> {
         let mut wiped = Wiped::default();
         for name in self.names()? {
@@ -202,7 +203,7 @@ impl StateDirectory {
         fs::remove_file(&lock).map_err(|error| StoreError::new(&lock, error))?;
         wiped.removed.push(LOCK_FILE.to_owned());
         if wiped.left.is_empty() {
-            // A mount point, or a directory whose parent is not ours, stays, empty.
+            // A mount point, or a directory whose parent belongs to another user, cannot be removed. It is left empty.
             let _ = fs::remove_dir(&self.path);
         } else {
             sync_directory(&self.path).map_err(|error| StoreError::new(&self.path, error))?;
@@ -222,7 +223,7 @@ impl StateDirectory {
         Ok(())
     }
 
-    /// Names of what is in the directory, in order; what is no UTF-8 is shown with its odd bytes replaced.
+    /// Sorted names of all directory entries. Invalid UTF-8 is replaced.
     fn names(&self) -> Result<Vec<String>, StoreError> {
         let names: io::Result<Vec<_>> = fs::read_dir(&self.path).and_then(|entries| {
             entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
@@ -233,7 +234,7 @@ impl StateDirectory {
     }
 }
 
-/// Whether we have made a file of that name, the lock aside.
+/// Whether `name` is one of our files. The lock file does not count.
 pub(super) fn is_ours(name: &str) -> bool {
     let is_set_aside = || {
         let Some((file, number)) = name.rsplit_once(CORRUPT) else { return false };
@@ -247,7 +248,7 @@ fn check_owner(path: &Path, metadata: &fs::Metadata) -> Result<(), StoreError> {
     if owner == us { Ok(()) } else { Err(StoreError::WrongOwner { path: path.to_owned(), owner, us }) }
 }
 
-/// A directory that is empty is ours to close; one in use, perhaps by others, is not.
+/// Restricts an empty directory to its owner. A directory with files may be in use by others, so it is rejected instead.
 fn keep_others_out(path: &Path, metadata: &fs::Metadata) -> Result<(), StoreError> {
     let os = |error| StoreError::new(path, error);
     if fs::read_dir(path).map_err(os)?.next().is_some() {
@@ -260,7 +261,7 @@ fn too_open(path: &Path, metadata: &fs::Metadata, precaution: Precaution) -> Sto
     StoreError::TooOpen { path: path.to_owned(), mode: metadata.mode() & 0o777, precaution }
 }
 
-/// Reads until `buffer` is full or the file ends, and says how much that was.
+/// Reads until `buffer` is full or the file ends. Returns the number of bytes read.
 pub(super) fn read_up_to(file: &mut File, buffer: &mut [u8]) -> io::Result<usize> {
     let mut length = 0;
     while length < buffer.len() {

@@ -1,4 +1,4 @@
-//! What can be wrong with a state directory, each with what to do about it.
+//! Errors of the state directory. Each message contains a solution.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,98 +9,98 @@ use crate::io::lock::LockError;
 
 use super::frame::Damage;
 
-/// Why the state cannot be opened, read or written.
+/// Why the state directory cannot be opened, read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// A daemon has the directory open.
+    /// Another process has the directory open.
     #[error(transparent)]
     AlreadyRunning(LockError),
-    /// The path, or part of it, is a file.
-    #[error("{} is no directory: give another --state-dir", .path.display())]
+    /// The path, or a parent of it, is a file.
+    #[error("{} is not a directory: choose another --state-dir", .path.display())]
     NotADirectory {
-        /// The path asked for.
+        /// The requested path.
         path: PathBuf,
     },
     /// The directory or a file in it belongs to another user.
-    #[error("{} belongs to user {owner}, and hopmesh runs as user {us}: run it as that user, or chown it", .path.display())]
+    #[error("{} belongs to user {owner}, but hopmesh runs as user {us}: run hopmesh as that user, or change the owner with `chown`", .path.display())]
     WrongOwner {
         /// The directory or file.
         path: PathBuf,
-        /// Its owner.
+        /// The user ID of its owner.
         owner: u32,
-        /// Who we are.
+        /// The user ID of this process.
         us: u32,
     },
-    /// Others may look into what holds keys.
-    #[error("{} is open to other users (mode {mode:03o}): run `chmod {} {}`", .path.display(), .precaution.mode(), .path.display())]
+    /// Other users can access the directory or file, which contains keys.
+    #[error("{} is accessible to other users (mode {mode:03o}): run `chmod {} {}`", .path.display(), .precaution.mode(), .path.display())]
     TooOpen {
         /// The directory or file.
         path: PathBuf,
         /// Its permission bits.
         mode: u32,
-        /// What it should be.
+        /// Determines the mode that it should have.
         precaution: Precaution,
     },
-    /// It cannot be written to: permissions, or a read-only file system.
+    /// Permissions or a read-only file system prevent writing.
     #[error("{} is not writable: {source}; {}", .path.display(), unlock(.source))]
     Unwritable {
         /// The directory or file.
         path: PathBuf,
-        /// What the system said.
+        /// The system error.
         source: io::Error,
     },
-    /// No space or no quota is left; what was there before is there still.
-    #[error("no space is left to write {}: free some; the state before is kept", .path.display())]
+    /// The disk or the quota is full. The previous content is kept.
+    #[error("no space is left to write {}: free some; the previous state is kept", .path.display())]
     Full {
         /// The directory or file.
         path: PathBuf,
     },
-    /// The file is not what was written.
+    /// The content of the file differs from what was written.
     #[error("{} is damaged ({damage}): {}", .path.display(), advice(*.is_precious))]
     Corrupt {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The kind of damage.
         damage: Damage,
-        /// Whether only a backup can bring it back.
+        /// Whether the file can only be restored from a backup.
         is_precious: bool,
     },
-    /// A later version of Hopmesh has been here.
-    #[error("{} was written by a later version of Hopmesh: install that one again, or a later one still; nothing was changed", .path.display())]
+    /// A later version of Hopmesh wrote the file.
+    #[error("{} was written by a later version of Hopmesh: install that version again, or a later one; nothing was changed", .path.display())]
     Later {
         /// The file.
         path: PathBuf,
     },
-    /// A file that only a backup can bring back is not set aside.
-    #[error("{} holds what only a backup can bring back, and is not set aside", .path.display())]
+    /// The file can only be restored from a backup, so it is not set aside.
+    #[error("{} can only be restored from a backup, so it is not set aside", .path.display())]
     Precious {
         /// The file.
         path: PathBuf,
     },
-    /// More content than [`super::CONTENT_SIZE_MAX`].
-    #[error("{} would have {size} bytes, more than a state file may have", .path.display())]
+    /// The content exceeds [`super::CONTENT_SIZE_MAX`].
+    #[error("{} would have {size} bytes, which is too large for a state file", .path.display())]
     TooLarge {
         /// The file.
         path: PathBuf,
-        /// Its size, in bytes.
+        /// Size of the content, in bytes.
         size: usize,
     },
-    /// Anything else the system said.
-    #[error("cannot use {}: {source}; `dmesg` may say why", .path.display())]
+    /// Any other system error.
+    #[error("cannot use {}: {source}; check `dmesg` for the reason", .path.display())]
     Os {
         /// The directory or file.
         path: PathBuf,
-        /// What the system said.
+        /// The system error.
         source: io::Error,
     },
 }
 
-/// What is to be kept from other users.
+/// A part of the state that must be protected from other users.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Precaution {
-    /// The directory: nobody else may look in.
+    /// The directory: mode 0700.
     Directory,
-    /// A file in it: nobody else may read.
+    /// A file in it: mode 0600.
     File,
 }
 
@@ -117,20 +117,20 @@ fn advice(is_precious: bool) -> &'static str {
     if is_precious {
         "restore it from a backup, or run `hopmesh leave --force` and join again with a new invite"
     } else {
-        "move it away, and hopmesh makes a new one"
+        "move it away, and hopmesh creates a new one"
     }
 }
 
 fn unlock(source: &io::Error) -> &'static str {
     if source.kind() == io::ErrorKind::ReadOnlyFilesystem {
-        "mount it writable again (`mount -o remount,rw`), and see by `dmesg` whether the disk is damaged"
+        "remount it writable (`mount -o remount,rw`), and check `dmesg` to see whether the disk is damaged"
     } else {
-        "run hopmesh with sudo, or give another --state-dir"
+        "run hopmesh with sudo, or choose another --state-dir"
     }
 }
 
 impl StoreError {
-    /// What `source` means for `path`.
+    /// Maps a system error at `path` to a [`StoreError`].
     pub(super) fn new(path: &Path, source: io::Error) -> Self {
         let path = path.to_owned();
         match source.raw_os_error().map(Errno::from_raw_os_error) {
@@ -144,7 +144,7 @@ impl StoreError {
     pub(super) fn of_lock(directory: &Path, error: LockError) -> Self {
         match error {
             LockError::AlreadyRunning { .. } => Self::AlreadyRunning(error),
-            // Making the lock file is the first thing written: what forbids it forbids all.
+            // Creating the lock file is the first write, so its error applies to the whole directory.
             LockError::Os { source, .. } => Self::new(directory, source),
         }
     }

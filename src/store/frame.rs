@@ -1,10 +1,11 @@
-//! How a file's content is framed, so that no damage goes unnoticed.
+//! The frame around the content of a state file. It detects any damage.
 //!
 //! ```text
 //! "HOPMESH1" · length of name (1) · name · length of content (4, big-endian) · SHA-256 of all before and of the content · content
 //! ```
 //!
-//! The name keeps a file from being read as another; the length and the digest tell a cut or flipped one.
+//! The name prevents a file from being read in place of another. The length and the digest detect truncated and
+//! corrupted files.
 
 use ring::digest::{Context, SHA256};
 use zeroize::Zeroizing;
@@ -12,39 +13,39 @@ use zeroize::Zeroizing;
 use super::{CONTENT_SIZE_MAX, StateFile};
 
 const MAGIC: &[u8; 8] = b"HOPMESH1";
-/// What files of every version begin with; a digit follows that no later version than this one has.
+/// Prefix of the files of all versions. The digit of the version follows.
 const MAGIC_OF_ALL: &[u8; 7] = b"HOPMESH";
-/// Bytes by which versions are told apart.
+/// Size of the prefix that identifies the version, in bytes.
 pub(super) const BEGINNING_SIZE: usize = MAGIC.len();
 const DIGEST_SIZE: usize = 32;
 const LENGTH_SIZE: usize = 4;
-/// No frame is longer, in bytes.
+/// Maximum size of a frame, in bytes.
 pub(super) const FRAME_SIZE_MAX: usize = CONTENT_SIZE_MAX + 128;
 
-/// What is wrong with a frame.
+/// The kind of damage that was found in a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
-    /// It ends before it should.
-    #[error("it is cut short")]
+    /// The frame is truncated.
+    #[error("it is truncated")]
     Truncated,
-    /// There are bytes behind its end.
-    #[error("there are bytes behind its end")]
+    /// Bytes follow the end of the frame.
+    #[error("there are extra bytes after its end")]
     Trailing,
-    /// It does not begin as a file of Hopmesh does.
-    #[error("it is no file of Hopmesh, or its beginning is damaged")]
+    /// The frame does not start with the magic number.
+    #[error("it is not a Hopmesh file, or its beginning is damaged")]
     Magic,
-    /// It begins as a file of another version does, which is never an earlier one: this is the first.
+    /// The frame has the magic number of a later version. There is no earlier version than this one.
     #[error("it is a file of a later version of Hopmesh, or its beginning is damaged")]
     Later,
-    /// It is the file of another name.
-    #[error("it is another state file under this name, or its beginning is damaged")]
+    /// The frame contains the name of another file.
+    #[error("it contains another state file, or its beginning is damaged")]
     Name,
-    /// Its bytes are not those that were written.
+    /// The checksum does not match.
     #[error("its checksum does not match its content")]
     Digest,
 }
 
-/// What goes to disk before the content.
+/// The part of the frame that precedes the content.
 pub(super) fn head(file: StateFile, content: &[u8]) -> Vec<u8> {
     let mut head = front(file.name().as_bytes(), content.len());
     let digest = digest(&head, content);
@@ -52,12 +53,12 @@ pub(super) fn head(file: StateFile, content: &[u8]) -> Vec<u8> {
     head
 }
 
-/// The content of a frame of `file`.
+/// Verifies a frame of `file` and returns its content.
 pub(super) fn open(file: StateFile, frame: &[u8]) -> Result<Zeroizing<Vec<u8>>, Damage> {
     open_named(file.name().as_bytes(), frame)
 }
 
-/// As [`open`], for a name that comes from the disk.
+/// Like [`open`], for a file name that was read from the disk.
 pub(super) fn open_named(name: &[u8], frame: &[u8]) -> Result<Zeroizing<Vec<u8>>, Damage> {
     let length = u8::try_from(name.len()).map_err(|_| Damage::Name)?;
     let rest = strip(frame, MAGIC, if is_later(frame) { Damage::Later } else { Damage::Magic })?;
@@ -92,13 +93,14 @@ fn digest(front: &[u8], content: &[u8]) -> [u8; DIGEST_SIZE] {
     context.finish().as_ref().try_into().expect("SHA-256 gives 32 bytes")
 }
 
-/// Whether a file begins as one of a later version does.
+/// Whether a frame starts with the magic number of a later version.
 pub(super) fn is_later(frame: &[u8]) -> bool {
     let digit = frame.strip_prefix(MAGIC_OF_ALL).and_then(<[u8]>::first);
     digit.is_some_and(|digit| (b'2'..=b'9').contains(digit))
 }
 
-/// What is behind `expected` in `bytes`; a beginning of `expected` is one cut short, anything else is `otherwise`.
+/// Removes the prefix `expected` from `bytes`. If `bytes` ends within `expected`, the error is [`Damage::Truncated`],
+/// otherwise `otherwise`.
 fn strip<'a>(bytes: &'a [u8], expected: &[u8], otherwise: Damage) -> Result<&'a [u8], Damage> {
     match bytes.strip_prefix(expected) {
         Some(rest) => Ok(rest),

@@ -1,8 +1,10 @@
-//! The state directory: the node's keys, credentials and memory, on a disk that may be full, cut short or flipped.
+//! The state directory: the node's keys, credentials and caches.
 //!
-//! Every file is framed and written atomically, so it is read back whole or reported [`StoreError::Corrupt`], never
-//! half. The directory is 0700, its files 0600, and one process at a time has it open. What a file means is the
-//! caller's business; an identity is never replaced here, whatever is wrong with it.
+//! The disk may be full, and files may be truncated or corrupted. Each file is framed and written atomically, so a read
+//! returns the complete content or [`StoreError::Corrupt`]. The directory has mode 0700 and its files 0600. Only one
+//! process can have it open.
+//!
+//! Must never: interpret the content of a file, or set aside a damaged identity.
 
 mod directory;
 mod error;
@@ -17,12 +19,12 @@ pub use error::{Precaution, StoreError};
 pub use frame::Damage;
 pub use survey::{Found, survey};
 
-/// Largest content of a file, in bytes: far above what any node keeps, far below what would hurt to read.
+/// Maximum content of a file, in bytes. No node comes close to it, and a file of this size can still be read quickly.
 pub const CONTENT_SIZE_MAX: usize = 64 << 20;
-/// What our files end in, so that [`StateDirectory::wipe`] knows them whatever is in them.
+/// Extension of all state files. [`StateDirectory::wipe`] recognises them by it, even if their content is damaged.
 const EXTENSION: &str = ".state";
 
-/// A file of the state directory: named once, in a constant.
+/// A file in the state directory. Each file is declared once, as a constant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StateFile {
     name: &'static str,
@@ -30,19 +32,19 @@ pub struct StateFile {
 }
 
 impl StateFile {
-    /// A file that only a backup can bring back, like keys: it is never set aside.
+    /// A file that can only be restored from a backup, such as keys. It is never set aside.
     ///
     /// # Panics
-    /// When the name is not 1 to 32 lower-case letters, digits and hyphens: at compile time, in a constant.
+    /// If the name is not 1 to 32 lower-case letters, digits and hyphens. In a constant, this is a compile-time error.
     #[must_use]
     pub const fn precious(name: &'static str) -> Self {
         Self::new(name, true)
     }
 
-    /// A file that the network can bring back, like addresses of peers.
+    /// A file that can be rebuilt from the network, such as addresses of peers.
     ///
     /// # Panics
-    /// As [`StateFile::precious`].
+    /// Like [`StateFile::precious`].
     #[must_use]
     pub const fn rebuildable(name: &'static str) -> Self {
         Self::new(name, false)
@@ -60,13 +62,13 @@ impl StateFile {
         Self { name, is_precious }
     }
 
-    /// The name given, without what it ends in on disk.
+    /// The name without the extension.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         self.name
     }
 
-    /// Where it is in a state directory.
+    /// The path of this file in the state directory `directory`.
     #[must_use]
     pub fn path_in(&self, directory: &Path) -> PathBuf {
         directory.join(self.file_name())

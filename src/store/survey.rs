@@ -1,4 +1,4 @@
-//! A look at a state directory that changes nothing, also while a daemon has it open.
+//! Inspects a state directory without changing it. This works even while a daemon has it open.
 
 use std::fs::{self, File};
 use std::io;
@@ -11,32 +11,33 @@ use super::write::is_temporary;
 use super::{Damage, EXTENSION, frame};
 use zeroize::Zeroizing;
 
-/// Entries of a directory that are looked at; a node has about a dozen.
+/// Maximum number of directory entries to inspect. A node has about a dozen.
 const ENTRIES_MAX: usize = 1000;
-/// A write takes less: a temporary file of this age was left behind.
+/// No write takes this long, so an older temporary file is left over from an interrupted write.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// What a file of the state directory is like.
+/// The condition of a state file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Found {
-    /// What was written.
+    /// The file is intact.
     Whole,
-    /// Not what was written.
+    /// The file is damaged.
     Damaged(Damage),
-    /// Others than its owner may read or write it: its mode.
+    /// Other users can access the file, which has this mode.
     Exposed(u32),
-    /// It was damaged, and another was begun.
+    /// The file was damaged, and the daemon has set it aside.
     SetAside,
-    /// A write that was cut off has left it.
+    /// A temporary file of an interrupted write.
     Leftover,
-    /// The system does not give it; its words.
+    /// The file cannot be read, with the text of the system error.
     Unreadable(String),
 }
 
-/// Each file of ours in the directory at `path`, in order of names, the lock aside. Nothing is kept of their contents.
+/// Inspects each of our files in the directory at `path`, except the lock. The result is sorted by name and does not
+/// include any content.
 ///
 /// # Errors
-/// The system's own, when the directory cannot be listed.
+/// A system error if the directory cannot be listed.
 pub fn survey(path: &Path) -> io::Result<Vec<(String, Found)>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(path)?.take(ENTRIES_MAX) {
@@ -47,7 +48,7 @@ pub fn survey(path: &Path) -> io::Result<Vec<(String, Found)>> {
         }
         match look(&entry.path(), &name) {
             Ok(Some(file)) => found.push((name, file)),
-            // It is being written, or was just replaced.
+            // A temporary file that is still being written.
             Ok(None) => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => found.push((name, Found::Unreadable(error.to_string()))),
@@ -60,7 +61,7 @@ pub fn survey(path: &Path) -> io::Result<Vec<(String, Found)>> {
 fn look(path: &Path, name: &str) -> io::Result<Option<Found>> {
     let metadata = fs::symlink_metadata(path)?;
     if is_temporary(name) {
-        // A clock that was set back makes files of the future: they are not being written.
+        // After the clock was set back, files can have a modification time in the future. They are not being written.
         let age = metadata.modified()?.elapsed().unwrap_or(Duration::MAX);
         return Ok((age > WRITE_TIME_MAX).then_some(Found::Leftover));
     }

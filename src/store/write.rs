@@ -1,4 +1,4 @@
-//! Writing a file so that there is always a whole one: the old until the new is on the disk.
+//! Atomic writes: the old file stays in place until the new one is on the disk.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -6,17 +6,18 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Between the name of a file and the number of a write of it that has not ended.
+/// Separates the name of a file from the process ID and number of an unfinished write.
 const TEMPORARY: &str = ".tmp-";
 
-/// Puts `parts`, one after another, in `directory`/`name`, replacing what is there only once they are on the disk.
+/// Writes `parts`, concatenated, to `directory`/`name`. The old file is replaced only after the new content is on the
+/// disk.
 pub(super) fn write_atomically(directory: &Path, name: &str, parts: &[&[u8]]) -> io::Result<()> {
     static NUMBER: AtomicU64 = AtomicU64::new(0);
     let number = NUMBER.fetch_add(1, Ordering::Relaxed);
     let temporary = directory.join(format!(".{name}{TEMPORARY}{}-{number}", std::process::id()));
     let written = write_new(&temporary, parts).and_then(|()| fs::rename(&temporary, directory.join(name)));
     if let Err(error) = written {
-        // A temporary file that cannot be removed now goes at the next start.
+        // If removing the temporary file fails, the next start removes it.
         let _ = fs::remove_file(&temporary);
         return Err(error);
     }
@@ -31,17 +32,17 @@ fn write_new(path: &Path, parts: &[&[u8]]) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Makes a rename or a removal in `directory` last.
+/// Makes a rename or removal in `directory` durable.
 pub(super) fn sync_directory(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
-/// Whether a file of that name is left from a write that was cut off.
+/// Whether `name` is that of a temporary file.
 pub(super) fn is_temporary(name: &str) -> bool {
     name.starts_with('.') && name.contains(&format!("{}{TEMPORARY}", super::EXTENSION))
 }
 
-/// Overwrites a file's bytes before removing it, as far as the disk goes along with that.
+/// Overwrites a file with zeros before removing it. The file system may still keep copies.
 pub(super) fn erase(path: &Path) -> io::Result<()> {
     if let Ok(mut file) = OpenOptions::new().write(true).open(path) {
         let length = file.metadata()?.len();

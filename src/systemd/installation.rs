@@ -1,6 +1,6 @@
-//! `hopmesh service install` and `uninstall`: the package's own files, for a binary that was built from source.
+//! `hopmesh service install` and `uninstall`: install the files of the package for a binary that was built from source.
 //!
-//! Each file begins with a line that says who put it there: no other is ever replaced or removed.
+//! The first line of each file marks it as ours. Must never: replace or remove a file without this mark.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -9,40 +9,53 @@ use std::path::{Path, PathBuf};
 
 use super::{Systemd, SystemdError, UNIT, UNIT_FOLDERS};
 
-/// By whom: in the first line of each file.
+/// Ends the first line of each installed file.
 const MARK: &str = "Installed by `hopmesh service install`; `hopmesh service uninstall` removes it.";
-/// Where packages have units; what lies there is not ours.
+/// Unit directories of packages. We never change files there.
 const PACKAGED: [&str; 2] = [UNIT_FOLDERS[2], UNIT_FOLDERS[3]];
-/// The binary that the unit names, until it is installed from elsewhere.
+/// The binary in the packaged unit. [`install`] replaces it with the path of the actual binary.
 const PACKAGED_BINARY: &str = "/usr/bin/hopmesh";
-/// Permission bits that let others than the owner write.
+/// Permission bits that let other users write.
 const WRITABLE_BY_OTHERS: u32 = 0o022;
-/// Permission bit that lets everybody pass a directory, or run a file.
+/// Permission bit that lets all users enter a directory or execute a file.
 const PASSABLE: u32 = 0o001;
-/// All that close the way out at boot.
-const GUARDS: &str = "hopmesh-guard@*.service";
-/// Directories that the unit does not see.
+/// The units that turn on the kill switch at boot, on machines that use an exit.
+const KILL_SWITCHES: &str = "hopmesh-killswitch@*.service";
+/// The socket through which nodes change the host's resolver. It is stopped last, because nodes restore the resolver
+/// through it when they stop.
+const RESOLVER_SOCKET: &str = "hopmesh-resolver.socket";
+/// Directories that are hidden from the unit.
 const HIDDEN: [&str; 3] = ["/home", "/root", "/run/user"];
 
 const SYSUSERS: &str = "etc/sysusers.d/hopmesh.conf";
 const TMPFILES: &str = "etc/tmpfiles.d/hopmesh.conf";
 
-/// A file, where it goes below the root, and what begins a comment in it.
+/// A file to install: its path below the root, its content, and the characters that start a comment in it.
 struct File {
     path: &'static str,
     text: &'static str,
     comment: &'static str,
 }
 
-const FILES: [File; 5] = [
+const FILES: [File; 7] = [
     File {
         path: "etc/systemd/system/hopmesh@.service",
         text: include_str!("../../systemd/hopmesh@.service"),
         comment: "#",
     },
     File {
-        path: "etc/systemd/system/hopmesh-guard@.service",
-        text: include_str!("../../systemd/hopmesh-guard@.service"),
+        path: "etc/systemd/system/hopmesh-killswitch@.service",
+        text: include_str!("../../systemd/hopmesh-killswitch@.service"),
+        comment: "#",
+    },
+    File {
+        path: "etc/systemd/system/hopmesh-resolver.socket",
+        text: include_str!("../../systemd/hopmesh-resolver.socket"),
+        comment: "#",
+    },
+    File {
+        path: "etc/systemd/system/hopmesh-resolver@.service",
+        text: include_str!("../../systemd/hopmesh-resolver@.service"),
         comment: "#",
     },
     File { path: SYSUSERS, text: include_str!("../../systemd/sysusers.d/hopmesh.conf"), comment: "#" },
@@ -57,46 +70,46 @@ const FILES: [File; 5] = [
 /// Why the service was not installed or removed.
 #[derive(Debug, thiserror::Error)]
 pub enum InstallError {
-    /// A package has done so.
-    #[error("{} is there: a package has installed the service, and only it can remove it", .0.display())]
+    /// A package has installed the service.
+    #[error("{} exists: a package installed the service, so use the package manager", .0.display())]
     Packaged(PathBuf),
-    /// Something lies there that is not ours.
-    #[error("{} is there, and not by `hopmesh service install`: move it away", .0.display())]
+    /// A file with the same path exists that we did not install.
+    #[error("{} exists, but was not created by `hopmesh service install`: move it away", .0.display())]
     Foreign(PathBuf),
-    /// There is nothing to remove.
+    /// The service is not installed.
     #[error("the service is not installed")]
     NotInstalled,
-    /// The unit could not run the binary, or more than root could change what it runs.
+    /// The unit could not run the binary, or users other than root could replace it.
     #[error(
-        "{} {what}: copy the binary, `sudo install {} /usr/local/bin/hopmesh`, and run `sudo /usr/local/bin/hopmesh service install`",
+        "{} {what}: copy the binary with `sudo install {} /usr/local/bin/hopmesh`, then run `sudo /usr/local/bin/hopmesh service install`",
         place.display(), binary.display()
     )]
     Binary {
         /// The binary.
         binary: PathBuf,
-        /// It, or a directory above it.
+        /// The binary or a parent directory that causes the problem.
         place: PathBuf,
-        /// What is wrong with that.
+        /// The problem.
         what: &'static str,
     },
     /// A file cannot be read, written or removed.
-    #[error("cannot use {}: {source}; run it with sudo", path.display())]
+    #[error("cannot use {}: {source}; run the command with sudo", path.display())]
     Os {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The system error.
         source: io::Error,
     },
-    /// The files are there, but systemd did not take them.
+    /// The files are installed, but a systemd program failed.
     #[error(transparent)]
     Systemd(#[from] SystemdError),
 }
 
-/// Installs the service for `binary`, anew where that was done before, and gives the paths of its files. Nothing is
-/// started.
+/// Installs the service for `binary`, or updates an earlier installation. Returns the paths of the installed files.
+/// Starts nothing.
 ///
 /// # Errors
-/// [`InstallError`]; unless it is the last kind, no file was changed that was not ours.
+/// [`InstallError`]. Files that we did not install are never changed.
 pub fn install(root: &Path, binary: &Path) -> Result<Vec<PathBuf>, InstallError> {
     refuse_packaged(root)?;
     for file in &FILES {
@@ -107,7 +120,7 @@ pub fn install(root: &Path, binary: &Path) -> Result<Vec<PathBuf>, InstallError>
         write(&path, &text(file, binary)).map_err(|source| InstallError::Os { path, source })?;
     }
     let systemd = Systemd::at(root);
-    // By path, so that no other package's settings are carried out.
+    // Pass the path, so that the settings of other packages are not applied.
     systemd.run("systemd-sysusers", &[&root.join(SYSUSERS).to_string_lossy()])?;
     systemd.run("systemd-tmpfiles", &["--create", &root.join(TMPFILES).to_string_lossy()])?;
     if systemd.has_booted() {
@@ -116,11 +129,11 @@ pub fn install(root: &Path, binary: &Path) -> Result<Vec<PathBuf>, InstallError>
     Ok(FILES.iter().map(|file| root.join(file.path)).collect())
 }
 
-/// Stops the nodes that are services, and removes what [`install`] has put there; gives the paths of the files. State
-/// and the nodes' user are left.
+/// Stops all nodes that run as services, and removes the files that [`install`] created. Returns their paths. Keeps the
+/// state and the user of the nodes.
 ///
 /// # Errors
-/// [`InstallError`]; what was not reached is left.
+/// [`InstallError`]; files that were not reached are kept.
 pub fn uninstall(root: &Path) -> Result<Vec<PathBuf>, InstallError> {
     refuse_packaged(root)?;
     let mut ours = vec![];
@@ -135,7 +148,8 @@ pub fn uninstall(root: &Path) -> Result<Vec<PathBuf>, InstallError> {
     }
     let systemd = Systemd::at(root);
     if systemd.has_booted() {
-        systemd.run("systemctl", &["stop", &super::unit("*"), GUARDS])?;
+        systemd.run("systemctl", &["stop", &super::unit("*"), KILL_SWITCHES])?;
+        systemd.run("systemctl", &["stop", RESOLVER_SOCKET])?;
     }
     for network in systemd.enabled() {
         systemd.disable(&network)?;
@@ -149,7 +163,8 @@ pub fn uninstall(root: &Path) -> Result<Vec<PathBuf>, InstallError> {
     Ok(ours)
 }
 
-/// Refuses a binary that the unit could not run, or that others than root could replace. `binary` is an absolute path.
+/// Rejects a binary that the unit could not run, or that users other than root could replace. `binary` must be an
+/// absolute path.
 ///
 /// # Errors
 /// [`InstallError::Binary`], [`InstallError::Os`].
@@ -164,10 +179,10 @@ pub fn check_binary(binary: &Path) -> Result<(), InstallError> {
         let metadata =
             fs::metadata(place).map_err(|source| InstallError::Os { path: place.to_owned(), source })?;
         if metadata.uid() != 0 || metadata.mode() & WRITABLE_BY_OTHERS != 0 {
-            return refused(place, "can be changed by others than root, who could put another program there");
+            return refused(place, "can be changed by users other than root, who could replace the program");
         }
         if metadata.mode() & PASSABLE == 0 {
-            return refused(place, "is closed to the service's user");
+            return refused(place, "is not accessible to the service's user");
         }
     }
     Ok(())
@@ -178,7 +193,7 @@ fn refuse_packaged(root: &Path) -> Result<(), InstallError> {
     packaged.map_or(Ok(()), |path| Err(InstallError::Packaged(path)))
 }
 
-/// Whether we have put the file there; `false` when there is none.
+/// Whether we installed the file. `false` if it does not exist.
 fn is_ours(path: &Path) -> Result<bool, InstallError> {
     match fs::read_to_string(path) {
         Ok(text) if text.lines().next().is_some_and(|line| line.ends_with(MARK)) => Ok(true),
@@ -193,14 +208,14 @@ fn text(file: &File, binary: &Path) -> String {
     format!("{} {MARK}\n{text}", file.comment)
 }
 
-/// A path as a unit's command line wants it (systemd.service(5)).
+/// Quotes a path for the command line in a unit (systemd.service(5)).
 fn quoted(path: &Path) -> String {
     let text = path.to_string_lossy();
     let text = text.replace('\\', r"\\").replace('"', "\\\"").replace('%', "%%").replace('$', "$$");
     if text.contains([' ', '\'', '"', '\\']) { format!("\"{text}\"") } else { text }
 }
 
-/// By a rename, so that nobody ever reads half of it.
+/// Writes to a temporary file and renames it, so that no reader sees a partial file.
 fn write(path: &Path, text: &str) -> io::Result<()> {
     fs::create_dir_all(path.parent().expect("each file lies in a directory"))?;
     let temporary = path.with_extension("hopmesh-new");

@@ -1,7 +1,7 @@
-//! Nodes as services of systemd: the files that make them so, and the few words said to `systemctl`.
+//! Runs nodes as systemd services: installs the unit files and calls `systemctl`.
 //!
-//! A unit `hopmesh@NETWORK.service` is one node in one network. **Must never** start or enable a unit that the person at
-//! the command line did not ask for.
+//! The unit `hopmesh@NETWORK.service` is one node in one network. **Must never** start or enable a unit unless the user
+//! asked for it.
 
 mod installation;
 #[cfg(test)]
@@ -15,94 +15,94 @@ use crate::io::program::first_words;
 
 pub use installation::{InstallError, check_binary, install, uninstall};
 
-/// The template of all units.
+/// The template of the node units.
 const UNIT: &str = "hopmesh@.service";
-/// Where units lie, first those that go before others.
+/// Unit directories, in order of precedence.
 const UNIT_FOLDERS: [&str; 4] =
     ["etc/systemd/system", "usr/local/lib/systemd/system", "usr/lib/systemd/system", "lib/systemd/system"];
-/// Links to the units that start at boot.
+/// Contains links to the units that start at boot.
 const WANTED_AT_BOOT: &str = "etc/systemd/system/multi-user.target.wants";
-/// There is this directory where systemd has booted the machine (sd_booted(3)).
+/// This directory exists if systemd booted the machine (sd_booted(3)).
 const BOOTED: &str = "run/systemd/system";
-/// Longest piece of a program's own words that is repeated, in characters.
+/// Maximum length of a program's error message in our own errors, in characters.
 const WORDS_LENGTH_MAX: usize = 200;
-/// Where systemd's programs are.
+/// The directories that contain the systemd programs.
 const PROGRAM_FOLDERS: [&str; 2] = ["usr/bin", "bin"];
 
-/// The systemd of a machine.
+/// systemd on one machine.
 #[derive(Debug, Clone)]
 pub struct Systemd {
     root: PathBuf,
 }
 
-/// Why systemd did not do what it was asked to.
+/// Why a systemd program failed.
 #[derive(Debug, thiserror::Error)]
 pub enum SystemdError {
-    /// A program is missing, or cannot be started.
+    /// The program is missing or cannot be started.
     #[error("{program} cannot be run: {source}")]
     NotRun {
-        /// Its name.
+        /// The name of the program.
         program: &'static str,
-        /// What the system said.
+        /// The system error.
         source: std::io::Error,
     },
-    /// It said no.
+    /// The program returned an error.
     #[error("`{command}` failed: {said}")]
     Refused {
-        /// As one would type it.
+        /// The command line.
         command: String,
-        /// Its first words.
+        /// The first line of its error output.
         said: String,
     },
-    /// The unit did not come up.
-    #[error("{unit} did not come up: `journalctl --unit {unit} --lines 20` says why")]
+    /// The unit did not start.
+    #[error("{unit} did not start: see `journalctl --unit {unit} --lines 20`")]
     NotStarted {
-        /// The unit.
+        /// The name of the unit.
         unit: String,
     },
 }
 
 impl Systemd {
-    /// The systemd of the machine whose files are below `root`, whether it runs or not.
+    /// systemd on the machine whose root directory is `root`. It need not be running.
     #[must_use]
     pub fn at(root: &Path) -> Self {
         Self { root: root.to_owned() }
     }
 
-    /// Does it run this machine?
+    /// Whether systemd booted this machine.
     #[must_use]
     pub fn has_booted(&self) -> bool {
         self.root.join(BOOTED).is_dir()
     }
 
-    /// Is the template of the units installed, by whomever?
+    /// Whether the unit template is installed, by a package or by [`install`].
     #[must_use]
     pub fn has_unit(&self) -> bool {
         UNIT_FOLDERS.iter().any(|folder| self.root.join(folder).join(UNIT).is_file())
     }
 
-    /// Does the unit of `network` start at boot?
+    /// Whether the unit of `network` starts at boot.
     #[must_use]
     pub fn is_enabled(&self, network: &str) -> bool {
         fs::symlink_metadata(self.root.join(WANTED_AT_BOOT).join(unit(network))).is_ok()
     }
 
-    /// Is the unit of `network` up?
+    /// Whether the unit of `network` is running.
     #[must_use]
     pub fn is_active(&self, network: &str) -> bool {
         self.run("systemctl", &["is-active", "--quiet", &unit(network)]).is_ok()
     }
 
-    /// Has the unit of `network` start at boot and now, and waits until it is up.
+    /// Enables the unit of `network` at boot, starts it, and waits until it is running.
     ///
     /// # Errors
-    /// [`SystemdError`]; then it is as it was before.
+    /// [`SystemdError`]. A unit that was not enabled before is disabled again.
     pub fn start(&self, network: &str) -> Result<(), SystemdError> {
         let unit = unit(network);
         let was_enabled = self.is_enabled(network);
         self.run("systemctl", &["enable", "--quiet", &unit])?;
         self.run("systemctl", &["start", &unit]).map_err(|error| {
-            // It would be tried again and again.
+            // Otherwise systemd would restart the failing unit again and again.
             if !was_enabled
                 && let Err(second) = self.run("systemctl", &["disable", "--quiet", "--now", &unit])
             {
@@ -115,7 +115,7 @@ impl Systemd {
         })
     }
 
-    /// Has the unit of `network` start at boot no more; one that is up stays so.
+    /// Disables the unit of `network` at boot. A running unit keeps running.
     ///
     /// # Errors
     /// [`SystemdError`].
@@ -123,7 +123,7 @@ impl Systemd {
         self.run("systemctl", &["disable", "--quiet", &unit(network)])
     }
 
-    /// Networks whose units start at boot, in order.
+    /// Sorted names of the networks whose units start at boot.
     fn enabled(&self) -> Vec<String> {
         let (before, behind) = UNIT.split_once('.').expect("a template has a kind");
         let network = |name: String| {
@@ -137,8 +137,8 @@ impl Systemd {
         networks
     }
 
-    /// Runs one of systemd's programs to its end. Nothing happens where the files are those of no machine that runs, as
-    /// in an image being made, and the program is not among them.
+    /// Runs a systemd program and waits for it. If the root directory is that of an image instead of the running
+    /// machine, a missing program is not an error.
     fn run(&self, program: &'static str, arguments: &[&str]) -> Result<(), SystemdError> {
         let places = PROGRAM_FOLDERS.map(|folder| self.root.join(folder).join(program));
         let place = places.into_iter().find(|place| place.is_file());
@@ -158,7 +158,7 @@ impl Systemd {
     }
 }
 
-/// The unit of a network, whose name is a DNS label, which needs no escaping.
+/// The unit name of a network. A network name is a DNS label, so it needs no escaping.
 #[must_use]
 pub fn unit(network: &str) -> String {
     UNIT.replacen('@', &format!("@{network}"), 1)

@@ -1,4 +1,4 @@
-//! Against a machine that is a directory, with programs that write down how they were called.
+//! Tests with a directory as the machine's root. Fake systemd programs log their arguments.
 
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
@@ -10,7 +10,7 @@ use super::{InstallError, Systemd, SystemdError, check_binary, install, uninstal
 
 const BINARY: &str = "/usr/local/bin/hopmesh";
 
-/// The files of a machine that systemd has booted.
+/// The root directory of a machine that systemd has booted.
 struct Machine(tempfile::TempDir);
 
 impl Machine {
@@ -29,11 +29,10 @@ impl Machine {
         self.0.path()
     }
 
-    /// A program that writes down its arguments, and then does what is in `script`.
+    /// Creates a program that logs its arguments and then runs `script`.
     fn program(&self, name: &str, script: &str) {
         let path = self.root().join("usr/bin").join(name);
         let log = self.root().join("log");
-        // Beside its place and renamed: a program that runs cannot be written.
         fs::write(&path, format!("#!/bin/sh\necho {name} \"$*\" >> {}\n{script}\n", log.display())).unwrap();
         fs::set_permissions(&path, Permissions::from_mode(0o755)).unwrap();
     }
@@ -51,7 +50,7 @@ impl Machine {
         path
     }
 
-    /// Each file below `etc` and its text.
+    /// Each file below `etc`, with its content.
     fn etc(&self) -> BTreeMap<PathBuf, String> {
         let mut files = BTreeMap::new();
         let mut folders = vec![self.root().join("etc")];
@@ -112,7 +111,7 @@ fn what_is_installed_is_removed_and_nothing_else() {
     let before = machine.etc();
     let systemd = Systemd::at(machine.root());
     let installed = install(machine.root(), Path::new(BINARY)).unwrap();
-    assert_eq!(installed.len(), 5);
+    assert_eq!(installed.len(), 7);
     assert!(systemd.has_unit());
     let unit_text = fs::read_to_string(&installed[0]).unwrap();
     assert!(unit_text.contains("ExecStart=/usr/local/bin/hopmesh --network %i up --foreground\n"));
@@ -139,7 +138,8 @@ fn what_is_installed_is_removed_and_nothing_else() {
     assert_eq!(
         machine.calls(),
         [
-            "systemctl stop hopmesh@*.service hopmesh-guard@*.service",
+            "systemctl stop hopmesh@*.service hopmesh-killswitch@*.service",
+            "systemctl stop hopmesh-resolver.socket",
             "systemctl disable --quiet hopmesh@lab.service",
             "systemctl disable --quiet hopmesh@my-net.service",
             "systemctl daemon-reload"
@@ -180,7 +180,7 @@ fn a_binary_that_others_can_replace_is_no_service() {
         fs::set_permissions(place, Permissions::from_mode(0o755)).unwrap();
     }
     let error = check_binary(&path).unwrap_err();
-    assert!(error.to_string().contains("can be changed by others than root"), "{error}");
+    assert!(error.to_string().contains("can be changed by users other than root"), "{error}");
     fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
     for binary in [path.as_path(), Path::new("/home/ada/hopmesh"), Path::new("/root/target/release/hopmesh")]
     {
@@ -198,7 +198,7 @@ fn an_odd_path_is_quoted_in_the_unit() {
     assert!(text.contains("ExecStart=\"/opt/my 100%%/hopmesh\" --network %i up"), "{text}");
 }
 
-/// systemd's own judgement, where it is installed: what is asked for is 2.0 or less.
+/// Requires a rating of at most 2.0 from `systemd-analyze security`, if that is installed.
 #[test]
 fn the_unit_is_hardened() {
     let machine = Machine::new();
@@ -206,7 +206,7 @@ fn the_unit_is_hardened() {
     let mut judge = Command::new("systemd-analyze");
     judge.args(["security", "--offline=true", "--no-pager", "--threshold=20"]).arg(&installed[0]);
     let Ok(judged) = judge.output() else {
-        eprintln!("systemd-analyze is not installed: the unit was not judged");
+        assert!(std::env::var_os("CI").is_none(), "systemd-analyze is not installed");
         return;
     };
     let said = String::from_utf8_lossy(&judged.stdout);

@@ -1,15 +1,15 @@
-//! The picture of ARCHITECTURE.md, as a table: which of our crates may name which, and which side of the sans-IO line
-//! each is on.
+//! Checks the dependencies between our crates against a table, which matches the picture in ARCHITECTURE.md. It also
+//! lists the side of the sans-IO line for each crate.
 
 use crate::assert_none;
 use crate::graph::Graph;
 
-/// Which side of the sans-IO line a crate is on.
+/// The side of the sans-IO line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Side {
-    /// Touches the operating system.
+    /// The crate accesses the operating system.
     Above,
-    /// Bytes, time and seed in; bytes and deadlines out.
+    /// The crate performs no I/O: bytes, time and a seed go in; bytes and deadlines come out.
     Below,
 }
 
@@ -19,7 +19,7 @@ pub(crate) struct Crate {
     pub(crate) name: &'static str,
     pub(crate) folder: &'static str,
     pub(crate) side: Side,
-    /// Which of ours it may depend on.
+    /// Our crates that it may depend on.
     pub(crate) may: &'static [&'static str],
 }
 
@@ -31,8 +31,8 @@ const fn above(name: &'static str, folder: &'static str, may: &'static [&'static
     Crate { name, folder, side: Side::Above, may }
 }
 
-/// Every crate of the workspace; a new one is entered here first.
-pub(crate) const CRATES: [Crate; 12] = [
+/// All crates of the workspace. Add new crates here first.
+pub(crate) const CRATES: [Crate; 13] = [
     below("hopmesh-wire", "wire", &[]),
     below("hopmesh-nat", "nat", &["hopmesh-wire"]),
     below("hopmesh-routing", "routing", &["hopmesh-wire"]),
@@ -51,11 +51,17 @@ pub(crate) const CRATES: [Crate; 12] = [
     ),
     above("hopmesh-api", "api", &[]),
     above("hopmesh", "src", &["hopmesh-api", "hopmesh-config", "hopmesh-overlay", "hopmesh-wire"]),
-    above("hopmesh-netns-tests", "netns-tests", &["hopmesh", "hopmesh-api"]),
+    above(
+        "hopmesh-netns-tests",
+        "netns-tests",
+        &["hopmesh", "hopmesh-api", "hopmesh-hostile", "hopmesh-wire"],
+    ),
+    above("hopmesh-hostile", "netns-tests/hostile", &["hopmesh-overlay", "hopmesh-wire"]),
     above("xtask", "xtask", &[]),
 ];
 
-/// What only a crate above the line may reach: whoever is here waits, or asks the operating system.
+/// Packages that crates below the line must not depend on, even indirectly, because they wait or access the operating
+/// system.
 const IMPURE: [&str; 17] = [
     "async-io",
     "async-std",
@@ -76,7 +82,7 @@ const IMPURE: [&str; 17] = [
     "zbus",
 ];
 
-/// What a crate below the line may not name itself, although its dependencies may: entropy that no seed determines.
+/// Packages that crates below the line must not depend on directly, because they provide randomness without a seed.
 const ENTROPY: [&str; 4] = ["fastrand", "getrandom", "rand", "rand_os"];
 
 fn wrong_arrows(graph: &Graph) -> Vec<String> {
@@ -115,7 +121,7 @@ fn crossings_of_the_line(graph: &Graph) -> Vec<String> {
                 wrong.push(format!("{} reaches {to} through {by}", package.name));
             }
         }
-        // What measures and checks may use the machine, like divan does for its table; the tests themselves may not.
+        // Development dependencies, such as divan, may access the machine indirectly. The tests themselves must not.
         for to in package.dev_dependencies.iter().map(|to| graph.name(to)).filter(|to| impure(to)) {
             wrong.push(format!("{} tests with {to}", package.name));
         }

@@ -1,17 +1,17 @@
-//! Clippy's bans are in force below the sans-IO line: each folder there has the one file of bans, the lint is denied, and
-//! nobody lifts it.
+//! Checks that clippy's bans apply below the sans-IO line: each folder links to the common list of bans, the lint is
+//! denied, and no code disables it.
 //!
-//! Tests and examples may: they count virtual time from some instant, read vectors from files, and take arguments.
+//! Tests and examples are exempt, because they start virtual time from the real clock, read files and use arguments.
 
 use std::path::{Path, PathBuf};
 
 use crate::arrows::{CRATES, Crate, Side};
 use crate::{assert_none, root, sources_below, text};
 
-/// The file of bans that the folders below the line link to.
+/// The list of bans that the folders below the line link to.
 const PURE: &str = "sans-io.clippy.toml";
 
-/// What must be banned at the very least.
+/// Functions that must be banned at the very least.
 const BANNED: [&str; 16] = [
     "ring::rand::SystemRandom::new",
     "std::env::var",
@@ -31,7 +31,7 @@ const BANNED: [&str; 16] = [
     "std::time::SystemTime::now",
 ];
 
-/// Where code that is no test lifts the bans, how often at most, and why.
+/// Folders in which code other than tests may disable the bans, with the maximum number of places and the reason.
 const LIFTED: [(&str, usize, &str); 2] = [
     ("sim/src", 1, "virtual time counts from an instant that does not matter"),
     ("fuzz/bodies/src", 1, "records that are no leases are held from any instant on"),
@@ -52,7 +52,7 @@ fn wrong_bans(bans: &toml::Table) -> Vec<String> {
     wrong
 }
 
-/// All settings but the bans are the same on both sides of the line.
+/// Compares all settings except the bans, which must be the same on both sides of the line.
 fn differing_settings(above: &toml::Table, below: &toml::Table) -> Vec<String> {
     let others = |table: &toml::Table| -> toml::Table {
         table
@@ -65,7 +65,7 @@ fn differing_settings(above: &toml::Table, below: &toml::Table) -> Vec<String> {
     if above == below { vec![] } else { vec![format!("clippy.toml has {above:?}, but {PURE} {below:?}")] }
 }
 
-/// The files that clippy, which takes the nearest, would find for a crate.
+/// Checks which configuration clippy uses for a crate. It takes the nearest file.
 fn wrong_files(known: &Crate, checkout: &Path) -> Vec<String> {
     let folder = checkout.join(known.folder);
     let mut wrong = Vec::new();
@@ -92,7 +92,7 @@ fn wrong_lints(known: &Crate, manifest: &toml::Table) -> Vec<String> {
     vec![format!("{} does not say `[lints] workspace = true`", known.name)]
 }
 
-/// The lines, from 1, at which a source that is no test turns clippy's bans off, one way or another.
+/// The numbers of the lines in which code other than tests disables clippy's bans.
 fn lifts(source: &str) -> Vec<usize> {
     let mut found = Vec::new();
     let lines: Vec<&str> = source.lines().map(str::trim).collect();
@@ -110,7 +110,7 @@ fn lifts(source: &str) -> Vec<usize> {
     found
 }
 
-/// Whether the first item from here on, behind its attributes, is a module: by custom the last one of a file.
+/// Whether the next item after the attributes is a module. By convention, test modules are at the end of a file.
 fn begins_module(lines: &[&str]) -> bool {
     let items =
         ["const ", "enum ", "fn ", "impl ", "mod ", "pub", "static ", "struct ", "type ", "unsafe ", "use "];
@@ -123,7 +123,7 @@ fn is_test(path: &Path) -> bool {
         .any(|part| ["tests", "tests.rs", "benches", "examples"].iter().any(|name| part.as_os_str() == *name))
 }
 
-/// Sources of crates below the line that are no tests, relative to the checkout.
+/// The sources of all crates below the line except tests, relative to the repository.
 fn pure_sources() -> Vec<PathBuf> {
     let folders = CRATES.iter().filter(|known| known.side == Side::Below);
     let sources = folders.flat_map(|known| sources_below(&root().join(known.folder)));
@@ -140,7 +140,7 @@ fn the_bans_are_written_down_with_reasons() {
 
 #[test]
 fn every_crate_finds_the_clippy_toml_of_its_side() {
-    // The root package is the folder above src/, whose clippy.toml is the one for this side.
+    // The root package is the parent folder of src/, and its clippy.toml is the one for the upper side.
     let wrong = CRATES.iter().flat_map(|known| wrong_files(known, root()));
     assert_none(&wrong.collect::<Vec<_>>());
 }

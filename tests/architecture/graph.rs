@@ -1,4 +1,4 @@
-//! The packages of the lock file and who depends on whom, as `cargo metadata` tells.
+//! The packages in the lock file with their dependencies, according to `cargo metadata`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -6,28 +6,28 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
-/// One package.
+/// A package.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Package {
     pub(crate) name: String,
-    /// An SPDX expression.
+    /// The SPDX licence expression.
     pub(crate) license: Option<String>,
-    /// `None`: a path.
+    /// The registry or repository; `None` for a local path.
     pub(crate) source: Option<String>,
-    /// Whether it is one of ours.
+    /// Whether the package belongs to the workspace.
     pub(crate) member: bool,
-    /// Ids of what it is built with and of what its build script is built with.
+    /// IDs of its dependencies and build dependencies.
     pub(crate) dependencies: BTreeSet<String>,
-    /// Ids of what only its tests and benchmarks are built with.
+    /// IDs of its development dependencies.
     pub(crate) dev_dependencies: BTreeSet<String>,
 }
 
-/// All packages by id.
+/// All packages by ID.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Graph(pub(crate) BTreeMap<String, Package>);
 
 impl Graph {
-    /// Asks cargo, once for all tests: for all targets, and as locked.
+    /// Runs `cargo metadata` once for all tests, for all targets and with the locked versions.
     pub(crate) fn of_this_workspace() -> Self {
         static TOLD: LazyLock<Graph> = LazyLock::new(|| {
             let mut cargo = Command::new(env!("CARGO"));
@@ -70,17 +70,18 @@ impl Graph {
         graph
     }
 
-    /// Our own packages.
+    /// The packages of the workspace.
     pub(crate) fn members(&self) -> impl Iterator<Item = (&str, &Package)> {
         self.0.iter().filter(|(_, package)| package.member).map(|(id, package)| (id.as_str(), package))
     }
 
-    /// The name behind an id.
+    /// The name of a package.
     pub(crate) fn name(&self, id: &str) -> &str {
         &self.0[id].name
     }
 
-    /// Everything that is built when this package is built, its tests left out; each with the one that wants it.
+    /// All direct and indirect dependencies of a package except development dependencies, each with a package that
+    /// requires it.
     pub(crate) fn reached_from<'a>(&'a self, id: &'a str) -> BTreeMap<&'a str, &'a str> {
         let mut reached = BTreeMap::new();
         let mut next: Vec<_> = self.0[id].dependencies.iter().map(|to| (to.as_str(), id)).collect();
@@ -92,7 +93,7 @@ impl Graph {
         reached
     }
 
-    /// For tests that break a rule: one more arrow, between packages of these names.
+    /// Adds a dependency between two packages, for tests that break a rule.
     pub(crate) fn with_arrow(mut self, from: &str, to: &str) -> Self {
         let to = self.id(to);
         let from = self.id(from);
@@ -100,7 +101,7 @@ impl Graph {
         self
     }
 
-    /// For tests that break a rule: the package of this name, altered.
+    /// Changes a package, for tests that break a rule.
     pub(crate) fn altered(mut self, name: &str, alter: impl FnOnce(&mut Package)) -> Self {
         let id = self.id(name);
         alter(self.0.get_mut(&id).expect("just found"));

@@ -1,4 +1,4 @@
-//! Every package is under a licence that deny.toml allows. `cargo deny` would say the same, but takes minutes to build.
+//! Checks that deny.toml allows the licence of every package. `cargo deny` checks the same, but takes minutes to build.
 
 use crate::assert_none;
 use crate::graph::Graph;
@@ -20,7 +20,7 @@ fn wrong_licences(graph: &Graph, allowed: &[String]) -> Vec<String> {
     wrong
 }
 
-/// An SPDX licence expression, read from the left. `/` is an old way to write OR.
+/// A parser for SPDX licence expressions. `/` is an old notation for OR.
 struct Expression {
     words: Vec<String>,
     at: usize,
@@ -32,7 +32,7 @@ impl Expression {
         Self { words: spaced.split_whitespace().map(str::to_owned).collect(), at: 0 }
     }
 
-    /// Whether one can keep to it with these licences alone. What cannot be read is not satisfied.
+    /// Whether the allowed licences satisfy the expression. Invalid expressions are not satisfied.
     fn satisfied(mut self, allowed: &[String]) -> bool {
         let yes = self.any(allowed);
         yes && self.at == self.words.len()

@@ -1,21 +1,22 @@
-//! The lines that no change may cross without saying so here: who may depend on whom, what may be reached from below
-//! the sans-IO line, under which licences and from where, and that clippy's bans are in force. Each rule is a function from what is
-//! found to what is wrong with it, so that a test can also break it and see that it answers.
+//! Checks rules that no change may break silently: dependencies between crates, dependencies below the sans-IO line,
+//! licences and sources of packages, and clippy's bans. Each rule is a function that returns the violations, so that
+//! other tests can break the rule and check that it is noticed.
 
 mod arrows;
 mod bans;
+mod claims;
 mod graph;
 mod licences;
 mod sources;
 
 use std::path::{Path, PathBuf};
 
-/// The checkout.
+/// The root folder of the repository.
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// A TOML file of the checkout.
+/// Parses a TOML file of the repository.
 fn toml(path: &str) -> toml::Table {
     text(&root().join(path)).parse().unwrap_or_else(|e| panic!("{path}: {e}"))
 }
@@ -24,7 +25,7 @@ fn text(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()))
 }
 
-/// Every Rust source below a folder, in order.
+/// All Rust source files below a folder, sorted.
 fn sources_below(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut folders = vec![folder.to_owned()];
@@ -42,7 +43,7 @@ fn sources_below(folder: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Fails with everything that is wrong, a line each.
+/// Fails if there are violations, and prints one per line.
 fn assert_none(wrong: &[String]) {
     assert!(wrong.is_empty(), "\n{}\n", wrong.join("\n"));
 }

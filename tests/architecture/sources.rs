@@ -1,4 +1,4 @@
-//! Where packages come from: this checkout and crates.io, never git; and some that deny.toml bans never come.
+//! Checks that all packages come from this repository or from crates.io, and that none is banned in deny.toml.
 
 use crate::graph::Graph;
 use crate::{assert_none, root, sources_below, text};
@@ -48,7 +48,7 @@ fn git_foreign_paths_and_banned_packages_are_noticed() {
     assert_eq!(wrong_sources(&renamed, &banned()), ["openssl-sys is banned by deny.toml"]);
 }
 
-/// Sources below a folder of the checkout that name a library, but for those in the one folder that may.
+/// The source files below `folder` that mention a library although only the folder `only` may use it.
 fn named_outside(library: &str, folder: &str, only: &str) -> Vec<String> {
     let sources = sources_below(&root().join(folder)).into_iter();
     let outside = sources.filter(|path| !path.starts_with(root().join(only)));

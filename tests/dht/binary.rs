@@ -1,4 +1,4 @@
-//! `hopmesh dht-node`, the program itself.
+//! Tests the command `hopmesh dht-node`.
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, Command, Stdio};
@@ -7,7 +7,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::network::{client, get, ping, put};
 
-/// A running `hopmesh dht-node` on a free port of loopback.
+/// A running `hopmesh dht-node` on a free loopback port.
 struct DhtNode {
     process: Child,
     address: String,
@@ -25,7 +25,7 @@ impl DhtNode {
         Self { address: address.to_owned(), process }
     }
 
-    /// Ends it by a signal, and gives its exit code.
+    /// Ends the process with a signal and returns its exit code.
     fn end(mut self, signal: Signal) -> Option<i32> {
         kill_process(Pid::from_child(&self.process), signal).unwrap();
         self.process.wait().unwrap().code()

@@ -1,16 +1,16 @@
-//! libtorrent, the most common implementation of that DHT, as one of its nodes: it takes what we store, finds it by the
-//! key that we say, and tells our data socket where it is.
+//! Tests against libtorrent, the most common implementation of the Mainline DHT. It must store our values, find them by
+//! our keys, and report the address of our data socket.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use hopmesh::discovery::dht::{Ended, Event};
-use wire::mailbox::{Slot, rendezvous};
+use wire::rendezvous::{Slot, rendezvous};
 use wire::{NetworkSecret, NodeId};
 
 use crate::network::{client, get, network, ping, put, until};
 
-/// A node of libtorrent's, in a Python of the system.
+/// A libtorrent node, with Debian's Python.
 struct Libtorrent {
     process: Child,
     commands: Option<ChildStdin>,
@@ -21,7 +21,7 @@ struct Libtorrent {
 impl Libtorrent {
     fn start() -> Self {
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/dht/other_node.py");
-        // The Python of Debian, for which the package is; there may be another one before it in the PATH.
+        // Use Debian's Python, which has the package. PATH may contain another one.
         let mut python = Command::new("/usr/bin/python3");
         python.arg(script).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = python.spawn().expect("python3 is installed");
@@ -37,7 +37,7 @@ impl Libtorrent {
         writeln!(commands, "{line}").unwrap();
     }
 
-    /// What stands behind these words in the next line.
+    /// The rest of the next line after the prefix `words`.
     fn answer(&mut self, words: &str) -> String {
         let mut line = String::new();
         self.answers.read_line(&mut line).unwrap();
@@ -46,7 +46,7 @@ impl Libtorrent {
             .to_owned()
     }
 
-    /// The sequence and the value of a key, as libtorrent finds them.
+    /// The sequence number and the value that libtorrent finds for a key.
     fn get(&mut self, public_key: &[u8; 32]) -> (u64, Vec<u8>) {
         self.command(&format!("get {}", hex(public_key)));
         let answer = self.answer("value ");
@@ -73,8 +73,9 @@ fn slot() -> Slot {
     Slot::of_hint(&NetworkSecret::new(1, [7; 32]), 1, &NodeId([1; 32]))
 }
 
-/// In one DHT with the twenty, as far as they go together: the crate's nodes do not answer libtorrent's questions (its
-/// transaction ids have two bytes, and the crate takes only four), so that libtorrent needs one of its own to ask.
+/// The libtorrent nodes and the twenty others form one DHT as far as possible. The other nodes use a crate that answers
+/// only four-byte transaction IDs, and libtorrent uses two bytes. So a libtorrent node can query only the other
+/// libtorrent node.
 #[tokio::test]
 async fn libtorrent_finds_what_we_store_among_all_nodes() {
     let network = network();
@@ -84,7 +85,7 @@ async fn libtorrent_finds_what_we_store_among_all_nodes() {
     second.command("knows 1");
     second.answer("knows 1");
     let mut a = client(&[first.address.clone(), network.bootstrap[0].clone()]);
-    // Binary, as sealed hints are.
+    // The value is binary, like sealed address records.
     let value: Vec<u8> = (0..=255).collect();
     assert!(
         put(&mut a, *slot().seed(), &value, 1_800_000_000).await > 10,

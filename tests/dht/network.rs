@@ -1,4 +1,4 @@
-//! A DHT of our own: nodes of the `mainline` crate that serve on loopback, and clients of it.
+//! A local DHT: nodes of the `mainline` crate on loopback, and clients.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
@@ -9,23 +9,23 @@ use mainline::Testnet;
 use overlay::DhtRequest;
 use wire::bep5::{PingAnswer, write_ping};
 
-/// Nodes of the network: as many as its closest set has, so that each value is on most of them.
+/// Number of nodes: the size of the closest set of a lookup, so that most nodes store each value.
 const NODES: usize = 20;
-/// After this nothing comes any more.
+/// Timeout for events.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The nodes; they end when it is dropped.
+/// Starts the nodes, which stop when the value is dropped.
 pub(crate) fn network() -> Testnet {
     Testnet::builder(NODES).build().unwrap()
 }
 
-/// A client that enters by these nodes.
+/// Starts a client with these bootstrap nodes.
 pub(crate) fn client(entries: &[String]) -> Dht {
     let bootstrap: Vec<HostPort> = entries.iter().map(|entry| entry.parse().unwrap()).collect();
     Dht::start(Settings { bootstrap: Some(bootstrap), contacts: vec![], bind: Ipv4Addr::LOCALHOST })
 }
 
-/// The next event that `wanted` makes something of.
+/// Waits for an event for which `wanted` returns a value, and returns that value.
 pub(crate) async fn until<T>(dht: &mut Dht, mut wanted: impl FnMut(&Event) -> Option<T>) -> T {
     let found = async {
         loop {
@@ -37,7 +37,7 @@ pub(crate) async fn until<T>(dht: &mut Dht, mut wanted: impl FnMut(&Event) -> Op
     tokio::time::timeout(PATIENCE, found).await.expect("the event comes")
 }
 
-/// Stores a value and gives the number of nodes that took it.
+/// Stores a value and returns the number of nodes that accepted it.
 pub(crate) async fn put(dht: &mut Dht, seed: [u8; 32], value: &[u8], sequence: u64) -> u32 {
     dht.command(DhtRequest::Put { seed, value: value.to_vec(), sequence }).unwrap();
     until(dht, |event| match event {
@@ -47,7 +47,7 @@ pub(crate) async fn put(dht: &mut Dht, seed: [u8; 32], value: &[u8], sequence: u
     .await
 }
 
-/// All values of a slot, with their sequences, in order.
+/// All values of a slot with their sequence numbers, sorted.
 pub(crate) async fn get(dht: &mut Dht, seed: [u8; 32]) -> Vec<(u64, Vec<u8>)> {
     dht.command(DhtRequest::Get { seed }).unwrap();
     let mut values = Vec::new();
@@ -64,7 +64,7 @@ pub(crate) async fn get(dht: &mut Dht, seed: [u8; 32]) -> Vec<(u64, Vec<u8>)> {
     values
 }
 
-/// Pings a DHT node from a socket of ours; says where that socket is, and where the node sees it.
+/// Pings a DHT node from a new socket. Returns the address of the socket, and the address that the node sees.
 pub(crate) fn ping(node: &str) -> (SocketAddr, SocketAddr) {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     socket.set_read_timeout(Some(PATIENCE)).unwrap();

@@ -1,11 +1,11 @@
-//! Values, announcements, and the life of a client.
+//! Tests values, announcements, and the life of a client.
 
 use std::collections::BTreeSet;
 use std::net::UdpSocket;
 
 use hopmesh::discovery::dht::{COMMANDS_MAX, Ended, Event};
 use overlay::DhtRequest;
-use wire::mailbox::{Slot, VALUE_LENGTH_MAX, rendezvous};
+use wire::rendezvous::{Slot, VALUE_LENGTH_MAX, rendezvous};
 use wire::{NetworkSecret, NodeId};
 
 use crate::network::{client, get, network, ping, put, until};
@@ -47,7 +47,7 @@ async fn members_that_announce_themselves_are_found_while_others_announce() {
     let network = network();
     let (mut a, mut b) = (client(&network.bootstrap[..1]), client(&network.bootstrap[5..6]));
     let info_hash = rendezvous(&NetworkSecret::new(1, [7; 32]), 1);
-    // All at once: in the crate, a lookup takes an announcement's query under the same hash for its own.
+    // Run them at the same time, because the crate's lookups can reuse the query of an announcement with the same hash.
     a.command(DhtRequest::Announce { info_hash, port: 41_820 }).unwrap();
     a.command(DhtRequest::Announce { info_hash, port: 41_820 }).unwrap();
     a.command(DhtRequest::Lookup { info_hash }).unwrap();
@@ -93,7 +93,7 @@ async fn a_client_tells_that_it_has_entered_and_whom_it_may_ask_for_its_address(
 
 #[tokio::test]
 async fn an_island_answers_at_once_and_is_entered_when_the_first_node_comes() {
-    // Nobody is at that port: the socket only keeps it free for a node that comes later.
+    // No process listens on this port. The socket only reserves it for a later node.
     let reserved = UdpSocket::bind("127.0.0.1:0").unwrap();
     let entry = reserved.local_addr().unwrap();
     let mut a = client(&[entry.to_string()]);

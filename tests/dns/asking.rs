@@ -1,4 +1,5 @@
-//! Names that this machine does not know: a question waits for what others say, and nobody waits for it.
+//! Tests names that this node does not know: their queries wait for answers from other nodes, without delaying other
+//! queries.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,10 +14,10 @@ use super::{Served, ask, hear, laptop, outcome, question, say, world};
 const SERVFAIL: u8 = 2;
 const NXDOMAIN: u8 = 3;
 
-/// A server that knows nothing but what is in its zone, and what is asked of others.
+/// A server that knows only the nodes in its zone, and the lookups that it requests from other nodes.
 fn served() -> (Served, mpsc::Receiver<Ask>) {
     let (v4, v6) = world::RANGES;
-    let zone = Zone { known: wire::Part::NOTHING, ..world::home() };
+    let zone = Zone { known: wire::Shard::NOTHING, ..world::home() };
     let domain = Domain::new(&zone.network, "internal", v4.parse().unwrap(), v6.parse().unwrap()).unwrap();
     let zone = Arc::new(ArcSwap::from_pointee(zone));
     let (asks, asked) = mpsc::channel(256);
@@ -24,14 +25,15 @@ fn served() -> (Served, mpsc::Receiver<Ask>) {
         zone.clone(),
         domain,
         ["127.0.0.1:0".parse().unwrap()],
-        (asks, Forwarding::default()),
+        asks,
+        Forwarding::default(),
     )
     .unwrap();
     let address = dns.addresses()[0];
     (Served { zone, dns, address }, asked)
 }
 
-/// A zone with one service that is not in the other one.
+/// A zone with a service that the server does not know.
 fn found(service: &str) -> Option<Arc<Zone>> {
     let mut zone = world::home();
     zone.services.clear();
@@ -84,7 +86,7 @@ fn nxdomain_is_what_others_have_said_and_not_what_nobody_has() {
     asked.blocking_recv().unwrap().reply.send(None).unwrap();
     let length = udp.recv(&mut answer).unwrap();
     assert_eq!(outcome(&answer[..length]), (SERVFAIL, 0));
-    // Nobody says anything.
+    // No answer arrives.
     let began = Instant::now();
     udp.send(&service(3, b"silent")).unwrap();
     let ask = asked.blocking_recv().unwrap();

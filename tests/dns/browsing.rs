@@ -1,4 +1,5 @@
-//! DNS-SD (RFC 6763), walked as a browser does: kinds, instances, where they are and what they say, addresses.
+//! Browses services with DNS-SD (RFC 6763) like a real client: types, instances, their locations and attributes, and
+//! addresses.
 
 use super::Served;
 
@@ -44,7 +45,7 @@ fn a_browser_gets_the_rest_in_the_same_answer() {
 }
 
 impl Served {
-    /// As [`Served::found`], for a name with spaces as `dig` shows them (`\032`).
+    /// Like [`Served::found`], for names with spaces as `dig` prints them (`\032`).
     fn found_raw(&self, name: &str, kind: &str) -> Vec<String> {
         assert!(!name.contains(' ') && name.contains("\\032on\\032"), "{name}");
         self.found(&format!("{name} {kind}"))

@@ -1,8 +1,9 @@
-//! Two hundred names that nobody has, and messages that are none: the server stays, and none gets an answer with records.
+//! Two hundred malicious names and malformed messages: the server must continue to run, and must not answer with
+//! records.
 
 use super::{Served, ask, hear, laptop, outcome, question, say};
 
-/// Labels that are no host's.
+/// Labels that are not valid host names.
 const LABELS: [&[u8]; 50] = [
     b"\0",
     b"laptop\0",
@@ -95,7 +96,7 @@ fn long_names_and_long_chains_are_names_like_others() {
     let mut chain: Vec<&[u8]> = vec![b"a"; 118];
     chain.extend([&b"home"[..], b"internal"]);
     assert_eq!(outcome(&ask(&socket, &question(2, &chain))), (3, 0));
-    // One label more than a name has room for.
+    // One label more than fits into a name.
     let mut chain: Vec<&[u8]> = vec![b"a"; 128];
     assert_eq!(outcome(&ask(&socket, &question(3, &chain))), (1, 0));
     chain.truncate(126);
@@ -129,7 +130,7 @@ fn names_that_are_none_are_told_so() {
     assert_eq!(outcome(&ask(&socket, &laptop(8))), (0, 1));
 }
 
-/// Labels as people can read them.
+/// Labels in readable form.
 fn shown(labels: &[&[u8]]) -> Vec<String> {
     labels.iter().map(|label| label.escape_ascii().to_string()).collect()
 }

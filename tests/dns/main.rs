@@ -1,4 +1,4 @@
-//! The DNS server at real sockets on loopback, judged by `dig`, and by bytes that no honest client sends.
+//! Tests the DNS server on loopback with `dig`, and with messages that no correct client sends.
 
 #![expect(clippy::unwrap_used, reason = "in a test, a panic that names the line is what is wanted")]
 
@@ -20,10 +20,10 @@ use arc_swap::ArcSwap;
 use hopmesh::dns::{Dns, Domain};
 use overlay::Zone;
 
-/// How long an answer may take before a test says that there is none.
+/// Timeout for answers.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A server at a free port of loopback.
+/// A server on a free loopback port.
 struct Served {
     zone: Arc<ArcSwap<Zone>>,
     dns: Dns,
@@ -43,7 +43,7 @@ impl Served {
         Self { zone, dns, address }
     }
 
-    /// What `dig` prints.
+    /// The output of `dig`.
     fn dig(&self, arguments: &str) -> String {
         let mut dig = Command::new("dig");
         dig.args(["@127.0.0.1", "-p", &self.address.port().to_string(), "+tries=1", "+time=30", "+nocookie"]);
@@ -54,12 +54,12 @@ impl Served {
         printed
     }
 
-    /// The records that `dig` finds, a line each.
+    /// The records that `dig` finds, one per line.
     fn found(&self, arguments: &str) -> Vec<String> {
         self.dig(&format!("+short {arguments}")).lines().map(str::to_owned).collect()
     }
 
-    /// A client's UDP socket.
+    /// A UDP socket that is connected to the server.
     fn udp(&self) -> UdpSocket {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         socket.connect(self.address).unwrap();
@@ -67,7 +67,7 @@ impl Served {
         socket
     }
 
-    /// A client's connection.
+    /// A TCP connection to the server.
     fn tcp(&self) -> TcpStream {
         let stream = TcpStream::connect(self.address).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -75,7 +75,7 @@ impl Served {
     }
 }
 
-/// A question of these labels, type A.
+/// A query for type A with these labels.
 fn question(id: u16, labels: &[&[u8]]) -> Vec<u8> {
     let mut bytes = [id, 0x0100, 1, 0, 0, 0].into_iter().flat_map(u16::to_be_bytes).collect::<Vec<u8>>();
     for label in labels {
@@ -86,12 +86,12 @@ fn question(id: u16, labels: &[&[u8]]) -> Vec<u8> {
     bytes
 }
 
-/// The response code of an answer, and how many records it has.
+/// The response code and the number of answers of a response.
 fn outcome(answer: &[u8]) -> (u8, u16) {
     (answer[3] & 15, u16::from_be_bytes([answer[6], answer[7]]))
 }
 
-/// Asks over UDP.
+/// Sends a query over UDP and returns the response.
 fn ask(socket: &UdpSocket, question: &[u8]) -> Vec<u8> {
     socket.send(question).unwrap();
     let mut answer = vec![0; 65_535];
@@ -113,7 +113,7 @@ fn hear(stream: &mut TcpStream) -> Vec<u8> {
     answer
 }
 
-/// A question that has an answer.
+/// A query for an existing name.
 fn laptop(id: u16) -> Vec<u8> {
     question(id, &[b"laptop", b"home", b"internal"])
 }

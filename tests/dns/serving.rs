@@ -1,4 +1,4 @@
-//! The server as such: connections, addresses that change, ports that are taken, and the end.
+//! Tests connections, changes of addresses, ports that are in use, and the shutdown.
 
 use std::io::Read;
 use std::net::{TcpListener, UdpSocket};
@@ -27,7 +27,7 @@ fn a_connection_that_is_silent_or_makes_no_sense_is_closed() {
         std::io::Write::write_all(&mut stream, nonsense).unwrap();
         assert_eq!(stream.read(&mut [0; 1]).unwrap(), 0, "{nonsense:?}");
     }
-    // Ten seconds.
+    // The server closes it after ten seconds.
     assert_eq!(silent.read(&mut [0; 1]).unwrap(), 0);
 }
 
@@ -41,14 +41,14 @@ fn one_source_has_so_many_connections_and_no_more() {
     }
     assert_eq!(served.tcp().read(&mut [0; 1]).unwrap_or(0), 0);
     assert_eq!(served.dns.counted().connections_refused, 1);
-    // UDP is none the worse, and one that ends makes room.
+    // UDP is not affected, and closing a connection makes room for another.
     assert_eq!(outcome(&ask(&served.udp(), &laptop(2))), (0, 1));
     held.pop();
     let answered = std::iter::repeat_with(|| {
         let mut stream = served.tcp();
         let length = u16::try_from(laptop(3).len()).unwrap().to_be_bytes();
         let question = [&length[..], &laptop(3)].concat();
-        // Until the server has seen the other one's end, it closes this one.
+        // The server rejects the connection until it has noticed that the other one was closed.
         std::io::Write::write_all(&mut stream, &question).is_ok() && stream.read_exact(&mut [0; 2]).is_ok()
     });
     assert!(answered.into_iter().take(10_000).any(|answered| answered));
@@ -59,16 +59,16 @@ fn a_port_that_is_taken_is_a_problem_and_not_the_end() {
     let mut served = Served::new();
     let other = UdpSocket::bind("127.0.0.1:0").unwrap();
     let taken = other.local_addr().unwrap();
-    served.dns.rebind([served.address, taken]);
+    served.dns.rebind([served.address, taken], false);
     assert_eq!(served.dns.addresses(), [served.address]);
     let [problem] = served.dns.problems() else { panic!("one problem") };
     assert!(problem.to_string().contains(&format!(
-        "another program has the port. See who with `ss -lnp sport = :{}`",
+        "another program uses the port. Find it with `ss -lnp sport = :{}`",
         taken.port()
     )));
     assert_eq!(outcome(&ask(&served.udp(), &laptop(1))), (0, 1));
     drop(other);
-    served.dns.rebind([served.address, taken]);
+    served.dns.rebind([served.address, taken], false);
     assert!(served.dns.problems().is_empty());
     let client = UdpSocket::bind("127.0.0.1:0").unwrap();
     client.connect(taken).unwrap();
@@ -80,15 +80,15 @@ fn addresses_change_without_interrupting_those_that_stay() {
     let mut served = Served::new();
     let mut stream = served.tcp();
     let first = served.address;
-    served.dns.rebind([first, "[::1]:0".parse().unwrap()]);
+    served.dns.rebind([first, "[::1]:0".parse().unwrap()], false);
     let second = served.dns.addresses().into_iter().find(|address| *address != first).unwrap();
     let client = UdpSocket::bind("[::1]:0").unwrap();
     client.connect(second).unwrap();
     assert_eq!(outcome(&ask(&client, &laptop(1))), (0, 1));
     say(&mut stream, &laptop(2));
     assert_eq!(outcome(&hear(&mut stream)), (0, 1));
-    served.dns.rebind([second]);
-    // The connection at the address that went is closed, and the port is free, which nobody tells us.
+    served.dns.rebind([second], false);
+    // The connection to the removed address is closed. The port becomes free without a notification.
     assert_eq!(stream.read(&mut [0; 1]).unwrap_or(0), 0);
     assert!(std::iter::repeat_with(|| UdpSocket::bind(first)).take(10_000).any(|bound| bound.is_ok()));
     assert_eq!(outcome(&ask(&client, &laptop(3))), (0, 1));

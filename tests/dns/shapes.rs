@@ -1,4 +1,4 @@
-//! What `dig` makes of the answers.
+//! Tests how `dig` interprets the responses.
 
 use super::{Served, world};
 
@@ -90,7 +90,7 @@ fn an_answer_that_does_not_fit_is_cut_and_whole_over_tcp() {
         assert_eq!(printed.contains("flags: qr aa tc rd;"), is_cut, "{printed}");
         let size = printed.split("MSG SIZE  rcvd: ").nth(1).unwrap().trim().parse::<usize>().unwrap();
         assert!(size <= if is_cut { 512 } else { 1232 }, "{size}");
-        // Without `+ignore`, dig goes on over TCP.
+        // Without `+ignore`, dig repeats the query over TCP.
         assert_eq!(served.found(&format!("{how} many.home.internal SRV")).len(), 25);
     }
     assert!(served.dns.counted().truncated >= 4);

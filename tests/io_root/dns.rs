@@ -1,4 +1,4 @@
-//! The DNS server where it really is: at port 53 of mesh addresses, asked by the machine's own resolver.
+//! Tests the DNS server under real conditions: on port 53 of mesh addresses, with queries from the host's resolver.
 
 use std::fs;
 use std::io::Read;
@@ -18,7 +18,7 @@ use crate::namespace::{alone, ip};
 const V4: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
 const V6: Ipv6Addr = Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, 1);
 
-/// A network of this machine alone, called `laptop`, answered at `address`.
+/// Starts a server for a network with only this machine, which is called `laptop`.
 fn serve(addresses: [IpAddr; 2]) -> Dns {
     let laptop: wire::Name = "laptop".parse().unwrap();
     let mut zone = Zone::empty("home".parse().unwrap(), NodeId([1; 32]));
@@ -30,7 +30,7 @@ fn serve(addresses: [IpAddr; 2]) -> Dns {
     Dns::start(Arc::new(ArcSwap::from_pointee(zone)), domain, addresses).unwrap()
 }
 
-/// Runs a program of the system's and gives its words.
+/// Runs a program of the system and returns the words of its output.
 fn words(command: &str) -> Vec<String> {
     let mut parts = command.split(' ');
     let output = Command::new(parts.next().unwrap()).args(parts).output().unwrap();
@@ -41,7 +41,7 @@ fn words(command: &str) -> Vec<String> {
 fn programs_of_the_machine_find_names() {
     alone(|| {
         ip("link set lo up");
-        // The resolver asks for no address of a family in which the machine has none.
+        // The resolver does not query addresses of a family in which the machine has no address.
         ip("address add 10.77.0.1/32 dev lo");
         ip("address add fd77::1/128 dev lo");
         let loopback = loopback_address(&NetworkId([9; 16]));
@@ -53,7 +53,7 @@ fn programs_of_the_machine_find_names() {
         mount_bind(&file, fs::canonicalize("/etc/resolv.conf").unwrap()).unwrap();
         assert_eq!(words("getent ahostsv4 laptop.home.internal")[0], "10.77.0.1");
         assert_eq!(words("getent ahostsv6 laptop.home.internal")[0], "fd77::1");
-        // By the search list, and backwards.
+        // Use the search list, and reverse lookups.
         assert_eq!(words("getent ahostsv4 laptop")[0], "10.77.0.1");
         assert_eq!(words("getent hosts 10.77.0.1"), ["10.77.0.1", "laptop.home.internal"]);
         assert_eq!(words("getent hosts fd77::1"), ["fd77::1", "laptop.home.internal"]);
@@ -96,7 +96,7 @@ fn strangers_get_no_answer() {
         let member = ask("10.77.0.1");
         member.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
         assert!(member.recv(&mut [0; 512]).unwrap() > question.len());
-        // What came before was dealt with before.
+        // The server has processed the earlier query already.
         stranger.set_nonblocking(true).unwrap();
         assert!(stranger.recv(&mut [0; 512]).is_err());
         assert_eq!((dns.counted().strangers, dns.counted().questions), (1, 1));

@@ -1,6 +1,6 @@
-//! What `src/io` and `src/store` do with the privileges of a daemon: real interfaces, addresses, routes, full disks.
+//! Tests `src/io` and `src/store` with the privileges of a daemon: real interfaces, addresses, routes and full disks.
 //!
-//! Needs root: each test moves a thread of its own into new namespaces, where it harms nobody.
+//! Needs root. Each test runs in a thread with separate namespaces, so it does not affect the host.
 
 #![expect(clippy::unwrap_used, reason = "in a test, a panic that names the line is what is wanted")]
 

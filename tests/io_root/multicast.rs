@@ -1,4 +1,4 @@
-//! Multicast between the two ends of a cable.
+//! Tests multicast between the two ends of a veth pair.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -9,17 +9,17 @@ use hopmesh::io::netlink::Netlink;
 
 use crate::namespace::{add_interface, alone_with_netlink, ip};
 
-/// After this nothing comes any more.
+/// Timeout for datagrams.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A cable of which both ends are here, each with an address of both families.
+/// Creates a veth pair with both ends in this namespace. Each end has an IPv4 and an IPv6 address.
 fn cable() {
     add_interface("eth7");
     ip("link set eth7 up");
     for (end, last) in [("eth7", 7), ("eth7-peer", 8)] {
         ip(&format!("address add 192.168.5.{last}/24 dev {end}"));
         ip(&format!("address add fe80::{last}/64 dev {end} nodad"));
-        // The kernel does not expect to hear itself on a cable.
+        // By default, the kernel drops packets from its own addresses.
         std::fs::write(format!("/proc/sys/net/ipv4/conf/{end}/accept_local"), "1").unwrap();
         std::fs::write(format!("/proc/sys/net/ipv4/conf/{end}/rp_filter"), "0").unwrap();
     }
@@ -41,7 +41,7 @@ async fn ends(netlink: &Netlink) -> Vec<Interface> {
     ends
 }
 
-/// Who was heard where, until these were all.
+/// Receives beacons until one has arrived from each `wanted` pair of interface and source address.
 async fn hear_all(multicast: &mut Multicast, ends: &[Interface], wanted: &[(&str, &str)]) {
     let name = |index| ends.iter().find(|end| end.index == index).unwrap().name.clone();
     let mut missing: BTreeSet<(String, IpAddr)> =
@@ -69,7 +69,7 @@ fn a_beacon_is_heard_on_the_other_end_in_both_families_by_every_program() {
             ("eth7-peer", "fe80::7"),
         ];
         hear_all(&mut b, &ends, &across).await;
-        // One's own datagrams come back as well.
+        // The sender also receives its own datagrams.
         hear_all(&mut a, &ends, &[&across[..], &[("eth7", "192.168.5.7")]].concat()).await;
     });
 }

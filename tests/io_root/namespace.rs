@@ -1,4 +1,4 @@
-//! A thread in network and mount namespaces of its own.
+//! Runs threads in separate network and mount namespaces.
 
 use std::process::Command;
 use std::thread;
@@ -7,7 +7,7 @@ use hopmesh::io::netlink::Netlink;
 use rustix::mount::{MountPropagationFlags, mount_change};
 use rustix::thread::{CapabilitySet, UnshareFlags, capabilities, set_capabilities};
 
-/// Runs `body` with nothing but a loopback interface that is down, and with mounts that nobody else sees.
+/// Runs `body` in new namespaces, with only a loopback interface that is down, and with private mounts.
 pub(crate) fn alone<T: Send>(body: impl FnOnce() -> T + Send) -> T {
     let enter = || {
         let flags = UnshareFlags::NEWNET | UnshareFlags::NEWNS;
@@ -19,7 +19,7 @@ pub(crate) fn alone<T: Send>(body: impl FnOnce() -> T + Send) -> T {
     thread::scope(|scope| scope.spawn(enter).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-/// As [`alone`], for what is asynchronous; loopback is up.
+/// Like [`alone`], for asynchronous code. The loopback interface is up.
 pub(crate) fn alone_with_netlink<F: Future>(body: impl FnOnce(Netlink) -> F + Send) {
     alone(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -31,21 +31,21 @@ pub(crate) fn alone_with_netlink<F: Future>(body: impl FnOnce(Netlink) -> F + Se
     });
 }
 
-/// Takes `capability` from the calling thread.
+/// Removes `capability` from the calling thread.
 pub(crate) fn give_up(capability: CapabilitySet) {
     let mut sets = capabilities(None).unwrap();
     sets.effective.remove(capability);
     set_capabilities(None, sets).unwrap();
 }
 
-/// Runs iproute2's `ip` and gives what it printed.
+/// Runs the command `ip` and returns its output.
 pub(crate) fn ip(arguments: &str) -> String {
     let output = Command::new("ip").args(arguments.split(' ')).output().expect("iproute2 is installed");
     assert!(output.status.success(), "ip {arguments}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Adds an interface that is down, at the end of a cable whose other end is up; no addresses come by themselves.
+/// Adds a veth pair. The interface `name` is down and the other end is up. There are no automatic addresses.
 pub(crate) fn add_interface(name: &str) {
     ip(&format!("link add {name} type veth peer name {name}-peer"));
     for end in [name, &format!("{name}-peer")] {

@@ -1,9 +1,9 @@
-//! Netlink: what it reads and sets, held against iproute2, and when it tells of a change.
+//! Tests netlink: compares its results with iproute2, and checks the notifications about changes.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
-use hopmesh::io::netlink::{Applied, Changes, DefaultGateway, Netlink, NetlinkError};
+use hopmesh::io::netlink::{Applied, Changes, DefaultGateway, Netlink, NetlinkError, Table};
 use ipnet::IpNet;
 use rustix::thread::CapabilitySet;
 use tokio::time::timeout;
@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use crate::namespace::{add_interface, alone_with_netlink, give_up, ip};
 
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Longer than notices are gathered for: nothing in this time is nothing at all.
+/// Longer than notifications are collected. If none arrives within this time, there is none.
 const SILENCE: Duration = Duration::from_millis(400);
 
 fn prefixes<const N: usize>(texts: [&str; N]) -> [IpNet; N] {
@@ -23,7 +23,7 @@ fn an_interface_gets_mtu_addresses_and_routes() {
     alone_with_netlink(|netlink| async move {
         add_interface("hm-a");
         let addresses = prefixes(["10.77.0.1/16", "fd77::1/48"]);
-        // Host bits in a route are cut off, and a route that the address brings along already is fine.
+        // Host bits of a route are ignored, and a route that already exists because of the address is accepted.
         let routes = prefixes(["10.78.1.1/16", "fd78::9/48", "10.77.0.0/16"]);
         for _ in 0..2 {
             let applied = netlink.configure("hm-a", &addresses, &routes, 1340, true).await.unwrap();
@@ -65,7 +65,8 @@ fn an_address_that_changes_takes_the_old_one_along_and_keeps_the_routes() {
             .configure("hm-a", &prefixes(["10.77.0.1/16", "fd77::1/48"]), &routes, 1340, true)
             .await
             .unwrap();
-        // In the same prefix, where the kernel makes it a secondary that goes with the first; and in another.
+        // First use the same prefix, where the kernel makes the new address a secondary one that it would remove with
+        // the first. Then use another prefix.
         for new in [["10.77.0.2/16", "fd77::2/48"], ["10.79.0.1/16", "fd79::1/48"]] {
             let applied = netlink.replace_addresses("hm-a", &prefixes(new), &routes).await.unwrap();
             assert!(applied.ipv6);
@@ -85,7 +86,7 @@ fn routes_are_there_at_every_moment_of_a_change() {
     alone_with_netlink(|netlink| async move {
         add_interface("hm-a");
         let _ = netlink.configure("hm-a", &prefixes(["10.77.0.1/16"]), &[], 1340, true).await.unwrap();
-        // Not one of ours, so it is there afterwards only if the kernel never dropped it.
+        // This is not one of our routes, so it remains only if the kernel never removed it.
         ip("route add 10.91.0.0/16 dev hm-a");
         let _ = netlink.replace_addresses("hm-a", &prefixes(["10.79.0.1/16"]), &[]).await.unwrap();
         assert!(ip("route show").contains("10.91.0.0/16 dev hm-a"), "{}", ip("route show"));
@@ -154,6 +155,7 @@ fn local_addresses_are_those_that_others_can_dial() {
         ip("link set eth7 up");
         ip("link set hm-a up");
         let addresses = netlink.local_addresses("hm-a").await.unwrap();
+        let addresses: Vec<IpAddr> = addresses.into_iter().map(|address| address.ip).collect();
         assert_eq!(addresses, ["192.168.5.7", "fd05::7"].map(|text| text.parse::<IpAddr>().unwrap()));
         assert_eq!(netlink.local_addresses("hm-none").await.unwrap().len(), 3);
     });
@@ -162,12 +164,12 @@ fn local_addresses_are_those_that_others_can_dial() {
 #[test]
 fn an_address_on_trial_is_not_dialable() {
     alone_with_netlink(|netlink| async move {
-        // The other end stays down: duplicate detection cannot even begin.
+        // The other end stays down, so duplicate address detection cannot start.
         ip("link add eth7 type veth peer name eth8");
         ip("link set eth7 up");
         ip("address add fd05::7/64 dev eth7");
         assert!(ip("-o -6 address show eth7").contains("tentative"), "the trial did not last");
-        assert_eq!(netlink.local_addresses("hm-a").await.unwrap(), [] as [IpAddr; 0]);
+        assert!(netlink.local_addresses("hm-a").await.unwrap().is_empty());
     });
 }
 
@@ -215,7 +217,7 @@ async fn is_told(changes: &mut Changes) -> bool {
 fn changes_of_any_kind_are_told_once() {
     alone_with_netlink(|netlink| async move {
         let mut changes = netlink.changes().unwrap();
-        // On loopback first: other links give notices of their own, for seconds.
+        // Start with loopback, because other interfaces cause additional notifications for several seconds.
         for change in [
             "address add 192.168.5.7/24 dev lo",
             "address add fd05::7/64 dev lo nodad",
@@ -271,21 +273,98 @@ fn who_gives_up_waiting_again_and_again_is_told_all_the_same() {
     });
 }
 
+fn through(prefixes: &[IpNet]) -> Table {
+    Table { through: prefixes.to_vec(), ..Table::default() }
+}
+
+/// Whether packets to an address are rejected as unreachable.
+fn is_unreachable(to: &str) -> bool {
+    let family = if to.contains(':') { "-6" } else { "-4" };
+    let asked = std::process::Command::new("ip").args([family, "route", "get", to]).output().unwrap();
+    !asked.status.success() || String::from_utf8_lossy(&asked.stdout).contains("unreachable")
+}
+
+#[test]
+fn a_table_keeps_packets_back_when_its_interface_goes_and_until_it_is_removed() {
+    const TABLE: u32 = 4_800_001;
+    alone_with_netlink(|netlink| async move {
+        ip("link set lo up");
+        add_interface("eth7");
+        ip("address add 192.0.2.1/24 dev eth7");
+        ip("address add 2001:db8::1/64 dev eth7 nodad");
+        ip("link set eth7 up");
+        ip("route add default via 192.0.2.254");
+        ip("-6 route add default via 2001:db8::fe");
+        let before = [ip("route show table all"), ip("-6 route show table all")];
+        add_interface("hm-a");
+        let mesh = prefixes(["10.77.0.0/16", "fd77::/48"]);
+        let own = prefixes(["10.77.0.1/16", "fd77::1/48"]);
+        assert!(netlink.configure("hm-a", &own, &[], 1400, true).await.is_ok());
+        assert!(!ip("route show").contains("dev hm-a"), "the main table has no route to the mesh");
+        let content = Table {
+            blocked: prefixes(["192.168.9.0/24"]).to_vec(),
+            beside: prefixes(["192.168.9.128/25"]).to_vec(),
+            mesh: mesh.to_vec(),
+            ..Table::default()
+        };
+        for _ in 0..2 {
+            netlink.fill_table(TABLE, "hm-a", &content).await.unwrap();
+            netlink.divert(TABLE, 7).await.unwrap();
+        }
+        assert!(is_unreachable("192.168.9.5") && !is_unreachable("192.168.9.200"));
+        // This must also apply without the rule, and to the mesh's own datagrams.
+        for family in ["-4", "-6"] {
+            ip(&format!("{family} rule del pref 30000"));
+        }
+        assert!(is_unreachable("10.77.0.2") && is_unreachable("fd77::2"));
+        netlink.divert(TABLE, 7).await.unwrap();
+        // The machine joins a local network with the same addresses.
+        let attached = Table { beside: mesh.to_vec(), mesh: vec![], ..content.clone() };
+        netlink.fill_table(TABLE, "hm-a", &attached).await.unwrap();
+        assert!(!is_unreachable("10.77.0.2") && !is_unreachable("fd77::2"));
+        netlink.fill_table(TABLE, "hm-a", &content).await.unwrap();
+        // A DHCP server offers these routes.
+        ip("route add 10.77.0.0/17 via 192.0.2.254");
+        ip("route add 10.77.0.2/32 via 192.0.2.254");
+        assert!(
+            ip("route get 10.77.0.2").contains("dev hm-a") && ip("-6 route get fd77::2").contains("dev hm-a")
+        );
+        let reached = netlink.reached_beside("hm-a").await.unwrap();
+        assert!(reached.routes.contains(&"10.77.0.0/17".parse().unwrap()));
+        assert_eq!(reached.attached, prefixes(["192.0.2.0/24", "2001:db8::/64"]));
+        // Another program removes our settings.
+        for change in ["address flush dev hm-a", "link set hm-a down"] {
+            ip(change);
+            assert!(netlink.hold_interface("hm-a", &own).await.unwrap().is_restored, "{change}");
+            assert!(!netlink.hold_interface("hm-a", &own).await.unwrap().is_restored, "{change}");
+            netlink.fill_table(TABLE, "hm-a", &content).await.unwrap();
+            assert!(ip("route get 10.77.0.2").contains("dev hm-a"), "{change}");
+            assert!(ip("-6 route get fd77::2").contains("dev hm-a"), "{change}");
+        }
+        ip("link del hm-a");
+        assert!(is_unreachable("10.77.0.2") && is_unreachable("fd77::2"));
+        ip("route del 10.77.0.0/17");
+        ip("route del 10.77.0.2/32");
+        netlink.undivert(TABLE).await.unwrap();
+        assert_eq!([ip("route show table all"), ip("-6 route show table all")], before);
+    });
+}
+
 #[test]
 fn packets_are_diverted_to_a_table_unless_they_are_marked_and_no_more_when_that_is_over() {
     const TABLE: u32 = 4_800_000;
     alone_with_netlink(|netlink| async move {
         ip("link set lo up");
         add_interface("eth7");
-        let configured = netlink.configure("eth7", &prefixes(["192.0.2.1/24"]), &[], 1400, true).await;
-        assert!(configured.is_ok());
+        ip("address add 192.0.2.1/24 dev eth7");
+        ip("link set eth7 up");
         add_interface("hm-a");
         let configured = netlink.configure("hm-a", &prefixes(["10.7.0.1/16"]), &[], 1400, true).await;
         assert!(configured.is_ok());
         let rules = || [ip("-4 rule"), ip("-6 rule")];
         let before = rules();
         let office = prefixes(["192.168.9.0/24", "fd09::/64", "192.0.2.128/25"]);
-        netlink.fill_table(TABLE, "hm-a", (&office, &[])).await.unwrap();
+        netlink.fill_table(TABLE, "hm-a", &through(&office)).await.unwrap();
         for _ in 0..2 {
             netlink.divert(TABLE, 7).await.unwrap();
         }
@@ -294,22 +373,22 @@ fn packets_are_diverted_to_a_table_unless_they_are_marked_and_no_more_when_that_
         }
         assert!(ip("-6 route get fd09::5").contains("dev hm-a"));
         assert!(ip("route get 192.0.2.200 mark 7").contains("dev eth7"), "what is marked goes its own way");
-        assert!(!netlink.routes_beside("hm-a").await.unwrap().contains(&office[0]));
-        assert!(netlink.routes_beside("eth7").await.unwrap().contains(&office[0]));
-        netlink.fill_table(TABLE, "hm-a", (&office[..1], &[])).await.unwrap();
+        assert!(!netlink.reached_beside("hm-a").await.unwrap().routes.contains(&office[0]));
+        assert!(netlink.reached_beside("eth7").await.unwrap().routes.contains(&office[0]));
+        netlink.fill_table(TABLE, "hm-a", &through(&office[..1])).await.unwrap();
         assert!(ip("route get 192.0.2.200").contains("dev eth7"), "the other routes have gone");
         assert!(ip("route get 192.168.9.5").contains("dev hm-a"), "and this has stayed");
         let everything = prefixes(["0.0.0.0/0", "::/0"]);
-        let lan = prefixes(["192.0.2.0/24"]);
+        let beside = Table { beside: prefixes(["192.0.2.0/24"]).to_vec(), ..through(&everything) };
         for _ in 0..2 {
-            netlink.fill_table(TABLE, "hm-a", (&everything, &lan)).await.unwrap();
+            netlink.fill_table(TABLE, "hm-a", &beside).await.unwrap();
             assert!(ip("route get 11.1.1.1").contains("dev hm-a"));
             assert!(ip("-6 route get 2a00::1").contains("dev hm-a"));
             assert!(ip("route get 192.0.2.200").contains("dev eth7"), "but for what is beside");
         }
-        netlink.fill_table(TABLE, "hm-a", (&everything, &[])).await.unwrap();
+        netlink.fill_table(TABLE, "hm-a", &through(&everything)).await.unwrap();
         assert!(ip("route get 192.0.2.200").contains("dev hm-a"));
-        netlink.fill_table(TABLE, "hm-a", (&[], &[])).await.unwrap();
+        netlink.fill_table(TABLE, "hm-a", &Table::default()).await.unwrap();
         assert!(ip("route get 192.0.2.200").contains("dev eth7"));
         for _ in 0..2 {
             netlink.undivert(TABLE).await.unwrap();

@@ -1,4 +1,4 @@
-//! The state directory on disks that are full or read-only, and of other users.
+//! Tests the state directory on full and read-only disks, and with files of other users.
 
 use std::fs;
 use std::os::unix::fs::chown;
@@ -12,7 +12,7 @@ use crate::namespace::alone;
 const IDENTITY: StateFile = StateFile::precious("identity");
 const PEERS: StateFile = StateFile::rebuildable("peers");
 
-/// Runs `body` with a directory on a disk of its own, of 64 KiB.
+/// Runs `body` with a folder on a separate disk of 64 KiB.
 fn on_a_small_disk(body: impl FnOnce(&Path) + Send) {
     alone(|| {
         let parent = tempfile::tempdir().unwrap();

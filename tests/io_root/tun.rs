@@ -1,4 +1,4 @@
-//! The TUN device: packets both ways, names, and what is said when there is none.
+//! Tests the TUN device: packets in both directions, names, and errors.
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::time::Duration;
@@ -13,10 +13,10 @@ use wire::offload::{OFFLOAD_LENGTH, Offload, PartialChecksum, SegmentKind, Segme
 use crate::namespace::{add_interface, alone, alone_with_netlink, give_up, ip};
 
 const PATIENCE: Option<Duration> = Some(Duration::from_secs(5));
-/// Where the checksum of UDP stands behind an IPv4 header.
+/// The position of the UDP checksum after an IPv4 header without options.
 const UDP_CHECKSUM: PartialChecksum = PartialChecksum { start: 20, offset: 6 };
 
-/// An IPv4 UDP packet without a UDP checksum, which IPv4 allows.
+/// An IPv4 packet with a UDP datagram. It has no UDP checksum, which is optional over IPv4.
 fn udp_packet(source: (Ipv4Addr, u16), destination: (Ipv4Addr, u16), content: &[u8]) -> Vec<u8> {
     let total = u16::try_from(28 + content.len()).unwrap();
     let mut packet = vec![0x45, 0];
@@ -45,7 +45,8 @@ fn another_queue_has_a_part_of_the_flows() {
         let first = Tun::create("hm-test", Queues::Several).unwrap();
         let second = first.another_queue().unwrap();
         let addresses = ["10.77.0.1/24".parse().unwrap()];
-        let _applied = netlink.configure("hm-test", &addresses, &[], 1380, true).await.unwrap();
+        let routes = ["10.77.0.0/24".parse().unwrap()];
+        let _applied = netlink.configure("hm-test", &addresses, &routes, 1380, true).await.unwrap();
         let (us, them) = (Ipv4Addr::new(10, 77, 0, 1), Ipv4Addr::new(10, 77, 0, 2));
         for _ in 0..32 {
             UdpSocket::bind((us, 0)).unwrap().send_to(b"flow", (them, 7)).unwrap();
@@ -71,7 +72,8 @@ fn packets_cross_both_ways_and_nothing_is_sent_unasked() {
         assert_eq!(tun.name(), "hm-test");
         assert!(ip("-o link show hm-test").starts_with(&format!("{}: hm-test:", tun.index())));
         let addresses = ["10.77.0.1/24".parse().unwrap(), "fd77::1/64".parse().unwrap()];
-        let applied = netlink.configure("hm-test", &addresses, &[], 1380, true).await.unwrap();
+        let routes = ["10.77.0.0/24".parse().unwrap()];
+        let applied = netlink.configure("hm-test", &addresses, &routes, 1380, true).await.unwrap();
         assert!(applied.ipv6);
 
         let (udp, wake) = (Udp::bind(0).unwrap(), Wake::new().unwrap());
@@ -85,7 +87,7 @@ fn packets_cross_both_ways_and_nothing_is_sent_unasked() {
         assert_eq!(poll.wait(PATIENCE).unwrap(), Ready { tun: true, ..Ready::default() });
         let mut buffer = [0; 2000];
         let (offload, length) = tun.recv(&mut buffer).unwrap();
-        // The first packet of all: no router solicitation or multicast report came before it.
+        // This is the first packet: the kernel has sent neither router solicitations nor multicast reports.
         let packet = &buffer[OFFLOAD_LENGTH..][..length];
         assert_eq!((&packet[16..20], &packet[28..]), (them.octets().as_slice(), b"outbound".as_slice()));
         assert_eq!(offload, Offload { checksum: Some(UDP_CHECKSUM), segments: None });
@@ -107,13 +109,14 @@ fn superpackets_cross_both_ways() {
         let tun = Tun::create("hm-test", Queues::One).unwrap();
         assert_eq!(tun.offloads(), Offloads::TcpAndUdp, "this kernel has them all");
         let addresses = ["10.77.0.1/24".parse().unwrap()];
-        let _applied = netlink.configure("hm-test", &addresses, &[], 1380, true).await.unwrap();
+        let routes = ["10.77.0.0/24".parse().unwrap()];
+        let _applied = netlink.configure("hm-test", &addresses, &routes, 1380, true).await.unwrap();
         let (us, them) = (Ipv4Addr::new(10, 77, 0, 1), Ipv4Addr::new(10, 77, 0, 2));
         let program = UdpSocket::bind((us, 0)).unwrap();
         program.set_read_timeout(PATIENCE).unwrap();
         let port = program.local_addr().unwrap().port();
 
-        // Three datagrams that a program would send in one call, cut by the kernel and not by us.
+        // Three datagrams that a program would send in one call. The kernel splits them.
         let whole = udp_packet((them, 7), (us, port), &[[1; 500], [2; 500], [3; 500]].concat());
         let mut joined = whole.clone();
         let packet = wire::packet::Packet::parse(&joined).unwrap();

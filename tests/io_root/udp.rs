@@ -1,4 +1,4 @@
-//! The UDP sockets where the network is not as loopback is.
+//! Tests the UDP sockets in networks that loopback cannot represent.
 
 use hopmesh::io::udp::{BindError, Udp};
 use rustix::net::sockopt::{socket_recv_buffer_size, socket_send_buffer_size};
@@ -25,7 +25,7 @@ fn no_route_is_an_ordinary_result() {
         let udp = Udp::bind(0).unwrap();
         let error = udp.send("198.51.100.1:9".parse().unwrap(), b"x").unwrap_err();
         assert_eq!(error.kind(), std::io::ErrorKind::NetworkUnreachable, "{error}");
-        // With no address to send from, the kernel complains of that first.
+        // Without a source address, the kernel reports a different error.
         udp.send("[2001:db8::1]:9".parse().unwrap(), b"x").unwrap_err();
     });
 }

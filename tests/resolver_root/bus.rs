@@ -1,4 +1,4 @@
-//! The system bus of a machine, and systemd-resolved on it.
+//! The system bus of the test machine, and services on it.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -10,10 +10,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use zbus::connection::Builder;
 use zbus::{MatchRule, MessageStream};
 
-/// Where it listens.
+/// The address of the bus.
 pub(crate) const BUS: &str = "unix:path=/run/dbus/system_bus_socket";
 
-/// Everybody may do everything: what is tested is not the bus.
+/// Permits everything to everyone, because the bus itself is not under test.
 const CONFIGURATION: &str = r#"<busconfig>
   <type>system</type>
   <listen>unix:path=/run/dbus/system_bus_socket</listen>
@@ -26,12 +26,12 @@ const CONFIGURATION: &str = r#"<busconfig>
   </policy>
 </busconfig>
 "#;
-/// How long what must happen may take.
+/// Timeout for expected events.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
-/// What the service that was started last has said.
+/// The output of the service that was started last.
 const LOG: &str = "/run/service.log";
 
-/// A process, until it is dropped.
+/// A process that is stopped when this value is dropped.
 pub(crate) struct Daemon(Child);
 
 impl Drop for Daemon {
@@ -41,7 +41,7 @@ impl Drop for Daemon {
     }
 }
 
-/// Starts the bus, and waits until it listens.
+/// Starts the bus and waits until it listens.
 pub(crate) fn start_bus() -> Daemon {
     fs::create_dir_all("/run/dbus").unwrap();
     fs::write("/run/bus.conf", CONFIGURATION).unwrap();
@@ -57,14 +57,14 @@ pub(crate) fn start_bus() -> Daemon {
     Daemon(child)
 }
 
-/// Starts systemd-resolved, and waits until it has its name on the bus, which is the last thing it does.
+/// Starts systemd-resolved and waits until it has registered its name on the bus, which is its last step.
 pub(crate) async fn start_resolved() -> Daemon {
     add_user("systemd-resolve");
     fs::create_dir_all("/run/systemd").unwrap();
     start("/lib/systemd/systemd-resolved", &[], "org.freedesktop.resolve1").await
 }
 
-/// Starts a service and waits until it has its name on the bus.
+/// Starts a service and waits until it has registered its name on the bus.
 pub(crate) async fn start(program: &str, arguments: &[&str], name: &str) -> Daemon {
     let bus = Builder::address(BUS).build().await.unwrap();
     let rule = MatchRule::builder().msg_type(zbus::message::Type::Signal).member("NameOwnerChanged");
@@ -84,7 +84,7 @@ pub(crate) async fn start(program: &str, arguments: &[&str], name: &str) -> Daem
     }
 }
 
-/// As the package's installation does.
+/// Adds a system user, as the installation of the package does.
 pub(crate) fn add_user(name: &str) {
     for (file, line) in [
         ("/etc/passwd", format!("{name}:x:64053:64053::/:/usr/sbin/nologin")),

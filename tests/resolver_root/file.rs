@@ -1,4 +1,5 @@
-//! A bare resolv.conf and the real C library: it goes to the next server when ours refuses, or is gone.
+//! Tests a plain resolv.conf with the real C library, which uses the next server if ours rejects a query or does not
+//! run.
 
 use std::fs;
 
@@ -26,7 +27,7 @@ fn the_c_library_goes_on_where_ours_refuses_or_is_gone() {
         assert_eq!(look_up("www.example.org").as_deref(), Some(THEIR_ANSWER));
         assert!(ours.asked().contains(&"www.example.org".to_owned()), "ours was not asked first");
 
-        // As after a kill -9: nobody listens, and the system says so at once.
+        // After a kill -9, no process listens, and the kernel reports this immediately.
         drop(ours);
         assert_eq!(look_up("mail.example.org").as_deref(), Some(THEIR_ANSWER));
         assert!(restore(&host, &state).await.unwrap());
@@ -36,15 +37,18 @@ fn the_c_library_goes_on_where_ours_refuses_or_is_gone() {
 }
 
 #[test]
-fn a_file_that_is_mounted_is_named_and_left() {
+fn a_file_that_is_mounted_is_written_in_place() {
     alone(&[], |_| async {
         put_resolv_conf(&format!("nameserver {THEIRS}\n"));
         rustix::mount::mount_bind("/etc/resolv.conf", "/etc/resolv.conf").unwrap();
         let state = StateDirectory::open("/run/state".as_ref()).unwrap();
         let mut resolver = Resolver::detect(Host::default()).await;
-        let error = resolver.apply(&plan(7, &[OURS]), &state).await.unwrap_err();
-        assert!(error.to_string().contains("mounted from outside"), "{error}");
+        resolver.apply(&plan(7, &[OURS]), &state).await.unwrap();
+        assert!(resolver.is_in_effect());
+        // Simulate a kill during a write.
+        let text = fs::read_to_string("/etc/resolv.conf").unwrap();
+        fs::write("/etc/resolv.conf", &text[..text.len() / 2]).unwrap();
+        assert!(restore(&Host::default(), &state).await.unwrap());
         assert_eq!(fs::read_to_string("/etc/resolv.conf").unwrap(), format!("nameserver {THEIRS}\n"));
-        assert!(!resolver.is_in_effect());
     });
 }

@@ -1,5 +1,5 @@
-//! kill -9 before every single system call that could change something, by strace: at no moment is the host without its
-//! servers, and the next start puts back every byte.
+//! Kills the process before every single system call that could change something, using strace. The host must always
+//! have its DNS servers, and the next start must restore every byte.
 
 use std::fs;
 use std::os::unix::process::ExitStatusExt;
@@ -14,16 +14,16 @@ use crate::network_manager::{OUR_FILE, PACKAGES, await_answer, start_network_man
 use crate::resolvconf::start_debian;
 use crate::server::{Server, THEIR_ANSWER};
 
-/// Where the process that is to be killed does its work, in the environment.
+/// The environment variable with the root folder of the process that will be killed.
 const ROOT: &str = "HOPMESH_TEST_ROOT";
-/// A file without a final line break.
+/// A file without a newline at the end.
 const FOUND: &str = "# of my own\nsearch lan\nnameserver 192.0.2.1\nnameserver 192.0.2.2\noptions edns0";
-/// What changes files.
+/// System calls that change files.
 const CALLS: [&str; 10] =
     ["openat", "write", "fsync", "ftruncate", "fchmod", "fchown", "rename", "unlink", "mkdir", "flock"];
-/// What else matters where others do the work: programs and the bus.
+/// Other system calls that matter if another program does the work: starting programs, and messages on the bus.
 const CALLS_BESIDES: [&str; 2] = ["clone3,vfork", "sendmsg,sendto"];
-/// Calls of one kind are fewer; a process that never comes to its end is not waited for longer.
+/// Maximum number of kills per system call. A process needs fewer, unless it never ends.
 const DEATHS_MAX: u32 = 200;
 const SIGKILL: i32 = 9;
 
@@ -35,7 +35,7 @@ fn state(root: &Path) -> StateDirectory {
     StateDirectory::open(&root.join("run/state")).unwrap()
 }
 
-/// What is done over and over: the whole life of a run, up to the call that it dies before.
+/// The complete life of a run, which the tests interrupt at different points.
 fn come_and_go(root: &Path) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
@@ -46,8 +46,8 @@ fn come_and_go(root: &Path) {
     });
 }
 
-/// One death after the other: before the first call of a kind, the second, and so on, until one comes too late; then
-/// the next kind.
+/// A series of kills: before the first call of one kind, before the second, and so on, until the process ends before it
+/// is killed. Then the same with the next kind.
 struct Deaths {
     test: &'static str,
     calls: Vec<&'static str>,
@@ -59,7 +59,8 @@ impl Deaths {
         Self { test, calls: calls.into_iter().collect(), n: 1 }
     }
 
-    /// Has the test run in a process of its own, where [`ROOT`] is set, and kills it. `None`: there are no more deaths.
+    /// Runs the test in a separate process with [`ROOT`] set, and kills it. Returns a description, or `None` if there
+    /// are no more kinds of calls.
     fn die(&mut self, root: &Path) -> Option<String> {
         let call = *self.calls.last()?;
         let death = format!("death before {call} {}", self.n);
@@ -76,12 +77,12 @@ impl Deaths {
     }
 }
 
-/// Programs that the process has started go on, and are waited for: they hold the output, by a descriptor that nobody
-/// closes.
+/// Runs the process until it is killed. Programs that it has started continue to run. They inherit an additional
+/// descriptor of the output, so this function also waits for them.
 fn die_before(call: &str, n: u32, test: &str, root: &Path) -> ExitStatus {
     Command::new("bash")
         .args(["-c", "exec 8>&1; exec \"$@\"", "bash", "strace", "-qq", "-o", "/dev/null"])
-        // All threads, and no program that they start.
+        // Trace all threads, but not the programs that they start.
         .args(["-f", "--detach-on=execve"])
         .arg(format!("--trace={call}"))
         .arg(format!("--inject={call}:signal=KILL:when={n}"))
@@ -162,7 +163,7 @@ fn network_manager_always_asks_the_host_s_server() {
         let directory = Path::new(OUR_FILE).parent().unwrap();
         let _ = fs::create_dir_all(directory);
         let (mut undone, mut with_ours) = (0, 0);
-        // Each death has NetworkManager start dnsmasq anew: only those before what changes something.
+        // NetworkManager restarts dnsmasq after each kill, so test only system calls that change something.
         let calls = ["fsync", "rename", "unlink", "sendmsg,sendto"];
         let mut deaths = Deaths::new("killed::network_manager_always_asks_the_host_s_server", calls);
         while let Some(death) = deaths.die("/".as_ref()) {

@@ -1,4 +1,4 @@
-//! A thread on a machine of its own: this one's files, changed in memory, and a network of two interfaces.
+//! Runs threads on a simulated machine: the host's files with changes in memory, and a network with two interfaces.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,20 +14,20 @@ use rustix::mount::{
 use rustix::process::chroot;
 use rustix::thread::UnshareFlags;
 
-/// Where `cargo xtask test netns` puts packages that are not installed.
+/// The folder in which `cargo xtask test netns` stores packages that are not installed.
 const PACKAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/target/debian");
-/// The mesh's interface.
+/// The name of the mesh interface.
 pub(crate) const INTERFACE: &str = "hm0";
-/// Where the host's own network has its DNS server.
+/// The address of the DNS server in the host's own network.
 pub(crate) const THEIRS: &str = "192.0.2.1";
-/// Where our DNS server listens.
+/// The address of our DNS server.
 pub(crate) const OURS: &str = "10.77.0.1";
-/// And where only this machine reaches it.
+/// The loopback address of our DNS server.
 pub(crate) const OURS_ON_LOOPBACK: &str = "127.0.0.77";
 
-/// Runs `body` on such a machine, on which `packages` are unpacked. Interfaces are loopback and `eth0`.
+/// Runs `body` on a simulated machine with the interfaces `lo` and `eth0`, on which `packages` are unpacked.
 pub(crate) fn alone<F: Future>(packages: &[&str], body: impl FnOnce(Netlink) -> F + Send) {
-    // Made and removed outside: inside, its path means another directory.
+    // Create and remove the folder outside, because its path has another meaning inside.
     let directory = tempfile::tempdir().unwrap();
     let enter = || {
         let flags = UnshareFlags::NEWNET | UnshareFlags::NEWNS;
@@ -61,7 +61,7 @@ fn enter_root(directory: &Path, packages: &[&str]) {
     for name in ["proc", "sys", "dev"] {
         mount_bind_recursive(format!("/{name}"), at("root").join(name)).unwrap();
     }
-    // As in a container: where it can be written to, NetworkManager waits for udev.
+    // Make it read-only, as in a container. Otherwise, NetworkManager waits for udev.
     mount_remount(at("root/sys"), MountFlags::BIND | MountFlags::RDONLY, c"").unwrap();
     mount("tmpfs", at("root/run"), "tmpfs", MountFlags::empty(), Some(c"mode=755")).unwrap();
     for package in packages {
@@ -83,7 +83,8 @@ fn package_file(package: &str) -> PathBuf {
     })
 }
 
-/// Where directories of the package are links on this machine, as /lib is, its files go to where they lead.
+/// Unpacks a package. If one of its folders is a symbolic link on this machine, like /lib, the files go to the link's
+/// target.
 fn unpack(package: &Path, root: &Path) {
     let mut archive = Command::new("dpkg-deb")
         .arg("--fsys-tarfile")
@@ -100,7 +101,7 @@ fn unpack(package: &Path, root: &Path) {
     assert!(tar.success() && archive.wait().unwrap().success(), "{} was not unpacked", package.display());
 }
 
-/// Runs a program that must succeed, and gives what it printed.
+/// Runs a program that must succeed, and returns its output.
 pub(crate) fn run(program: &str, arguments: &str) -> String {
     let output = Command::new(program).args(arguments.split(' ')).output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -108,26 +109,26 @@ pub(crate) fn run(program: &str, arguments: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The first address that the C library finds for `name`.
+/// The first IPv4 address that the C library finds for `name`.
 pub(crate) fn look_up(name: &str) -> Option<String> {
     let output = Command::new("getent").args(["ahostsv4", name]).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     text.split_ascii_whitespace().next().map(str::to_owned)
 }
 
-/// Replaces /etc/resolv.conf, whatever it was.
+/// Replaces /etc/resolv.conf, even if it is a symbolic link.
 pub(crate) fn put_resolv_conf(text: &str) {
     let _ = fs::remove_file("/etc/resolv.conf");
     fs::write("/etc/resolv.conf", text).unwrap();
 }
 
-/// Makes /etc/resolv.conf a link.
+/// Replaces /etc/resolv.conf with a symbolic link.
 pub(crate) fn link_resolv_conf(target: &str) {
     fs::remove_file("/etc/resolv.conf").unwrap();
     std::os::unix::fs::symlink(target, "/etc/resolv.conf").unwrap();
 }
 
-/// The mesh's interface, with our address.
+/// Creates the mesh interface with our address.
 pub(crate) async fn join_mesh(netlink: &Netlink) -> Tun {
     let tun = Tun::create(INTERFACE, Queues::One).unwrap();
     let address = format!("{OURS}/16").parse().unwrap();
@@ -135,7 +136,7 @@ pub(crate) async fn join_mesh(netlink: &Netlink) -> Tun {
     tun
 }
 
-/// What the host is to ask us.
+/// The resolver settings that the host should use for the mesh.
 pub(crate) fn plan(index: u32, servers: &[&str]) -> Plan {
     let mut zones = vec![Zone::new("home.internal").unwrap()];
     zones.extend(Zone::reverse("10.77.0.0/16".parse().unwrap()));

@@ -1,8 +1,8 @@
-//! What `src/resolver` does to the resolvers of real hosts: Debian's systemd-resolved, both programs named resolvconf, the
-//! C library with a bare resolv.conf, and a NetworkManager that is ours.
+//! Tests `src/resolver` with real resolvers: Debian's systemd-resolved, both programs named resolvconf, the C library
+//! with a plain resolv.conf, and NetworkManager.
 //!
-//! Needs root: each test is alone in namespaces, on a root directory whose changes are in memory, so that the machine's
-//! own resolver is out of reach. Packages are unpacked there; `cargo xtask test netns` downloads them.
+//! Needs root. Each test runs in separate namespaces, on a root folder whose changes are in memory, so that it cannot
+//! affect the host's resolver. Packages are unpacked there; `cargo xtask test netns` downloads them.
 
 #![expect(clippy::unwrap_used, reason = "in a test, a panic that names the line is what is wanted")]
 

@@ -1,4 +1,4 @@
-//! The real NetworkManager with its dnsmasq.
+//! Tests with the real NetworkManager and its dnsmasq.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -15,10 +15,10 @@ use crate::server::{OUR_ANSWER, Server, THEIR_ANSWER};
 
 pub(crate) const PACKAGES: [&str; 3] = ["network-manager", "libndp0", "dnsmasq-base"];
 const CONNECTION: &str = "/etc/NetworkManager/system-connections/eth0.nmconnection";
-/// What we tell dnsmasq.
+/// Our configuration file for dnsmasq.
 pub(crate) const OUR_FILE: &str = "/etc/NetworkManager/dnsmasq.d/hopmesh-hm0.conf";
 
-/// The dnsmasq that NetworkManager leaves behind when it ends.
+/// Stops the dnsmasq that NetworkManager leaves running.
 pub(crate) struct Dnsmasq;
 
 impl Drop for Dnsmasq {
@@ -30,7 +30,7 @@ impl Drop for Dnsmasq {
     }
 }
 
-/// NetworkManager, on a machine whose network has a DNS server.
+/// Starts NetworkManager on a machine whose network has a DNS server.
 pub(crate) async fn start_network_manager(dns: &str) -> (Daemon, Dnsmasq, Daemon) {
     add_user("dnsmasq");
     let settings =
@@ -41,15 +41,15 @@ pub(crate) async fn start_network_manager(dns: &str) -> (Daemon, Dnsmasq, Daemon
     );
     fs::create_dir_all("/etc/NetworkManager/system-connections").unwrap();
     fs::write(CONNECTION, connection).unwrap();
-    // It reads no connections that others may read.
+    // NetworkManager ignores connection files that other users can read.
     fs::set_permissions(CONNECTION, fs::Permissions::from_mode(0o600)).unwrap();
     let bus = start_bus();
     let manager = start("/usr/sbin/NetworkManager", &["--no-daemon"], "org.freedesktop.NetworkManager").await;
-    // Which is the order in which they end.
+    // The values are dropped in this order.
     (manager, Dnsmasq, bus)
 }
 
-/// Asks until the answer is that: NetworkManager starts dnsmasq and says nothing of when it is ready.
+/// Repeats a lookup until it returns `answer`, because NetworkManager does not report when dnsmasq is ready.
 pub(crate) fn await_answer(name: &str, answer: &str) {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -81,7 +81,7 @@ fn dnsmasq_asks_us_for_names_of_the_mesh_and_nobody_else() {
         assert_eq!(look_up("mail.example.org").as_deref(), Some(THEIR_ANSWER));
         assert_eq!(ours.asked(), [""; 0], "names of others were asked of us");
 
-        // As after a kill -9, at the next start.
+        // Simulate the next start after a kill -9.
         drop(resolver);
         assert!(restore(&host, &state).await.unwrap());
         assert!(!Path::new(OUR_FILE).exists());
@@ -97,7 +97,7 @@ fn dnsmasq_asks_us_for_all_names_while_there_is_an_exit() {
         let (ours, theirs) = (Server::of_all_names(OURS), Server::theirs(THEIRS));
         let _daemons = start_network_manager("dnsmasq").await;
         await_answer("mail.example.org", THEIR_ANSWER);
-        // The guard lets no question through to the network's own server.
+        // The kill switch blocks queries to the local network's own server.
         drop(theirs);
         let state = StateDirectory::open("/run/state".as_ref()).unwrap();
         let mut resolver = Resolver::detect(Host::default()).await;

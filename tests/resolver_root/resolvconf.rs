@@ -1,4 +1,4 @@
-//! Debian's resolvconf and openresolv, as their packages have them.
+//! Tests with Debian's resolvconf and with openresolv, from their packages.
 
 use std::fs;
 use std::io::Write;
@@ -12,7 +12,7 @@ use crate::machine::{
 };
 use crate::server::{OUR_ANSWER, Server, THEIR_ANSWER};
 
-/// Debian's, as at boot.
+/// Starts Debian's resolvconf as during boot.
 pub(crate) fn start_debian() {
     fs::create_dir_all("/run/resolvconf/interface").unwrap();
     fs::write("/run/resolvconf/enable-updates", "").unwrap();
@@ -20,13 +20,13 @@ pub(crate) fn start_debian() {
     add("eth0.dhclient", &format!("nameserver {THEIRS}\nsearch lan\n"));
 }
 
-/// openresolv, after the DHCP client has run.
+/// Sets up openresolv as after a run of the DHCP client.
 fn start_openresolv() {
     put_resolv_conf("");
     add("eth0.dhclient", &format!("nameserver {THEIRS}\nsearch lan\n"));
 }
 
-/// Tells resolvconf what a DHCP client or a resolver would.
+/// Adds a record to resolvconf, like a DHCP client or a resolver.
 fn add(record: &str, text: &str) {
     let mut child =
         Command::new("/sbin/resolvconf").args(["-a", record]).stdin(Stdio::piped()).spawn().unwrap();
@@ -57,14 +57,14 @@ async fn ours_goes_first_and_goes() {
     resolver.revert(&state).await.unwrap();
     assert_eq!(resolv_conf(), found);
 
-    // A run that is killed here leaves its record to the next.
+    // A killed run leaves its record for the next run to remove.
     resolver.apply(&both, &state).await.unwrap();
     drop(resolver);
     assert!(restore(&host, &state).await.unwrap());
     assert_eq!(resolv_conf(), found);
     assert!(!restore(&host, &state).await.unwrap());
 
-    // With our loopback address alone the others would be taken out.
+    // With only our loopback address, resolvconf would remove the other servers.
     let mut resolver = Resolver::detect(host).await;
     let error = resolver.apply(&plan(7, &[OURS_ON_LOOPBACK]), &state).await.unwrap_err();
     assert!(matches!(error, ResolverError::NoServer { .. }), "{error}");

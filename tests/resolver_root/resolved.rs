@@ -1,4 +1,5 @@
-//! systemd-resolved: `resolvectl query`, and `getent` by its stub, are the judges of who is asked for what.
+//! Tests with systemd-resolved. `resolvectl query`, and `getent` through the stub resolver, show which server gets each
+//! query.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -18,10 +19,11 @@ use crate::server::{OUR_ANSWER, Server, THEIR_ANSWER};
 use crate::world;
 
 const STUB: &str = "../run/systemd/resolve/stub-resolv.conf";
-/// What a process does that is to be killed, in the environment.
+/// The environment variable that tells the child process of `kill_9_leaves_nothing` to apply the plan and wait to be
+/// killed.
 const TO_BE_KILLED: &str = "HOPMESH_TEST_TO_BE_KILLED";
 
-/// systemd-resolved as on a machine whose network has a DNS server.
+/// Starts systemd-resolved as on a machine whose network has a DNS server.
 async fn start() -> (Daemon, Daemon, Server) {
     let daemons = (start_bus(), start_resolved().await);
     link_resolv_conf(STUB);
@@ -40,12 +42,12 @@ fn state() -> StateDirectory {
     StateDirectory::open("/run/state".as_ref()).unwrap()
 }
 
-/// What systemd-resolved finds, from nowhere but the network.
+/// Queries systemd-resolved for a name, without its cache.
 fn query(name: &str) -> String {
     run("resolvectl", &format!("query --cache=no --legend=no {name}"))
 }
 
-/// Nothing of ours is left, and all is asked of the network's own server.
+/// Checks that none of our settings are left, and that all queries go to the network's own server.
 fn assert_as_found(theirs: &Server) {
     theirs.asked();
     let all = run("resolvectl", "domain") + &run("resolvectl", "dns");
@@ -113,7 +115,7 @@ fn all_names_are_asked_of_us_while_there_is_an_exit() {
     });
 }
 
-/// `resolvectl service` browses by no means of its own: it asks for PTR, SRV and TXT records as RFC 6763 says.
+/// `resolvectl service` does not browse by itself. It queries PTR, SRV and TXT records as RFC 6763 defines.
 #[test]
 fn services_are_found_by_the_host_s_own_client_of_dns_sd() {
     alone(&["systemd-resolved"], |netlink| async move {

@@ -1,12 +1,12 @@
-//! DNS servers of a few lines, which remember what they were asked.
+//! Small DNS servers that record the names they are asked for.
 
 use std::net::UdpSocket;
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
-/// The address that the host's own network gives every name.
+/// The address that the DNS server of the host's own network returns for every name.
 pub(crate) const THEIR_ANSWER: &str = "192.0.2.99";
-/// The address of every name of the mesh.
+/// The address that our DNS server returns for every name.
 pub(crate) const OUR_ANSWER: &str = "10.77.0.9";
 
 const HEADER_LENGTH: usize = 12;
@@ -14,7 +14,7 @@ const TYPE_A: u16 = 1;
 const TYPE_PTR: u16 = 12;
 const REFUSED: u8 = 5;
 
-/// A server, until it is dropped.
+/// A DNS server that runs until it is dropped.
 pub(crate) struct Server {
     socket: UdpSocket,
     asked: Arc<Mutex<Vec<String>>>,
@@ -22,18 +22,18 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Ours: answers for the mesh, and refuses the rest.
+    /// Starts our server. It answers for the mesh and refuses all other names.
     pub(crate) fn ours(address: &str) -> Self {
         let zones = ["home.internal", "77.10.in-addr.arpa"];
         Self::start(address, move |name| zones.iter().any(|zone| name.ends_with(zone)).then_some(OUR_ANSWER))
     }
 
-    /// Ours, while all names are asked of it.
+    /// Starts our server as it is while all queries go to it: it answers every name.
     pub(crate) fn of_all_names(address: &str) -> Self {
         Self::start(address, |_| Some(OUR_ANSWER))
     }
 
-    /// That of the host's own network: answers everything.
+    /// Starts the server of the host's own network, which answers every name.
     pub(crate) fn theirs(address: &str) -> Self {
         Self::start(address, |_| Some(THEIR_ANSWER))
     }
@@ -57,7 +57,7 @@ impl Server {
         Self { socket, asked, thread: Some(thread::spawn(serve)) }
     }
 
-    /// The names asked for since the last call.
+    /// Returns the names that were queried since the last call.
     pub(crate) fn asked(&self) -> Vec<String> {
         std::mem::take(&mut *self.asked.lock().unwrap())
     }
@@ -81,7 +81,7 @@ fn question(query: &[u8]) -> String {
     labels.join(".")
 }
 
-/// Address or name, `None`: refused. For other types than those there is no data.
+/// Builds the reply to an A or PTR query. `None` means refused. Other types get an empty answer.
 fn reply(query: &[u8], answer: Option<&str>) -> Vec<u8> {
     let name_length = query[HEADER_LENGTH..].iter().position(|b| *b == 0).unwrap() + 1;
     let asked = &query[HEADER_LENGTH..HEADER_LENGTH + name_length + 4];
@@ -94,7 +94,7 @@ fn reply(query: &[u8], answer: Option<&str>) -> Vec<u8> {
     };
     let code = if answer.is_some() { 0 } else { REFUSED };
     let mut reply = query[..2].to_vec();
-    // An authoritative answer; recursion was asked for and is available.
+    // The flags: an authoritative answer, recursion desired and available.
     reply.extend([0x85, 0x80 | code, 0, 1, 0, u8::from(!data.is_empty()), 0, 0, 0, 0]);
     reply.extend(asked);
     if !data.is_empty() {

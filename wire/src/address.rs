@@ -1,11 +1,11 @@
-//! Addresses: the mesh addresses that follow from ids, and candidates, where a node may be dialled.
+//! Mesh addresses, which are derived from ids, and candidates, the underlay addresses of nodes.
 
 use crate::{GuestKey, NetworkId, NodeId};
 use ipnet::Ipv6Net;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// The network's /48 out of the unique local addresses (RFC 4193): `fd` and 40 bits of the network id.
+/// The network's /48 prefix in the unique local address range (RFC 4193): `fd` and 40 bits of the network id.
 #[must_use]
 pub fn ipv6_prefix(network: &NetworkId) -> Ipv6Net {
     let mut octets = [0; 16];
@@ -14,17 +14,20 @@ pub fn ipv6_prefix(network: &NetworkId) -> Ipv6Net {
     Ipv6Net::new(octets.into(), 48).expect("48 is a valid length")
 }
 
-/// A node's IPv6 mesh address: the network's prefix and 80 bits of a hash over network and node id.
+/// A node's IPv6 mesh address: the network's prefix and 80 bits of a hash of the network id and the node id.
 #[must_use]
 pub fn ipv6_address(network: &NetworkId, node: &NodeId) -> Ipv6Addr {
     mesh_address(network, &[b"hopmesh ipv6 address", &network.0, &node.0])
 }
 
-/// The IPv6 mesh address of a guest: as a node's, of the member that answers for it and the guest's `WireGuard` key. So nobody can give
-/// a guest an address that is another's.
+/// A guest's IPv6 mesh address: the network's prefix and 80 bits of a hash that covers the host's IPv6 address and the
+/// guest's WireGuard key.
+///
+/// No member can therefore give its guest the address of another node or guest. If a host's keys are replaced, it keeps
+/// its IPv6 address, and so do its guests.
 #[must_use]
-pub fn guest_ipv6_address(network: &NetworkId, host: &NodeId, key: &GuestKey) -> Ipv6Addr {
-    mesh_address(network, &[b"hopmesh guest ipv6 address", &network.0, &host.0, &key.0])
+pub fn guest_ipv6_address(network: &NetworkId, host: Ipv6Addr, key: &GuestKey) -> Ipv6Addr {
+    mesh_address(network, &[b"hopmesh guest ipv6 address", &network.0, &host.octets(), &key.0])
 }
 
 fn mesh_address(network: &NetworkId, hashed: &[&[u8]]) -> Ipv6Addr {
@@ -35,8 +38,8 @@ fn mesh_address(network: &NetworkId, hashed: &[&[u8]]) -> Ipv6Addr {
     octets.into()
 }
 
-/// Whether an address is one of the internet: of a kind that is routed there (the IANA special-purpose registries, RFC 6890).
-/// Neither private nor shared addresses are, nor those of a link, a machine, a group or a protocol.
+/// Whether an address is globally routed (IANA special-purpose registries, RFC 6890). Private, shared, link-local,
+/// loopback, multicast and reserved addresses are not.
 #[must_use]
 pub fn is_internet(address: IpAddr) -> bool {
     match address {
@@ -45,23 +48,23 @@ pub fn is_internet(address: IpAddr) -> bool {
             let is_shared = a == 100 && b & 0xc0 == 64;
             let is_protocol = (a, b, c) == (192, 0, 0) || (a == 198 && b & 0xfe == 18);
             let is_near = a == 0 || ip.is_private() || ip.is_loopback() || ip.is_link_local() || is_shared;
-            // Groups, what is reserved, and the broadcast address.
+            // 224.0.0.0 and above is multicast, reserved or the broadcast address.
             !is_near && !is_protocol && a < 224
         }
-        // What is allocated for unicast (RFC 4291 section 2.4): nothing else is in use.
+        // 2000::/3 is the only range allocated for global unicast (RFC 4291 section 2.4).
         IpAddr::V6(ip) => ip.octets()[0] >> 5 == 1,
     }
 }
 
-/// An underlay address and UDP port where a node may be dialled (RFC 8445's candidate).
+/// An underlay IP address and UDP port where a node may be reached (a candidate in RFC 8445).
 ///
-/// Always in plain form: a v4-mapped IPv6 address becomes IPv4 when one is made.
+/// An IPv4-mapped IPv6 address is converted to IPv4.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Candidate(SocketAddr);
 
 impl Candidate {
-    /// Makes a candidate; `None` for addresses that nobody can be dialled at (unspecified, multicast,
-    /// broadcast, port 0, link-local IPv6 without its interface).
+    /// Creates a candidate. Returns `None` if no node can be reached there: unspecified, multicast and broadcast
+    /// addresses, port 0, and link-local IPv6 addresses, which need an interface.
     #[must_use]
     pub fn new(address: SocketAddr) -> Option<Self> {
         let ip = address.ip().to_canonical();

@@ -1,41 +1,44 @@
-//! A ping of BitTorrent's DHT (BEP 5) from our own data socket: the answer says where the socket is seen (BEP 42, `ip`).
+//! Pings BitTorrent DHT nodes (BEP 5) from our own data socket. The response contains the socket's public address (BEP
+//! 42, `ip`).
 //!
-//! Any of millions of nodes can be asked, so a network with no anchor has STUN all the same. Only this one message and
-//! its answer are known here. What a stranger says of our address is a claim: it counts when several agree.
+//! Any of millions of nodes can respond, so even a network without an anchor has a replacement for STUN. This module
+//! supports only the ping and its response. The address in a response is an unverified claim; callers must wait until
+//! several nodes agree.
 
 use crate::Candidate;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// Bytes of a transaction id. The ids of our pings are random, so that nobody off the path can answer.
+/// Length of a transaction id in bytes. Our pings use random ids, so an off-path attacker cannot forge a response.
 pub const TRANSACTION_LENGTH: usize = 4;
-/// Bytes of the id of a DHT node; a random one serves for a ping.
+/// Length of a DHT node id in bytes. A random id is sufficient for a ping.
 pub const NODE_ID_LENGTH: usize = 20;
-/// Longest answer in bytes; real ones have some 70.
+/// Maximum length of a response in bytes; real responses have about 70.
 pub const ANSWER_LENGTH_MAX: usize = 512;
-/// Deepest nesting in an answer. A real one nests twice.
+/// Maximum nesting depth in a response. Real responses have two levels.
 const DEPTH_MAX: usize = 4;
-/// Longest integer in characters: a sign and the digits of 64 bits.
+/// Maximum length of an integer in characters: a sign and the digits of 64 bits.
 const INTEGER_LENGTH_MAX: usize = 20;
 
-/// Writes a ping. It is marked read-only (BEP 43): who gets it shall not take our data socket for a DHT node.
+/// Encodes a ping. It is marked read-only (BEP 43), so that the receiver does not add our data socket to its routing
+/// table.
 #[must_use]
 pub fn write_ping(transaction: [u8; TRANSACTION_LENGTH], id: &[u8; NODE_ID_LENGTH]) -> Vec<u8> {
     let parts: [&[u8]; 5] = [b"d1:ad2:id20:", id, b"e1:q4:ping2:roi1e1:t4:", &transaction, b"1:y1:qe"];
     parts.concat()
 }
 
-/// The answer to a ping.
+/// The response to a ping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PingAnswer {
-    /// The ping's.
+    /// The transaction id of the ping.
     pub transaction: [u8; TRANSACTION_LENGTH],
-    /// Where the answerer sees us.
+    /// Our address as the responder sees it.
     pub observed: Candidate,
 }
 
 impl PingAnswer {
-    /// Reads an answer; `None` for anything else, and for answers that do not say where we are seen. Takes any bytes of
-    /// any length.
+    /// Parses a response. Returns `None` for anything else, and for responses without our public address. Accepts
+    /// arbitrary input.
     #[must_use]
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         if bytes.len() > ANSWER_LENGTH_MAX {
@@ -63,7 +66,7 @@ impl PingAnswer {
     }
 }
 
-/// A compact address of BEP 5 and BEP 32: 4 or 16 bytes of address, 2 of port.
+/// Parses a compact address (BEP 5, BEP 32): 4 or 16 bytes of IP address, then 2 bytes of port.
 fn compact_address(bytes: &[u8]) -> Option<Candidate> {
     let (ip, port) = bytes.split_last_chunk::<2>()?;
     let port = u16::from_be_bytes(*port);
@@ -75,11 +78,11 @@ fn compact_address(bytes: &[u8]) -> Option<Candidate> {
     Candidate::new(address)
 }
 
-/// What is still to be read of a bencoded value (BEP 3).
+/// The unread rest of a bencoded value (BEP 3).
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
-    /// Hands each key with its value to `each`; keys must ascend, which makes them unique.
+    /// Calls `each` for every key with its value. Keys must be in ascending order, which also makes them unique.
     fn dictionary(&mut self, mut each: impl FnMut(&'a [u8], &mut Reader<'a>) -> Option<()>) -> Option<()> {
         self.take(b'd')?;
         let mut last = None;
@@ -96,7 +99,7 @@ impl<'a> Reader<'a> {
         self.take(b'e')
     }
 
-    /// The string that is all there is.
+    /// Reads a string that must fill the rest of the input.
     fn whole_string(&mut self) -> Option<&'a [u8]> {
         let string = self.string()?;
         self.0.is_empty().then_some(string)
@@ -105,7 +108,7 @@ impl<'a> Reader<'a> {
     fn string(&mut self) -> Option<&'a [u8]> {
         let digits = self.0.iter().take_while(|byte| byte.is_ascii_digit()).count();
         let (length, rest) = self.0.split_at(digits);
-        // ANSWER_LENGTH_MAX has three digits.
+        // ANSWER_LENGTH_MAX has three digits, so no valid length has more.
         let canonical = (1..=3).contains(&digits) && (digits == 1 || length[0] != b'0');
         if !canonical || rest.first() != Some(&b':') {
             return None;

@@ -1,44 +1,47 @@
-//! Deterministic CBOR: one value has one encoding, and any other is refused.
+//! Deterministic CBOR: each value has exactly one valid encoding.
 //!
-//! Messages of our own are `minicbor` arrays in the order of their field numbers. Whatever is read is
-//! encoded again and compared, so that nobody can make two byte strings that mean the same
-//! (the lesson of signature malleability, CVE-2026-25793).
+//! Our messages are `minicbor` arrays in the order of their field numbers. The decoder encodes each value again and
+//! compares the bytes. Two different byte strings therefore never have the same meaning (compare signature malleability,
+//! CVE-2026-25793).
 //!
-//! Only what is said before two nodes know each other's revision may be longer than is known here: [`decode_longer`].
+//! There is one exception, [`decode_longer`]: handshake payloads are exchanged before two nodes know each other's
+//! revision, so they may have additional fields.
 
 use minicbor::{Decode, Encode};
 
-/// Why bytes are no message.
+/// Why CBOR input is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CborError {
-    /// Not CBOR, or not of this type.
+    /// The input is not CBOR or has the wrong type.
     #[error("malformed CBOR")]
     Malformed,
-    /// Means the right thing in a wrong encoding, or something stands behind it.
+    /// The input is not in canonical encoding, or bytes follow the value.
     #[error("not in canonical encoding")]
     NotCanonical,
 }
 
-/// Encodes a value; writing to memory cannot fail.
+/// Encodes a value. Writing to memory cannot fail.
 #[must_use]
 pub fn encode<T: Encode<()>>(value: &T) -> Vec<u8> {
     minicbor::to_vec(value).expect("writing to a Vec cannot fail")
 }
 
-/// Decodes a value that must fill `bytes` to the last one, in the one encoding that [`encode`] makes.
+/// Decodes a value that fills `bytes` completely and is encoded exactly as [`encode`] would do it.
 ///
 /// # Errors
-/// [`CborError`] for anything else.
+/// [`CborError`] for any other input.
 pub fn decode<'b, T: Decode<'b, ()> + Encode<()>>(bytes: &'b [u8]) -> Result<T, CborError> {
     let value: T = minicbor::decode(bytes).map_err(|_| CborError::Malformed)?;
     if encode(&value) == bytes { Ok(value) } else { Err(CborError::NotCanonical) }
 }
 
-/// As [`decode`], for a structure that a later revision may have put more fields behind: these are passed over. The array of
-/// fields stands behind `head` bytes: 0 of a structure by itself, 2 of a choice. What is known must be there, canonical.
+/// Like [`decode`], but skips additional fields that a later revision has appended to the structure.
+///
+/// `head` is the number of bytes before the array of fields: 0 for a structure, 2 for a choice. All known fields must
+/// be present and canonical.
 ///
 /// # Errors
-/// [`CborError`] for anything else.
+/// [`CborError`] for any other input.
 pub fn decode_longer<'b, T: Decode<'b, ()> + Encode<()>>(
     bytes: &'b [u8],
     head: usize,
@@ -51,7 +54,7 @@ pub fn decode_longer<'b, T: Decode<'b, ()> + Encode<()>>(
     else {
         return Err(CborError::Malformed);
     };
-    // An array of n fields begins with the byte 80 + n; with 24 it would be two bytes.
+    // An array of n fields starts with the byte 0x80 + n. From 24 fields on, the header would need two bytes.
     let is_canonical =
         before == known_before && (*known_count..0x98).contains(count) && fields.starts_with(known_fields);
     if is_canonical && decoder.position() == bytes.len() { Ok(value) } else { Err(CborError::NotCanonical) }

@@ -1,28 +1,28 @@
 //! The internet checksum (RFC 1071) of headers and payloads.
 //!
-//! Sums are made of native-endian words, eight bytes a step, and swapped at the end: the sum does not depend on the byte
-//! order in which words are added.
+//! It adds native-endian words of four bytes and does not swap them: the one's complement sum is independent of byte
+//! order (RFC 1071 section 2).
 
 use std::net::IpAddr;
 
-/// A one's complement sum of 16-bit words that grows; parts begin at even offsets.
+/// An unfolded one's complement sum of 16-bit words. Each part must start at an even offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Sum(u64);
 
 impl Sum {
-    /// The sum with more bytes; an odd number of them only at the end.
+    /// Adds bytes to the sum. Only the last part may have an odd length.
     #[must_use]
     pub fn with(self, bytes: &[u8]) -> Self {
         let (words, rest) = bytes.as_chunks::<4>();
-        // At most 64 KiB are summed, 2^14 words of 32 bits: far from 2^64.
+        // Input is at most 64 KiB, or 2^14 words of 32 bits, so the sum cannot overflow 64 bits.
         let sum: u64 = words.iter().map(|word| u64::from(u32::from_ne_bytes(*word))).sum();
         let mut last = [0; 4];
         last[..rest.len()].copy_from_slice(rest);
         Self(self.0 + sum + u64::from(u32::from_ne_bytes(last)))
     }
 
-    /// The sum of a pseudo-header (RFC 9293 section 3.1, RFC 8200 section 8.1): what `length` bytes of this protocol between
-    /// two addresses add to the sum of their own.
+    /// The sum of the pseudo-header (RFC 9293 section 3.1, RFC 8200 section 8.1) for `length` bytes of this protocol
+    /// between two addresses.
     #[must_use]
     pub fn of_pseudo_header(source: IpAddr, destination: IpAddr, protocol: u8, length: usize) -> Self {
         let addresses = match (source, destination) {
@@ -39,7 +39,8 @@ impl Sum {
         addresses.with(&[high, low, 0, protocol])
     }
 
-    /// The sum itself, as it stands in the field of a packet whose checksum somebody else completes.
+    /// The sum itself, not its complement. A packet has it in the checksum field if the kernel is to complete the
+    /// checksum.
     #[must_use]
     pub fn folded(self) -> [u8; 2] {
         let mut sum = self.0;

@@ -1,68 +1,72 @@
-//! Control messages: what two nodes tell each other inside a session, one message a datagram.
+//! Control messages, which two nodes exchange inside a session. Each datagram carries one message.
 
+use crate::datagram::{OVERHEAD, SLOW_LENGTH_MAX};
 use crate::epoch::EpochMessage;
-use crate::news::NewsMessage;
+use crate::gossip::GossipMessage;
+use crate::record::LookupName;
 use crate::view::ViewMessage;
-use crate::{Candidate, InviteId, Name, NatProfile, NodeId, Part, cbor};
+use crate::{Candidate, InviteId, Name, NatProfile, NodeId, Shard, cbor};
 use minicbor::bytes::{ByteArray, ByteVec};
 use minicbor::{Decode, Encode};
 
-/// Most entries of one [`Message::Have`], so that it fits in a datagram.
+/// Maximum number of entries in a [`Message::Have`], so that it fits in a datagram.
 pub const HAVE_ENTRIES_MAX: usize = 60;
-/// Most keys of one [`Message::Want`].
+/// Maximum number of keys in a [`Message::Want`].
 pub const WANT_KEYS_MAX: usize = 120;
 
-/// Most ranges of one [`Message::Digests`], so that it fits in a datagram.
+/// Maximum number of ranges in a [`Message::Digests`], so that it fits in a datagram.
 pub const DIGESTS_MAX: usize = 60;
 
-/// Most records that answer one [`Message::Find`]: more claims than count and more instances than anybody tries.
+/// Maximum number of records in the answer to a [`Message::Find`]: more claims than matter and more instances than a
+/// client tries.
 pub const FOUND_MAX: u8 = 64;
 
-/// What a node holds of the records that are shared out, and what its digest speaks of. A node that holds all of them, and
-/// knows that it does, need not say so.
+/// Which sharded records a node holds, and which of them its digest covers. A node that holds all of them, and knows
+/// that it does, omits the report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
-pub struct Share {
-    /// What it holds.
+pub struct ShardReport {
+    /// The shard that the node holds.
     #[n(0)]
-    pub part: Part,
-    /// Of which part its digest is, besides what everybody holds: what both ends have in common, as far as the sender knows.
+    pub part: Shard,
+    /// The shard that the digest covers, in addition to the records that every node holds. It is the intersection of
+    /// both nodes' shards, as far as the sender knows them.
     #[n(1)]
-    pub scope: Part,
-    /// Of which part it knows that it holds all there is: others that knew it had the same. What it has just begun to hold is not in
-    /// there.
+    pub scope: Shard,
+    /// The shard that the node knows to be complete, because peers that knew it had the same records. It does not
+    /// include anything that the node has only begun to hold.
     #[n(2)]
-    pub known: Part,
+    pub known: Shard,
 }
 
-impl Share {
-    /// What a node means that says nothing.
-    pub const ALL: Self = Self { part: Part::WHOLE, scope: Part::WHOLE, known: Part::WHOLE };
+impl ShardReport {
+    /// The meaning of a message without a report: the node holds all records.
+    pub const ALL: Self = Self { part: Shard::WHOLE, scope: Shard::WHOLE, known: Shard::WHOLE };
 
-    /// As it goes into a message.
+    /// The report as a message field, which is omitted if it equals [`ShardReport::ALL`].
     #[must_use]
     pub fn said(self) -> Option<Self> {
         (self != Self::ALL).then_some(self)
     }
 }
 
-/// Digest of the records whose key hashes begin alike.
+/// The digest of all records whose key hashes start with the same bits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct RangeDigest {
-    /// The bits with which they begin, as a number.
+    /// The common leading bits as a number.
     #[n(0)]
     pub prefix: u64,
-    /// XOR of their [`crate::record::Record::version_hash`].
+    /// XOR of the records' [`version_hash`](crate::record::Record::version_hash).
     #[n(1)]
     pub digest: u64,
 }
 
-/// One record as a summary names it: hash of its key, and its sequence.
+/// Identifies one version of a record: the hash of its key, and its sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct HaveEntry {
-    /// [`crate::record::Record::key_hash`].
+    /// The record's [`key_hash`](crate::record::Record::key_hash).
     #[n(0)]
     pub key: u64,
-    /// Its sequence.
+    /// The record's sequence.
     #[n(1)]
     pub sequence: u64,
 }
@@ -70,241 +74,308 @@ pub struct HaveEntry {
 /// A control message.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Message {
-    /// "Are you there, by this path?" Goes to the address that is probed.
+    /// Probes a path. It is sent to the address that is being probed.
     #[n(0)]
     Ping {
-        /// Comes back in the answer.
+        /// Repeated in the pong.
         #[n(0)]
         token: u64,
-        /// Digest of all records of the sender; when it differs, summaries are exchanged.
+        /// Digest of the sender's records. If the receiver's digest differs, the nodes exchange summaries.
         #[n(1)]
         digest: u64,
-        /// What it holds; [`Share::ALL`] when absent.
+        /// The shard that the sender holds; [`ShardReport::ALL`] if absent.
         #[n(2)]
-        share: Option<Share>,
+        share: Option<ShardReport>,
     },
-    /// Answer to a ping, to the address that it came from.
+    /// Answers a ping. It is sent to the ping's source address.
     #[n(1)]
     Pong {
-        /// From the ping.
+        /// The token of the ping.
         #[n(0)]
         token: u64,
-        /// Digest of all records of the sender.
+        /// Digest of the sender's records.
         #[n(1)]
         digest: u64,
-        /// Where the sender saw the ping come from.
+        /// The ping's source address.
         #[n(2)]
         observed: Option<Candidate>,
-        /// As in the ping.
+        /// The shard that the sender holds, as in the ping.
         #[n(3)]
-        share: Option<Share>,
+        share: Option<ShardReport>,
     },
-    /// Summary of all records whose key hashes lie between two bounds.
+    /// A summary of all records with key hashes in a range.
     #[n(2)]
     Have {
-        /// Lowest hash that the summary speaks of.
+        /// The lowest key hash of the range.
         #[n(0)]
         from: u64,
-        /// Highest hash that it speaks of.
+        /// The highest key hash of the range.
         #[n(1)]
         to: u64,
-        /// What is there, in ascending order.
+        /// The sender's records in this range, in ascending order.
         #[n(2)]
         entries: Vec<HaveEntry>,
     },
-    /// Asks for records by the hashes of their keys.
+    /// Requests records by their key hashes.
     #[n(3)]
     Want {
-        /// The hashes.
+        /// The key hashes.
         #[n(0)]
         keys: Vec<u64>,
     },
-    /// One signed record ([`crate::Record`]).
+    /// A signed record ([`crate::Record`]).
     #[n(4)]
     Record {
-        /// Its encoding.
+        /// The encoded record.
         #[n(0)]
         bytes: ByteVec,
-        /// Of a lease: how many seconds ago it was signed, as far as the sender knows, so that it does not live longer
-        /// for being passed on.
+        /// Of a lease: seconds since it was signed, as far as the sender knows. Forwarding a lease therefore does not
+        /// prolong it.
         #[n(1)]
         age_s: Option<u32>,
     },
-    /// "I go down": the session ends now, not when it is missed.
+    /// The sender shuts down. The session ends now instead of timing out.
     #[n(5)]
     Close,
-    /// Asks for a circuit: to the node at the end of `route`, or to the receiver when that is empty.
+    /// Requests a circuit to the last node of `route`, or to the receiver if `route` is empty.
     #[n(6)]
     CircuitOpen {
-        /// By which the sender knows the circuit: it stands before what comes back.
+        /// The sender's label for the circuit. The receiver puts it before datagrams in the opposite direction.
         #[n(0)]
         label: u64,
-        /// Hops after the receiver, in order, and the node at the end; at most [`ROUTE_MAX`].
+        /// The hops after the receiver, in order, then the node at the end; at most [`ROUTE_MAX`] nodes.
         #[n(1)]
         route: Vec<NodeId>,
-        /// Who wants it.
+        /// The node that requested the circuit.
         #[n(2)]
         origin: NodeId,
-        /// Hops that it has passed, the first one first; each adds itself. At most [`ROUTE_MAX`].
+        /// The hops that the request has passed, in order. Each hop appends itself. At most [`ROUTE_MAX`].
         #[n(3)]
         passed: Vec<NodeId>,
     },
-    /// The circuit is there.
+    /// The circuit is open.
     #[n(7)]
     CircuitOpened {
-        /// As it was asked for.
+        /// The label from the request.
         #[n(0)]
         label: u64,
-        /// By which the sender of this message knows it.
+        /// The label that the sender of this message uses for the circuit.
         #[n(1)]
         forward: u64,
     },
-    /// The circuit is not there, or not any more.
+    /// The circuit could not be opened, or no longer exists.
     #[n(8)]
     CircuitClosed {
-        /// By which the receiver knows it.
+        /// The receiver's label for the circuit.
         #[n(0)]
         label: u64,
-        /// Why.
+        /// The reason.
         #[n(1)]
         reason: CircuitEnd,
     },
-    /// Both are to send to each other's candidates now, so that NATs let the datagrams in.
+    /// Asks the receiver to send to the sender's candidates now. Both nodes do so at the same time, so that their NATs
+    /// let the datagrams in.
     #[n(9)]
-    Call {
-        /// Names the attempt.
+    PunchRequest {
+        /// Identifies the attempt.
         #[n(0)]
         nonce: u64,
-        /// Whether this answers a call.
+        /// Whether this answers another punch request.
         #[n(1)]
         is_answer: bool,
-        /// How far up the ladder of strategies the attempt is.
+        /// The escalation level of the attempt, which determines its strategy.
         #[n(2)]
-        rung: u8,
-        /// The NAT before the sender.
+        level: u8,
+        /// The NAT in front of the sender.
         #[n(3)]
         profile: NatProfile,
         /// Where the sender may be reached; at most [`crate::record::CANDIDATES_MAX`].
         #[n(4)]
         candidates: Vec<Candidate>,
-        /// Its address as seen from outside, with the port that was seen last.
+        /// The sender's public address, with the last port that was observed.
         #[n(5)]
         public: Option<Candidate>,
-        /// The port that its NAT gave last, when it counts.
+        /// The port that the sender's NAT allocated last, if it allocates ports sequentially.
         #[n(6)]
         last_port: Option<u16>,
     },
-    /// Asks for a [`Datagram`](crate::datagram::Datagram) from another port to an address of the sender's that
-    /// the receiver sees: who gets it knows that the address can be dialled.
+    /// Asks for a [`Message::Ping`] from another port. If it arrives, the sender knows that it can be reached from
+    /// outside.
     #[n(10)]
     DialBack {
-        /// Comes back in the answer.
+        /// The token of the requested ping.
         #[n(0)]
         token: u64,
-        /// Port at the address that the receiver sees the sender at.
+        /// The destination port. The destination address is the one from which the receiver sees the sender.
         #[n(1)]
         port: u16,
-        /// Whether it is to come from the receiver's own port instead: to learn whether a mapping still lives.
+        /// Whether the ping should come from the receiver's main port instead, to find out if a NAT mapping still
+        /// exists.
         #[n(2)]
         is_same_port: bool,
     },
-    /// An admin's open invite: who shows that it holds it is put through to the admin.
+    /// An admin's open invite. The receiver relays enrolment datagrams between the admin and joiners that prove that
+    /// they hold the invite.
     #[n(11)]
-    Vouch {
+    RelayEnrolment {
         /// The invite.
         #[n(0)]
         invite: InviteId,
-        /// Key of the enrolment's MACs; it opens nothing.
+        /// The key for the MACs of the enrolment. It cannot decrypt anything.
         #[n(1)]
         mac_key: ByteArray<32>,
-        /// Seconds that it is open yet; 0 takes it back.
+        /// Seconds until the invite closes; 0 withdraws it.
         #[n(2)]
         open_s: u64,
     },
-    /// A datagram of an enrolment, from a joiner to the admin or back, through a member that both reach.
+    /// An enrolment datagram from a joiner to the admin or back, relayed by a member that can reach both.
     #[n(12)]
     Enrolment {
-        /// By which the member knows the joiner.
+        /// The relaying member's number for the joiner.
         #[n(0)]
         joiner: u64,
-        /// The datagram.
+        /// The enrolment datagram.
         #[n(1)]
         bytes: ByteVec,
     },
-    /// About who is whose neighbour.
+    /// A message about the active and passive views.
     #[n(13)]
     View(#[n(0)] ViewMessage),
-    /// About records that are new.
+    /// A message about new records.
     #[n(14)]
-    News(#[n(0)] NewsMessage),
-    /// Digests of ranges of key hashes, all of one width: the first step of finding out where two nodes differ.
+    Gossip(#[n(0)] GossipMessage),
+    /// Digests of ranges of key hashes, all of the same width. This is the first step in finding out where the records
+    /// of two nodes differ.
     #[n(15)]
     Digests {
-        /// How many of the highest bits of a hash name a range, at most 64.
+        /// The number of leading bits of a hash that identify a range, at most 64.
         #[n(0)]
         bits: u8,
-        /// The ranges, in ascending order; at most [`DIGESTS_MAX`].
+        /// The ranges in ascending order; at most [`DIGESTS_MAX`].
         #[n(1)]
         ranges: Vec<RangeDigest>,
     },
-    /// "I do not need this session": whoever needs it keeps it by saying nothing.
+    /// The sender does not need this session. A receiver that needs it does not answer, and the session continues.
     #[n(16)]
     Rest {
-        /// Answers one that does not need it either: the session ends now, and may be made again at any time.
+        /// Whether this answers a node that does not need the session either. The session then ends now; either node
+        /// can start a new one at any time.
         #[n(0)]
         is_agreed: bool,
     },
-    /// About the network secret.
+    /// A message about the network secret.
     #[n(17)]
     Epoch(#[n(0)] EpochMessage),
-    /// Asks for all that is held about a service name.
+    /// Requests all records about a service name or, since [`crate::Revision::THIRD`], all application records with a
+    /// name.
     #[n(18)]
     Find {
-        /// Comes back in the answer.
+        /// Repeated in the answer.
         #[n(0)]
         nonce: u16,
         /// The name.
         #[n(1)]
-        name: Name,
+        name: LookupName,
     },
-    /// Answers [`Message::Find`], with one record in each message.
+    /// Answers [`Message::Find`]. Each message contains one record.
     #[n(19)]
     Found {
-        /// As it was asked with.
+        /// The nonce of the request.
         #[n(0)]
         nonce: u16,
-        /// How many records the answer has, at most [`FOUND_MAX`]; nothing when the sender does not hold the name's part.
+        /// The number of records in the answer, at most [`FOUND_MAX`]; `None` if the sender does not hold the name's
+        /// shard.
         #[n(1)]
         count: Option<u8>,
-        /// One of them.
+        /// One of these records.
         #[n(2)]
         record: Option<ByteVec>,
-        /// As in [`Message::Record`].
+        /// The record's age, as in [`Message::Record`].
         #[n(3)]
         age_s: Option<u32>,
     },
-    /// "Does a datagram of this length come through, in one piece?" Made by [`Message::measure`].
+    /// Probes the path MTU: a datagram of this length must arrive unfragmented. [`Message::measure`] creates it.
     #[n(20)]
     Measure {
-        /// Comes back in the answer.
+        /// Repeated in the answer.
         #[n(0)]
         token: u64,
-        /// Zeros, which make it as long as it is to be.
+        /// Zeros that fill the datagram to the probed length.
         #[n(1)]
         padding: ByteVec,
     },
-    /// Answers it, to where it came from.
+    /// Answers [`Message::Measure`]. It is sent to the source address of the probe.
     #[n(21)]
     Measured {
-        /// As it was asked with.
+        /// The token of the probe.
         #[n(0)]
         token: u64,
     },
+    /// Starts an ML-KEM-768 exchange (FIPS 203) of a secret for the next handshakes. Since [`crate::Revision::THIRD`].
+    #[n(22)]
+    EncapsulationKey {
+        /// The sender's encapsulation key, 1184 bytes.
+        #[n(0)]
+        key: ByteVec,
+    },
+    /// Answers [`Message::EncapsulationKey`].
+    #[n(23)]
+    Ciphertext {
+        /// The id of the shared secret ([`crate::secret::shared_secret_id`]).
+        #[n(0)]
+        secret: u32,
+        /// The shared secret, encapsulated for that key, 1088 bytes.
+        #[n(1)]
+        ciphertext: ByteVec,
+    },
+    /// The address from which a hop sees the node at the far end of a circuit. That node itself could claim any
+    /// address. Since [`crate::Revision::THIRD`].
+    #[n(24)]
+    Observed {
+        /// The receiver's label for the circuit.
+        #[n(0)]
+        label: u64,
+        /// The observed addresses, at most [`OBSERVED_MAX`]. If the hop and that node are behind the same NAT, the hop
+        /// adds its own public address.
+        #[n(1)]
+        addresses: Vec<Candidate>,
+    },
+    /// The sender's second port, from which it dials back. A [`Message::DialBack`] to this port is answered with a
+    /// pong, which shows whether a NAT uses a different mapping for each destination. Since [`crate::Revision::THIRD`].
+    #[n(25)]
+    OtherPort {
+        /// The second port. The IP address is that of the main port.
+        #[n(0)]
+        port: u16,
+    },
+    /// Another machine uses the receiver's keys. Since [`crate::Revision::THIRD`].
+    #[n(26)]
+    Duplicate,
+    /// Asks an admin to rename the sender. Since [`crate::Revision::THIRD`].
+    #[n(27)]
+    Rename {
+        /// The new name.
+        #[n(0)]
+        name: Name,
+    },
 }
 
+/// Maximum number of addresses in a [`Message::Observed`].
+pub const OBSERVED_MAX: usize = 2;
+
+/// Maximum encoded length of any message except [`Message::Measure`], so that it fits in a datagram of the slow path.
+pub const MESSAGE_LENGTH_MAX: usize = SLOW_LENGTH_MAX - OVERHEAD;
+
 impl Message {
-    /// The encoding, `length` bytes long, of a message that finds out whether a packet of that length comes through: sealed
-    /// it is as long as the packet is. Longer than `length` below [`MEASURE_LENGTH_MIN`].
+    /// Whether an encoded message has an acceptable length. Only a [`Message::Measure`] may be longer than
+    /// [`MESSAGE_LENGTH_MAX`]; others are rejected without parsing.
+    #[must_use]
+    pub fn has_length(bytes: &[u8]) -> bool {
+        bytes.len() <= MESSAGE_LENGTH_MAX || bytes.starts_with(&MEASURE_BEGINNING)
+    }
+
+    /// Encodes a [`Message::Measure`] with `length` bytes, but at least [`MEASURE_LENGTH_MIN`]. It probes whether a
+    /// packet of this length fits on the path, because sealing adds the same number of bytes to both.
     #[must_use]
     pub fn measure(token: u64, length: usize) -> Vec<u8> {
         let with = |padding: usize| cbor::encode(&Self::Measure { token, padding: vec![0; padding].into() });
@@ -313,27 +384,31 @@ impl Message {
     }
 }
 
-/// The shortest [`Message::measure`]; from here on the length of the padding takes the same two bytes.
+/// The start of an encoded [`Message::Measure`]: an array of two elements, and the number of the message.
+const MEASURE_BEGINNING: [u8; 2] = [0x82, 20];
+
+/// Minimum length of a [`Message::measure`]. From this length on, the CBOR length of the padding always takes two
+/// bytes.
 pub const MEASURE_LENGTH_MIN: usize = 512;
 
-/// Most nodes of a circuit besides the one that wants it and the receiver of the message: three more hops and the end, or
-/// what of them was passed.
+/// Maximum number of nodes in a route, without the origin of the circuit and the receiver of the message: three more
+/// hops and the destination. The same limit applies to the hops passed.
 pub const ROUTE_MAX: usize = 4;
 
-/// Why a circuit is not there.
+/// Why a circuit was closed or could not be opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum CircuitEnd {
-    /// It is not wanted any more.
+    /// The circuit is no longer needed.
     #[n(0)]
     Done,
-    /// The node is no hop, or not for that many.
+    /// The node is not a hop, or has reached its limit of circuits.
     #[n(1)]
     Refused,
-    /// The next node is not there.
+    /// The next node is unreachable.
     #[n(2)]
     Unreachable,
-    /// The label means nothing.
+    /// The label is unknown.
     #[n(3)]
     Unknown,
 }
@@ -341,7 +416,6 @@ pub enum CircuitEnd {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::datagram;
 
     #[test]
     fn messages_read_back() {
@@ -350,13 +424,13 @@ mod tests {
             Message::Ping {
                 token: 1,
                 digest: 2,
-                share: Some(Share { part: Part::WHOLE, scope: Part::NOTHING, known: Part::NOTHING }),
+                share: Some(ShardReport { part: Shard::WHOLE, scope: Shard::NOTHING, known: Shard::NOTHING }),
             },
             Message::Pong {
                 token: 1,
                 digest: 2,
                 observed: Candidate::new("[2001:db8::1]:5".parse().unwrap()),
-                share: Some(Share::ALL),
+                share: Some(ShardReport::ALL),
             },
             Message::Have { from: 0, to: 9, entries: vec![HaveEntry { key: 3, sequence: 4 }] },
             Message::Want { keys: vec![1, 2] },
@@ -371,25 +445,32 @@ mod tests {
             },
             Message::CircuitOpened { label: 1, forward: u64::MAX },
             Message::CircuitClosed { label: 1, reason: CircuitEnd::Unreachable },
-            Message::Call {
+            Message::PunchRequest {
                 nonce: 1,
                 is_answer: true,
-                rung: 2,
+                level: 2,
                 profile: NatProfile::default(),
                 candidates: vec![],
                 public: None,
                 last_port: Some(5),
             },
             Message::DialBack { token: 1, port: 2, is_same_port: true },
-            Message::Vouch { invite: InviteId([1; 16]), mac_key: [2; 32].into(), open_s: 3 },
+            Message::RelayEnrolment { invite: InviteId([1; 16]), mac_key: [2; 32].into(), open_s: 3 },
             Message::Enrolment { joiner: 4, bytes: vec![1].into() },
             Message::Digests { bits: 4, ranges: vec![RangeDigest { prefix: 15, digest: 3 }] },
             Message::Rest { is_agreed: true },
             Message::Find { nonce: 1, name: "web".parse().unwrap() },
+            Message::Find { nonce: 1, name: "hub/topic/door".parse().unwrap() },
             Message::Found { nonce: 1, count: None, record: None, age_s: None },
             Message::Found { nonce: 1, count: Some(2), record: Some(vec![1].into()), age_s: Some(7) },
             Message::Measure { token: 1, padding: vec![0; 300].into() },
             Message::Measured { token: u64::MAX },
+            Message::EncapsulationKey { key: vec![1; 1184].into() },
+            Message::Ciphertext { secret: 1, ciphertext: vec![1; 1088].into() },
+            Message::Observed { label: 1, addresses: vec![] },
+            Message::OtherPort { port: 5 },
+            Message::Duplicate,
+            Message::Rename { name: "web".parse().unwrap() },
         ] {
             assert_eq!(cbor::decode(&cbor::encode(&message)), Ok(message));
         }
@@ -403,9 +484,19 @@ mod tests {
                 assert_eq!(bytes.len(), length, "{token}");
                 let read = cbor::decode::<Message>(&bytes);
                 assert!(matches!(read, Ok(Message::Measure { token: read, .. }) if read == token));
+                assert!(Message::has_length(&bytes));
             }
             assert_eq!(Message::measure(token, 0).len(), MEASURE_LENGTH_MIN);
         }
+    }
+
+    #[test]
+    fn nothing_else_is_longer_than_a_datagram() {
+        let route = |count| {
+            let route = vec![NodeId([2; 32]); count];
+            cbor::encode(&Message::CircuitOpen { label: 1, route, origin: NodeId([3; 32]), passed: vec![] })
+        };
+        assert!(Message::has_length(&route(ROUTE_MAX)) && !Message::has_length(&route(1900)));
     }
 
     #[test]
@@ -425,9 +516,11 @@ mod tests {
         };
         let range = RangeDigest { prefix: u64::MAX, digest: u64::MAX };
         let digests = Message::Digests { bits: 64, ranges: vec![range; DIGESTS_MAX] };
-        for message in [have, want, record, found, digests] {
-            let length = cbor::encode(&message).len() + datagram::OVERHEAD;
-            assert!(length <= datagram::SLOW_LENGTH_MAX, "{length}");
+        let key = Message::EncapsulationKey { key: vec![0; 1184].into() };
+        let ciphertext = Message::Ciphertext { secret: u32::MAX, ciphertext: vec![0; 1088].into() };
+        for message in [have, want, record, found, digests, key, ciphertext] {
+            let length = cbor::encode(&message).len() + OVERHEAD;
+            assert!(length <= SLOW_LENGTH_MAX, "{length}");
         }
     }
 }

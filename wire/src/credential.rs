@@ -1,12 +1,14 @@
-//! Credentials: what a network says of a node, signed (COSE_Sign1, RFC 9052; CWT, RFC 8392).
+//! Credentials: signed claims about a node (COSE_Sign1, RFC 9052; CWT, RFC 8392).
 //!
-//! The root key signs admins, admins sign members, so a [`Chain`] has one credential or two. A chain that
-//! exists as a value is verified: there is no other way to make one. Encodings that are not the one
-//! that we would write are refused, and revocation goes by node id and serial, never by a hash of bytes.
+//! The root key signs admins, and admins sign members, so a [`Chain`] has one or two credentials. Every `Chain` value
+//! has been verified or was signed here; there is no other way to construct one. Non-canonical encodings are rejected.
+//! Revocation must use node ids and serials, never a hash of the encoded bytes.
 
+mod binding;
 mod claims;
 
-pub use claims::{Claims, PREFIXES_MAX, Roles, SERVICES_MAX, is_routable};
+pub use binding::KeyBinding;
+pub use claims::{Claims, FormerName, PREFIXES_MAX, Roles, SERIAL_BITS, SERVICES_MAX, is_routable};
 pub(crate) use claims::{parse_prefix, prefix_bytes};
 
 use crate::cbor::CborError;
@@ -15,39 +17,43 @@ use coset::{CborSerializable, CoseSign1, CoseSign1Builder, HeaderBuilder, iana};
 use ed25519_dalek::{Signature, Signer, SigningKey, VerifyingKey};
 use minicbor::bytes::ByteVec;
 
-/// How far clocks may be apart before a credential counts as not yet valid or expired, in seconds.
+/// Tolerated clock difference in seconds when the validity of a credential is checked.
 pub const CLOCK_SKEW_S: u64 = 3600;
 
-/// Longest chain in bytes: with a member's addresses it must fit in one record, and a record in one datagram.
+/// Maximum length of a chain in bytes. A member record with a chain and the member's addresses must fit in one
+/// datagram.
 pub const CHAIN_LENGTH_MAX: usize = 860;
 
-/// Why a credential or a chain is not believed.
+/// Why a credential or a chain is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CredentialError {
-    /// Not COSE_Sign1 with the claims of a credential, or claims that contradict each other.
+    /// The input is not a COSE_Sign1 structure with valid claims, or the claims contradict each other.
     #[error("malformed credential")]
     Malformed,
-    /// Another encoding of the same claims.
+    /// The claims are not in canonical encoding.
     #[error("credential is not canonically encoded")]
     NotCanonical,
-    /// Not signed by the key that should have signed it.
+    /// The signature is not that of the expected signer.
     #[error("signature of a credential does not verify")]
     Signature,
-    /// Of another network.
+    /// The node has not signed the Noise key in its credential.
+    #[error("a credential contains a Noise key that its node has not signed")]
+    KeyBinding,
+    /// The credential belongs to another network.
     #[error("credential belongs to another network")]
     WrongNetwork,
-    /// Signed by a node that is no admin, or names itself admin without the root's signature.
+    /// The signer is not an admin, or a credential not signed by the root key claims the admin role.
     #[error("credential is not signed by an admin of the network")]
     Authority,
-    /// Begins more than an hour from now.
+    /// The credential becomes valid more than an hour from now.
     #[error("credential is not valid yet: compare the clocks of both machines")]
     NotYetValid,
-    /// Ended more than an hour ago.
+    /// The credential expired more than an hour ago.
     #[error("credential has expired: an admin must renew it, or a clock is wrong")]
     Expired,
 }
 
-/// Claims under a signature that has been verified.
+/// Claims with a verified signature.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Credential {
     claims: Claims,
@@ -64,16 +70,18 @@ impl Credential {
         let sign1 = CoseSign1Builder::new()
             .protected(HeaderBuilder::new().algorithm(iana::Algorithm::EdDSA).build())
             .payload(claims.encode())
-            .create_signature(&[], |message| key.sign(message).to_bytes().to_vec())
+            .create_signature(&claims.network.0, |message| key.sign(message).to_bytes().to_vec())
             .build();
         let bytes = sign1.to_vec().expect("plain claims always encode");
         Self { claims, bytes }
     }
 
-    fn verify(bytes: &[u8], signer: &[u8; 32]) -> Result<Self, CredentialError> {
+    /// Verifies a credential. The signature covers the network id as external data, so the credential does not contain
+    /// it.
+    fn verify(bytes: &[u8], signer: &[u8; 32], network: NetworkId) -> Result<Self, CredentialError> {
         let sign1 = CoseSign1::from_slice(bytes).map_err(|_| CredentialError::Malformed)?;
         let payload = sign1.payload.as_deref().ok_or(CredentialError::Malformed)?;
-        let claims = Claims::decode(payload)?;
+        let claims = Claims::decode(payload, network)?;
         let canonical = CoseSign1Builder::new()
             .protected(HeaderBuilder::new().algorithm(iana::Algorithm::EdDSA).build())
             .payload(claims.encode())
@@ -82,11 +90,13 @@ impl Credential {
         if canonical.to_vec().map_err(|_| CredentialError::Malformed)? != bytes {
             return Err(CredentialError::NotCanonical);
         }
-        sign1.verify_signature(&[], |signature, message| verify_signature(signer, message, signature))?;
+        sign1.verify_signature(&network.0, |signature, message| {
+            verify_signature(signer, message, signature)
+        })?;
         Ok(Self { claims, bytes: bytes.to_vec() })
     }
 
-    /// What is claimed.
+    /// The signed claims.
     #[must_use]
     pub fn claims(&self) -> &Claims {
         &self.claims
@@ -99,47 +109,56 @@ impl std::fmt::Debug for Credential {
     }
 }
 
-/// Checks an Ed25519 signature strictly: no weak keys, no malleable encodings.
+/// Verifies an Ed25519 signature strictly: weak keys and malleable encodings are rejected.
 ///
 /// # Errors
-/// [`CredentialError::Signature`].
+/// [`CredentialError::Signature`] if the signature is invalid.
 pub fn verify_signature(key: &[u8; 32], message: &[u8], signature: &[u8]) -> Result<(), CredentialError> {
     let key = VerifyingKey::from_bytes(key).map_err(|_| CredentialError::Signature)?;
     let signature = Signature::from_slice(signature).map_err(|_| CredentialError::Signature)?;
     key.verify_strict(message, &signature).map_err(|_| CredentialError::Signature)
 }
 
-/// A node's credential and, unless the root signed it, the credential of the admin that did.
+/// A node's credential with the node's signature over its Noise key, and the credential of the admin that signed it. An
+/// admin's chain has no second credential, because the root key signs admins.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Chain {
     root: [u8; 32],
     admin: Option<Credential>,
     leaf: Credential,
+    binding: KeyBinding,
 }
 
 impl Chain {
-    /// The chain of an admin, signed by the root key itself.
+    /// Creates an admin's chain, signed by the root key.
     #[must_use]
-    pub fn of_root(claims: Claims, root: &SigningKey) -> Self {
-        Self { root: root.verifying_key().to_bytes(), admin: None, leaf: Credential::sign(claims, root) }
+    pub fn of_root(claims: Claims, binding: KeyBinding, root: &SigningKey) -> Self {
+        let leaf = Credential::sign(claims, root);
+        Self { root: root.verifying_key().to_bytes(), admin: None, leaf, binding }
     }
 
-    /// The chain of a member, signed by the admin whose chain this is.
+    /// Creates a member's chain, signed by the admin with this chain.
     ///
     /// # Errors
-    /// [`CredentialError::Authority`] when the signer's chain is not an admin's or the claims make the member an admin,
-    /// [`CredentialError::Malformed`] when they contradict the signer's network.
-    pub fn extend(&self, claims: Claims, admin: &SigningKey) -> Result<Self, CredentialError> {
-        let chain =
-            Self { root: self.root, admin: Some(self.leaf.clone()), leaf: Credential::sign(claims, admin) };
+    /// [`CredentialError::Authority`] if this chain is not an admin's or the claims contain the admin role,
+    /// [`CredentialError::WrongNetwork`] if the claims are for another network, [`CredentialError::Malformed`] if their
+    /// IPv4 range differs from the admin's.
+    pub fn extend(
+        &self,
+        claims: Claims,
+        binding: KeyBinding,
+        admin: &SigningKey,
+    ) -> Result<Self, CredentialError> {
+        let leaf = Credential::sign(claims, admin);
+        let chain = Self { root: self.root, admin: Some(self.leaf.clone()), leaf, binding };
         chain.check()?;
         Ok(chain)
     }
 
-    /// Reads and verifies a chain of a given network. Dates are checked by [`Chain::check_dates`].
+    /// Parses and verifies a chain for a given network. [`Chain::check_dates`] checks the dates.
     ///
     /// # Errors
-    /// [`CredentialError`]; nothing of the bytes is believed then.
+    /// [`CredentialError`] if any part of the chain is invalid.
     pub fn verify(bytes: &[u8], network: &NetworkId) -> Result<Self, CredentialError> {
         let parts = split(bytes)?;
         let (root, credentials) = parts.split_first().ok_or(CredentialError::Malformed)?;
@@ -150,28 +169,32 @@ impl Chain {
         Self::verify_credentials(root, credentials)
     }
 
-    /// Reads and verifies what [`Chain::encode_without_root`] wrote, for readers that know the network's root key.
+    /// Parses and verifies the output of [`Chain::encode_without_root`] for a reader that knows the network's root key.
     ///
     /// # Errors
-    /// As [`Chain::verify`].
+    /// The same as [`Chain::verify`].
     pub fn verify_under(bytes: &[u8], root: &[u8; 32]) -> Result<Self, CredentialError> {
         Self::verify_credentials(*root, &split(bytes)?)
     }
 
-    fn verify_credentials(root: [u8; 32], credentials: &[ByteVec]) -> Result<Self, CredentialError> {
-        let (admin, leaf) = match credentials {
-            [leaf] => (None, leaf),
-            [admin, leaf] => (Some(admin), leaf),
+    fn verify_credentials(root: [u8; 32], parts: &[ByteVec]) -> Result<Self, CredentialError> {
+        let (admin, leaf, binding) = match parts {
+            [leaf, binding] => (None, leaf, binding),
+            [admin, leaf, binding] => (Some(admin), leaf, binding),
             _ => return Err(CredentialError::Malformed),
         };
-        let admin = admin.map(|bytes| Credential::verify(bytes, &root)).transpose()?;
+        let network = NetworkId::of_root(&root);
+        let admin = admin.map(|bytes| Credential::verify(bytes, &root, network)).transpose()?;
         let signer = admin.as_ref().map_or(root, |admin| admin.claims.node.0);
-        let chain = Self { root, admin, leaf: Credential::verify(leaf, &signer)? };
+        let leaf = Credential::verify(leaf, &signer, network)?;
+        let chain = Self { root, admin, leaf, binding: KeyBinding::from_bytes(binding)? };
         chain.check()?;
+        let Claims { node, noise_key, .. } = chain.claims();
+        chain.binding.verify(&network, node, noise_key)?;
         Ok(chain)
     }
 
-    /// The rules between the credentials of a chain.
+    /// Checks the rules between the credentials of a chain.
     fn check(&self) -> Result<(), CredentialError> {
         let network = NetworkId::of_root(&self.root);
         for credential in self.admin.iter().chain([&self.leaf]) {
@@ -191,7 +214,7 @@ impl Chain {
         }
     }
 
-    /// Whether every credential of the chain is valid at a given time, give or take [`CLOCK_SKEW_S`].
+    /// Checks that every credential of the chain is valid at a given time, with a tolerance of [`CLOCK_SKEW_S`].
     ///
     /// # Errors
     /// [`CredentialError::NotYetValid`] or [`CredentialError::Expired`].
@@ -207,16 +230,28 @@ impl Chain {
         Ok(())
     }
 
-    /// What the network says of the node itself.
+    /// Whether the root key signed the node's credential. Only the root key can then replace it.
+    #[must_use]
+    pub fn is_of_root(&self) -> bool {
+        self.admin.is_none()
+    }
+
+    /// The claims about the node itself.
     #[must_use]
     pub fn claims(&self) -> &Claims {
         &self.leaf.claims
     }
 
-    /// The admin that signed the node's credential; `None` when the root key did.
+    /// The claims of the admin that signed the node's credential; `None` if the root key signed it.
     #[must_use]
     pub fn admin(&self) -> Option<&Claims> {
         self.admin.as_ref().map(Credential::claims)
+    }
+
+    /// The node's signature over its Noise key. An admin needs it to reissue the credential.
+    #[must_use]
+    pub fn binding(&self) -> KeyBinding {
+        self.binding
     }
 
     /// The network's root public key.
@@ -225,31 +260,33 @@ impl Chain {
         &self.root
     }
 
-    /// The chain's one encoding: a CBOR array of root key, admin's credential if any, own credential.
+    /// The canonical encoding: a CBOR array of the root key, the admin's credential if any, the node's credential and
+    /// the key binding.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let root = ByteVec::from(self.root.to_vec());
-        crate::cbor::encode(&std::iter::once(root).chain(self.credentials()).collect::<Vec<_>>())
+        crate::cbor::encode(&std::iter::once(root).chain(self.parts()).collect::<Vec<_>>())
     }
 
-    /// The same without the root key, 34 bytes shorter, for readers that know it.
+    /// The encoding without the root key, 34 bytes shorter, for readers that know the root key.
     #[must_use]
     pub fn encode_without_root(&self) -> Vec<u8> {
-        crate::cbor::encode(&self.credentials().collect::<Vec<_>>())
+        crate::cbor::encode(&self.parts().collect::<Vec<_>>())
     }
 
-    fn credentials(&self) -> impl Iterator<Item = ByteVec> + '_ {
-        self.admin.iter().chain([&self.leaf]).map(|credential| credential.bytes.clone().into())
+    fn parts(&self) -> impl Iterator<Item = ByteVec> + '_ {
+        let credentials = self.admin.iter().chain([&self.leaf]).map(|credential| credential.bytes.clone());
+        credentials.chain([self.binding.bytes().to_vec()]).map(ByteVec::from)
     }
 
-    /// Whether a node id stands anywhere in the chain, for revocation.
+    /// Whether a credential of the chain belongs to this node. Revocation uses this.
     #[must_use]
     pub fn names(&self, node: &NodeId) -> bool {
         self.leaf.claims.node == *node || self.admin().is_some_and(|admin| admin.node == *node)
     }
 }
 
-/// The byte strings of an encoded chain.
+/// Splits an encoded chain into its byte strings.
 fn split(bytes: &[u8]) -> Result<Vec<ByteVec>, CredentialError> {
     if bytes.len() > CHAIN_LENGTH_MAX {
         return Err(CredentialError::Malformed);

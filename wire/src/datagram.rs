@@ -1,16 +1,18 @@
-//! Datagrams: what one UDP payload is, told by its first byte.
+//! Datagrams: the first byte of a UDP payload determines its type.
 //!
-//! The first bytes are chosen so that STUN (0–3), WireGuard (1–4 and three zeros) and DTLS (20–63) can share
-//! the port. Integers are little-endian. `Data` is parsed by the fast path; everything else goes to the Node.
+//! The values leave room for STUN (0–3), WireGuard (1–4, then three zeros) and DTLS (20–63) on the same port. Integers
+//! are little-endian. The fast path parses `Data`; all other types go to the Node.
 
-mod hint;
+mod address_record;
 
-pub use hint::{ASK_LENGTH, HINT_LENGTH, HintMessage, HintStage, write_hint};
+pub use address_record::{
+    ADDRESS_RECORD_LENGTH, ASK_LENGTH, AddressRecordMessage, AddressRecordStage, write_hint,
+};
 
 use crate::gate::{COOKIE_NONCE_LENGTH, Cookie, GateKeys, MAC_LENGTH, SEALED_COOKIE_LENGTH};
 use crate::{InviteId, gate};
 
-/// First byte of each datagram.
+/// The first byte of each datagram type.
 mod kind {
     pub(super) const INITIATION: u8 = 0xa1;
     pub(super) const RESPONSE: u8 = 0xa2;
@@ -19,92 +21,94 @@ mod kind {
     pub(super) const CONTROL: u8 = 0xa5;
     pub(super) const ENROLMENT: u8 = 0xa6;
     pub(super) const LABELLED: u8 = 0xa7;
-    pub(super) const HINT: u8 = 0xa8;
+    pub(super) const ADDRESS_RECORD: u8 = 0xa8;
     pub(super) const UNSUMMED: u8 = 0xa9;
     pub(super) const FIRST_HALF: u8 = 0xaa;
     pub(super) const SECOND_HALF: u8 = 0xab;
-    /// `WireGuard`'s initiation; then its response and cookie reply, and with three zeros behind it each is a word of its own there.
+    /// The first WireGuard message type, its initiation. Types 2 and 3 are its response and cookie reply. Three zero
+    /// bytes follow the type.
     pub(super) const WIREGUARD_FIRST: u8 = 1;
-    /// And its data.
+    /// The last WireGuard message type, its data.
     pub(super) const WIREGUARD_LAST: u8 = 4;
 }
 
-/// Second byte of handshake, enrolment and hint messages: the version of the protocol.
+/// Protocol version: the second byte of handshake, enrolment and address record datagrams.
 pub const VERSION: u8 = 1;
 
-/// Bytes before a sealed packet: kind, three zeros, receiver index, counter.
+/// Length of the header before a sealed packet in bytes: type, three zeros, receiver index, counter.
 pub const HEADER_LENGTH: usize = 16;
-/// Bytes behind a sealed packet.
+/// Length of the authentication tag after a sealed packet, in bytes.
 pub const TAG_LENGTH: usize = 16;
-/// What sealing adds to a packet.
+/// Number of bytes that sealing adds to a packet.
 pub const OVERHEAD: usize = HEADER_LENGTH + TAG_LENGTH;
 
-/// Every initiation has this length: what passes everywhere in IPv6 (1280) less IP and UDP headers. The
-/// padding keeps the reply at half of it, so that nobody is a reflector, and hides names' lengths.
+/// Length of every initiation: the minimum MTU of IPv6 (1280) minus the IP and UDP headers. The padding limits the
+/// reply to half of it, which prevents amplification attacks, and hides the length of names.
 pub const INITIATION_LENGTH: usize = 1232;
-/// A reply to an address that is not proved may have at most this length (half the request).
+/// Maximum length of a reply to an unverified address: half the length of the request.
 pub const UNPROVED_REPLY_LENGTH_MAX: usize = INITIATION_LENGTH / 2;
-/// Longest datagram of the slow path; a longer one is refused.
+/// Maximum length of a slow-path datagram. Longer ones are rejected.
 pub const SLOW_LENGTH_MAX: usize = 1232;
-/// Longest inner packet, or half of one, that passes everywhere in IPv6 in one datagram, also over hops; and in IPv4 as good as
-/// everywhere.
+/// Maximum length of an inner packet, or of half a packet, that fits in one datagram on every IPv6 path, even through
+/// hops, and on almost every IPv4 path.
 pub const WHOLE_LENGTH_MIN: usize = 1232 - OVERHEAD - LABEL_LENGTH;
 
 const INITIATION_HEADER: usize = 10;
 const RESPONSE_HEADER: usize = 12;
 const COOKIE_REPLY_COVERED: usize = 8 + COOKIE_NONCE_LENGTH + SEALED_COOKIE_LENGTH;
 const COOKIE_REPLY_LENGTH: usize = COOKIE_REPLY_COVERED + MAC_LENGTH;
-/// Bytes before the body of an enrolment message.
+/// Length of the header before the body of an enrolment message.
 pub(crate) const ENROLMENT_HEADER: usize = 4 + InviteId::LENGTH + 4 + 2;
-/// Longest Noise message in an initiation.
+/// Maximum length of the Noise message in an initiation.
 pub const INITIATION_NOISE_LENGTH_MAX: usize = INITIATION_LENGTH - INITIATION_HEADER - 2 * MAC_LENGTH;
-/// The first enrolment message is padded to this, more than twice its answer.
+/// Length of the first enrolment message. It is padded to more than twice the length of its answer.
 pub const ENROLMENT_FIRST_LENGTH: usize = 512;
-/// One UDP payload, split into fields. Nothing is authenticated yet.
+/// A parsed UDP payload. Nothing in it is authenticated yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Datagram<'a> {
     /// First message of a session handshake.
     Initiation(Initiation<'a>),
     /// Second message of a session handshake.
     Response(Response<'a>),
-    /// "Show me that you receive at your address."
+    /// Asks the receiver to prove that it can receive at its address.
     CookieReply(CookieReply),
     /// A sealed inner packet.
     Data(Sealed),
-    /// A sealed inner packet whose TCP or UDP checksum was left out.
+    /// A sealed inner packet without a valid TCP or UDP checksum.
     Unsummed(Sealed),
-    /// One of the halves of a sealed inner packet.
-    Half(Sealed, Half),
+    /// One half of a sealed inner packet.
+    Fragment(Sealed, Fragment),
     /// A sealed control message.
     Control(Sealed),
     /// A message of an enrolment.
     Enrolment(Enrolment<'a>),
-    /// Another datagram on its way through hops.
+    /// Another datagram on its way through a circuit.
     Labelled(Labelled),
-    /// A sealed hint.
-    Hint(HintMessage<'a>),
-    /// A message of `WireGuard`, for a guest's tunnel.
+    /// A sealed address record.
+    AddressRecord(AddressRecordMessage<'a>),
+    /// A WireGuard message for a guest's tunnel.
     WireGuard,
 }
 
-/// Which half of an inner packet that goes in two datagrams, the second under the counter after the first's.
+/// Identifies half of an inner packet that is sent in two datagrams. The second half uses the counter after that of the
+/// first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Half {
-    /// Its first bytes.
+pub enum Fragment {
+    /// The first bytes of the packet.
     First,
-    /// The others.
+    /// The rest of the packet.
     Second,
 }
 
-/// Bytes before the datagram that a hop carries.
+/// Length of the header before a relayed datagram.
 pub const LABEL_LENGTH: usize = 16;
 
-/// A datagram for a hop, or for the end of a circuit: a header, then the datagram that is carried.
+/// A datagram for a hop or for the end of a circuit. It consists of a header and the relayed datagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Labelled {
-    /// By which the receiver knows the circuit.
+    /// The receiver's label for the circuit.
     pub label: u64,
-    /// What tells a sealed datagram from its copies: the end of its tag. Absent for other datagrams.
+    /// The last 8 bytes of a sealed datagram's tag, which identify duplicates; `None` for other datagrams.
     pub copy_mark: Option<u64>,
 }
 
@@ -121,21 +125,21 @@ impl Labelled {
                 Some(u64::from_le_bytes(*inner.last_chunk()?))
             }
             kind::INITIATION | kind::RESPONSE | kind::COOKIE_REPLY => None,
-            // Enrolments go by messages, and circuits do not lead through circuits.
+            // Enrolments are relayed in control messages, and circuits cannot be nested.
             _ => return None,
         };
         Some(Self { label: u64::from_le_bytes(bytes[8..16].try_into().ok()?), copy_mark })
     }
 }
 
-/// Whether the first of these labelled datagrams finds out how long datagrams may be, so that a hop must carry it in one piece: a
-/// control message longer than any other.
+/// Whether `bytes` starts with a path MTU probe, which a hop must forward unfragmented. `length` is the length of the
+/// first labelled datagram in `bytes`. Only probes are control messages of more than [`SLOW_LENGTH_MAX`] bytes.
 #[must_use]
 pub fn is_measure(bytes: &[u8], length: usize) -> bool {
     length > LABEL_LENGTH + SLOW_LENGTH_MAX && bytes.get(LABEL_LENGTH) == Some(&kind::CONTROL)
 }
 
-/// Writes the header before a datagram that a hop carries.
+/// Writes the header before a relayed datagram.
 pub fn write_label(header: &mut [u8; LABEL_LENGTH], label: u64) {
     *header = [0; LABEL_LENGTH];
     header[0] = kind::LABELLED;
@@ -145,11 +149,11 @@ pub fn write_label(header: &mut [u8; LABEL_LENGTH], label: u64) {
 /// First message of a session handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Initiation<'a> {
-    /// The index under which the initiator wants to be answered.
+    /// The initiator's index for the session. The response repeats it.
     pub sender: u32,
     /// The Noise message.
     pub noise: &'a [u8],
-    /// The gate's MACs and what they cover.
+    /// The MACs and the bytes that they cover.
     pub gate: Gate<'a>,
 }
 
@@ -162,54 +166,55 @@ pub struct Response<'a> {
     pub receiver: u32,
     /// The Noise message.
     pub noise: &'a [u8],
-    /// The gate's MACs and what they cover.
+    /// The MACs and the bytes that they cover.
     pub gate: Gate<'a>,
 }
 
 /// The two MACs at the end of a handshake message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Gate<'a> {
-    /// The mark of the epoch that it is keyed by ([`crate::NetworkSecret::mark`]).
+    /// The epoch mark of the secret that the MACs are derived from ([`crate::NetworkSecret::mark`]).
     pub mark: u8,
-    /// What `mac1` covers; `mac2` covers this and `mac1`.
+    /// The bytes covered by `mac1`. `mac2` covers these bytes and `mac1`.
     pub covered: &'a [u8],
-    /// First MAC.
+    /// The first MAC.
     pub mac1: [u8; MAC_LENGTH],
-    /// Second MAC; zeros when the sender has no cookie.
+    /// The second MAC; zeros if the sender has no cookie.
     pub mac2: [u8; MAC_LENGTH],
 }
 
 impl Gate<'_> {
-    /// Whether the sender is a member of the network that knows us.
+    /// Whether `mac1` is valid. Only a sender that knows the network secret and our Noise key can compute it.
     #[must_use]
     pub fn passes(&self, keys: &GateKeys) -> bool {
         gate::equal(&keys.mac1(self.covered), &self.mac1)
     }
 
-    /// Whether the sender has received this cookie.
+    /// Whether `mac2` is valid. Only a sender that has received this cookie can compute it.
     #[must_use]
     pub fn shows(&self, cookie: &Cookie) -> bool {
         gate::equal(&gate::mac(cookie, &[self.covered, &self.mac1]), &self.mac2)
     }
 }
 
-/// Asks the sender of a handshake message to send it again with `mac2`.
+/// Asks the sender of a handshake message to repeat it with `mac2`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CookieReply {
-    /// The mark of the epoch that it is keyed by ([`crate::NetworkSecret::mark`]).
+    /// The epoch mark of the secret that the keys are derived from ([`crate::NetworkSecret::mark`]).
     pub mark: u8,
-    /// The index from the message that is answered.
+    /// The sender index of the handshake message.
     pub receiver: u32,
-    /// Random.
+    /// A random nonce.
     pub nonce: [u8; COOKIE_NONCE_LENGTH],
-    /// The cookie, sealed.
+    /// The sealed cookie.
     pub sealed: [u8; SEALED_COOKIE_LENGTH],
-    /// Keyed by the network secret, so that strangers' replies are not looked at.
+    /// A MAC under a key derived from the network secret. Replies from non-members are dropped without further
+    /// processing.
     pub mac: [u8; MAC_LENGTH],
 }
 
 impl CookieReply {
-    /// A reply with its MAC.
+    /// Creates a cookie reply and computes its MAC.
     #[must_use]
     pub fn new(
         receiver: u32,
@@ -222,7 +227,7 @@ impl CookieReply {
         reply
     }
 
-    /// Whether a member made it.
+    /// Whether the MAC is valid, which proves that a member created the reply.
     #[must_use]
     pub fn passes(&self, keys: &GateKeys) -> bool {
         gate::equal(&keys.reply_mac(&self.covered()), &self.mac)
@@ -238,34 +243,34 @@ impl CookieReply {
     }
 }
 
-/// Header of a sealed datagram.
+/// The header of a sealed datagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sealed {
     /// The receiver's index for the session.
     pub receiver: u32,
-    /// The number of the datagram in its session.
+    /// The datagram's counter in its session.
     pub counter: u64,
 }
 
 /// A message of an enrolment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Enrolment<'a> {
-    /// Which of the four messages, 1 to 4.
+    /// The stage of the enrolment, 1 to 4.
     pub stage: u8,
-    /// The invite that is used.
+    /// The invite that the joiner uses.
     pub invite: InviteId,
-    /// Chosen by the joiner, so that its attempts can be told apart.
+    /// A number that the joiner chooses for each attempt.
     pub conversation: u32,
-    /// The Noise message, or the sealed answer.
+    /// The Noise message or the sealed answer.
     pub body: &'a [u8],
-    /// What `mac` covers.
+    /// The bytes covered by `mac`.
     pub covered: &'a [u8],
-    /// Keyed by the invite's secret.
+    /// A MAC under a key derived from the invite's secret.
     pub mac: [u8; MAC_LENGTH],
 }
 
 impl Enrolment<'_> {
-    /// Whether the sender knows the invite's secret.
+    /// Whether the MAC is valid, which proves that the sender knows the invite's secret.
     #[must_use]
     pub fn passes(&self, key: &[u8; 32]) -> bool {
         gate::equal(&gate::mac(key, &[self.covered]), &self.mac)
@@ -273,15 +278,19 @@ impl Enrolment<'_> {
 }
 
 impl<'a> Datagram<'a> {
-    /// Reads one UDP payload; `None` when it is none of ours. Takes any bytes of any length.
+    /// Parses a UDP payload. Returns `None` if it is not a valid datagram. Accepts arbitrary input.
     #[must_use]
     pub fn parse(bytes: &'a [u8]) -> Option<Self> {
         let (&first, rest) = bytes.split_first()?;
         match first {
             kind::DATA => return Sealed::parse(bytes).map(Self::Data),
             kind::UNSUMMED => return Sealed::parse(bytes).map(Self::Unsummed),
-            kind::FIRST_HALF => return Sealed::parse(bytes).map(|sealed| Self::Half(sealed, Half::First)),
-            kind::SECOND_HALF => return Sealed::parse(bytes).map(|sealed| Self::Half(sealed, Half::Second)),
+            kind::FIRST_HALF => {
+                return Sealed::parse(bytes).map(|sealed| Self::Fragment(sealed, Fragment::First));
+            }
+            kind::SECOND_HALF => {
+                return Sealed::parse(bytes).map(|sealed| Self::Fragment(sealed, Fragment::Second));
+            }
             kind::CONTROL => return Sealed::parse(bytes).map(Self::Control),
             kind::LABELLED => return Labelled::parse(bytes).map(Self::Labelled),
             kind::WIREGUARD_FIRST..=kind::WIREGUARD_LAST => {
@@ -298,12 +307,12 @@ impl<'a> Datagram<'a> {
             kind::RESPONSE => parse_response(bytes),
             kind::COOKIE_REPLY => parse_cookie_reply(bytes),
             kind::ENROLMENT => parse_enrolment(bytes),
-            kind::HINT => hint::parse(bytes),
+            kind::ADDRESS_RECORD => address_record::parse(bytes),
             _ => None,
         }
     }
 
-    /// Whether a UDP payload is a sealed packet, all that the fast path looks at.
+    /// Whether a UDP payload starts like a sealed packet or half of one.
     #[must_use]
     pub fn is_data(bytes: &[u8]) -> bool {
         matches!(bytes.first(), Some(&(kind::DATA | kind::UNSUMMED | kind::FIRST_HALF | kind::SECOND_HALF)))
@@ -311,7 +320,7 @@ impl<'a> Datagram<'a> {
 }
 
 impl Sealed {
-    /// Reads the header of a sealed datagram; `None` when it is too short or reserved bits are set.
+    /// Parses the header of a sealed datagram. Returns `None` if it is too short or a reserved byte is not zero.
     #[must_use]
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         if bytes.len() < OVERHEAD || bytes[1..4] != [0; 3] {
@@ -320,24 +329,24 @@ impl Sealed {
         Some(Self { receiver: u32_at(bytes, 4)?, counter: u64::from_le_bytes(bytes[8..16].try_into().ok()?) })
     }
 
-    /// The header of a sealed packet. All of it is additional data of the cipher.
+    /// The header of a sealed packet. The cipher authenticates all of it as additional data.
     #[must_use]
     pub fn data_header(&self) -> [u8; HEADER_LENGTH] {
         self.header(kind::DATA)
     }
 
-    /// The header of a sealed packet whose checksum was left out.
+    /// The header of a sealed packet without a valid TCP or UDP checksum.
     #[must_use]
     pub fn unsummed_header(&self) -> [u8; HEADER_LENGTH] {
         self.header(kind::UNSUMMED)
     }
 
-    /// The header of one half of a sealed packet.
+    /// The header of half a sealed packet.
     #[must_use]
-    pub fn half_header(&self, half: Half) -> [u8; HEADER_LENGTH] {
+    pub fn half_header(&self, half: Fragment) -> [u8; HEADER_LENGTH] {
         self.header(match half {
-            Half::First => kind::FIRST_HALF,
-            Half::Second => kind::SECOND_HALF,
+            Fragment::First => kind::FIRST_HALF,
+            Fragment::Second => kind::SECOND_HALF,
         })
     }
 
@@ -422,10 +431,10 @@ fn parse_enrolment(bytes: &[u8]) -> Option<Datagram<'_>> {
     }))
 }
 
-/// Writes an initiation, padded and with its MACs; `cookie` is the receiver's latest, if any.
+/// Writes an initiation with padding and MACs. `cookie` is the latest cookie from the receiver, if any.
 ///
 /// # Panics
-/// When `noise` is longer than [`INITIATION_NOISE_LENGTH_MAX`]; [`crate::credential::CHAIN_LENGTH_MAX`] keeps it shorter.
+/// If `noise` is longer than [`INITIATION_NOISE_LENGTH_MAX`]. [`crate::credential::CHAIN_LENGTH_MAX`] prevents this.
 #[must_use]
 pub fn write_initiation(sender: u32, noise: &[u8], keys: &GateKeys, cookie: Option<&Cookie>) -> Vec<u8> {
     assert!(noise.len() <= INITIATION_NOISE_LENGTH_MAX, "a chain's length is bounded");
@@ -462,7 +471,7 @@ pub fn write_cookie_reply(reply: &CookieReply) -> Vec<u8> {
     [&reply.covered()[..], &reply.mac].concat()
 }
 
-/// Writes a message of an enrolment under the key of its invite; the first one is padded.
+/// Writes an enrolment message with a MAC under the invite's key. The first message is padded.
 #[must_use]
 pub fn write_enrolment(
     stage: u8,

@@ -1,138 +1,139 @@
-//! Payloads of an enrolment: how a joiner becomes a member by an invite.
+//! Payloads of an enrolment, in which a joiner becomes a member with an invite.
 //!
 //! ```text
 //! 1  joiner → issuer   e                      padded, MAC under the invite's secret
 //! 2  issuer → joiner   e, ee, s, es
-//! 3  joiner → issuer   s, se, psk   Request   the psk is the invite's secret
-//! 4  issuer → joiner   Answer                 sealed under the keys that follow
+//! 3  joiner → issuer   message 1, then s, se, psk   Request   the psk is the invite's secret
+//! 4  issuer → joiner   Answer                 encrypted with the resulting keys
 //! ```
 
 use crate::datagram::{ENROLMENT_HEADER, LABEL_LENGTH, OVERHEAD, SLOW_LENGTH_MAX, TAG_LENGTH};
 use crate::gate::MAC_LENGTH;
-use crate::{Candidate, InviteId, Name, NetworkId, NodeId, NoisePublicKey};
+use crate::{Candidate, InviteId, KeyBinding, Name, NetworkId, NodeId, NoisePublicKey};
 use minicbor::bytes::{ByteArray, ByteVec};
 use minicbor::{Decode, Encode};
 
-/// Longest datagram of an enrolment: with what a [`Message::Enrolment`](crate::control::Message::Enrolment), a session
-/// and a circuit put around it, it still is one datagram.
+/// Maximum length of an enrolment datagram. It still fits in one datagram when a member relays it in a
+/// [`Message::Enrolment`](crate::control::Message::Enrolment) through a session and a circuit.
 pub const LENGTH_MAX: usize = SLOW_LENGTH_MAX - OVERHEAD - LABEL_LENGTH - MESSAGE_OVERHEAD;
-/// Three heads of CBOR and the number of the message, the longest number of a joiner, the longest head of the bytes.
+/// CBOR overhead of that message: three one-byte items (two array headers and the message number), the longest joiner
+/// number, and the longest header of the byte string.
 const MESSAGE_OVERHEAD: usize = 3 + 9 + 3;
-/// Longest encoding of an [`Answer`], before it is sealed.
-pub const ANSWER_LENGTH_MAX: usize = LENGTH_MAX - ENROLMENT_HEADER - MAC_LENGTH - TAG_LENGTH;
-/// Most contacts of an answer.
+/// Length of the nonce before a sealed [`Answer`] in bytes.
+pub const ANSWER_NONCE_LENGTH: usize = 12;
+/// Maximum encoded length of an [`Answer`] before it is sealed.
+pub const ANSWER_LENGTH_MAX: usize =
+    LENGTH_MAX - ENROLMENT_HEADER - MAC_LENGTH - ANSWER_NONCE_LENGTH - TAG_LENGTH;
+/// Length of the first Noise message in bytes. The joiner repeats it before the third message.
+pub const FIRST_LENGTH: usize = 48;
+/// Maximum number of contacts in an answer.
 pub const CONTACTS_MAX: usize = 4;
-/// Most candidates of a contact.
+/// Maximum number of candidates of a contact.
 pub const CONTACT_CANDIDATES_MAX: usize = 3;
 
-/// Noise protocol of enrolments.
+/// The Noise protocol of enrolments.
 pub const NOISE: &str = "Noise_XXpsk3_25519_ChaChaPoly_BLAKE2s";
 
-/// Prologue of enrolments: the protocol, its version, the network and the invite.
+/// The Noise prologue of enrolments: protocol, version, network and invite.
 #[must_use]
 pub fn prologue(network: &NetworkId, invite: &InviteId) -> Vec<u8> {
     [b"hopmesh enrolment 1 ", &network.0[..], &invite.0[..]].concat()
 }
 
-/// What the joiner signs with its node key: it owns the id, in this very handshake, with this Noise key.
-#[must_use]
-pub fn proof_message(handshake_hash: &[u8], noise_key: &NoisePublicKey) -> Vec<u8> {
-    [b"hopmesh enrolment proof ", handshake_hash, &noise_key.0[..]].concat()
-}
-
-/// Payload of the third message.
+/// The payload of the third message.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Request {
     /// The joiner's id.
     #[n(0)]
     pub node: NodeId,
-    /// Signature over [`proof_message`].
+    /// The node's signature over the Noise key that the handshake proves. Together they prove possession of both keys.
     #[n(1)]
-    pub proof: ByteArray<64>,
-    /// The name that the joiner wants.
+    pub binding: KeyBinding,
+    /// The requested name.
     #[n(2)]
     pub name: Name,
-    /// Whether only that name will do, or a numbered one as well.
+    /// Whether the joiner insists on this name. Otherwise it also accepts a numbered one.
     #[n(3)]
     pub name_is_firm: bool,
 }
 
-/// A member that the joiner may turn to first.
+/// A member that the joiner can connect to first.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Contact {
-    /// Its id.
+    /// The member's id.
     #[n(0)]
     pub node: NodeId,
-    /// Its Noise key.
+    /// The member's Noise key.
     #[n(1)]
     pub noise_key: NoisePublicKey,
-    /// Where it may be dialled, at most [`CONTACT_CANDIDATES_MAX`].
+    /// Where the member may be reached, at most [`CONTACT_CANDIDATES_MAX`].
     #[n(2)]
     pub candidates: Vec<Candidate>,
 }
 
-/// The fourth message.
+/// The payload of the fourth message.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Answer {
-    /// The joiner is a member.
+    /// The joiner is now a member.
     #[n(0)]
     Accepted {
         /// The network's name.
         #[n(0)]
         network_name: Name,
-        /// The joiner's credentials.
+        /// The joiner's credential chain.
         #[n(1)]
         chain: ByteVec,
-        /// Number of the network secret.
+        /// The epoch of the network secret.
         #[n(2)]
         epoch: u32,
         /// The network secret.
         #[n(3)]
         secret: ByteArray<32>,
-        /// Members that vouch for the issuer, at most [`CONTACTS_MAX`]: who cannot reach the issuer gets in by them.
+        /// Members that relay enrolments for the issuer, at most [`CONTACTS_MAX`]. A joiner that cannot reach the
+        /// issuer connects through them.
         #[n(4)]
         contacts: Vec<Contact>,
     },
-    /// The joiner is no member, and this invite will not make it one.
+    /// The joiner is not a member and cannot become one with this invite.
     #[n(1)]
     Refused {
-        /// Why.
+        /// The reason.
         #[n(0)]
         refusal: Refusal,
     },
 }
 
-/// Why an enrolment is refused.
+/// Why an enrolment is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode, thiserror::Error)]
 #[cbor(index_only)]
 pub enum Refusal {
-    /// Another machine was enrolled by it.
+    /// Another machine has already used the invite.
     #[n(0)]
-    #[error("this invite was used already: an invite is for one machine; make another with `hopmesh invite`")]
+    #[error(
+        "this invite was already used, and each adds only one machine: create another with `hopmesh invite`"
+    )]
     Used,
-    /// Its time is over, by the issuer's clock.
+    /// The invite has expired by the issuer's clock.
     #[n(1)]
-    #[error("this invite has expired: make another with `hopmesh invite`")]
+    #[error("this invite has expired: create another with `hopmesh invite`")]
     Expired,
-    /// The name is another node's.
+    /// Another node has this name.
     #[n(2)]
     #[error("the name is taken in this network: choose another with --node-name")]
     NameTaken,
-    /// The address that the invite promised, or every address of the range, is taken.
+    /// The address promised by the invite is taken, or the range is full.
     #[n(3)]
     #[error(
-        "the address is taken, or the network's range is full: make another invite, with another --address"
+        "the address is taken, or the network's range is full: create another invite with a different --address"
     )]
     AddressTaken,
     /// The node was revoked from this network.
     #[n(4)]
-    #[error(
-        "this machine was revoked from the network: remove its old identity with `hopmesh leave`, then join again"
-    )]
+    #[error("this machine was revoked: remove its old keys with `hopmesh leave`, then join again")]
     Revoked,
-    /// The issuer could not write its journal, or is no admin any more.
+    /// The issuer could not write its journal, or is no longer an admin.
     #[n(5)]
-    #[error("the machine that made the invite cannot enrol anyone now: look at `hopmesh status` there")]
+    #[error("the machine that created the invite cannot enrol anyone now: check `hopmesh status` there")]
     Unable,
 }
 
@@ -145,7 +146,7 @@ mod tests {
     fn payloads_read_back() {
         let request = Request {
             node: NodeId([1; 32]),
-            proof: [2; 64].into(),
+            binding: KeyBinding::sign(&NetworkId([1; 16]), &NoisePublicKey([2; 32]), &[3; 32].into()),
             name: "b".parse().unwrap(),
             name_is_firm: true,
         };
@@ -192,7 +193,7 @@ mod tests {
             contacts: vec![contact],
         };
         assert!(cbor::encode(&answer).len() <= ANSWER_LENGTH_MAX);
-        let sealed = vec![0; ANSWER_LENGTH_MAX + TAG_LENGTH];
+        let sealed = vec![0; ANSWER_NONCE_LENGTH + ANSWER_LENGTH_MAX + TAG_LENGTH];
         let bytes = crate::datagram::write_enrolment(4, &InviteId([1; 16]), 1, &sealed, &[2; 32]);
         assert_eq!(bytes.len(), LENGTH_MAX);
     }

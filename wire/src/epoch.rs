@@ -1,15 +1,15 @@
-//! Epochs of the network secret: what a record says of a secret that it does not contain, and how the secret itself travels
+//! Epochs of the network secret. A record commits to a secret without containing it; the secret itself is only sent
 //! inside sessions.
 
 use crate::{Commitment, NetworkId, NetworkSecret};
 use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};
 
-/// What binds a record to one secret and tells nothing of it.
+/// Domain separation for commitments.
 const COMMITMENT_LABEL: &[u8] = b"hopmesh epoch ";
 
 impl Commitment {
-    /// The commitment to a secret of a network and to the number of its epoch.
+    /// Commits to a network's secret and its epoch number.
     #[must_use]
     pub fn of(network: &NetworkId, secret: &NetworkSecret) -> Self {
         let mut context = ring::digest::Context::new(&ring::digest::SHA256);
@@ -22,20 +22,20 @@ impl Commitment {
     }
 }
 
-/// A message about the network secret, between two members inside a session.
+/// A message about the network secret, exchanged by two members inside a session.
 #[derive(Clone, PartialEq, Eq, Encode, Decode)]
 pub enum EpochMessage {
-    /// "I hold the record of this epoch and not its secret."
+    /// Requests the secret. The sender holds the record of this epoch but not its secret.
     #[n(0)]
     Ask {
-        /// From the record.
+        /// The commitment in the record.
         #[n(0)]
         commitment: Commitment,
     },
-    /// The secret. It counts when a record that the receiver holds commits to it.
+    /// The secret. The receiver accepts it only if it holds a record that commits to it.
     #[n(1)]
     Secret {
-        /// Number of its epoch.
+        /// The epoch number.
         #[n(0)]
         epoch: u32,
         /// The secret.

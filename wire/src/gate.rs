@@ -1,24 +1,24 @@
-//! The gate: two short MACs behind every handshake message, in the manner of WireGuard.
+//! `mac1` and `mac2`, the two MACs at the end of every handshake message, as in WireGuard.
 //!
-//! `mac1` is keyed by the network secret and the receiver's Noise key, so a stranger's packet costs one
-//! HMAC and a counter. `mac2` is keyed by a cookie that the receiver sent to the sender's address:
-//! whoever shows it can be reached there. HMAC-SHA256 cut to 16 bytes throughout.
+//! The key of `mac1` is derived from the network secret and the receiver's Noise key. A datagram from a non-member
+//! therefore costs one HMAC and a counter. The key of `mac2` is a cookie that the receiver has sent to the sender's
+//! address, so a valid `mac2` proves that the sender can receive there. Both are HMAC-SHA256, truncated to 16 bytes.
 
 use crate::{NetworkSecret, NoisePublicKey};
 use ring::{aead, hmac};
 use subtle::ConstantTimeEq;
 
-/// Bytes of one MAC and of a cookie.
+/// Length of a MAC and of a cookie in bytes.
 pub const MAC_LENGTH: usize = 16;
-/// Bytes of the nonce of a cookie reply.
+/// Length of the nonce of a cookie reply in bytes.
 pub const COOKIE_NONCE_LENGTH: usize = 16;
-/// Bytes of a sealed cookie.
+/// Length of a sealed cookie in bytes.
 pub const SEALED_COOKIE_LENGTH: usize = MAC_LENGTH + 16;
 
-/// What a receiver sends to an address, and later wants to see in `mac2`.
+/// A secret that a receiver sends to an address, and later requires as the key of `mac2`.
 pub type Cookie = [u8; MAC_LENGTH];
 
-/// HMAC-SHA256 cut to 16 bytes.
+/// HMAC-SHA256, truncated to 16 bytes.
 #[must_use]
 pub fn mac(key: &[u8], parts: &[&[u8]]) -> [u8; MAC_LENGTH] {
     let mut context = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, key));
@@ -34,7 +34,7 @@ pub fn equal(a: &[u8], b: &[u8]) -> bool {
     a.ct_eq(b).into()
 }
 
-/// Keys for messages to one receiver.
+/// Keys for handshake messages to one receiver.
 #[derive(Clone)]
 pub struct GateKeys {
     mark: u8,
@@ -44,7 +44,7 @@ pub struct GateKeys {
 }
 
 impl GateKeys {
-    /// The keys of the gate of the node with this Noise key, in the network with this secret.
+    /// Derives the keys for the receiver with this Noise key in the network with this secret.
     #[must_use]
     pub fn of_receiver(secret: &NetworkSecret, receiver: &NoisePublicKey) -> Self {
         let gate_key = &secret.gate_key();
@@ -56,25 +56,25 @@ impl GateKeys {
         }
     }
 
-    /// The mark of the secret's epoch, which stands in the header of what is sent under these keys.
+    /// The epoch mark of the secret. It is in the header of each message under these keys.
     #[must_use]
     pub fn mark(&self) -> u8 {
         self.mark
     }
 
-    /// `mac1` over everything that stands before it.
+    /// Computes `mac1` over all bytes before it.
     #[must_use]
     pub fn mac1(&self, message: &[u8]) -> [u8; MAC_LENGTH] {
         mac(&self.mac1, &[message])
     }
 
-    /// The MAC behind a cookie reply: any member can make it and check it, a stranger cannot.
+    /// Computes the MAC of a cookie reply. Any member can create and verify it; a non-member cannot.
     #[must_use]
     pub fn reply_mac(&self, message: &[u8]) -> [u8; MAC_LENGTH] {
         mac(&self.reply, &[message])
     }
 
-    /// Seals a cookie for the sender of the message that carried `mac1`.
+    /// Seals a cookie for the sender of the message with this `mac1`.
     #[must_use]
     pub fn seal_cookie(
         &self,
@@ -93,7 +93,7 @@ impl GateKeys {
         sealed
     }
 
-    /// Opens a sealed cookie that answers the message that carried `mac1`; `None` when it does not.
+    /// Opens a sealed cookie. Returns `None` if it does not answer the message with this `mac1`.
     #[must_use]
     pub fn open_cookie(
         &self,
@@ -107,7 +107,8 @@ impl GateKeys {
         Cookie::try_from(&*cookie).ok()
     }
 
-    /// One key per random nonce, used once: a 16-byte nonce is then safe with a 12-byte cipher.
+    /// Derives a single-use key from each random nonce. This makes a 16-byte nonce safe with a cipher that takes 12
+    /// bytes.
     fn cookie_key(&self, nonce: &[u8; COOKIE_NONCE_LENGTH]) -> aead::LessSafeKey {
         let key = crate::secret::derive(&self.cookie, nonce);
         let key = aead::UnboundKey::new(&aead::CHACHA20_POLY1305, &key).expect("the key has 32 bytes");

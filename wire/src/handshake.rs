@@ -1,36 +1,36 @@
-//! Payloads of the session handshake, sealed inside its two Noise messages.
+//! Payloads of the session handshake, encrypted in its two Noise messages.
 //!
-//! They come before it is known what the other side knows, so here alone fields that a later revision has put behind those of this one
-//! are passed over. Nobody in between can change a range of revisions: Noise seals it.
+//! Neither node knows the other's revision yet. Only here does a receiver therefore skip fields that a later revision
+//! has appended. Noise authenticates the payloads, so an attacker cannot force a lower revision.
 
 use crate::cbor::{CborError, decode_longer};
 use crate::{Revisions, cbor};
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
-/// Noise protocol of sessions.
+/// The Noise protocol of sessions.
 pub const NOISE: &str = "Noise_IKpsk2_25519_ChaChaPoly_BLAKE2s";
 
-/// Prologue of sessions: the protocol, its version and the network.
+/// The Noise prologue of sessions: protocol, version and network.
 #[must_use]
 pub fn prologue(network: &crate::NetworkId) -> Vec<u8> {
     [b"hopmesh session 1 ", &network.0[..]].concat()
 }
 
-/// Ciphers for the transport of a session.
+/// Ciphers for the transport messages of a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Suite {
-    /// ChaCha20-Poly1305 (RFC 8439): quick on every CPU.
+    /// ChaCha20-Poly1305 (RFC 8439): fast on every CPU.
     #[n(0)]
     ChaCha20Poly1305,
-    /// AES-256-GCM (NIST SP 800-38D): quicker where the CPU knows AES.
+    /// AES-256-GCM (NIST SP 800-38D): faster on CPUs with AES instructions.
     #[n(1)]
     Aes256Gcm,
 }
 
 impl Suite {
-    /// Name in the derivation of keys.
+    /// The name that is used in key derivation.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -40,44 +40,53 @@ impl Suite {
     }
 }
 
-/// Payload of an initiation.
+/// The payload of an initiation.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct InitiationPayload {
-    /// Grows with every initiation of a node: number of its starts, then milliseconds since the start. A
-    /// responder refuses what does not exceed the highest seen. No wall clock is in it.
+    /// Increases with every initiation of a node: the number of its starts, then milliseconds since the last start. A
+    /// responder rejects a timestamp that does not exceed the highest one seen. It does not depend on the wall clock.
     #[n(0)]
     pub timestamp: u64,
-    /// The sender's clock, seconds since 1970: only to tell people whose clock is wrong.
+    /// The sender's clock in seconds since 1970. It only serves to report a wrong clock to people.
     #[n(1)]
     pub unix_s: u64,
-    /// Ciphers that the initiator is quick at.
+    /// Ciphers that are fast on the initiator's CPU.
     #[n(2)]
     pub suites: Vec<Suite>,
-    /// The initiator's credentials ([`crate::Chain`]).
+    /// The initiator's credential chain ([`crate::Chain`]).
     #[n(3)]
     pub chain: ByteVec,
-    /// What the initiator speaks.
+    /// The revisions that the initiator supports.
     #[n(4)]
     pub revisions: Revisions,
+    /// The id of a secret that both nodes have agreed on with ML-KEM ([`crate::secret::shared_secret_id`]). A responder
+    /// that has the secret answers under the [hybrid psk](crate::NetworkSecret::hybrid_psk). Since
+    /// [`crate::Revision::THIRD`].
+    #[n(5)]
+    pub secret: Option<u32>,
+    /// A random number, chosen at each start of the initiator. It distinguishes two machines that use the same keys.
+    /// Since [`crate::Revision::THIRD`].
+    #[n(6)]
+    pub run: Option<u32>,
 }
 
 impl InitiationPayload {
-    /// Reads a payload, of a later revision too.
+    /// Parses a payload, also one of a later revision.
     ///
     /// # Errors
-    /// [`CborError`] when it is none.
+    /// [`CborError`] if the payload is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Self, CborError> {
         decode_longer(bytes, 0)
     }
 
-    /// The payload's bytes.
+    /// Encodes the payload.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         cbor::encode(self)
     }
 }
 
-/// Payload of a response.
+/// The payload of a response.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum ResponsePayload {
     /// The session is established.
@@ -86,67 +95,77 @@ pub enum ResponsePayload {
         /// The cipher of the session.
         #[n(0)]
         suite: Suite,
-        /// Where the responder sees the initiator; absent when that cannot be a candidate.
+        /// The initiator's address as the responder sees it; absent if it is not a valid candidate.
         #[n(1)]
         observed: Option<crate::Candidate>,
-        /// The responder's credentials, without the root key that both know
+        /// The responder's credential chain without the root key, which both nodes know
         /// ([`crate::Chain::encode_without_root`]).
         #[n(2)]
         chain: ByteVec,
-        /// The responder's clock, seconds since 1970: only to tell people whose clock is wrong.
+        /// The responder's clock in seconds since 1970. It only serves to report a wrong clock to people.
         #[n(3)]
         unix_s: u64,
-        /// What the responder speaks.
+        /// The revisions that the responder supports.
         #[n(4)]
         revisions: Revisions,
     },
-    /// The responder knows who asks and does not want a session.
+    /// The responder has authenticated the initiator but rejects the session.
     #[n(1)]
     Refused {
-        /// Why.
+        /// The reason.
         #[n(0)]
         refusal: Refusal,
         /// The responder's clock, seconds since 1970.
         #[n(1)]
         unix_s: u64,
-        /// What the responder speaks, so that people see who is to be upgraded.
+        /// The revisions that the responder supports, so that people see which node needs an upgrade.
         #[n(2)]
         revisions: Revisions,
+        /// With [`Refusal::Stale`]: the timestamp that the initiator must exceed.
+        #[n(3)]
+        latest: Option<u64>,
     },
 }
 
 impl ResponsePayload {
-    /// Reads a payload, of a later revision too.
+    /// Parses a payload, also one of a later revision.
     ///
     /// # Errors
-    /// [`CborError`] when it is none.
+    /// [`CborError`] if the payload is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Self, CborError> {
         decode_longer(bytes, 2)
     }
 
-    /// The payload's bytes.
+    /// Encodes the payload.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         cbor::encode(self)
     }
 }
 
-/// Why a member is refused a session.
+/// Why a responder rejects a session with a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Refusal {
-    /// A revocation names the initiator, or the admin that signed it.
+    /// The initiator, or the admin that signed its credential, was revoked.
     #[n(0)]
     Revoked,
-    /// The initiator's credential has ended.
+    /// The initiator's credential has expired.
     #[n(1)]
     Expired,
-    /// The initiator's credential has not begun.
+    /// The initiator's credential is not valid yet.
     #[n(2)]
     NotYetValid,
-    /// There is no revision that both speak.
+    /// The nodes have no revision in common.
     #[n(3)]
     Revision,
+    /// The initiation's timestamp does not exceed the latest one. Either the message is a replay, or the initiator was
+    /// restored from a backup and can retry with a later timestamp.
+    #[n(4)]
+    Stale,
+    /// Another machine with the initiator's keys has a session.
+    #[n(5)]
+    Duplicate,
 }
 
 #[cfg(test)]
@@ -161,6 +180,8 @@ mod tests {
             suites: vec![Suite::Aes256Gcm, Suite::ChaCha20Poly1305],
             chain: vec![1, 2].into(),
             revisions: Revisions::OURS,
+            secret: Some(7),
+            run: Some(8),
         }
     }
 
@@ -177,20 +198,24 @@ mod tests {
         vec![
             accepted(Suite::Aes256Gcm, observed, 7),
             accepted(Suite::ChaCha20Poly1305, None, 0),
-            ResponsePayload::Refused { refusal: Refusal::Expired, unix_s: 9, revisions },
-            ResponsePayload::Refused { refusal: Refusal::Revision, unix_s: 9, revisions },
+            ResponsePayload::Refused { refusal: Refusal::Revision, unix_s: 9, revisions, latest: None },
+            ResponsePayload::Refused { refusal: Refusal::Stale, unix_s: 9, revisions, latest: Some(1 << 42) },
         ]
     }
 
     #[test]
     fn payloads_read_back() {
-        assert_eq!(InitiationPayload::decode(&initiation().encode()), Ok(initiation()));
+        let without = InitiationPayload { secret: None, run: None, ..initiation() };
+        for payload in [initiation(), without] {
+            assert_eq!(InitiationPayload::decode(&payload.encode()), Ok(payload));
+        }
         for payload in responses() {
             assert_eq!(ResponsePayload::decode(&payload.encode()), Ok(payload));
         }
     }
 
-    /// What a later revision makes of a payload whose fields stand behind `head` bytes: three more, one of them nested.
+    /// Imitates a later revision: appends three fields, one of them nested, to a payload whose array starts after
+    /// `head` bytes.
     fn longer(bytes: &[u8], head: usize) -> Vec<u8> {
         let mut longer = [bytes, &[0x19, 0x03, 0xe8, 0xf6, 0x82, 0x61, b'x', 0x81, 0x40]].concat();
         longer[head] += 3;
@@ -200,7 +225,12 @@ mod tests {
     #[test]
     fn fields_of_later_revisions_are_passed_over() {
         assert_eq!(InitiationPayload::decode(&longer(&initiation().encode(), 0)), Ok(initiation()));
-        for payload in responses() {
+        for mut payload in responses() {
+            if let ResponsePayload::Refused { latest, .. } = &mut payload {
+                // An encoder writes null for an absent field only if other fields follow, as they do in a later
+                // revision.
+                *latest = Some(7);
+            }
             assert_eq!(ResponsePayload::decode(&longer(&payload.encode(), 2)), Ok(payload));
         }
     }
@@ -217,7 +247,7 @@ mod tests {
                 "more behind the array"
             );
         }
-        // An array with a field less, with its length in two bytes, without its length.
+        // An array with one field less, one whose length takes two bytes, and one of indefinite length.
         for head in [&[0x84][..], &[0x98, 5], &[0x9f]] {
             let end: &[u8] = if head == [0x9f] { &[0xff] } else { &[] };
             assert!(InitiationPayload::decode(&[head, &whole[1..], end].concat()).is_err(), "{head:x?}");

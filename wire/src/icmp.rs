@@ -1,34 +1,34 @@
 //! ICMP errors for packets that cannot be delivered (RFC 792, RFC 4443).
 //!
-//! An application learns from them at once what silence would tell it after minutes. Every error is a whole
-//! packet to the source of the offending one. This module says which packets may be answered at all;
-//! how many answers a second (RFC 4443 section 2.4 f asks for a limit) is for the caller, who has a clock.
+//! An error tells an application immediately what it would otherwise learn from a timeout minutes later. Each error is
+//! a complete packet to the source of the offending packet. This module decides which packets may be answered. The
+//! caller must limit the rate (RFC 4443 section 2.4 f), because only the caller has a clock.
 //!
-//! The reporter, which becomes the source of the error, must not be an address of the machine that the
-//! error is written to: Linux drops an IPv4 packet that comes from outside with its own address as source.
-//! For a node that answers its own machine, the offending packet's destination serves well.
+//! The reporter becomes the source address of the error. It must not be an address of the machine that receives the
+//! error: Linux drops incoming IPv4 packets with a local source address. A node that reports an error to its own
+//! machine can use the destination of the offending packet.
 
 use crate::checksum::Sum;
 use crate::packet::{Forbidden, IPV4_HEADER_LENGTH, IPV6_HEADER_LENGTH, Packet, protocol};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// ICMP header of an error, in bytes, the same in both families.
+/// Length of the header of an ICMP error in bytes. It is the same for IPv4 and IPv6.
 const ICMP_HEADER_LENGTH: usize = 8;
-/// Longest ICMP error over IPv4, in bytes (RFC 1812 section 4.3.2.3).
+/// Maximum length of an ICMP error over IPv4 in bytes (RFC 1812 section 4.3.2.3).
 const IPV4_ERROR_LENGTH_MAX: usize = 576;
-/// Longest ICMPv6 error, in bytes: the least IPv6 MTU (RFC 4443 section 2.4 c).
+/// Maximum length of an ICMPv6 error in bytes: the minimum MTU of IPv6 (RFC 4443 section 2.4 c).
 const IPV6_ERROR_LENGTH_MAX: usize = 1280;
-/// Hop limit that errors set out with (RFC 1700).
+/// Initial hop limit of errors (RFC 1700).
 const HOP_LIMIT: u8 = 64;
 
 /// Why a packet cannot be delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Unreachable {
-    /// Nobody has the address.
+    /// No node has this address.
     NoRoute,
-    /// The node that has the address cannot be reached now.
+    /// The node with this address is currently unreachable.
     HostUnreachable,
-    /// A rule forbids it.
+    /// A policy forbids the packet.
     AdminProhibited,
 }
 
@@ -39,11 +39,12 @@ struct Error {
     rest: [u8; 4],
 }
 
-/// Makes the destination-unreachable error that answers the packet at the beginning of `offending`.
+/// Creates a destination-unreachable error for the packet at the start of `offending`.
 ///
-/// `None` where the RFCs forbid an answer or none can be made: `offending` does not parse, is an ICMP
-/// error or an unknown ICMP type itself, a later fragment, comes from an address that is no single
-/// host's, goes to a group, or `reporter` is of the other family.
+/// Returns `None` if the RFCs forbid an answer or none is possible. That is the case if `offending` does not parse, is
+/// an ICMP error or of an unknown ICMP type, is not the first fragment, has a source address that does not identify a
+/// single host, or has a multicast or broadcast destination. It is also the case if `reporter` belongs to the other
+/// address family.
 #[must_use]
 pub fn unreachable(offending: &[u8], reporter: IpAddr, reason: Unreachable) -> Option<Vec<u8>> {
     let (ipv4_code, ipv6_code) = match reason {
@@ -56,10 +57,10 @@ pub fn unreachable(offending: &[u8], reporter: IpAddr, reason: Unreachable) -> O
     answer(offending, reporter, &ipv4, &ipv6)
 }
 
-/// Makes the error that says that packets to this destination may have at most `mtu` bytes: for IPv4
-/// "fragmentation needed" (RFC 1191), whether or not the packet forbids fragmentation, for IPv6 "packet too big".
+/// Creates an error which reports that packets to this destination may have at most `mtu` bytes: "fragmentation needed"
+/// for IPv4 (RFC 1191), whether or not the packet allows fragmentation, and "packet too big" for IPv6.
 ///
-/// `None` as for [`unreachable()`].
+/// Returns `None` in the same cases as [`unreachable()`].
 #[must_use]
 pub fn too_big(offending: &[u8], reporter: IpAddr, mtu: u16) -> Option<Vec<u8>> {
     let [high, low] = mtu.to_be_bytes();
@@ -81,7 +82,8 @@ fn answer(offending: &[u8], reporter: IpAddr, ipv4: &Error, ipv6: &Error) -> Opt
     }
 }
 
-/// RFC 1122 section 3.2.2 and RFC 4443 section 2.4 e; for IPv6 later fragments too, since the first had its answer.
+/// Applies RFC 1122 section 3.2.2 and RFC 4443 section 2.4 e. Later IPv6 fragments are not answered either, because the
+/// first one was.
 fn may_answer(packet: &Packet, offending: &[u8]) -> bool {
     let to_group = matches!(
         Forbidden::of(packet.destination),
@@ -96,19 +98,19 @@ fn may_answer(packet: &Packet, offending: &[u8]) -> bool {
     harmless && !packet.later_fragment && !to_group && Forbidden::of(packet.source).is_none()
 }
 
-/// Queries and their replies (RFC 1122 section 3.2.2); what is not known to be one may be an error.
+/// Queries and their replies (RFC 1122 section 3.2.2). An unknown type may be an error.
 fn is_icmp_query(kind: u8) -> bool {
     matches!(kind, 0 | 8..=10 | 13..=18)
 }
 
-/// Types from 128 on are informational, but a redirect is not answered either.
+/// Types from 128 on are informational. A redirect (RFC 4443 section 2.4 e.2) is not answered either.
 fn is_icmpv6_information(kind: u8) -> bool {
     const REDIRECT: u8 = 137;
     kind >= 128 && kind != REDIRECT
 }
 
 fn ipv4_error(offending: &[u8], reporter: Ipv4Addr, to: Ipv4Addr, error: &Error) -> Vec<u8> {
-    /// Internetwork control, as RFC 1812 section 4.3.2.5 asks for.
+    /// Precedence "internetwork control", as required by RFC 1812 section 4.3.2.5.
     const TYPE_OF_SERVICE: u8 = 0xc0;
     const DONT_FRAGMENT: u8 = 0x40;
     let quoted = quote(offending, IPV4_ERROR_LENGTH_MAX - IPV4_HEADER_LENGTH);
@@ -140,7 +142,7 @@ fn ipv6_error(offending: &[u8], reporter: Ipv6Addr, to: Ipv6Addr, error: &Error)
     bytes
 }
 
-/// As much of the offending packet as an error has room for behind its ICMP header.
+/// The part of the offending packet that fits into an error after its ICMP header.
 fn quote(offending: &[u8], room: usize) -> &[u8] {
     &offending[..offending.len().min(room - ICMP_HEADER_LENGTH)]
 }
@@ -149,7 +151,7 @@ fn length_field(length: usize) -> [u8; 2] {
     u16::try_from(length).expect("an error has at most 1280 bytes").to_be_bytes()
 }
 
-/// Appends the ICMP header and the quoted packet; `seed` is the sum of what else the checksum covers.
+/// Appends the ICMP header and the quoted packet. `seed` is the sum of everything else that the checksum covers.
 fn push_icmp(bytes: &mut Vec<u8>, error: &Error, quoted: &[u8], seed: Sum) {
     let start = bytes.len();
     bytes.extend([error.kind, error.code, 0, 0]);

@@ -1,10 +1,10 @@
-//! Ids: fixed-length byte strings that name a node, a network, an invite, a Noise key.
+//! Ids: fixed-length byte strings that identify nodes, networks, invites and keys.
 
 use data_encoding::{BASE32_NOPAD, Specification};
 use std::fmt;
 use std::sync::LazyLock;
 
-/// Lower-case base32 (RFC 4648 alphabet, no padding): fits in a DNS label, survives case folding.
+/// Lower-case base32 (RFC 4648 alphabet, no padding). It fits in a DNS label and survives case folding.
 static BASE32_LOWER: LazyLock<data_encoding::Encoding> = LazyLock::new(|| {
     let mut spec = Specification::new();
     spec.symbols.push_str("abcdefghijklmnopqrstuvwxyz234567");
@@ -13,14 +13,14 @@ static BASE32_LOWER: LazyLock<data_encoding::Encoding> = LazyLock::new(|| {
     spec.encoding().expect("the alphabet above has 32 distinct symbols")
 });
 
-/// Encodes bytes as ids are printed: lower-case base32 without padding.
+/// Encodes bytes as lower-case base32 without padding, the printed form of ids.
 #[must_use]
 pub(crate) fn base32(bytes: &[u8]) -> String {
     debug_assert_eq!(BASE32_NOPAD.encode_len(bytes.len()), BASE32_LOWER.encode_len(bytes.len()));
     BASE32_LOWER.encode(bytes)
 }
 
-/// Decodes what [`base32`] printed, in either case; `None` when it is not base32.
+/// Decodes the output of [`base32`] in either case. Returns `None` if the text is not base32.
 #[must_use]
 pub(crate) fn unbase32(text: &str) -> Option<Vec<u8>> {
     BASE32_LOWER.decode(text.as_bytes()).ok()
@@ -83,7 +83,7 @@ macro_rules! id {
 }
 
 id! {
-    /// A node's Ed25519 public key: who it is, and the key that signs its records.
+    /// A node's Ed25519 public key. It identifies the node and verifies its records.
     NodeId, 32
 }
 id! {
@@ -91,25 +91,25 @@ id! {
     NetworkId, 16
 }
 id! {
-    /// A node's X25519 static public key, the one that Noise authenticates.
+    /// A node's X25519 static public key, authenticated by Noise.
     NoisePublicKey, 32
 }
 id! {
-    /// The X25519 static public key of a guest, a `WireGuard` client that a member answers for.
+    /// The X25519 static public key of a guest, a WireGuard client behind a member.
     GuestKey, 32
 }
 id! {
-    /// Names one invite in the clear; knowing it proves nothing.
+    /// Identifies an invite. It is sent in the clear and proves nothing.
     InviteId, 16
 }
 
 id! {
-    /// Stands for a network secret and its epoch without telling it (see [`crate::epoch`]).
+    /// Commits to a network secret and its epoch without revealing the secret (see [`crate::epoch`]).
     Commitment, 32
 }
 
 impl NodeId {
-    /// The first characters of the printed id: enough for people, not for machines.
+    /// The first ten characters of the printed id, for people. It is not unique.
     #[must_use]
     pub fn short(&self) -> String {
         let mut text = self.to_string();
@@ -119,7 +119,7 @@ impl NodeId {
 }
 
 impl NetworkId {
-    /// The id of the network whose root public key this is.
+    /// The id of the network with this root public key.
     #[must_use]
     pub fn of_root(root: &[u8; 32]) -> Self {
         let digest = ring::digest::digest(&ring::digest::SHA256, root);

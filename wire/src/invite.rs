@@ -1,36 +1,31 @@
-//! Invites: one line of text that makes one machine a member.
+//! Invites: one line of text that admits one machine to a network.
 
-use crate::id::{base32, unbase32};
+use crate::line::{Format, LineError};
 use crate::{Candidate, InviteId, Name, NetworkId, NodeId, cbor, secret};
 use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};
 use std::fmt;
 use std::str::FromStr;
 
-/// Begins every invite; the digit is the version of the format.
+/// The start of every invite. The digit is the version of the format.
 const PREFIX: &str = "hopmesh1";
-/// The part of the prefix that all versions share.
-const FAMILY: &str = "hopmesh";
-/// Bytes of SHA-256 behind the content, so that a cut or mistyped line is told from a wrong one.
-const CHECKSUM_LENGTH: usize = 4;
-/// Longest line, in characters; a longer one is no invite.
-const LINE_LENGTH_MAX: usize = 1024;
-/// Most addresses in an invite.
+const FORMAT: Format = Format { family: "hopmesh", version: '1' };
+/// Maximum number of addresses in an invite.
 pub const ADDRESSES_MAX: usize = 8;
 
-/// What role an invite gives.
+/// The role that an invite grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum InviteRole {
     /// A member.
     #[n(0)]
     Member,
-    /// A member that may invite, assign and revoke.
+    /// A member that may invite machines, assign addresses and revoke nodes.
     #[n(1)]
     Admin,
 }
 
-/// An invite as the joiner holds it. Whoever reads it can join, once.
+/// An invite as the joiner has it. Every reader of the line can join with it, but only one machine in total.
 #[derive(Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Invite {
     /// The network.
@@ -39,44 +34,44 @@ pub struct Invite {
     /// The network's name.
     #[n(1)]
     pub network_name: Name,
-    /// The admin that made it.
+    /// The admin that created the invite.
     #[n(2)]
     pub issuer: NodeId,
-    /// Its name in the clear.
+    /// The id of the invite, which is sent in the clear.
     #[n(3)]
     pub id: InviteId,
-    /// What only its holder and the issuer know.
+    /// The secret shared by the holder of the invite and its issuer.
     #[n(4)]
     pub secret: ByteArray<16>,
-    /// End of validity, seconds since 1970.
+    /// Expiry time, seconds since 1970.
     #[n(5)]
     pub expires_s: u64,
-    /// The role that it gives.
+    /// The role that the invite grants.
     #[n(6)]
     pub role: InviteRole,
-    /// Where the issuer may be dialled, or members that put joiners through to it.
+    /// Where to reach the issuer, or members that relay enrolments to it.
     #[n(7)]
     pub addresses: Vec<Candidate>,
 }
 
-/// Why a text is no invite.
+/// Why a text is not a valid invite.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InviteError {
-    /// Something else altogether.
+    /// The text does not contain an invite.
     #[error(
-        "this is no invite: an invite is one line that begins with `{PREFIX}`, printed by `hopmesh invite`"
+        "this is not an invite: an invite is one line that begins with `{PREFIX}`, printed by `hopmesh invite`"
     )]
     NotAnInvite,
-    /// Begins well, but is cut, mistyped or altered.
+    /// The invite is truncated, mistyped or altered.
     #[error("this invite is damaged: copy the whole line again, from `{PREFIX}` to its end")]
     Damaged,
-    /// Made by another version.
-    #[error("this invite was made by another version of Hopmesh: use the same version on both machines")]
+    /// The invite has another format version.
+    #[error("this invite was created by another version of Hopmesh: use the same version on both machines")]
     Version,
 }
 
 impl Invite {
-    /// The key of the MACs of the enrolment.
+    /// The key for the MACs of the enrolment.
     #[must_use]
     pub fn mac_key(&self) -> [u8; 32] {
         mac_key(&self.secret)
@@ -89,29 +84,22 @@ impl Invite {
     }
 }
 
-/// The key of the MACs of an enrolment, from the invite's secret.
+/// Derives the key for the MACs of an enrolment from the invite's secret.
 #[must_use]
 pub fn mac_key(secret: &[u8; 16]) -> [u8; 32] {
     secret::derive(secret, b"hopmesh invite mac")
 }
 
-/// The pre-shared key of an enrolment, from the invite's secret.
+/// Derives the pre-shared key of an enrolment from the invite's secret.
 #[must_use]
 pub fn psk(secret: &[u8; 16]) -> [u8; 32] {
     secret::derive(secret, b"hopmesh invite psk")
 }
 
-fn checksum(content: &[u8]) -> [u8; CHECKSUM_LENGTH] {
-    let digest = ring::digest::digest(&ring::digest::SHA256, content);
-    digest.as_ref()[..CHECKSUM_LENGTH].try_into().expect("SHA-256 has 32 bytes")
-}
-
-/// Prints the line. The secret is in it: never into a log.
+/// Prints the invite, including its secret. It must never be logged.
 impl fmt::Display for Invite {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut content = cbor::encode(self);
-        content.extend(checksum(&content));
-        write!(f, "{PREFIX}{}", base32(&content))
+        f.write_str(&FORMAT.write(&cbor::encode(self)))
     }
 }
 
@@ -125,20 +113,12 @@ impl FromStr for Invite {
     type Err = InviteError;
 
     fn from_str(text: &str) -> Result<Self, InviteError> {
-        let text = text.trim().to_ascii_lowercase();
-        if !text.starts_with(FAMILY) || text.len() > LINE_LENGTH_MAX {
-            return Err(InviteError::NotAnInvite);
-        }
-        let Some(body) = text.strip_prefix(PREFIX) else {
-            let other_version = text[FAMILY.len()..].starts_with(|c: char| c.is_ascii_digit());
-            return Err(if other_version { InviteError::Version } else { InviteError::NotAnInvite });
-        };
-        let bytes = unbase32(body).ok_or(InviteError::Damaged)?;
-        let (content, sum) = bytes.split_last_chunk::<CHECKSUM_LENGTH>().ok_or(InviteError::Damaged)?;
-        if checksum(content) != *sum {
-            return Err(InviteError::Damaged);
-        }
-        let invite: Self = cbor::decode(content).map_err(|_| InviteError::Damaged)?;
+        let content = FORMAT.read(text).map_err(|error| match error {
+            LineError::Other => InviteError::NotAnInvite,
+            LineError::Damaged => InviteError::Damaged,
+            LineError::Version => InviteError::Version,
+        })?;
+        let invite: Self = cbor::decode(&content).map_err(|_| InviteError::Damaged)?;
         if invite.addresses.len() > ADDRESSES_MAX { Err(InviteError::Damaged) } else { Ok(invite) }
     }
 }
@@ -169,6 +149,29 @@ mod tests {
     }
 
     #[test]
+    fn mails_and_chats_do_no_harm() {
+        let line = invite().to_string();
+        let wrapped = |begin: &str| {
+            let parts: Vec<&str> =
+                (0..line.len()).step_by(72).map(|at| &line[at..line.len().min(at + 72)]).collect();
+            parts.iter().map(|part| format!("{begin}{part}\r\n")).collect::<String>()
+        };
+        for pasted in [
+            format!("\"{line}\""),
+            format!("`{line}`"),
+            format!("\u{201c}{line}\u{201d}\u{a0}"),
+            format!("\u{200b}{line}"),
+            format!("hopmesh join {line}"),
+            format!("sudo hopmesh join '{line}'\n\nSee you\nZoe"),
+            wrapped(""),
+            wrapped("> "),
+            format!("{}\n-- \nSent from a phone", wrapped("    ")),
+        ] {
+            assert_eq!(pasted.parse(), Ok(invite()), "{pasted:?}");
+        }
+    }
+
+    #[test]
     fn every_truncation_and_every_changed_character_is_told() {
         let line = invite().to_string();
         for length in 0..line.len() {
@@ -192,6 +195,7 @@ mod tests {
         assert_eq!("ssh-ed25519 AAAA".parse::<Invite>(), Err(InviteError::NotAnInvite));
         assert_eq!("hopmesh2abc".parse::<Invite>(), Err(InviteError::Version));
         assert_eq!("hopmesh".parse::<Invite>(), Err(InviteError::NotAnInvite));
-        assert_eq!(format!("hopmesh1{}", "a".repeat(5000)).parse::<Invite>(), Err(InviteError::NotAnInvite));
+        assert_eq!("hopmesh join".parse::<Invite>(), Err(InviteError::NotAnInvite));
+        assert_eq!(format!("hopmesh1{}", "a".repeat(5000)).parse::<Invite>(), Err(InviteError::Damaged));
     }
 }

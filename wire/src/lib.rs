@@ -1,12 +1,13 @@
-//! What bytes mean: ids, credentials, invites, datagrams, control messages, records, inner packets.
+//! The wire format: ids, credentials, invites, datagrams, control messages, records and inner packets.
 //!
-//! Every other crate speaks in these types; this one knows no time, no randomness and no state.
-//! Bytes from outside are parsed here, once, and go no further as bytes. `PROTOCOL.md` beside this
-//! crate says the same things for people who write another implementation; it follows here.
+//! All other crates use these types. Input from the network is parsed here, once; other crates never handle raw bytes.
+//! This crate must not use time, randomness or state. `PROTOCOL.md`, included below, describes the same format for
+//! other implementations.
 //!
 #![doc = include_str!("../PROTOCOL.md")]
 
 pub mod address;
+pub mod address_record;
 pub mod bep5;
 pub mod cbor;
 pub mod checksum;
@@ -16,37 +17,39 @@ pub mod datagram;
 pub mod enrolment;
 pub mod epoch;
 pub mod gate;
+pub mod gossip;
 pub mod handshake;
-pub mod hint;
 pub mod icmp;
 mod id;
 pub mod invite;
-pub mod mailbox;
+mod line;
 pub mod mss;
 mod name;
 mod nat_profile;
-pub mod news;
 pub mod offload;
 pub mod packet;
-mod part;
 pub mod record;
+pub mod recovery;
+pub mod rendezvous;
 pub mod revision;
 pub mod secret;
 pub mod service;
+mod shard;
 mod split_mix;
 pub mod transport;
 pub mod view;
 
 pub use address::Candidate;
-pub use credential::{Chain, Claims, Credential, CredentialError, Roles};
-pub use hint::{Hint, HintError, SealKey};
+pub use address_record::{AddressRecord, AddressRecordError, SealKey};
+pub use credential::{Chain, Claims, Credential, CredentialError, KeyBinding, Roles};
 pub use id::{Commitment, GuestKey, InviteId, NetworkId, NodeId, NoisePublicKey};
 pub use invite::{Invite, InviteError};
 pub use name::{Name, NameError};
 pub use nat_profile::{Dependence, NatProfile, Ports};
-pub use part::{POSITION_BITS, Part, Position};
 pub use record::{Kind, Record, RecordError};
+pub use recovery::{RecoveryError, RecoveryKey};
 pub use revision::{Revision, Revisions};
 pub use secret::NetworkSecret;
+pub use shard::{POSITION_BITS, Shard, ShardKey};
 pub use split_mix::SplitMix64;
 pub use view::ViewMessage;

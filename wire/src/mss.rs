@@ -1,13 +1,12 @@
-//! The maximum segment size that the ends of a TCP connection tell each other in their SYNs (RFC 9293 section 3.7.1),
-//! lowered to what fits on the way.
+//! Reduces the maximum segment size that TCP endpoints announce in their SYNs (RFC 9293 section 3.7.1) to the path MTU.
 
 use crate::checksum::Sum;
 use crate::packet::{IPV4_HEADER_LENGTH, IPV6_HEADER_LENGTH, Packet, protocol};
 use crate::transport::{Transport, TransportKind};
 
-/// Bytes of a TCP header without options, which are no part of a segment's size.
+/// Length of a TCP header without options in bytes. The segment size does not include it.
 const TCP_LENGTH: usize = 20;
-/// Where the flags stand in it, and the one of a SYN.
+/// Offset of the flags in the TCP header, and the SYN flag.
 const FLAGS_AT: usize = 13;
 const SYN: u8 = 0x02;
 
@@ -16,16 +15,18 @@ const OPTION_NONE: u8 = 1;
 const OPTION_MSS: u8 = 2;
 const OPTION_MSS_LENGTH: usize = 4;
 
-/// Whether the packet at the begin of `bytes` begins a TCP connection, from either side.
+/// Whether the packet at the start of `bytes` is a SYN or SYN-ACK.
 #[must_use]
 pub fn is_syn(packet: &Packet, bytes: &[u8]) -> bool {
     let flags = || bytes.get(packet.payload_offset + FLAGS_AT);
     packet.protocol == protocol::TCP && !packet.is_fragment && flags().is_some_and(|flags| flags & SYN != 0)
 }
 
-/// Lowers the segment size in a SYN at the begin of `bytes`, so that packets have at most `mtu` bytes; says whether it was
-/// greater. Where `is_summed`, the checksum goes with it (RFC 1624); a field that holds the sum of the pseudo-header
-/// alone, or nothing, has nothing of it in it.
+/// Reduces the segment size in the SYN at the start of `bytes`, so that packets have at most `mtu` bytes. Returns
+/// whether it was larger.
+///
+/// `is_summed` states that the packet has a complete checksum, which is then updated (RFC 1624). Otherwise the checksum
+/// field is unused or holds only the sum of the pseudo-header, neither of which depends on the segment size.
 pub fn clamp_mss(packet: &Packet, bytes: &mut [u8], mtu: u16, is_summed: bool) -> bool {
     let Some(transport) = Transport::of(packet, bytes).filter(|t| t.kind == TransportKind::Tcp) else {
         return false;
@@ -41,7 +42,8 @@ pub fn clamp_mss(packet: &Packet, bytes: &mut [u8], mtu: u16, is_summed: bool) -
     let after = most.to_be_bytes();
     header[at..at + 2].copy_from_slice(&after);
     if is_summed {
-        // Words are counted from the header's begin: at an odd place the bytes lie in two of them, the other way round.
+        // The checksum adds 16-bit words from the start of the header. At an odd offset, the value spans two words with
+        // its bytes swapped.
         let word = |[high, low]: [u8; 2]| if at.is_multiple_of(2) { [high, low] } else { [low, high] };
         let field = transport.checksum_offset();
         let sum = adjusted([header[field], header[field + 1]], word(before), word(after));
@@ -50,7 +52,7 @@ pub fn clamp_mss(packet: &Packet, bytes: &mut [u8], mtu: u16, is_summed: bool) -
     true
 }
 
-/// Where the size stands in a TCP header.
+/// The offset of the segment size in a TCP header.
 fn find_mss(header: &[u8]) -> Option<usize> {
     let mut at = TCP_LENGTH;
     loop {
@@ -62,14 +64,14 @@ fn find_mss(header: &[u8]) -> Option<usize> {
                 if kind == OPTION_MSS && length == OPTION_MSS_LENGTH && at + length <= header.len() {
                     return Some(at + 2);
                 }
-                // An option that says it has no length would be found for ever.
+                // A stated length of 0 would cause an endless loop.
                 at += length.max(2);
             }
         }
     }
 }
 
-/// A checksum after one word was replaced by another (RFC 1624, equation 3).
+/// Updates a checksum after one word has changed (RFC 1624, equation 3).
 fn adjusted(sum: [u8; 2], before: [u8; 2], after: [u8; 2]) -> [u8; 2] {
     let not = |word: [u8; 2]| word.map(|byte| !byte);
     Sum::default().with(&not(sum)).with(&not(before)).with(&after).checksum()
@@ -79,7 +81,7 @@ fn adjusted(sum: [u8; 2], before: [u8; 2], after: [u8; 2]) -> [u8; 2] {
 mod tests {
     use super::*;
 
-    /// A SYN with these options, its checksum right.
+    /// A SYN with these options and a valid checksum.
     fn syn(is_ipv4: bool, options: &[u8]) -> Vec<u8> {
         let tcp_length = TCP_LENGTH + options.len();
         let mut tcp =
@@ -106,7 +108,7 @@ mod tests {
         Transport::of(&packet, bytes).unwrap().verifies(&packet, bytes)
     }
 
-    /// The size in a SYN after it was clamped, and whether it was greater.
+    /// Clamps a SYN. Returns the new segment size and whether the old one was larger.
     fn clamped(bytes: &mut [u8], mtu: u16) -> (Option<u16>, bool) {
         let packet = Packet::parse(bytes).unwrap();
         assert!(is_syn(&packet, bytes));
@@ -122,7 +124,7 @@ mod tests {
                 for size in [1000u16, 1240, 1380, 1460, 8960, 65_535] {
                     let [high, low] = size.to_be_bytes();
                     let usual = [2, 4, high, low, 4, 2, 8, 10, 1, 2, 3, 4, 0, 0, 0, 0, 1, 3, 3, 7];
-                    // At an odd place, and behind another option.
+                    // The option is at an odd offset, after another option.
                     let odd = [1, 2, 4, high, low, 0, 0, 0];
                     for options in [&usual[..], &odd] {
                         let mut bytes = syn(is_ipv4, options);

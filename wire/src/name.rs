@@ -10,27 +10,27 @@ const LABEL_LENGTH_MAX: usize = 63;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Name(String);
 
-/// Why a text is no [`Name`].
+/// Why a text is not a valid [`Name`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
-    /// Nothing between the dots.
+    /// The text is empty.
     #[error("a name cannot be empty")]
     Empty,
     /// Longer than 63 bytes.
-    #[error("a name has at most {LABEL_LENGTH_MAX} characters")]
+    #[error("a name can have at most {LABEL_LENGTH_MAX} characters")]
     TooLong,
-    /// Something other than a letter, a digit or a hyphen.
-    #[error("a name has only letters, digits and hyphens (one DNS label), not {0:?}")]
+    /// A character other than a letter, a digit or a hyphen.
+    #[error("a name can only contain letters, digits and hyphens (one DNS label), not {0:?}")]
     Character(char),
-    /// A hyphen at the beginning or the end.
+    /// A hyphen at the start or end.
     #[error("a name cannot begin or end with a hyphen")]
     Hyphen,
-    /// `localhost` and `wpad` mean something else to every machine.
+    /// A reserved name: `localhost`, `wpad` or `isatap`.
     #[error("this name is reserved: choose another")]
     Reserved,
 }
 
-/// Names that resolvers and browsers treat in a way of their own (RFC 6761; WPAD).
+/// Names with a special meaning to resolvers, browsers or the operating system (RFC 6761; WPAD; ISATAP).
 const RESERVED: [&str; 3] = ["localhost", "wpad", "isatap"];
 
 impl Name {
@@ -40,7 +40,7 @@ impl Name {
         &self.0
     }
 
-    /// The name with `-N` behind it, shortened so that it stays a label.
+    /// The name with the suffix `-N`, shortened if necessary to remain a valid label.
     #[must_use]
     pub fn numbered(&self, n: u32) -> Self {
         let suffix = format!("-{n}");
@@ -70,6 +70,12 @@ impl FromStr for Name {
             return Err(NameError::Reserved);
         }
         Ok(Self(lower))
+    }
+}
+
+impl AsRef<str> for Name {
+    fn as_ref(&self) -> &str {
+        &self.0
     }
 }
 

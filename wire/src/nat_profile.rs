@@ -1,8 +1,8 @@
-//! How the NAT before a node behaves, in the words of RFC 4787, as nodes tell it to each other.
+//! The behaviour of a node's NAT in the terms of RFC 4787, as nodes describe it to each other.
 
 use minicbor::{Decode, Encode};
 
-/// To whom a mapping or a filter belongs (RFC 4787, sections 4.1 and 5).
+/// What a NAT mapping or filter depends on (RFC 4787, sections 4.1 and 5).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Dependence {
@@ -10,65 +10,65 @@ pub enum Dependence {
     #[default]
     #[n(0)]
     Unknown,
-    /// The same for everybody.
+    /// The same for all remote addresses.
     #[n(1)]
     EndpointIndependent,
-    /// Another one for every remote address.
+    /// Different for each remote address.
     #[n(2)]
     AddressDependent,
-    /// Another one for every remote address and port.
+    /// Different for each remote address and port.
     #[n(3)]
     AddressAndPortDependent,
 }
 
-/// Which ports a NAT gives to mappings.
+/// How a NAT allocates external ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode)]
 pub enum Ports {
     /// Not known yet.
     #[default]
     #[n(0)]
     Unknown,
-    /// The port of the inner socket, where it is free.
+    /// The port of the internal socket, if it is free.
     #[n(1)]
     Preserved,
-    /// Another one, that does not change for this socket.
+    /// A different port that remains the same for this socket.
     #[n(2)]
     Fixed,
-    /// One after the other.
+    /// Consecutive ports.
     #[n(3)]
     Sequential {
-        /// From one to the next; often 1 or 2, negative where it counts down.
+        /// The difference between two allocations; often 1 or 2, negative if the NAT counts down.
         #[n(0)]
         step: i16,
     },
-    /// Anywhere in a part of all ports.
+    /// Random ports in a limited range.
     #[n(4)]
     Block {
-        /// The lowest.
+        /// The lowest port of the range.
         #[n(0)]
         first: u16,
-        /// The highest.
+        /// The highest port of the range.
         #[n(1)]
         last: u16,
     },
-    /// Anywhere.
+    /// Random ports.
     #[n(5)]
     Random,
 }
 
-/// What a node knows of the NAT, or of the firewall, before it.
+/// What a node knows about the NAT or firewall in front of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode)]
 pub struct NatProfile {
-    /// Whether other addresses are seen from outside than the node has.
+    /// Whether the node's public address differs from its own addresses.
     #[n(0)]
     pub translates: bool,
-    /// For whom a mapping holds.
+    /// What a mapping depends on.
     #[n(1)]
     pub mapping: Dependence,
-    /// From whom packets are let in.
+    /// What the filter for inbound packets depends on.
     #[n(2)]
     pub filtering: Dependence,
-    /// Which ports mappings get.
+    /// How external ports are allocated.
     #[n(3)]
     pub ports: Ports,
 }

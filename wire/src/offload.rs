@@ -1,10 +1,11 @@
-//! What stands before a packet at a TUN with offload: `struct virtio_net_hdr` (virtio 1.2 section 5.1.6, Linux's
-//! `include/uapi/linux/virtio_net.h`), in the machine's byte order.
+//! The header before each packet of a TUN device with offload: `struct virtio_net_hdr` (virtio 1.2 section 5.1.6,
+//! Linux's `include/uapi/linux/virtio_net.h`), in native byte order.
 //!
-//! It says what the kernel has left undone in a packet that we read, and what it may assume of one that we write: that a
-//! checksum is not made yet, and that the packet stands for many (a superpacket) that are to be cut from it.
+//! It describes the work that the kernel has left to us in a packet that we read, and that we leave to the kernel in a
+//! packet that we write. The checksum may be incomplete, and the packet may be a superpacket that has to be split into
+//! segments.
 
-/// Bytes of the header.
+/// Length of the header in bytes.
 pub const OFFLOAD_LENGTH: usize = 10;
 
 const NEEDS_CHECKSUM: u8 = 1;
@@ -12,62 +13,62 @@ const SEGMENT_NONE: u8 = 0;
 const SEGMENT_TCP4: u8 = 1;
 const SEGMENT_TCP6: u8 = 4;
 const SEGMENT_UDP: u8 = 5;
-/// A bit besides: the first segment has CWR set.
+/// An additional flag: the first segment has CWR set.
 const SEGMENT_ECN: u8 = 0x80;
 
-/// The state of a packet at the TUN.
+/// The offload state of a packet at the TUN device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Offload {
-    /// Where a checksum is to be made; none where it has been, or there is none.
+    /// The checksum that has to be completed; `None` if it is complete or there is none.
     pub checksum: Option<PartialChecksum>,
-    /// How the packet is to be cut; none for one that goes as it is.
+    /// How to split the packet; `None` for an ordinary packet.
     pub segments: Option<Segments>,
 }
 
-/// A checksum of which only the pseudo-header's sum stands in its field.
+/// An incomplete checksum: its field contains only the sum of the pseudo-header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PartialChecksum {
-    /// Bytes from the packet's begin to what is summed, up to the packet's end.
+    /// Offset of the first byte that the checksum covers. It covers the rest of the packet.
     pub start: u16,
-    /// Bytes from there to the field.
+    /// Offset of the checksum field from `start`.
     pub offset: u16,
 }
 
-/// How a superpacket is cut.
+/// How a superpacket is split.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Segments {
-    /// What it carries.
+    /// The protocol of the segments.
     pub kind: SegmentKind,
-    /// Bytes of payload in each but the last, which has what is left.
+    /// Payload length of each segment in bytes. The last segment may be shorter.
     pub size: u16,
-    /// Bytes of all headers; a hint for the kernel.
+    /// Length of all headers in bytes. The kernel uses it only as a hint.
     pub headers: u16,
 }
 
-/// What a superpacket carries.
+/// The protocol of a superpacket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SegmentKind {
     /// TCP over IPv4.
     Tcp4,
     /// TCP over IPv6.
     Tcp6,
-    /// UDP datagrams, over either.
+    /// UDP over IPv4 or IPv6.
     Udp,
 }
 
-/// A header that says what we do not know: the packet behind it cannot be used.
+/// An unknown offload type. The packet cannot be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("offload of kind {0:#x} is not known")]
+#[error("unknown offload type {0:#x}")]
 pub struct UnknownOffload(u8);
 
 impl Offload {
-    /// A whole packet, nothing left undone.
+    /// An ordinary packet with a complete checksum.
     pub const NONE: Self = Self { checksum: None, segments: None };
 
-    /// Reads a header.
+    /// Parses a header.
     ///
     /// # Errors
-    /// [`UnknownOffload`] for a kind of segmentation that nobody asked the kernel for.
+    /// [`UnknownOffload`] for a type of segmentation that we have not enabled.
     pub fn parse(header: &[u8; OFFLOAD_LENGTH]) -> Result<Self, UnknownOffload> {
         let word = |at: usize| u16::from_ne_bytes([header[at], header[at + 1]]);
         let checksum =
@@ -83,7 +84,7 @@ impl Offload {
         Ok(Self { checksum, segments })
     }
 
-    /// The header.
+    /// Encodes the header.
     #[must_use]
     pub fn encode(&self) -> [u8; OFFLOAD_LENGTH] {
         let mut header = [0; OFFLOAD_LENGTH];

@@ -1,20 +1,20 @@
-//! Inner IP packets: the few header fields that routing needs, parsed once.
+//! Parses the header fields of inner IP packets that routing needs.
 //!
-//! Runs for every packet of the data path, so it reads each header byte once and allocates nothing.
-//! Whatever [`Packet::parse`] accepts has the addresses it seems to have: fragments, IPv4 options and
-//! IPv6 extension headers cannot lead it to another place. Addresses that no packet in a mesh may carry
-//! are named by [`Packet::forbidden`]. Checksums are left to the kernel at either end.
+//! This code runs for every packet, so it reads each header byte once and allocates nothing. A packet that
+//! [`Packet::parse`] accepts goes to its stated destination: fragments, IPv4 options and IPv6 extension headers cannot
+//! redirect it. [`Packet::forbidden`] finds addresses that no packet in a mesh may have. This module does not verify
+//! checksums; the kernels at both ends do.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// IPv4 header without options, in bytes (RFC 791).
+/// Length of an IPv4 header without options in bytes (RFC 791).
 pub(crate) const IPV4_HEADER_LENGTH: usize = 20;
-/// IPv6 fixed header, in bytes (RFC 8200).
+/// Length of the fixed IPv6 header in bytes (RFC 8200).
 pub const IPV6_HEADER_LENGTH: usize = 40;
-/// More IPv6 extension headers than anything sends; bounds the work that one packet can ask for.
+/// Maximum number of IPv6 extension headers. Real packets have fewer; the limit bounds the work for one packet.
 const EXTENSION_HEADERS_MAX: usize = 8;
 
-/// Protocol numbers (IANA) that have a meaning here.
+/// IANA protocol numbers that this crate handles.
 pub(crate) mod protocol {
     pub(crate) const HOP_BY_HOP: u8 = 0;
     pub(crate) const ICMP: u8 = 1;
@@ -28,83 +28,83 @@ pub(crate) mod protocol {
     pub(crate) const DESTINATION_OPTIONS: u8 = 60;
 }
 
-/// IPv4 options that send a packet elsewhere than to its destination (RFC 791 section 3.1).
+/// IPv4 options that redirect a packet away from its destination (RFC 791 section 3.1).
 const LOOSE_SOURCE_ROUTE: u8 = 131;
 const STRICT_SOURCE_ROUTE: u8 = 137;
 
-/// Facts of one IPv4 or IPv6 packet. Only [`Packet::parse`] makes one.
+/// Header fields of an IPv4 or IPv6 packet. Only [`Packet::parse`] creates it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Packet {
-    /// Who says to have sent it; to be held against the peer that it came from.
+    /// The claimed source address. It must be checked against the peer that sent the packet.
     pub source: IpAddr,
-    /// Where it goes.
+    /// The destination address.
     pub destination: IpAddr,
-    /// Protocol of the payload (IANA number), behind all IPv6 extension headers.
+    /// Protocol of the payload (IANA number), after all IPv6 extension headers.
     pub protocol: u8,
-    /// Length of header and payload, in bytes. What stands behind it in the buffer is padding.
+    /// Length of header and payload in bytes. The rest of the buffer is padding.
     pub length: usize,
-    /// Bytes from the beginning of the packet to its payload.
+    /// Offset of the payload in bytes.
     pub payload_offset: usize,
-    /// Part of a fragmented packet.
+    /// Whether the packet is a fragment.
     pub is_fragment: bool,
-    /// Part of a fragmented packet, and not the first: the payload does not begin with its header.
+    /// Whether the packet is a fragment other than the first. Its payload does not start with a transport header.
     pub(crate) later_fragment: bool,
 }
 
-/// Why bytes are no packet that Hopmesh carries.
+/// Why a packet is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum PacketError {
-    /// The buffer ends before the header or before the length that the header states.
+    /// The buffer is shorter than the header or than the length in the header.
     #[error("packet is truncated")]
     Truncated,
-    /// Neither IPv4 nor IPv6.
+    /// The packet is neither IPv4 nor IPv6.
     #[error("not an IP packet (version {0})")]
     Version(u8),
-    /// The stated lengths contradict each other.
-    #[error("packet states impossible lengths")]
+    /// The lengths in the header contradict each other.
+    #[error("packet contains impossible lengths")]
     Length,
-    /// An IPv6 packet without a length of its own: a jumbogram (RFC 2675).
-    #[error("jumbograms are not carried")]
+    /// An IPv6 packet without a payload length: a jumbogram (RFC 2675).
+    #[error("jumbograms are not supported")]
     Jumbogram,
-    /// IPv4 options or IPv6 extension headers that do not parse, or more than eight of the latter.
+    /// Malformed IPv4 options or IPv6 extension headers, or more than eight extension headers.
     #[error("packet has malformed options or extension headers")]
     Options,
-    /// An IPv4 source route or an IPv6 routing header: it would go on to another address than its destination.
-    #[error("source-routed packets are not carried")]
+    /// An IPv4 source route or an IPv6 routing header, which would send the packet on to another address.
+    #[error("source-routed packets are not supported")]
     SourceRoute,
 }
 
-/// A kind of address that is never source or destination of a packet in a mesh.
+/// Types of addresses that are never valid as source or destination of a packet in a mesh.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
 pub enum Forbidden {
-    /// `0.0.0.0/8` (RFC 1122: this host on this network) or `::`.
+    /// `0.0.0.0/8` ("this host on this network", RFC 1122) or `::`.
     #[error("unspecified address")]
     Unspecified,
-    /// `127.0.0.0/8` or `::1`: would reach services that trust their own machine.
+    /// `127.0.0.0/8` or `::1`: would reach services that trust local connections.
     #[error("loopback address")]
     Loopback,
-    /// `169.254.0.0/16` or `fe80::/10`: means another machine on every link.
+    /// `169.254.0.0/16` or `fe80::/10`: identifies a different machine on every link.
     #[error("link-local address")]
     LinkLocal,
-    /// `224.0.0.0/4` or `ff00::/8`: a mesh has no groups.
+    /// `224.0.0.0/4` or `ff00::/8`: a mesh has no multicast.
     #[error("multicast address")]
     Multicast,
     /// `255.255.255.255`.
     #[error("broadcast address")]
     Broadcast,
-    /// An IPv4 address dressed as IPv6 (`::ffff:0:0/96`, `::/96`), to slip past rules for IPv4.
+    /// An IPv4 address inside an IPv6 address (`::ffff:0:0/96`, `::/96`), which could bypass rules for IPv4.
     #[error("IPv4 address inside an IPv6 address")]
     Mapped,
 }
 
 impl Packet {
-    /// Reads the header of the packet at the beginning of `bytes`.
+    /// Parses the header of the packet at the start of `bytes`.
     ///
-    /// `bytes` may be longer than the packet ([`Packet::length`] says where it ends), never shorter.
+    /// `bytes` may be longer than the packet, but not shorter; [`Packet::length`] is the end of the packet.
     ///
     /// # Errors
-    /// [`PacketError`] for what is malformed, source-routed or a jumbogram.
+    /// [`PacketError`] if the packet is malformed, source-routed or a jumbogram.
     pub fn parse(bytes: &[u8]) -> Result<Self, PacketError> {
         match bytes.first().map(|first| first >> 4) {
             Some(4) => parse_ipv4(bytes),
@@ -114,7 +114,7 @@ impl Packet {
         }
     }
 
-    /// Why this packet must be dropped whatever the routes say, by its destination, then by its source.
+    /// Why this packet must be dropped, whatever the routes are. The destination is checked first, then the source.
     #[must_use]
     pub fn forbidden(&self) -> Option<Forbidden> {
         Forbidden::of(self.destination).or_else(|| Forbidden::of(self.source))
@@ -122,7 +122,7 @@ impl Packet {
 }
 
 impl Forbidden {
-    /// What kind of forbidden address this is; `None` for addresses that a node may have.
+    /// The type of a forbidden address; `None` for addresses that a node may have.
     #[must_use]
     pub fn of(address: IpAddr) -> Option<Self> {
         match address {
@@ -177,7 +177,7 @@ fn parse_ipv4(bytes: &[u8]) -> Result<Packet, PacketError> {
     })
 }
 
-/// Walks the options of an IPv4 header in search of a source route.
+/// Rejects an IPv4 header with a source route or malformed options.
 fn check_options(mut options: &[u8]) -> Result<(), PacketError> {
     const END: u8 = 0;
     const NO_OPERATION: u8 = 1;
@@ -219,7 +219,7 @@ fn parse_ipv6(bytes: &[u8]) -> Result<Packet, PacketError> {
     })
 }
 
-/// Where the extension headers of an IPv6 packet end.
+/// The payload after the extension headers of an IPv6 packet.
 struct Payload {
     protocol: u8,
     offset: usize,
@@ -227,9 +227,9 @@ struct Payload {
     later_fragment: bool,
 }
 
-/// Follows the chain of extension headers (RFC 8200 section 4) that `next` begins.
+/// Skips the chain of extension headers (RFC 8200 section 4) that starts with `next`.
 ///
-/// A first fragment must hold the whole chain (RFC 7112), so nothing hides behind a fragment.
+/// The first fragment must contain the whole chain (RFC 7112), so a fragment cannot hide a header.
 fn walk_extensions(packet: &[u8], mut next: u8) -> Result<Payload, PacketError> {
     let mut offset = IPV6_HEADER_LENGTH;
     let mut is_fragment = false;
@@ -262,7 +262,7 @@ fn walk_extensions(packet: &[u8], mut next: u8) -> Result<Payload, PacketError> 
     Err(PacketError::Options)
 }
 
-/// The big-endian 16-bit number at `at`.
+/// Reads a big-endian 16-bit integer.
 fn be16(bytes: &[u8], at: usize) -> u16 {
     u16::from_be_bytes([bytes[at], bytes[at + 1]])
 }

@@ -1,27 +1,31 @@
-//! Revisions: what came later within one version of the protocol, and is told only to who knows it.
+//! Revisions: compatible extensions within one version of the protocol. They are only used with nodes that support
+//! them.
 //!
-//! Two nodes say in their handshake which revisions they speak, and speak the latest that both do. A revision is never more than a
-//! few things added; what they are is said where they are: of records, in [`crate::Kind::revision`].
+//! In the handshake, two nodes exchange the revisions that they support, and use the highest common one. A revision
+//! only adds features. Each addition names its revision where it is defined; for records this is
+//! [`crate::Kind::revision`].
 
 use minicbor::decode::{Decoder, Error};
 use minicbor::encode::{Encoder, Write};
 use minicbor::{Decode, Encode};
 
-/// Number of a revision, from 1.
+/// The number of a revision, starting with 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Revision(u16);
 
 impl Revision {
-    /// Everything with records of kinds 1 to 9.
+    /// The original protocol, with records of kinds 1 to 9.
     pub const FIRST: Self = Self(1);
-    /// Records of guests and of routes as well.
+    /// Adds records of guests and routes.
     pub const SECOND: Self = Self(2);
-    /// The earliest that this code still speaks.
+    /// Adds application records, the ML-KEM exchange of secrets, and several other fields and control messages.
+    pub const THIRD: Self = Self(3);
+    /// The lowest revision that this code supports.
     pub const LOWEST: Self = Self::FIRST;
-    /// The latest that this code speaks.
-    pub const CURRENT: Self = Self::SECOND;
+    /// The highest revision that this code supports.
+    pub const CURRENT: Self = Self::THIRD;
 
-    /// A number that was given, or none: there is no revision 0.
+    /// Creates a revision; `None` for 0, which does not exist.
     #[must_use]
     pub fn new(number: u16) -> Option<Self> {
         (number > 0).then_some(Self(number))
@@ -40,7 +44,7 @@ impl std::fmt::Display for Revision {
     }
 }
 
-/// The revisions that a node speaks: all from the lowest to the highest.
+/// The revisions that a node supports: all from the lowest to the highest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Revisions {
     lowest: Revision,
@@ -48,42 +52,42 @@ pub struct Revisions {
 }
 
 impl Revisions {
-    /// Those of this code.
+    /// The revisions that this code supports.
     pub const OURS: Self = Self { lowest: Revision::LOWEST, highest: Revision::CURRENT };
 
-    /// A range that is not upside down.
+    /// Creates a range; `None` if the lowest exceeds the highest.
     #[must_use]
     pub fn new(lowest: Revision, highest: Revision) -> Option<Self> {
         (lowest <= highest).then_some(Self { lowest, highest })
     }
 
-    /// The lowest.
+    /// The lowest supported revision.
     #[must_use]
     pub fn lowest(self) -> Revision {
         self.lowest
     }
 
-    /// The highest.
+    /// The highest supported revision.
     #[must_use]
     pub fn highest(self) -> Revision {
         self.highest
     }
 
-    /// What two nodes speak with each other: the lower of their highest, if both still speak that.
+    /// The revision that two nodes use with each other: the lower of their highest ones, if both support it.
     #[must_use]
     pub fn common(self, other: Self) -> Option<Revision> {
         let both = self.highest.min(other.highest);
         (both >= self.lowest.max(other.lowest)).then_some(both)
     }
 
-    /// Whether a node with these is too old for one with those: the one to be upgraded.
+    /// Whether a node with these revisions must be upgraded to connect to a node with `other`.
     #[must_use]
     pub fn is_outdated_by(self, other: Self) -> bool {
         self.highest < other.lowest
     }
 }
 
-/// `3 to 5`, or `2` alone.
+/// Prints `3 to 5`, or only `2` for a single revision.
 impl std::fmt::Display for Revisions {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { lowest, highest } = self;
@@ -91,7 +95,7 @@ impl std::fmt::Display for Revisions {
     }
 }
 
-/// `[lowest, highest]`.
+/// Encodes the range as `[lowest, highest]`.
 impl<C> Encode<C> for Revisions {
     fn encode<W: Write>(
         &self,

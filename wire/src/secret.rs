@@ -1,9 +1,9 @@
-//! The network secret and what is derived from it.
+//! The network secret and the keys derived from it.
 
 use ring::hkdf;
-use zeroize::{Zeroize, ZeroizeOnDrop};
+use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
-/// 32 random bytes that every member knows and nobody else, with the number of their epoch.
+/// 32 random bytes that only members know, with the number of their epoch.
 #[derive(Clone, Zeroize, ZeroizeOnDrop)]
 pub struct NetworkSecret {
     epoch: u32,
@@ -11,26 +11,26 @@ pub struct NetworkSecret {
 }
 
 impl NetworkSecret {
-    /// The secret of an epoch.
+    /// Creates the secret of an epoch.
     #[must_use]
     pub fn new(epoch: u32, bytes: [u8; 32]) -> Self {
         Self { epoch, bytes }
     }
 
-    /// Grows by one with every new secret.
+    /// The epoch number. It increases by one with every new secret.
     #[must_use]
     pub fn epoch(&self) -> u32 {
         self.epoch
     }
 
-    /// The lowest 8 bits of the epoch: they stand in the clear in handshakes and hints, so that a receiver that keeps
-    /// several secrets tries one key and not all.
+    /// The epoch mark: the lowest 8 bits of the epoch number. Handshakes and address records contain it in the clear,
+    /// so that a receiver with several secrets needs to try only one key.
     #[must_use]
     pub fn mark(&self) -> u8 {
         self.epoch.to_le_bytes()[0]
     }
 
-    /// The secret itself, to be stored or handed to a new member.
+    /// The secret itself, for storing it or sending it to a new member.
     #[must_use]
     pub fn bytes(&self) -> &[u8; 32] {
         &self.bytes
@@ -42,7 +42,15 @@ impl NetworkSecret {
         derive(&self.bytes, b"hopmesh session psk")
     }
 
-    /// The key that lets members' handshakes through each other's gate.
+    /// The pre-shared key for handshakes between two nodes that have agreed on a secret with ML-KEM. Deriving it
+    /// requires both secrets.
+    #[must_use]
+    pub fn hybrid_psk(&self, shared: &[u8; 32]) -> Zeroizing<[u8; 32]> {
+        let both = Zeroizing::new([self.psk(), *shared].concat());
+        Zeroizing::new(derive(&both, b"hopmesh hybrid psk"))
+    }
+
+    /// The key from which members derive the keys of `mac1` and of cookies.
     #[must_use]
     pub fn gate_key(&self) -> [u8; 32] {
         derive(&self.bytes, b"hopmesh gate")
@@ -55,14 +63,21 @@ impl std::fmt::Debug for NetworkSecret {
     }
 }
 
-/// The X25519 secret key by which guests know a member, out of its Noise secret key. One of its own, so that no message of one
-/// protocol is of use in the other.
+/// Derives the X25519 secret key of a member's WireGuard tunnels to its guests from its Noise secret key. A separate
+/// key makes messages of one protocol useless in the other.
 #[must_use]
 pub fn guest_door_key(noise_secret: &[u8; 32]) -> [u8; 32] {
     derive(noise_secret, b"hopmesh guest door")
 }
 
-/// HKDF-SHA256 (RFC 5869) without salt: one 32-byte key from `secret` for the purpose `label`.
+/// The id by which two nodes refer to their shared secret. It reveals nothing about the secret.
+#[must_use]
+pub fn shared_secret_id(shared: &[u8; 32]) -> u32 {
+    let [a, b, c, d, ..] = derive(shared, b"hopmesh shared secret id");
+    u32::from_le_bytes([a, b, c, d])
+}
+
+/// HKDF-SHA256 (RFC 5869) without salt: derives a 32-byte key from `secret` for the purpose `label`.
 #[must_use]
 pub fn derive(secret: &[u8], label: &[u8]) -> [u8; 32] {
     let mut key = [0; 32];

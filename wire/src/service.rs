@@ -1,25 +1,26 @@
-//! What services are made of: a version, a protocol, and who may publish under a name.
+//! Properties of services: versions, transport protocols, and permissions to publish under a name.
 
 use crate::NodeId;
 use minicbor::{Decode, Encode};
 use std::fmt;
 use std::str::FromStr;
 
-/// Longest version in bytes.
+/// Maximum length of a version in bytes.
 const VERSION_LENGTH_MAX: usize = 16;
 
-/// Version of a service, such as `2` or `1.4-rc1`: letters, digits, dots and hyphens. A name and a version make a service.
+/// The version of a service, such as `2` or `1.4-rc1`: letters, digits, dots and hyphens. Name and version together
+/// identify a service.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version(String);
 
-/// Why a text is no [`Version`].
+/// Why a text is not a valid [`Version`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum VersionError {
-    /// Nothing, or longer than 16 bytes.
-    #[error("a version has 1 to {VERSION_LENGTH_MAX} characters")]
+    /// The text is empty or longer than 16 bytes.
+    #[error("a version must have 1 to {VERSION_LENGTH_MAX} characters")]
     Length,
-    /// Something other than a letter, a digit, a dot or a hyphen.
-    #[error("a version has only letters, digits, dots and hyphens, not {0:?}")]
+    /// A character other than a letter, a digit, a dot or a hyphen.
+    #[error("a version can only contain letters, digits, dots and hyphens, not {0:?}")]
     Character(char),
 }
 
@@ -73,20 +74,20 @@ impl<'b, C> Decode<'b, C> for Version {
     }
 }
 
-/// What an instance listens to.
+/// The transport protocol of an instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Protocol {
-    /// Connections.
+    /// TCP connections.
     #[n(0)]
     Tcp,
-    /// Datagrams.
+    /// UDP datagrams.
     #[n(1)]
     Udp,
 }
 
 impl Protocol {
-    /// As DNS and people write it.
+    /// The name in DNS and in output.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -96,14 +97,14 @@ impl Protocol {
     }
 }
 
-/// Who may publish instances under a name besides its owner.
+/// The nodes that may publish instances under a name in addition to its owner.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 pub enum Sharing {
-    /// Nobody.
+    /// No other node.
     #[n(0)]
     #[default]
     Owner,
-    /// These nodes; at most [`crate::record::SHARED_NODES_MAX`].
+    /// The listed nodes; at most [`crate::record::SHARED_NODES_MAX`].
     #[n(1)]
     Nodes(#[n(0)] Vec<NodeId>),
     /// Every member.

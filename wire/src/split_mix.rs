@@ -1,4 +1,4 @@
-//! Numbers that look random, from a seed. Never for secrets: whoever sees one of them knows all that follow.
+//! Seeded pseudo-random numbers. They must never be used for secrets: one number reveals all later ones.
 
 /// SplitMix64 (Steele, Lea, Flood, "Fast Splittable Pseudorandom Number Generators", OOPSLA 2014).
 ///
@@ -10,7 +10,7 @@
 pub struct SplitMix64(u64);
 
 impl SplitMix64 {
-    /// The sequence of a seed, from its beginning.
+    /// Starts the sequence of a seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(seed)

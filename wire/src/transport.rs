@@ -1,18 +1,19 @@
-//! Where TCP (RFC 9293) or UDP (RFC 768) stands in a packet, and its checksum.
+//! Finds the TCP (RFC 9293) or UDP (RFC 768) header in a packet, and computes its checksum.
 //!
-//! Between nodes a checksum may be left out, because the tag of the datagram protects more than it: then its field means
-//! nothing, and the receiver lets the kernel complete it, or completes it itself.
+//! Nodes may omit the checksum between them, because the authentication tag of the datagram protects more than the
+//! checksum does. The checksum field is then undefined, and the receiver completes the checksum or lets its kernel do
+//! it.
 
 use crate::checksum::Sum;
 use crate::offload::{PartialChecksum, SegmentKind};
 use crate::packet::{Packet, protocol};
 
-/// Bytes of a TCP header without options.
+/// Length of a TCP header without options in bytes.
 const TCP_LENGTH: usize = 20;
-/// Bytes of a UDP header.
+/// Length of a UDP header in bytes.
 const UDP_LENGTH: usize = 8;
 
-/// What a packet carries of which we know the checksum.
+/// The transport protocols whose checksums this crate can compute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TransportKind {
     /// TCP.
@@ -21,20 +22,20 @@ pub enum TransportKind {
     Udp,
 }
 
-/// A whole TCP or UDP header in a packet.
+/// The position of a complete TCP or UDP header in a packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Transport {
-    /// Which.
+    /// The transport protocol.
     pub kind: TransportKind,
-    /// Bytes from the packet's begin to it.
+    /// Offset of the transport header in the packet.
     pub start: usize,
-    /// Bytes from the packet's begin to its payload: all headers.
+    /// Offset of the payload: the length of all headers.
     pub headers: usize,
 }
 
 impl Transport {
-    /// The header in a packet that was parsed from `bytes`; none in a fragment, or when it is cut off or states an impossible
-    /// length.
+    /// Finds the header in a packet that was parsed from `bytes`. Returns `None` for a fragment, for other protocols,
+    /// and if the header is truncated or states an impossible length.
     #[must_use]
     pub fn of(packet: &Packet, bytes: &[u8]) -> Option<Self> {
         let header = bytes.get(packet.payload_offset..packet.length).filter(|_| !packet.is_fragment)?;
@@ -55,7 +56,7 @@ impl Transport {
         fits.then_some(Self { kind, start: packet.payload_offset, headers: packet.payload_offset + length })
     }
 
-    /// Bytes from the header's begin to its checksum.
+    /// Offset of the checksum in the transport header.
     #[must_use]
     pub fn checksum_offset(&self) -> usize {
         match self.kind {
@@ -64,13 +65,13 @@ impl Transport {
         }
     }
 
-    /// Where its checksum is to be made. Headers end within the first 64 KiB.
+    /// Where the kernel must put the checksum. Headers end within the first 64 KiB.
     #[must_use]
     pub fn partial_checksum(&self) -> PartialChecksum {
         PartialChecksum { start: self.start as u16, offset: self.checksum_offset() as u16 }
     }
 
-    /// As what a packet with it is cut.
+    /// How a superpacket with this header is segmented.
     #[must_use]
     pub fn segment_kind(&self, packet: &Packet) -> SegmentKind {
         match (self.kind, packet.source.is_ipv4()) {
@@ -80,24 +81,24 @@ impl Transport {
         }
     }
 
-    /// The sum of the pseudo-header of a packet with this transport.
+    /// The sum of the pseudo-header of a packet with this header.
     #[must_use]
     pub fn pseudo_header(&self, packet: &Packet) -> Sum {
         let length = packet.length - self.start;
         Sum::of_pseudo_header(packet.source, packet.destination, packet.protocol, length)
     }
 
-    /// Makes the checksum of the packet at the begin of `bytes`.
+    /// Computes the checksum of the packet at the start of `bytes` and writes it.
     pub fn complete(&self, packet: &Packet, bytes: &mut [u8]) {
         let at = self.start + self.checksum_offset();
         bytes[at..at + 2].copy_from_slice(&[0, 0]);
         let sum = self.pseudo_header(packet).with(&bytes[self.start..packet.length]).checksum();
-        // To UDP zero says that there is none; its complement is as good.
+        // In UDP, zero means that there is no checksum. Its complement is equivalent.
         let sum = if self.kind == TransportKind::Udp && sum == [0, 0] { [0xff, 0xff] } else { sum };
         bytes[at..at + 2].copy_from_slice(&sum);
     }
 
-    /// Whether the checksum of the packet at the begin of `bytes` is there and right.
+    /// Whether the packet at the start of `bytes` has a checksum and the checksum is correct.
     #[must_use]
     pub fn verifies(&self, packet: &Packet, bytes: &[u8]) -> bool {
         let at = self.start + self.checksum_offset();
@@ -147,7 +148,7 @@ mod tests {
 
     #[test]
     fn a_udp_checksum_is_never_zero() {
-        // All words of this sum to 0xffff but for the one that is chosen here.
+        // The payload is chosen so that all words add up to 0xffff and the checksum would be zero.
         let mut bytes = udp(&[0, 0]);
         let (packet, transport) = parsed(&bytes);
         let transport = transport.unwrap();

@@ -1,79 +1,84 @@
 //! Messages by which nodes find neighbours: HyParView (Leitão, Pereira, Rodrigues, DSN 2007).
 //!
-//! Each node has a few neighbours, its active view, and knows some more members, its passive view. These messages keep both,
-//! so that all nodes form one whole although none knows more than a few.
+//! Each node has a few neighbours, its active view, and knows some more members, its passive view. These messages
+//! maintain both views. They keep the network connected, although no node knows more than a few others.
 
 use crate::NodeId;
 use minicbor::{Decode, Encode};
 
-/// Most members of one sample: the origin itself, three of its neighbours and four of its passive view, as in the paper.
+/// Maximum number of members in a sample: the origin itself, three of its neighbours and four members of its passive
+/// view, as in the paper.
 pub const SAMPLE_MAX: usize = 8;
 
-/// A member as a sample names it.
+/// A member in a sample.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Sampled {
-    /// Who.
+    /// The member's id.
     #[n(0)]
     pub node: NodeId,
-    /// For how long it has been up: the number of binary digits of its minutes. Hearsay, good for a preference and no more.
+    /// The member's uptime: the number of binary digits of its minutes. It is unverified, so it must only influence
+    /// preferences.
     #[n(1)]
     pub age: u8,
 }
 
-/// A message about views. All but [`ViewMessage::Join`] and the answer to it go between nodes of which at least one has, or
-/// wants, the other as a neighbour.
+/// A message about views. Except for [`ViewMessage::Join`] and its answer, the messages are only exchanged by nodes
+/// that are neighbours or of which one wants the other as a neighbour.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum ViewMessage {
-    /// "I am new": the receiver becomes a neighbour and lets others hear of it.
+    /// The sender is new. The receiver becomes its neighbour and announces it to others.
     #[n(0)]
     Join,
-    /// A node is new; at the end of a random walk somebody becomes its neighbour.
+    /// Announces a new node on a random walk. The last node of the walk becomes its neighbour.
     #[n(1)]
     ForwardJoin {
-        /// The new one.
+        /// The new node.
         #[n(0)]
         node: NodeId,
-        /// Steps that are left.
+        /// The remaining number of steps.
         #[n(1)]
         ttl: u8,
     },
-    /// "Be my neighbour", and between neighbours: "are we still?"
+    /// Asks the receiver to become a neighbour. Between neighbours, it checks that both still are.
     #[n(2)]
     Neighbour {
-        /// Whether the receiver is to make room: the sender has nobody, or looks beyond its own neighbours.
+        /// Whether the receiver must make room, because the sender has no neighbours or needs one outside its own
+        /// neighbourhood.
         #[n(0)]
         is_high_priority: bool,
     },
-    /// Answer to a join and to the question above.
+    /// Answers a join or a neighbour message.
     #[n(3)]
     NeighbourAnswer {
-        /// Whether the sender has the receiver as its neighbour.
+        /// Whether the sender is now a neighbour of the receiver.
         #[n(0)]
         is_accepted: bool,
     },
-    /// "We are no neighbours any more."
+    /// The sender is no longer a neighbour of the receiver.
     #[n(4)]
     Disconnect,
-    /// Members that the origin knows, on a random walk; whoever it ends at answers with as many.
+    /// A sample of members that the origin knows, sent on a random walk. The last node of the walk answers with a
+    /// sample of the same size.
     #[n(5)]
     Shuffle {
-        /// Who began it.
+        /// The node that started the shuffle.
         #[n(0)]
         origin: NodeId,
-        /// Steps that are left.
+        /// The remaining number of steps.
         #[n(1)]
         ttl: u8,
-        /// At most [`SAMPLE_MAX`].
+        /// Members known to the origin, at most [`SAMPLE_MAX`].
         #[n(2)]
         sample: Vec<Sampled>,
     },
-    /// Answer to a shuffle, on the way back by which it came: whoever answers need not have a session with the origin.
+    /// Answers a shuffle. It returns along the path of the shuffle, because the answering node may have no session with
+    /// the origin.
     #[n(6)]
     ShuffleAnswer {
-        /// Who began it.
+        /// The node that started the shuffle.
         #[n(0)]
         origin: NodeId,
-        /// At most [`SAMPLE_MAX`].
+        /// Members known to the answering node, at most [`SAMPLE_MAX`].
         #[n(1)]
         sample: Vec<Sampled>,
     },

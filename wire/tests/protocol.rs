@@ -6,25 +6,25 @@ use ed25519_dalek::SigningKey;
 use minicbor::bytes::ByteVec;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
+use wire::address_record::{self, AddressRecord, AddressRecordBody, SealKey};
 use wire::control::{
     CircuitEnd, DIGESTS_MAX, FOUND_MAX, HAVE_ENTRIES_MAX, HaveEntry, MEASURE_LENGTH_MIN, Message, ROUTE_MAX,
-    RangeDigest, Share, WANT_KEYS_MAX,
+    RangeDigest, ShardReport, WANT_KEYS_MAX,
 };
-use wire::datagram::{self, CookieReply, Datagram, Half, HintStage, Sealed};
+use wire::datagram::{self, AddressRecordStage, CookieReply, Datagram, Fragment, Sealed};
 use wire::epoch::EpochMessage;
 use wire::gate::{self, GateKeys};
+use wire::gossip::{GossipMessage, OFFER_MAX};
 use wire::handshake::{InitiationPayload, ResponsePayload, Suite};
-use wire::hint::{self, Hint, HintBody, SealKey};
 use wire::invite::InviteRole;
-use wire::mailbox::{self, Slot};
-use wire::news::{NewsMessage, OFFER_MAX};
-use wire::record::{self, Content, Lease, Link, LinkState, RouteOffer};
+use wire::record::{self, AdvertisedRoute, Content, Holders, Lease, Life, Link, LinkState, Spread};
+use wire::rendezvous::{self, Slot};
 use wire::service::{Protocol, Sharing};
 use wire::view::{SAMPLE_MAX, Sampled, ViewMessage};
 use wire::{
-    Candidate, Chain, Claims, Commitment, Dependence, GuestKey, Invite, InviteId, Kind, NatProfile,
-    NetworkId, NetworkSecret, NodeId, NoisePublicKey, POSITION_BITS, Part, Ports, Position, Record, Revision,
-    Revisions, Roles, address, cbor, credential, enrolment, handshake, invite, secret,
+    Candidate, Chain, Claims, Commitment, Dependence, GuestKey, Invite, InviteId, KeyBinding, Kind,
+    NatProfile, NetworkId, NetworkSecret, NodeId, NoisePublicKey, POSITION_BITS, Ports, Record, Revision,
+    Revisions, Roles, Shard, ShardKey, address, cbor, credential, enrolment, handshake, invite, secret,
 };
 
 const DOCUMENT: &str = include_str!("../PROTOCOL.md");
@@ -41,6 +41,11 @@ fn network() -> NetworkId {
     NetworkId::of_root(&root().verifying_key().to_bytes())
 }
 
+/// Of the node in [`chain`].
+fn key_binding() -> KeyBinding {
+    KeyBinding::sign(&network(), &NOISE_KEY, &root())
+}
+
 fn chain() -> Chain {
     let claims = Claims {
         network: network(),
@@ -48,6 +53,8 @@ fn chain() -> Chain {
         noise_key: NOISE_KEY,
         name: "a".parse().unwrap(),
         ipv4: "10.7.0.1/16".parse().unwrap(),
+        kept_ipv6: None,
+        former_name: None,
         prefixes: vec!["192.168.1.0/24".parse().unwrap()],
         tags: vec!["t".parse().unwrap()],
         services: vec![],
@@ -56,7 +63,7 @@ fn chain() -> Chain {
         not_before_s: 100,
         expires_s: 1000,
     };
-    Chain::of_root(claims, &root())
+    Chain::of_root(claims, key_binding(), &root())
 }
 
 fn member_record() -> Record {
@@ -64,11 +71,11 @@ fn member_record() -> Record {
     Content::Member { chain: chain(), candidates }.sign(1, 100, &root(), None).unwrap()
 }
 
-fn hint(stream: Option<u16>) -> Hint {
+fn address_record(stream: Option<u16>) -> AddressRecord {
     let node = NodeId(root().verifying_key().to_bytes());
     let candidates = vec![candidate("192.0.2.1:5")];
-    let body = HintBody { node, noise_key: NOISE_KEY, candidates, unix_s: 100, stream };
-    Hint::sign(&body, &network(), &root()).unwrap()
+    let body = AddressRecordBody { node, noise_key: NOISE_KEY, candidates, unix_s: 100, stream };
+    AddressRecord::sign(&body, &network(), &root()).unwrap()
 }
 
 fn candidate(address: &str) -> Candidate {
@@ -126,11 +133,11 @@ fn constants_are_those_of_the_code() {
         ("WHOLE_LENGTH_MIN", datagram::WHOLE_LENGTH_MIN),
         ("ENROLMENT_FIRST_LENGTH", datagram::ENROLMENT_FIRST_LENGTH),
         ("ASK_LENGTH", datagram::ASK_LENGTH),
-        ("HINT_LENGTH", datagram::HINT_LENGTH),
-        ("SEALED_HINT_LENGTH", hint::SEALED_HINT_LENGTH),
-        ("SEALED_ASK_LENGTH", hint::SEALED_ASK_LENGTH),
-        ("HINT_CANDIDATES_MAX", hint::HINT_CANDIDATES_MAX),
-        ("VALUE_LENGTH_MAX", mailbox::VALUE_LENGTH_MAX),
+        ("ADDRESS_RECORD_LENGTH", datagram::ADDRESS_RECORD_LENGTH),
+        ("SEALED_ADDRESS_RECORD_LENGTH", address_record::SEALED_ADDRESS_RECORD_LENGTH),
+        ("SEALED_ASK_LENGTH", address_record::SEALED_ASK_LENGTH),
+        ("ADDRESS_RECORD_CANDIDATES_MAX", address_record::ADDRESS_RECORD_CANDIDATES_MAX),
+        ("VALUE_LENGTH_MAX", rendezvous::VALUE_LENGTH_MAX),
         ("MAC_LENGTH", gate::MAC_LENGTH),
         ("COOKIE_NONCE_LENGTH", gate::COOKIE_NONCE_LENGTH),
         ("SEALED_COOKIE_LENGTH", gate::SEALED_COOKIE_LENGTH),
@@ -143,6 +150,9 @@ fn constants_are_those_of_the_code() {
         ("LABEL_VALUE_LENGTH_MAX", record::LABEL_VALUE_LENGTH_MAX),
         ("TTL_S_MIN", record::TTL_S_MIN as usize),
         ("TTL_S_MAX", record::TTL_S_MAX as usize),
+        ("APP_RECORD_LENGTH_MAX", record::APP_RECORD_LENGTH_MAX),
+        ("APP_LEASE_TTL_S_MAX", record::APP_LEASE_TTL_S_MAX as usize),
+        ("APP_RECORD_MEMORY_S", record::APP_RECORD_MEMORY_S as usize),
         ("GUESTS_MAX", record::GUESTS_MAX),
         ("GRANT_DELAY_S", record::GRANT_DELAY_S as usize),
         ("SHARED_NODES_MAX", record::SHARED_NODES_MAX),
@@ -180,18 +190,19 @@ fn first_bytes_and_least_lengths_are_those_of_the_code() {
     let reply = CookieReply { mark: 1, receiver: 1, nonce: [0; 16], sealed: [0; 32], mac: [0; 16] };
     let enrolment = |stage| datagram::write_enrolment(stage, &INVITE, 1, b"", &[0; 32]);
     let of_wireguard = |word: u8| [&[word][..], &[0; datagram::OVERHEAD - 1]].concat();
-    let hint = |stage: HintStage| datagram::write_hint(stage, 1, &vec![0; stage.length() - 4]);
+    let address_record =
+        |stage: AddressRecordStage| datagram::write_hint(stage, 1, &vec![0; stage.length() - 4]);
     let code = BTreeMap::from([
-        ("ask", hint(HintStage::Ask)),
-        ("answer", hint(HintStage::Answer)),
-        ("beacon", hint(HintStage::Beacon)),
+        ("ask", address_record(AddressRecordStage::Ask)),
+        ("answer", address_record(AddressRecordStage::Answer)),
+        ("beacon", address_record(AddressRecordStage::Beacon)),
         ("initiation", datagram::write_initiation(1, b"", &gate_keys(), None)),
         ("response", datagram::write_response(1, 2, b"", &gate_keys())),
         ("cookie reply", datagram::write_cookie_reply(&reply)),
         ("data", with_tag(sealed.data_header())),
         ("unsummed", with_tag(sealed.unsummed_header())),
-        ("first half", with_tag(sealed.half_header(Half::First))),
-        ("second half", with_tag(sealed.half_header(Half::Second))),
+        ("first half", with_tag(sealed.half_header(Fragment::First))),
+        ("second half", with_tag(sealed.half_header(Fragment::Second))),
         ("control", with_tag(sealed.control_header())),
         ("labelled", labelled(2)),
         ("enrolment 1", enrolment(1)),
@@ -224,12 +235,16 @@ fn labels_are_those_of_the_code() {
     let concat = |label: &str, parts: &[&[u8]]| [label.as_bytes(), &parts.concat()].concat();
     let sha256 = |bytes: &[u8]| ring::digest::digest(&ring::digest::SHA256, bytes).as_ref().to_vec();
     let derived = |secret: &[u8], label: &str| secret::derive(secret, label.as_bytes()).to_vec();
-    let (record, hash) = (member_record(), [7; 32]);
+    let record = member_record();
 
     let table = table("Labels");
-    assert_eq!(table.len(), 34, "each is put to its use below");
+    assert_eq!(table.len(), 36, "each is put to its use below");
     let label = |name: &str| table[name][1];
     assert_eq!(derived(&SECRET, label("session psk")), network_secret.psk());
+    let both = [network_secret.psk(), [6; 32]].concat();
+    assert_eq!(derived(&both, label("hybrid psk")), network_secret.hybrid_psk(&[6; 32])[..]);
+    let id = derived(&SECRET, label("shared secret id"));
+    assert_eq!(id[..4], secret::shared_secret_id(&SECRET).to_le_bytes());
     assert_eq!(derived(&SECRET, label("gate key")), gate_key);
     let commitment = Commitment::of(&network(), &network_secret);
     assert_eq!(
@@ -245,16 +260,16 @@ fn labels_are_those_of_the_code() {
         concat(label("enrolment prologue"), &[&network().0, &INVITE.0]),
         enrolment::prologue(&network(), &INVITE)
     );
-    assert_eq!(
-        concat(label("enrolment proof"), &[&hash, &NOISE_KEY.0]),
-        enrolment::proof_message(&hash, &NOISE_KEY)
-    );
+    let bound = concat(label("key binding"), &[&network().0, &NOISE_KEY.0]);
+    let binding: ByteVec = cbor::decode(&cbor::encode(&key_binding())).unwrap();
+    assert_eq!(credential::verify_signature(&node.0, &bound, &binding), Ok(()));
     assert_eq!(
         concat(label("revocation of admin"), &[&network().0, &node.0]),
         record::revocation_of_admin_message(&network(), &node)
     );
-    let guest = sha256(&concat(label("guest ipv6 address"), &[&network().0, &node.0, &[6; 32]]));
-    assert_eq!(guest[..10], address::guest_ipv6_address(&network(), &node, &GuestKey([6; 32])).octets()[6..]);
+    let host = address::ipv6_address(&network(), &node);
+    let guest = sha256(&concat(label("guest ipv6 address"), &[&network().0, &host.octets(), &[6; 32]]));
+    assert_eq!(guest[..10], address::guest_ipv6_address(&network(), host, &GuestKey([6; 32])).octets()[6..]);
     assert_eq!(derived(&SECRET, label("guest door key")), secret::guest_door_key(&SECRET)[..]);
     let address = sha256(&concat(label("ipv6 address"), &[&network().0, &node.0]));
     assert_eq!(address[..10], address::ipv6_address(&network(), &node).octets()[6..]);
@@ -271,7 +286,7 @@ fn labels_are_those_of_the_code() {
     gate_labels(label("mac1 key"), label("cookie key"), &gate_key);
     let reply_key = gate::mac(&gate_key, &[label("cookie reply key").as_bytes()]);
     assert_eq!(gate::mac(&reply_key, &[b"message"]), gate_keys().reply_mac(b"message"));
-    hint_labels(&label);
+    address_record_labels(&label);
     slot_labels(&label);
     position_labels(&label);
 }
@@ -283,9 +298,9 @@ fn position_labels(label: &dyn Fn(&str) -> &'static str) {
         u16::from_be_bytes([hash.as_ref()[0], hash.as_ref()[1]]) >> (16 - POSITION_BITS)
     };
     let (node, position) = (NodeId([6; 32]), first_bits(&[label("position of name").as_bytes(), b"web"]));
-    assert_eq!(position, Position::of_name("web").number());
+    assert_eq!(position, ShardKey::of_name("web").number());
     let of_node = first_bits(&[label("position of node").as_bytes(), &node.0]);
-    assert_eq!(of_node, Position::of_node(&node).number());
+    assert_eq!(of_node, ShardKey::of_node(&node).number());
     let key = record::key_of_service(node, &"web".parse().unwrap(), Some(&"2".parse().unwrap()));
     let hash = sha256(&[&[5], &node.0, b"web/2"]);
     let hash = u64::from_be_bytes(hash.as_ref()[..8].try_into().unwrap());
@@ -304,21 +319,21 @@ fn open(key: &[u8], bytes: &[u8]) -> Vec<u8> {
         .to_vec()
 }
 
-fn hint_labels(label: &dyn Fn(&str) -> &'static str) {
-    let (secret, hint) = (NetworkSecret::new(1, SECRET), hint(None));
+fn address_record_labels(label: &dyn Fn(&str) -> &'static str) {
+    let (secret, address_record) = (NetworkSecret::new(1, SECRET), address_record(None));
     let derived = |name| secret::derive(&SECRET, label(name).as_bytes());
-    let text = open(&derived("hint lan key"), &hint.seal(&SealKey::lan(&secret), [7; 12]));
+    let text = open(&derived("hint lan key"), &address_record.seal(&SealKey::lan(&secret), [7; 12]));
     let length = usize::from(u16::from_le_bytes([text[0], text[1]]));
     assert!(text[2 + length..].iter().all(|byte| *byte == 0), "only zeros behind a hint");
     let parts: Vec<ByteVec> = cbor::decode(&text[2..2 + length]).unwrap();
     let signed = [label("hint signature").as_bytes(), &network().0, &parts[0]].concat();
-    assert_eq!(credential::verify_signature(&hint.body().node.0, &signed, &parts[1]), Ok(()));
+    assert_eq!(credential::verify_signature(&address_record.body().node.0, &signed, &parts[1]), Ok(()));
 
     let (who_key, nonce) = (derived("hint who key"), [8; 12]);
     let who = SealKey::who(&secret);
-    assert_eq!(open(&who_key, &hint.seal(&who, [7; 12])), text);
+    assert_eq!(open(&who_key, &address_record.seal(&who, [7; 12])), text);
     let answer_key = secret::derive(&who_key, &[label("hint answer key").as_bytes(), &nonce].concat());
-    assert_eq!(open(&answer_key, &hint.seal(&who.answer_to(&nonce), [7; 12])), text);
+    assert_eq!(open(&answer_key, &address_record.seal(&who.answer_to(&nonce), [7; 12])), text);
 }
 
 fn slot_labels(label: &dyn Fn(&str) -> &'static str) {
@@ -339,7 +354,7 @@ fn slot_labels(label: &dyn Fn(&str) -> &'static str) {
         let answer = slot.seal_key().answer_to(&[8; 12]).seal([7; 12], b"text");
         assert_eq!(open(&derived(&seal_key, "slot answer key", &[&[8; 12]]), &answer), b"text");
     }
-    assert_eq!(derived(&SECRET, "rendezvous", &[&day])[..20], mailbox::rendezvous(&secret, 12_345));
+    assert_eq!(derived(&SECRET, "rendezvous", &[&day])[..20], rendezvous::rendezvous(&secret, 12_345));
 }
 
 fn gate_labels(mac1_label: &str, cookie_label: &str, gate_key: &[u8; 32]) {
@@ -368,6 +383,8 @@ fn example_payloads() -> Vec<(&'static str, Vec<u8>)> {
         suites: vec![Suite::Aes256Gcm],
         chain: vec![1].into(),
         revisions: Revisions::OURS,
+        secret: Some(7),
+        run: Some(8),
     };
     let accepted = |observed| ResponsePayload::Accepted {
         suite: Suite::ChaCha20Poly1305,
@@ -377,7 +394,7 @@ fn example_payloads() -> Vec<(&'static str, Vec<u8>)> {
         revisions: Revisions::OURS,
     };
     let revisions = Revisions::OURS;
-    let refused = |refusal| ResponsePayload::Refused { refusal, unix_s: 100, revisions };
+    let refused = |refusal, latest| ResponsePayload::Refused { refusal, unix_s: 100, revisions, latest };
     // Of a later revision, with a field more than are known.
     let mut later = cbor::encode(&initiation);
     later[0] += 1;
@@ -385,7 +402,7 @@ fn example_payloads() -> Vec<(&'static str, Vec<u8>)> {
     assert_eq!(InitiationPayload::decode(&later).as_ref(), Ok(&initiation));
     let request = enrolment::Request {
         node: NodeId([6; 32]),
-        proof: [7; 64].into(),
+        binding: key_binding(),
         name: "b".parse().unwrap(),
         name_is_firm: true,
     };
@@ -406,8 +423,9 @@ fn example_payloads() -> Vec<(&'static str, Vec<u8>)> {
         ("response payload, observed", cbor::encode(&accepted(Some(candidate("[2001:db8::1]:5"))))),
         ("response payload, not observed", cbor::encode(&accepted(None))),
         ("initiation payload of a later revision", later),
-        ("response payload, refused", cbor::encode(&refused(handshake::Refusal::Expired))),
-        ("response payload, no revision", cbor::encode(&refused(handshake::Refusal::Revision))),
+        ("response payload, refused", cbor::encode(&refused(handshake::Refusal::Expired, None))),
+        ("response payload, no revision", cbor::encode(&refused(handshake::Refusal::Revision, None))),
+        ("response payload, stale", cbor::encode(&refused(handshake::Refusal::Stale, Some(1 << 42)))),
         ("enrolment request", cbor::encode(&request)),
         ("enrolment answer, accepted", cbor::encode(&answer)),
         ("enrolment answer, refused", cbor::encode(&no)),
@@ -436,10 +454,10 @@ fn example_messages_about_paths() -> Vec<(&'static str, Vec<u8>)> {
         filtering: Dependence::AddressAndPortDependent,
         ports: Ports::Sequential { step: 2 },
     };
-    let call = |public, last_port| Message::Call {
+    let call = |public, last_port| Message::PunchRequest {
         nonce: 1,
         is_answer: false,
-        rung: 2,
+        level: 2,
         profile,
         candidates: vec![candidate("192.0.2.1:5")],
         public,
@@ -453,11 +471,17 @@ fn example_messages_about_paths() -> Vec<(&'static str, Vec<u8>)> {
         ("call", call(Some(candidate("198.51.100.1:6")), Some(6))),
         ("call, not seen from outside", call(None, None)),
         ("dial back", Message::DialBack { token: 1, port: 2, is_same_port: false }),
-        ("vouch", Message::Vouch { invite: INVITE, mac_key: [8; 32].into(), open_s: 60 }),
-        ("vouch, taken back", Message::Vouch { invite: INVITE, mac_key: [0; 32].into(), open_s: 0 }),
+        ("vouch", Message::RelayEnrolment { invite: INVITE, mac_key: [8; 32].into(), open_s: 60 }),
+        ("vouch, taken back", Message::RelayEnrolment { invite: INVITE, mac_key: [0; 32].into(), open_s: 0 }),
         ("enrolment message", Message::Enrolment { joiner: 1, bytes: vec![2].into() }),
         ("measure (too short)", Message::Measure { token: 1, padding: vec![0; 2].into() }),
         ("measured", Message::Measured { token: 1 }),
+        ("encapsulation key (too short)", Message::EncapsulationKey { key: vec![1; 2].into() }),
+        ("ciphertext (too short)", Message::Ciphertext { secret: 7, ciphertext: vec![1; 2].into() }),
+        ("observed", Message::Observed { label, addresses: vec![candidate("198.51.100.1:6")] }),
+        ("other port", Message::OtherPort { port: 5 }),
+        ("duplicate", Message::Duplicate),
+        ("rename", Message::Rename { name: "b".parse().unwrap() }),
     ]
     .map(|(name, message)| (name, cbor::encode(&message)))
     .to_vec()
@@ -467,8 +491,8 @@ fn example_messages_about_spread() -> Vec<(&'static str, Vec<u8>)> {
     let (node, origin) = (NodeId([6; 32]), NodeId([7; 32]));
     let sample = vec![Sampled { node, age: 3 }];
     let news = vec![HaveEntry { key: 3, sequence: 4 }];
-    let part = Part::around(Position::of_name("web"), 1);
-    let share = Share { part, scope: Part::NOTHING, known: part };
+    let part = Shard::around(ShardKey::of_name("web"), 1);
+    let share = ShardReport { part, scope: Shard::NOTHING, known: part };
     let ranges = vec![RangeDigest { prefix: 3, digest: 4 }, RangeDigest { prefix: 15, digest: 300 }];
     [
         ("view: join", Message::View(ViewMessage::Join)),
@@ -478,14 +502,15 @@ fn example_messages_about_spread() -> Vec<(&'static str, Vec<u8>)> {
         ("view: disconnect", Message::View(ViewMessage::Disconnect)),
         ("view: shuffle", Message::View(ViewMessage::Shuffle { origin, ttl: 6, sample: sample.clone() })),
         ("view: shuffle answer", Message::View(ViewMessage::ShuffleAnswer { origin, sample })),
-        ("news: offer", Message::News(NewsMessage::Offer { news: news.clone() })),
-        ("news: graft", Message::News(NewsMessage::Graft { news })),
-        ("news: prune", Message::News(NewsMessage::Prune)),
+        ("news: offer", Message::Gossip(GossipMessage::IHave { news: news.clone() })),
+        ("news: graft", Message::Gossip(GossipMessage::Graft { news })),
+        ("news: prune", Message::Gossip(GossipMessage::Prune)),
         ("digests", Message::Digests { bits: 4, ranges }),
         ("epoch: ask", Message::Epoch(EpochMessage::Ask { commitment: Commitment([6; 32]) })),
         ("epoch: secret", Message::Epoch(EpochMessage::Secret { epoch: 2, secret: SECRET.into() })),
         ("ping of a node that holds a half", Message::Ping { token: 1, digest: 2, share: Some(share) }),
         ("find", Message::Find { nonce: 1, name: "web".parse().unwrap() }),
+        ("find an application record", Message::Find { nonce: 1, name: "hub/door".parse().unwrap() }),
         ("found", Message::Found { nonce: 1, count: Some(1), record: Some(vec![2].into()), age_s: Some(3) }),
         ("found none", Message::Found { nonce: 1, count: Some(0), record: None, age_s: None }),
         ("not held", Message::Found { nonce: 1, count: None, record: None, age_s: None }),
@@ -501,6 +526,7 @@ fn link_state_record() -> Record {
         profile: NatProfile::default(),
         stream_port: Some(443),
         links: vec![Link { node: 9, round_trip_ms: 20 }],
+        is_ipv4_only: false,
     };
     let node = NodeId(root().verifying_key().to_bytes());
     Content::LinkState { node, state }.sign(1, 100, &root(), None).unwrap()
@@ -509,12 +535,12 @@ fn link_state_record() -> Record {
 fn routes_record() -> Record {
     let prefix = |text: &str| text.parse().unwrap();
     let offers = vec![
-        RouteOffer {
+        AdvertisedRoute {
             prefix: prefix("10.50.1.0/24"),
             behind: Some(prefix("192.168.1.0/24")),
             is_masqueraded: true,
         },
-        RouteOffer { prefix: prefix("2001:db8::/32"), behind: None, is_masqueraded: false },
+        AdvertisedRoute { prefix: prefix("2001:db8::/32"), behind: None, is_masqueraded: false },
     ];
     let node = NodeId(root().verifying_key().to_bytes());
     Content::Routes { node, offers }.sign(1, 100, &root(), None).unwrap()
@@ -542,8 +568,9 @@ fn decrees() -> [(&'static str, Record); 2] {
     .map(|(name, content)| (name, content.sign(2, 100, &root(), None).unwrap()))
 }
 
-/// A service with a label, a claim to its name, a confirmation of the claim, a guest, and a tombstone of the service.
-fn leases() -> [(&'static str, Record); 5] {
+/// A service with a label, a claim to its name, an attestation of the claim, a guest, a tombstone of the service, and an
+/// application record of each kind.
+fn leases() -> [(&'static str, Record); 7] {
     let (node, name) = (NodeId(root().verifying_key().to_bytes()), || "web".parse().unwrap());
     let version = Some("2".parse().unwrap());
     let key = record::key_of_service(node, &name(), version.as_ref());
@@ -553,12 +580,18 @@ fn leases() -> [(&'static str, Record); 5] {
     let label = BTreeMap::from([("k".to_owned(), "v".to_owned())]);
     let (phone, ipv4) = ("phone".parse().unwrap(), Some(Ipv4Addr::new(10, 7, 0, 9)));
     let guest = Content::Guest { host: node, name: phone, key: GuestKey([6; 32]), ipv4 };
+    let door = |is_leased| {
+        let (name, value) = ("hub/door".parse().unwrap(), b"open".to_vec());
+        Content::AppRecord { node, name, value, is_leased }
+    };
     [
         ("service record", service, 60, label),
         ("claim record", claim, record::TTL_S_MAX, BTreeMap::new()),
-        ("confirmation record", Content::Confirmation { by: node, node, name: name() }, 0, BTreeMap::new()),
+        ("attestation record", Content::Attestation { by: node, node, name: name() }, 0, BTreeMap::new()),
         ("guest record", guest, 0, BTreeMap::new()),
         ("tombstone", Content::Withdrawn { key }, record::TTL_S_MAX, BTreeMap::new()),
+        ("application lease record", door(true), 60, BTreeMap::new()),
+        ("application record", door(false), 0, BTreeMap::new()),
     ]
     .map(|(name, content, ttl_s, labels)| {
         let lease = Lease { sequence: 1, not_before_s: 100, ttl_s, labels };
@@ -583,6 +616,34 @@ fn kinds_of_records_came_with_the_revisions_of_the_code() {
     let code: Vec<(u8, u16)> = known.map(|(number, kind)| (number, kind.revision().number())).collect();
     assert_eq!(rows, code);
     assert!(code.iter().all(|(_, revision)| *revision <= Revision::CURRENT.number()));
+}
+
+#[test]
+fn rules_of_records_are_those_of_the_code() {
+    let document: BTreeMap<usize, Vec<&str>> = table("Rules of records")
+        .into_iter()
+        .map(|(kind, cells)| (kind.split_once(' ').unwrap().0.parse().unwrap(), cells))
+        .collect();
+    let cells = |kind: Kind| {
+        let rules = kind.rules();
+        let valid = match rules.life {
+            Life::Replaced => "until replaced".to_owned(),
+            Life::Withdrawn(tombstone_s) => format!("until withdrawn, {tombstone_s} s"),
+            Life::Leased(ttl_s_max) => format!("{} to {ttl_s_max} s", record::TTL_S_MIN),
+        };
+        let holders = match rules.holders {
+            Holders::Everyone(total) => format!("all, {total}"),
+            Holders::Shard(_) => "shard".to_owned(),
+        };
+        let stored = if rules.is_stored { "yes" } else { "no" };
+        let sent = match rules.spread {
+            Spread::Gossip => "news",
+            Spread::Flooding => "at once",
+        };
+        vec![valid, holders, rules.per_owner.to_string(), stored.to_owned(), sent.to_owned()]
+    };
+    let code: BTreeMap<usize, Vec<String>> = Kind::all().map(|kind| (kind as usize, cells(kind))).collect();
+    assert_eq!(format!("{document:?}"), format!("{code:?}"));
 }
 
 #[test]
@@ -612,7 +673,8 @@ fn examples_are_what_the_code_writes() {
     .collect();
     let revocation = Content::Revocation { node, by: Box::new(chain()), by_root: true };
     let lan = SealKey::lan(&NetworkSecret::new(1, SECRET));
-    let guest_ipv6 = address::guest_ipv6_address(&network(), &node, &GuestKey([6; 32]));
+    let host = address::ipv6_address(&network(), &node);
+    let guest_ipv6 = address::guest_ipv6_address(&network(), host, &GuestKey([6; 32]));
     code.extend([
         ("network id", hex(&network().0)),
         ("printed node id", node.to_string()),
@@ -628,15 +690,16 @@ fn examples_are_what_the_code_writes() {
         ("member record", hex(member_record().bytes())),
         ("revocation by the root", hex(revocation.sign(2, 100, &root(), Some(&root())).unwrap().bytes())),
         ("invite", invite.to_string()),
-        ("hint, sealed for the LAN", hex(&hint(None).seal(&lan, [6; 12]))),
-        ("hint with stream port 443", hex(&hint(Some(443)).seal(&lan, [6; 12]))),
+        ("hint, sealed for the LAN", hex(&address_record(None).seal(&lan, [6; 12]))),
+        ("hint with stream port 443", hex(&address_record(Some(443)).seal(&lan, [6; 12]))),
     ]);
     code.extend(decrees().iter().map(|(name, record)| (*name, hex(record.bytes()))));
     code.extend(leases().iter().map(|(name, record)| (*name, hex(record.bytes()))));
     let document = table("Examples");
-    for (name, value) in &code {
-        let row = document.get(name).map_or("nothing", |cells| cells[0]);
-        assert_eq!(row, value, "the row of {name} must be\n| {name} | `{value}` |\n");
-    }
+    let is_wrong =
+        |(name, value): &(&&str, &String)| document.get(*name).is_none_or(|cells| cells[0] != *value);
+    let wrong = code.iter().filter(is_wrong).map(|(name, value)| format!("| {name} | `{value}` |\n"));
+    let wrong: String = wrong.collect();
+    assert!(wrong.is_empty(), "these rows must be\n{wrong}");
     assert_eq!(document.len(), code.len(), "a row of nothing");
 }

@@ -1,14 +1,14 @@
-//! `cargo xtask bench`: how fast, alone and beside others. Figures, never a test.
+//! `cargo xtask bench`: measures the performance of Hopmesh, alone and compared with other programs. It is not a test.
 
 use crate::package;
 use crate::privilege::Privilege;
 use crate::process::{Failure, announce, build_hopmesh, cargo, run, words};
 
-/// Runs the benchmarks of the crates, then `netns-tests/bench` with these arguments; that alone when the first of them
-/// is `guest`, `hop`, `start`, `paths` or `names`.
+/// Runs the benchmarks of all crates, then `netns-tests/bench` with these arguments. If the first argument is `flood`,
+/// `guest`, `hop`, `idle`, `start`, `paths` or `names`, runs only that measurement.
 ///
 /// # Errors
-/// When anything cannot be built or run.
+/// If something cannot be built or run.
 pub(crate) fn run_all(arguments: &[String]) -> Result<(), Failure> {
     let privilege = Privilege::find("measuring in network namespaces")?;
     package::install()?;
@@ -22,7 +22,8 @@ pub(crate) fn run_all(arguments: &[String]) -> Result<(), Failure> {
         run(&mut cargo([
             "build",
             "--locked",
-            "--release",
+            "--profile",
+            "dist",
             "--package",
             "hopmesh-netns-tests",
             "--example",
@@ -30,7 +31,7 @@ pub(crate) fn run_all(arguments: &[String]) -> Result<(), Failure> {
         ]))?;
         return in_namespaces("bench", arguments, privilege);
     }
-    if arguments.first().is_some_and(|first| ["guest", "start"].contains(&first.as_str())) {
+    if arguments.first().is_some_and(|first| ["flood", "guest", "idle", "start"].contains(&first.as_str())) {
         return in_namespaces("bench", arguments, privilege);
     }
     let mut alone = cargo(["bench", "--locked", "--workspace", "--exclude", "hopmesh-netns-tests"]);
@@ -40,9 +41,9 @@ pub(crate) fn run_all(arguments: &[String]) -> Result<(), Failure> {
 }
 
 fn in_namespaces(program: &str, arguments: &[String], privilege: Privilege) -> Result<(), Failure> {
-    let binary = build_hopmesh("release")?;
+    let binary = build_hopmesh("dist")?;
     let mut command =
-        cargo(["run", "--locked", "--release", "--package", "hopmesh-netns-tests", "--bin", program]);
+        cargo(["run", "--locked", "--profile", "dist", "--package", "hopmesh-netns-tests", "--bin", program]);
     command.arg("--").args(arguments).env("HOPMESH_BIN", binary);
     privilege.run_built_as_root(&mut command, "HOPMESH_BIN")?;
     announce(&words(&command));

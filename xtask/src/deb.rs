@@ -1,7 +1,7 @@
-//! `cargo xtask deb`: the Debian package, by `dpkg-deb` and nothing but what every Debian has.
+//! `cargo xtask deb`: builds the Debian package with `dpkg-deb` and other tools of the base system.
 //!
-//! Two steps: `stage` lays out the files as they will lie on a machine, `control` writes what dpkg wants to know of
-//! them. Maintainer scripts are in `xtask/debian`; they start, open and join nothing.
+//! `stage` creates the tree of installed files, and `control` writes the metadata for dpkg. The maintainer scripts are
+//! in `xtask/debian`. They must never start a node, open a port or join a network.
 
 mod control;
 mod stage;
@@ -11,42 +11,43 @@ use std::process::{Command, Stdio};
 
 use crate::process::{Failure, build_hopmesh, output, run, target_directory};
 
-/// What the package is built from and into.
+/// The inputs and outputs of a build.
 struct Build {
-    /// The checkout.
+    /// The root folder of the repository.
     checkout: PathBuf,
-    /// The tree that becomes the package.
+    /// The folder with the content of the package.
     tree: PathBuf,
-    /// The program.
+    /// The `hopmesh` binary.
     binary: PathBuf,
-    /// Our version, which is that of the workspace.
+    /// The version of the workspace.
     version: &'static str,
-    /// The time of the last commit, which all files get, so that the same checkout gives the same package.
+    /// The time of the last commit. All files get this timestamp, so that builds are reproducible.
     time: Time,
 }
 
-/// A moment, as two programs want it.
+/// A time in two formats.
 struct Time {
     /// Seconds since 1970.
     unix_s: String,
-    /// As in a mail (RFC 5322).
+    /// The date in RFC 5322 format, for the changelog.
     words: String,
 }
 
-/// Builds the package and prints its path. `--profile dev` is quicker, for trying out; `--binary FILE` builds no program.
+/// Builds the package and prints its path. `--profile dev` builds faster, for experiments. `--binary FILE` uses an
+/// existing program.
 ///
 /// # Errors
-/// When something cannot be built, or this machine has no `dpkg-deb`.
+/// If the build fails, or if `dpkg-deb` is not installed.
 pub(crate) fn build(arguments: &[String]) -> Result<(), Failure> {
     let tried = Command::new("dpkg-deb").arg("--version").stdout(Stdio::null()).status();
     if !tried.is_ok_and(|status| status.success()) {
-        return Err(Failure::Failed("there is no dpkg-deb: packages are built on a Debian".into()));
+        return Err(Failure::Failed("dpkg-deb is not installed: build the package on Debian".into()));
     }
     let binary = match arguments {
-        [] => build_hopmesh("release")?,
+        [] => build_hopmesh("dist")?,
         [option, profile] if option == "--profile" => build_hopmesh(profile)?,
         [option, file] if option == "--binary" => PathBuf::from(file),
-        _ => return Err(Failure::Usage("say `deb`, `deb --profile PROFILE` or `deb --binary FILE`".into())),
+        _ => return Err(Failure::Usage("use `deb`, `deb --profile PROFILE` or `deb --binary FILE`".into())),
     };
     let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let folder = target_directory()?.join("package");
@@ -71,12 +72,12 @@ impl Time {
         let (unix_s, words) = told
             .trim()
             .split_once(' ')
-            .ok_or_else(|| Failure::Failed("git does not tell the time of the last commit".into()))?;
+            .ok_or_else(|| Failure::Failed("git does not report the time of the last commit".into()))?;
         Ok(Self { unix_s: unix_s.to_owned(), words: words.to_owned() })
     }
 }
 
-/// What the system says about a file that cannot be used.
+/// The error for a file or folder that cannot be used.
 fn unusable(path: &Path, error: &std::io::Error) -> Failure {
     Failure::Failed(format!("cannot use {}: {error}", path.display()))
 }

@@ -1,7 +1,8 @@
-//! The task runner: `cargo xtask up`, `join`, `test`, `bench` and `deb`. It needs nothing but cargo, so it has no dependencies.
+//! The task runner: `cargo xtask up`, `join`, `test`, `bench` and `deb`. It needs only cargo, so it has no
+//! dependencies.
 //!
-//! Must never: install, change or run anything that the command did not ask for. What needs root goes through sudo,
-//! one command at a time; cargo itself always runs as the user.
+//! Must never: install, change or run anything that the command did not request. Commands that need root run
+//! individually through sudo, and cargo itself always runs as the user.
 
 mod bench;
 mod deb;
@@ -9,6 +10,8 @@ mod node;
 mod package;
 mod privilege;
 mod process;
+mod programs;
+mod quick;
 mod ring;
 mod tally;
 
@@ -19,16 +22,20 @@ use process::Failure;
 const HELP: &str = "\
 Usage: cargo xtask COMMAND
 
-  up [ARGUMENTS]     builds hopmesh and makes this machine a node: runs `hopmesh up ARGUMENTS` as root
-  join INVITE        builds hopmesh and enrols this machine: runs `hopmesh join INVITE` as root
-  test [RING...]     installs the Debian packages the tests need, then runs everything that CI runs;
-                     RING is any of lint, unit, sim, netns
-  bench [ARGUMENTS]  runs the benchmarks, and Hopmesh beside the tunnels of others;
-                     `bench hop`: what a hop costs beside a plain forwarder;
-                     `bench start`: how long a node takes until it is up;
-                     `bench paths`: what paths between machines behind NATs cost;
-                     `bench names`: how soon a published name is answered everywhere
-  deb [--profile P]  builds the Debian package and prints its path; P is `release` unless said
+  up [ARGUMENTS]     builds hopmesh and runs `hopmesh up ARGUMENTS` as root
+  join [ARGUMENTS]   builds hopmesh and runs `hopmesh join ARGUMENTS` as root, which asks for the invite
+  test quick         compiles everything, and runs the unit tests of the packages that you have changed
+  test [GROUP...]    installs the Debian packages that the tests need, then runs everything that CI runs;
+                     GROUP is lint, unit, sim, netns or long (thousands of random networks in the
+                     simulator, for releases)
+  bench [ARGUMENTS]  runs the benchmarks, and compares Hopmesh with other tunnels;
+                     `bench hop`: cost of a hop compared with a plain forwarder;
+                     `bench flood`: speed of a node while an attacker replays a handshake;
+                     `bench idle`: traffic of idle nodes;
+                     `bench start`: start time of a node;
+                     `bench paths`: cost of paths between machines behind NATs;
+                     `bench names`: time until a published name resolves everywhere
+  deb [--profile P]  builds the Debian package and prints its path; the default for P is `dist`
 
 Example: cargo xtask up --network home
 ";
@@ -46,8 +53,8 @@ fn main() -> ExitCode {
             print!("{HELP}");
             return ExitCode::SUCCESS;
         }
-        "" => Err(Failure::Usage(format!("which command?\n\n{HELP}"))),
-        unknown => Err(Failure::Usage(format!("there is no command `{unknown}`\n\n{HELP}"))),
+        "" => Err(Failure::Usage(format!("a command is missing\n\n{HELP}"))),
+        unknown => Err(Failure::Usage(format!("unknown command `{unknown}`\n\n{HELP}"))),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,

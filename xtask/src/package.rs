@@ -1,4 +1,4 @@
-//! The Debian packages that the tests and benchmarks run.
+//! The Debian packages that the tests and benchmarks need.
 
 use std::fs;
 use std::path::Path;
@@ -7,45 +7,49 @@ use std::process::{Command, Stdio};
 use crate::privilege::Privilege;
 use crate::process::{Failure, announce, run};
 
-/// What the labs of `netns-tests`, and tests with programs of others, need besides what every Debian has.
-const PACKAGES: [&str; 33] = [
+/// Packages for `netns-tests` and for tests with other projects' programs, in addition to Debian's base system.
+const PACKAGES: [&str; 35] = [
     "bind9-dnsutils",
-    // The browser without its windows, in which the page of `hopmesh web` is tried: 64 MB.
+    // A browser without a user interface, for the tests of `hopmesh web`: 64 MB.
     "chromium-headless-shell",
     "conntrack",
     "curl",
-    // The program alone: `dbus`, which would start it as a service, is another package.
+    // Contains only the program. The package `dbus` would also start it as a service.
     "dbus-daemon",
-    // Makes the Debian that `tests/machines.rs` boots.
+    // Creates the Debian system that `tests/machines.rs` boots.
     "debootstrap",
+    // Contains only the program. The package `dnsmasq` would also start it as a service.
+    "dnsmasq-base",
     "dnsperf",
     "ethtool",
-    // Its library gives a daemon a clock of its own.
+    // Contains the library that gives a daemon a separate clock.
     "faketime",
     "fastd",
-    // Its completions are tried, and those of zsh.
+    // The tests load the completions for fish and zsh.
     "fish",
     "gcc",
     "iperf3",
     "iproute2",
     "iputils-ping",
     "libc6-dev",
-    // What is only downloaded needs these and what is here anyhow: NetworkManager two, systemd-resolved one.
+    // Dependencies of the packages that are only downloaded: two for NetworkManager and one for systemd-resolved.
     "libcurl3-gnutls",
     "libglib2.0-0",
     "libsystemd-shared",
     "lintian",
     "man-db",
-    // The program alone: `miniupnpd`, which would start it as a service, is another package.
+    // Contains only the program. The package `miniupnpd` would also start it as a service.
     "miniupnpd-nftables",
     "netcat-openbsd",
     "nftables",
-    // Debian has no package of the program alone: where systemd runs, disable the unit if port 80 is to stay free.
+    // Debian has no package with only the program. On a host with systemd, disable the unit if port 80 must stay free.
     "nginx-light",
     "procps",
     "python3-libtorrent",
+    // The tests install a gRPC client for Python.
+    "python3-venv",
     "strace",
-    // For systemd-nspawn.
+    // Contains systemd-nspawn.
     "systemd-container",
     "tcpdump",
     "wireguard-go",
@@ -53,17 +57,18 @@ const PACKAGES: [&str; 33] = [
     "zsh",
 ];
 
-/// What `tests/resolver_root` unpacks where it harms nobody. They are never installed: systemd-resolved would replace
-/// this machine's resolv.conf, NetworkManager take its interfaces, and the two that have `resolvconf` exclude each other.
+/// Packages that `tests/resolver_root` unpacks in an isolated folder. They must never be installed: systemd-resolved
+/// would replace the host's resolv.conf, NetworkManager would take over its interfaces, and the two packages with
+/// `resolvconf` conflict.
 const DOWNLOADED: [&str; 6] =
     ["dnsmasq-base", "libndp0", "network-manager", "openresolv", "resolvconf", "systemd-resolved"];
-/// Where they are looked for, below the checkout.
+/// The download folder, relative to the repository.
 const DOWNLOADS: &str = "target/debian";
 
-/// Installs and downloads those that are missing, and only those.
+/// Installs and downloads the missing packages.
 ///
 /// # Errors
-/// When apt-get fails, or is needed and we may not run it.
+/// If apt-get fails, or if it is needed and there is no way to run it as root.
 pub(crate) fn install() -> Result<(), Failure> {
     install_missing()?;
     download_missing()
@@ -73,7 +78,10 @@ fn install_missing() -> Result<(), Failure> {
     let mut query = Command::new("dpkg-query");
     query.args(["--show", "--showformat", "${Package} ${Status}\n"]).args(PACKAGES).stderr(Stdio::null());
     let Ok(known) = query.output() else {
-        println!("This is no Debian: install by hand what is missing of {}.", PACKAGES.join(", "));
+        println!(
+            "This system is not Debian: install these packages or their equivalents yourself: {}.",
+            PACKAGES.join(", ")
+        );
         return Ok(());
     };
     let missing = missing(&String::from_utf8_lossy(&known.stdout));
@@ -83,7 +91,8 @@ fn install_missing() -> Result<(), Failure> {
     announce(&format!("installing {}", missing.join(" ")));
     let privilege = Privilege::find("installing packages")?;
     run(privilege.command("apt-get").arg("update"))?;
-    // Through env, because sudo forgets the environment: iperf3 asks a question unless told not to.
+    // Pass the variable through `env`, because sudo clears the environment. Without it, the installation of iperf3 asks
+    // a question.
     let mut install = privilege.command("env");
     install.args([
         "DEBIAN_FRONTEND=noninteractive",
@@ -91,13 +100,13 @@ fn install_missing() -> Result<(), Failure> {
         "install",
         "--yes",
         "--no-install-recommends",
-        // A router's own miniupnpd is in conflict with ours: rather fail than take it away.
+        // If another miniupnpd is installed, fail instead of removing it.
         "--no-remove",
     ]);
     run(install.args(missing))
 }
 
-/// Which packages `dpkg-query` does not call installed.
+/// The packages that are not installed according to the output of `dpkg-query`.
 fn missing(status: &str) -> Vec<&'static str> {
     let installed =
         |package: &str| status.lines().any(|line| line == format!("{package} install ok installed"));
@@ -115,11 +124,11 @@ fn download_missing() -> Result<(), Failure> {
         return Ok(());
     }
     announce(&format!("downloading {}", wanted.join(" ")));
-    run(Privilege::find("reading Debian's lists of packages")?.command("apt-get").arg("update"))?;
+    run(Privilege::find("updating the package lists")?.command("apt-get").arg("update"))?;
     run(Command::new("apt-get").arg("download").args(wanted).current_dir(&folder))
 }
 
-/// Which packages are in none of these files.
+/// The packages that are missing among the downloaded files.
 fn not_downloaded(files: &[String]) -> Vec<&'static str> {
     let is_there = |package: &str| {
         let begin = format!("{package}_");

@@ -1,4 +1,4 @@
-//! Root, where it is needed: we are it, or sudo is.
+//! Runs commands as root, either directly or through sudo.
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -6,20 +6,20 @@ use std::process::Command;
 
 use crate::process::{Failure, output};
 
-/// How a command gets root's rights on this machine.
+/// How commands can run as root on this machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Privilege {
-    /// We run as root already.
+    /// This process already runs as root.
     Root,
-    /// By sudo, which may ask for a password.
+    /// Through sudo, which may ask for a password.
     Sudo,
 }
 
 impl Privilege {
-    /// Finds out what this machine offers.
+    /// Finds out how this machine can run commands as root.
     ///
     /// # Errors
-    /// When we are not root and there is no sudo.
+    /// If this process is not root and sudo is not installed.
     pub(crate) fn find(what_for: &str) -> Result<Self, Failure> {
         if output(Command::new("id").arg("-u")).is_some_and(|id| id.trim() == "0") {
             return Ok(Self::Root);
@@ -29,11 +29,11 @@ impl Privilege {
             return Ok(Self::Sudo);
         }
         Err(Failure::Failed(format!(
-            "{what_for} needs root, and there is no sudo: run this as root or install sudo"
+            "{what_for} needs root, and sudo is not installed: run this command as root, or install sudo"
         )))
     }
 
-    /// A command that runs with root's rights.
+    /// Creates a command that runs as root.
     pub(crate) fn command(self, program: impl AsRef<OsStr>) -> Command {
         match self {
             Self::Root => Command::new(program),
@@ -45,7 +45,8 @@ impl Privilege {
         }
     }
 
-    /// Lets cargo build as the user, and start what it has built as root; `kept` is the environment that crosses over.
+    /// Configures `cargo run` so that it builds as the user, but runs the program as root. `kept` is the environment
+    /// variable that sudo preserves.
     pub(crate) fn run_built_as_root(self, command: &mut Command, kept: &str) -> Result<(), Failure> {
         if self == Self::Root {
             return Ok(());
@@ -53,13 +54,14 @@ impl Privilege {
         let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
         let told = output(Command::new(Path::new(&rustc)).arg("-vV")).unwrap_or_default();
         let host = told.lines().find_map(|line| line.strip_prefix("host: "));
-        let host = host.ok_or_else(|| Failure::Failed("`rustc -vV` names no host".into()))?;
+        let host =
+            host.ok_or_else(|| Failure::Failed("the output of `rustc -vV` contains no host".into()))?;
         command.env(runner_variable(host), format!("sudo --preserve-env={kept}"));
         Ok(())
     }
 }
 
-/// The variable that names cargo's runner for a target.
+/// The environment variable with cargo's runner for a target.
 fn runner_variable(host: &str) -> String {
     format!("CARGO_TARGET_{}_RUNNER", host.to_ascii_uppercase().replace(['-', '.'], "_"))
 }

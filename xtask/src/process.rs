@@ -1,4 +1,4 @@
-//! Running other programs: cargo above all.
+//! Runs other programs, mostly cargo.
 
 use std::ffi::{OsStr, OsString};
 use std::fmt;
@@ -8,14 +8,14 @@ use std::process::{Command, Stdio};
 
 use crate::tally::Tally;
 
-/// Why a task did not succeed.
+/// Why a task failed.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// Everything was said already; only the exit code is missing.
+    /// The error has been printed already. Exit code 1.
     Reported,
-    /// A sentence for the user, exit code 1.
+    /// An error message. Exit code 1.
     Failed(String),
-    /// The command line was wrong, exit code 2.
+    /// An error in the command line. Exit code 2.
     Usage(String),
 }
 
@@ -28,20 +28,31 @@ impl fmt::Display for Failure {
     }
 }
 
-/// The cargo that runs us, with these arguments.
+/// Creates a command for the cargo that runs this program.
 pub(crate) fn cargo<const N: usize>(arguments: [&str; N]) -> Command {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo"));
     let mut command = Command::new(cargo);
     command.args(arguments);
-    // Backtraces slow failing tests and cost a fifth of the CPU in measurements; ask for them by hand.
+    // Backtraces slow down failing tests and cost a fifth of the CPU time in benchmarks. Enable them manually if you
+    // need them.
     command.env_remove("RUST_BACKTRACE").env_remove("RUST_LIB_BACKTRACE");
+    // Cargo describes xtask itself in these variables. Some build scripts read them, and cargo would build everything
+    // again after each change between `cargo` and `cargo xtask`.
+    for (name, _) in std::env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"]
+            .iter()
+            .any(|prefix| name.as_encoded_bytes().starts_with(prefix.as_bytes()))
+        {
+            command.env_remove(name);
+        }
+    }
     command
 }
 
-/// Runs to the end; its output is the user's.
+/// Runs a command and passes its output through.
 ///
 /// # Errors
-/// When it cannot be started or says that it failed.
+/// If the command cannot be started or fails.
 pub(crate) fn run(command: &mut Command) -> Result<(), Failure> {
     let status = command.status().map_err(|e| not_started(command, &e))?;
     if status.success() {
@@ -50,10 +61,11 @@ pub(crate) fn run(command: &mut Command) -> Result<(), Failure> {
     Err(Failure::Failed(format!("`{}` failed ({status})", words(command))))
 }
 
-/// Runs to the end, shows its output line by line and counts the test results in it.
+/// Runs a command, prints its output line by line, and counts the test results in it. Also returns whether the command
+/// succeeded.
 ///
 /// # Errors
-/// When it cannot be started; a failure of its own is in what is returned.
+/// If the command cannot be started.
 pub(crate) fn run_counting(command: &mut Command) -> Result<(Tally, bool), Failure> {
     let mut child = command.stdout(Stdio::piped()).spawn().map_err(|e| not_started(command, &e))?;
     let output = child.stdout.take().expect("stdout was piped one line above");
@@ -68,30 +80,30 @@ pub(crate) fn run_counting(command: &mut Command) -> Result<(Tally, bool), Failu
     Ok((tally, status.success()))
 }
 
-/// What a program prints, when it succeeds.
+/// The standard output of a program; `None` if it fails.
 pub(crate) fn output(command: &mut Command) -> Option<String> {
     let done = command.stderr(Stdio::inherit()).output().ok()?;
     done.status.success().then(|| String::from_utf8_lossy(&done.stdout).into_owned())
 }
 
-/// The binary of package `hopmesh`, built in this cargo profile.
+/// Builds the `hopmesh` binary with a cargo profile and returns its path.
 ///
 /// # Errors
-/// When it cannot be built.
+/// If the build fails.
 pub(crate) fn build_hopmesh(profile: &str) -> Result<PathBuf, Failure> {
     run(&mut cargo(["build", "--locked", "--package", "hopmesh", "--bin", "hopmesh", "--profile", profile]))?;
     let folder = if profile == "dev" { "debug" } else { profile };
     Ok(target_directory()?.join(folder).join("hopmesh"))
 }
 
-/// A step begins.
+/// Prints the beginning of a step.
 pub(crate) fn announce(what: &str) {
     println!("\n=== {what}");
-    // Nothing is lost when stdout is gone: then nobody reads.
+    // If standard output is closed, nobody can read the message anyway.
     let _ = std::io::stdout().flush();
 }
 
-/// A command as one would type it.
+/// The command line of a command, as a user would type it.
 pub(crate) fn words(command: &Command) -> String {
     let program = PathBuf::from(command.get_program());
     let program = program.file_name().unwrap_or(command.get_program());
@@ -99,19 +111,20 @@ pub(crate) fn words(command: &Command) -> String {
     words.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(" ")
 }
 
-/// Where cargo puts what it builds: the environment and `.cargo/config.toml` have a say in it.
+/// Cargo's target directory, which depends on the environment and on `.cargo/config.toml`.
 ///
 /// # Errors
-/// When cargo does not say.
+/// If cargo does not report it.
 pub(crate) fn target_directory() -> Result<PathBuf, Failure> {
     let mut command = cargo(["metadata", "--format-version", "1", "--no-deps", "--locked"]);
     let json = output(&mut command).unwrap_or_default();
     let quoted = json.split_once(r#""target_directory":""#).and_then(|(_, rest)| rest.split_once('"'));
-    let (path, _) =
-        quoted.ok_or_else(|| Failure::Failed("cargo metadata names no target directory".into()))?;
+    let (path, _) = quoted.ok_or_else(|| {
+        Failure::Failed("the output of `cargo metadata` contains no target directory".into())
+    })?;
     Ok(PathBuf::from(path))
 }
 
-fn not_started(command: &Command, error: &std::io::Error) -> Failure {
+pub(crate) fn not_started(command: &Command, error: &std::io::Error) -> Failure {
     Failure::Failed(format!("`{}` cannot be run: {error}", words(command)))
 }

@@ -1,22 +1,22 @@
-//! Counting what the test programs say.
+//! Counts the results in the output of test programs.
 
 use std::fmt;
 use std::ops::AddAssign;
 
-/// How many tests did what.
+/// Numbers of test results.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Tally {
     /// Tests that passed.
     pub(crate) passed: u64,
     /// Tests that failed, and steps that failed without naming a test.
     pub(crate) failed: u64,
-    /// Tests that were left out by an attribute: there are to be none.
+    /// Tests that an attribute disabled. There should be none.
     pub(crate) ignored: u64,
 }
 
 impl Tally {
-    /// Adds what one line of output says, if it is a summary such as
-    /// `test result: ok. 13 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; finished in 0.02s`.
+    /// Adds the results in a line of output, if it is a summary such as `test result: ok. 13 passed; 0 failed; 0
+    /// ignored; 0 measured; 0 filtered out; finished in 0.02s`.
     pub(crate) fn read(&mut self, line: &str) {
         let Some((_, summary)) = line.split_once("test result: ") else { return };
         for part in summary.split(['.', ';']) {

@@ -1,10 +1,10 @@
-//! The Debian package, looked at with dpkg's own eyes. Said and passed over where dpkg-deb, or a built `hopmesh`, is missing.
+//! Checks the Debian package with Debian's own tools. If they are missing, the tests fail only in CI.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-/// The package, built once from the `hopmesh` beside us in the target directory.
+/// The package, which is built once with the `hopmesh` binary in the same target directory.
 fn package() -> Option<PathBuf> {
     static PACKAGE: OnceLock<Option<PathBuf>> = OnceLock::new();
     PACKAGE.get_or_init(build).clone()
@@ -15,13 +15,22 @@ fn build() -> Option<PathBuf> {
     let hopmesh = xtask.with_file_name("hopmesh");
     let has_dpkg = Command::new("dpkg-deb").arg("--version").output().is_ok_and(|done| done.status.success());
     if !has_dpkg || !hopmesh.is_file() {
-        eprintln!("there is no dpkg-deb, or no hopmesh was built: the package was not looked at");
+        not_run("dpkg-deb is not installed, or hopmesh was not built");
         return None;
     }
-    let done = Command::new(xtask).args(["deb", "--binary"]).arg(&hopmesh).output().expect("xtask was built");
+    let mut deb = Command::new(xtask);
+    // A good compression of the debug binary takes a minute.
+    deb.args(["deb", "--binary"]).arg(&hopmesh).env("DPKG_DEB_COMPRESSOR_LEVEL", "1");
+    let done = deb.output().expect("xtask was built");
     let said = String::from_utf8_lossy(&done.stdout);
     assert!(done.status.success(), "{said}{}", String::from_utf8_lossy(&done.stderr));
     Some(PathBuf::from(said.lines().last().expect("the path of the package")))
+}
+
+/// Skips a test because a tool is missing. In CI, where all tools are installed, this is a failure.
+fn not_run(why: &str) {
+    assert!(std::env::var_os("CI").is_none(), "{why}");
+    eprintln!("NOT RUN: {why}");
 }
 
 fn dpkg_deb(arguments: &[&str], package: &Path) -> String {
@@ -37,7 +46,9 @@ fn the_package_has_what_a_machine_needs_and_its_scripts_start_nothing() {
     for (mode, path) in [
         ("-rwxr-xr-x", "./usr/bin/hopmesh"),
         ("-rw-r--r--", "./usr/lib/systemd/system/hopmesh@.service"),
-        ("-rw-r--r--", "./usr/lib/systemd/system/hopmesh-guard@.service"),
+        ("-rw-r--r--", "./usr/lib/systemd/system/hopmesh-killswitch@.service"),
+        ("-rw-r--r--", "./usr/lib/systemd/system/hopmesh-resolver.socket"),
+        ("-rw-r--r--", "./usr/lib/systemd/system/hopmesh-resolver@.service"),
         ("-rw-r--r--", "./usr/lib/sysusers.d/hopmesh.conf"),
         ("-rw-r--r--", "./usr/lib/tmpfiles.d/hopmesh.conf"),
         ("-rw-r--r--", "./usr/share/polkit-1/rules.d/50-hopmesh.rules"),
@@ -80,10 +91,11 @@ fn the_package_has_what_a_machine_needs_and_its_scripts_start_nothing() {
     }
 }
 
-/// Runs a program that may not be here: nothing then, and that is said.
+/// Runs a program and returns whether it succeeded, and its output. Returns `None` and prints a message if it is not
+/// installed.
 fn where_it_is(program: &str, arguments: &[&str], path: &Path) -> Option<(bool, String)> {
     let Ok(done) = Command::new(program).args(arguments).arg(path).env("LC_ALL", "C.UTF-8").output() else {
-        eprintln!("NOT RUN: there is no {program}");
+        not_run(&format!("there is no {program}"));
         return None;
     };
     let said = format!("{}{}", String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
@@ -93,7 +105,7 @@ fn where_it_is(program: &str, arguments: &[&str], path: &Path) -> Option<(bool, 
 #[test]
 fn lintian_finds_no_error() {
     let Some(package) = package() else { return };
-    // As root, which CI is, and without what is no matter of the package.
+    // CI runs as root, which lintian rejects by default.
     let Some((_, said)) = where_it_is("lintian", &["--allow-root", "--no-tag-display-limit"], &package)
     else {
         return;
@@ -105,9 +117,9 @@ fn lintian_finds_no_error() {
 
 #[test]
 fn the_units_are_hardly_exposed() {
-    // In tenths: `systemd-analyze` fails above it.
+    // The threshold in tenths. `systemd-analyze` fails above it.
     let words = ["security", "--offline=true", "--no-pager", "--threshold=20"];
-    for unit in ["hopmesh@.service", "hopmesh-guard@.service"] {
+    for unit in ["hopmesh@.service", "hopmesh-killswitch@.service"] {
         let unit = Path::new(env!("CARGO_MANIFEST_DIR")).join("../systemd").join(unit);
         if let Some((succeeded, said)) = where_it_is("systemd-analyze", &words, &unit) {
             assert!(succeeded, "{said}");

@@ -1,33 +1,33 @@
-//! Real messages to begin with: what the corpus of each target is made of, always the same.
+//! Valid messages to start from. They make up the corpus of each target and are always the same.
 
 mod superpacket;
 
-use crate::{hint, state, world};
-use overlay::Publication;
+use crate::{address_record, state, world};
 use overlay::state::{
-    Contact, IssuedInvite, Leases, encode_contacts, encode_invites, encode_leases, encode_records,
-    encode_services,
+    Contact, IssuedInvite, Leases, encode_app_records, encode_contacts, encode_invites, encode_leases,
+    encode_records, encode_services,
 };
+use overlay::{OwnAppRecord, Publication};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use wire::control::{CircuitEnd, HaveEntry, Message, RangeDigest, Share};
-use wire::datagram::{self, CookieReply, Half, HintStage, Sealed};
+use wire::address_record::{AddressRecord, AddressRecordBody};
+use wire::control::{CircuitEnd, HaveEntry, Message, RangeDigest, ShardReport};
+use wire::datagram::{self, AddressRecordStage, CookieReply, Fragment, Sealed};
 use wire::epoch::EpochMessage;
 use wire::gate::GateKeys;
+use wire::gossip::GossipMessage;
 use wire::handshake::{InitiationPayload, ResponsePayload, Suite};
-use wire::hint::{Hint, HintBody};
 use wire::icmp::{Unreachable, unreachable};
 use wire::invite::InviteRole;
-use wire::news::NewsMessage;
-use wire::record::{Content, Epoch, Lease, Link, LinkState, Policy, RouteOffer, TTL_S_MAX};
+use wire::record::{AdvertisedRoute, Content, Epoch, Lease, Link, LinkState, Policy, TTL_S_MAX};
 use wire::service::{Protocol, Sharing};
 use wire::view::{Sampled, ViewMessage};
 use wire::{
     Candidate, Chain, Commitment, Dependence, GuestKey, Invite, InviteId, NatProfile, NetworkSecret, NodeId,
-    NoisePublicKey, Part, Ports, Position, Record, Revisions, cbor, enrolment, handshake,
+    NoisePublicKey, Ports, Record, Revisions, Shard, ShardKey, cbor, enrolment, handshake,
 };
 
-/// A configuration with a value of every type; not the example file, which changes for reasons of its own.
+/// A configuration with a value of every type. It is not the example file, because that file changes for other reasons.
 const CONFIGURATION: &str = r#"
 [node]
 name = "laptop" # a comment
@@ -56,15 +56,25 @@ labels = { zone = "eu" }
 health = "http:/healthz"
 "#;
 
-/// One input: its target, its name, its bytes. What is to be refused has a name that says so.
+/// One input: its target, its name and its bytes. The name of an input that must be rejected starts with `refused-`.
 pub type Seed = (&'static str, &'static str, Vec<u8>);
 
-/// The whole corpus.
+/// Returns the whole corpus.
 #[must_use]
 pub fn corpus() -> Vec<Seed> {
     let superpackets = superpacket::seeds();
-    [datagrams(), hints(), credentials(), records(), messages(), texts(), packets(), superpackets, states()]
-        .concat()
+    [
+        datagrams(),
+        address_records(),
+        credentials(),
+        records(),
+        messages(),
+        texts(),
+        packets(),
+        superpackets,
+        states(),
+    ]
+    .concat()
 }
 
 fn candidates() -> Vec<Candidate> {
@@ -89,16 +99,16 @@ fn datagrams() -> Vec<Seed> {
         ("data", behind(sealed.data_header(), 84)),
         ("data-keepalive", behind(sealed.data_header(), 16)),
         ("unsummed", behind(sealed.unsummed_header(), 84)),
-        ("first-half", behind(sealed.half_header(Half::First), 84)),
-        ("second-half", behind(sealed.half_header(Half::Second), 84)),
+        ("first-half", behind(sealed.half_header(Fragment::First), 84)),
+        ("second-half", behind(sealed.half_header(Fragment::Second), 84)),
         ("control", behind(sealed.control_header(), 40)),
         ("enrolment-1", enrolment(1, 48)),
         ("enrolment-2", enrolment(2, 96)),
         ("enrolment-3", enrolment(3, 300)),
         ("enrolment-4", enrolment(4, 600)),
-        ("ask", datagram::write_hint(HintStage::Ask, 0, &[7; 708])),
-        ("answer", datagram::write_hint(HintStage::Answer, 0, &[7; 352])),
-        ("beacon", datagram::write_hint(HintStage::Beacon, 0, &[7; 352])),
+        ("ask", datagram::write_hint(AddressRecordStage::Ask, 0, &[7; 708])),
+        ("answer", datagram::write_hint(AddressRecordStage::Answer, 0, &[7; 352])),
+        ("beacon", datagram::write_hint(AddressRecordStage::Beacon, 0, &[7; 352])),
         ("labelled", labelled(sealed, 40)),
         ("refused-labelled-twice", [&labelled(sealed, 40)[..16], &labelled(sealed, 40)].concat()),
         ("refused-stun", [&[0, 1, 0, 0, 0x21, 0x12, 0xa4, 0x42][..], &[1; 12]].concat()),
@@ -107,22 +117,25 @@ fn datagrams() -> Vec<Seed> {
     .to_vec()
 }
 
-/// The texts inside of sealed hints, and answers of DHT nodes.
-fn hints() -> Vec<Seed> {
+/// The plaintexts of sealed address records, and answers of DHT nodes.
+fn address_records() -> Vec<Seed> {
     let text = |candidates: Vec<Candidate>, stream| {
         let node = world::node(&world::member());
         let noise_key = NoisePublicKey([9; 32]);
-        let body = HintBody { node, noise_key, candidates, unix_s: world::NOT_BEFORE_S, stream };
-        let hint = Hint::sign(&body, &world::network(), &world::member()).expect("within its limits");
-        let text = hint::key().open(&hint.seal(&hint::key(), [0; 12])).expect("just sealed");
+        let body = AddressRecordBody { node, noise_key, candidates, unix_s: world::NOT_BEFORE_S, stream };
+        let address_record =
+            AddressRecord::sign(&body, &world::network(), &world::member()).expect("within its limits");
+        let text = address_record::key()
+            .open(&address_record.seal(&address_record::key(), [0; 12]))
+            .expect("just sealed");
         let length = 2 + usize::from(u16::from_le_bytes([text[0], text[1]]));
         text[..length].to_vec()
     };
     let ping = wire::bep5::write_ping(*b"abcd", b"abcdefghij0123456789");
     let answer = |ip: &[u8]| [b"d2:ip", ip, b"1:rd2:id20:abcdefghij0123456789e1:t4:abcd1:y1:re"].concat();
     vec![
-        ("hint", "member", text(candidates(), None)),
-        ("hint", "with-stream", text(vec![], Some(443))),
+        ("address_record", "member", text(candidates(), None)),
+        ("address_record", "with-stream", text(vec![], Some(443))),
         ("bep5", "ipv4", answer(b"6:\xc0\x00\x02\x01\xa3\x5c")),
         ("bep5", "ipv6", answer(b"18:\x20\x01\x0d\xb8\0\0\0\0\0\0\0\0\0\0\0\x01\xa3\x5c")),
         ("bep5", "refused-without-address", answer(b"0:")),
@@ -130,7 +143,7 @@ fn hints() -> Vec<Seed> {
     ]
 }
 
-/// A sealed control message of that length on its way through a hop.
+/// A sealed control message of this length, with the label for a hop in front.
 fn labelled(sealed: Sealed, length: usize) -> Vec<u8> {
     let mut header = [0; datagram::LABEL_LENGTH];
     datagram::write_label(&mut header, 11);
@@ -142,10 +155,12 @@ fn rich_chain() -> Chain {
     claims.prefixes = ["192.168.1.0/24", "2001:db8::/32"].map(|p| p.parse().expect("a literal")).to_vec();
     claims.tags = vec!["web".parse().expect("a literal")];
     claims.roles.hop = true;
-    world::admin_chain().extend(claims, &world::admin()).expect("the admin may sign a member")
+    world::admin_chain()
+        .extend(claims, world::binding(&world::member()), &world::admin())
+        .expect("the admin may sign a member")
 }
 
-/// The claim set inside of a chain's own credential: behind the last protected header and the byte of an empty map.
+/// The claim set in the last credential of a chain. It follows the last protected header and the byte of an empty map.
 fn claim_set(chain: &Chain) -> Vec<u8> {
     let bytes = chain.encode();
     let start = bytes.windows(5).rposition(|window| window == [0x43, 0xa1, 0x01, 0x27, 0xa0]);
@@ -161,7 +176,7 @@ fn credentials() -> Vec<Seed> {
         ("admin", world::admin_chain()),
         ("member", world::member_chain()),
         ("member-with-prefixes", rich_chain()),
-        ("admin-with-prefixes", Chain::of_root(rich_admin, &world::root())),
+        ("admin-with-prefixes", Chain::of_root(rich_admin, world::binding(&world::admin()), &world::root())),
     ];
     let whole = chains.iter().map(|(name, chain)| ("chain", *name, chain.encode()));
     whole.chain(chains.iter().map(|(name, chain)| ("claims", *name, claim_set(chain)))).collect()
@@ -186,14 +201,14 @@ fn signed_records() -> Vec<(&'static str, u8, Record)> {
         document: b"package web".to_vec(),
     };
     let policy = Content::Policy { policy, by: policy_by };
-    let offer = |prefix: &str, behind: Option<&str>| RouteOffer {
+    let offer = |prefix: &str, behind: Option<&str>| AdvertisedRoute {
         prefix: prefix.parse().expect("a literal"),
         behind: behind.map(|behind| behind.parse().expect("a literal")),
         is_masqueraded: true,
     };
     let offers = vec![offer("10.50.1.0/24", Some("192.168.1.0/24")), offer("2001:db8::/32", None)];
     let routes = Content::Routes { node: world::node(&member), offers };
-    // The numbers are what the body of `content` picks kind, owner and name by.
+    // The body of `content` uses the numbers to choose kind, owner and name.
     [
         ("member", 4, of_member, &member, None),
         ("member-admin", 0, of_admin, &admin, None),
@@ -227,25 +242,31 @@ fn leases() -> Vec<(&'static str, u8, Record)> {
     };
     let claim = |sharing| Content::Claim { node, name: name(), sharing };
     let nodes = vec![NodeId([1; 32]), NodeId([2; 32])];
-    let confirmation = Content::Confirmation { by: node, node: NodeId([1; 32]), name: name() };
+    let attestation = Content::Attestation { by: node, node: NodeId([1; 32]), name: name() };
     let withdrawn = Content::Withdrawn { key: wire::record::key_of_claim(node, &name()) };
     let guest = |ipv4| Content::Guest { host: node, name: name(), key: GuestKey([5; 32]), ipv4 };
+    let app_record = |is_leased| {
+        let (name, value) = ("web/x".parse().expect("a literal"), b"value".to_vec());
+        Content::AppRecord { node, name, value, is_leased }
+    };
     [
         ("service", 32 + 4 + 24, service),
         ("claim", 33 + 4 + 24, claim(Sharing::Nodes(nodes))),
         ("claim-for-all", 33 + 4 + 24, claim(Sharing::Members)),
         ("withdrawn", 33 + 4 + 24, withdrawn),
-        ("confirmation", 64 + 4 + 24, confirmation),
+        ("attestation", 64 + 4 + 24, attestation),
         ("guest", 96 + 4 + 24, guest(Some([10, 7, 0, 9].into()))),
         ("guest-without-address", 96 + 4 + 24, guest(None)),
+        ("app-lease", 66 + 4 + 24, app_record(true)),
+        ("app-record", 67 + 4 + 24, app_record(false)),
     ]
     .map(|(name, choice, content)| {
         let (not_before_s, labels) = (world::NOT_BEFORE_S, BTreeMap::new());
-        let ttl_s = if matches!(content, Content::Confirmation { .. } | Content::Guest { .. }) {
-            0
-        } else {
-            TTL_S_MAX
-        };
+        let is_permanent = matches!(
+            content,
+            Content::Attestation { .. } | Content::Guest { .. } | Content::AppRecord { is_leased: false, .. }
+        );
+        let ttl_s = if is_permanent { 0 } else { TTL_S_MAX };
         let lease = Lease { sequence: 1, not_before_s, ttl_s, labels };
         (name, choice, content.sign_lease(lease, &member).expect("short enough"))
     })
@@ -255,7 +276,7 @@ fn leases() -> Vec<(&'static str, u8, Record)> {
 fn link_state() -> LinkState {
     let links = vec![Link { node: 1, round_trip_ms: 20 }, Link { node: u64::MAX, round_trip_ms: 300 }];
     let profile = NatProfile { ports: Ports::Sequential { step: -1 }, ..NatProfile::default() };
-    LinkState { is_hop: true, is_anchor: true, profile, stream_port: Some(443), links }
+    LinkState { is_hop: true, is_anchor: true, profile, stream_port: Some(443), links, is_ipv4_only: true }
 }
 
 fn records() -> Vec<Seed> {
@@ -272,8 +293,8 @@ fn messages() -> Vec<Seed> {
     let hash = record.key_hash();
     let entries = vec![HaveEntry { key: hash, sequence: 3 }];
     let (observed, found) = (candidates().pop(), record.bytes().to_vec().into());
-    let part = Part::around(Position::of_name("web"), 3);
-    let share = Share { part, scope: Part::NOTHING, known: part };
+    let part = Shard::around(ShardKey::of_name("web"), 3);
+    let share = ShardReport { part, scope: Shard::NOTHING, known: part };
     let control = [
         ("ping", Message::Ping { token: 1, digest: u64::MAX, share: None }),
         ("ping-part", Message::Ping { token: 1, digest: 2, share: Some(share) }),
@@ -285,6 +306,7 @@ fn messages() -> Vec<Seed> {
         ("record", Message::Record { bytes: record.bytes().to_vec().into(), age_s: Some(5) }),
         ("close", Message::Close),
         ("find", Message::Find { nonce: 1, name: "web".parse().expect("a label") }),
+        ("find-app-record", Message::Find { nonce: 1, name: "web/x".parse().expect("a literal") }),
         ("found", Message::Found { nonce: 1, count: Some(1), record: Some(found), age_s: Some(5) }),
         ("found-none", Message::Found { nonce: 1, count: None, record: None, age_s: None }),
     ]
@@ -307,9 +329,9 @@ fn messages_about_spread() -> Vec<Seed> {
         ("view-disconnect", view(ViewMessage::Disconnect)),
         ("view-shuffle", view(ViewMessage::Shuffle { origin, ttl: 0, sample: sample.clone() })),
         ("view-shuffle-answer", view(ViewMessage::ShuffleAnswer { origin, sample })),
-        ("news-offer", Message::News(NewsMessage::Offer { news: news.clone() })),
-        ("news-graft", Message::News(NewsMessage::Graft { news })),
-        ("news-prune", Message::News(NewsMessage::Prune)),
+        ("news-offer", Message::Gossip(GossipMessage::IHave { news: news.clone() })),
+        ("news-graft", Message::Gossip(GossipMessage::Graft { news })),
+        ("news-prune", Message::Gossip(GossipMessage::Prune)),
         ("epoch-ask", Message::Epoch(EpochMessage::Ask { commitment: Commitment([1; 32]) })),
         ("epoch-secret", Message::Epoch(EpochMessage::Secret { epoch: 2, secret: [3; 32].into() })),
         ("digests", Message::Digests { bits: 4, ranges: ranges.clone() }),
@@ -327,10 +349,10 @@ fn messages_about_paths() -> Vec<Seed> {
         ports: Ports::Block { first: 1024, last: 2047 },
     };
     let (nonce, last_port) = (7, Some(1025));
-    let call = |is_answer, public| Message::Call {
+    let call = |is_answer, public| Message::PunchRequest {
         nonce,
         is_answer,
-        rung: 3,
+        level: 3,
         profile,
         candidates: candidates(),
         public,
@@ -349,10 +371,16 @@ fn messages_about_paths() -> Vec<Seed> {
         ("call", call(false, candidates().pop())),
         ("call-answer", call(true, None)),
         ("dial-back", Message::DialBack { token: 1, port: 41820, is_same_port: true }),
-        ("vouch", Message::Vouch { invite, mac_key: [3; 32].into(), open_s: 3600 }),
+        ("vouch", Message::RelayEnrolment { invite, mac_key: [3; 32].into(), open_s: 3600 }),
         ("enrolment", Message::Enrolment { joiner: 5, bytes: first.into() }),
         ("measure", Message::Measure { token: 1, padding: vec![0; 2].into() }),
         ("measured", Message::Measured { token: 1 }),
+        ("encapsulation-key", Message::EncapsulationKey { key: vec![1; 2].into() }),
+        ("ciphertext", Message::Ciphertext { secret: 7, ciphertext: vec![1; 2].into() }),
+        ("observed", Message::Observed { label: 1, addresses: candidates() }),
+        ("other-port", Message::OtherPort { port: 5 }),
+        ("duplicate", Message::Duplicate),
+        ("rename", Message::Rename { name: "b".parse().expect("a literal") }),
     ]
     .map(|(name, message)| ("control", name, cbor::encode(&message)))
     .to_vec()
@@ -365,6 +393,8 @@ fn handshakes(observed: Option<Candidate>) -> Vec<Seed> {
         suites: vec![Suite::Aes256Gcm, Suite::ChaCha20Poly1305],
         chain: world::member_chain().encode().into(),
         revisions: Revisions::OURS,
+        secret: Some(7),
+        run: Some(8),
     };
     let mut later = cbor::encode(&initiation);
     later[0] += 2;
@@ -373,19 +403,20 @@ fn handshakes(observed: Option<Candidate>) -> Vec<Seed> {
     let chain = world::admin_chain().encode().into();
     let accepted =
         ResponsePayload::Accepted { suite: Suite::Aes256Gcm, observed, chain, unix_s: 9, revisions };
-    let refused = ResponsePayload::Refused { refusal: handshake::Refusal::Revision, unix_s: 9, revisions };
+    let refused = |refusal, latest| ResponsePayload::Refused { refusal, unix_s: 9, revisions, latest };
     vec![
         ("handshake", "initiation", cbor::encode(&initiation)),
         ("handshake", "initiation-later", later),
         ("handshake", "accepted", cbor::encode(&accepted)),
-        ("handshake", "refused", cbor::encode(&refused)),
+        ("handshake", "refused", cbor::encode(&refused(handshake::Refusal::Revision, None))),
+        ("handshake", "stale", cbor::encode(&refused(handshake::Refusal::Stale, Some(1 << 42)))),
     ]
 }
 
 fn enrolments() -> Vec<Seed> {
     let request = enrolment::Request {
         node: world::node(&world::member()),
-        proof: [2; 64].into(),
+        binding: world::binding(&world::member()),
         name: "laptop".parse().expect("a literal"),
         name_is_firm: true,
     };
@@ -436,7 +467,7 @@ fn texts() -> Vec<Seed> {
     ]
 }
 
-/// An IPv4 packet with these options and payload.
+/// Builds an IPv4 packet with these options and this payload.
 fn ipv4(protocol: u8, options: &[u8], payload: &[u8]) -> Vec<u8> {
     let words = 5 + options.len() as u8 / 4;
     let length = (20 + options.len() + payload.len()) as u16;
@@ -445,7 +476,7 @@ fn ipv4(protocol: u8, options: &[u8], payload: &[u8]) -> Vec<u8> {
     [&header, options, payload].concat()
 }
 
-/// An IPv6 packet with this payload.
+/// Builds an IPv6 packet with this payload.
 fn ipv6(next: u8, payload: &[u8]) -> Vec<u8> {
     let [high, low] = (payload.len() as u16).to_be_bytes();
     let address = |last| [0xfd, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, last];
@@ -491,6 +522,7 @@ fn states() -> Vec<Seed> {
         used_by: None,
         chain: None,
         services: Some(vec![name("web")]),
+        replaces: None,
     };
     let publication = Publication {
         name: name("web"),
@@ -509,6 +541,8 @@ fn states() -> Vec<Seed> {
         Leases { written_s: 9, claims: vec![(claim, Duration::from_secs(3))], sequences: vec![sequence] };
     let contact =
         Contact { node: identity.node(), noise_key: identity.noise_key(), candidates: candidates() };
+    let app_record =
+        OwnAppRecord { name: "web/x".parse().expect("a literal"), value: b"value".to_vec().into() };
     let records: Vec<Record> = signed_records().into_iter().map(|(_, _, record)| record).take(2).collect();
     vec![
         ("state", "identity", identity.encode().to_vec()),
@@ -518,5 +552,6 @@ fn states() -> Vec<Seed> {
         ("state", "records", encode_records(records.iter()).to_vec()),
         ("state", "services", encode_services(&vec![publication]).to_vec()),
         ("state", "leases", encode_leases(&leases).to_vec()),
+        ("state", "app-records", encode_app_records(&vec![app_record]).to_vec()),
     ]
 }

@@ -1,4 +1,4 @@
-//! Credentials: one chain has one encoding, and says what its rules allow.
+//! Fuzzes credentials. A chain has exactly one encoding, and its claims follow the rules.
 
 use crate::world;
 use ed25519_dalek::{Signer, SigningKey};
@@ -12,13 +12,14 @@ pub(crate) fn chain(bytes: &[u8]) -> bool {
     true
 }
 
-/// Signs the bytes as a claim set, once with the root key and once with the admin's, so that what stands behind
-/// the signature is reached.
+/// Signs the bytes as a claim set, once with the root key and once with the admin's key. This way the fuzzer also
+/// reaches the code behind the signature check.
 pub(crate) fn claims(payload: &[u8]) -> bool {
-    let mut parts: Vec<ByteVec> = cbor::decode(&world::admin_chain().encode()).expect("a chain is a list");
-    parts.push(sign(payload, &world::admin()).into());
-    let as_member = cbor::encode(&parts);
-    let as_admin = cbor::encode(&vec![parts.swap_remove(0), sign(payload, &world::root()).into()]);
+    let parts = |chain: Chain| cbor::decode::<Vec<ByteVec>>(&chain.encode()).expect("a chain is a list");
+    let (mut as_member, mut as_admin) = (parts(world::member_chain()), parts(world::admin_chain()));
+    as_member[2] = sign(payload, &world::admin()).into();
+    as_admin[1] = sign(payload, &world::root()).into();
+    let [as_member, as_admin] = [as_member, as_admin].map(|parts| cbor::encode(&parts));
     let accepted = [as_member, as_admin].map(|bytes| match Chain::verify(&bytes, &world::network()) {
         Ok(chain) => {
             check(&chain, &bytes);
@@ -34,11 +35,12 @@ pub(crate) fn claims(payload: &[u8]) -> bool {
 }
 
 fn sign(payload: &[u8], key: &SigningKey) -> Vec<u8> {
-    let [protected, nothing, payload] =
-        [&[0xa1, 0x01, 0x27][..], &[], payload].map(|bytes| ByteVec::from(bytes.to_vec()));
-    let to_sign = cbor::encode(&("Signature1", &protected, &nothing, &payload));
+    let network = world::network();
+    let [protected, external, payload] =
+        [&[0xa1, 0x01, 0x27][..], &network.0, payload].map(|bytes| ByteVec::from(bytes.to_vec()));
+    let to_sign = cbor::encode(&("Signature1", &protected, &external, &payload));
     let signature = ByteVec::from(key.sign(&to_sign).to_bytes().to_vec());
-    // An array of four: the protected header, an empty map, payload and signature.
+    // An array of four elements: the protected header, an empty map, the payload and the signature.
     let parts = [&[0x84][..], &cbor::encode(&protected), &[0xa0], &cbor::encode(&payload)];
     [&parts.concat()[..], &cbor::encode(&signature)].concat()
 }

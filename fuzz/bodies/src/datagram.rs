@@ -1,4 +1,4 @@
-//! Datagrams: what is parsed is all of what was there, and writing it again gives the same bytes up to the MACs.
+//! Fuzzes datagrams. Parsing covers the whole datagram, and writing it again gives the same bytes except for the MACs.
 
 use wire::datagram::{
     Datagram, ENROLMENT_FIRST_LENGTH, Gate, HEADER_LENGTH, INITIATION_LENGTH, LABEL_LENGTH, OVERHEAD,
@@ -10,7 +10,7 @@ use wire::{NetworkSecret, NoisePublicKey};
 
 pub(crate) fn datagram(bytes: &[u8]) -> bool {
     let parsed = Datagram::parse(bytes);
-    let is_data = matches!(parsed, Some(Datagram::Data(_) | Datagram::Unsummed(_) | Datagram::Half(..)));
+    let is_data = matches!(parsed, Some(Datagram::Data(_) | Datagram::Unsummed(_) | Datagram::Fragment(..)));
     assert!(!is_data || Datagram::is_data(bytes), "the fast path sees all data");
     let Some(parsed) = parsed else { return false };
     let keys =
@@ -18,7 +18,7 @@ pub(crate) fn datagram(bytes: &[u8]) -> bool {
     match parsed {
         Datagram::Data(sealed) => check_sealed(bytes, sealed, sealed.data_header()),
         Datagram::Unsummed(sealed) => check_sealed(bytes, sealed, sealed.unsummed_header()),
-        Datagram::Half(sealed, half) => check_sealed(bytes, sealed, sealed.half_header(half)),
+        Datagram::Fragment(sealed, half) => check_sealed(bytes, sealed, sealed.half_header(half)),
         Datagram::Control(sealed) => check_sealed(bytes, sealed, sealed.control_header()),
         Datagram::Initiation(initiation) => {
             assert_eq!(bytes.len(), INITIATION_LENGTH);
@@ -57,7 +57,7 @@ pub(crate) fn datagram(bytes: &[u8]) -> bool {
             assert!(matches!(bytes, [1..=4, 0, 0, 0, ..]) && bytes.len() >= OVERHEAD);
             return true;
         }
-        Datagram::Hint(message) => {
+        Datagram::AddressRecord(message) => {
             assert_eq!(write_hint(message.stage, message.mark, message.sealed), bytes);
             assert_eq!(message.nonce()[..], bytes[4..16]);
         }

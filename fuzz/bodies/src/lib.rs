@@ -1,14 +1,15 @@
-//! What every parser promises about any bytes, as one function for each: it panics when a promise is broken.
+//! One function per parser that checks what the parser guarantees for any input. The function panics when a guarantee
+//! is broken.
 //!
-//! cargo-fuzz calls these with bytes of its own (`fuzz/fuzz_targets`), and an ordinary test replays the corpus and
-//! its damaged variants with them (`tests/replay.rs`). Beyond "no panic" the promise is mostly: what is accepted
-//! encodes back to the very same bytes, so that nothing has two encodings. Cutting and joining packets promise that each undoes
-//! the other.
+//! cargo-fuzz calls these functions with its own inputs (`fuzz/fuzz_targets`). An ordinary test calls them with the
+//! corpus and damaged variants of it (`tests/replay.rs`). A parser must not panic. In most cases, accepted input must
+//! also encode back to the same bytes, so that nothing has two encodings. Joining and splitting packets must undo each
+//! other.
 
+mod address_record;
 pub mod corpus;
 mod credential;
 mod datagram;
-mod hint;
 mod merge;
 mod message;
 mod packet;
@@ -20,12 +21,13 @@ pub mod world;
 
 mod state;
 
-/// A body: takes any bytes, returns when all promises hold, and says whether the bytes were accepted as something.
+/// The function of one target. It takes any bytes, panics if a guarantee is broken, and returns whether the parser
+/// accepted the bytes.
 pub type Body = fn(&[u8]) -> bool;
 
-/// Every target by the name of its file in `fuzz/fuzz_targets` and its folder in `fuzz/corpus`.
+/// All targets. The name is that of the file in `fuzz/fuzz_targets` and of the folder in `fuzz/corpus`.
 pub const TARGETS: [(&str, Body); 17] = [
-    ("bep5", hint::bep5),
+    ("bep5", address_record::bep5),
     ("chain", credential::chain),
     ("claims", credential::claims),
     ("configuration", text::configuration),
@@ -34,7 +36,7 @@ pub const TARGETS: [(&str, Body); 17] = [
     ("datagram", datagram::datagram),
     ("enrolment", message::enrolment),
     ("handshake", message::handshake),
-    ("hint", hint::hint),
+    ("address_record", address_record::address_record),
     ("invite", text::invite),
     ("merge", merge::merge),
     ("name", text::name),
@@ -44,10 +46,10 @@ pub const TARGETS: [(&str, Body); 17] = [
     ("state", state::state),
 ];
 
-/// The body of a target.
+/// Returns the function of a target.
 ///
 /// # Panics
-/// When there is no such target.
+/// Panics if there is no such target.
 #[must_use]
 pub fn body(target: &str) -> Body {
     TARGETS.iter().find(|(name, _)| *name == target).expect("targets are listed in TARGETS").1

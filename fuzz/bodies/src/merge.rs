@@ -1,45 +1,47 @@
-//! Joining packets: what is written, cut up again as the kernel would, is what came, in the order of each flow, byte for byte.
+//! Fuzzes the joining of packets. The joined packets are split again as the kernel would do it. The result must be the
+//! original packets, byte for byte, in the order of each flow.
 //!
-//! An input is a train of packets, each behind a byte of the flags below and the length of what follows, so that a fuzzer comes
-//! deeper than to checksums that it cannot guess.
+//! An input is a train of packets. In front of each packet are a byte with the flags below and the length of the
+//! packet. The flags let the test compute checksums, which a fuzzer cannot guess.
 
 use crate::plain::{cut, is_header_right, is_transport_right, parsed, put, sum_header, sum_transport, word};
-use overlay::fastpath::{Joins, Merger, Opened, RUN_MAX};
+use overlay::fastpath::{Coalescer, Joins, Opened, RUN_MAX};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::Range;
 use wire::transport::{Transport, TransportKind};
 
-/// Its checksum was left out.
+/// The sender left out the transport checksum.
 pub(crate) const UNSUMMED: u8 = 1;
-/// The checksum of its IPv4 header is made.
+/// The test computes the checksum of the IPv4 header.
 pub(crate) const HEADER: u8 = 2;
-/// The checksum of its transport is made.
+/// The test computes the transport checksum.
 pub(crate) const TRANSPORT: u8 = 4;
-/// What follows are places in the packet that would come after the one before, each with what is changed there.
+/// The packet is the successor of the previous one. The data are changes to it: pairs of an offset and a byte to XOR
+/// there.
 pub(crate) const NEXT: u8 = 8;
 
-/// More than several runs of the greatest length.
+/// More than several runs of the maximum length.
 const PACKETS_MAX: usize = 3 * RUN_MAX;
 
-/// A packet as it was opened.
+/// A packet as it was decrypted.
 #[derive(Debug, Clone)]
 struct Given {
     bytes: Vec<u8>,
     is_unsummed: bool,
 }
 
-/// A packet as it was cut from what was written.
+/// A packet as it was split from the written data.
 struct Taken {
     bytes: Vec<u8>,
-    /// The identification of the first of those that it was joined with, if it was.
+    /// The IPv4 identification of the first packet in its run, if the packet was joined with others.
     joined: Option<u16>,
 }
 
-/// Packets of one flow stay in order.
+/// The addresses, protocol and ports of a flow. The packets of one flow stay in order.
 type Flow = (IpAddr, IpAddr, u8, Option<[u8; 4]>);
 
-/// True when something was joined.
+/// Returns true if packets were joined.
 pub(crate) fn merge(bytes: &[u8]) -> bool {
     let train = train(bytes);
     let joined = [Joins::Nothing, Joins::Tcp, Joins::TcpAndUdp].map(|joins| check(&train, joins));
@@ -47,7 +49,7 @@ pub(crate) fn merge(bytes: &[u8]) -> bool {
     joined[2]
 }
 
-/// The packets of an input; what is none is left out, as a node would drop it.
+/// Reads the packets of an input. It skips invalid packets, as a node would drop them.
 fn train(mut bytes: &[u8]) -> Vec<Given> {
     let mut all: Vec<Given> = Vec::new();
     while let [flags, low, high, rest @ ..] = bytes {
@@ -66,7 +68,7 @@ fn train(mut bytes: &[u8]) -> Vec<Given> {
         if let Some(transport) = transport.filter(|_| flags & TRANSPORT != 0) {
             sum_transport(&mut packet, &transport);
         }
-        // A packet without a checksum that is known cannot have left it out: the node drops it.
+        // Only packets with a known transport can leave out their checksum. A node drops others that claim to.
         let is_unsummed = flags & UNSUMMED != 0 && transport.is_some();
         all.push(Given { bytes: packet, is_unsummed });
         if all.len() == PACKETS_MAX {
@@ -76,7 +78,7 @@ fn train(mut bytes: &[u8]) -> Vec<Given> {
     all
 }
 
-/// The packet that the sender would send next, with the same payload.
+/// The next packet that the sender would send, with the same payload.
 fn next(last: &[u8]) -> Vec<u8> {
     let mut next = last.to_vec();
     let Some((_, Some(transport))) = parsed(last) else { return next };
@@ -100,7 +102,7 @@ fn changed(mut packet: Vec<u8>, changes: &[u8]) -> Vec<u8> {
     packet
 }
 
-/// Joins, cuts, compares; true when something was joined.
+/// Joins the packets, splits them again and compares. Returns true if packets were joined.
 fn check(train: &[Given], joins: Joins) -> bool {
     let mut given: BTreeMap<Flow, Vec<&Given>> = BTreeMap::new();
     for packet in train {
@@ -128,18 +130,24 @@ fn flow(bytes: &[u8]) -> Flow {
     (packet.source, packet.destination, packet.protocol, ports)
 }
 
-/// What is written for a train, cut up again, in the order of writing.
+/// Joins the packets of a train and splits the written data again. The result is in the order of writing.
 fn joined_and_cut(train: &[Given], joins: Joins) -> Vec<Taken> {
     let (mut bytes, mut all) = (Vec::new(), Vec::new());
     for given in train {
-        // Between two packets of a batch stand tags and headers.
+        // In a batch, there are tags and headers between two packets.
         bytes.extend([0xee; 16]);
         let range = bytes.len()..bytes.len() + given.bytes.len();
         bytes.extend(&given.bytes);
         let (packet, transport) = parsed(&given.bytes).expect("only packets are here");
-        all.push(Opened { range, packet, transport, is_unsummed: given.is_unsummed, guest: None });
+        all.push(Opened {
+            range,
+            packet,
+            transport,
+            is_unsummed: given.is_unsummed,
+            port: overlay::Port::Host,
+        });
     }
-    let mut merger = Merger::with_room_for(0, joins);
+    let mut merger = Coalescer::with_room_for(0, joins);
     all.iter().for_each(|opened| merger.push(opened, &bytes));
     merger.finish(&mut bytes);
     let mut taken = Vec::new();
@@ -176,7 +184,8 @@ fn compare(given: &Given, taken: &Taken) {
     assert!(told == expected, "{told:02x?} was {expected:02x?}");
 }
 
-/// Where fragmentation is forbidden, identifications that all are the first one's mean as much as those that grow (RFC 6864).
+/// If fragmentation is forbidden, the identification has no meaning (RFC 6864). So packets that all have the first
+/// one's identification are equal to packets with increasing ones.
 fn same_identification(expected: &[u8], told: &mut [u8], first: u16) {
     const DONT_FRAGMENT: u8 = 0x40;
     if expected[0] >> 4 == 4 && expected[6] & DONT_FRAGMENT != 0 && word(expected, 4) == first {
@@ -184,7 +193,7 @@ fn same_identification(expected: &[u8], told: &mut [u8], first: u16) {
     }
 }
 
-/// Sums that are right are made the one of two that is usual: to a one's complement 0 and 0xffff are the same.
+/// Computes the checksums again. In one's complement, 0 and 0xffff are equal, so a correct checksum can have two forms.
 fn canonical(bytes: &mut [u8], transport: &Transport) {
     sum_header(bytes);
     sum_transport(bytes, transport);

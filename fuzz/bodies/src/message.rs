@@ -1,4 +1,5 @@
-//! Messages in CBOR: control, handshake and enrolment. One message has one encoding, and none has a long effect.
+//! Fuzzes CBOR messages: control, handshake and enrolment. A message has exactly one encoding, and its effect is
+//! limited.
 
 use crate::{credential, datagram, record, world};
 use registry::Registry;
@@ -17,7 +18,7 @@ pub(crate) fn control(bytes: &[u8]) -> bool {
     let registry = registry();
     match message {
         Message::Have { from, to, entries } => {
-            let difference = registry.compare((from, to), &entries, NEWEST);
+            let difference = registry.compare(from, to, &entries, NEWEST);
             assert!(difference.newer.len() <= NEWER_RECORDS_MAX.min(registry.len()));
             assert!(difference.wanted.len() <= WANT_KEYS_MAX.min(entries.len()));
             assert!(difference.wanted.iter().all(|hash| (from..=to).contains(hash)));
@@ -40,24 +41,30 @@ pub(crate) fn control(bytes: &[u8]) -> bool {
         Message::CircuitOpen { .. }
         | Message::CircuitOpened { .. }
         | Message::CircuitClosed { .. }
-        | Message::Call { .. }
+        | Message::PunchRequest { .. }
         | Message::DialBack { .. }
-        | Message::Vouch { .. }
+        | Message::RelayEnrolment { .. }
         | Message::Ping { .. }
         | Message::View(_)
-        | Message::News(_)
+        | Message::Gossip(_)
         | Message::Epoch(_)
         | Message::Rest { .. }
         | Message::Find { .. }
         | Message::Found { record: None, .. }
         | Message::Measure { .. }
         | Message::Measured { .. }
+        | Message::EncapsulationKey { .. }
+        | Message::Ciphertext { .. }
+        | Message::Observed { .. }
+        | Message::OtherPort { .. }
+        | Message::Duplicate
+        | Message::Rename { .. }
         | Message::Close => {}
     }
     true
 }
 
-/// What a node of the network would hold.
+/// A registry as a node of the network would have it.
 fn registry() -> Registry {
     let mut registry = Registry::new();
     for (chain, key) in [(world::admin_chain(), world::admin()), (world::member_chain(), world::member())] {
@@ -74,7 +81,7 @@ pub(crate) fn handshake(bytes: &[u8]) -> bool {
     let initiation = InitiationPayload::decode(bytes);
     let response = ResponsePayload::decode(bytes);
     if let Ok(payload) = &initiation {
-        // What a later revision has put behind it is passed over; the rest means the same.
+        // Fields that a later revision appended are ignored. The other fields keep their meaning.
         assert!(payload.encode().len() <= bytes.len());
         assert_eq!(InitiationPayload::decode(&payload.encode()).as_ref(), Ok(payload));
         credential::chain(&payload.chain);

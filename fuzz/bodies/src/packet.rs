@@ -1,4 +1,4 @@
-//! Inner packets and the ICMP errors that answer them.
+//! Fuzzes inner packets and the ICMP errors that answer them.
 
 use crate::plain::ones_complement_sum;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

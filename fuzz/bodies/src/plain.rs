@@ -1,4 +1,5 @@
-//! Checksums and superpackets as the standards say them, one byte after the other: what the quick code is held against.
+//! Simple implementations of checksums and superpackets, written directly from the standards. The tests compare the
+//! optimized code with them.
 
 use wire::offload::Offload;
 use wire::packet::Packet;
@@ -8,7 +9,7 @@ pub(crate) const FIN: u8 = 0x01;
 pub(crate) const PSH: u8 = 0x08;
 pub(crate) const CWR: u8 = 0x80;
 
-/// RFC 1071, plainly.
+/// The one's complement sum of RFC 1071.
 pub(crate) fn ones_complement_sum(bytes: &[u8]) -> u16 {
     let mut sum = 0u64;
     for pair in bytes.chunks(2) {
@@ -20,7 +21,7 @@ pub(crate) fn ones_complement_sum(bytes: &[u8]) -> u16 {
     u16::try_from(sum).expect("folded to 16 bits")
 }
 
-/// A packet and where its transport stands, if it has one.
+/// Parses a packet and its transport header, if it has one.
 pub(crate) fn parsed(bytes: &[u8]) -> Option<(Packet, Option<Transport>)> {
     let packet = Packet::parse(bytes).ok()?;
     Some((packet, Transport::of(&packet, &bytes[..packet.length])))
@@ -36,12 +37,12 @@ pub(crate) fn put(bytes: &mut [u8], at: usize, number: u16) {
     bytes[at..at + 2].copy_from_slice(&number.to_be_bytes());
 }
 
-/// Whether the header of an IPv4 packet has a right checksum; IPv6 has none.
+/// Returns whether the header checksum of an IPv4 packet is correct. IPv6 has none, so the result is true.
 pub(crate) fn is_header_right(bytes: &[u8]) -> bool {
     bytes[0] >> 4 != 4 || ones_complement_sum(&bytes[..header_length(bytes)]) == 0xffff
 }
 
-/// Makes the checksum of an IPv4 packet's header.
+/// Computes and writes the header checksum of an IPv4 packet.
 pub(crate) fn sum_header(bytes: &mut [u8]) {
     if bytes[0] >> 4 == 4 {
         let length = header_length(bytes);
@@ -55,7 +56,7 @@ fn header_length(bytes: &[u8]) -> usize {
     usize::from(bytes[0] & 0xf) * 4
 }
 
-/// What TCP and UDP sum in front of themselves (RFC 9293 section 3.1, RFC 8200 section 8.1).
+/// The pseudo-header that TCP and UDP include in their checksum (RFC 9293 section 3.1, RFC 8200 section 8.1).
 pub(crate) fn pseudo_header(bytes: &[u8], transport: &Transport) -> Vec<u8> {
     let addresses = if bytes[0] >> 4 == 4 { &bytes[12..20] } else { &bytes[8..40] };
     let protocol = match transport.kind {
@@ -66,7 +67,7 @@ pub(crate) fn pseudo_header(bytes: &[u8], transport: &Transport) -> Vec<u8> {
     [addresses, &length.to_be_bytes(), &[0, 0, 0, protocol]].concat()
 }
 
-/// Whether the checksum of TCP or UDP is there and right.
+/// Returns whether the TCP or UDP checksum is present and correct.
 pub(crate) fn is_transport_right(bytes: &[u8], transport: &Transport) -> bool {
     let is_there = transport.kind == TransportKind::Tcp
         || word(bytes, transport.start + transport.checksum_offset()) != 0;
@@ -74,7 +75,7 @@ pub(crate) fn is_transport_right(bytes: &[u8], transport: &Transport) -> bool {
     is_there && ones_complement_sum(&summed) == 0xffff
 }
 
-/// Makes the checksum of TCP or UDP.
+/// Computes and writes the TCP or UDP checksum.
 pub(crate) fn sum_transport(bytes: &mut [u8], transport: &Transport) {
     let at = transport.start + transport.checksum_offset();
     put(bytes, at, 0);
@@ -84,7 +85,8 @@ pub(crate) fn sum_transport(bytes: &mut [u8], transport: &Transport) {
     put(bytes, at, if is_none { 0xffff } else { sum });
 }
 
-/// What the kernel makes of a packet that is written with this offload: cut and summed, in order.
+/// Does what the kernel does with a packet written with this offload: splits it and computes the checksums. The packets
+/// are in order.
 pub(crate) fn cut(offload: Offload, bytes: &[u8]) -> Vec<Vec<u8>> {
     let Some(checksum) = offload.checksum else {
         assert_eq!(offload.segments, None, "nothing is cut whose checksums are not made anew");
@@ -118,7 +120,7 @@ pub(crate) fn cut(offload: Offload, bytes: &[u8]) -> Vec<Vec<u8>> {
     (0..count).map(part).collect()
 }
 
-/// Makes the headers of a superpacket those of one of its parts.
+/// Changes the headers of a superpacket into those of one of its parts.
 fn number_part(part: &mut [u8], transport: &Transport, (number, count, size): (usize, usize, usize)) {
     let length = u16::try_from(part.len()).expect("a packet is short");
     let start = transport.start;

@@ -1,10 +1,10 @@
-//! Records: what is verified keeps its bytes, what is judged can be said again.
+//! Fuzzes records. A verified record keeps its bytes, and its content signs to the same record again.
 
 use crate::world;
 use std::collections::BTreeMap;
 use wire::record::{
-    Body, CANDIDATES_MAX, Content, EPOCH_NODES_MAX, LABELS_MAX, LINKS_MAX, Lease, MEDIA_TYPE_LENGTH_MAX,
-    NAME_LENGTH_MAX, RECORD_LENGTH_MAX, ROUTE_OFFERS_MAX, SHARED_NODES_MAX, TTL_S_MAX,
+    APP_RECORD_LENGTH_MAX, Body, CANDIDATES_MAX, Content, EPOCH_NODES_MAX, LABELS_MAX, LINKS_MAX, Lease,
+    MEDIA_TYPE_LENGTH_MAX, NAME_LENGTH_MAX, RECORD_LENGTH_MAX, ROUTE_OFFERS_MAX, SHARED_NODES_MAX, TTL_S_MAX,
 };
 use wire::service::Sharing;
 use wire::{Commitment, Kind, Record};
@@ -19,14 +19,16 @@ pub(crate) fn record(bytes: &[u8]) -> bool {
     true
 }
 
-/// The first byte picks kind, owner and name; the rest is signed as payload, so that what stands behind the
-/// signature is reached.
+/// Uses the first byte to choose kind, owner and name. The rest is signed as the payload, so that the fuzzer also
+/// reaches the code behind the signature check.
 pub(crate) fn content(bytes: &[u8]) -> bool {
     let Some((choice, payload)) = bytes.split_first() else { return false };
     let kind = match choice & 99 {
         98.. => Kind::Routes,
         96.. => Kind::Guest,
-        64.. => Kind::Confirmation,
+        67 => Kind::AppRecord,
+        66 => Kind::AppLease,
+        64.. => Kind::Attestation,
         32 => Kind::Service,
         33 => Kind::Claim,
         34 => Kind::Epoch,
@@ -41,12 +43,15 @@ pub(crate) fn content(bytes: &[u8]) -> bool {
         8 if kind == Kind::Epoch => Commitment([1; 32]).to_string(),
         0 => String::new(),
         8 => world::node(&world::admin()).to_string(),
+        24 if kind.is_of_application() => "web/x".to_owned(),
         24 => "web".to_owned(),
         _ => world::node(&world::member()).to_string(),
     };
-    let is_withdrawn = kind.is_lease() && payload.is_empty();
-    let ends = kind.ends() || is_withdrawn;
-    let ttl_s = if ends { TTL_S_MAX } else { 0 };
+    let ttl_s = match kind.tombstone_s() {
+        Some(tombstone_s) if payload.is_empty() => tombstone_s,
+        Some(_) if kind.ends() => TTL_S_MAX,
+        Some(_) | None => 0,
+    };
     let body = Body {
         kind,
         owner: world::node(&key),
@@ -64,7 +69,7 @@ pub(crate) fn content(bytes: &[u8]) -> bool {
     let Some(content) = judge(&record) else { return false };
     let root = matches!(content, Content::Revocation { by_root: true, .. }).then(world::root);
     let lease = Lease { sequence: 1, not_before_s: world::NOT_BEFORE_S, ttl_s, labels: BTreeMap::new() };
-    let again = if kind.is_lease() {
+    let again = if kind.can_be_withdrawn() {
         content.sign_lease(lease, &key)
     } else {
         content.sign(1, world::NOT_BEFORE_S, &key, root.as_ref())
@@ -91,13 +96,17 @@ fn judge(record: &Record) -> Option<Content> {
             let listed = if let Sharing::Nodes(nodes) = sharing { nodes.len() } else { 1 };
             assert!(*node == owner && (1..=SHARED_NODES_MAX).contains(&listed));
         }
-        Content::Confirmation { by, .. } => assert!(*by == owner),
+        Content::Attestation { by, .. } => assert!(*by == owner),
         Content::Guest { host, .. } => assert!(*host == owner),
         Content::Routes { node, offers } => {
             assert!(*node == owner && offers.len() <= ROUTE_OFFERS_MAX);
             assert!(offers.iter().all(|offer| offer.prefix.prefix_len() > 0), "never the default route");
         }
-        Content::Withdrawn { key } => assert!(key.owner == owner && key.kind.is_lease()),
+        Content::AppRecord { node, name, value, .. } => {
+            assert!(*node == owner && name.as_str().len() + value.len() <= APP_RECORD_LENGTH_MAX);
+            assert_eq!(record.app_value(), value);
+        }
+        Content::Withdrawn { key } => assert!(key.owner == owner && key.kind.can_be_withdrawn()),
         Content::Epoch { epoch, by } => {
             assert!(by.claims().node == owner && by.claims().roles.admin);
             assert!(

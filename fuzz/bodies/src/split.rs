@@ -1,16 +1,17 @@
-//! Cutting a superpacket: the parts are packets, and hold together what went in.
+//! Fuzzes the splitting of a superpacket. The parts are valid packets, and together they contain the original payload.
 
 use crate::plain::{CWR, FIN, PSH, is_header_right, parsed, word};
-use overlay::fastpath::Split;
+use overlay::fastpath::Segmenter;
 use wire::offload::{OFFLOAD_LENGTH, Offload};
 use wire::transport::{Transport, TransportKind};
 
-/// What a TUN gives: what stands before a packet, and the packet. True when it is one that is cut.
+/// Takes input as a TUN device delivers it: the offload header and a packet. Returns true if the packet is a
+/// superpacket that gets split.
 pub(crate) fn split(bytes: &[u8]) -> bool {
     let Some((header, bytes)) = bytes.split_first_chunk::<OFFLOAD_LENGTH>() else { return false };
     let Ok(offload) = Offload::parse(header) else { return false };
     let Some((packet, transport)) = parsed(bytes) else { return false };
-    let Some(split) = Split::of(offload, packet, bytes) else { return false };
+    let Some(split) = Segmenter::of(offload, packet, bytes) else { return false };
     let transport = transport.expect("only TCP and UDP are cut");
     let segments = offload.segments.expect("only what is to be cut is cut");
     assert_eq!(segments.kind, transport.segment_kind(&packet));
@@ -33,7 +34,7 @@ pub(crate) fn split(bytes: &[u8]) -> bool {
     true
 }
 
-/// All of a part's headers, but the checksum of the transport, which is left out.
+/// Checks all headers of a part except the transport checksum, which is left out.
 fn check_headers(
     whole: &[u8],
     part: &[u8],
@@ -70,7 +71,7 @@ fn check_headers(
     assert_eq!(told, expected, "and all else is as it was");
 }
 
-/// Takes 16-bit fields out of the comparison.
+/// Sets 16-bit fields to zero in both headers, to exclude them from the comparison.
 fn blank(one: &mut [u8], other: &mut [u8], fields: &[usize]) {
     for &at in fields {
         one[at..at + 2].fill(0);

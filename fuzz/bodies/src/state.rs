@@ -1,12 +1,13 @@
-//! Files of the state directory, behind their frame: what is read is written back as it was.
+//! Fuzzes the files of the state directory. Decoded data must encode to the same bytes.
 
 use overlay::Identity;
 use overlay::state::{
-    Network, decode_contacts, decode_invites, decode_leases, decode_records, decode_services,
-    encode_contacts, encode_invites, encode_leases, encode_records, encode_services,
+    Network, decode_app_records, decode_contacts, decode_invites, decode_leases, decode_records,
+    decode_services, encode_app_records, encode_contacts, encode_invites, encode_leases, encode_records,
+    encode_services,
 };
 
-/// The identity whose network file can be read.
+/// The identity that the network file in the corpus belongs to.
 pub(crate) fn identity() -> Identity {
     Identity::generate([4; 32])
 }
@@ -32,14 +33,17 @@ pub(crate) fn state(bytes: &[u8]) -> bool {
     if let Ok(publications) = decode_services(bytes) {
         check(&encode_services(&publications));
     }
+    if let Ok(records) = decode_app_records(bytes) {
+        check(&encode_app_records(&records));
+    }
     if let Ok(leases) = decode_leases(bytes) {
-        // As records: those that do not verify are left out.
+        // As with records, leases that do not verify are left out. So the bytes can differ.
         let again = decode_leases(&encode_leases(&leases)).expect("it was just written");
         assert_eq!((again.claims, again.sequences), (leases.claims, leases.sequences));
         accepted = true;
     }
     let Ok(records) = decode_records(bytes) else { return accepted };
-    // Records that do not verify are left out; those that do come back as they are.
+    // Records that do not verify are left out. The others stay the same.
     let written = encode_records(records.iter());
     assert!(written.len() <= bytes.len());
     assert_eq!(decode_records(&written), Ok(records));

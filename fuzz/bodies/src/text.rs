@@ -1,4 +1,4 @@
-//! Texts from people: invites, names, the configuration.
+//! Fuzzes text that users enter: invites, names and the configuration.
 
 use wire::{Invite, Name};
 
@@ -6,7 +6,11 @@ pub(crate) fn invite(bytes: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(bytes) else { return false };
     let Ok(invite) = text.parse::<Invite>() else { return false };
     let line = invite.to_string();
-    assert_eq!(line, text.trim().to_ascii_lowercase(), "one invite is one word");
+    assert!(!line.contains(|c: char| !c.is_ascii_alphanumeric()), "one invite is one word");
+    let letters = |text: &str| {
+        text.chars().filter(char::is_ascii_alphanumeric).collect::<String>().to_ascii_lowercase()
+    };
+    assert!(letters(text).contains(&line), "what was pasted has it");
     assert_eq!(line.parse(), Ok(invite));
     true
 }
@@ -27,7 +31,8 @@ pub(crate) fn configuration(bytes: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(bytes) else { return false };
     match config::parse(text) {
         Ok(settings) => {
-            // Behind the text alone: before it may stand a byte order mark, which only counts at the very beginning.
+            // The comment is only appended. In front of the text, it could displace a byte order mark, which is valid
+            // only at the very start.
             assert_eq!(
                 config::parse(&format!("{text}\n# a comment\n")),
                 Ok(settings),

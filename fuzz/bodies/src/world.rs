@@ -1,9 +1,10 @@
-//! The network that all bodies are about: fixed keys, an admin, a member. Without it nothing that is signed would pass.
+//! The network that all fuzz functions use: fixed keys, an admin and a member. Without it, no signed input would
+//! verify.
 
 use ed25519_dalek::SigningKey;
-use wire::{Chain, Claims, NetworkId, NodeId, NoisePublicKey, Roles};
+use wire::{Chain, Claims, KeyBinding, NetworkId, NodeId, NoisePublicKey, Roles};
 
-/// Begin of the validity of all credentials, seconds since 1970.
+/// The start of validity of all credentials, in seconds since 1970.
 pub const NOT_BEFORE_S: u64 = 1_800_000_000;
 
 /// The root key of the network.
@@ -12,31 +13,31 @@ pub fn root() -> SigningKey {
     SigningKey::from_bytes(&[1; 32])
 }
 
-/// The node key of its admin.
+/// The node key of the admin.
 #[must_use]
 pub fn admin() -> SigningKey {
     SigningKey::from_bytes(&[2; 32])
 }
 
-/// The node key of its member.
+/// The node key of the member.
 #[must_use]
 pub fn member() -> SigningKey {
     SigningKey::from_bytes(&[3; 32])
 }
 
-/// The node of a key.
+/// Returns the node ID that belongs to a key.
 #[must_use]
 pub fn node(key: &SigningKey) -> NodeId {
     NodeId(key.verifying_key().to_bytes())
 }
 
-/// The network.
+/// Returns the ID of the network.
 #[must_use]
 pub fn network() -> NetworkId {
     NetworkId::of_root(&root().verifying_key().to_bytes())
 }
 
-/// Plain claims of a node of the network.
+/// Returns minimal claims for a node of the network.
 #[must_use]
 pub fn claims(key: &SigningKey, host: u8, is_admin: bool) -> Claims {
     Claims {
@@ -45,6 +46,8 @@ pub fn claims(key: &SigningKey, host: u8, is_admin: bool) -> Claims {
         noise_key: NoisePublicKey([9; 32]),
         name: "laptop".parse().expect("a literal"),
         ipv4: format!("10.7.0.{host}/16").parse().expect("an address with its length"),
+        kept_ipv6: None,
+        former_name: None,
         prefixes: vec![],
         tags: vec![],
         services: vec![],
@@ -55,17 +58,24 @@ pub fn claims(key: &SigningKey, host: u8, is_admin: bool) -> Claims {
     }
 }
 
-/// The admin's credentials.
+/// Signs the Noise key of [`claims`] with a node key.
 #[must_use]
-pub fn admin_chain() -> Chain {
-    Chain::of_root(claims(&admin(), 1, true), &root())
+pub fn binding(key: &SigningKey) -> KeyBinding {
+    KeyBinding::sign(&network(), &NoisePublicKey([9; 32]), key)
 }
 
-/// The member's credentials.
+/// The credential chain of the admin.
+#[must_use]
+pub fn admin_chain() -> Chain {
+    Chain::of_root(claims(&admin(), 1, true), binding(&admin()), &root())
+}
+
+/// The credential chain of the member.
 ///
 /// # Panics
-/// Never: the admin may sign them.
+/// Never panics, because the admin may sign the member.
 #[must_use]
 pub fn member_chain() -> Chain {
-    admin_chain().extend(claims(&member(), 2, false), &admin()).expect("the admin may sign a member")
+    let claims = claims(&member(), 2, false);
+    admin_chain().extend(claims, binding(&member()), &admin()).expect("the admin may sign a member")
 }

@@ -1,7 +1,7 @@
-//! The corpus is real, complete, and harmless however it is damaged.
+//! Checks that the corpus is complete and up to date, and that neither it nor damaged variants break a guarantee.
 //!
-//! After a change of the formats: `HOPMESH_WRITE_CORPUS=1 cargo test -p hopmesh-fuzz-bodies`. Inputs that a fuzzer found
-//! stay beside the written ones and are replayed like them.
+//! After a change to the formats, run `HOPMESH_WRITE_CORPUS=1 cargo test -p hopmesh-fuzz-bodies`. Inputs found by a
+//! fuzzer stay next to the generated ones and are tested in the same way.
 
 #![expect(clippy::disallowed_methods, reason = "a test reads its inputs from files")]
 #![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
@@ -20,7 +20,7 @@ fn names_in(folder: &str) -> BTreeSet<String> {
     entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
 }
 
-/// Runs a body and says which input it broke on.
+/// Runs a fuzz function and reports the input that made it panic.
 fn run(body: Body, what: &str, bytes: &[u8]) {
     let outcome = std::panic::catch_unwind(|| body(bytes));
     assert!(outcome.is_ok(), "{what} breaks a promise: {bytes:02x?}");
@@ -97,11 +97,11 @@ fn trains_of_any_packets_keep_the_promises() {
         let mut bytes = Vec::new();
         for _ in 0..1 + dice(40) {
             if bytes.is_empty() || dice(6) == 0 {
-                // The first packet of a train: its flags, its length, itself.
+                // The first packet of a train: flags, length and data.
                 let train = &trains[dice(trains.len() as u64) as usize];
                 bytes.extend(&train[..3 + usize::from(u16::from_le_bytes([train[1], train[2]]))]);
             }
-            // The next one: mostly right, sometimes with its checksums left out or something changed.
+            // The next packet. It is mostly correct, but sometimes a checksum is left out or a byte is changed.
             let flags = if dice(3) == 0 { dice(16) as u8 | 8 } else { 14 };
             let changes: Vec<u8> = match dice(4) {
                 0 => vec![dice(60) as u8, 1 << dice(8)],

@@ -1,6 +1,6 @@
 use super::*;
 
-/// A NAT that forgets after a time, behind which the measurement runs.
+/// A measurement behind a NAT that drops mappings after a fixed time.
 struct Fixture {
     lifetime: Lifetime,
     now: Instant,
@@ -8,7 +8,7 @@ struct Fixture {
     last: Option<Instant>,
     is_open: bool,
     asked: u32,
-    /// Every so many pings and dial-backs one is lost.
+    /// One in this many pings and dial-backs is lost.
     loses: u32,
     sent: u32,
 }
@@ -34,7 +34,7 @@ impl Fixture {
         !self.sent.is_multiple_of(self.loses)
     }
 
-    /// Runs for so many seconds.
+    /// Runs for this number of seconds.
     fn run(&mut self, seconds: u64) {
         let end = self.now + Duration::from_secs(seconds);
         while self.now < end {

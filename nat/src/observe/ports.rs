@@ -1,11 +1,11 @@
-//! Which ports a NAT gives to mappings, from a number of them in the order in which they were made.
+//! Classifies how a NAT assigns ports, from a series of ports in the order in which their mappings were created.
 
 use crate::limits::{BLOCK_MAX, SAMPLES_FEW, SAMPLES_MANY, SEQUENCE_GAP_MAX};
 use std::collections::BTreeSet;
 use wire::Ports;
 
-/// Sequence, block or random; unknown while there are too few to tell. Those of fresh sockets, made one after the other,
-/// tell a sequence better than those of the main socket, between which time has passed.
+/// Classifies the ports as sequential, block or random; unknown if there are too few. Fresh sockets, opened in quick
+/// succession, reveal a sequence better than the main socket, whose mappings are further apart in time.
 pub(super) fn allocation(main: &[u16], samples: &[u16]) -> Ports {
     let distinct = |seen: &[u16]| seen.iter().copied().collect::<BTreeSet<u16>>().len();
     let series = if distinct(samples) >= usize::from(SAMPLES_FEW) { samples } else { main };
@@ -22,8 +22,8 @@ pub(super) fn allocation(main: &[u16], samples: &[u16]) -> Ports {
     block(&all.into_iter().collect::<Vec<_>>())
 }
 
-/// The step, when most ports have another shortly after them, and were seen in that order for the most part: answers
-/// overtake each other, but ports of a small block that come at random have no order at all.
+/// The step of a sequence. Most ports must have a close successor, and most must have been observed in order. Answers
+/// may overtake each other, but random ports from a small block have no order at all.
 fn step(series: &[u16]) -> Option<i16> {
     let first = *series.first()?;
     let mut offsets: Vec<i32> = Vec::with_capacity(series.len());
@@ -47,8 +47,8 @@ fn step(series: &[u16]) -> Option<i16> {
     is_sequence.then_some(if order < 0 { -step } else { step })
 }
 
-/// Where the block is of which these are a part: ports drawn from `n` span `n·(k−1)/(k+1)` on average. Providers hand
-/// blocks out in powers of two, from a multiple of their size.
+/// Estimates the block that these ports come from: `k` ports drawn from `n` span `n·(k−1)/(k+1)` on average. Providers
+/// assign blocks whose size is a power of two and whose start is a multiple of it.
 fn block(sorted: &[u16]) -> Ports {
     let (first, last) = (sorted[0], sorted[sorted.len() - 1]);
     let count = u32::try_from(sorted.len()).unwrap_or(u32::MAX);

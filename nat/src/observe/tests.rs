@@ -12,9 +12,9 @@ fn address(text: &str) -> SocketAddr {
     text.parse().unwrap()
 }
 
-/// A member and its address, each in a network of its own.
-fn member(number: u8) -> (Witness, SocketAddr) {
-    (Witness::Member(NodeId([number; 32])), address(&format!("198.{number}.0.1:7")))
+/// A member and its address, each in a separate network.
+fn member(number: u8) -> (Observer, SocketAddr) {
+    (Observer::Member(NodeId([number; 32])), address(&format!("198.{number}.0.1:7")))
 }
 
 impl Fixture {
@@ -24,7 +24,7 @@ impl Fixture {
         Self { seen: Observations::new(), now }
     }
 
-    fn says(&mut self, (witness, asked): (Witness, SocketAddr), observed: &str) {
+    fn says(&mut self, (witness, asked): (Observer, SocketAddr), observed: &str) {
         self.seen.insert(witness, asked, SocketId::MAIN, address(observed), self.now);
         self.now += Duration::from_millis(1);
     }
@@ -37,7 +37,7 @@ impl Fixture {
         self.seen.profile(&[address("192.168.1.2:4000")], self.now)
     }
 
-    /// Asks so many fresh sockets, whose mappings get these ports.
+    /// Observes `count` fresh sockets, whose mappings get these ports.
     fn samples(&mut self, count: u16, mut port: impl FnMut() -> u16) {
         for socket in 1..=count {
             for witness in [1, 2] {
@@ -56,7 +56,7 @@ fn an_address_is_ours_when_witnesses_in_two_networks_agree() {
     f.says(member(1), OURS);
     assert_eq!(f.reflexive(), [""; 0]);
     assert_eq!(f.seen.tentative(f.now).len(), 1);
-    f.says((Witness::Member(NodeId([2; 32])), address("198.1.9.9:7")), OURS);
+    f.says((Observer::Member(NodeId([2; 32])), address("198.1.9.9:7")), OURS);
     assert_eq!(f.reflexive(), [""; 0], "the same network");
     f.says((member(1).0, address("198.77.0.1:7")), OURS);
     f.says((member(1).0, address("198.78.0.1:7")), OURS);
@@ -75,8 +75,8 @@ fn an_address_stays_while_witnesses_are_divided_and_enough_still_say_it() {
     let mut f = Fixture::new();
     f.says(member(1), OURS);
     f.says(member(2), OURS);
-    // One in the same network sees another mapping, and both go on saying so.
-    let neighbour = (Witness::Member(NodeId([3; 32])), address("198.1.9.9:7"));
+    // Another observer in the same network sees a different mapping, and both keep reporting.
+    let neighbour = (Observer::Member(NodeId([3; 32])), address("198.1.9.9:7"));
     for _ in 0..3 {
         f.says(neighbour, "203.0.113.1:5000");
         assert_eq!(f.reflexive(), [OURS]);
@@ -93,8 +93,8 @@ fn an_address_stays_while_enough_go_on_saying_it_whatever_is_said_last() {
     let mut f = Fixture::new();
     let other = "203.0.113.1:5000";
     let neighbour =
-        |number: u8| (Witness::Member(NodeId([10 + number; 32])), address(&format!("198.{number}.9.9:7")));
-    // Two in each of two networks: of each network the latest word counts.
+        |number: u8| (Observer::Member(NodeId([10 + number; 32])), address(&format!("198.{number}.9.9:7")));
+    // There are two observers in each of two networks: only the latest observation per network counts.
     for round in 0..3 {
         [1, 2].map(member).into_iter().for_each(|witness| f.says(witness, OURS));
         assert_eq!(f.reflexive(), [if round == 0 { OURS } else { other }]);
@@ -124,6 +124,26 @@ fn no_single_member_sets_our_address_or_class() {
     f.says(member(4), "192.0.2.66:6666");
     assert_eq!(f.profile().mapping, Dependence::EndpointIndependent);
     assert!(f.profile().translates);
+}
+
+#[test]
+fn the_only_member_that_is_reached_shows_by_two_ports_what_the_nat_does() {
+    let (witness, main) = member(1);
+    let other = SocketAddr::new(main.ip(), main.port() + 1);
+    let mut f = Fixture::new();
+    f.says((witness, main), OURS);
+    assert_eq!((f.profile().mapping, f.profile().translates), (Dependence::Unknown, true));
+    f.says((witness, other), OURS);
+    assert_eq!(f.profile().mapping, Dependence::EndpointIndependent);
+    assert_eq!(f.reflexive(), [""; 0], "nobody else is told of an address that one member alone has seen");
+    let mut f = Fixture::new();
+    f.says((witness, main), OURS);
+    f.says((witness, other), "203.0.113.1:5000");
+    assert_eq!(f.profile().mapping, Dependence::AddressAndPortDependent);
+    assert_eq!(f.seen.wants_samples(f.now), Some(SAMPLES_FEW));
+    // Further observers count as soon as they report.
+    (2..=4).for_each(|number| f.says(member(number), OURS));
+    assert_eq!(f.profile().mapping, Dependence::EndpointIndependent);
 }
 
 #[test]
@@ -166,7 +186,7 @@ fn both_families_are_told() {
     let mut f = Fixture::new();
     for network in ["2001:db8", "2001:db9"] {
         let asked = address(&format!("[{network}::1]:7"));
-        f.says((Witness::Server(asked), asked), "[2001:db8:5::1]:7");
+        f.says((Observer::Server(asked), asked), "[2001:db8:5::1]:7");
     }
     f.says(member(1), OURS);
     f.says(member(2), OURS);
@@ -221,7 +241,7 @@ fn those_on_our_lan_say_nothing_of_the_nat() {
     let mut f = Fixture::new();
     for host in 10..20 {
         let asked = address(&format!("192.168.1.{host}:7"));
-        f.says((Witness::Member(NodeId([host; 32])), asked), "192.168.1.2:4000");
+        f.says((Observer::Member(NodeId([host; 32])), asked), "192.168.1.2:4000");
     }
     for number in 1..=3 {
         f.says(member(number), &format!("203.0.113.1:{}", 9000 + 500 * u16::from(number)));

@@ -1,14 +1,14 @@
-//! Which length is tried next: those of usual networks first, then halves of what is left.
+//! Chooses the next length to probe: the MTUs of common networks first, then binary search.
 
 use super::{MTU_MIN, Mtu};
 use crate::limits::MTU_STEP;
 
-/// MTUs of usual networks: PPPoE, Ethernet, jumbo frames, and the longest packet of IP.
+/// MTUs of common networks: PPPoE, Ethernet, jumbo frames, and the maximum length of an IP packet.
 const USUAL: [u16; 4] = [1492, 1500, 9000, 65_535];
-/// The one that is tried first, in [`USUAL`].
+/// Index in [`USUAL`] of the one that is tried first.
 const ETHERNET: usize = 1;
 
-/// What is known: a length that fits, one that does not, and what there may be at most.
+/// The search range: the longest length that fits, the shortest that does not, and the upper limit.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Range {
     fits: Option<u16>,
@@ -18,23 +18,24 @@ pub(super) struct Range {
     first: u16,
 }
 
-/// What to do now.
+/// The next step of the search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     /// Try this length.
     Try(u16),
-    /// It is over: this is the longest that fits; nothing, when not even the shortest does.
+    /// The search is complete. This is the longest length that fits; `None` if not even [`MTU_MIN`] does.
     Found(Option<u16>),
 }
 
 impl Range {
-    /// Nothing is known.
+    /// Starts without any measurement.
     pub(super) fn new(overhead: u16, ceiling: u16) -> Self {
         let range = Self { fits: None, too_long: None, overhead, ceiling, first: 0 };
         Self { first: range.usual(USUAL[ETHERNET]), ..range }
     }
 
-    /// It was measured, and may be more by now: a little more is tried first, which costs one length while it is not.
+    /// Starts from an earlier result that may have grown. The first probe is only slightly longer, so an unchanged MTU
+    /// costs a single length.
     pub(super) fn above(mtu: Mtu, overhead: u16, ceiling: u16) -> Self {
         let range = Self::new(overhead, ceiling);
         if mtu.is_narrow {
@@ -56,7 +57,7 @@ impl Range {
         Self { too_long: Some(self.too_long.map_or(length, |other| other.min(length))), first: 0, ..self }
     }
 
-    /// The longest packet in a network of this MTU.
+    /// The longest inner packet that fits a network with this MTU.
     fn usual(&self, mtu: u16) -> u16 {
         (mtu - self.overhead).clamp(MTU_MIN, self.ceiling)
     }

@@ -6,18 +6,18 @@ const LOOK: Duration = Duration::from_millis(150);
 const SECOND: Duration = Duration::from_secs(1);
 const OVERHEAD: u16 = 60;
 
-/// A path in virtual time that carries packets up to a length, and loses what it likes.
+/// A path in virtual time, with a maximum packet length and configurable loss.
 struct Lab {
     mtu: PathMtu,
     path: Option<Measured>,
     now: Instant,
     traffic: Traffic,
-    /// What the path carries, in inner bytes; what the machine's own interface does.
+    /// Maximum inner packet length of the path, and of the machine's own interface.
     carries: u16,
     interface: u16,
     sends: bool,
     hears: bool,
-    is_suspect: bool,
+    is_overdue: bool,
     lose: Box<dyn FnMut() -> bool>,
     probes: Vec<u16>,
 }
@@ -40,7 +40,7 @@ impl Lab {
             interface: MTU_MAX,
             sends: true,
             hears: true,
-            is_suspect: false,
+            is_overdue: false,
             lose: Box::new(|| false),
             probes: vec![],
         }
@@ -50,12 +50,12 @@ impl Lab {
         self.traffic.sent += u64::from(self.sends);
         self.traffic.received += u64::from(self.hears);
         let round_trip = Some(Duration::from_millis(20));
-        let look = Look { path: self.path, traffic: self.traffic, round_trip, is_suspect: self.is_suspect };
+        let look = Look { path: self.path, traffic: self.traffic, round_trip, is_overdue: self.is_overdue };
         while let Some(probe) = self.mtu.poll(&look, self.now) {
             self.probes.push(probe.length);
             if probe.length > self.interface {
                 self.mtu.handle_refused(probe.token, self.now);
-            } else if probe.length <= self.carries && !self.is_suspect && !(self.lose)() {
+            } else if probe.length <= self.carries && !self.is_overdue && !(self.lose)() {
                 self.mtu.handle_answer(probe.token, self.now);
             }
         }
@@ -70,7 +70,7 @@ impl Lab {
         }
     }
 
-    /// What it comes to.
+    /// Runs the search to its end and returns the result.
     fn found(&mut self) -> Mtu {
         self.run(60 * SECOND);
         self.mtu.mtu()
@@ -84,6 +84,26 @@ fn measured(length: u16) -> Mtu {
 const NARROW: Mtu = Mtu { length: MTU_MIN, is_measured: true, is_narrow: true };
 const SHORTEST: Mtu = Mtu { length: MTU_MIN, is_measured: false, is_narrow: true };
 const ASSUMED: Mtu = Mtu { length: MTU_ASSUMED, is_measured: false, is_narrow: false };
+
+#[test]
+fn a_path_that_was_narrow_for_a_moment_is_wide_as_soon_as_the_interface_is() {
+    for narrow in [MTU_MIN - 8, 1300] {
+        let mut lab = Lab::new(1420);
+        // Within the precision of a search.
+        let is_wide = |mtu: Mtu| {
+            mtu.is_measured && !mtu.is_narrow && mtu.length <= 1420 && 1420 - mtu.length < MTU_STEP
+        };
+        assert!(is_wide(lab.found()));
+        lab.carries = narrow;
+        lab.mtu.handle_too_long(lab.now);
+        lab.run(30 * SECOND);
+        assert!(!is_wide(lab.mtu.mtu()));
+        lab.carries = 1420;
+        lab.mtu.handle_local_change(lab.now);
+        lab.run(3 * SECOND);
+        assert!(is_wide(lab.mtu.mtu()), "it was {narrow}");
+    }
+}
 
 #[test]
 fn every_length_is_found_in_few_probes() {
@@ -100,12 +120,12 @@ fn every_length_is_found_in_few_probes() {
 fn usual_networks_are_found_exactly() {
     for (mtu, probes) in [(1500, 5), (1492, 7), (9000, 5)] {
         let mut lab = Lab::new(mtu - OVERHEAD);
-        // The interface is no wider: it says so at once.
+        // The local interface has the same MTU and rejects longer probes at once.
         lab.interface = lab.carries;
         lab.run(LOOK / 2);
         assert_eq!(lab.mtu.mtu(), measured(mtu - OVERHEAD));
         assert!(lab.probes.len() <= 20, "{:?}", lab.probes);
-        // The router after the next is narrower, and says nothing.
+        // A router on the way has a smaller MTU and drops longer probes silently.
         let mut lab = Lab::new(mtu - OVERHEAD);
         assert_eq!(lab.found(), measured(mtu - OVERHEAD));
         let carried = lab.probes.iter().filter(|length| **length <= lab.carries).count();
@@ -193,7 +213,7 @@ fn a_black_hole_is_noticed_and_left() {
 fn a_path_that_is_lost_altogether_says_nothing_of_lengths() {
     let mut lab = Lab::new(1440);
     assert_eq!(lab.found(), measured(1440));
-    (lab.is_suspect, lab.hears) = (true, false);
+    (lab.is_overdue, lab.hears) = (true, false);
     lab.run(600 * SECOND);
     assert_eq!(lab.mtu.mtu(), measured(1440));
 }

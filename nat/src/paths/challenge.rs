@@ -1,40 +1,41 @@
-//! Challenges: the peer is heard from elsewhere, and both ways are probed to see whether it has moved.
+//! Challenges: when the peer sends from another address, both paths are probed to find out whether it has moved.
 
 use super::{Paths, WaitReason};
 use crate::limits::{CHALLENGE_INTERVAL, CHALLENGE_RETRY, CHALLENGE_TIME, CHALLENGERS_MAX, WITHSTOOD_LIFE};
 use crate::remote::Remote;
 use std::time::{Duration, Instant};
 
-/// Another address that the peer was heard from, and what came of probing it.
+/// Another address from which the peer has sent, and the result of probing it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Challenge {
     pub(super) remote: Remote,
     pub(super) since: Instant,
-    /// When both were probed last.
+    /// When both paths were last probed.
     pub(super) probed: Instant,
     pub(super) outcome: Outcome,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// Neither has answered.
+    /// Neither path has answered.
     Open,
-    /// The challenger has answered in this time.
+    /// The challenger has answered, with this round trip.
     Answered(Duration),
-    /// The primary path has answered: it stays.
+    /// The primary path has answered and stays primary.
     Withstood,
 }
 
 impl Paths {
-    /// An authenticated datagram came from this address.
+    /// An authenticated datagram arrived on this path.
     pub fn handle_datagram(&mut self, remote: Remote, now: Instant) {
         self.note_made(remote);
         if self.primary() == Some(remote) {
             return;
         }
-        // When the peer uses a worse way than we, it has not found the better one yet, or has lost it: the answers tell.
-        let is_worse = self.primary.is_some_and(|primary| primary.remote.rank() > remote.rank());
-        if !is_worse && !self.is_suspect() && self.has_withstood(remote, now) {
+        // If both sides use paths of different rank, one side has not found the better path yet, or has lost it. Probes
+        // will show which.
+        let differs = self.primary.is_some_and(|primary| primary.remote.rank() != remote.rank());
+        if !differs && !self.is_overdue() && self.has_withstood(remote, now) {
             return;
         }
         if let Some(challenge) = &mut self.challenge
@@ -68,11 +69,12 @@ impl Paths {
         self.withstood.push_front((remote, now));
     }
 
-    /// A probe was answered by the primary path, or by another in this time.
+    /// The primary path or another one has answered a probe with this round trip.
     pub(super) fn note_answer(
         &mut self,
         remote: Remote,
-        (is_primary, round_trip): (bool, Duration),
+        is_primary: bool,
+        round_trip: Duration,
         now: Instant,
     ) {
         let Some(challenge) =
@@ -89,7 +91,7 @@ impl Paths {
         }
     }
 
-    /// The address that has won a challenge, now the primary path.
+    /// Ends a challenge that the challenger has won, and returns the new primary path.
     pub(super) fn judge_challenge(&mut self, now: Instant) -> Option<Remote> {
         let challenge = self.challenge?;
         let Outcome::Answered(round_trip) = challenge.outcome else { return None };
@@ -105,7 +107,7 @@ impl Paths {
         challenge.since + self.primary.map_or(CHALLENGE_TIME, |primary| primary.challenge_time())
     }
 
-    /// That time, or the end of a challenge before it.
+    /// The given deadline, or the end of a challenge if that is earlier.
     pub(super) fn before_challenge_ends(&self, next: Instant, reason: WaitReason) -> (Instant, WaitReason) {
         let is_open = |challenge: &Challenge| {
             matches!(challenge.outcome, Outcome::Answered(_)) && self.primary() != Some(challenge.remote)

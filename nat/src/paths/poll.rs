@@ -1,14 +1,15 @@
-//! What is due for the paths to a peer: looks at what flows, probes, retries, and the end of a path.
+//! Deadlines of the paths to a peer: traffic checks, probes, retries and the loss of a path.
 
-use super::{Liveness, Output, Paths, Traffic, WaitReason};
+use super::{Haste, Liveness, Output, Paths, Traffic, WaitReason};
 use crate::limits::{
-    LOOK_ACTIVE, LOOK_EARLY, LOOK_INTERVAL, PROBE_ACTIVE_INTERVAL, PROBE_ALL_EVERY, PROBE_TRIES,
+    LOOK_ACTIVE, LOOK_EARLY, LOOK_INTERVAL, PROBE_ACTIVE_INTERVAL, PROBE_ALL_EVERY, PROBE_IDLE_PAUSE,
+    PROBE_TIMEOUT, PROBE_TRIES,
 };
 use crate::remote::Remote;
 use std::time::Instant;
 
 impl Paths {
-    /// When [`Paths::poll_output`] is to be called next, which may be at once, and what for; never, when there is no path.
+    /// When to call [`Paths::poll_output`] next, which may be now, and why; `None` if there is no path.
     #[must_use]
     pub fn deadline(&self, now: Instant) -> Option<(Instant, WaitReason)> {
         if self.suspicion || !self.queue.is_empty() {
@@ -21,13 +22,13 @@ impl Paths {
         Some(self.before_challenge_ends(next, reason))
     }
 
-    /// Whether a look that is due soon is done now, and shows that nothing flows.
+    /// Whether a check that is due soon can be done now, because nothing has been sent or received.
     fn looks_early(&self, next: Instant, traffic: Traffic, now: Instant) -> bool {
         let is_soon = next.saturating_duration_since(now) <= LOOK_EARLY;
         is_soon && !self.has_flowed && !self.is_flowing && self.traffic == traffic
     }
 
-    /// What is to be done now.
+    /// Returns the next action.
     pub fn poll_output(&mut self, traffic: Traffic, now: Instant) -> Output {
         if std::mem::take(&mut self.suspicion) {
             return Output::Suspect;
@@ -47,12 +48,12 @@ impl Paths {
                 self.wait_for(Liveness::Alive { next }, next, WaitReason::NextProbe)
             }
             Liveness::Alive { .. } => self.look(traffic, now),
-            // It was slow, no more: it has the time that it always has.
-            Liveness::Suspect { unanswered: 0, is_hurried: true, .. }
+            // The path was only slow, so it gets the normal timeout.
+            Liveness::Suspect { unanswered: 0, haste: Haste::Silent, .. }
                 if traffic.received != self.traffic.received =>
             {
                 let next = primary.last_probe + primary.timeout();
-                primary.liveness = Liveness::Suspect { unanswered: 0, next, is_hurried: false };
+                primary.liveness = Liveness::Suspect { unanswered: 0, next, haste: Haste::InUse };
                 self.primary = Some(primary);
                 self.poll_output(traffic, now)
             }
@@ -63,14 +64,15 @@ impl Paths {
                 self.handle_close();
                 Output::Lost
             }
-            Liveness::Suspect { unanswered, .. } => {
-                self.miss(unanswered, now);
+            Liveness::Suspect { unanswered, haste, .. } => {
+                let is_idle = haste == Haste::Idle && traffic.sent == self.traffic.sent;
+                self.miss(unanswered, is_idle, now);
                 self.poll_output(traffic, now)
             }
         }
     }
 
-    /// Looks what has flowed since the look before: a path that owes something is probed.
+    /// Compares the traffic counters with the previous check, and probes the path if necessary.
     fn look(&mut self, traffic: Traffic, now: Instant) -> Output {
         let Some(mut primary) = self.primary else { return Output::Wait(None, WaitReason::NextProbe) };
         let before = std::mem::replace(&mut self.traffic, traffic);
@@ -79,14 +81,17 @@ impl Paths {
         self.has_flowed |= self.is_flowing;
         let is_silent = flowed && sends && !receives;
         let idle_due = primary.last_probe + self.idle_interval;
-        // What has stopped to flow may have been stopped.
+        // Traffic may have stopped because the path failed.
         let active_due = primary.last_probe + PROBE_ACTIVE_INTERVAL;
         if is_silent || now >= idle_due || (self.has_flowed && now >= active_due) {
+            let (haste, timeout) = match (is_silent, self.has_flowed) {
+                (true, _) => (Haste::Silent, primary.silence_timeout()),
+                (false, true) => (Haste::InUse, primary.timeout()),
+                (false, false) => (Haste::Idle, PROBE_TIMEOUT),
+            };
             self.has_flowed = false;
             primary.last_probe = now;
-            let timeout = if is_silent { primary.silence_timeout() } else { primary.timeout() };
-            primary.liveness =
-                Liveness::Suspect { unanswered: 0, next: now + timeout, is_hurried: is_silent };
+            primary.liveness = Liveness::Suspect { unanswered: 0, next: now + timeout, haste };
             self.primary = Some(primary);
             return self.probe(primary.remote, now);
         }
@@ -99,21 +104,27 @@ impl Paths {
         self.wait_for(Liveness::Alive { next }, next, WaitReason::NextProbe)
     }
 
-    /// The primary path owes an answer: it is asked again, and others are.
-    fn miss(&mut self, unanswered: u32, now: Instant) {
+    /// An answer from the primary path is overdue: probes it again, along with the alternatives.
+    fn miss(&mut self, unanswered: u32, is_idle: bool, now: Instant) {
         let Some(primary) = &mut self.primary else { return };
         primary.answers.note(false);
-        let next = now + primary.silence_timeout() / 2;
-        primary.liveness = Liveness::Suspect { unanswered: unanswered + 1, next, is_hurried: false };
+        let (haste, pause) = if is_idle {
+            (Haste::Idle, PROBE_IDLE_PAUSE)
+        } else {
+            (Haste::InUse, primary.silence_timeout() / 2)
+        };
+        primary.liveness = Liveness::Suspect { unanswered: unanswered + 1, next: now + pause, haste };
         self.suspicion = unanswered == 0;
         let is_direct = primary.remote.is_direct();
         let asks_all = unanswered.is_multiple_of(PROBE_ALL_EVERY);
-        // Over hops only other hops are tried: to knock at the peer's NAT unasked is what a punch takes care not to.
+        // A relayed path is only replaced by another relayed path or a stream. Unsolicited probes to the peer's NAT
+        // could spoil a later hole punch.
         let is_asked = |remote: &Remote| match remote {
             Remote::Udp { .. } => is_direct && (asks_all || self.primary() == Some(*remote)),
             Remote::Stream(_) | Remote::Circuit(_) => true,
         };
-        let asked: Vec<Remote> = self.targets().into_iter().filter(is_asked).collect();
+        let mut asked: Vec<Remote> = self.targets().into_iter().filter(is_asked).collect();
+        self.limit_hearsay(&mut asked, 1, false, now);
         self.queue.extend(asked);
     }
 

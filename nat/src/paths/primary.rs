@@ -1,4 +1,4 @@
-//! The primary path: whether it lives, how long it takes to answer, and how often it did not.
+//! The primary path: its liveness, round trip and loss.
 
 use crate::limits::{
     CHALLENGE_MARGIN, CHALLENGE_TIME, PROBE_MARGIN, PROBE_TIMEOUT, PROBE_TIMEOUT_MIN, SILENCE_MARGIN,
@@ -7,29 +7,33 @@ use crate::limits::{
 use crate::remote::Remote;
 use std::time::{Duration, Instant};
 
-/// What has flowed from and to a peer: counts that grow with every packet.
+/// Bytes exchanged with a peer; the counters only grow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Traffic {
-    /// From it, in bytes.
+    /// Received from the peer.
     pub received: u64,
-    /// To it, in bytes.
+    /// Sent to the peer.
     pub sent: u64,
 }
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Liveness {
-    Alive {
-        next: Instant,
-    },
-    /// `is_hurried`: the first probe was sent because nothing came.
-    Suspect {
-        unanswered: u32,
-        next: Instant,
-        is_hurried: bool,
-    },
+    Alive { next: Instant },
+    Suspect { unanswered: u32, next: Instant, haste: Haste },
 }
 
-/// Answers to the latest regular probes, one bit each, the latest in the lowest; of how many.
+/// The urgency of a retry on a path that has not answered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Haste {
+    /// We send packets but receive nothing.
+    Silent,
+    /// The path carries packets, or did so recently.
+    InUse,
+    /// The path is idle. The cause may be a slow machine, so there is no hurry.
+    Idle,
+}
+
+/// Results of the latest regular probes, one bit each, with the latest in the lowest bit; and their number.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Answers {
     bits: u64,
@@ -59,19 +63,19 @@ pub(super) struct Primary {
 }
 
 impl Primary {
-    /// How long an answer may take: what it took before and some more.
+    /// How long an answer may take, based on the last round trip.
     pub(super) fn timeout(&self) -> Duration {
         let usual = self.round_trip.map_or(PROBE_TIMEOUT, |round_trip| round_trip * 2 + PROBE_MARGIN);
         usual.clamp(PROBE_TIMEOUT_MIN, PROBE_TIMEOUT)
     }
 
-    /// The same, when nothing else comes either.
+    /// The same while nothing else arrives from the peer.
     pub(super) fn silence_timeout(&self) -> Duration {
         let usual = self.round_trip.map_or(PROBE_TIMEOUT, |round_trip| round_trip * 2 + SILENCE_MARGIN);
         usual.clamp(SILENCE_TIMEOUT_MIN, PROBE_TIMEOUT)
     }
 
-    /// How long it may take to answer when it is challenged.
+    /// How long the primary path may take to answer during a challenge.
     pub(super) fn challenge_time(&self) -> Duration {
         let usual = self.round_trip.map_or(CHALLENGE_TIME, |usual| usual * 3 / 2 + CHALLENGE_MARGIN);
         usual.min(CHALLENGE_TIME)

@@ -17,7 +17,7 @@ fn address(host: u8) -> Remote {
 
 impl Fixture {
     fn new() -> Self {
-        // The base of virtual time: its value does not matter.
+        // The start of virtual time; any value will do.
         #[expect(clippy::disallowed_methods, reason = "a test needs some instant to begin with")]
         let now = Instant::now();
         Self { paths: Paths::new(0), now, traffic: Traffic::default() }
@@ -36,14 +36,14 @@ impl Fixture {
         self.paths.poll_output(self.traffic, self.now)
     }
 
-    /// One goes each way.
+    /// One packet in each direction.
     fn packets(&mut self) {
         self.traffic.received += 1;
         self.traffic.sent += 1;
     }
 
-    /// For this long a packet goes to the peer every 10 ms. While `hears`, one comes back, and an answer to each probe.
-    /// When something else than a wait or a regular probe came of it, after how long.
+    /// Sends a packet to the peer every 10 ms for `duration`. While `hears`, the peer answers each packet and each
+    /// probe. Returns the first output other than a wait or a regular probe, and the time until then.
     fn talk(&mut self, duration: Duration, hears: bool) -> Option<(Duration, Output)> {
         let start = self.now;
         while self.now < start + duration {
@@ -72,7 +72,7 @@ impl Fixture {
         (token, remote)
     }
 
-    /// Advances time until something is to be done; how long that took.
+    /// Advances time until there is something to do. Returns how long that took.
     fn advance(&mut self) -> (Duration, Output) {
         let start = self.now;
         loop {
@@ -310,7 +310,7 @@ fn a_peer_that_only_listens_is_asked_often_and_never_suspected() {
             probes += 1;
             f.paths.handle_pong(token, remote, f.now);
         }
-        assert!(!f.paths.is_suspect());
+        assert!(!f.paths.is_overdue());
     }
     assert!((20..=5000 / 150).contains(&probes), "{probes} in 5 s");
 }
@@ -348,6 +348,23 @@ fn what_has_stopped_to_flow_is_probed_once_more() {
     let Output::Probe(token, remote) = output else { unreachable!() };
     f.paths.handle_pong(token, remote, f.now);
     assert_eq!(f.advance().0, PROBE_IDLE_INTERVAL, "and then no more");
+}
+
+#[test]
+fn an_idle_path_has_seven_seconds_unless_packets_are_to_go_by_it() {
+    let lost_after = |sends: bool| {
+        let mut f = Fixture::connected();
+        let start = f.now;
+        loop {
+            match f.advance().1 {
+                Output::Lost => return f.now - start - PROBE_IDLE_INTERVAL - PROBE_TIMEOUT,
+                Output::Suspect if sends => f.traffic.sent += 1,
+                Output::Suspect | Output::Probe(..) | Output::Wait(..) | Output::Promoted(_) => {}
+            }
+        }
+    };
+    assert_eq!(lost_after(false), PROBE_IDLE_PAUSE * PROBE_TRIES);
+    assert!(lost_after(true) < Duration::from_secs(2));
 }
 
 #[test]
@@ -391,7 +408,7 @@ fn a_way_that_is_gone_wins_no_challenge() {
     f.paths.handle_local_change(f.now);
     f.probe();
     f.paths.handle_datagram(circuit, f.now);
-    // Both are asked; the challenger alone answers, and is closed before the time of the other is over.
+    // Both paths are probed. Only the challenger answers, and it is closed before the primary path's time is up.
     for _ in 0..2 {
         let (token, remote) = f.probe();
         if remote == circuit {

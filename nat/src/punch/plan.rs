@@ -1,10 +1,10 @@
-//! What each strategy sends: the trains of probes of our half, and the sockets for them.
+//! Turns a strategy into the probes and sockets of our side.
 
 use super::PunchParams;
+use super::probe_sequence::{ProbeSequence, Schedule};
 use super::shuffle::Shuffle;
 use super::side::{Side, targets, targets_beside};
 use super::strategy::{Role, Strategy, is_refused};
-use super::train::{Course, Train};
 use crate::limits::{
     BIRTHDAY_PORTS, BIRTHDAY_SOCKETS, BLOCK_SOCKETS_MAX, OPENER_GAP, OPENER_LEAD, OPENER_TTL,
     OPENER_TTL_DOUBLE, PACES, ROUNDS_PER_PACE, SEQUENCE_AIM, SEQUENCE_GAP, SEQUENCE_HOLD, SEQUENCE_PASSES,
@@ -14,32 +14,34 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use wire::Ports;
 
-/// The sockets and trains of one attempt.
+/// The sockets and probes of one attempt.
 #[derive(Debug)]
 pub(crate) struct Plan {
-    /// Sockets beside the main ones.
+    /// Number of sockets in addition to the main ones.
     pub(crate) sockets: u16,
-    pub(crate) trains: Vec<Train>,
-    /// From the start until both sides have sent everything.
+    pub(crate) sequences: Vec<ProbeSequence>,
+    /// Time from the start until both sides have sent all probes.
     pub(crate) lasts: Duration,
 }
 
 impl Plan {
     pub(crate) fn new(params: &PunchParams) -> Self {
-        let mut plan = Self { sockets: 0, trains: Vec::new(), lasts: rounds_last() };
+        let mut plan = Self { sockets: 0, sequences: Vec::new(), lasts: rounds_last() };
         let Some(aim) = params.theirs.aim() else { return plan };
         match params.strategy {
             Strategy::Plain => {
-                plan.trains.push(Train::rounds(targets(&params.ours, &params.theirs), params.start));
+                plan.sequences
+                    .push(ProbeSequence::rounds(targets(&params.ours, &params.theirs), params.start));
                 return plan;
             }
             Strategy::LowTtl => {
                 let all = targets(&params.ours, &params.theirs);
-                plan.push_openers(params, || Course::Each(all.clone()));
-                // From a port that the peer's NAT does not expect nothing arrives, but some NATs take note of it.
+                plan.push_openers(params, || Schedule::Each(all.clone()));
+                // Packets from a port that the peer's NAT does not expect are dropped, and may even disturb the
+                // mappings of some NATs.
                 let is_in_vain = is_refused(&params.ours.profile, &params.theirs.profile);
                 let probed = if is_in_vain { targets_beside(&params.ours, &params.theirs) } else { all };
-                plan.trains.push(Train::rounds(probed, params.start));
+                plan.sequences.push(ProbeSequence::rounds(probed, params.start));
                 return plan;
             }
             Strategy::Hopeless(_) => return plan,
@@ -51,64 +53,66 @@ impl Plan {
             Strategy::BlockBirthday { probes } => plan.try_blocks(params, aim, probes),
         }
         let beside = targets_beside(&params.ours, &params.theirs);
-        plan.trains.push(Train::rounds(beside, params.start));
+        plan.sequences.push(ProbeSequence::rounds(beside, params.start));
         plan
     }
 
-    /// Our ports come in sequence: one socket that has no mapping yet gets one of the next.
+    /// Our NAT is sequential: a new socket without a mapping gets one of its next ports.
     fn await_sequence(&mut self, params: &PunchParams, aim: SocketAddr) {
         self.sockets = 1;
-        self.push_openers(params, || Course::Sockets(params.first_socket, 1, aim));
+        self.push_openers(params, || Schedule::Sockets(params.first_socket, 1, aim));
         let count = ROUNDS_PER_PACE * 2;
         let start = params.start + SEQUENCE_HOLD;
-        let course = Course::Sockets(params.first_socket, 1, aim);
-        self.trains.push(Train::paced(course, PACES[1], count, Some(start)));
+        let schedule = Schedule::Sockets(params.first_socket, 1, aim);
+        self.sequences.push(ProbeSequence::paced(schedule, PACES[1], count, Some(start)));
     }
 
-    /// Theirs do: the next ones are tried, in their order, several times.
+    /// The peer's NAT is sequential: tries its next ports in order, several times.
     fn try_sequence(&mut self, params: &PunchParams, aim: SocketAddr) {
         let ports = following(&params.theirs, SEQUENCE_PORTS);
         let count = u32::from(SEQUENCE_PORTS) * SEQUENCE_PASSES;
-        let course = Course::Ports(aim.ip(), ports);
-        self.trains.push(Train::paced(course, SEQUENCE_GAP, count, Some(params.start)));
+        let schedule = Schedule::Ports(aim.ip(), ports);
+        self.sequences.push(ProbeSequence::paced(schedule, SEQUENCE_GAP, count, Some(params.start)));
     }
 
-    /// Both do: our sockets get ports before and after the one at which theirs aim, and theirs so.
+    /// Both NATs are sequential. Our sockets get ports around the one at which the peer aims, and vice versa.
     fn aim_ahead(&mut self, params: &PunchParams, aim: SocketAddr) {
         self.sockets = SEQUENCE_SOCKETS;
         let (step, last) = params.theirs.sequence();
         let port = last.wrapping_add_signed(step.wrapping_mul(SEQUENCE_AIM)).max(1);
         let target = SocketAddr::new(aim.ip(), port);
-        let course = || Course::Sockets(params.first_socket, SEQUENCE_SOCKETS, target);
-        self.push_openers(params, course);
+        let schedule = || Schedule::Sockets(params.first_socket, SEQUENCE_SOCKETS, target);
+        self.push_openers(params, schedule);
         let count = u32::from(SEQUENCE_SOCKETS) * SEQUENCE_ROUNDS;
-        self.trains.push(Train::paced(course(), SEQUENCE_GAP, count, Some(params.start)));
+        self.sequences.push(ProbeSequence::paced(schedule(), SEQUENCE_GAP, count, Some(params.start)));
     }
 
-    /// Our ports are anyone's guess: many mappings to the peer, by packets that never reach it and so cannot confuse its
-    /// NAT. When more ports are tried than at first, there may be more NATs before us than we know: the second
-    /// packets have a full TTL.
+    /// Our ports are unpredictable: opens many mappings towards the peer. The packets expire before they reach the
+    /// peer's NAT, so they cannot disturb it. A wide attempt allows for more NATs in front of us than we know, so its
+    /// second packets have a full TTL.
     fn open_many(&mut self, params: &PunchParams, aim: SocketAddr, ports: u16) {
         self.sockets = BIRTHDAY_SOCKETS;
-        let course = || Course::Sockets(params.first_socket, BIRTHDAY_SOCKETS, aim);
+        let schedule = || Schedule::Sockets(params.first_socket, BIRTHDAY_SOCKETS, aim);
         if ports > BIRTHDAY_PORTS {
-            self.trains.push(Train::once(course(), OPENER_GAP, None).with_ttl(opener_ttl(params)));
-            self.trains.push(Train::once(course(), OPENER_GAP, Some(params.start)));
+            self.sequences
+                .push(ProbeSequence::once(schedule(), OPENER_GAP, None).with_ttl(opener_ttl(params)));
+            self.sequences.push(ProbeSequence::once(schedule(), OPENER_GAP, Some(params.start)));
         } else {
-            self.push_openers(params, course);
+            self.push_openers(params, schedule);
         }
         self.lasts = self.lasts.max(SPRAY_GAP * u32::from(ports));
     }
 
-    /// Theirs are: we try many.
+    /// The peer's ports are unpredictable: tries many of them.
     fn try_many(&mut self, params: &PunchParams, aim: SocketAddr, ports: u16) {
         let tried = Shuffle::new(params.seed).ports(params.theirs.block().collect(), usize::from(ports));
-        let course = Course::Ports(aim.ip(), tried);
-        self.trains.push(Train::once(course, SPRAY_GAP, Some(params.start)));
+        let schedule = Schedule::Ports(aim.ip(), tried);
+        self.sequences.push(ProbeSequence::once(schedule, SPRAY_GAP, Some(params.start)));
         self.lasts = self.lasts.max(SPRAY_GAP * u32::from(ports));
     }
 
-    /// Those of both: each socket of ours tries every port of their block and has another port of our block for each.
+    /// Both NATs use port blocks. Each of our sockets tries every port of the peer's block, and gets a new port of our
+    /// own block for each.
     fn try_blocks(&mut self, params: &PunchParams, aim: SocketAddr, probes: u16) {
         let theirs = match params.theirs.profile.ports {
             Ports::Sequential { .. } => following(&params.theirs, probes),
@@ -122,17 +126,18 @@ impl Plan {
         self.sockets = u16::try_from(sockets).expect("bounded just now");
         let count = usize::from(probes).min(sockets * size);
         let count = u32::try_from(count).expect("at most the probes");
-        let course = Course::Block(params.first_socket, aim.ip(), ports);
-        self.trains.push(Train::paced(course, SPRAY_GAP, count, Some(params.start)));
+        let schedule = Schedule::Block(params.first_socket, aim.ip(), ports);
+        self.sequences.push(ProbeSequence::paced(schedule, SPRAY_GAP, count, Some(params.start)));
         self.lasts = self.lasts.max(SPRAY_GAP * u32::from(probes));
     }
 
-    /// Two packets along this course that open our NAT and die before the peer's: one at once, for a peer whose start is
-    /// before ours, one just before the start.
-    fn push_openers(&mut self, params: &PunchParams, course: impl Fn() -> Course) {
+    /// Opens our NAT with two packets per entry of the schedule that expire before they reach the peer's NAT. The first
+    /// is sent at once, in case the peer starts early, and the second just before the start.
+    fn push_openers(&mut self, params: &PunchParams, schedule: impl Fn() -> Schedule) {
         let late = params.start.checked_sub(OPENER_LEAD);
         for start in [None, late] {
-            self.trains.push(Train::once(course(), OPENER_GAP, start).with_ttl(opener_ttl(params)));
+            self.sequences
+                .push(ProbeSequence::once(schedule(), OPENER_GAP, start).with_ttl(opener_ttl(params)));
         }
     }
 }
@@ -141,7 +146,7 @@ fn opener_ttl(params: &PunchParams) -> u8 {
     if params.is_double { OPENER_TTL_DOUBLE } else { OPENER_TTL }
 }
 
-/// The ports that a sequential NAT gives next, in their order.
+/// The next ports that a sequential NAT will assign, in order.
 fn following(side: &Side, count: u16) -> Vec<u16> {
     let (step, last) = side.sequence();
     let mut port = last;

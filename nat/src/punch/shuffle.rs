@@ -1,8 +1,8 @@
-//! Numbers that look random, from a seed: which ports are tried, in which order. Never for secrets.
+//! Pseudo-random selection and order of ports, from a seed. Never use it for secrets.
 
 use wire::SplitMix64;
 
-/// What a seed gives.
+/// A seeded generator.
 #[derive(Debug, Clone)]
 pub(crate) struct Shuffle(SplitMix64);
 
@@ -11,13 +11,13 @@ impl Shuffle {
         Self(SplitMix64::new(seed))
     }
 
-    /// A number below `bound`, which is not 0.
+    /// Returns a number below `bound`, which must not be 0.
     pub(crate) fn below(&mut self, bound: u32) -> u32 {
-        // The high half times the bound, its high half: every number equally often, to 1 in 2^16 for ports.
+        // Scale the high 32 bits to the bound. For ports, the distribution is uniform to 1 in 2^16.
         u32::try_from(((self.0.draw() >> 32) * u64::from(bound)) >> 32).expect("less than the bound")
     }
 
-    /// `count` of these ports, each once, in an order of chance; all of them when there are fewer.
+    /// Returns `count` of these ports in random order, without repetition; all of them if there are fewer.
     pub(crate) fn ports(&mut self, mut ports: Vec<u16>, count: usize) -> Vec<u16> {
         let count = count.min(ports.len());
         for chosen in 0..count {

@@ -1,33 +1,33 @@
-//! What one side of a punch tells the other: the profile of its NAT and where it may be reached.
+//! The information that each side of a punch sends to the other: its NAT profile and its addresses.
 
 use crate::limits::{PORT_MIN, TARGETS_MAX};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use wire::{Candidate, NatProfile, Ports};
 
-/// One side of a punch, as it tells of itself in a call.
+/// One side of a punch, as it describes itself in a punch request.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Side {
-    /// How its NAT behaves.
+    /// The behaviour of its NAT.
     pub profile: NatProfile,
-    /// Where it may be reached.
+    /// Addresses where it may be reached.
     pub candidates: Vec<Candidate>,
-    /// Its address as seen from outside, with the port seen last; without it, the first public candidate counts.
+    /// Its public address with the latest observed port. If missing, the first public candidate is used.
     pub public: Option<Candidate>,
-    /// The port that its NAT gave last, where they come one after the other.
+    /// The latest port that its NAT assigned, if the ports are sequential.
     pub predicted: Option<u16>,
 }
 
 impl Side {
-    /// The address that hard strategies go to: what is seen from outside, else the first public IPv4 candidate, else
-    /// the first.
+    /// The target of strategies that search for ports: the public address, else the first public IPv4 candidate, else
+    /// the first candidate.
     #[must_use]
     pub fn aim(&self) -> Option<SocketAddr> {
         let public = self.candidates.iter().find(|c| scope(c) == Scope::PublicV4);
         self.public.or(public.copied()).or(self.candidates.first().copied()).map(|c| c.socket_address())
     }
 
-    /// The ports that its NAT may give, for a birthday in blocks.
+    /// The range of ports that its NAT may assign.
     pub(crate) fn block(&self) -> RangeInclusive<u16> {
         match self.profile.ports {
             Ports::Block { first, last } if first <= last => first.max(1)..=last.max(1),
@@ -40,7 +40,7 @@ impl Side {
         }
     }
 
-    /// From one port to the next, and the port given last, of a sequential NAT.
+    /// The step and the latest port of a sequential NAT.
     pub(crate) fn sequence(&self) -> (i16, u16) {
         let step = match self.profile.ports {
             Ports::Sequential { step } if step != 0 => step,
@@ -60,19 +60,20 @@ impl Side {
     }
 }
 
-/// Whether both are behind the same NAT: they are seen under the same address.
+/// Whether both sides have the same public address, and are therefore behind the same NAT.
 #[must_use]
 pub fn same_nat(ours: &Side, theirs: &Side) -> bool {
     let public = |side: &Side| side.public.map(|public| public.socket_address().ip());
     public(ours).is_some() && public(ours) == public(theirs)
 }
 
-/// Whether there is a way that does not depend on the NATs: the LAN behind both, or IPv6.
+/// Whether a path exists that does not depend on the NATs: a common LAN, or IPv6.
 pub(crate) fn has_near_way(ours: &Side, theirs: &Side) -> bool {
     same_nat(ours, theirs) || (ours.has_ipv6() && theirs.has_ipv6())
 }
 
-/// The peer's candidates, each once, best first: IPv6, and behind the same NAT the LAN before it; bounded.
+/// The peer's candidates without duplicates, best first; bounded. IPv6 comes first, but behind the same NAT the LAN
+/// precedes it.
 pub(crate) fn targets(ours: &Side, theirs: &Side) -> Vec<SocketAddr> {
     let same = same_nat(ours, theirs);
     let rank = |candidate: &Candidate| match scope(candidate) {
@@ -91,7 +92,7 @@ pub(crate) fn targets(ours: &Side, theirs: &Side) -> Vec<SocketAddr> {
     candidates.iter().take(TARGETS_MAX).map(Candidate::socket_address).collect()
 }
 
-/// Of these, those that a hard strategy leaves to plain probes: other addresses than the one it goes to.
+/// The targets that are left to plain probes while another strategy searches the ports of the peer's main address.
 pub(crate) fn targets_beside(ours: &Side, theirs: &Side) -> Vec<SocketAddr> {
     let aim = theirs.aim().map(|aim| aim.ip());
     targets(ours, theirs).into_iter().filter(|target| Some(target.ip()) != aim).collect()
@@ -105,7 +106,17 @@ enum Scope {
 }
 
 fn scope(candidate: &Candidate) -> Scope {
-    match candidate.socket_address().ip() {
+    scope_of(candidate.socket_address().ip())
+}
+
+/// Whether an address belongs to a private network or to the inside of a carrier-grade NAT.
+#[must_use]
+pub fn is_private(ip: IpAddr) -> bool {
+    scope_of(ip) == Scope::Private
+}
+
+fn scope_of(ip: IpAddr) -> Scope {
+    match ip {
         IpAddr::V4(ip) if ip.is_private() || ip.is_loopback() || ip.is_link_local() || is_shared(ip) => {
             Scope::Private
         }
@@ -115,7 +126,7 @@ fn scope(candidate: &Candidate) -> Scope {
     }
 }
 
-/// Whether providers use it behind their NATs (RFC 6598).
+/// Whether the address is reserved for carrier-grade NAT (RFC 6598).
 fn is_shared(ip: Ipv4Addr) -> bool {
     ip.octets()[0] == 100 && ip.octets()[1] & 0xc0 == 64
 }

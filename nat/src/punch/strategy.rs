@@ -1,7 +1,7 @@
-//! By which means two sides meet, from the profiles of their NATs alone: nat/README.md section 4 as a function.
+//! Chooses the hole punching strategy from the NAT profiles of both sides.
 //!
-//! Both sides call it with the two profiles swapped and get matching halves. It must never depend on anything that only
-//! one of them knows.
+//! Each side calls the same function with the profiles swapped and gets the matching half. The result must therefore
+//! depend only on information that both sides have.
 
 use super::side::{Side, has_near_way};
 use crate::limits::{
@@ -10,55 +10,55 @@ use crate::limits::{
 use std::fmt;
 use wire::{Dependence, NatProfile, Ports};
 
-/// By which means two sides meet.
+/// A hole punching strategy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Strategy {
-    /// Both probe each other's candidates; who is probed from elsewhere probes back.
+    /// Both sides probe each other's candidates, and answer probes from unexpected addresses with probes in return.
     Plain,
-    /// Before that, both open their own NAT with packets that never reach the other's.
+    /// Both sides first open their own NAT with packets that never reach the other one.
     LowTtl,
-    /// The ports of one side come one after the other: the other tries the next ones.
+    /// The NAT of one side assigns sequential ports: the other side tries the next ones.
     Sequential(Role),
-    /// So do those of both: many sockets aim at one port that is yet to come.
+    /// Both NATs assign sequential ports: each side aims many sockets at one future port.
     BothSequential,
-    /// The ports of one side are anyone's guess: it opens many, the other tries more.
+    /// One NAT assigns unpredictable ports: that side opens many mappings, and the other tries many ports.
     Birthday {
-        /// Which of the two we are.
+        /// Our role.
         role: Role,
-        /// Ports that the other tries.
+        /// Number of ports to try.
         ports: u16,
     },
-    /// The ports of both lie somewhere in small blocks: both try from many.
+    /// Both NATs assign ports from small blocks: both sides try many ports from several sockets.
     BlockBirthday {
-        /// Probes that each side sends.
+        /// Number of probes that each side sends.
         probes: u16,
     },
-    /// They will not meet; hops carry their packets.
+    /// No direct path is possible; packets are relayed.
     Hopeless(Reason),
 }
 
-/// Which half of a strategy is ours.
+/// Our half of a strategy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// Our NAT gives ports that the other must find: we open mappings to it.
+    /// Our ports are unpredictable: we open mappings towards the peer.
     Opens,
-    /// We look for the other's port.
+    /// We search for the peer's port.
     Sprays,
 }
 
 /// Why two sides cannot meet directly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
-    /// The ports of both are random, or lie in blocks that are too large.
+    /// Both NATs assign random ports, or use blocks that are too large.
     BothRandom,
-    /// The ports of one come in sequence, those of the other from all or from too many.
+    /// One NAT assigns sequential ports, the other random ones or ones from a large block.
     SequentialAndRandom,
-    /// The NATs of both give a port for each address.
+    /// Both NATs assign a port per remote address.
     BothByAddress,
 }
 
 impl Strategy {
-    /// Whether it opens many sockets or sends hundreds of packets, so that only one may be under way in a node.
+    /// Whether it opens many sockets or sends hundreds of packets. A node runs only one such attempt at a time.
     #[must_use]
     pub fn is_hard(&self) -> bool {
         match self {
@@ -73,12 +73,14 @@ impl fmt::Display for Strategy {
         match self {
             Self::Plain => f.write_str("plain"),
             Self::LowTtl => f.write_str("low TTL first"),
-            Self::Sequential(Role::Opens) => f.write_str("sequence of ours"),
-            Self::Sequential(Role::Sprays) => f.write_str("sequence of the peer"),
-            Self::BothSequential => write!(f, "both sequences, {SEQUENCE_SOCKETS} sockets"),
-            Self::Birthday { role: Role::Opens, ports } => write!(f, "birthday, ours found in {ports} ports"),
-            Self::Birthday { role: Role::Sprays, ports } => write!(f, "birthday, {ports} ports tried"),
-            Self::BlockBirthday { probes } => write!(f, "birthday in blocks, {probes} probes"),
+            Self::Sequential(Role::Opens) => f.write_str("our port sequence"),
+            Self::Sequential(Role::Sprays) => f.write_str("the peer's port sequence"),
+            Self::BothSequential => write!(f, "both port sequences, {SEQUENCE_SOCKETS} sockets"),
+            Self::Birthday { role: Role::Opens, ports } => {
+                write!(f, "birthday search by the peer, {ports} ports")
+            }
+            Self::Birthday { role: Role::Sprays, ports } => write!(f, "birthday search, {ports} ports"),
+            Self::BlockBirthday { probes } => write!(f, "birthday search in blocks, {probes} probes"),
             Self::Hopeless(reason) => reason.fmt(f),
         }
     }
@@ -87,14 +89,14 @@ impl fmt::Display for Strategy {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::BothRandom => "both NATs give ports at random",
-            Self::SequentialAndRandom => "one NAT counts its ports up, the other gives them at random",
-            Self::BothByAddress => "both NATs give another port for each address",
+            Self::BothRandom => "both NATs use random ports",
+            Self::SequentialAndRandom => "one NAT uses sequential ports, the other random ones",
+            Self::BothByAddress => "both NATs use a different port for each address",
         })
     }
 }
 
-/// The means for two profiles. What is not known counts as the friendliest.
+/// The strategy for two profiles. Unknown properties are assumed to be the most favourable.
 #[must_use]
 pub fn strategy(ours: &NatProfile, theirs: &NatProfile) -> Strategy {
     match (is_steady(ours), is_steady(theirs)) {
@@ -106,82 +108,84 @@ pub fn strategy(ours: &NatProfile, theirs: &NatProfile) -> Strategy {
     }
 }
 
-/// How far up the ladder an attempt is: the same profiles, judged ever more darkly.
+/// The escalation level of an attempt. Each level makes more pessimistic assumptions about the same profiles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Rung {
-    /// By the profiles, with what is not known as the friendliest; the LAN or IPv6, where both have them, before all.
+pub enum EscalationLevel {
+    /// Trust the profiles, and assume the best of unknown properties. Try a common LAN or IPv6 first if both sides have
+    /// it.
     Likely,
-    /// As before, but every NAT may be one that a stranger's packet confuses.
+    /// The same, but assume that unsolicited packets may disturb the mappings of any NAT.
     Opened,
-    /// What is not known counts as the hardest.
+    /// Assume the worst of unknown properties.
     Guarded,
-    /// And more ports are tried, and sequences are not relied on.
+    /// Also try more ports, and do not rely on port sequences.
     Wide,
 }
 
-impl Rung {
-    /// All of them, from the first.
+impl EscalationLevel {
+    /// All levels, lowest first.
     pub const ALL: [Self; 4] = [Self::Likely, Self::Opened, Self::Guarded, Self::Wide];
 
-    /// Its number in a call.
+    /// Its number in a punch request.
     #[must_use]
     pub fn number(self) -> u8 {
         self as u8
     }
 
-    /// The rung that a call names; `None` when there is no such.
+    /// The level with this number in a punch request; `None` if it is unknown.
     #[must_use]
     pub fn from_number(number: u8) -> Option<Self> {
         Self::ALL.get(usize::from(number)).copied()
     }
 }
 
-/// The means on a rung.
+/// The strategy on a level.
 #[must_use]
-pub fn strategy_on(rung: Rung, ours: &Side, theirs: &Side) -> Strategy {
+pub fn strategy_on(level: EscalationLevel, ours: &Side, theirs: &Side) -> Strategy {
     let likely = strategy(&ours.profile, &theirs.profile);
     let is_easy = |strategy: Strategy| matches!(strategy, Strategy::Plain | Strategy::LowTtl);
     let guarded = || match strategy(&harden(ours.profile), &harden(theirs.profile)) {
         easy if is_easy(easy) => Strategy::LowTtl,
         hard => hard,
     };
-    match rung {
-        Rung::Likely if has_near_way(ours, theirs) && !is_easy(likely) => Strategy::Plain,
-        Rung::Likely => likely,
-        Rung::Opened if has_near_way(ours, theirs) || is_easy(likely) => Strategy::LowTtl,
-        Rung::Opened => likely,
-        Rung::Guarded => guarded(),
-        Rung::Wide => widen(guarded(), ours, theirs),
+    match level {
+        EscalationLevel::Likely if has_near_way(ours, theirs) && !is_easy(likely) => Strategy::Plain,
+        EscalationLevel::Likely => likely,
+        EscalationLevel::Opened if has_near_way(ours, theirs) || is_easy(likely) => Strategy::LowTtl,
+        EscalationLevel::Opened => likely,
+        EscalationLevel::Guarded => guarded(),
+        EscalationLevel::Wide => widen(guarded(), ours, theirs),
     }
 }
 
-/// Whether nothing that one side sends at first gets past the other's NAT, as far as that has shown what it admits.
+/// Whether the peer's NAT is expected to drop our first packets: our port is unpredictable, and the peer's NAT has not
+/// been seen to accept unknown ports.
 pub(crate) fn is_refused(ours: &NatProfile, theirs: &NatProfile) -> bool {
     let is_open = matches!(theirs.filtering, Dependence::EndpointIndependent | Dependence::AddressDependent);
     !is_steady(ours) && !is_open
 }
 
-/// Whether it is seen under the same port by everybody.
+/// Whether all remote endpoints see the same port.
 fn is_steady(profile: &NatProfile) -> bool {
     matches!(profile.mapping, Dependence::Unknown | Dependence::EndpointIndependent)
 }
 
-/// Whether it lets a peer in whose address it has sent to, whatever the port is now.
+/// Whether the NAT accepts packets from any port of an address to which the node has sent.
 fn admits_peer(profile: &NatProfile) -> bool {
     profile.filtering != Dependence::AddressAndPortDependent
 }
 
-/// Whether it lets strangers in.
+/// Whether the NAT accepts packets from unknown addresses.
 fn admits_strangers(profile: &NatProfile) -> bool {
     matches!(profile.filtering, Dependence::Unknown | Dependence::EndpointIndependent)
 }
 
-/// Whether it has one port for all that comes from an address, and lets it in.
+/// Whether the NAT uses one port per remote address and accepts all packets from that address.
 fn goes_by_address(profile: &NatProfile) -> bool {
     profile.mapping == Dependence::AddressDependent && profile.filtering == Dependence::AddressDependent
 }
 
-/// One side's port must be found by the other, whose own is known.
+/// Only one side's port is unpredictable, so the other side must find it.
 fn find_one(hidden: &NatProfile, steady: &NatProfile, role: Role) -> Strategy {
     if admits_peer(steady) || admits_strangers(hidden) {
         return Strategy::Plain;
@@ -194,13 +198,13 @@ fn find_one(hidden: &NatProfile, steady: &NatProfile, role: Role) -> Strategy {
     }
 }
 
-/// Neither port is known to the other.
+/// Both sides' ports are unpredictable.
 fn find_both(ours: &NatProfile, theirs: &NatProfile) -> Strategy {
     if admits_strangers(ours) || admits_strangers(theirs) {
         return Strategy::Plain;
     }
     match (goes_by_address(ours), goes_by_address(theirs)) {
-        // It does not matter from which port the other sends.
+        // The port from which the other side sends does not matter.
         (true, false) => return birthday(ours, Role::Opens, BIRTHDAY_PORTS),
         (false, true) => return birthday(theirs, Role::Sprays, BIRTHDAY_PORTS),
         (true, true) => return Strategy::Hopeless(Reason::BothByAddress),
@@ -218,7 +222,7 @@ fn birthday(hidden: &NatProfile, role: Role, ports: u16) -> Strategy {
     Strategy::Birthday { role, ports: ports.min(all) }
 }
 
-/// `ceil(2·sqrt(a·b))` probes of each side find each other with 98 %.
+/// With `ceil(2·sqrt(a·b))` probes from each side, 98 % of attempts succeed.
 fn blocks(ours: &Ports, theirs: &Ports) -> Strategy {
     let product = block_size(ours) * block_size(theirs);
     if product > BLOCK_PRODUCT_WEAK {
@@ -227,8 +231,8 @@ fn blocks(ours: &Ports, theirs: &Ports) -> Strategy {
     Strategy::BlockBirthday { probes: block_probes(product) }
 }
 
-/// The next `n` ports of the sequential side are its block: `n` probes of each side into `n` and `b` ports meet with
-/// 63 % when `n` is `b`, and with 98 % when it is four times `b`.
+/// Treats the next `n` ports of the sequential side as its block. With `n` probes from each side into `n` and `b`
+/// ports, 63 % of attempts succeed if `n` equals `b`, and 98 % if it is four times `b`.
 fn sequence_and_block(block: &Ports) -> Strategy {
     let size = block_size(block);
     if size > u64::from(block_probes(BLOCK_PRODUCT)) {

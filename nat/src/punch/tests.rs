@@ -1,11 +1,11 @@
-//! Two punches against each other, each behind a model of a NAT.
+//! Two punches against each other, each behind a simulated NAT.
 
 mod alone;
 mod nat;
 mod world;
 
 use crate::limits::{BIRTHDAY_PORTS_WIDE, LINGER};
-use crate::punch::{Reason, Role, Rung, Strategy};
+use crate::punch::{EscalationLevel, Reason, Role, Strategy};
 use nat::Kind;
 use std::time::Duration;
 use wire::{Dependence, NatProfile};
@@ -28,14 +28,14 @@ const ALL: [Kind; 13] = [
 ];
 
 fn meet(a: Kind, b: Kind, seed: u64) -> Outcome {
-    World::new([a, b], seed).run(Rung::Likely)
+    World::new([a, b], seed).run(EscalationLevel::Likely)
 }
 
 fn strategy(a: Kind, b: Kind) -> Strategy {
     crate::punch::strategy(&a.profile(), &b.profile())
 }
 
-/// How many of so many seeds meet.
+/// How many attempts succeed, out of this number of seeds.
 fn successes(a: Kind, b: Kind, seeds: u64) -> u64 {
     (0..seeds).filter(|seed| meet(a, b, *seed).have_met()).count() as u64
 }
@@ -112,7 +112,7 @@ fn packets_are_lost_and_clocks_differ() {
             let meets = |seed: &u64| {
                 let mut world = World::new([a, b], *seed);
                 (world.loses_percent, world.skew_ms) = (20, skew);
-                world.run(Rung::Likely).have_met()
+                world.run(EscalationLevel::Likely).have_met()
             };
             let met = (0..40).filter(meets).count();
             assert!(met >= 36, "{a:?} and {b:?}, {skew} ms: {met} of 40");
@@ -126,7 +126,7 @@ fn sequences_are_met_while_others_use_the_nat() {
         let meets = |seed: &u64| {
             let mut world = World::new([a, b], *seed);
             world.others = 12;
-            world.run(Rung::Likely).have_met()
+            world.run(EscalationLevel::Likely).have_met()
         };
         assert_eq!((0..20).filter(meets).count(), 20, "{a:?} and {b:?}");
     }
@@ -137,7 +137,7 @@ fn a_sequence_does_not_knock_before_the_other_has_begun() {
     let meets = |seed: &u64| {
         let mut world = World::new([Kind::Sequential, Kind::LinuxOpenInput], *seed);
         (world.others, world.skew_ms) = (12, 100);
-        world.run(Rung::Likely).have_met()
+        world.run(EscalationLevel::Likely).have_met()
     };
     assert_eq!((0..20).filter(meets).count(), 20);
 }
@@ -146,10 +146,10 @@ fn a_sequence_does_not_knock_before_the_other_has_begun() {
 fn every_attempt_ends_closes_its_sockets_and_sends_no_more_than_it_may() {
     for a in ALL {
         for b in ALL {
-            for rung in Rung::ALL {
+            for level in EscalationLevel::ALL {
                 let mut world = World::new([a, b], 1);
-                let strategies = world.strategies(rung);
-                // Nothing arrives: the worst that can be.
+                let strategies = world.strategies(level);
+                // No packet arrives: the worst case.
                 world.loses_percent = 100;
                 let outcome = world.run_by(strategies);
                 for (side, strategy) in outcome.sides.iter().zip(strategies) {
@@ -165,7 +165,7 @@ fn every_attempt_ends_closes_its_sockets_and_sends_no_more_than_it_may() {
     }
 }
 
-/// Probes, sockets and seconds from the start that a strategy may cost against one address.
+/// Maximum number of probes, sockets and seconds from the start for a strategy against one address.
 fn bounds(strategy: Strategy) -> (u32, u16, f64) {
     match strategy {
         Strategy::Plain => (30, 0, 3.5),
@@ -221,7 +221,7 @@ fn sprays_keep_their_pace() {
     assert!(outcome.sides[1].probes > 20);
     let mut world = World::new([Kind::Random, Kind::PortRestricted], 5);
     world.loses_percent = 100;
-    let outcome = world.run(Rung::Likely);
+    let outcome = world.run(EscalationLevel::Likely);
     let most = outcome.sides[1].most_in_a_second();
     assert!((200..=401).contains(&most), "{most} in a second");
 }
@@ -238,11 +238,11 @@ fn what_is_not_known_is_met_on_a_higher_rung() {
     let mut world = World::new([Kind::Random, Kind::PortRestricted], 0);
     world.known = [NatProfile::default(), Kind::PortRestricted.profile()];
     assert_eq!(world.known[0].mapping, Dependence::Unknown);
-    assert!(!world.run(Rung::Likely).have_met());
+    assert!(!world.run(EscalationLevel::Likely).have_met());
     let meets = |seed: &u64| {
         let mut world = World::new([Kind::Random, Kind::PortRestricted], *seed);
         world.known[0] = NatProfile::default();
-        world.run(Rung::Guarded).have_met()
+        world.run(EscalationLevel::Guarded).have_met()
     };
     assert!((0..20).filter(meets).count() >= 18);
 }

@@ -1,7 +1,7 @@
-//! `netns-tests/bench names`: how long after `publish` every node of a network answers the name by DNS.
+//! `netns-tests/bench names`: measures how long after `publish` each node of a network resolves the name through DNS.
 //!
-//! All nodes are on one segment. Each is asked by plain UDP at its own mesh address, from its own namespace, again and
-//! again until it answers; time begins with the start of the command `publish`, so its own is in the figures.
+//! All nodes are on one segment. Each is queried at its own mesh address, from its own namespace, until it answers. The
+//! measurement starts with the command `publish`, so it includes the time of that command.
 
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -13,14 +13,14 @@ use netns_tests::{Lab, Machine, quantile, wait_until};
 const HELP: &str = "\
 Usage: bench names [--nodes N] [--services N]
 
-  --nodes N     so many nodes on one segment (20)
-  --services N  so many services are published, one after the other, by the first node (30)
+  --nodes N     number of nodes on one segment (20)
+  --services N  number of services that the first node publishes, one after the other (30)
 ";
-/// How often a node that does not answer yet is asked again: the error of the figures.
+/// Interval between queries to a node that does not answer yet, which is also the error of the results.
 const ASK_AGAIN: Duration = Duration::from_millis(20);
-/// For whatever has to come before a measurement, and for a name that does not spread.
+/// Timeout for all preparations, and for a name that does not propagate.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// The header of a question (RFC 1035): an id, recursion not desired, one question.
+/// The header of a DNS query (RFC 1035): an ID, no recursion, one question.
 const HEADER: [u8; 12] = [0x4d, 0x48, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0];
 /// Type A, class IN.
 const A_IN: [u8; 4] = [0, 1, 0, 1];
@@ -61,7 +61,7 @@ fn read(arguments: &[String]) -> Option<(usize, usize)> {
     Some((nodes, services))
 }
 
-/// Nodes that know each other, and a socket on each that is connected to its DNS server.
+/// Connected nodes, and for each a UDP socket that is connected to its DNS server.
 fn network(lab: &Lab, nodes: usize) -> (Vec<Machine>, Vec<UdpSocket>) {
     let mut machines: Vec<Machine> = Vec::new();
     let mut resolvers = Vec::new();
@@ -89,7 +89,7 @@ fn resolver(machine: &Machine, address: Ipv4Addr) -> UdpSocket {
     socket
 }
 
-/// Publishes a name, and tells after how many seconds each of the nodes has answered it.
+/// Publishes a name and returns how many seconds each node took to resolve it.
 fn spread(publisher: &Machine, resolvers: &[UdpSocket], name: &str) -> Vec<f64> {
     let question = question(name);
     let begun = Instant::now();
@@ -102,7 +102,7 @@ fn spread(publisher: &Machine, resolvers: &[UdpSocket], name: &str) -> Vec<f64> 
     })
 }
 
-/// Asks until there is an answer with addresses, and tells when it came.
+/// Repeats a query until the response contains addresses, and returns when it arrived.
 fn answered(resolver: &UdpSocket, question: &[u8]) -> Instant {
     let begun = Instant::now();
     let mut reply = [0; 512];
@@ -111,7 +111,7 @@ fn answered(resolver: &UdpSocket, question: &[u8]) -> Instant {
         assert!(asked.duration_since(begun) < PATIENCE, "a node does not answer the name");
         resolver.send(question).expect("DNS is served at a node's own address");
         match resolver.recv(&mut reply) {
-            // The number of answers is in the header, the question behind it.
+            // The header contains the number of answers and is followed by the question.
             Ok(size) if reply[12..size].starts_with(&question[12..]) && reply[6..8] != [0, 0] => {
                 return Instant::now();
             }
@@ -122,7 +122,7 @@ fn answered(resolver: &UdpSocket, question: &[u8]) -> Instant {
     }
 }
 
-/// A question for the addresses of a service.
+/// A query for the IPv4 addresses of a service.
 fn question(name: &str) -> Vec<u8> {
     let labels = [name, "home", "internal", ""];
     let length = |label: &str| u8::try_from(label.len()).expect("a label has at most 63 bytes");

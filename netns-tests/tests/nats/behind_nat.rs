@@ -1,24 +1,26 @@
-//! Nodes behind routers that share addresses, forget, reboot and move. That they meet at all is the matrix's business.
+//! Nodes behind routers that share addresses, lose their state, reboot and move. `matrix` tests which pairs of NATs can
+//! connect at all.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
 use netns_tests::{
-    Conduct, Internet, Machine, NatKind, PathKind, Plan, Process, Router, Up, await_path, ping, stop_ping,
+    Internet, LinkConditions, Machine, NatKind, PathKind, Plan, Process, Router, Up, await_path, ping,
+    stop_ping,
 };
 
-/// A path that nothing stands in the way of is found within this.
+/// An unobstructed path must be found within this time.
 const FOUND: Duration = Duration::from_secs(20);
-/// Traffic goes on so long after a router has forgotten or moved, in seconds.
+/// Traffic must continue within this time after a router has lost its state or changed its address, in seconds.
 const RESUMED_S: f64 = 1.0;
-/// Where the peer's NAT lets nobody in from a new address, another path takes over within this, in seconds.
+/// If the peer's NAT rejects the new address, another path must take over within this time, in seconds.
 const REPLACED_S: f64 = 2.0;
-/// Keepalive of mappings that live for five seconds.
+/// The keepalive interval for mappings that live for five seconds, in seconds.
 const SHORTEST_S: f64 = 4.0;
-/// It is measured downwards from 25 s, and each silence takes its time.
+/// Timeout for measuring that interval: it is reduced from 25 s, and each idle period takes its time.
 const MEASURED: Duration = Duration::from_secs(180);
 
-/// Waits until a machine knows how short its mappings live.
+/// Waits until a machine has adapted its keepalive interval to the short lifetime of its mappings.
 fn await_keepalive(machine: &Machine) {
     let start = Instant::now();
     loop {
@@ -39,22 +41,22 @@ fn remote(path: &PathKind) -> Option<IpAddr> {
 }
 
 fn home(internet: &Internet, kind: NatKind) -> Router {
-    internet.home(Plan::new(kind).wire(Conduct::delay_ms(10)))
+    internet.home(Plan::new(kind).wire(LinkConditions::delay_ms(10)))
 }
 
-/// Two machines that join the network of `anchor`.
+/// Lets two machines join the network of `anchor`.
 fn join(anchor: &Machine, machines: [&Machine; 2]) -> [Up; 2] {
     machines.map(|machine| machine.join(&anchor.invite(&[])))
 }
 
-/// Pings that go on, the first of them answered.
+/// Starts a continuous ping and waits for the first answer.
 fn pings(from: &Machine, to: Ipv4Addr) -> Process {
     let running = from.ping_on(to.into(), 20);
     more(&running, 1);
     running
 }
 
-/// Waits for so many more answers.
+/// Waits for `count` more answers.
 fn more(running: &Process, count: usize) {
     let answers = |text: &str| text.matches("bytes from").count();
     let goal = answers(&running.stdout()) + count;
@@ -63,7 +65,7 @@ fn more(running: &Process, count: usize) {
 }
 
 #[test]
-fn two_machines_of_one_home_talk_inside_it() {
+fn two_machines_in_one_home_connect_locally() {
     let internet = Internet::new();
     let [anchor] = internet.anchors(["anchor"]);
     let router = home(&internet, NatKind::PortRestricted);
@@ -77,11 +79,11 @@ fn two_machines_of_one_home_talk_inside_it() {
 }
 
 #[test]
-fn two_homes_with_one_range_behind_one_carrier() {
+fn two_homes_with_the_same_range_connect_behind_one_carrier() {
     for (kind, hairpin) in [(NatKind::FullConeHairpin, true), (NatKind::PortRestricted, false)] {
         let internet = Internet::new();
         let [anchor] = internet.anchors(["anchor"]);
-        let carrier = internet.home(Plan::new(kind).carrier().wire(Conduct::delay_ms(10)));
+        let carrier = internet.home(Plan::new(kind).carrier().wire(LinkConditions::delay_ms(10)));
         let homes = [carrier.home(NatKind::PortRestricted), carrier.home(NatKind::PortRestricted)];
         let (a, b) = (homes[0].machine("a"), homes[1].machine("b"));
         assert_eq!(a.underlay(), b.underlay(), "each is at home where the other seems to be");
@@ -111,15 +113,20 @@ fn a_mapping_that_lives_for_five_seconds_is_kept() {
     for machine in [&a, &b] {
         await_keepalive(machine);
     }
-    // Nobody says anything for two lifetimes: that time is what this is about.
+    // The connection is idle for two lifetimes, because that is the subject of the test.
     std::thread::sleep(Duration::from_secs(10));
     for from in [&public, &b] {
         let text = ping(from, up.v4.into(), 3);
-        assert_eq!(text.received, 3, "{} does not reach a: {}", from.name(), text.text);
+        assert!(
+            text.received >= 3 && text.lost().is_empty(),
+            "{} does not reach a: {}",
+            from.name(),
+            text.text
+        );
     }
 }
 
-/// Traffic from a home to `far` goes on when something happens to the home's router.
+/// Checks that traffic from a home to `far` continues after an event on the home's router.
 fn survives(
     internet: &Internet,
     anchor: &Machine,
@@ -147,11 +154,11 @@ fn survives(
     assert!(gap_s <= away_s + resumed_s, "stood still for {gap_s} s, the router for {away_s} s");
 }
 
-/// What a router may do: forget everything, get another address.
+/// The events: a router loses its state, or gets another address.
 const HAPPENS: [fn(&Router); 2] = [Router::reboot, Router::renumber];
 
 #[test]
-fn a_router_reboots_or_moves_while_its_machine_talks_to_a_public_one() {
+fn a_router_reboots_or_moves_during_traffic_with_a_public_machine() {
     for happens in HAPPENS {
         let internet = Internet::new();
         let [anchor] = internet.anchors(["anchor"]);
@@ -162,7 +169,7 @@ fn a_router_reboots_or_moves_while_its_machine_talks_to_a_public_one() {
 }
 
 #[test]
-fn a_router_reboots_or_moves_while_its_machine_talks_to_one_in_another_home() {
+fn a_router_reboots_or_moves_during_traffic_with_another_home() {
     for happens in HAPPENS {
         let internet = Internet::new();
         let [anchor] = internet.anchors(["anchor"]);
@@ -174,7 +181,7 @@ fn a_router_reboots_or_moves_while_its_machine_talks_to_one_in_another_home() {
 }
 
 #[test]
-fn a_machine_is_carried_from_one_home_to_another() {
+fn a_machine_moves_from_one_home_to_another() {
     let internet = Internet::new();
     let [anchor] = internet.anchors(["anchor"]);
     let kinds = [NatKind::PortRestricted, NatKind::FullCone, NatKind::SymRandom];
@@ -187,7 +194,7 @@ fn a_machine_is_carried_from_one_home_to_another() {
         more(&running, 50);
         await_path(&b, "a", FOUND, |path| remote(path) == Some(routers[next].wan4().into()));
     }
-    // Besides what the cable's own change takes.
+    // Twice the usual time, because reconnecting the cable also takes time.
     let told = stop_ping(running);
     assert!(told.longest_gap_s() <= 2.0 * RESUMED_S, "stood still for {} s", told.longest_gap_s());
 }

@@ -1,4 +1,5 @@
-//! Nodes behind NATs of every kind. One program, because most of it waits for routers to forget: while one test waits another works.
+//! Nodes behind NATs of every kind. The tests share one program so that they run in parallel, because they mostly wait
+//! for routers to lose their state.
 
 mod behind_nat;
 mod matrix;

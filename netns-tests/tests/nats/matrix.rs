@@ -1,9 +1,10 @@
-//! Every kind of NAT against every other: which pairs become direct, and by what.
+//! Tests every kind of NAT against every other: which pairs get a direct path, and by which strategy.
 //!
-//! Each cell is a lab of its own: three public nodes, and two machines behind a router each, that join, talk at once
-//! and must find the path that the table promises. A few cells run always; `HOPMESH_MATRIX=full` runs all of them,
-//! `HOPMESH_MATRIX_REPEATS` times each, and prints the table of rates that is kept in `docs/`; `HOPMESH_MATRIX=sym_seq`
-//! those of one kind. What has missed by chance is drawn once more, unless rates are counted.
+//! Each pair runs in a separate lab with three public nodes, and two machines behind separate routers. They join at the
+//! same time, exchange packets, and must find the path that the table predicts. A few pairs always run.
+//! `HOPMESH_MATRIX=full` runs all of them, `HOPMESH_MATRIX_REPEATS` times each, and prints the table of success rates
+//! for `docs/`. `HOPMESH_MATRIX=sym_seq` runs the pairs with one kind. If port guessing fails by chance, the pair is
+//! tried again, except when measuring rates.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -12,26 +13,26 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use netns_tests::{Conduct, Internet, Machine, NatKind, PathKind, Plan, Up, path_kind, stop_ping};
+use netns_tests::{Internet, LinkConditions, Machine, NatKind, PathKind, Plan, Up, path_kind, stop_ping};
 
-/// What a pair needs to become direct.
+/// The strategy that a pair needs for a direct path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Letter {
-    /// Both send to what they know of each other.
+    /// Both send to the candidates of the other.
     P,
-    /// And probe where a packet came from.
+    /// Also probe the source addresses of received packets.
     R,
-    /// And open their own NAT first, with packets that do not arrive.
+    /// Also open the own NAT first, with packets that do not arrive.
     T,
-    /// Guess the next ports of a sequential NAT.
+    /// Predict the next ports of a sequential NAT.
     S,
-    /// Many sockets against many ports.
+    /// Guess ports: many sockets against many ports.
     B,
-    /// Many sockets against many ports of one block.
+    /// Guess ports within one block.
     K,
-    /// As `K`, but it succeeds too seldom to insist on it.
+    /// Like `K`, but it succeeds too rarely to require success.
     W,
-    /// Nothing helps: a hop carries it.
+    /// No strategy works, so the path remains relayed.
     N,
 }
 
@@ -40,7 +41,7 @@ use NatKind::{
     AddrRestricted, Firewall, FullCone, LinuxOpenInput, Open, PortRestricted, SymBlock512, SymRandom, SymSeq,
 };
 
-/// Rows and columns of the table.
+/// The rows and columns of the table.
 const KINDS: [NatKind; 9] = [
     Open,
     Firewall,
@@ -53,7 +54,7 @@ const KINDS: [NatKind; 9] = [
     SymBlock512,
 ];
 
-/// What each pair needs; the row of a kind begins with the pair of itself.
+/// The strategy for each pair. Each row starts with the pair of two equal kinds.
 const TABLE: [&[Letter]; 9] = [
     &[P, P, P, P, P, R, R, R, R],
     &[P, P, P, P, T, S, B, B],
@@ -66,7 +67,7 @@ const TABLE: [&[Letter]; 9] = [
     &[K],
 ];
 
-/// The cells that always run.
+/// The pairs that always run.
 const ALWAYS: [(NatKind, NatKind); 12] = [
     (Open, Open),
     (Open, SymRandom),
@@ -82,34 +83,34 @@ const ALWAYS: [(NatKind, NatKind); 12] = [
     (SymBlock512, SymBlock512),
 ];
 
-/// Cells that run at once: each has six daemons, most of the time asleep.
+/// Number of pairs that run in parallel. Each has five daemons, which are idle most of the time.
 const AT_ONCE: usize = 2;
 
-/// How long a machine's own way to the internet takes: 20 ms from one machine to the other.
+/// Delay between a machine and the internet, which results in 20 ms between two machines.
 const WIRE_MS: u64 = 10;
 
-/// The first packet between two nodes that have both joined arrives within this, over whatever.
+/// Timeout for the first packet between two nodes that have joined, over any path.
 const AT_FIRST: Duration = Duration::from_secs(10);
 
 impl Letter {
-    /// How long the path may take to become direct.
+    /// Timeout for a direct path.
     fn patience(self) -> Duration {
         Duration::from_secs(match self {
             P | R | T => 20,
             S => 30,
-            // Hard punches wait until there has been traffic over a hop for a while.
+            // Port guessing starts only after there has been relayed traffic for a while.
             B | K | W => 90,
-            // How long a path is watched that must stay as it is.
+            // How long to check that a relayed path stays relayed.
             N => 20,
         })
     }
 
-    /// Ports are drawn: two of a hundred meetings miss, and on a machine that is busy some more.
+    /// Whether success depends on random ports. About two in a hundred attempts fail, and more on a busy machine.
     fn is_drawn(self) -> bool {
         matches!(self, B | K)
     }
 
-    /// Does a path fit?
+    /// Whether the result matches the prediction.
     fn fits(self, direct: bool) -> bool {
         match self {
             P | R | T | S | B | K => direct,
@@ -125,16 +126,16 @@ struct Cell {
     letter: Letter,
 }
 
-/// How a cell went that could be set up and had pings answered.
+/// The result of a pair whose pings were answered.
 #[derive(Debug, Clone)]
 struct Outcome {
-    /// From the first ping sent to the first answered.
+    /// Time from the first ping to the first answer.
     first_ping: Duration,
-    /// When both nodes said that their path is direct, from the same moment on.
+    /// Time from the first ping until both nodes had a direct path.
     direct: Option<Duration>,
-    /// Pings never answered although later ones were.
+    /// Number of unanswered pings before the last answered one.
     lost: usize,
-    /// What the nodes said last.
+    /// The final paths according to both nodes.
     paths: [PathKind; 2],
 }
 
@@ -152,14 +153,14 @@ fn cells() -> Vec<Cell> {
 fn run(cell: Cell) -> Outcome {
     let internet = Internet::new();
     let anchors = internet.anchors(["anchor1", "anchor2", "anchor3"]);
-    let plan = |kind| Plan::new(kind).wire(Conduct::delay_ms(WIRE_MS));
+    let plan = |kind| Plan::new(kind).wire(LinkConditions::delay_ms(WIRE_MS));
     let routers = cell.kinds.map(|kind| internet.home(plan(kind)));
     let machines = [routers[0].machine("a"), routers[1].machine("b")];
     let ups = machines.each_ref().map(|machine| machine.join(&anchors[0].invite(&[])));
     meet(cell.letter, &machines, &ups)
 }
 
-/// Runs a cell, and says how it went; nothing, when it came to nothing.
+/// Runs a pair and prints its result. Returns `None` if the run panicked.
 fn draw(cell: Cell) -> Option<Outcome> {
     let outcome = catch_unwind(AssertUnwindSafe(|| run(cell))).ok();
     eprintln!("{}", sentence(cell, outcome.as_ref()));
@@ -180,7 +181,7 @@ fn meet(letter: Letter, [a, b]: &[Machine; 2], [_, joined]: &[Up; 2]) -> Outcome
         }
         std::thread::sleep(Duration::from_millis(100));
     };
-    // A path that is not direct leads over somebody.
+    // If the path is not direct, it must be relayed.
     assert!(paths.iter().all(|path| *path != PathKind::None), "{paths:?}");
     Outcome { first_ping, direct, lost: stop_ping(pings).lost().len(), paths }
 }
@@ -228,7 +229,7 @@ fn every_pair_finds_the_path_that_its_nats_allow() {
     assert!(failed.is_empty(), "{} of {all} runs went otherwise:\n{}", failed.len(), failed.join("\n"));
 }
 
-/// How a cell went, for people.
+/// The result of a pair as text.
 fn sentence(cell: Cell, outcome: Option<&Outcome>) -> String {
     let [a, b] = cell.kinds.map(NatKind::name);
     let Some(Outcome { first_ping, direct, lost, paths }) = outcome else {
@@ -241,7 +242,7 @@ fn sentence(cell: Cell, outcome: Option<&Outcome>) -> String {
     )
 }
 
-/// The table of rates, as Markdown: direct paths of runs, and the median time until then.
+/// The table of success rates as Markdown: number of direct paths, number of runs, and the median time.
 fn rates(done: &[(Cell, Option<Outcome>)]) -> String {
     let mut of: BTreeMap<[NatKind; 2], Vec<Option<Duration>>> = BTreeMap::new();
     for (cell, outcome) in done {

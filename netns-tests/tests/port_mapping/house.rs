@@ -1,4 +1,4 @@
-//! A home behind a router that maps ports, and somebody outside.
+//! A home behind a router with port mapping, and a machine outside.
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -12,18 +12,18 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
-/// For whatever a busy machine takes.
+/// Timeout for everything, on a busy machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
-/// The data socket's port.
+/// The port of the data socket.
 pub(crate) const PORT: u16 = 41_000;
-/// The router's address outside. Not one for documentation: miniupnpd maps no port of those.
+/// The router's external address. It is not a documentation address, because miniupnpd does not map ports for those.
 pub(crate) const OUTSIDE: Ipv4Addr = Ipv4Addr::new(45, 83, 7, 1);
 pub(crate) const GATEWAY: Ipv4Addr = Ipv4Addr::new(192, 168, 1, 1);
 pub(crate) const HOME: Ipv4Addr = Ipv4Addr::new(192, 168, 1, 7);
-/// So short that a renewal is due every 2 s, and a mapping that is not renewed ends within the test.
+/// A short lease in seconds: it is renewed every 2 s, and an abandoned mapping expires during the test.
 pub(crate) const SHORT_S: u64 = 4;
 
-/// A new port for every destination, and nothing comes in unasked; with the chains that miniupnpd fills.
+/// A symmetric NAT that rejects unsolicited traffic, with the chains that miniupnpd fills.
 const RULES: &str = r#"
 table ip natlab {
   chain pre { type nat hook prerouting priority dstnat; policy accept; }
@@ -50,7 +50,7 @@ table inet mini {
 }
 "#;
 
-/// What every miniupnpd here is told.
+/// The common configuration of miniupnpd.
 const CONFIGURATION: &str = "\
 ext_ifname=eth0
 listening_ip=lan
@@ -68,7 +68,7 @@ pub(crate) const ALL_PROTOCOLS: &str = "enable_upnp=yes\nenable_natpmp=yes\n";
 pub(crate) const ALLOW: &str = "allow 1024-65535 192.168.1.0/24 1024-65535\ndeny 0-65535 0.0.0.0/0 0-65535\n";
 pub(crate) const DENY: &str = "deny 0-65535 0.0.0.0/0 0-65535\n";
 
-/// A home, whose namespace the test's thread is in.
+/// A home. The thread of the test runs in its namespace.
 pub(crate) struct House {
     pub(crate) runtime: Runtime,
     /// The data socket.
@@ -104,7 +104,7 @@ impl House {
         Self { runtime, socket, daemon: None, router, outside, home, _lab: lab }
     }
 
-    /// Starts the router's daemon, and waits until it listens.
+    /// Starts miniupnpd on the router and waits until it listens.
     pub(crate) fn serve(&mut self, parts: &[&str]) {
         let configuration =
             file(&self.router, "miniupnpd.conf", &(CONFIGURATION.to_owned() + &parts.concat()));
@@ -133,7 +133,7 @@ impl House {
         self.runtime.block_on(next).expect("the actor tells what happens")
     }
 
-    /// The next mapping; whatever else there is but reports is a failure.
+    /// The next mapping. Only status reports may precede it.
     pub(crate) fn mapped(&self, actor: &mut PortMapping) -> Mapping {
         loop {
             match self.event(actor) {
@@ -146,7 +146,7 @@ impl House {
         }
     }
 
-    /// The next report of how asking ended.
+    /// The next report about the result of a request.
     pub(crate) fn result(&self, actor: &mut PortMapping) -> Report {
         loop {
             if let Event::State(report) = self.event(actor)
@@ -161,7 +161,7 @@ impl House {
         self.runtime.block_on(actor.close());
     }
 
-    /// Sends something unasked from outside; gives the address that it came from there.
+    /// Sends an unsolicited datagram from outside and returns its source address.
     pub(crate) fn knock(&self, to: SocketAddr, words: &str) -> SocketAddr {
         self.outside.enter(|| {
             let stranger = UdpSocket::bind(("0.0.0.0", 0)).unwrap();
@@ -171,7 +171,7 @@ impl House {
         })
     }
 
-    /// What reached the data socket next, and from where.
+    /// The next datagram that the data socket receives, and its source address.
     pub(crate) fn heard(&self) -> (String, SocketAddr) {
         let mut bytes = [0; 100];
         let (length, from) = self.socket.recv_from(&mut bytes).expect("something arrives");
@@ -183,7 +183,7 @@ impl House {
         assert_eq!(self.heard(), ("open?".to_owned(), from));
     }
 
-    /// What is sent to `to` does not arrive: a later answer to a question of ours comes first.
+    /// Checks that a datagram to `to` does not arrive: the reply to a later request arrives first.
     pub(crate) fn expect_closed(&self, to: SocketAddr) {
         let friend = SocketAddr::from((self.outside.underlay4().expect("it has one"), 7));
         let echo = self.outside.enter(|| UdpSocket::bind(friend).unwrap());
@@ -197,7 +197,7 @@ impl House {
         assert_eq!(self.heard(), ("echo".to_owned(), friend));
     }
 
-    /// How many ports the router maps.
+    /// Number of ports that the router maps.
     pub(crate) fn mapped_ports(&self) -> usize {
         let table = self.router.run(&["nft", "list", "chain", "inet", "mini", "prerouting"]).ok();
         table.lines().filter(|line| line.contains("dnat")).count()

@@ -1,10 +1,11 @@
-//! A port mapped by a real router: miniupnpd over nftables, which speaks PCP, NAT-PMP and UPnP.
+//! Port mapping with a real router: miniupnpd with nftables, which supports PCP, NAT-PMP and UPnP.
 //!
 //! ```text
 //! home 192.168.1.7 ── lan [router, a symmetric NAT with random ports] eth0 45.83.7.1 ── switch ── outside
 //! ```
 //!
-//! The actor runs in the test itself, whose thread lives at home: leases of seconds stand for those of hours.
+//! The port mapping task runs in the test itself, whose thread is in the home's namespace. Leases last seconds instead
+//! of hours.
 
 #![expect(clippy::unwrap_used, reason = "in a test, a panic that names the line is what is wanted")]
 
@@ -18,7 +19,7 @@ use netns_tests::{Process, wait_until};
 
 use house::{ADDRESS, ALL_PROTOCOLS, ALLOW, DENY, GATEWAY, HOME, House, OUTSIDE, PATIENCE, PORT, SHORT_S};
 
-/// The whole life of a mapping.
+/// Tests the complete life of a mapping.
 fn is_kept_and_given_back(protocol: Protocol) {
     let mut house = House::new();
     house.serve(&[ADDRESS, ALL_PROTOCOLS, ALLOW]);
@@ -31,7 +32,7 @@ fn is_kept_and_given_back(protocol: Protocol) {
     assert!(!first.is_behind_another_nat());
     house.expect_open(to);
 
-    // Every 2 s: after the third renewal, the first lease of 4 s is over.
+    // Renewals happen every 2 s, so the first lease of 4 s has expired after the third one.
     let mut before = first;
     for _ in 0..3 {
         let renewed = house.mapped(&mut actor);
@@ -48,22 +49,22 @@ fn is_kept_and_given_back(protocol: Protocol) {
 }
 
 #[test]
-fn a_port_mapped_by_pcp_is_kept_and_given_back() {
+fn a_port_mapped_with_pcp_is_renewed_and_released() {
     is_kept_and_given_back(Protocol::Pcp);
 }
 
 #[test]
-fn a_port_mapped_by_nat_pmp_is_kept_and_given_back() {
+fn a_port_mapped_with_nat_pmp_is_renewed_and_released() {
     is_kept_and_given_back(Protocol::NatPmp);
 }
 
 #[test]
-fn a_port_mapped_by_upnp_is_kept_and_given_back() {
+fn a_port_mapped_with_upnp_is_renewed_and_released() {
     is_kept_and_given_back(Protocol::Upnp);
 }
 
 #[test]
-fn without_us_a_mapping_ends_by_itself() {
+fn a_mapping_expires_without_renewal() {
     let mut house = House::new();
     house.serve(&[ADDRESS, ALL_PROTOCOLS, ALLOW]);
     for protocol in Protocol::ALL {
@@ -77,10 +78,10 @@ fn without_us_a_mapping_ends_by_itself() {
 }
 
 #[test]
-fn a_router_with_upnp_alone_is_found_after_the_others() {
+fn a_router_with_only_upnp_is_found_after_the_other_protocols() {
     let mut house = House::new();
     house.serve(&[ADDRESS, "enable_upnp=yes\nenable_natpmp=no\n", ALLOW]);
-    // As the driver does it.
+    // Find the gateway in the same way as the driver.
     let found = house.runtime.block_on(async { Netlink::open().unwrap().default_gateway().await.unwrap() });
     let found = found.expect("home has a default route");
     assert_eq!((found.gateway, found.local), (GATEWAY, HOME));
@@ -101,7 +102,7 @@ fn a_router_with_upnp_alone_is_found_after_the_others() {
     assert_eq!(house.mapped_ports(), 0);
 }
 
-/// Asks, expects no from each of `protocols`, and gives the report's sentence.
+/// Requests a mapping, checks that each of `protocols` rejects it, and returns the report as text.
 fn refused(parts: &[&str], protocols: &[Protocol]) -> String {
     let mut house = House::new();
     house.serve(parts);
@@ -119,29 +120,26 @@ fn refused(parts: &[&str], protocols: &[Protocol]) -> String {
 }
 
 #[test]
-fn a_router_that_may_not_is_quoted() {
-    // For the other protocols miniupnpd first looks through all 65,535 ports for one that is not denied.
+fn the_error_of_a_router_without_permission_is_reported() {
+    // With the other protocols, miniupnpd first checks all 65,535 ports for one that is permitted.
     let said = refused(&[ADDRESS, ALL_PROTOCOLS, DENY], &[Protocol::Upnp]);
-    assert!(said.starts_with("192.168.1.1 maps no port to us: UPnP says: "), "{said}");
+    assert!(said.starts_with("192.168.1.1 did not map a port: UPnP: "), "{said}");
     assert!(said.contains("not authorized"), "{said}");
 }
 
 #[test]
-fn a_router_behind_another_nat_is_quoted() {
-    // Its only address outside is one for documentation, which miniupnpd takes for private.
+fn the_error_of_a_router_behind_another_nat_is_reported() {
+    // Its only external address is a documentation address, which miniupnpd regards as private.
     let said = refused(&[ALL_PROTOCOLS, ALLOW], &Protocol::ALL);
-    assert!(
-        said.contains("PCP says: ") && said.contains("; NAT-PMP says: ") && said.contains("; UPnP says: "),
-        "{said}"
-    );
+    assert!(said.contains(": PCP: ") && said.contains("; NAT-PMP: ") && said.contains("; UPnP: "), "{said}");
 }
 
 #[test]
-fn a_port_that_somebody_else_has_is_replaced_by_another() {
+fn a_port_in_use_is_replaced_by_another() {
     for protocol in Protocol::ALL {
         let mut house = House::new();
         house.serve(&[ADDRESS, ALL_PROTOCOLS, ALLOW, "secure_mode=no\n"]);
-        // A neighbour, whom UPnP without secure mode lets us speak for.
+        // Add a neighbour. Without secure mode, UPnP permits requests on behalf of other addresses.
         house.home.ip("addr add 192.168.1.8/24 dev eth0");
         let mut neighbour = house.actor(7200, &[Protocol::Upnp], Ipv4Addr::new(192, 168, 1, 8));
         assert_eq!(house.mapped(&mut neighbour).external.port(), PORT);
@@ -156,7 +154,7 @@ fn a_port_that_somebody_else_has_is_replaced_by_another() {
 }
 
 #[test]
-fn a_router_that_restarted_is_asked_again() {
+fn a_restarted_router_gets_a_new_request() {
     for protocol in Protocol::ALL {
         let mut house = House::new();
         house.serve(&[ADDRESS, ALL_PROTOCOLS, ALLOW]);
@@ -166,7 +164,7 @@ fn a_router_that_restarted_is_asked_again() {
         let _gone = house.router.run(&["nft", "flush", "table", "inet", "mini"]).ok();
         assert_eq!(house.mapped_ports(), 0);
         house.serve(&[ADDRESS, ALL_PROTOCOLS, ALLOW]);
-        // By a renewal, or from the beginning where the daemon is at another port than before.
+        // The task renews the mapping, or starts again if miniupnpd now listens on another port.
         let external = loop {
             if let Event::Mapped(mapping) = house.event(&mut actor) {
                 break mapping.external;

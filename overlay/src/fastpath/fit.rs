@@ -1,20 +1,21 @@
-//! What becomes of a packet that may be too long for the path: it goes whole, is cut, or is refused.
+//! Decides how a packet that may exceed the path MTU is sent: whole, segmented, fragmented, or not at all.
 //!
-//! | longer than the path carries | before the path was measured | after |
+//! | packet longer than the path MTU | MTU not yet measured | MTU measured |
 //! |---|---|---|
-//! | superpacket of TCP | cut into shorter segments | the same |
-//! | one segment of TCP | cut into shorter segments | refused |
-//! | IPv4 that may be fragmented | goes whole | cut into fragments |
-//! | anything else | goes whole | refused |
+//! | TCP superpacket | shorter segments | shorter segments |
+//! | single TCP segment | shorter segments | rejected |
+//! | IPv4 without "don't fragment" | sent whole | IPv4 fragments |
+//! | anything else | sent whole | rejected |
 //!
-//! TCP is a stream of bytes: where it is cut is nobody's business, so nothing is lost by it. What goes whole although it is too
-//! long, the machine or a router puts into fragments where it can; by a narrow path it goes in halves ([`goes_in_halves`]).
+//! TCP is a byte stream, so other segment boundaries do no harm. If a packet is sent whole although its datagram is too
+//! long, the host or a router fragments the datagram where it can. On a narrow path, the packet is split into two
+//! datagrams instead ([`goes_in_halves`]).
 
 use super::Outbound;
 use super::fragment::Fragments;
 use super::header::{RST, SYN, URG};
 use super::outbound::{complete, leave_checksum_out};
-use super::split::Split;
+use super::segmenter::Segmenter;
 use crate::drops::DropReason;
 use crate::session::Kind;
 use nat::Mtu;
@@ -23,23 +24,23 @@ use wire::offload::Offload;
 use wire::packet::Packet;
 use wire::transport::{Transport, TransportKind};
 
-/// As what a packet leaves.
+/// The form in which a packet is sent.
 pub(super) enum Form {
-    /// As it is.
+    /// Unchanged.
     Whole(Kind),
-    /// As segments of TCP or UDP.
-    Segments(Split),
-    /// As fragments of IPv4.
+    /// As TCP or UDP segments.
+    Segments(Segmenter),
+    /// As IPv4 fragments.
     Fragments(Fragments),
 }
 
 const MALFORMED: Outbound = Outbound::Drop(DropReason::MalformedPacket);
 
-/// Makes a packet, or a superpacket, fit.
+/// Chooses the form in which a packet or superpacket fits the path.
 pub(super) fn fit(offload: Offload, parsed: Packet, packet: &mut [u8], mtu: Mtu) -> Result<Form, Outbound> {
     let (longest, whole) = (usize::from(mtu.length), usize::from(mtu.whole()));
     if offload.segments.is_some() {
-        let split = Split::of(offload, parsed, packet).ok_or(MALFORMED)?;
+        let split = Segmenter::of(offload, parsed, packet).ok_or(MALFORMED)?;
         return if split.longest() <= whole { Ok(Form::Segments(split)) } else { fit_split(split, mtu) };
     }
     if packet.len() > longest {
@@ -48,12 +49,12 @@ pub(super) fn fit(offload: Offload, parsed: Packet, packet: &mut [u8], mtu: Mtu)
     leave_checksum_out(offload, &parsed, packet).map(Form::Whole).ok_or(MALFORMED)
 }
 
-/// Whether a packet goes in halves.
+/// Whether a packet of this length is split into two datagrams.
 pub(super) fn goes_in_halves(length: usize, mtu: Mtu) -> bool {
     mtu.is_narrow && (WHOLE_LENGTH_MIN + 1..=2 * WHOLE_LENGTH_MIN).contains(&length)
 }
 
-fn fit_split(split: Split, mtu: Mtu) -> Result<Form, Outbound> {
+fn fit_split(split: Segmenter, mtu: Mtu) -> Result<Form, Outbound> {
     match split.within(mtu.whole().into()) {
         Some(split) => Ok(Form::Segments(split)),
         None if mtu.is_measured && split.longest() > mtu.length.into() => Err(Outbound::TooBig(mtu.length)),
@@ -65,20 +66,21 @@ fn fit_long(offload: Offload, parsed: Packet, packet: &mut [u8], mtu: Mtu) -> Re
     let longest = usize::from(mtu.whole());
     if mtu.is_measured {
         let fragments = Fragments::of(&parsed, packet, longest).ok_or(Outbound::TooBig(mtu.length))?;
-        // A receiver makes the packet whole before it looks at the checksum, which covers all of it.
+        // The receiver reassembles the packet before it verifies the checksum, which covers all of it.
         complete(offload, packet);
         return Ok(Form::Fragments(fragments));
     }
     if let Some(transport) = Transport::of(&parsed, packet)
         && may_be_cut(offload, &parsed, &transport, packet)
-        && let Some(split) = Split::of_one(parsed, transport, longest)
+        && let Some(split) = Segmenter::of_one(parsed, transport, longest)
     {
         return Ok(Form::Segments(split));
     }
     leave_checksum_out(offload, &parsed, packet).map(Form::Whole).ok_or(MALFORMED)
 }
 
-/// Whether this is a segment of TCP that means the same in parts. One whose checksum is wrong must stay wrong.
+/// Whether this TCP segment can be split without changing its meaning. If its checksum is wrong, the receiver must
+/// still notice that.
 fn may_be_cut(offload: Offload, parsed: &Packet, transport: &Transport, packet: &[u8]) -> bool {
     let flags = || packet[transport.start + 13];
     let is_right = || match offload.checksum {

@@ -1,34 +1,35 @@
-//! Cutting an IPv4 packet that does not forbid it into fragments (RFC 791 section 2.3), as a router does.
+//! Splits an IPv4 packet into fragments, unless it forbids that (RFC 791 section 2.3).
 
 use super::header::{put, sum_ipv4};
 use std::ops::Range;
 use wire::packet::Packet;
 
-/// An IPv4 header without options.
+/// Length of an IPv4 header without options.
 const HEADER: usize = 20;
 const DONT_FRAGMENT: u16 = 0x4000;
 const MORE_FRAGMENTS: u16 = 0x2000;
 const OFFSET: u16 = 0x1fff;
 const LENGTH_MAX: usize = 65_535;
-/// Offsets count blocks of so many bytes.
+/// Fragment offsets count blocks of this many bytes.
 const BLOCK: usize = 8;
 
-/// How one packet is cut.
+/// How one packet is fragmented.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Fragments {
     length: usize,
-    /// Flags and offset of the packet itself, which may be a fragment.
+    /// Flags and offset of the packet, which may itself be a fragment.
     place: u16,
-    /// Bytes of payload in each but the last.
+    /// Payload bytes in each fragment except the last.
     size: usize,
 }
 
 impl Fragments {
-    /// None, when the packet is none of IPv4, forbids it, or has options: which go into which fragment is nobody's business any
-    /// more. No fragment is longer than `longest`, which is no less than IPv6's least MTU.
+    /// `None` if the packet is not IPv4, forbids fragmentation, or has options, since some options must be copied to
+    /// every fragment and others must not. No fragment is longer than `longest`, which is at least the minimum MTU of
+    /// IPv6.
     pub(super) fn of(packet: &Packet, bytes: &[u8], longest: usize) -> Option<Self> {
         let place = u16::from_be_bytes([*bytes.get(6)?, *bytes.get(7)?]);
-        // What ends beyond the longest packet cannot be counted, and is none.
+        // A packet that would end beyond the maximum length is invalid.
         let end = usize::from(place & OFFSET) * BLOCK + packet.length;
         let may_be_cut =
             end <= LENGTH_MAX && packet.source.is_ipv4() && bytes[0] == 0x45 && place & DONT_FRAGMENT == 0;
@@ -46,12 +47,12 @@ impl Fragments {
         begin..(begin + self.size).min(self.length)
     }
 
-    /// Length of one fragment.
+    /// Length of one fragment, in bytes.
     pub(super) fn length(&self, number: usize) -> usize {
         HEADER + self.payload(number).len()
     }
 
-    /// Writes one fragment. `into` has its length.
+    /// Writes one fragment. `into` must have its length.
     pub(super) fn write(&self, number: usize, packet: &[u8], into: &mut [u8]) {
         let (header, payload) = into.split_at_mut(HEADER);
         header.copy_from_slice(&packet[..HEADER]);
@@ -77,7 +78,7 @@ mod tests {
         head.into_iter().chain((HEADER..length).map(|n| (n % 251) as u8)).collect()
     }
 
-    /// The parts of a packet, each as place and payload.
+    /// The fragments of a packet, each as its flags and offset, and its payload.
     fn cut(bytes: &[u8], longest: usize) -> Vec<(u16, Vec<u8>)> {
         let parsed = Packet::parse(bytes).unwrap();
         let fragments = Fragments::of(&parsed, bytes, longest).unwrap();

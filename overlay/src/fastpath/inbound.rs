@@ -1,64 +1,92 @@
-//! From datagrams to packets.
+//! From the network to a port: datagrams become packets.
 
 use super::{Inbound, Opened, SlowInput};
 use crate::drops::DropReason;
 use crate::forwarding::Label;
+use crate::handshake_limiter::Verdict;
+use crate::limits::{CONTROL_PER_SECOND, ENROLMENTS_PER_INVITE};
 use crate::session::{Session, SessionError};
-use crate::tables::{PeerRow, Tables};
+use crate::tables::{PeerRow, Port, Tables};
 use nat::Remote;
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
-use wire::datagram::{Datagram, Half, LABEL_LENGTH, Labelled, Sealed, WHOLE_LENGTH_MIN, write_label};
+use wire::control::Message;
+use wire::datagram::{
+    Datagram, Enrolment, Fragment, LABEL_LENGTH, Labelled, Sealed, WHOLE_LENGTH_MIN, write_label,
+};
 use wire::mss::{clamp_mss, is_syn};
 use wire::packet::Packet;
 use wire::transport::Transport;
 
-/// Opens one datagram in place.
+/// The session that a datagram belongs to, and its peer.
+#[derive(Clone, Copy)]
+struct Sender<'a> {
+    session: &'a Session,
+    peer: &'a PeerRow,
+}
+
+/// Processes one datagram in place.
 pub fn inbound(tables: &Tables, datagram: &mut [u8], remote: Remote) -> Inbound {
     match Datagram::parse(datagram) {
-        Some(Datagram::Data(sealed)) => inbound_data(tables, (sealed, false), datagram, remote),
-        Some(Datagram::Unsummed(sealed)) => inbound_data(tables, (sealed, true), datagram, remote),
-        Some(Datagram::Half(sealed, half)) => inbound_half(tables, (sealed, half), datagram, remote),
+        Some(Datagram::Data(sealed)) => inbound_data(tables, sealed, false, datagram, remote),
+        Some(Datagram::Unsummed(sealed)) => inbound_data(tables, sealed, true, datagram, remote),
+        Some(Datagram::Fragment(sealed, half)) => inbound_half(tables, sealed, half, datagram, remote),
         Some(Datagram::Control(sealed)) => inbound_control(tables, sealed, datagram, remote),
         Some(Datagram::Labelled(labelled)) => inbound_labelled(tables, labelled, datagram),
         Some(Datagram::Initiation(initiation)) => {
-            let admitted = tables.gates.admit(initiation.gate.mark, |keys| initiation.gate.passes(keys));
-            slow(admitted, datagram, remote)
+            let has_session = || tables.has_session_at(remote);
+            let verdict = tables.handshake_limiter.admit(
+                &tables.mac1_keys,
+                &initiation,
+                remote,
+                tables.response_is_long,
+                has_session,
+            );
+            match (verdict, remote) {
+                (Verdict::Admit, _) => slow(Ok(()), datagram, remote),
+                (Verdict::Reply(bytes), Remote::Circuit(_)) => {
+                    Inbound::Slow(SlowInput::Answer(bytes), remote)
+                }
+                (Verdict::Reply(bytes), Remote::Udp { .. } | Remote::Stream(_)) => Inbound::Answer(bytes),
+                (Verdict::Refuse(reason), _) => Inbound::Drop(reason),
+            }
         }
         Some(Datagram::Response(response)) => {
-            let admitted = tables.gates.admit(response.gate.mark, |keys| response.gate.passes(keys));
-            slow(admitted, datagram, remote)
+            let gate = response.gate;
+            let passes = || tables.mac1_keys.admit(gate.mark, |keys| gate.passes(keys));
+            slow(tables.handshake_limiter.admit_copy(&gate.mac1, passes), datagram, remote)
         }
         Some(Datagram::CookieReply(reply)) => {
-            slow(tables.gates.admit(reply.mark, |keys| reply.passes(keys)), datagram, remote)
+            let passes = || tables.mac1_keys.admit(reply.mark, |keys| reply.passes(keys));
+            slow(tables.handshake_limiter.admit_copy(&reply.mac, passes), datagram, remote)
         }
-        Some(Datagram::Enrolment(enrolment)) => {
-            let invite = tables.invites.iter().find(|(id, _)| *id == enrolment.invite);
-            gated(invite.is_some_and(|(_, key)| enrolment.passes(key)), datagram, remote)
+        Some(Datagram::Enrolment(enrolment)) => slow(admit_enrolment(tables, &enrolment), datagram, remote),
+        Some(Datagram::AddressRecord(message)) => {
+            slow(tables.address_records.admit(&message), datagram, remote)
         }
-        Some(Datagram::Hint(message)) => slow(tables.hints.admit(&message), datagram, remote),
         Some(Datagram::WireGuard) => Inbound::WireGuard,
-        None => slow(tables.hints.admit_server(remote.address(), datagram), datagram, remote),
+        None => slow(tables.address_records.admit_server(remote.address(), datagram), datagram, remote),
     }
 }
 
-/// Carries a datagram on, or takes it when the circuit ends here.
+/// Forwards a relayed datagram, or processes it if the circuit ends here.
 fn inbound_labelled(tables: &Tables, labelled: Labelled, datagram: &mut [u8]) -> Inbound {
     let Some((header, inner)) = datagram.split_first_chunk_mut::<LABEL_LENGTH>() else {
         return Inbound::Drop(DropReason::Unknown);
     };
     let forward = match tables.labels.get(labelled.label) {
         None => return Inbound::Drop(DropReason::NoCircuit),
-        // What is inside is no label again: `Labelled` is not made of that.
+        // `Labelled` never contains another label, so this recurses only once.
         Some(Label::End) => {
             return match inbound(tables, inner, Remote::Circuit(labelled.label)) {
                 Inbound::Packet(opened, notice) => {
                     let range = opened.range.start + LABEL_LENGTH..opened.range.end + LABEL_LENGTH;
                     Inbound::Packet(Opened { range, ..opened }, notice)
                 }
-                other @ (Inbound::Half(..)
+                other @ (Inbound::Fragment(..)
                 | Inbound::Slow(..)
                 | Inbound::Forward(..)
+                | Inbound::Answer(_)
                 | Inbound::WireGuard
                 | Inbound::Drop(_)) => other,
             };
@@ -69,20 +97,29 @@ fn inbound_labelled(tables: &Tables, labelled: Labelled, datagram: &mut [u8]) ->
         return Inbound::Drop(DropReason::NoCircuit);
     };
     let is_within = forward.budget.take(inner.len());
-    // The first datagram to find the budget empty has it filled, and goes through: perhaps nobody has looked for long.
-    let notice = (!is_within && forward.budget.tell()).then_some(SlowInput::Carrying);
+    // The first datagram that finds the budget exhausted triggers a refill and is forwarded: after a pause, nobody has
+    // refilled it.
+    let notice = (!is_within && forward.budget.tell()).then_some(SlowInput::HopBudgetExhausted);
     if !is_within && notice.is_none() {
         return Inbound::Drop(DropReason::HopBudget);
     }
     if !forward.carried.note(labelled.copy_mark, inner.len()) {
-        return Inbound::Drop(DropReason::HopCopy);
+        return Inbound::Drop(DropReason::RelayDuplicate);
     }
     write_label(header, forward.label);
     Inbound::Forward(remote, notice)
 }
 
-fn gated(passes: bool, datagram: &[u8], remote: Remote) -> Inbound {
-    slow(if passes { Ok(()) } else { Err(DropReason::Gate) }, datagram, remote)
+/// Accepts a joiner's datagram if it was made with one of our invites and the invite's budget is not exhausted.
+fn admit_enrolment(tables: &Tables, enrolment: &Enrolment<'_>) -> Result<(), DropReason> {
+    tables.handshake_limiter.admit_copy(&enrolment.mac, || {
+        let invite = tables.invites.iter().find(|(id, _)| *id == enrolment.invite);
+        if !invite.is_some_and(|(_, key)| enrolment.passes(key)) {
+            return Err(DropReason::BadMac1);
+        }
+        let may = tables.handshake_limiter.take_share(enrolment.invite, ENROLMENTS_PER_INVITE);
+        if may { Ok(()) } else { Err(DropReason::HandshakeFlood) }
+    })
 }
 
 fn slow(admitted: Result<(), DropReason>, datagram: &[u8], remote: Remote) -> Inbound {
@@ -94,60 +131,64 @@ fn slow(admitted: Result<(), DropReason>, datagram: &[u8], remote: Remote) -> In
 
 fn inbound_data(
     tables: &Tables,
-    (sealed, is_unsummed): (Sealed, bool),
+    sealed: Sealed,
+    is_unsummed: bool,
     datagram: &mut [u8],
     remote: Remote,
 ) -> Inbound {
-    let (session, peer, range) = match open(tables, sealed, datagram) {
+    let (sender, range) = match open(tables, sealed, datagram) {
         Ok(opened) => opened,
         Err(reason) => return Inbound::Drop(reason),
     };
-    let notice = notice(session, peer, remote);
-    admit(tables, (session, peer), datagram, (range, is_unsummed), notice, remote)
+    let notice = notice(sender, remote);
+    admit(tables, sender, datagram, range, is_unsummed, notice, remote)
 }
 
-/// A half of a packet: its bytes are kept until the other half comes, and are a packet only then.
+/// Processes one half of a packet. Its bytes are stored until the other half arrives.
 #[cold]
 fn inbound_half(
     tables: &Tables,
-    (sealed, half): (Sealed, Half),
+    sealed: Sealed,
+    half: Fragment,
     datagram: &mut [u8],
     remote: Remote,
 ) -> Inbound {
-    let (session, peer, range) = match open(tables, sealed, datagram) {
+    let (sender, range) = match open(tables, sealed, datagram) {
         Ok(opened) => opened,
         Err(reason) => return Inbound::Drop(reason),
     };
-    let notice = notice(session, peer, remote);
+    let notice = notice(sender, remote);
     if range.len() > WHOLE_LENGTH_MIN {
         return Inbound::Drop(DropReason::MalformedPacket);
     }
-    let Some(mut bytes) = session.join(half, sealed.counter, &datagram[range]) else {
-        return Inbound::Half(None, notice);
+    let Some(mut bytes) = sender.session.join(half, sealed.counter, &datagram[range]) else {
+        return Inbound::Fragment(None, notice);
     };
     let range = 0..bytes.len();
-    match admit(tables, (session, peer), &mut bytes, (range, false), notice, remote) {
-        Inbound::Packet(opened, notice) => Inbound::Half(Some((opened, bytes)), notice),
-        other @ (Inbound::Half(..)
+    match admit(tables, sender, &mut bytes, range, false, notice, remote) {
+        Inbound::Packet(opened, notice) => Inbound::Fragment(Some((opened, bytes)), notice),
+        other @ (Inbound::Fragment(..)
         | Inbound::Slow(..)
         | Inbound::Forward(..)
+        | Inbound::Answer(_)
         | Inbound::WireGuard
         | Inbound::Drop(_)) => other,
     }
 }
 
-/// What a member sent, checked and counted. Its SYN says how long segments may be on the way back.
+/// Checks and counts a packet from a member. In a SYN, lowers the MSS for the direction back to the peer.
 #[inline]
 fn admit(
     tables: &Tables,
-    (session, peer): (&Session, &PeerRow),
+    Sender { session, peer }: Sender<'_>,
     buffer: &mut [u8],
-    (range, is_unsummed): (Range<usize>, bool),
+    range: Range<usize>,
+    is_unsummed: bool,
     mut notice: Option<(SlowInput, Remote)>,
     remote: Remote,
 ) -> Inbound {
     let bytes = &mut buffer[range.clone()];
-    let (packet, guest) = match check(tables, session.peer, bytes) {
+    let (packet, port) = match check(tables, session.peer, bytes) {
         Ok(checked) => checked,
         Err(reason) => return Inbound::Drop(reason),
     };
@@ -159,42 +200,48 @@ fn admit(
         return Inbound::Drop(DropReason::MalformedPacket);
     }
     if let Some(share) = tables.routes.share(session.peer)
-        && tables.routes.is_beyond(packet.destination)
+        && tables.routes.is_exit_traffic(packet.destination)
         && !share.sent.take(range.len())
         && notice.is_none()
     {
-        // The first packet to the internet that finds its sender's share used up has it filled, and goes through.
+        // The first packet that finds its sender's exit budget exhausted triggers a refill and is accepted.
         if !share.sent.tell() {
             return Inbound::Drop(DropReason::ExitBudget);
         }
-        notice = Some((SlowInput::Exiting { peer: session.peer }, remote));
+        notice = Some((SlowInput::ExitBudgetExhausted { peer: session.peer }, remote));
     }
     peer.shared.rx_bytes.fetch_add(range.len() as u64, Relaxed);
     peer.shared.rx_packets.fetch_add(1, Relaxed);
-    Inbound::Packet(Opened { range, packet, transport, is_unsummed, guest }, notice)
+    Inbound::Packet(Opened { range, packet, transport, is_unsummed, port }, notice)
 }
 
 fn inbound_control(tables: &Tables, sealed: Sealed, datagram: &mut [u8], remote: Remote) -> Inbound {
     match open(tables, sealed, datagram) {
-        Ok((session, _, range)) => {
-            let message = datagram[range].to_vec();
+        Ok((Sender { session, .. }, range)) => {
+            let message = &datagram[range];
+            if !Message::has_length(message)
+                || !tables.handshake_limiter.take_share(session.peer, CONTROL_PER_SECOND)
+            {
+                return Inbound::Drop(DropReason::Control);
+            }
+            let message = message.to_vec();
             Inbound::Slow(SlowInput::Control { session: session.local_index, message }, remote)
         }
         Err(reason) => Inbound::Drop(reason),
     }
 }
 
-/// Opens a sealed datagram in place: by which session of which peer it came, and where its text stands.
+/// Decrypts a datagram in place. Returns its sender and the range of the plaintext.
 #[inline]
 fn open<'a>(
     tables: &'a Tables,
     sealed: Sealed,
     datagram: &mut [u8],
-) -> Result<(&'a Session, &'a PeerRow, Range<usize>), DropReason> {
+) -> Result<(Sender<'a>, Range<usize>), DropReason> {
     let session = tables.session(sealed.receiver).ok_or(DropReason::NoSession)?;
     let peer = tables.peer(session.peer).ok_or(DropReason::NoSession)?;
     let range = session.open(sealed, datagram).map_err(reason_of)?;
-    Ok((session, peer, range))
+    Ok((Sender { session, peer }, range))
 }
 
 fn reason_of(error: SessionError) -> DropReason {
@@ -206,8 +253,9 @@ fn reason_of(error: SessionError) -> DropReason {
     }
 }
 
-/// The source check: the inner source belongs to the sender, the inner destination to us, or to the guest of ours that is given.
-fn check(tables: &Tables, sender: usize, bytes: &[u8]) -> Result<(Packet, Option<u32>), DropReason> {
+/// The source check: the inner source must belong to the sender, and the inner destination must be behind one of our
+/// ports, which is returned.
+fn check(tables: &Tables, sender: usize, bytes: &[u8]) -> Result<(Packet, Port), DropReason> {
     let packet = Packet::parse(bytes).map_err(|_| DropReason::MalformedPacket)?;
     if !tables.routes.permits(packet.source, sender) {
         return Err(DropReason::SourceCheck);
@@ -215,15 +263,12 @@ fn check(tables: &Tables, sender: usize, bytes: &[u8]) -> Result<(Packet, Option
     if packet.forbidden().is_some() {
         return Err(DropReason::MalformedPacket);
     }
-    if tables.routes.is_ours(packet.destination) {
-        return Ok((packet, None));
-    }
-    let guest = tables.routes.guests.get(&packet.destination);
-    guest.map(|guest| (packet, Some(*guest))).ok_or(DropReason::Destination)
+    let port = tables.routes.port(packet.destination).ok_or(DropReason::Destination)?;
+    Ok((packet, port))
 }
 
-/// Tells the Node once of a session's first use and of a peer's new address.
-fn notice(session: &Session, peer: &PeerRow, remote: Remote) -> Option<(SlowInput, Remote)> {
+/// Notifies the Node once of a session's first use and once of a peer's new address.
+fn notice(Sender { session, peer }: Sender<'_>, remote: Remote) -> Option<(SlowInput, Remote)> {
     let confirmed = session.confirm();
     let roamed = peer.remote != Some(remote) && !peer.shared.roam_told.swap(true, Relaxed);
     (confirmed || roamed).then_some((SlowInput::Notice { session: session.local_index }, remote))

@@ -1,24 +1,24 @@
-//! From packets to datagrams.
+//! From a port to the network: packets become encrypted datagrams.
 
-use super::Outbound;
 use super::fit::{Form, fit, goes_in_halves};
-use super::split::Split;
-use super::train::{Destination, Train, Trains};
+use super::segment_batch::{Destination, SegmentBatch, Trains};
+use super::segmenter::Segmenter;
+use super::{GUEST_MTU, Outbound};
 use crate::drops::DropReason;
 use crate::session::{Kind, Session};
-use crate::tables::{PeerRow, PeerShared, Tables};
+use crate::tables::{PeerRow, PeerShared, Port, Tables};
 use nat::{Mtu, Remote};
 use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use wire::checksum::Sum;
-use wire::datagram::{HEADER_LENGTH, Half, OVERHEAD, TAG_LENGTH, WHOLE_LENGTH_MIN};
+use wire::datagram::{Fragment, HEADER_LENGTH, OVERHEAD, TAG_LENGTH, WHOLE_LENGTH_MIN};
 use wire::icmp::Unreachable;
 use wire::mss::{clamp_mss, is_syn};
 use wire::offload::{Offload, PartialChecksum};
 use wire::packet::{Forbidden, Packet};
 use wire::transport::Transport;
 
-/// The way to a peer.
+/// The session and path to a peer.
 struct Way<'a> {
     session: &'a Session,
     to: Destination,
@@ -26,20 +26,29 @@ struct Way<'a> {
     shared: &'a PeerShared,
 }
 
-/// Seals a packet, or all that are cut from a superpacket, into trains; full ones are sent. Only a checksum that is not to be
-/// left out is made in `packet` itself.
+/// Encrypts a packet, or all segments of a superpacket, into `trains`, and sends batches that are full. `packet` itself
+/// changes only where a checksum must be computed or the MSS of a SYN is lowered.
+///
+/// A packet's source must be behind the port through which it entered: `from`. An exit's own guests have no exit budget:
+/// neither their upload nor their download counts.
 pub fn outbound(
     tables: &Tables,
+    from: Port,
     offload: Offload,
     packet: &mut [u8],
     trains: &mut Trains,
-    send: &mut impl FnMut(&Train),
+    send: &mut impl FnMut(&SegmentBatch),
 ) -> Outbound {
-    let parsed = match admit(tables, packet) {
+    let parsed = match admit(tables, from, packet) {
         Ok(parsed) => parsed,
         Err(reason) => return Outbound::Drop(reason),
     };
-    let way = match way(tables, parsed.destination) {
+    if let Port::Guest(_) = from
+        && is_syn(&parsed, packet)
+    {
+        clamp_mss(&parsed, packet, GUEST_MTU, offload.checksum.is_none());
+    }
+    let way = match way(tables, from, parsed.destination) {
         Ok(way) => way,
         Err(outcome) => return outcome,
     };
@@ -59,17 +68,17 @@ pub fn outbound(
     let outcome = match form {
         Form::Whole(kind) => {
             let write = |_, into: &mut [u8]| into.copy_from_slice(packet);
-            seal_pieces(&way, (kind, 1), |_| packet.len(), write, trains, send)
+            seal_pieces(&way, kind, 1, |_| packet.len(), write, trains, send)
         }
         Form::Segments(split) => {
             let write = |number, into: &mut [u8]| split.write(number, packet, into);
             let length = |number| split.length(number);
-            seal_pieces(&way, (Kind::Unsummed, split.count()), length, write, trains, send)
+            seal_pieces(&way, Kind::Unsummed, split.count(), length, write, trains, send)
         }
         Form::Fragments(fragments) => {
             let write = |number, into: &mut [u8]| fragments.write(number, packet, into);
             let length = |number| fragments.length(number);
-            seal_pieces(&way, (Kind::Data, fragments.count()), length, write, trains, send)
+            seal_pieces(&way, Kind::Data, fragments.count(), length, write, trains, send)
         }
     };
     match outcome {
@@ -82,8 +91,8 @@ pub fn outbound(
     }
 }
 
-/// Whether a packet may leave at all.
-fn admit(tables: &Tables, packet: &[u8]) -> Result<Packet, DropReason> {
+/// Parses a packet and checks whether it may enter the mesh through this port.
+fn admit(tables: &Tables, from: Port, packet: &[u8]) -> Result<Packet, DropReason> {
     let parsed = Packet::parse(packet).map_err(|_| DropReason::MalformedPacket)?;
     match parsed.forbidden() {
         None => {}
@@ -92,28 +101,32 @@ fn admit(tables: &Tables, packet: &[u8]) -> Result<Packet, DropReason> {
             return Err(DropReason::MalformedPacket);
         }
     }
-    let is_ours = tables.routes.is_ours(parsed.source) || tables.routes.guests.contains_key(&parsed.source);
-    if is_ours { Ok(parsed) } else { Err(DropReason::ForeignSource) }
+    if tables.routes.port(parsed.source) == Some(from) { Ok(parsed) } else { Err(DropReason::ForeignSource) }
 }
 
-/// Takes a packet from the internet from its receiver's share; what becomes of it otherwise. The first one to find that used up
-/// goes to the Node, which fills it and gives the packet back: a download may go on after a pause in which nothing was sent.
+/// Charges a packet from the internet to the exit budget of its receiver. `None` if the packet may be sent. When the
+/// budget is exhausted, the first packet goes to the Node, which refills the budget and returns the packet, so that a
+/// download can resume after a pause; the others are dropped.
 #[inline(never)]
 fn take_share(tables: &Tables, receiver: usize, parsed: &Packet, length: usize) -> Option<Outbound> {
     let share = tables.routes.share(receiver)?;
-    if !tables.routes.is_beyond(parsed.source) || share.got.take(length) {
+    if !tables.routes.is_exit_traffic(parsed.source) || share.got.take(length) {
         return None;
     }
     let is_news = share.got.tell();
     Some(if is_news { Outbound::Stage(receiver) } else { Outbound::Drop(DropReason::ExitBudget) })
 }
 
-/// Who has an address, and how it is reached.
-fn way(tables: &Tables, destination: IpAddr) -> Result<Way<'_>, Outbound> {
+/// Finds the peer that owns an address, and the path to it.
+fn way(tables: &Tables, from: Port, destination: IpAddr) -> Result<Way<'_>, Outbound> {
+    // The kernel has already routed packets from the host, so they never return to it.
+    if from != Port::Host && tables.routes.is_behind_host(destination) {
+        return Err(Outbound::Deliver(Port::Host));
+    }
     let Some(position) = tables.routes.next(destination) else {
         let guest = tables.routes.guests.get(&destination);
         let no_route = Outbound::Unreachable(Unreachable::NoRoute, DropReason::NoRoute);
-        return Err(guest.map_or(no_route, |guest| Outbound::Guest(*guest)));
+        return Err(guest.map_or(no_route, |guest| Outbound::Deliver(Port::Guest(*guest))));
     };
     let Some(PeerRow { session: Some(session), remote: Some(remote), first_hop, mtu, shared }) =
         tables.peer(position)
@@ -131,14 +144,16 @@ fn way(tables: &Tables, destination: IpAddr) -> Result<Way<'_>, Outbound> {
     Ok(Way { session, to, mtu: *mtu, shared })
 }
 
-/// Seals so many pieces of a packet, each as long as `length` says and as `write` makes it; gives how many.
+/// Encrypts `count` packets. For each of them, `length` returns the length and `write` writes the content. Returns the
+/// number of packets.
 fn seal_pieces(
     way: &Way<'_>,
-    (kind, count): (Kind, usize),
+    kind: Kind,
+    count: usize,
     length: impl Fn(usize) -> usize,
     write: impl Fn(usize, &mut [u8]),
     trains: &mut Trains,
-    send: &mut impl FnMut(&Train),
+    send: &mut impl FnMut(&SegmentBatch),
 ) -> Result<u64, Outbound> {
     let step = if way.mtu.is_narrow { 2 } else { 1 };
     let counters = way.session.take_counters(count as u64 * step);
@@ -146,23 +161,25 @@ fn seal_pieces(
     for number in 0..count {
         let (counter, length) = (first + number as u64 * step, length(number));
         if goes_in_halves(length, way.mtu) {
-            seal_halves(way, (kind, counter), length, |into| write(number, into), trains, send)?;
+            seal_halves(way, kind, counter, length, |into| write(number, into), trains, send)?;
             continue;
         }
-        seal_slot(way, (kind, counter), length, |into| write(number, into), trains, send)?;
+        seal_slot(way, kind, counter, length, |into| write(number, into), trains, send)?;
     }
     Ok(count as u64)
 }
 
-/// Seals a piece in two, under a counter and the next. A half has no checksum to leave out.
+/// Encrypts a packet as two halves, under a counter and the next one. Only whole packets can leave out their checksum,
+/// so it is computed here.
 #[cold]
 fn seal_halves(
     way: &Way<'_>,
-    (kind, counter): (Kind, u64),
+    kind: Kind,
+    counter: u64,
     length: usize,
     write: impl FnOnce(&mut [u8]),
     trains: &mut Trains,
-    send: &mut impl FnMut(&Train),
+    send: &mut impl FnMut(&SegmentBatch),
 ) -> Result<(), Outbound> {
     let mut room = [0; 2 * WHOLE_LENGTH_MIN];
     let piece = &mut room[..length];
@@ -174,22 +191,23 @@ fn seal_halves(
         transport.complete(&parsed, piece);
     }
     let (first, last) = piece.split_at(length.div_ceil(2));
-    for (counter, half, bytes) in [(counter, Half::First, first), (counter + 1, Half::Second, last)] {
+    for (counter, half, bytes) in [(counter, Fragment::First, first), (counter + 1, Fragment::Second, last)] {
         let write = |into: &mut [u8]| into.copy_from_slice(bytes);
-        seal_slot(way, (Kind::Half(half), counter), bytes.len(), write, trains, send)?;
+        seal_slot(way, Kind::Fragment(half), counter, bytes.len(), write, trains, send)?;
     }
     Ok(())
 }
 
-/// Seals one datagram, whose text is as long as `length` says and as `write` makes it, into its train.
+/// Encrypts one datagram into the batch for its destination. `write` writes the plaintext, which is `length` bytes long.
 #[inline]
 fn seal_slot(
     way: &Way<'_>,
-    (kind, counter): (Kind, u64),
+    kind: Kind,
+    counter: u64,
     length: usize,
     write: impl FnOnce(&mut [u8]),
     trains: &mut Trains,
-    send: &mut impl FnMut(&Train),
+    send: &mut impl FnMut(&SegmentBatch),
 ) -> Result<(), Outbound> {
     let slot = trains.slot(way.to, length + OVERHEAD, send);
     let slot = slot.ok_or(Outbound::Drop(DropReason::MalformedPacket))?;
@@ -198,13 +216,14 @@ fn seal_slot(
     seal(way.session, counter, kind, slot)
 }
 
-/// Under a counter that was taken, in a slot with room for header and tag, nothing fails; if it ever does, what is in the slot
-/// does not open, and is a lost datagram.
+/// This cannot fail with a counter that was taken and a slot that has room for header and tag. If it ever does, the
+/// slot contains an invalid datagram, which the receiver drops.
 fn seal(session: &Session, counter: u64, kind: Kind, slot: &mut [u8]) -> Result<(), Outbound> {
     session.seal_under(counter, kind, slot).map_err(|_| Outbound::Drop(DropReason::NoSession))
 }
 
-/// A checksum of TCP or UDP that is not made yet is left out; any other is made. None when it lies outside the packet.
+/// Leaves out a TCP or UDP checksum that has not been computed yet, and computes any other. `None` if the checksum lies
+/// outside the packet.
 pub(super) fn leave_checksum_out(offload: Offload, parsed: &Packet, packet: &mut [u8]) -> Option<Kind> {
     let Some(partial) = offload.checksum else { return Some(Kind::Data) };
     let is_known = |transport: Transport| transport.partial_checksum() == partial;
@@ -214,12 +233,13 @@ pub(super) fn leave_checksum_out(offload: Offload, parsed: &Packet, packet: &mut
     complete_partial(partial, packet).map(|()| Kind::Data)
 }
 
-/// Makes the checksum that was left out of a whole packet, for a TUN that does not; nothing, when it lies outside the packet.
+/// Computes the missing checksum of a whole packet, for a TUN without checksum offload. Does nothing if the checksum
+/// lies outside the packet.
 pub fn complete(offload: Offload, packet: &mut [u8]) {
     let _outside = offload.checksum.and_then(|partial| complete_partial(partial, packet));
 }
 
-/// Makes a checksum whose field holds the sum of the pseudo-header.
+/// Computes a checksum whose field contains the sum of the pseudo-header.
 fn complete_partial(partial: PartialChecksum, packet: &mut [u8]) -> Option<()> {
     let covered = packet.get_mut(usize::from(partial.start)..)?;
     let sum = Sum::default().with(covered).checksum();
@@ -228,7 +248,8 @@ fn complete_partial(partial: PartialChecksum, packet: &mut [u8]) -> Option<()> {
     Some(())
 }
 
-/// Hands out what the TUN gave as whole packets, with checksums, for who keeps packets for later. Nothing, when it is malformed.
+/// Passes the packets in a buffer from the TUN to `each`, segmented and with checksums, for callers that store them.
+/// Passes none if the buffer is malformed.
 pub fn whole_packets(offload: Offload, packet: &mut [u8], mut each: impl FnMut(&[u8])) {
     let Ok(parsed) = Packet::parse(packet) else { return };
     if offload.segments.is_none() {
@@ -237,7 +258,7 @@ pub fn whole_packets(offload: Offload, packet: &mut [u8], mut each: impl FnMut(&
         }
         return;
     }
-    let Some(split) = Split::of(offload, parsed, packet) else { return };
+    let Some(split) = Segmenter::of(offload, parsed, packet) else { return };
     for number in 0..split.count() {
         let mut part = vec![0; split.length(number)];
         split.write(number, packet, &mut part);

@@ -22,7 +22,7 @@ fn address(text: &str) -> IpAddr {
     text.parse().unwrap()
 }
 
-/// Two connected machines: what `a` seals, `b` opens.
+/// Two connected machines: `a` encrypts and `b` decrypts.
 struct Pair {
     lab: Lab,
     a: [IpAddr; 2],
@@ -39,22 +39,23 @@ impl Pair {
         self.lab.machines[at].tables.clone()
     }
 
-    /// What becomes of a packet, and the datagrams that go out for it.
+    /// The result for a packet, and the datagrams that were sent for it.
     fn outbound(&self, packet: &[u8]) -> (Outbound, Vec<(Remote, Vec<u8>)>) {
         self.outbound_with(Offload::NONE, packet)
     }
 
     fn outbound_with(&self, offload: Offload, packet: &[u8]) -> (Outbound, Vec<(Remote, Vec<u8>)>) {
         let (mut trains, mut sent) = (Trains::new(), vec![]);
-        let mut send = |train: &Train| {
+        let mut send = |train: &SegmentBatch| {
             sent.extend(train.datagrams().map(|datagram| (train.remote(), datagram.to_vec())));
         };
-        let outcome = outbound(&self.tables(0), offload, &mut packet.to_vec(), &mut trains, &mut send);
+        let outcome =
+            outbound(&self.tables(0), Port::Host, offload, &mut packet.to_vec(), &mut trains, &mut send);
         trains.flush(&mut send);
         (outcome, sent)
     }
 
-    /// Seals any bytes with `a`'s session for `b`, as an `a` that means harm could.
+    /// Encrypts arbitrary bytes with `a`'s session to `b`, to simulate a malicious `a`.
     fn sealed(&self, kind: Kind, plaintext: &[u8]) -> Vec<u8> {
         let mut buffer = buffer(plaintext);
         self.lab.session(0, 1).unwrap().seal(kind, &mut buffer).unwrap();
@@ -73,7 +74,7 @@ impl Pair {
         self.inbound(&self.sealed(Kind::Data, &packet(source, destination, b"x")))
     }
 
-    /// The first datagram of this kind that went from machine to machine.
+    /// The first datagram of a kind that was sent to a machine.
     fn sent(&self, is_wanted: impl Fn(&Datagram<'_>) -> bool, to: usize) -> Flight {
         let to = self.lab.machines[to].remote;
         let wanted = |f: &&Flight| f.to == to && Datagram::parse(&f.bytes).is_some_and(|d| is_wanted(&d));
@@ -230,7 +231,7 @@ fn forged_replayed_and_homeless_datagrams_are_told_apart() {
         let expected = match at {
             0..4 => DropReason::Unknown,
             4..8 => DropReason::NoSession,
-            // A counter that no session ever reaches.
+            // The counter then exceeds the limit of a session.
             13..16 => DropReason::Unknown,
             _ => DropReason::Forged,
         };
@@ -293,13 +294,13 @@ fn handshake_messages_pass_the_gate_only_of_whom_they_are_for() {
         for at in [0, 1] {
             let outcome = inbound(&pair.tables(at), &mut flight.bytes.clone(), flight.from);
             let slow = Inbound::Slow(SlowInput::Datagram(flight.bytes.clone()), flight.from);
-            let expected = if at == to { slow } else { Inbound::Drop(DropReason::Gate) };
+            let expected = if at == to { slow } else { Inbound::Drop(DropReason::BadMac1) };
             assert_eq!(outcome, expected);
         }
         let mut altered = flight.bytes.clone();
         altered[5] ^= 1;
         let outcome = inbound(&pair.tables(to), &mut altered, flight.from);
-        assert_eq!(outcome, Inbound::Drop(DropReason::Gate));
+        assert_eq!(outcome, Inbound::Drop(DropReason::BadMac1));
     }
 }
 
@@ -313,16 +314,16 @@ fn an_enrolment_passes_only_with_an_invite_of_ours() {
         Inbound::Slow(SlowInput::Datagram(first.bytes.clone()), first.from),
         "known, though used"
     );
-    assert_eq!(pair.inbound(&first.bytes), Inbound::Drop(DropReason::Gate), "another node's invite");
+    assert_eq!(pair.inbound(&first.bytes), Inbound::Drop(DropReason::BadMac1), "another node's invite");
     let Some(Datagram::Enrolment(enrolment)) = Datagram::parse(&first.bytes) else { panic!() };
     let id = enrolment.invite;
     pair.lab.command(0, |node, _| node.forget_invite(&id));
     let forgotten = inbound(&pair.tables(0), &mut first.bytes.clone(), first.from);
-    assert_eq!(forgotten, Inbound::Drop(DropReason::Gate));
+    assert_eq!(forgotten, Inbound::Drop(DropReason::BadMac1));
     assert!(pair.lab.machines[0].files.contains_key(&StateFile::Invites));
 }
 
-/// A TCP packet between two addresses, its checksum right.
+/// A TCP packet with a correct checksum.
 fn tcp(source: IpAddr, destination: IpAddr, payload: &[u8]) -> Vec<u8> {
     let head = [0, 9, 0, 80, 0, 0, 0, 7, 0, 0, 0, 9, 0x50, 0x18, 1, 0, 0, 0, 0, 0];
     let mut bytes = packet(source, destination, &[&head, payload].concat());
@@ -342,7 +343,7 @@ fn summed(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// What the kernel says of a TCP packet whose checksum it has not made.
+/// The kernel's offload information for a TCP packet without a checksum.
 fn left_out(packet: &[u8], size: Option<u16>) -> Offload {
     let start = if packet[0] >> 4 == 4 { 20 } else { 40 };
     let kind = if start == 20 { SegmentKind::Tcp4 } else { SegmentKind::Tcp6 };
@@ -362,7 +363,7 @@ fn a_superpacket_crosses_as_datagrams_and_is_whole_again() {
             assert_eq!((outcome, sent.len()), (Outbound::Sealed, length.div_ceil(1000)));
             counted += sent.len() as u64;
             assert_eq!(pair.lab.peer(0, 1).unwrap().tx_packets, counted, "as many as were cut");
-            let (mut bytes, mut merger) = (vec![], Merger::with_room_for(64, Joins::Tcp));
+            let (mut bytes, mut merger) = (vec![], Coalescer::with_room_for(64, Joins::Tcp));
             for (_, datagram) in sent {
                 let begin = bytes.len();
                 bytes.extend(datagram);
@@ -389,7 +390,7 @@ fn a_checksum_is_left_out_only_where_the_receiver_knows_it() {
     let tcp = tcp(pair.a[0], pair.b[0], b"x");
     assert_eq!(kind_of(Offload::NONE, &tcp), 0xa4);
     assert_eq!(kind_of(left_out(&tcp, None), &tcp), 0xa9);
-    // What is neither TCP nor UDP is completed: the field holds a part of the sum.
+    // For other protocols, the checksum is computed. Its field contains a partial sum.
     let other = packet(pair.a[0], pair.b[0], &[1, 2, 0, 0, 5, 6]);
     let offload = Offload { checksum: Some(PartialChecksum { start: 20, offset: 2 }), segments: None };
     let (from, mut datagram) = pair.outbound_with(offload, &other).1.remove(0);

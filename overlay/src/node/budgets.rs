@@ -1,8 +1,8 @@
-//! Budgets: a rate that several nodes share, divided anew a few times a second so that who needs little is never held up by
-//! who takes much. Hops count by them what they carry, exits what they forward.
+//! Budgets: a rate shared by several nodes. It is divided again several times a second, so that heavy users never slow
+//! down light ones. Hops use budgets for the datagrams that they relay, exits for the packets that they forward.
 //!
-//! Workers take from the budgets (`forwarding::Budget`); here is only decided what is in them. **Must never** be asked about a
-//! single packet.
+//! This module only decides how many bytes each budget gets; workers take bytes from it (`forwarding::Budget`). It
+//! **must never** be involved in a single packet.
 
 use crate::forwarding::Budget;
 use crate::limits::{BUDGET_INTERVAL, BUDGET_REST_INTERVALS};
@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use wire::NodeId;
 
-/// The part of one node.
+/// One node's part of the rate.
 struct Share {
     budget: Arc<Budget>,
-    /// What it was given at the last refill.
+    /// Bytes given at the last refill.
     given: i64,
-    /// Refills since it last took anything.
+    /// Refills since the node last used any bytes.
     quiet_intervals: u32,
 }
 
@@ -26,9 +26,9 @@ impl Share {
     }
 }
 
-/// The budgets of all nodes that share a rate.
+/// The budgets of all nodes that share one rate.
 pub(super) struct Budgets {
-    /// Bytes a second; nothing is no limit.
+    /// Bytes per second; `None` means unlimited.
     rate_max: Option<u64>,
     shares: BTreeMap<NodeId, Share>,
 }
@@ -38,19 +38,19 @@ impl Budgets {
         Self { rate_max, shares: BTreeMap::new() }
     }
 
-    /// Counts from the next refill on.
+    /// Sets the rate. It applies from the next refill.
     pub(super) fn set_rate(&mut self, rate_max: Option<u64>) {
         self.rate_max = rate_max;
     }
 
-    /// Bytes for all in one interval.
+    /// Bytes for all nodes together in one interval.
     pub(super) fn total(&self) -> i64 {
         const UNLIMITED: u64 = 10_000_000_000 / 8;
         let rate = self.rate_max.unwrap_or(UNLIMITED);
         i64::try_from(rate / (1000 / BUDGET_INTERVAL.as_millis() as u64)).unwrap_or(i64::MAX)
     }
 
-    /// The budget of a node, full when it is new, and who asks for it may want more than before.
+    /// Returns a node's budget; a new one starts full. The next refill assumes that the node may need the full rate.
     pub(super) fn of(&mut self, node: NodeId) -> Arc<Budget> {
         let total = self.total();
         let share = self.shares.entry(node).or_insert_with(|| {
@@ -62,7 +62,8 @@ impl Budgets {
         share.budget.clone()
     }
 
-    /// Lets a node's budget take part from now on; until the next refill with an even part, whatever the others have.
+    /// Adds a node's budget. Until the next refill it gets an equal part of the rate, in addition to the other nodes'
+    /// parts.
     pub(super) fn enter(&mut self, node: NodeId, budget: &Arc<Budget>) {
         let given = self.total() / (self.shares.len() as i64 + 1);
         self.shares.entry(node).or_insert_with(|| {
@@ -71,7 +72,7 @@ impl Budgets {
         });
     }
 
-    /// Takes the budgets out that nothing was taken from for a while.
+    /// Removes and returns the budgets that have not been used for [`BUDGET_REST_INTERVALS`].
     pub(super) fn take_quiet(&mut self) -> impl Iterator<Item = Arc<Budget>> + '_ {
         self.shares.extract_if(.., |_, share| share.is_quiet()).map(|(_, share)| share.budget)
     }
@@ -84,22 +85,22 @@ impl Budgets {
         self.shares.is_empty()
     }
 
-    /// Whether nobody has taken anything for a while.
+    /// Whether no node has used its budget for [`BUDGET_REST_INTERVALS`].
     pub(super) fn is_quiet(&self) -> bool {
         self.shares.values().all(Share::is_quiet)
     }
 
-    /// Somebody takes again.
+    /// Marks all budgets as used, because a node has started to send again.
     pub(super) fn wake(&mut self) {
         self.shares.values_mut().for_each(|share| share.quiet_intervals = 0);
     }
 
-    /// Gives everybody a share for the next interval, by [`Budget::refill`] or [`Budget::top_up`]: what is there is divided
-    /// among those that used theirs up, after those that need less have got what they need.
+    /// Gives each node its bytes for the next interval, with [`Budget::refill`] or [`Budget::top_up`]. Nodes that need
+    /// little get what they need; the others share the rest equally.
     pub(super) fn refill(&mut self, give: impl Fn(&Budget, i64)) {
         let want = |(node, share): (&NodeId, &mut Share)| {
             let left = share.budget.left();
-            // Who has nothing left wants as much as there is.
+            // A node that has used up its bytes may need any amount.
             let want = if left <= 0 { i64::MAX } else { share.given.saturating_sub(left) };
             share.quiet_intervals = if want > 0 { 0 } else { share.quiet_intervals.saturating_add(1) };
             (want, *node)
@@ -110,13 +111,13 @@ impl Budgets {
         let mut parts = Vec::with_capacity(wants.len());
         for (want, node) in wants {
             let fair = rest / others.max(1);
-            // Room to grow: twice of what was wanted, and never less than some packets.
+            // Leave room to grow: twice the bytes used, and at least an eighth of an equal part.
             let part = want.saturating_mul(2).max(fair / 8).min(fair);
             parts.push((node, part));
             rest -= part;
             others -= 1;
         }
-        // What nobody wanted is there for whoever comes first.
+        // Divide the remaining bytes, so that any node can start to send.
         let spare = if parts.is_empty() { 0 } else { rest / parts.len() as i64 };
         for (node, part) in parts {
             if let Some(share) = self.shares.get_mut(&node) {
@@ -127,7 +128,7 @@ impl Budgets {
     }
 }
 
-/// The interval as a fraction of a second must be whole, or shares would drift.
+/// The interval must divide a second exactly, or the refills would not add up to the rate.
 const _: () = assert!(Duration::from_secs(1).as_millis().is_multiple_of(BUDGET_INTERVAL.as_millis()));
 
 #[cfg(test)]

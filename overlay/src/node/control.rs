@@ -1,170 +1,188 @@
-//! Control messages inside sessions.
+//! Receives control messages inside sessions and passes them to the component that they concern.
+//!
+//! A peer must never be able to make us send more than its budget allows; see `Directory::may_ask`.
 
-use super::circuit::Wanted;
-use super::punching::Called;
-use super::reach::is_for_tests;
+use super::directory::Answer;
 use super::{Event, Node, Output};
 use crate::drops::DropReason;
-use crate::sent::kind_of;
-use crate::session::Kind;
-use nat::{Remote, Side, SocketId};
+use nat::Remote;
 use std::time::Instant;
-use wire::control::{HAVE_ENTRIES_MAX, Message, Share, WANT_KEYS_MAX};
-use wire::datagram::{HEADER_LENGTH, TAG_LENGTH};
-use wire::{NodeId, Record, cbor};
+use wire::control::{HAVE_ENTRIES_MAX, Message, ShardReport, WANT_KEYS_MAX};
+use wire::record::LookupName;
+use wire::{Candidate, InviteId, NodeId, cbor};
 
 impl Node {
-    /// Seals a message for a peer and sends it, by its primary path or to a given address.
-    pub(super) fn send(&mut self, node: &NodeId, message: &Message, to: Option<Remote>) {
-        if let Some(remote) = to.or_else(|| self.peers.get(node)?.paths.primary()) {
-            self.send_with_ttl(node, message, remote, None);
-        }
-    }
-
-    /// As [`Node::send`], with a limit of routers on the way.
-    pub(super) fn send_with_ttl(
-        &mut self,
-        node: &NodeId,
-        message: &Message,
-        remote: Remote,
-        ttl: Option<u8>,
-    ) {
-        if let Some(bytes) = self.seal_control(node, &cbor::encode(message)) {
-            self.transmit_as(kind_of(message), remote, bytes, ttl);
-        }
-    }
-
-    /// The datagram of a message for a peer; none when there is no session.
-    pub(super) fn seal_control(&self, node: &NodeId, message: &[u8]) -> Option<Vec<u8>> {
-        let held = self.peers.get(node)?.sessions.current()?;
-        let mut bytes = [&[0; HEADER_LENGTH], message, &[0; TAG_LENGTH]].concat();
-        held.session.seal(Kind::Control, &mut bytes).ok().map(|()| bytes)
-    }
-
     fn consume_ping(
         &mut self,
-        (node, token): (NodeId, u64),
-        (digest, share): (u64, Option<Share>),
+        node: NodeId,
+        token: u64,
+        digest: u64,
+        share: Option<ShardReport>,
         remote: Remote,
         now: Instant,
     ) {
-        // The pong is to speak of what both hold.
-        self.note_share(node, (digest, share.unwrap_or(Share::ALL)), now);
-        if !is_for_tests(remote) {
-            let pong = self.pong_to(&node, token, remote.candidate());
-            self.send(&node, &pong, Some(remote));
-            self.note_probe(node, remote, now);
-            self.note_dial_back(node, token, remote, now);
-        }
-        self.note_alive(token, remote, now);
-        self.take_told(node, (digest, share), now);
+        // Do this before the pong: its digest covers only the records that both nodes hold.
+        let share = share.unwrap_or(ShardReport::ALL);
+        self.with_directory(|directory, _| directory.handle_report(node, digest, share, now), now);
+        self.with_peering(|peering, context| peering.handle_ping(node, token, remote, context, now), now);
+        self.with_directory(|directory, _| directory.compare_digests(node, digest, share, now), now);
     }
 
-    /// A peer says what it holds.
-    fn take_told(&mut self, node: NodeId, (digest, share): (u64, Option<Share>), now: Instant) {
-        let told = (digest, share.unwrap_or(Share::ALL));
-        self.note_share(node, told, now);
-        self.compare_digests(node, told, now);
+    /// Handles the digest and the shard that a peer reports.
+    fn handle_shard_report(&mut self, node: NodeId, digest: u64, share: Option<ShardReport>, now: Instant) {
+        let share = share.unwrap_or(ShardReport::ALL);
+        self.with_directory(|directory, _| directory.handle_report(node, digest, share, now), now);
+        self.with_directory(|directory, _| directory.compare_digests(node, digest, share, now), now);
     }
 
-    fn consume_wish(&mut self, node: NodeId, keys: &[u64], now: Instant) {
-        let records: Vec<Record> = self.registry.by_hashes(keys).into_iter().cloned().collect();
-        for record in records {
-            self.tell(&node, &record, self.age_s(&record, now));
-        }
+    fn consume_find(&mut self, node: NodeId, nonce: u16, name: &LookupName, now: Instant) {
+        let holder = match name {
+            LookupName::Service(name) => self.holding(name).map(|holding| holding.holder.node),
+            LookupName::AppRecord(_) => None,
+        };
+        self.with_directory(|directory, _| directory.handle_find(node, nonce, name, holder, now), now);
+    }
+
+    fn consume_found(&mut self, node: NodeId, answer: Answer<'_>, now: Instant) {
+        self.with_directory(|directory, context| directory.handle_found(node, answer, context, now), now);
+    }
+
+    fn consume_relay_enrolment(
+        &mut self,
+        node: NodeId,
+        invite: InviteId,
+        mac_key: [u8; 32],
+        open_s: u64,
+        now: Instant,
+    ) {
+        self.with_membership(
+            |membership, _| membership.handle_relay_enrolment(node, invite, mac_key, open_s, now),
+            now,
+        );
+    }
+
+    fn consume_relayed(&mut self, node: NodeId, joiner: u64, bytes: &[u8], now: Instant) {
+        self.with_membership(
+            |membership, context| membership.handle_relayed_enrolment(node, joiner, bytes, context, now),
+            now,
+        );
+    }
+
+    fn consume_close(&mut self, node: NodeId, now: Instant) {
+        let name = self.name_of(&node);
+        self.disconnect(node, now);
+        self.outputs.push_back(Output::Event(Event::Closed(node, name)));
     }
 
     pub(super) fn consume_control(&mut self, node: NodeId, bytes: &[u8], remote: Remote, now: Instant) {
         let Ok(message) = cbor::decode::<Message>(bytes) else {
             return self.drops.count(DropReason::Control);
         };
+        if !calls_for_records(&message) {
+            return self.take_message(node, message, remote, now);
+        }
+        if !self.directory.may_ask(&node, now) {
+            return self.drops.count(DropReason::Control);
+        }
+        let before = self.peering.sent().bytes();
+        self.take_message(node, message, remote, now);
+        let caused = self.peering.sent().bytes() - before;
+        if caused > 0 {
+            self.directory.handle_answered(&node, caused, now);
+        }
+    }
+
+    fn take_message(&mut self, node: NodeId, message: Message, remote: Remote, now: Instant) {
         match message {
             Message::Ping { token, digest, share } => {
-                self.consume_ping((node, token), (digest, share), remote, now);
+                self.consume_ping(node, token, digest, share, remote, now);
             }
             Message::Pong { token, digest, observed, share } => {
-                if !self.take_sample((node, token), remote, observed, now)
-                    && !self.take_punched(node, token, remote, now)
-                    && !self.take_primed(token, remote, observed, now)
-                {
-                    self.take_observation(node, remote, observed, now);
-                    self.consume_pong(node, token, remote, now);
-                }
-                self.take_told(node, (digest, share), now);
+                self.consume_pong(node, token, observed, remote, now);
+                self.handle_shard_report(node, digest, share, now);
             }
             Message::Have { from, to, entries } if entries.len() <= HAVE_ENTRIES_MAX && from <= to => {
-                self.consume_summary(node, (from, to), &entries, now);
+                self.with_directory(|directory, _| directory.handle_have(node, from, to, &entries, now), now);
             }
-            Message::Want { keys } if keys.len() <= WANT_KEYS_MAX => self.consume_wish(node, &keys, now),
-            Message::Record { bytes, age_s } => self.consume_record((&bytes, age_s), Some(node), now),
-            Message::Close => {
-                let name = self.name_of(&node);
-                self.disconnect(node, now);
-                self.outputs.push_back(Output::Event(Event::Closed(node, name)));
+            Message::Want { keys } if keys.len() <= WANT_KEYS_MAX => {
+                self.with_directory(|directory, _| directory.handle_want(node, &keys, now), now);
             }
-            Message::View(message) => self.consume_view(node, &message, now),
-            Message::Rest { is_agreed } => self.consume_rest(node, is_agreed, now),
-            Message::CircuitOpen { label, route, origin, passed } => {
-                self.consume_circuit_open(node, label, &Wanted { route, origin, passed }, now);
+            Message::Record { bytes, age_s } => self.consume_record(&bytes, age_s, Some(node), now),
+            Message::Close => self.consume_close(node, now),
+            Message::View(message) => {
+                self.with_directory(|directory, _| directory.handle_view(node, &message, now), now);
             }
-            Message::CircuitOpened { label, forward } => {
-                self.consume_circuit_opened(node, label, forward, now)
+            Message::RelayEnrolment { invite, mac_key, open_s } => {
+                self.consume_relay_enrolment(node, invite, mac_key.into(), open_s, now);
             }
-            Message::CircuitClosed { label, reason } => self.consume_circuit_closed(node, label, reason, now),
-            Message::Call { nonce, is_answer, rung, profile, candidates, public, last_port } => {
-                let side = Side { profile, candidates, public, predicted: last_port };
-                self.consume_call(node, Called { nonce, is_answer, rung, side }, now);
-            }
-            Message::DialBack { token, port, is_same_port } => {
-                let socket = if is_same_port { SocketId::MAIN } else { SocketId::TEST };
-                self.consume_dial_back(node, token, (port, socket), remote);
-            }
-            Message::Vouch { invite, mac_key, open_s } => {
-                self.consume_vouch(node, (invite, mac_key.into(), open_s), now);
-            }
-            Message::Enrolment { joiner, bytes } => self.consume_put_through(node, joiner, &bytes, now),
+            Message::Enrolment { joiner, bytes } => self.consume_relayed(node, joiner, &bytes, now),
             Message::Digests { bits, ranges } => {
-                for answer in self.registry.compare_digests(bits, &ranges, self.revision_with(&node)) {
-                    self.send(&node, &answer, None);
-                }
+                self.with_directory(|directory, _| directory.handle_digests(node, bits, &ranges), now);
             }
-            Message::Epoch(message) => self.consume_epoch(node, message, now),
-            Message::News(message) => self.consume_news(node, &message, now),
+            Message::Epoch(message) => self.with_membership(
+                |membership, context| membership.handle_epoch(node, message, context, now),
+                now,
+            ),
+            Message::Gossip(message) => {
+                self.with_directory(|directory, _| directory.handle_gossip(node, &message, now), now);
+            }
             Message::Find { nonce, name } => self.consume_find(node, nonce, &name, now),
             Message::Found { nonce, count, record, age_s } => {
-                let record = record.as_ref().map(|bytes| (&bytes[..], age_s));
-                self.consume_found(node, nonce, (count, record), now);
+                let record = record.as_ref().map(|bytes| &bytes[..]);
+                self.consume_found(node, Answer { nonce, count, record, age_s }, now);
             }
-            Message::Measure { token, .. } => self.send(&node, &Message::Measured { token }, Some(remote)),
-            Message::Measured { token } => self.consume_measured(node, token, now),
+            Message::Duplicate => self.membership.handle_duplicate(now),
+            Message::Rename { name } => {
+                self.with_membership(|membership, context| membership.handle_rename(node, name, context), now)
+            }
             Message::Have { .. } | Message::Want { .. } => self.drops.count(DropReason::Control),
+            Message::Rest { .. }
+            | Message::CircuitOpen { .. }
+            | Message::CircuitOpened { .. }
+            | Message::CircuitClosed { .. }
+            | Message::PunchRequest { .. }
+            | Message::DialBack { .. }
+            | Message::OtherPort { .. }
+            | Message::Measure { .. }
+            | Message::Measured { .. }
+            | Message::EncapsulationKey { .. }
+            | Message::Ciphertext { .. }
+            | Message::Observed { .. } => self.with_peering(
+                |peering, context| peering.handle_message(node, message, remote, context, now),
+                now,
+            ),
         }
     }
 
-    fn consume_pong(&mut self, node: NodeId, token: u64, remote: Remote, now: Instant) {
-        let asked = |ping: &super::PendingPing| ping.peer == node && ping.token == token;
-        if let Some(at) = self.pings.iter().position(asked) {
-            let ping = self.pings.swap_remove(at);
-            let outcome = ping.sent.map(|sent| (now.saturating_duration_since(sent), remote));
-            self.outputs.push_back(Output::PingDone { ticket: ping.ticket, outcome });
-            return;
-        }
-        let Some(peer) = self.peers.get_mut(&node) else { return };
-        if let Some(pong) = peer.paths.handle_pong(token, remote, now)
-            && pong.promoted
-        {
-            self.path_moved(node, remote, now);
+    fn consume_pong(
+        &mut self,
+        node: NodeId,
+        token: u64,
+        observed: Option<Candidate>,
+        remote: Remote,
+        now: Instant,
+    ) {
+        let is_on_path = self.with_peering(
+            |peering, context| peering.handle_pong(node, token, remote, observed, context, now),
+            now,
+        );
+        if is_on_path {
+            self.with_peering(
+                |peering, context| peering.handle_answer_on_path(node, token, remote, context, now),
+                now,
+            );
         }
     }
+}
 
-    /// The primary path of a peer is another one.
-    pub(super) fn path_moved(&mut self, node: NodeId, remote: Remote, now: Instant) {
-        self.unwritten.contacts.get_or_insert(now + crate::limits::PERSIST_DELAY);
-        let name = self.name_of(&node);
-        self.outputs.push_back(Output::Event(Event::Moved(node, name, remote)));
-        self.close_circuits_by(node, now);
-        self.links_changed(now);
-        self.path_changed(remote);
-        self.release(node);
-    }
+/// Whether a message can cause replies that are much longer than itself. These count against the peer's budget.
+fn calls_for_records(message: &Message) -> bool {
+    matches!(
+        message,
+        Message::Have { .. }
+            | Message::Want { .. }
+            | Message::Digests { .. }
+            | Message::Find { .. }
+            | Message::Gossip(_)
+    )
 }

@@ -1,15 +1,16 @@
-//! What people are shown of paths: how a peer is reached, what stands between us and the others, and why a path is
-//! not direct.
+//! Diagnosis for the user: how a peer is reached, which NATs and firewalls are in between, and why a path is not
+//! direct.
 //!
-//! Pictures only. Nothing here changes a Node or decides anything, and what is not known is said to be unknown:
-//! a wrong word in a diagnosis costs somebody a night.
+//! This module only reads. It must never change a Node or make decisions, and it must report unknown facts as unknown:
+//! a wrong diagnosis costs the user a night.
 
 mod advice;
 
 pub use advice::{Side, Situation, advise, nat_words, reason};
 
 use super::Node;
-use crate::peer::{Peer, PeerState, Seeking};
+use crate::limits::STREAM_PORT;
+use crate::peer::{ConnectState, Peer, PeerState};
 use nat::{PunchResult, Remote};
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -18,171 +19,171 @@ use wire::{Candidate, Name, NatProfile, NodeId};
 /// How packets travel to a peer.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum PathView {
-    /// To the peer itself.
+    /// Directly to the peer.
     Direct {
-        /// Its far end.
+        /// The peer's address.
         remote: Remote,
     },
     /// Through hops.
     Via {
-        /// In the order in which packets pass them.
+        /// All hops, in the order in which packets pass them.
         hops: Vec<(NodeId, Name)>,
-        /// Whether all of them have agreed to pass packets on.
+        /// Whether there is a session over this circuit.
         is_established: bool,
     },
-    /// Not at all.
+    /// There is no path.
     #[default]
     None,
 }
 
-/// Whether something reaches other nodes.
+/// Whether a protocol reaches other nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Reach {
-    /// Nobody knows yet.
+    /// Not known yet.
     #[default]
     Unknown,
-    /// It does.
+    /// It reaches them.
     Works,
-    /// It was tried, and does not.
+    /// It was tried and failed.
     Blocked,
 }
 
-/// What stands between this node and the others, as far as the Node knows it.
+/// The NAT, addresses and connectivity of this node, as far as the Node knows them.
 #[derive(Debug, Clone, Default)]
 pub struct Netcheck {
-    /// The NAT or firewall before us.
+    /// The NAT or firewall in front of us.
     pub profile: NatProfile,
-    /// Where others saw us send from, and who they are.
+    /// The addresses that other nodes see us at.
     pub observed: Vec<Observed>,
-    /// Addresses of ours that enough of them agree on.
+    /// Public addresses of ours that enough observers agree on.
     pub reflexive: Vec<Candidate>,
-    /// Where we tell others to dial us.
+    /// Addresses that we advertise.
     pub candidates: Vec<Candidate>,
     /// Whether UDP reaches other nodes.
     pub udp: Reach,
-    /// Whether TCP does.
+    /// Whether TCP reaches other nodes.
     pub tcp: Reach,
-    /// IPv6 beyond the own network.
+    /// IPv6 beyond our own network.
     pub ipv6: Ipv6View,
-    /// The anchors that we keep.
+    /// The anchors that we are connected to.
     pub anchors: Vec<AnchorView>,
-    /// Whether we are one.
+    /// Whether we are an anchor.
     pub is_anchor: bool,
-    /// Beacons of members that were heard on the local network; `None`: nobody listens for them.
+    /// Beacons received from members on the local network; `None` if this node does not listen for them.
     pub beacons: Option<u64>,
-    /// How often mappings are kept alive; `None` until it is known how long they live.
+    /// Interval of the keepalives; `None` until the lifetime of NAT mappings is known.
     pub keepalive: Option<Duration>,
 }
 
-/// Somebody saw us send.
+/// Our address as seen by another node or server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Observed {
-    /// From this address.
+    /// The address that it saw.
     pub address: SocketAddr,
-    /// The name of a node, or what else was asked.
+    /// Name of the node or server.
     pub by: String,
 }
 
-/// IPv6 beyond the own network.
+/// IPv6 beyond our own network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Ipv6View {
     /// Whether we have a global address.
     pub has_address: bool,
-    /// Whether it reaches others.
+    /// Whether it reaches other nodes.
     pub reach: Reach,
 }
 
-/// An anchor that we keep.
+/// An anchor that we are connected to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AnchorView {
     /// Its id.
     pub node: NodeId,
     /// Its name.
     pub name: Name,
-    /// How we reach it.
+    /// The address at which we reach it.
     pub remote: Remote,
-    /// How long an answer takes.
+    /// Round trip to it.
     pub round_trip: Option<Duration>,
 }
 
-/// How far the router is with the port that it was asked for. Known only to the program around the Node.
+/// State of the port mapping on the router. Only the daemon knows it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum PortMappingView {
-    /// Nobody knows.
+    /// Not known.
     #[default]
     Unknown,
-    /// Switched off.
+    /// Port mapping is disabled.
     Off,
-    /// Routers are asked.
+    /// Waiting for routers to answer.
     Asking,
-    /// A router passes a port on.
+    /// A router forwards a port to us.
     Mapped {
-        /// Asked by this protocol: `UPnP`, `PCP` or `NAT-PMP`.
+        /// Protocol of the mapping: `UPnP`, `PCP` or `NAT-PMP`.
         protocol: &'static str,
-        /// At the router.
+        /// Address and port on the router.
         external: SocketAddr,
     },
-    /// No router did.
+    /// No router has mapped a port.
     Failed {
-        /// Why, in words.
+        /// The reason, as text.
         why: String,
     },
 }
 
-/// How it goes with the DHT. Known only to the program around the Node.
+/// State of the DHT. Only the daemon knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct DhtView {
-    /// Switched on.
+    /// Whether the DHT is enabled.
     pub is_enabled: bool,
-    /// Nodes of the DHT that are known.
+    /// Number of known DHT nodes.
     pub nodes: u32,
-    /// Whether it has answered.
+    /// Whether the DHT has answered.
     pub is_bootstrapped: bool,
-    /// Since we last said there where we are.
+    /// Time since we last published our address record.
     pub last_published: Option<Duration>,
 }
 
-/// Why a peer is reached as it is.
+/// Explains how a peer is reached.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Why {
     /// Its id.
     pub node: NodeId,
     /// Its name.
     pub name: Name,
-    /// What is before us.
+    /// The NAT or firewall in front of us.
     pub ours: NatProfile,
-    /// What is before the peer; `None` until it has told.
+    /// The NAT or firewall in front of the peer; `None` until the peer has reported it.
     pub theirs: Option<NatProfile>,
-    /// How its packets travel now.
+    /// The current path.
     pub path: PathView,
     /// Round trip of that path.
     pub round_trip: Option<Duration>,
-    /// Of a thousand probes of that path, how many had no answer.
+    /// Probes of that path that were not answered, per thousand.
     pub loss_per_mille: Option<u16>,
-    /// Longest packet that it carries, in bytes.
+    /// MTU of that path, in bytes.
     pub mtu: Option<u16>,
-    /// What was tried, latest first.
+    /// Attempts to reach the peer directly, latest first.
     pub attempts: Vec<WhyAttempt>,
-    /// Until the next try.
+    /// Time until the next attempt.
     pub next_try: Option<Duration>,
-    /// One sentence, without full stop: why the path is as it is.
+    /// Why the path is as it is: one sentence without a full stop.
     pub reason: String,
-    /// Sentences: what would make it direct. One of them is enough.
+    /// Ways to get a direct path, one per sentence. Each is sufficient.
     pub advice: Vec<String>,
 }
 
-/// One try to reach a peer directly.
+/// An attempt to reach a peer directly.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WhyAttempt {
-    /// How, in words.
+    /// The method, as text.
     pub strategy: String,
-    /// Datagrams that were sent for it.
+    /// Number of datagrams sent.
     pub probes: u32,
-    /// How long it took, or takes so far.
+    /// How long it took, or has taken so far.
     pub took: Duration,
-    /// What came of it, in words.
+    /// The result, as text.
     pub result: String,
-    /// How long ago it began.
+    /// Time since it began.
     pub ago: Duration,
 }
 
@@ -193,7 +194,7 @@ impl Node {
         let named = |node: NodeId| (node, self.name_of(&node));
         match primary.or(peer.paths.circuit()) {
             Some(Remote::Circuit(label)) => PathView::Via {
-                hops: self.hops_of(label).into_iter().map(named).collect(),
+                hops: self.peering.hops_of(label).into_iter().map(named).collect(),
                 is_established: primary.is_some(),
             },
             Some(remote @ (Remote::Udp { .. } | Remote::Stream(_))) => PathView::Direct { remote },
@@ -201,18 +202,19 @@ impl Node {
         }
     }
 
-    /// What stands between us and the others at this moment.
+    /// Returns the current state of our NAT, addresses and connectivity.
     #[must_use]
     pub fn netcheck(&self, now: Instant) -> Netcheck {
-        let remotes = || self.peers.values().filter_map(|peer| udp_address(&self.path_of(peer)));
+        let remotes = || self.peering.peers().values().filter_map(|peer| udp_address(&self.path_of(peer)));
         let works = |is_so: bool| if is_so { Reach::Works } else { Reach::Unknown };
         let by_stream = self
-            .peers
+            .peering
+            .peers()
             .values()
             .any(|peer| peer.is_connected() && matches!(peer.paths.primary(), Some(Remote::Stream(_))));
         let udp = match (remotes().next().is_some(), by_stream) {
             (true, _) => Reach::Works,
-            // Where TCP gets through, UDP was tried for long before.
+            // TCP is tried only after UDP has failed for a while.
             (false, true) => Reach::Blocked,
             (false, false) => Reach::Unknown,
         };
@@ -221,17 +223,23 @@ impl Node {
             by: self.name_of(node).to_string(),
         };
         Netcheck {
-            profile: self.reach.profile,
-            observed: self.reach.told.iter().map(observed).collect(),
-            reflexive: self.reach.seen.reflexive(now),
+            profile: self.peering.reachability().profile,
+            observed: self.peering.reachability().told.iter().map(observed).collect(),
+            reflexive: self.peering.reachability().seen.reflexive(now),
             tcp: works(by_stream),
-            anchors: self.anchors().into_iter().filter_map(|node| self.anchor_view(node)).collect(),
-            is_anchor: self.reach.is_anchor,
-            keepalive: self.keepalive.interval(),
-            candidates: self.candidates.clone(),
+            anchors: self
+                .peering
+                .peers()
+                .anchors(self.peering.topology())
+                .into_iter()
+                .filter_map(|node| self.anchor_view(node))
+                .collect(),
+            is_anchor: self.peering.reachability().is_anchor,
+            keepalive: self.peering.keepalive_interval(),
+            candidates: self.peering.candidates().to_vec(),
             udp,
             ipv6: Ipv6View {
-                has_address: self.candidates.iter().any(is_global_ipv6),
+                has_address: self.peering.candidates().iter().any(is_global_ipv6),
                 reach: works(remotes().filter_map(Candidate::new).any(|remote| is_global_ipv6(&remote))),
             },
             ..Netcheck::default()
@@ -239,20 +247,20 @@ impl Node {
     }
 
     fn anchor_view(&self, node: NodeId) -> Option<AnchorView> {
-        let remote = self.straight_remote(&node)?;
-        let round_trip = self.peers.get(&node)?.paths.round_trip();
+        let remote = self.peering.peers().straight_remote(&node)?;
+        let round_trip = self.peering.peer(&node)?.paths.round_trip();
         Some(AnchorView { node, name: self.name_of(&node), remote, round_trip })
     }
 
-    /// Why a node is reached as it is; `None` when no such node is or was a member, and for ourselves.
+    /// Explains how a node is reached. `None` for ourselves and for nodes that have never been members.
     #[must_use]
     pub fn why(&self, node: &NodeId, now: Instant) -> Option<Why> {
         let view = self.view(now).peers.into_iter().find(|peer| peer.node == *node)?;
-        let peer = self.peers.get(node);
+        let peer = self.peering.peer(node);
         let targets = peer.map(|peer| peer.paths.candidates.targets()).unwrap_or_default();
         let netcheck = self.netcheck(now);
         let theirs = Side {
-            profile: self.topology.state(node).map(|state| state.profile),
+            profile: self.peering.topology().state(node).map(|state| state.profile),
             has_ipv6: targets.iter().any(is_global_ipv6),
             ..Side::default()
         };
@@ -264,17 +272,22 @@ impl Node {
                 profile: Some(netcheck.profile),
                 udp: netcheck.udp,
                 has_ipv6: netcheck.ipv6.has_address,
-                has_port_mapping: !self.reach.mapped.is_empty(),
+                has_port_mapping: !self.peering.reachability().mapped.is_empty(),
             },
             theirs,
             has_anchor: netcheck.is_anchor || !netcheck.anchors.is_empty(),
+            has_web_port: self
+                .peering
+                .topology()
+                .states()
+                .any(|(_, state)| state.stream_port == Some(STREAM_PORT)),
             addresses: targets.len(),
         };
         let (mut attempts, asked_next) = peer.map_or((vec![], None), |peer| asked(peer, targets.len(), now));
-        let ladder = peer.map(|peer| &peer.punching.ladder);
-        attempts.extend(ladder.into_iter().flat_map(|ladder| punched(ladder, now)));
+        let escalation = peer.map(|peer| &peer.punching.escalation);
+        attempts.extend(escalation.into_iter().flat_map(|escalation| punched(escalation, now)));
         let is_relayed = matches!(view.path, PathView::Via { .. });
-        let next_punch = ladder.filter(|_| is_relayed).and_then(nat::Ladder::next_try);
+        let next_punch = escalation.filter(|_| is_relayed).and_then(nat::Escalation::next_try);
         let next_try = asked_next.or(next_punch.map(|at| at.saturating_duration_since(now)));
         let (reason, advice) = match peer.and_then(|peer| self.apart(peer, now)) {
             Some((why, what)) => (why, vec![what]),
@@ -297,9 +310,11 @@ impl Node {
     }
 }
 
-/// The initiations that go out while there is no session, as the one attempt that they are.
+/// All initiations since the session was lost, as one attempt; and the time until the next one.
 fn asked(peer: &Peer, addresses: usize, now: Instant) -> (Vec<WhyAttempt>, Option<Duration>) {
-    let Seeking::Asking { attempts, since, next } = peer.seeking else { return (vec![], None) };
+    let ConnectState::Handshaking { attempts, since, next } = peer.connect_state else {
+        return (vec![], None);
+    };
     let took = now.saturating_duration_since(since);
     let addresses = u32::try_from(addresses).unwrap_or(u32::MAX);
     let attempt = WhyAttempt {
@@ -313,9 +328,9 @@ fn asked(peer: &Peer, addresses: usize, now: Instant) -> (Vec<WhyAttempt>, Optio
     (attempts, Some(next.saturating_duration_since(now)))
 }
 
-/// What was tried to get through the NATs, latest first.
-fn punched(ladder: &nat::Ladder, now: Instant) -> impl Iterator<Item = WhyAttempt> + '_ {
-    ladder.history().rev().map(move |attempt| WhyAttempt {
+/// Attempts at hole punching, latest first.
+fn punched(escalation: &nat::Escalation, now: Instant) -> impl Iterator<Item = WhyAttempt> + '_ {
+    escalation.history().rev().map(move |attempt| WhyAttempt {
         strategy: attempt.strategy.to_string(),
         probes: attempt.probes,
         took: attempt.lasted,
@@ -334,7 +349,7 @@ fn udp_address(path: &PathView) -> Option<SocketAddr> {
     }
 }
 
-/// Whether the address is one of 2000::/3, the part of IPv6 that is routed between networks.
+/// Whether the address is in 2000::/3, the part of IPv6 that is routed between networks.
 fn is_global_ipv6(candidate: &Candidate) -> bool {
     match candidate.socket_address().ip() {
         IpAddr::V6(ip) => ip.segments()[0] >> 13 == 1,

@@ -1,4 +1,4 @@
-//! Who reaches whom without a hop, as people are shown it: our own links, and what link states tell of the others'.
+//! The picture of direct links in the network: our own links, and those that other nodes advertise in their link state.
 
 use super::Node;
 use crate::limits::{LINKS_TOLD_MAX, MESH_SHOWN_MAX};
@@ -8,34 +8,35 @@ use std::time::Duration;
 use wire::record::LinkState;
 use wire::{Name, NatProfile, NodeId};
 
-/// A picture of the links between members.
+/// The direct links between members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MeshView {
-    /// By name; ourselves, and members that have told of their links.
+    /// Ourselves and all members that advertise their links, ordered by name.
     pub nodes: Vec<MeshNode>,
-    /// How many more there are that are not in the picture.
+    /// Number of nodes that are omitted.
     pub left_out: usize,
 }
 
-/// What one node tells of itself.
+/// One node in the picture.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MeshNode {
     /// Its id.
     pub node: NodeId,
     /// Its name.
     pub name: Name,
-    /// Whether it passes packets on for others.
+    /// Whether it relays packets for others.
     pub is_hop: bool,
     /// Whether it is an anchor.
     pub is_anchor: bool,
-    /// What is before it.
+    /// The NAT in front of it.
     pub profile: NatProfile,
-    /// Nodes of the picture that it has a path to without a hop, as either end tells, and the round trip; by id.
+    /// Nodes in the picture that it has a direct path to, with the round trip. A link counts if either end advertises
+    /// it.
     pub links: BTreeMap<NodeId, Duration>,
 }
 
 impl Node {
-    /// The picture at this moment.
+    /// The current picture.
     #[must_use]
     pub fn mesh(&self) -> MeshView {
         let own = self.own_mesh_node();
@@ -47,9 +48,9 @@ impl Node {
             profile: state.profile,
             links: BTreeMap::new(),
         };
-        let others = self.topology.states().filter(|(node, _)| **node != own.node);
+        let others = self.peering.topology().states().filter(|(node, _)| **node != own.node);
         let mut nodes: Vec<MeshNode> = others.map(told).collect();
-        // Those that carry for others are what holds the picture together.
+        // Prefer anchors, because they connect the others.
         nodes.sort_by_cached_key(|node| (!node.is_anchor, node.name.clone(), node.node));
         let left_out = nodes.len().saturating_sub(MESH_SHOWN_MAX - 1);
         nodes.truncate(MESH_SHOWN_MAX - 1);
@@ -59,26 +60,27 @@ impl Node {
         MeshView { nodes, left_out }
     }
 
-    /// Ourselves, and what we know better than our own record.
+    /// Our own node, from its current state, which is newer than our published record.
     fn own_mesh_node(&self) -> MeshNode {
         let node = self.identity.node();
         MeshNode {
             node,
             name: self.name_of(&node),
-            is_hop: self.hop.params.enabled,
-            is_anchor: self.reach.is_anchor,
-            profile: self.reach.profile,
+            is_hop: self.peering.is_hop(),
+            is_anchor: self.peering.reachability().is_anchor,
+            profile: self.peering.reachability().profile,
             links: BTreeMap::new(),
         }
     }
 
-    /// Enters the links between these nodes at both of their ends.
+    /// Adds the links between these nodes at both ends.
     fn tie(&self, nodes: &mut [MeshNode]) {
         let own = self.identity.node();
         let shown: BTreeSet<NodeId> = nodes.iter().map(|node| node.node).collect();
         let mut links = self.links_of_others(&shown);
-        // Of our own only what we see ourselves counts.
-        for (other, ms) in self.links().into_iter().filter(|(other, _)| shown.contains(other)) {
+        // For our own links only our own measurements count.
+        for (other, ms) in self.peering.peers().links().into_iter().filter(|(other, _)| shown.contains(other))
+        {
             links.insert((own.min(other), own.max(other)), Duration::from_millis(ms.into()));
         }
         let mut ends: BTreeMap<NodeId, BTreeMap<NodeId, Duration>> = BTreeMap::new();
@@ -91,13 +93,13 @@ impl Node {
         }
     }
 
-    /// Links with neither end at us, the lower id first.
+    /// Links between other nodes, with the lower id first.
     fn links_of_others(&self, shown: &BTreeSet<NodeId>) -> BTreeMap<(NodeId, NodeId), Duration> {
         let own = self.identity.node();
         let by_prefix: BTreeMap<u64, NodeId> =
             shown.iter().filter(|node| **node != own).map(|node| (prefix_of(node), *node)).collect();
         let mut links = BTreeMap::new();
-        for (node, state) in self.topology.states().filter(|(node, _)| shown.contains(*node)) {
+        for (node, state) in self.peering.topology().states().filter(|(node, _)| shown.contains(*node)) {
             let told = state.links.iter().filter_map(|link| Some((*by_prefix.get(&link.node)?, link)));
             for (other, link) in told.filter(|(other, _)| other != node && !self.denies(other, node)) {
                 let round_trip = Duration::from_millis(link.round_trip_ms.into());
@@ -107,12 +109,12 @@ impl Node {
         links
     }
 
-    /// Whether a node tells all its links, and none to this other one: what the other one tells of it is old then.
+    /// Whether a node advertises all its links and none to the other one. The other one's link state is outdated then.
     fn denies(&self, node: &NodeId, other: &NodeId) -> bool {
         let denies = |state: &LinkState| {
             state.links.len() < LINKS_TOLD_MAX && state.links.iter().all(|link| link.node != prefix_of(other))
         };
-        self.keeps_everybody() && self.topology.state(node).is_some_and(denies)
+        self.peering.is_full_mesh() && self.peering.topology().state(node).is_some_and(denies)
     }
 }
 
@@ -162,6 +164,7 @@ mod tests {
     #[test]
     fn of_many_anchors_come_first_and_the_rest_is_counted() {
         let mut lab = Lab::new();
+        let now = lab.now;
         let node = &mut lab.machines[0].node;
         for n in 0..=299_u16 {
             let mut id = [7; NodeId::LENGTH];
@@ -172,8 +175,9 @@ mod tests {
                 profile: NatProfile::default(),
                 stream_port: None,
                 links: vec![],
+                is_ipv4_only: false,
             };
-            node.topology.handle_state(NodeId(id), Some(state));
+            node.take_link_state(NodeId(id), state, now);
         }
         let view = node.mesh();
         assert_eq!((view.nodes.len(), view.left_out), (MESH_SHOWN_MAX, 301 - MESH_SHOWN_MAX));

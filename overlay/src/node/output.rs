@@ -1,5 +1,6 @@
-//! What a Node asks of the world, and tells it.
+//! What a Node asks its environment to do, and the events that it reports.
 
+use crate::app_record::AppRecords;
 use crate::guest::HostedGuests;
 use crate::state::StateFile;
 use crate::tables::Tables;
@@ -13,190 +14,201 @@ use wire::icmp::Unreachable;
 use wire::{Name, NodeId};
 use zeroize::Zeroizing;
 
-/// One thing to be done, in order. [`Output::Wait`] comes only when nothing else is left.
+/// One action. Actions must be carried out in order; [`Output::Wait`] comes only when the queue is empty.
 pub enum Output {
     /// Send a datagram.
     Transmit {
-        /// To whom.
+        /// Destination.
         remote: Remote,
         /// UDP payload.
         bytes: Vec<u8>,
-        /// How many routers may pass it on, when that is to be few.
+        /// IP time to live, if it has to be short.
         ttl: Option<u8>,
     },
-    /// Send a datagram in one piece, by UDP: fragments would show nothing. Where the machine knows that it is too long, say so by
+    /// Send an unfragmented UDP datagram, to measure the path MTU. If the host knows that it is too long, call
     /// [`super::Node::handle_refused`].
     TransmitWhole {
-        /// To whom.
+        /// Destination.
         remote: Remote,
         /// UDP payload.
         bytes: Vec<u8>,
-        /// The peer whose path is measured, and the probe.
-        probe: (NodeId, u64),
+        /// The peer whose path is measured.
+        node: NodeId,
+        /// The token of the probe.
+        token: u64,
     },
-    /// The longest packet that is of use on the interface, in bytes, is another: the interface is to take that much.
+    /// Set the MTU of the interface, in bytes.
     InterfaceMtu(u16),
-    /// Begin a stream over TCP to this address; then say how it went by [`super::Node::handle_stream_opened`].
+    /// Open a TCP stream to this address, then call [`super::Node::handle_stream_opened`].
     Dial(SocketAddr),
-    /// End a stream that others began.
+    /// Close a stream that another node opened.
     CloseStream(u32),
-    /// Open UDP sockets on any ports, and know them by these numbers.
+    /// Open UDP sockets on any free ports, with consecutive ids.
     OpenSockets {
-        /// The number of the first.
+        /// Id of the first socket.
         first: SocketId,
-        /// How many.
+        /// Number of sockets.
         count: u16,
     },
-    /// Close such sockets; those that were never opened are none.
+    /// Close these sockets. Ignore ids that were never opened.
     CloseSockets {
-        /// The number of the first.
+        /// Id of the first socket.
         first: SocketId,
-        /// How many.
+        /// Number of sockets.
         count: u16,
     },
-    /// Send this datagram to the group of the machine's own networks.
+    /// Send this datagram to the multicast group on the host's local networks.
     Beacon(Vec<u8>),
-    /// Ask the DHT for something; what comes of it goes to [`super::Node::handle_dht`].
+    /// Send a request to the DHT, and pass its results to [`super::Node::handle_dht`].
     Dht(super::DhtRequest),
-    /// Give this snapshot to the workers, before anything that follows.
+    /// Give this snapshot to the workers before any later output is carried out.
     Publish(Arc<Tables>),
-    /// Run these packets through the fast path again: now there is a session.
+    /// Run these packets through the fast path again, because there is a session now.
     Release(Vec<Vec<u8>>),
-    /// Tell the local sender of this packet that it cannot be delivered.
+    /// Tell the local sender that this packet cannot be delivered.
     Unreachable {
         /// The packet.
         packet: Vec<u8>,
-        /// Why.
+        /// The reason.
         reason: Unreachable,
     },
-    /// Write a file of the state; then say how it went by [`super::Node::handle_persisted`]. What depends on the write
-    /// is held back until then.
+    /// Write a state file, then report the result through [`super::Node::handle_persisted`]. Actions that depend on the
+    /// write wait for that.
     Persist {
-        /// Which file.
+        /// The file.
         file: StateFile,
-        /// Its whole new content.
+        /// Its complete new content.
         bytes: Zeroizing<Vec<u8>>,
-        /// Names this write.
+        /// Identifies this write.
         ticket: u64,
     },
-    /// An overlay ping has ended.
+    /// An overlay ping has finished.
     PingDone {
         /// From [`super::Node::ping`].
         ticket: u64,
-        /// Round trip and remote address of the path, or nothing when no answer came in time.
+        /// Round trip and remote address of the path; `None` if no answer arrived in time.
         outcome: Option<(Duration, Remote)>,
     },
-    /// Our own mesh addresses are others now.
+    /// Our own mesh addresses have changed.
     Addresses(Vec<IpAddr>),
-    /// These are our guests now: who runs the tunnels drops all others at once.
+    /// The current guests. The tunnels of all others must be closed at once.
     Guests(HostedGuests),
-    /// The host is to route other subnets than before to the interface, or from it.
+    /// The host's routes for subnets have changed.
     Routes(super::HostRoutes),
-    /// Names mean something else now.
+    /// The zone has changed.
     Zone(Arc<Zone>),
-    /// What a service name means that was asked for by [`super::Node::find`].
+    /// The application records that we hold, after a possible change.
+    AppRecords(Arc<AppRecords>),
+    /// The result of [`super::Node::find`].
     Found {
         /// The name.
         name: Name,
-        /// A zone with that service, or without any when there is none; nothing when nobody who knows has answered.
+        /// A zone that contains the service, or is empty if it does not exist; `None` if no member that knows has
+        /// answered.
         zone: Option<Arc<Zone>>,
     },
-    /// A change of state, for the log.
+    /// A state change, for the log.
     Event(Event),
-    /// Nothing until the deadline.
+    /// Nothing to do until the deadline.
     Wait(Instant, WaitReason),
 }
 
-/// What the next deadline is for.
+/// The reason for the next deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WaitReason {
-    /// The next initiation to a peer.
+    /// Send the next initiation to a peer, or refill the budgets for incoming initiations.
     Handshake,
-    /// A look at who is still needed.
-    Company,
-    /// A new network secret is made, or asked for.
+    /// Check which sessions are still needed.
+    ConnectionManager,
+    /// Create or request a new network secret.
     Epoch,
-    /// Something about who is whose neighbour.
+    /// Maintain the set of neighbours.
     Neighbours,
-    /// Offers of what is new, and what was offered and has not come.
-    News,
-    /// A probe of a path, or its answer.
+    /// Advertise new records, or request advertised ones that have not arrived.
+    Gossip,
+    /// Probe a path, or give up on the answer.
     Path(nat::WaitReason),
-    /// How long packets may be on a path, and on the interface.
+    /// Measure a path's MTU, or change the interface's.
     Mtu,
-    /// A session is replaced or ends.
+    /// Replace or end a session.
     Session,
-    /// A packet has waited long enough.
+    /// Drop a packet that has waited too long for a session.
     StagedPacket,
-    /// A circuit that was asked for, or that we carry.
+    /// Retry or expire a circuit, of ours or through us.
     Circuit,
-    /// Our links are told of.
+    /// Advertise our links.
     LinkState,
-    /// Members are looked for.
+    /// Look for members.
     Discovery,
-    /// What others see of us.
+    /// Find out how we are reachable.
     Reach,
-    /// An attempt at a direct path.
+    /// Continue hole punching.
     Punch,
-    /// Streams are begun, or UDP is tried again.
+    /// Open streams, or try UDP again.
     Stream,
-    /// Records are compared with a peer's.
+    /// Compare records with a peer.
     Sync,
-    /// What is held of what people publish.
+    /// Review which shard we hold.
     Share,
-    /// A name that others know is asked for.
+    /// Continue a lookup of a name.
     Find,
-    /// A lease ends.
+    /// Expire a lease.
     Lease,
-    /// A lease of ours is signed anew.
+    /// Renew a lease of ours.
     Publication,
-    /// An admin confirms a claim, or withdraws its word.
-    Confirmation,
-    /// The zone is made anew.
+    /// Attest a claim, or withdraw an attestation.
+    Attestation,
+    /// Rebuild the zone.
     Zone,
-    /// Which router of a subnet is nearest.
+    /// Rebuild the snapshot of application records, or write our own ones again.
+    AppRecords,
+    /// Choose the nearest router of a subnet.
     Routers,
-    /// Those that use this exit get their next shares.
+    /// Refill the budgets of the nodes that use this exit.
     Exit,
-    /// State is written.
+    /// Write state.
     Persist,
-    /// An overlay ping has had no answer.
+    /// Time out an overlay ping.
     Ping,
-    /// An enrolment is given up.
+    /// Ask an admin to rename this node.
+    Rename,
+    /// Time out an enrolment.
     Enrolment,
-    /// An admin looks for credentials to renew.
+    /// Renew credentials, as an admin.
     Review,
-    /// An admin gives a host addresses for its guests.
+    /// Assign guest addresses to a host, as an admin.
     Grant,
 }
 
-/// A change of state.
+/// A state change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A session with a path.
+    /// A peer is connected, through this path.
     Connected(NodeId, Name, Remote),
-    /// The primary path of a peer is another one.
+    /// The primary path of a peer has changed.
     Moved(NodeId, Name, Remote),
-    /// The peer does not answer any more.
+    /// The peer no longer answers.
     Lost(NodeId, Name),
-    /// The peer said that it goes down.
+    /// The peer announced that it is shutting down.
     Closed(NodeId, Name),
-    /// A node was enrolled by an invite of ours.
+    /// A node was enrolled with an invite of ours.
     Enrolled(NodeId, Name),
-    /// A node is no member any more.
+    /// A node is no longer a member.
     Revoked(NodeId, Name),
     /// The network secret of this epoch is in use.
     Epoch(u32),
-    /// We are no member any more.
+    /// This node was revoked.
     SelfRevoked,
-    /// A peer refuses us.
+    /// This node is a member again, because the admins that had revoked it were revoked themselves.
+    SelfReinstated,
+    /// A peer refuses sessions with us.
     RefusedBy(Name, wire::handshake::Refusal),
     /// New credentials were issued for a node.
     Reissued(NodeId, Name, IpAddr),
-    /// Packets for a subnet go to this router now.
+    /// Packets for a subnet now go to this router.
     Routed(IpNet, NodeId, Name),
-    /// A service name that we publish under is another node's, and our instances do not count.
+    /// A service name that we publish under belongs to another node, so our instances are ignored.
     NameLost(Name, NodeId, Name),
-    /// Such a name has become ours.
+    /// Such a name now belongs to us.
     NameWon(Name),
 }

@@ -1,97 +1,148 @@
-//! What a Node knows to be wrong: a sentence each, the worst first, with what to do about it.
+//! The problems that a Node knows of: one sentence for each, the worst first, with the solution.
 
-use super::{Node, PeerView, Standing};
+use super::{NameStatus, Node, PeerView};
 use crate::peer::{Peer, PeerState};
 use std::collections::BTreeMap;
 use std::time::Instant;
 use wire::credential::{CLOCK_SKEW_S, CredentialError};
 use wire::handshake::Refusal;
-use wire::{Name, NodeId};
+use wire::{Name, NodeId, Revisions};
 
-/// Names that one sentence lists.
+/// Most names that one sentence lists.
 const LISTED_MAX: usize = 3;
 
-/// What a peer's clock showed.
+/// The time that a peer's clock showed.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ClockReading {
     /// Seconds since 1970.
     pub(crate) unix_s: u64,
-    /// When it came.
+    /// When we received it.
     pub(crate) at: Instant,
 }
 
 impl Node {
-    /// One sentence for each thing that is wrong; `peers` are those of the same view.
+    /// One sentence for each problem. `peers` must be from the same view.
     pub(super) fn problems(&self, peers: &[PeerView], now: Instant) -> Vec<String> {
-        if self.is_revoked {
-            let text = "This machine was revoked from the network. To come back: `hopmesh leave`, then `hopmesh join` with a new invite.";
+        if self.membership.is_revoked() {
+            let text = "This machine was revoked. To rejoin the network, run `hopmesh leave`, then `hopmesh join` with a new invite.";
             return vec![text.to_owned()];
         }
         let mut problems: Vec<String> = self.own_dates(now).into_iter().collect();
-        problems.extend(self.exit_problem());
+        problems.extend(self.duplicates(now));
+        problems.extend(self.naming.exit_problem(self.surroundings()));
         problems.extend(silence(peers));
         problems.extend(self.refusals(now));
         problems.extend(self.revisions_apart());
         problems.extend(self.clocks_apart(peers));
-        problems.extend(self.withheld_epoch(now).map(|number| format!("The network has a new secret, of epoch {number}, and no peer has given it to this machine: they have not got it themselves, or an admin has shut this machine out. Ask an admin.")));
-        if self.registry.overflows() {
-            problems.push("More services are published than the machines of this network hold: some are not found. Raise `registry.full_replication_max` on all of them.".to_owned());
+        problems.extend(self.membership.withheld_epoch(now).map(|number| format!("The network key was rotated (epoch {number}), but no peer has sent the new key to this machine. Either the peers do not have it yet, or an admin has excluded this machine: ask an admin.")));
+        if self.directory.registry().overflows() {
+            problems.push("More services are published than the machines of this network can store, so some cannot be found: increase `registry.full_replication_max` on all machines.".to_owned());
         }
         problems.extend(self.names_of_others());
-        problems.extend(self.refused_routes());
+        problems.extend(self.naming.refused_routes());
+        problems.extend(self.naming.range_problem(self.membership.members()));
         problems
     }
 
     fn own_dates(&self, now: Instant) -> Option<String> {
-        let (own, unix_s) = (self.members.own(), self.unix_s(now));
+        let (own, unix_s) = (self.membership.members().own(), self.unix_s(now));
         if own.check_dates(unix_s).err()? != CredentialError::NotYetValid {
-            return Some("By this machine's clock its credentials have ended, so no new session is made. If the clock is wrong, set it right; else have an admin's machine on the network, which renews them.".to_owned());
+            return Some("According to this machine's clock, its credentials have expired, so it cannot start new sessions. If the clock is wrong, set it. Otherwise, start an admin's machine, which renews the credentials.".to_owned());
         }
         let begun_s =
             own.admin().into_iter().chain([own.claims()]).map(|claims| claims.not_before_s).max()?;
         Some(format!(
-            "This machine's clock stands {} before the date of its own credentials, so no new session is made: set it right, by `timedatectl set-ntp true` or `date --set`.",
+            "This machine's clock is {} before the date of its own credentials, so it cannot start new sessions: set it with `timedatectl set-ntp true` or `date --set`.",
             rough_time(begun_s.saturating_sub(unix_s))
         ))
     }
 
-    /// Peers that want no session with us.
+    /// Machines that run with the same keys at the same time.
+    fn duplicates(&self, now: Instant) -> Vec<String> {
+        const TO_DO: &str = "one is a copy of the other, such as a cloned virtual machine. On the copy, run `hopmesh down` and `hopmesh leave`, then `hopmesh join` with a new invite.";
+        let own = self
+            .membership
+            .has_duplicate(now)
+            .then(|| format!("Another machine uses the same keys as this one: {TO_DO}"));
+        let twice = self.peering.peers().values().filter(|peer| peer.runs.has_duplicate(now));
+        let twice = twice.map(|peer| {
+            format!("Two machines run as {} with the same keys: {TO_DO}", self.name_of(&peer.node))
+        });
+        own.into_iter().chain(twice).collect()
+    }
+
+    /// Peers that refuse a session with us.
     fn refusals(&self, now: Instant) -> Vec<String> {
         let (mut revoked, mut outdated) = (vec![], vec![]);
-        for peer in self.peers.values() {
+        for peer in self.peering.peers().values() {
             match peer.refusal {
                 Some(Refusal::Revoked) => revoked.push(self.name_of(&peer.node)),
                 Some(Refusal::Expired | Refusal::NotYetValid) => outdated.push(peer),
-                Some(Refusal::Revision) | None => {}
+                Some(Refusal::Revision | Refusal::Stale | Refusal::Duplicate) | None => {}
             }
         }
         let mut problems = vec![];
         if !revoked.is_empty() {
             let says = if revoked.len() == 1 { "says" } else { "say" };
-            problems.push(format!("{} {says} that this machine was revoked: ask an admin; `hopmesh leave` and a new invite bring it back.", listed(&revoked)));
+            problems.push(format!("{} {says} that this machine was revoked: ask an admin, or rejoin with `hopmesh leave` and a new invite.", listed(&revoked)));
         }
         if let Some(first) = outdated.first() {
             let names: Vec<Name> = outdated.iter().map(|peer| self.name_of(&peer.node)).collect();
-            let finds = if names.len() == 1 { "finds" } else { "find" };
+            let considers = if names.len() == 1 { "considers" } else { "consider" };
             let cause = match self.clock_ahead_s(first, now).filter(|apart_s| is_apart(*apart_s)) {
                 Some(apart_s) => format!(
                     "The clock there is {} this machine's: set the clock that is wrong.",
                     apart(apart_s)
                 ),
                 None => {
-                    "The clocks agree: have an admin's machine on the network, which renews them.".to_owned()
+                    "The clocks agree: start an admin's machine, which renews the credentials.".to_owned()
                 }
             };
             problems.push(format!(
-                "{} {finds} this machine's credentials out of date, and {} no session. {cause}",
+                "{} {considers} this machine's credentials outdated, and {} its sessions. {cause}",
                 listed(&names),
-                if names.len() == 1 { "makes" } else { "make" }
+                if names.len() == 1 { "rejects" } else { "reject" }
             ));
         }
         problems
     }
 
-    /// Peers with a session whose clocks are further from ours than credentials bear.
+    /// If a session fails because of revisions: the reason, and which machine to upgrade.
+    pub(super) fn apart(&self, peer: &Peer, now: Instant) -> Option<(String, String)> {
+        let theirs = peer.revisions.filter(|_| peer.state(now) != PeerState::Connected)?;
+        (peer.refusal == Some(Refusal::Revision))
+            .then(|| self.words_apart(&[self.name_of(&peer.node)], theirs))
+    }
+
+    /// One sentence for each range of revisions that has none in common with ours.
+    fn revisions_apart(&self) -> Vec<String> {
+        let mut apart: BTreeMap<Revisions, Vec<Name>> = BTreeMap::new();
+        for peer in self.peering.peers().values().filter(|peer| peer.refusal == Some(Refusal::Revision)) {
+            if let Some(theirs) = peer.revisions {
+                apart.entry(theirs).or_default().push(self.name_of(&peer.node));
+            }
+        }
+        let words = |(theirs, names): (&Revisions, &Vec<Name>)| {
+            let (why, what) = self.words_apart(names, *theirs);
+            format!("{why}, so there is no session. {what}")
+        };
+        apart.iter().map(words).collect()
+    }
+
+    /// The reason, and the solution.
+    fn words_apart(&self, names: &[Name], theirs: Revisions) -> (String, String) {
+        let (all, ours) = (listed(names), self.peering.revisions());
+        let supports = if names.len() == 1 { "supports" } else { "support" };
+        let noun = if theirs.lowest() == theirs.highest() { "revision" } else { "revisions" };
+        let is_ours_old = ours.is_outdated_by(theirs);
+        let old = if is_ours_old { "this machine" } else { &all };
+        (
+            format!("{all} {supports} protocol {noun} {theirs}, this machine {ours}"),
+            format!("Upgrade Hopmesh on {old}."),
+        )
+    }
+
+    /// Connected peers whose clocks differ from ours by more than credentials tolerate.
     fn clocks_apart(&self, peers: &[PeerView]) -> Option<String> {
         let is_meant =
             |peer: &&PeerView| peer.state == PeerState::Connected && peer.clock_ahead_s.is_some_and(is_apart);
@@ -99,46 +150,47 @@ impl Node {
         let apart_s = meant.first()?.clock_ahead_s?;
         let names: Vec<Name> = meant.iter().map(|peer| peer.name.clone()).collect();
         Some(format!(
-            "The clock of {} was {} this machine's at the last handshake: set the clock that is wrong, before credentials or invites count as out of date.",
+            "The clock of {} was {} this machine's at the last handshake: set the clock that is wrong, before credentials or invites are rejected.",
             listed(&names),
             apart(apart_s)
         ))
     }
 
-    /// How far the clock of a peer is ahead of ours, in seconds, by what it said last.
+    /// How far a peer's clock is ahead of ours, in seconds, by its latest reading.
     pub(super) fn clock_ahead_s(&self, peer: &Peer, now: Instant) -> Option<i64> {
         let ClockReading { unix_s, at } = peer.clock?;
         let theirs_s = unix_s.saturating_add(now.saturating_duration_since(at).as_secs());
         Some(i64::try_from(theirs_s).ok()?.saturating_sub(i64::try_from(self.unix_s(now)).ok()?))
     }
 
-    /// Names that are published here and are other nodes': one sentence for each of these.
+    /// Names that we publish under although they belong to other nodes: one sentence for each owner, and one for names
+    /// of machines.
     fn names_of_others(&self) -> impl Iterator<Item = String> {
         let mut holders: BTreeMap<NodeId, Vec<Name>> = BTreeMap::new();
         let mut machines = vec![];
-        for (name, standing) in self.standings() {
+        for (name, standing) in self.naming.standings() {
             match standing {
-                Standing::Taken(holder) => holders.entry(holder).or_default().push(name.clone()),
-                Standing::NodeName(_) => machines.push(name.clone()),
-                Standing::Waiting | Standing::Held | Standing::Shared(_) => {}
+                NameStatus::Taken(holder) => holders.entry(holder).or_default().push(name.clone()),
+                NameStatus::NodeName(_) => machines.push(name.clone()),
+                NameStatus::Waiting | NameStatus::Held | NameStatus::Shared(_) => {}
             }
         }
         let taken = holders.into_iter().map(|(holder, names)| {
             let ([belongs, it], holder) = (number(&names), self.name_of(&holder));
-            format!("The service {belongs} to {holder}: what is published here under {it} does not count. Choose another name, or have {holder} share {it}, or an admin delegate {it} to this machine.")
+            format!("The service {belongs} to {holder}, so others ignore the instances on this machine. Choose another name, or have {it} shared by {holder} or delegated to this machine by an admin.")
         });
         let machines = (!machines.is_empty()).then(|| {
-            format!("What this machine publishes under {} does not count: a machine of the network is called so. Choose another name.", listed(&machines))
+            format!("This machine publishes services under the names of other machines, so others ignore them: {}. Choose other names.", listed(&machines))
         });
         taken.collect::<Vec<_>>().into_iter().chain(machines)
     }
 }
 
-/// When nobody answers; a network of one has nobody to miss.
+/// Reports that no peer answers. A network with a single machine has no peers to miss.
 fn silence(peers: &[PeerView]) -> Option<String> {
     let is = |state| move |peer: &PeerView| peer.state == state;
     let is_silent = peers.iter().any(is(PeerState::Offline)) && !peers.iter().any(is(PeerState::Connected));
-    is_silent.then(|| "No peer answers: see whether this machine is on a network that lets UDP out; `hopmesh netcheck` and `hopmesh why NODE` say more. After more than 400 days away, or 16 revocations, only `hopmesh leave` and a new invite help.".to_owned())
+    is_silent.then(|| "No peer answers: check that this machine's network allows outgoing UDP; `hopmesh netcheck` and `hopmesh why NODE` show details. After more than 400 days offline, or 16 revocations, rejoin with `hopmesh leave` and a new invite.".to_owned())
 }
 
 fn is_apart(ahead_s: i64) -> bool {
@@ -150,7 +202,7 @@ fn apart(ahead_s: i64) -> String {
     format!("{} {}", rough_time(ahead_s.unsigned_abs()), if ahead_s > 0 { "ahead of" } else { "behind" })
 }
 
-/// A time in the largest unit of which there are two, give or take a little: `2 hours`, `59 minutes`, `50 years`.
+/// A duration in the largest unit that gives at least two, rounded: `2 hours`, `59 minutes`, `50 years`.
 #[must_use]
 pub fn rough_time(s: u64) -> String {
     const UNITS: [(u64, &str); 4] =
@@ -160,7 +212,7 @@ pub fn rough_time(s: u64) -> String {
     found.map_or_else(|| format!("{s} seconds"), |(unit_s, unit)| format!("{} {unit}", count(*unit_s)))
 }
 
-/// `name web belongs` and `it`, or the same of several.
+/// `name web belongs` and `it`, or the plural.
 fn number(names: &[Name]) -> [String; 2] {
     match names {
         [name] => [format!("name {name} belongs"), "it".to_owned()],
@@ -169,7 +221,7 @@ fn number(names: &[Name]) -> [String; 2] {
 }
 
 /// `a, b, c and 4 more`.
-pub(super) fn listed(names: &[Name]) -> String {
+fn listed(names: &[Name]) -> String {
     let shown = names.iter().take(LISTED_MAX).map(ToString::to_string).collect::<Vec<_>>().join(", ");
     match names.len().saturating_sub(LISTED_MAX) {
         0 => shown,

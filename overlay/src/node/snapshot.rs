@@ -1,95 +1,102 @@
-//! The snapshot that workers decide by, made anew when something in it has changed.
+//! Builds the snapshot that workers use, whenever its content has changed.
 
-use super::circuit;
+use super::naming::{RouteChanges, Surroundings};
 use super::{Node, Output};
-use crate::tables::{PeerRow, Routes, Tables};
-use nat::Remote;
+use crate::tables::{Routes, Tables};
 use std::net::IpAddr;
 use std::sync::Arc;
-use wire::NodeId;
+
+/// The routes that the workers use, and whether they need a new snapshot.
+pub(super) struct TableState {
+    routes: Arc<Routes>,
+    are_old: bool,
+    routes_are_old: bool,
+}
+
+impl Default for TableState {
+    fn default() -> Self {
+        Self { routes: Arc::default(), are_old: true, routes_are_old: true }
+    }
+}
+
+impl TableState {
+    /// Schedules a new snapshot.
+    pub(super) fn outdate(&mut self) {
+        self.are_old = true;
+    }
+
+    /// Schedules a new snapshot with new routes.
+    pub(super) fn outdate_routes(&mut self) {
+        self.routes_are_old = true;
+    }
+}
 
 impl Node {
-    /// The snapshot of this moment, for workers to begin with; later ones come as [`Output::Publish`].
+    /// Whether workers need a new snapshot.
+    pub(super) fn tables_are_old(&self) -> bool {
+        self.tables.are_old || self.routes_are_old()
+    }
+
+    fn routes_are_old(&self) -> bool {
+        self.tables.routes_are_old || self.naming.has_new_routes()
+    }
+
+    /// The current snapshot, for starting workers. Later ones arrive as [`Output::Publish`].
     #[must_use]
     pub fn snapshot(&mut self) -> Arc<Tables> {
-        if self.routes_are_old {
-            self.judge_routes();
-            let mut routes = self.build_routes();
-            self.share_exit(&mut routes);
-            self.routes = Arc::new(routes);
-            // Who is a member, and how it is called, may be different.
-            self.zone.is_old = true;
+        if self.routes_are_old() {
+            self.tables.routes = Arc::new(self.build_routes());
+            // Members or their names may have changed.
+            self.naming.outdate_zone();
         }
-        self.circuits.bring_up_to_date(&mut self.labels, circuit::label_of);
-        let mut longest = None;
-        let row = |node: &Option<NodeId>| {
-            let peer = self.peers.get(node.as_ref()?)?;
-            let session = peer.sessions.current().map(|held| held.session.clone());
-            let remote = peer.paths.primary();
-            let first_hop = match remote {
-                Some(Remote::Circuit(label)) => self.first_hop(label),
-                Some(Remote::Udp { .. } | Remote::Stream(_)) | None => None,
-            };
-            let mtu = peer.path_mtu.mtu();
-            if session.is_some() && remote.is_some() {
-                longest = longest.max(Some(mtu.length));
-            }
-            Some(PeerRow { session, remote, first_hop, mtu, shared: peer.shared.clone() })
-        };
-        let peers = self.positions.iter().map(row).collect();
-        self.mtu.handle_longest(longest);
-        let tables = Tables {
-            routes: self.routes.clone(),
-            peers,
-            sessions: self.indices.sessions(),
-            labels: self.labels.clone(),
-            gates: self.gates.clone(),
-            hints: self.discovery.gate.clone(),
-            invites: Arc::new(
-                self.invites
-                    .iter()
-                    .map(|i| (i.id, wire::invite::mac_key(&i.secret)))
-                    .chain(self.vouched_invites())
-                    .collect(),
-            ),
-        };
-        self.routes_are_old = false;
-        self.tables_are_old = false;
+        let tables = self.peering.tables(self.tables.routes.clone(), &self.membership);
+        self.tables.routes_are_old = false;
+        self.tables.are_old = false;
         Arc::new(tables)
     }
 
-    /// Rebuilds the snapshot and queues it.
+    /// Builds a new snapshot and queues it for the workers.
     pub(super) fn publish_tables(&mut self) {
         let tables = self.snapshot();
         self.outputs.push_back(Output::Publish(tables));
     }
 
-    fn build_routes(&self) -> Routes {
+    /// Builds the workers' routes, and reports the changes that concern the host.
+    fn build_routes(&mut self) -> Routes {
+        let mut routes = self.member_routes();
+        let around = Surroundings::new(&self.membership, &self.directory, &self.peering);
+        let RouteChanges { events, host } = self.naming.refresh_routes(&mut routes, around);
+        self.outputs.extend(events.into_iter().map(Output::Event));
+        self.outputs.extend(host.map(Output::Routes));
+        routes
+    }
+
+    /// Routes to the addresses of members and guests.
+    fn member_routes(&self) -> Routes {
         let mut routes = Routes::default();
-        if self.is_revoked {
+        if self.membership.is_revoked() {
             return routes;
         }
-        let own = self.members.own().claims();
+        let own = self.membership.members().own().claims();
         routes.own = vec![IpAddr::V4(own.ipv4.addr()), IpAddr::V6(own.ipv6())];
         for (position, guest) in self.hosted_guests() {
             let addresses = guest.v4.map(IpAddr::V4).into_iter().chain([IpAddr::V6(guest.v6)]);
             routes.guests.extend(addresses.map(|address| (address, position)));
         }
         for guest in self.guests() {
-            // Their IPv4 addresses are in prefixes of their hosts.
+            // The IPv4 addresses of guests are in prefixes that belong to their hosts.
             let v6 = guest.addresses.into_iter().filter(IpAddr::is_ipv6);
-            if let Some(peer) = self.peers.get(&guest.host) {
+            if let Some(peer) = self.peering.peer(&guest.host) {
                 for address in v6 {
                     routes.table.insert(address.into(), peer.position);
                 }
             }
         }
-        for (prefix, owner) in self.members.owners() {
-            if let Some(peer) = self.peers.get(&owner) {
+        for (prefix, owner) in self.membership.members().owners() {
+            if let Some(peer) = self.peering.peer(&owner) {
                 routes.table.insert(prefix, peer.position);
             }
         }
-        self.add_subnets(&mut routes);
         routes
     }
 }

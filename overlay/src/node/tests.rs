@@ -1,10 +1,13 @@
 //! Tests of the Node through its public API, over a wire in memory.
 
+mod app_records;
+mod attestation;
+mod authority;
 mod clock;
 mod command;
-mod confirmation;
 mod discovery;
 mod enrolment;
+mod enrolment_relay;
 mod epoch;
 mod exit;
 mod exit_share;
@@ -14,16 +17,21 @@ mod handshake;
 mod idle;
 mod impostor;
 pub(crate) mod lab;
-mod mailbox;
+mod life;
+mod names;
 mod path_mtu;
 mod policy;
 mod record;
+mod recovery;
+mod rendezvous;
 mod revision;
+mod rotation;
 mod route;
+mod secrecy;
 mod service;
 mod session;
 mod share;
 mod staged;
 mod stream;
 mod version;
-mod vouch;
+mod whois;

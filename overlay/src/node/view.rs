@@ -1,4 +1,4 @@
-//! What people and programs are shown of a Node.
+//! The status of a Node, for users and programs.
 
 use super::Node;
 use super::diagnosis::PathView;
@@ -9,49 +9,52 @@ use std::time::{Duration, Instant};
 use wire::credential::Claims;
 use wire::{Candidate, Commitment, Name, NodeId, Revision, Revisions};
 
-/// A picture of the whole Node.
+/// The status of the whole Node.
 #[derive(Debug, Clone)]
 pub struct View {
-    /// Our own credentials' claims.
+    /// The claims in our own credentials.
     pub own: Claims,
     /// The network's name.
     pub network_name: Name,
     /// Whether this machine holds the network's root key.
     pub has_root_key: bool,
-    /// Number of the epoch whose network secret is in use here.
+    /// Whether this is the only known copy of the root key in a network with other members.
+    pub is_root_key_only_here: bool,
+    /// Number of the current epoch.
     pub epoch: u32,
-    /// Stands for that secret: nodes that have the same have the same secret.
+    /// Commitment to the network secret of that epoch. Nodes with equal commitments have the same secret.
     pub commitment: Commitment,
     /// Whether we were revoked.
     pub is_revoked: bool,
-    /// Where we may be dialled.
+    /// Addresses where we may be reachable.
     pub candidates: Vec<Candidate>,
-    /// All other nodes that are or were members, by name.
+    /// All other nodes that are or were members, ordered by name.
     pub peers: Vec<PeerView>,
-    /// What is held of what everybody says.
+    /// The records that we hold.
     pub held: HeldView,
-    /// Sentences for people: what is wrong and what to do.
+    /// The known problems, one sentence each, with their solutions.
     pub problems: Vec<String>,
 }
 
-/// A picture of the records that are held.
+/// The records that this node holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HeldView {
     /// Number of all records.
     pub records: usize,
-    /// Number of services and claims among them that count against the most that are held.
+    /// Number of service records and claims in our shard, including expired ones that we remember. They count towards
+    /// `full_replication_max`.
     pub shared_out: usize,
-    /// That.
+    /// The maximum for `shared_out`. The node switches to a smaller shard above it.
     pub full_replication_max: usize,
-    /// What is held of services and claims is one of so many parts.
+    /// Number of shards that the services are split into, from this node's point of view.
     pub parts: u32,
-    /// Whether all there is of it is here.
+    /// Whether we hold all records of our shard.
     pub is_complete: bool,
-    /// Whether more of it is published than may be held, and too few others could hold it instead.
+    /// Whether there are more records than we may hold, and too few other nodes to share them with.
     pub overflows: bool,
 }
 
-/// A picture of one peer.
+/// The status of one peer.
 #[derive(Debug, Clone)]
 pub struct PeerView {
     /// Its id.
@@ -60,17 +63,17 @@ pub struct PeerView {
     pub name: Name,
     /// Its mesh addresses.
     pub addresses: Vec<IpAddr>,
-    /// How it is.
+    /// State of the connection.
     pub state: PeerState,
     /// Remote address of the primary path.
     pub remote: Option<Remote>,
-    /// How packets travel to it.
+    /// How packets reach it.
     pub path: PathView,
     /// Round trip of the primary path.
     pub round_trip: Option<Duration>,
-    /// Of a thousand probes of the primary path, how many had no answer lately; `None` until that is measured.
+    /// Lost probes of the primary path per thousand; `None` until measured.
     pub loss_per_mille: Option<u16>,
-    /// Longest packet that the primary path carries, in bytes; `None` until that is measured.
+    /// MTU of the primary path, in bytes; `None` until measured.
     pub mtu: Option<u16>,
     /// Bytes of inner packets received.
     pub rx_bytes: u64,
@@ -82,30 +85,44 @@ pub struct PeerView {
     pub tx_packets: u64,
     /// Age of the latest handshake.
     pub last_handshake: Option<Duration>,
-    /// How many seconds its clock is ahead of ours, or behind; `None` until it has told what it shows.
+    /// How many seconds its clock is ahead of ours, negative if behind; `None` until we know.
     pub clock_ahead_s: Option<i64>,
-    /// The revision of the protocol that is spoken with it; `None` without a session.
+    /// The protocol revision of the session; `None` without a session.
     pub revision: Option<Revision>,
-    /// Those that it speaks; `None` until it has told.
+    /// The protocol revisions that it supports; `None` until we know.
     pub revisions: Option<Revisions>,
+    /// Whether the session keys include an ML-KEM secret, so that recorded packets stay secret; `None` without a
+    /// session.
+    pub is_post_quantum: Option<bool>,
 }
 
 impl Node {
-    /// The picture at this moment.
+    /// The current status.
     #[must_use]
     pub fn view(&self, now: Instant) -> View {
-        let own = self.members.own().claims().clone();
-        let mut peers: Vec<PeerView> =
-            self.members.members().filter(|c| c.node != own.node).map(|c| self.peer_view(c, now)).collect();
-        peers.extend(self.members.revoked().filter(|c| c.node != own.node).map(revoked_view));
+        let own = self.membership.members().own().claims().clone();
+        let mut peers: Vec<PeerView> = self
+            .membership
+            .members()
+            .iter()
+            .filter(|c| c.node != own.node)
+            .map(|c| self.peer_view(c, now))
+            .collect();
+        peers.extend(self.membership.members().revoked().filter(|c| c.node != own.node).map(revoked_view));
         peers.sort_by(|a, b| (&a.name, a.node).cmp(&(&b.name, b.node)));
         View {
-            network_name: self.members.network.name.clone(),
-            has_root_key: self.members.network.root.is_some(),
+            network_name: self.membership.members().network.name.clone(),
+            has_root_key: self.membership.members().network.root.is_some(),
+            is_root_key_only_here: self.membership.members().network.root.is_some()
+                && !self.membership.members().network.has_root_copy
+                && peers.iter().any(|peer| peer.state != PeerState::Revoked),
             epoch: self.epoch(),
-            commitment: Commitment::of(&self.members.id(), self.members.network.secrets.current()),
-            is_revoked: self.is_revoked,
-            candidates: self.candidates.clone(),
+            commitment: Commitment::of(
+                &self.membership.members().id(),
+                self.membership.members().network.secrets.current(),
+            ),
+            is_revoked: self.membership.is_revoked(),
+            candidates: self.peering.candidates().to_vec(),
             held: self.held(),
             problems: self.problems(&peers, now),
             peers,
@@ -113,21 +130,21 @@ impl Node {
         }
     }
 
-    /// What is held of what everybody says.
+    /// Summary of the records that this node holds.
     #[must_use]
     pub fn held(&self) -> HeldView {
         HeldView {
-            records: self.registry.len(),
-            shared_out: self.registry.in_part(),
-            full_replication_max: self.registry.full_replication_max(),
-            parts: 1 << self.registry.part().depth(),
-            overflows: self.registry.overflows(),
-            is_complete: self.registry.part().is_within(self.known_part()),
+            records: self.directory.registry().len(),
+            shared_out: self.directory.registry().in_part(),
+            full_replication_max: self.directory.registry().full_replication_max(),
+            parts: 1 << self.directory.registry().part().depth(),
+            overflows: self.directory.registry().overflows(),
+            is_complete: self.directory.registry().part().is_within(self.directory.known_part()),
         }
     }
 
     fn peer_view(&self, claims: &Claims, now: Instant) -> PeerView {
-        let peer = self.peers.get(&claims.node);
+        let peer = self.peering.peer(&claims.node);
         let (rx_bytes, tx_bytes) = peer.map_or((0, 0), |peer| peer.shared.bytes());
         let (rx_packets, tx_packets) = peer.map_or((0, 0), |peer| peer.shared.packets());
         let connected = peer.filter(|peer| peer.is_connected());
@@ -149,6 +166,7 @@ impl Node {
             clock_ahead_s: peer.and_then(|peer| self.clock_ahead_s(peer, now)),
             revision: peer.and_then(Peer::revision),
             revisions: peer.and_then(|peer| peer.revisions),
+            is_post_quantum: peer.and_then(Peer::is_post_quantum),
             ..revoked_view(claims)
         }
     }
@@ -173,5 +191,6 @@ fn revoked_view(claims: &Claims) -> PeerView {
         clock_ahead_s: None,
         revision: None,
         revisions: None,
+        is_post_quantum: None,
     }
 }

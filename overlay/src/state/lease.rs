@@ -1,10 +1,11 @@
-//! Publications and leases over a restart.
+//! State of published services, guests, application records and leases.
 //!
-//! Instances of services are not written: they change all the time, and their publishers tell them again. Claims are, so
-//! that a name stays its owner's when all nodes are started again, and confirmations of them; and of every lease the sequence, so that an old record
-//! is not believed by a node that knew better before its restart.
+//! Instances of services are not stored: they change often, and their publishers send them again. Claims to names and
+//! their attestations are stored, so that names keep their owners when all nodes restart at once. For every lease, the
+//! sequence is stored, so that a node does not accept an outdated record after its restart.
 
 use super::StateError;
+use crate::app_record::OwnAppRecord;
 use crate::guest::Guest;
 use crate::service::Publication;
 use minicbor::bytes::ByteVec;
@@ -15,14 +16,14 @@ use wire::record::Key;
 use wire::{Kind, NodeId, Record, cbor};
 use zeroize::Zeroizing;
 
-/// What is known of leases.
+/// The stored state of leases.
 #[derive(Debug, Clone, Default)]
 pub struct Leases {
-    /// When it was written, seconds since 1970.
+    /// Time of writing, in seconds since 1970.
     pub written_s: u64,
-    /// Claims to names and confirmations of them, and how old each was then.
+    /// Claims to names, their attestations, guests and permanent application records, each with its age at that time.
     pub claims: Vec<(Record, Duration)>,
-    /// What is remembered of all leases.
+    /// The last known sequences of all leases.
     pub sequences: Vec<Sequence>,
 }
 
@@ -56,7 +57,7 @@ struct SequenceForm {
     floor: u64,
 }
 
-/// The bytes of [`super::StateFile::Leases`].
+/// Encodes [`super::StateFile::Leases`].
 #[must_use]
 pub fn encode_leases(leases: &Leases) -> Zeroizing<Vec<u8>> {
     let claim = |(record, age): &(Record, Duration)| ClaimForm {
@@ -76,7 +77,7 @@ pub fn encode_leases(leases: &Leases) -> Zeroizing<Vec<u8>> {
     }))
 }
 
-/// Reads [`super::StateFile::Leases`]; claims that do not verify are left out.
+/// Decodes [`super::StateFile::Leases`]. Records that do not verify are skipped.
 ///
 /// # Errors
 /// [`StateError::Malformed`].
@@ -93,13 +94,13 @@ pub fn decode_leases(bytes: &[u8]) -> Result<Leases, StateError> {
     })
 }
 
-/// The bytes of [`super::StateFile::Services`].
+/// Encodes [`super::StateFile::Services`].
 #[must_use]
 pub fn encode_services(publications: &Vec<Publication>) -> Zeroizing<Vec<u8>> {
     Zeroizing::new(cbor::encode(publications))
 }
 
-/// Reads [`super::StateFile::Services`].
+/// Decodes [`super::StateFile::Services`].
 ///
 /// # Errors
 /// [`StateError::Malformed`].
@@ -107,17 +108,31 @@ pub fn decode_services(bytes: &[u8]) -> Result<Vec<Publication>, StateError> {
     Ok(cbor::decode(bytes)?)
 }
 
-/// The bytes of [`super::StateFile::Guests`].
+/// Encodes [`super::StateFile::Guests`].
 #[must_use]
 pub fn encode_guests(guests: &Vec<Guest>) -> Zeroizing<Vec<u8>> {
     Zeroizing::new(cbor::encode(guests))
 }
 
-/// Reads [`super::StateFile::Guests`].
+/// Decodes [`super::StateFile::Guests`].
 ///
 /// # Errors
 /// [`StateError::Malformed`].
 pub fn decode_guests(bytes: &[u8]) -> Result<Vec<Guest>, StateError> {
+    Ok(cbor::decode(bytes)?)
+}
+
+/// Encodes [`super::StateFile::AppRecords`].
+#[must_use]
+pub fn encode_app_records(records: &Vec<OwnAppRecord>) -> Zeroizing<Vec<u8>> {
+    Zeroizing::new(cbor::encode(records))
+}
+
+/// Decodes [`super::StateFile::AppRecords`].
+///
+/// # Errors
+/// [`StateError::Malformed`].
+pub fn decode_app_records(bytes: &[u8]) -> Result<Vec<OwnAppRecord>, StateError> {
     Ok(cbor::decode(bytes)?)
 }
 
@@ -161,6 +176,17 @@ mod tests {
         let read = decode_services(&before).unwrap();
         assert_eq!((read[0].port, &read[0].target), (80, &None));
         assert_eq!(encode_services(&read).to_vec(), before);
+    }
+
+    #[test]
+    fn application_records_come_back() {
+        let record = |name: &str, value: &[u8]| OwnAppRecord {
+            name: name.parse().unwrap(),
+            value: value.to_vec().into(),
+        };
+        let all = vec![record("hub/door", b"open"), record("work/web", b"")];
+        assert_eq!(decode_app_records(&encode_app_records(&all)), Ok(all));
+        assert_eq!(decode_app_records(b"\x81\x82\x63hub\x40"), Err(StateError::Malformed), "no namespace");
     }
 
     #[test]

@@ -1,66 +1,66 @@
-//! Leases in the set: they end by themselves, and what has ended is remembered, so that it never comes back.
+//! Expiry of leases. The sequence of an ended lease is remembered, so that the lease cannot return.
 //!
-//! Deadlines of two nodes for one lease differ by the seconds that it took from one to the other. For so long their
-//! digests differ, and nothing is exchanged but a summary: who has dropped the lease has seen it, so it is neither wanted
-//! nor taken again.
+//! Two nodes expire the same lease at slightly different times, depending on how long it travelled. In between, their
+//! digests differ, but they exchange only summaries: the node that has expired the lease has seen it, and neither
+//! requests nor accepts it again.
 
-use super::{Merge, Place, Registry};
+use super::{Entry, Merge, Registry};
 use std::time::{Duration, Instant};
 use wire::Record;
 use wire::record::Key;
 
-/// What is remembered of a lease over a restart.
+/// The sequence of a lease, as stored across restarts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sequence {
-    /// Its key.
+    /// The key of the lease.
     pub key: Key,
-    /// The lowest sequence that may still be taken.
+    /// The lowest sequence that is still accepted.
     pub floor: u64,
 }
 
 impl Registry {
-    /// Ends the leases whose time has come; their keys.
+    /// Ends all expired leases and returns their keys.
     pub fn end_leases(&mut self, now: Instant) -> Vec<Key> {
         let mut ended = vec![];
         while let Some((at, hash)) = self.agenda.first().copied().filter(|(at, _)| *at <= now) {
-            let place = self.places.get(&hash).expect("what is planned has a place");
+            let place = self.entries.get(&hash).expect("what is planned has a place");
             let (key, sequence, is_held) = (place.key(), place.sequence(), place.record().is_some());
             self.remove(hash);
             if is_held {
-                self.add(hash, Place::ended(key.clone(), sequence, at));
+                self.add(hash, Entry::ended(key.clone(), sequence, at));
                 ended.push(key);
             }
         }
         ended
     }
 
-    /// When a lease ends next, or is forgotten.
+    /// The next time at which a lease expires or an ended one is forgotten.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         self.agenda.first().map(|(at, _)| *at)
     }
 
-    /// How long ago a lease that is held here was signed; nothing for other records.
+    /// Time since this lease was signed; `None` for other records.
     #[must_use]
     pub fn age(&self, record: &Record, now: Instant) -> Option<Duration> {
         record.ttl()?;
-        self.places.get(&record.key_hash())?.age(now)
+        self.entries.get(&record.key_hash())?.age(now)
     }
 
-    /// What is to be remembered of all leases over a restart.
+    /// The sequences of all leases, to be stored across restarts.
     pub fn sequences(&self) -> impl Iterator<Item = Sequence> {
-        let leases = self.places.values().filter(|place| place.deadline().is_some());
+        let leases = self.entries.values().filter(|place| place.deadline().is_some());
         leases.map(|place| {
-            // What is held may come again from others; what has ended may not.
+            // After a restart, a valid lease may be received again, but an ended one may not.
             let floor = place.sequence().saturating_add(u64::from(place.record().is_none()));
             Sequence { key: place.key(), floor }
         })
     }
 
-    /// Remembers what was known before a restart: nothing below a sequence is taken any more.
+    /// Restores a sequence after a restart. Lower sequences are rejected from now on.
     pub fn remember(&mut self, sequence: Sequence, now: Instant) -> Merge {
         let Some(below) = sequence.floor.checked_sub(1) else { return Merge::Old };
-        self.put(sequence.key.hash(), Place::ended(sequence.key, below, now))
+        self.put(sequence.key.hash(), Entry::ended(sequence.key, below, now))
     }
 }
 

@@ -1,4 +1,4 @@
-use super::place::version;
+use super::entry::version;
 use super::*;
 use crate::Difference;
 use crate::limits::{DIGESTS_ANSWERS_MAX, NEWER_RECORDS_MAX};
@@ -9,10 +9,10 @@ use wire::record::Body;
 
 const NEWEST: Revision = Revision::CURRENT;
 
-/// SplitMix64: all that these tests need of randomness.
-struct Dice(u64);
+/// SplitMix64, the only source of randomness in these tests.
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, bound: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -47,8 +47,8 @@ fn record(kind: Kind, owner: u8, name: &str, sequence: u64, payload: &[u8]) -> R
     Record::sign(body, &key).unwrap()
 }
 
-/// Records of few owners with many names and versions; some sequences are used twice when `twice`.
-fn pool(dice: &mut Dice, twice: bool) -> Vec<Record> {
+/// Records of a few owners with many names and versions. If `twice`, some sequences are used twice.
+fn pool(dice: &mut Rng, twice: bool) -> Vec<Record> {
     let mut pool = Vec::new();
     for owner in 1..=4 {
         for kind in [Kind::Member, Kind::Revocation] {
@@ -90,7 +90,7 @@ fn set(registry: &Registry) -> Vec<Record> {
     registry.iter().cloned().collect()
 }
 
-/// What the set must be, computed from all records at once.
+/// The expected set, computed from all records at once.
 fn expected(quota: fn(Kind) -> Quota, records: &[Record]) -> Vec<Record> {
     let mut newest: BTreeMap<Key, &Record> = BTreeMap::new();
     for record in records {
@@ -114,7 +114,7 @@ fn expected(quota: fn(Kind) -> Quota, records: &[Record]) -> Vec<Record> {
     newest.into_values().cloned().collect()
 }
 
-/// What one registry does with a message of another: what goes back.
+/// One registry handles a message from another. Returns its answers.
 fn consume(registry: &mut Registry, message: Message) -> Vec<Message> {
     let send = |record: &Record| Message::Record { bytes: record.bytes().to_vec().into(), age_s: None };
     if let Message::Digests { bits, ranges } = &message {
@@ -123,7 +123,7 @@ fn consume(registry: &mut Registry, message: Message) -> Vec<Message> {
         return answers;
     }
     if let Message::Have { from, to, entries } = &message {
-        let Difference { newer, wanted } = registry.compare((*from, *to), entries, NEWEST);
+        let Difference { newer, wanted } = registry.compare(*from, *to, entries, NEWEST);
         assert!(newer.len() <= NEWER_RECORDS_MAX && wanted.len() <= WANT_KEYS_MAX);
         let want = (!wanted.is_empty()).then_some(Message::Want { keys: wanted });
         return newer.iter().map(send).chain(want).collect();
@@ -136,10 +136,11 @@ fn consume(registry: &mut Registry, message: Message) -> Vec<Message> {
     vec![]
 }
 
-/// A round: A tells B what it has, and so on until nobody has anything to say. How many datagrams that takes.
+/// One round: A sends its summary to B, and both answer until there is nothing left to send. Returns the number of
+/// datagrams.
 fn tell(a: &mut Registry, b: &mut Registry) -> usize {
     let mut sent = 0;
-    let mut to_b = a.summary(Part::WHOLE, NEWEST);
+    let mut to_b = a.summary(Shard::WHOLE, NEWEST);
     while !to_b.is_empty() {
         let to_a: Vec<Message> = to_b.iter().flat_map(|message| consume(b, message.clone())).collect();
         sent += to_b.len() + to_a.len();
@@ -151,7 +152,7 @@ fn tell(a: &mut Registry, b: &mut Registry) -> usize {
     sent
 }
 
-/// Rounds, begun by either in turn, until both have the same.
+/// Repeats rounds, started by each side in turn, until both sets are equal.
 fn rounds(mut a: Registry, mut b: Registry) -> (usize, Registry) {
     let mut rounds = 0;
     while a.digest() != b.digest() {
@@ -168,7 +169,7 @@ fn many(_: Kind) -> Quota {
     Quota { per_owner: 200_000, total: 200_000 }
 }
 
-/// So many records of one owner.
+/// `count` records of one owner.
 fn crowd(count: u32) -> Vec<Record> {
     (0..count).map(|n| record(Kind::Revocation, 1, &n.to_string(), 1, b"")).collect()
 }
@@ -193,7 +194,7 @@ fn the_highest_version_of_a_key_stays() {
 #[test]
 fn any_order_of_arrival_gives_the_same_set_and_digest() {
     for seed in 0..200 {
-        let mut dice = Dice(seed);
+        let mut dice = Rng(seed);
         let mut records = pool(&mut dice, true);
         for quota in [quota, tight] {
             let expected = expected(quota, &records);
@@ -212,7 +213,7 @@ fn any_order_of_arrival_gives_the_same_set_and_digest() {
 #[test]
 fn two_registries_converge_by_exchanging_summaries() {
     for seed in 0..200 {
-        let mut dice = Dice(seed);
+        let mut dice = Rng(seed);
         let records = pool(&mut dice, false);
         for quota in [quota, tight] {
             let mine = dice.some_of(&records);
@@ -229,7 +230,7 @@ fn two_registries_converge_by_exchanging_summaries() {
 fn large_registries_converge_whatever_each_has_missed() {
     let records = crowd(3000);
     for seed in 0..3 {
-        let mut dice = Dice(seed);
+        let mut dice = Rng(seed);
         let (mine, theirs) = (dice.some_of(&records), dice.some_of(&records));
         let all = expected(many, &[mine.clone(), theirs.clone()].concat());
         let (rounds, both) = rounds(filled(many, mine), filled(many, theirs));
@@ -248,7 +249,7 @@ fn an_empty_registry_catches_up_in_bounded_steps() {
 
 #[test]
 fn one_difference_among_many_is_found_in_a_few_datagrams() {
-    // So many that three steps are needed, as they are for a hundred thousand.
+    // Enough records to need three steps, as a hundred thousand do.
     let mut a = filled(many, crowd(20_000));
     let mut b = a.clone();
     let newer = record(Kind::Revocation, 1, "77", 2, b"");
@@ -266,20 +267,16 @@ fn whoever_holds_few_says_all_of_it_and_others_say_where_they_differ() {
     for count in [0, 1, HAVE_ENTRIES_MAX] {
         let registry = filled(many, crowd(count as u32));
         let Message::Have { from: 0, to: u64::MAX, entries } =
-            registry.summary(Part::WHOLE, NEWEST).remove(0)
+            registry.summary(Shard::WHOLE, NEWEST).remove(0)
         else {
             panic!("{count}")
         };
         assert_eq!(entries.len(), count);
         assert!(entries.is_sorted_by(|a, b| a.key < b.key));
-        assert_eq!(
-            registry.compare((0, u64::MAX), &entries, NEWEST),
-            Difference::default(),
-            "nothing differs"
-        );
+        assert_eq!(registry.compare(0, u64::MAX, &entries, NEWEST), Difference::default(), "nothing differs");
     }
     let registry = filled(many, crowd(2000));
-    let Message::Digests { bits: 4, ranges } = registry.summary(Part::WHOLE, NEWEST).remove(0) else {
+    let Message::Digests { bits: 4, ranges } = registry.summary(Shard::WHOLE, NEWEST).remove(0) else {
         panic!("too many for one summary")
     };
     assert_eq!(ranges.iter().fold(0, |digest, range| digest ^ range.digest), registry.digest());
@@ -290,7 +287,7 @@ fn whoever_holds_few_says_all_of_it_and_others_say_where_they_differ() {
     let [Message::Digests { bits: 8, ranges: parts }] = &answers[..] else { panic!("{answers:?}") };
     assert_eq!(parts.iter().fold(0, |digest, part| digest ^ part.digest), ranges[3].digest);
     assert!(parts.iter().all(|part| part.prefix >> 4 == 3));
-    // As many as are kept, and then below them, where they are computed.
+    // Ranges with stored digests, and smaller ones whose digests are computed.
     for bits in [12, 16, 20] {
         let hash = registry.in_range(0, u64::MAX).next().unwrap().0;
         let wrong = RangeDigest { prefix: hash >> (64 - bits), digest: 5 };
@@ -322,20 +319,20 @@ fn malformed_summaries_are_harmless() {
     let (hash, registry) = (held.key_hash(), filled(quota, [held.clone()]));
     let entry = |key, sequence| HaveEntry { key, sequence };
     let nothing = Difference::default();
-    assert_eq!(registry.compare((u64::MAX, 0), &[entry(hash, 9)], NEWEST), nothing, "upside down");
+    assert_eq!(registry.compare(u64::MAX, 0, &[entry(hash, 9)], NEWEST), nothing, "upside down");
     let many = vec![entry(1, 1); HAVE_ENTRIES_MAX + 1];
-    assert_eq!(registry.compare((0, u64::MAX), &many, NEWEST), nothing, "too many entries");
+    assert_eq!(registry.compare(0, u64::MAX, &many, NEWEST), nothing, "too many entries");
     assert_eq!(
-        registry.compare((hash, hash), &[entry(hash, 5), entry(hash.wrapping_add(1), 9)], NEWEST),
+        registry.compare(hash, hash, &[entry(hash, 5), entry(hash.wrapping_add(1), 9)], NEWEST),
         nothing
     );
     assert_eq!(
-        registry.compare((0, u64::MAX), &[entry(hash, 5), entry(hash, 4)], NEWEST),
+        registry.compare(0, u64::MAX, &[entry(hash, 5), entry(hash, 4)], NEWEST),
         nothing,
         "twice, unsorted"
     );
     let unsorted = [entry(hash, 4), entry(3, 1), entry(2, 1), entry(3, 1)];
-    let difference = registry.compare((0, u64::MAX), &unsorted, NEWEST);
+    let difference = registry.compare(0, u64::MAX, &unsorted, NEWEST);
     assert_eq!(difference, Difference { newer: vec![held.clone()], wanted: vec![2, 3] });
     assert_eq!(registry.by_hashes(&[hash, 7, hash]), [&held], "each once");
     let behind_too_many = [vec![7; WANT_KEYS_MAX], vec![hash]].concat();

@@ -1,13 +1,13 @@
 use super::*;
 use crate::Zone;
-use crate::claim::Title;
+use crate::claim::OwnershipBasis;
 use crate::guests::Guests;
 use ed25519_dalek::SigningKey;
 use std::time::Duration;
-use wire::record::{Lease, key_of_claim, key_of_confirmation, key_of_service};
+use wire::record::{Lease, key_of_attestation, key_of_claim, key_of_service};
 use wire::{NetworkId, NoisePublicKey, Roles};
 
-/// Members, what they say, and how far they are.
+/// Members, their records and their round trips.
 struct Stage {
     members: BTreeMap<NodeId, Claims>,
     round_trips: BTreeMap<NodeId, Duration>,
@@ -27,7 +27,7 @@ fn name(text: &str) -> Name {
 }
 
 impl Stage {
-    /// Members 1 to 4, called `m1` to `m4`, who came in this order; 1 is where we look from.
+    /// Members 1 to 4, named `m1` to `m4`, which joined in this order. Member 1 is the local node.
     fn new() -> Self {
         let claims = |n: u8| Claims {
             network: NetworkId([7; 16]),
@@ -35,6 +35,8 @@ impl Stage {
             noise_key: NoisePublicKey([n; 32]),
             name: name(&format!("m{n}")),
             ipv4: format!("10.7.0.{n}/24").parse().unwrap(),
+            kept_ipv6: None,
+            former_name: None,
             prefixes: vec![],
             tags: vec![],
             services: vec![],
@@ -57,15 +59,15 @@ impl Stage {
         self.say(n, &Content::Claim { node: node(n), name: name("web"), sharing })
     }
 
-    /// Admin `n` confirms the claim of `of`.
-    fn confirm(&mut self, n: u8, of: u8) -> bool {
-        let content = Content::Confirmation { by: node(n), node: node(of), name: name("web") };
+    /// Admin `n` attests the claim of `of`.
+    fn attest(&mut self, n: u8, of: u8) -> bool {
+        let content = Content::Attestation { by: node(n), node: node(of), name: name("web") };
         let lease = Lease { sequence: 1, not_before_s: 1, ttl_s: 0, labels: BTreeMap::new() };
         let record = content.sign_lease(lease, &key(n)).unwrap();
         self.services.handle_record(&record, &content)
     }
 
-    fn title(&mut self) -> Option<Title> {
+    fn title(&mut self) -> Option<OwnershipBasis> {
         self.zone().services.get(&name("web")).map(|service| service.title)
     }
 
@@ -88,11 +90,11 @@ impl Stage {
         let (network, round_trips) = (name("home"), &self.round_trips);
         let guests = Guests::default();
         let around =
-            Surroundings { network: &network, own: node(1), members: &members, guests: &guests, round_trips };
+            ZoneInputs { network: &network, own: node(1), members: &members, guests: &guests, round_trips };
         self.services.zone(around)
     }
 
-    /// Owner of `web`, and who publishes it, the first one first.
+    /// The owner of `web` and its publishers, in order.
     fn web(&mut self) -> Option<(u8, Vec<u8>)> {
         let zone = self.zone();
         let number = |of: NodeId| (1..=4).find(|n| node(*n) == of).unwrap();
@@ -133,22 +135,29 @@ fn whoever_holds_the_name_says_whose_instances_count() {
 }
 
 #[test]
-fn a_confirmed_name_is_not_taken_over_by_an_older_member() {
+fn an_attested_name_is_not_taken_over_by_an_older_member() {
     let mut stage = Stage::new();
     stage.make_admin(4);
     stage.claim(3, Sharing::Owner);
-    assert_eq!(stage.title(), Some(Title::Claimed));
-    assert!(stage.confirm(4, 3) && !stage.confirm(4, 3), "said again it changes nothing");
+    assert_eq!(stage.title(), Some(OwnershipBasis::Claimed));
+    assert!(stage.attest(4, 3) && !stage.attest(4, 3), "said again it changes nothing");
     stage.claim(1, Sharing::Owner);
-    assert_eq!((stage.web().map(|(owner, _)| owner), stage.title()), (Some(3), Some(Title::Confirmed)));
-    assert!(stage.confirm(2, 1), "who is no admin may say it");
+    assert_eq!(
+        (stage.web().map(|(owner, _)| owner), stage.title()),
+        (Some(3), Some(OwnershipBasis::Attested))
+    );
+    assert!(stage.attest(2, 1), "who is no admin may say it");
     assert_eq!(stage.web().map(|(owner, _)| owner), Some(3), "and it counts for nothing");
     stage.make_admin(2);
-    assert_eq!(stage.web().map(|(owner, _)| owner), Some(1), "an older admin has confirmed the other");
-    assert!(stage.services.handle_end(&key_of_confirmation(node(2), &name("web"))));
+    assert_eq!(stage.web().map(|(owner, _)| owner), Some(1), "an older admin has attested the other");
+    assert!(stage.services.handle_end(&key_of_attestation(node(2), &name("web"))));
     assert_eq!(stage.web().map(|(owner, _)| owner), Some(3));
     assert!(stage.services.handle_end(&key_of_claim(node(3), &name("web"))));
-    assert_eq!((stage.web().map(|(owner, _)| owner), stage.title()), (Some(1), Some(Title::Claimed)), "free");
+    assert_eq!(
+        (stage.web().map(|(owner, _)| owner), stage.title()),
+        (Some(1), Some(OwnershipBasis::Claimed)),
+        "free"
+    );
     stage.claim(3, Sharing::Owner);
     stage.services.forget_owner(node(4));
     assert_eq!(stage.web().map(|(owner, _)| owner), Some(1), "nothing of who is no member any more counts");

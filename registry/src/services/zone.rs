@@ -1,6 +1,6 @@
-//! How the zone is made of members, claims and instances.
+//! Builds the zone from members, claims and instances.
 
-use super::{Holding, Services};
+use super::{Ownership, Services};
 use crate::guests::Guests;
 use crate::limits::ANSWER_TTL_S_MAX;
 use crate::zone::{Instance, Zone, ZoneNode, ZoneService};
@@ -10,22 +10,22 @@ use std::time::Duration;
 use wire::service::Version;
 use wire::{Claims, Name, NodeId};
 
-/// What the zone depends on besides services.
+/// Inputs of the zone other than services.
 #[derive(Debug, Clone, Copy)]
-pub struct Surroundings<'a> {
+pub struct ZoneInputs<'a> {
     /// Name of the network.
     pub network: &'a Name,
-    /// The node that looks.
+    /// This node.
     pub own: NodeId,
-    /// Credentials of all members, itself included.
+    /// Credentials of all members, including this node.
     pub members: &'a BTreeMap<NodeId, &'a Claims>,
-    /// Guests of members.
+    /// Guests of all members.
     pub guests: &'a Guests,
-    /// Round trips to other nodes, as far as they are known.
+    /// Known round trips to other nodes.
     pub round_trips: &'a BTreeMap<NodeId, Duration>,
 }
 
-/// Lets the addresses of guests mean them, as far as their names do.
+/// Adds reverse entries for guests whose names resolve to them.
 fn name_guests(zone: &mut Zone) {
     let mut named = vec![];
     for guest in zone.guests.keys().filter_map(|name| zone.guest(name, None)) {
@@ -38,36 +38,42 @@ fn name_guests(zone: &mut Zone) {
 }
 
 impl Services {
-    /// The zone at this moment, but for its serial.
-    pub fn zone(&mut self, around: Surroundings<'_>) -> Zone {
+    /// Builds the current zone. The caller sets the serial.
+    pub fn zone(&mut self, around: ZoneInputs<'_>) -> Zone {
         let mut zone = Zone::empty(around.network.clone(), around.own);
         let mut members: Vec<&Claims> = around.members.values().copied().collect();
-        // Of two that have one name or address the lower serial keeps it.
-        members.sort_unstable_by_key(|claims| (claims.serial, claims.node));
+        members.sort_unstable_by_key(|claims| (claims.precedence(), claims.node));
+        let credentials = |node: &NodeId| around.members.get(node).copied();
         for claims in members {
             let node = ZoneNode { node: claims.node, v4: claims.ipv4.addr(), v6: claims.ipv6() };
             for address in [IpAddr::V4(node.v4), IpAddr::V6(node.v6)] {
                 zone.addresses.entry(address).or_insert_with(|| claims.name.clone());
             }
-            zone.nodes.entry(claims.name.clone()).or_insert(node);
+            if !self.outranks_node(claims, credentials) {
+                zone.nodes.entry(claims.name.clone()).or_insert(node);
+            }
         }
-        let credentials = |node: &NodeId| around.members.get(node).copied();
+        zone.guests = around.guests.by_name(credentials);
         let mut chosen = BTreeMap::new();
-        for name in self.claims.keys().filter(|name| !zone.nodes.contains_key(*name)) {
+        for name in self.claimed_names().filter(|name| !zone.nodes.contains_key(*name)) {
             let Some(holding) = self.holding(name, credentials) else { continue };
+            if holding.is_guest {
+                let guests = zone.guests.get_mut(name).into_iter();
+                guests.for_each(|guests| guests.sort_by_key(|guest| guest.host != holding.holder.node));
+                continue;
+            }
             let mut instances = self.instances(name, holding, around);
             self.order(name, &mut instances, &mut chosen);
             let (owner, title) = (holding.holder.node, holding.holder.title());
             zone.services.insert(name.clone(), ZoneService { owner, title, instances });
         }
         self.chosen = chosen;
-        zone.guests = around.guests.by_name(credentials);
         name_guests(&mut zone);
         zone
     }
 
-    /// The zone with one service and the nodes that have to do with it, or without any; but for its serial.
-    pub fn zone_of(&mut self, name: Option<&Name>, around: Surroundings<'_>) -> Zone {
+    /// Builds a zone with all nodes and at most one service. The caller sets the serial.
+    pub fn zone_of(&mut self, name: Option<&Name>, around: ZoneInputs<'_>) -> Zone {
         let mut zone = Zone::empty(around.network.clone(), around.own);
         for claims in around.members.values() {
             let node = ZoneNode { node: claims.node, v4: claims.ipv4.addr(), v6: claims.ipv6() };
@@ -75,7 +81,9 @@ impl Services {
         }
         let credentials = |node: &NodeId| around.members.get(node).copied();
         let Some(name) = name else { return zone };
-        let Some(holding) = self.holding(name, credentials) else { return zone };
+        let Some(holding) = self.holding(name, credentials).filter(|holding| !holding.is_guest) else {
+            return zone;
+        };
         let (mut instances, mut chosen) = (self.instances(name, holding, around), BTreeMap::new());
         self.order(name, &mut instances, &mut chosen);
         let (owner, title) = (holding.holder.node, holding.holder.title());
@@ -84,8 +92,8 @@ impl Services {
         zone
     }
 
-    /// The instances that count, the nearest first.
-    fn instances(&self, name: &Name, holding: Holding<'_>, around: Surroundings<'_>) -> Vec<Instance> {
+    /// The valid instances, nearest first.
+    fn instances(&self, name: &Name, holding: Ownership<'_>, around: ZoneInputs<'_>) -> Vec<Instance> {
         let offers = self.offers.get(name).into_iter().flatten();
         let instance = |((node, version), offer): (&(NodeId, Option<Version>), &super::Offer)| {
             let claims = around.members.get(node).filter(|claims| holding.admits(claims, name))?;
@@ -116,8 +124,8 @@ impl Services {
         instances
     }
 
-    /// Puts the instances in use before others that are well, and notes which they are: of each version the one that was
-    /// in use before, or the nearest one that is known to be reached.
+    /// Moves the instances in use ahead of other healthy ones, and records them. For each version, this is the previous
+    /// instance while it stays healthy, or else the nearest reachable one.
     fn order(
         &self,
         name: &Name,
@@ -136,7 +144,7 @@ impl Services {
         instances.sort_by_cached_key(|instance| (!instance.is_healthy, !is_chosen(instance)));
     }
 
-    /// Whether the instance in use of a service goes on being that.
+    /// Whether the instance in use for a service is still available.
     fn stays(&self, service: &(Name, Option<Version>), instances: &[Instance]) -> bool {
         self.chosen.get(service).is_some_and(|node| {
             instances.iter().any(|i| i.is_healthy && i.node == *node && i.version == service.1)

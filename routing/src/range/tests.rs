@@ -1,4 +1,4 @@
-//! Choices are checked against the rules, over many seeds, not against one expected answer.
+//! These tests check the rules over many seeds instead of comparing with one expected choice.
 
 use super::*;
 use crate::testing::Random;
@@ -119,10 +119,7 @@ fn a_wish_is_granted_or_refused_with_the_range_named() {
             "10.5.255.255",
             "10.5.255.255 is the network or broadcast address of 10.5.0.0/16: choose one between them",
         ),
-        (
-            "10.5.0.9",
-            "10.5.0.9 is taken: choose another address in 10.5.0.0/16, or name none to get a free one",
-        ),
+        ("10.5.0.9", "10.5.0.9 is taken: choose another address in 10.5.0.0/16, or none to get a free one"),
     ] {
         let error = allocate_ipv4(range, &taken, Some(address(wish))).unwrap_err();
         assert_eq!(error.to_string(), words);

@@ -1,30 +1,32 @@
-//! What a NAT remembers: which inner socket talks to which remote one by which port, and until when.
+//! The flows of a NAT: which inner socket communicates with which remote socket, through which port, and until when.
 //!
-//! It decides nothing: neither which port a flow gets nor who gets in.
+//! This module makes no decisions: [`Nat`](super::Nat) selects ports and filters datagrams.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
-/// Flows of one NAT: as many as Linux allows by default on a router of 256 MB, and room for several hard punches.
+/// Maximum number of flows of one NAT: the Linux default for a router with 256 MB, and enough for several port-guessing
+/// attempts.
 pub(super) const FLOWS_MAX: usize = 16_384;
-/// Flows that have ended are removed this often; until then they only count for nothing.
+/// Interval at which expired flows are removed. Until then, they are ignored.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
-/// One flow.
+/// A flow between an inner and a remote socket.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Flow {
-    /// What the remote side sees.
+    /// The outer address, which the remote socket sees.
     pub(super) outer: SocketAddr,
-    /// Whether another one holds for all other flows of the inner socket: a stranger had taken that.
+    /// Whether the outer address differs from that of the inner socket's other flows, because an unsolicited datagram
+    /// occupied it.
     pub(super) is_displaced: bool,
     last: Instant,
     sent: bool,
     received: bool,
 }
 
-/// Which way a datagram went.
+/// Direction of a datagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Way {
     Out,
@@ -38,7 +40,7 @@ pub(super) struct Flows {
     replied: Duration,
     /// By inner and remote socket.
     flows: BTreeMap<(SocketAddr, SocketAddr), Flow>,
-    /// The inner socket, by what the remote socket sees, and that.
+    /// The inner socket, by outer address and remote socket.
     owners: BTreeMap<(SocketAddr, SocketAddr), SocketAddr>,
     swept: Option<Instant>,
 }
@@ -62,19 +64,19 @@ impl Flows {
         now < flow.last + lifetime
     }
 
-    /// The flow between two sockets.
+    /// Returns the live flow between two sockets.
     pub(super) fn between(&self, inner: SocketAddr, remote: SocketAddr, now: Instant) -> Option<Flow> {
         self.flows.get(&(inner, remote)).copied().filter(|flow| self.is_alive(flow, now))
     }
 
-    /// What some remote sockets see of an inner one, but where that was displaced.
+    /// Returns the outer address that an inner socket uses towards some remote sockets, ignoring displaced flows.
     pub(super) fn outer_of(&self, inner: SocketAddr, to: Remotes, now: Instant) -> Option<SocketAddr> {
         let (least, most) = to.bounds();
         let mut flows = self.flows.range((inner, least)..=(inner, most)).map(|(_, flow)| flow);
         flows.find(|flow| !flow.is_displaced && self.is_alive(flow, now)).map(|flow| flow.outer)
     }
 
-    /// The inner sockets that some remote sockets see as this.
+    /// Returns the inner sockets that some remote sockets see at an outer address.
     pub(super) fn owners(
         &self,
         outer: SocketAddr,
@@ -88,7 +90,7 @@ impl Flows {
         entries.map(|((_, remote), inner)| (*remote, *inner)).filter(is_alive).map(|(_, inner)| inner)
     }
 
-    /// Notes a datagram of a flow that is there.
+    /// Records a datagram of an existing flow.
     pub(super) fn refresh(&mut self, inner: SocketAddr, remote: SocketAddr, way: Way, now: Instant) {
         if let Some(flow) = self.flows.get_mut(&(inner, remote)) {
             flow.last = now;
@@ -96,12 +98,14 @@ impl Flows {
         }
     }
 
-    /// Begins a flow in the place of what was between the two sockets; whether there was room. Nobody else must have
-    /// `outer` towards the remote socket.
+    /// Starts a flow, replacing an earlier one between the two sockets. Returns `false` if there is no room. No other
+    /// live flow may use `outer` towards the remote socket.
     pub(super) fn begin(
         &mut self,
-        (inner, remote): (SocketAddr, SocketAddr),
-        (outer, is_displaced): (SocketAddr, bool),
+        inner: SocketAddr,
+        remote: SocketAddr,
+        outer: SocketAddr,
+        is_displaced: bool,
         way: Way,
         now: Instant,
     ) -> bool {
@@ -122,7 +126,7 @@ impl Flows {
         true
     }
 
-    /// Removes what has ended, now and then, or when there is no room.
+    /// Removes expired flows if the interval has passed or there is no room.
     fn sweep(&mut self, now: Instant) {
         let is_due = self.swept.is_none_or(|swept| now >= swept + SWEEP_INTERVAL);
         if is_due || self.flows.len() >= FLOWS_MAX {
@@ -142,19 +146,19 @@ impl Flows {
     }
 }
 
-/// Some remote sockets.
+/// A set of remote sockets.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Remotes {
-    /// All of them.
+    /// All remote sockets.
     All,
-    /// Those of one address.
+    /// All ports of one address.
     Of(IpAddr),
-    /// This one.
+    /// One socket.
     One(SocketAddr),
 }
 
 impl Remotes {
-    /// The lowest and the highest of them in the order of socket addresses: family, address, port.
+    /// The lowest and the highest socket of the set, ordered by family, address and port.
     fn bounds(self) -> (SocketAddr, SocketAddr) {
         let highest = SocketAddrV6::new(Ipv6Addr::from_bits(u128::MAX), u16::MAX, u32::MAX, u32::MAX);
         match self {

@@ -1,48 +1,48 @@
-//! The kinds of NATs and firewalls that the lab of namespaces has, by what they do.
+//! The kinds of NATs and firewalls that the network namespaces of `netns-tests` provide, with their behaviour.
 
 use std::time::Duration;
 use wire::{Dependence, NatProfile, Ports};
 
-/// Linux forgets a flow of which only one direction was seen after this time.
+/// Lifetime of a flow with traffic in only one direction, as in Linux.
 pub const UNREPLIED_LIFETIME: Duration = Duration::from_secs(30);
-/// Linux forgets a flow of which both directions were seen after this time.
+/// Lifetime of a flow with traffic in both directions, as in Linux.
 pub const REPLIED_LIFETIME: Duration = Duration::from_secs(120);
-/// Ports of the block that a carrier gives to one customer of [`Kind::SymBlock512`].
+/// Number of ports that a carrier assigns to one customer of [`Kind::SymBlock512`].
 const BLOCK: u16 = 512;
-/// The lowest port of that block; any place for it serves.
+/// Lowest port of that block. The value is arbitrary.
 const BLOCK_FIRST: u16 = 10240;
 
-/// What stands between a home and the internet.
+/// The kind of NAT or firewall between a home and the internet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
-    /// Nothing: machines have public addresses.
+    /// No NAT or firewall: machines have public addresses.
     Open,
-    /// No translation; nobody gets in who was not sent to.
+    /// No translation. Only sockets that were contacted first can send datagrams in.
     Firewall,
-    /// Whoever knows the mapping gets in.
+    /// Endpoint-independent filtering: any socket can send datagrams to a mapping.
     FullCone,
-    /// The same, with another port than the inner one.
+    /// Like [`Kind::FullCone`], but the outer port differs from the inner one.
     FullConeX,
-    /// Whoever has an address that was sent to gets in.
+    /// Address-dependent filtering: only addresses that were contacted first can send datagrams in.
     AddrRestricted,
-    /// The same, with another port than the inner one.
+    /// Like [`Kind::AddrRestricted`], but the outer port differs from the inner one.
     AddrRestrictedX,
-    /// Only the very socket that was sent to gets in.
+    /// Address- and port-dependent filtering: only sockets that were contacted first can send datagrams in.
     PortRestricted,
-    /// The same, with another port than the inner one.
+    /// Like [`Kind::PortRestricted`], but the outer port differs from the inner one.
     PortRestrictedX,
-    /// Another random port for every remote socket.
+    /// A different random port for each remote socket.
     SymRandom,
-    /// The next port for every remote socket.
+    /// The next port in sequence for each remote socket.
     SymSeq,
-    /// Another random port for every remote socket, out of a block of 512.
+    /// A different random port for each remote socket, from a block of 512.
     SymBlock512,
-    /// Another port for every remote address.
+    /// A different port for each remote address.
     SymAddr,
-    /// Another random port for every remote socket, and whoever knows one of them gets in.
+    /// A different random port for each remote socket, with endpoint-independent filtering.
     SymEif,
-    /// As [`Kind::PortRestricted`], but it accepts what strangers send it, and forwards none of it: the flow to such
-    /// a stranger then gets another port.
+    /// Like [`Kind::PortRestricted`], but the router accepts unsolicited datagrams for itself instead of forwarding
+    /// them. Later flows to such a sender get a different port.
     LinuxOpenInput,
 }
 
@@ -65,7 +65,7 @@ impl Kind {
         Self::LinuxOpenInput,
     ];
 
-    /// What a node behind it would find out.
+    /// The profile that a node behind it would detect.
     #[must_use]
     pub fn profile(self) -> NatProfile {
         use Dependence::{AddressAndPortDependent, AddressDependent, EndpointIndependent};
@@ -94,18 +94,18 @@ impl Kind {
     }
 }
 
-/// What one NAT does; made from a [`Kind`], and changed where a scenario wants it otherwise.
+/// The behaviour of one NAT. Scenarios can change the defaults of its [`Kind`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Behaviour {
     /// Mapping, filtering and ports.
     pub profile: NatProfile,
-    /// Whether what strangers send to its own address is taken in, and so takes their flow's port away.
+    /// Whether the router accepts unsolicited datagrams for itself, which then occupy the port of their flow.
     pub accepts_strangers: bool,
-    /// Whether machines behind it reach each other by its outer address.
+    /// Whether machines behind it can reach each other through its outer address.
     pub hairpins: bool,
-    /// How long a flow lives of which one direction was seen.
+    /// Lifetime of a flow with traffic in only one direction.
     pub unreplied_lifetime: Duration,
-    /// How long a flow lives of which both directions were seen.
+    /// Lifetime of a flow with traffic in both directions.
     pub replied_lifetime: Duration,
 }
 
@@ -122,13 +122,13 @@ impl From<Kind> for Behaviour {
 }
 
 impl Behaviour {
-    /// The same with hairpinning.
+    /// Enables hairpinning.
     #[must_use]
     pub fn with_hairpin(self) -> Self {
         Self { hairpins: true, ..self }
     }
 
-    /// The same, but flows are forgotten after this time, whatever was seen of them.
+    /// Sets the lifetime of all flows, whether or not they had replies.
     #[must_use]
     pub fn with_lifetime(self, lifetime: Duration) -> Self {
         Self { unreplied_lifetime: lifetime, replied_lifetime: lifetime, ..self }

@@ -1,4 +1,4 @@
-//! Every kind, measured from outside as the lab measures the real ones.
+//! Measures every kind of NAT from outside, as `netns-tests` measures the real ones.
 
 use super::flows::FLOWS_MAX;
 use super::{Behaviour, Kind, Nat};
@@ -22,7 +22,7 @@ fn remote(host: u8, port: u16) -> SocketAddr {
     SocketAddr::from(([203, 0, 113, host], port))
 }
 
-/// The ports that three remote sockets see, the first two of one address.
+/// The ports that three remote sockets see. The first two sockets have the same address.
 fn ports(nat: &mut Nat, now: Instant) -> [u16; 3] {
     let remotes = [remote(1, 1), remote(1, 2), remote(2, 1)];
     remotes.map(|to| nat.outbound(inner(1), to, now).unwrap().port())
@@ -138,7 +138,7 @@ fn machines_behind_a_firewall_do_not_take_flows_from_each_other() {
     assert_eq!(firewall.inbound(inner(3), remote(1, 1), now), None);
 }
 
-/// Whether a mapping lets an answer in after a pause, and the port that the next datagram has then.
+/// Whether a reply gets in after a pause, and whether the next outbound datagram then has the same port.
 fn after_pause(kind: Kind, is_replied: bool, pause: Duration) -> (bool, bool) {
     let now = beginning();
     let mut nat = Nat::new(kind, WAN, 1);
@@ -195,7 +195,7 @@ fn a_restart_closes_everything_and_changes_the_ports_of_symmetric_nats() {
         let (mut nat, before) = restarted();
         let seen = if nat.wan().is_some() { SocketAddr::new(WAN, before[0]) } else { inner(1) };
         assert_eq!(nat.inbound(seen, remote(1, 1), now), None, "{kind:?}");
-        // That datagram was a stranger's knock for an open input: see the ports without it.
+        // That datagram was unsolicited and may have occupied the port. Compare the ports without it.
         let (mut nat, before) = restarted();
         let is_fixed = kind.profile().mapping != Dependence::AddressAndPortDependent;
         assert_eq!(ports(&mut nat, now) == before, is_fixed, "{kind:?}");
@@ -228,10 +228,10 @@ fn a_stranger_that_knocks_at_an_open_input_takes_the_port_of_its_flow() {
     assert_eq!(nat.inbound(outer, stranger, now), None, "the first port is the stranger's");
     assert_eq!(nat.outbound(inner(1), stranger, now), Some(displaced));
     assert_eq!(nat.outbound(inner(1), remote(2, 2), now), Some(outer), "nobody else sees it");
-    // Whoever was sent to first is no stranger.
+    // A socket that was contacted first is not unsolicited.
     assert_eq!(nat.inbound(outer, remote(2, 2), now), Some(inner(1)));
     assert_eq!(nat.outbound(inner(1), remote(2, 2), now), Some(outer));
-    // The knock is forgotten with time.
+    // The unsolicited datagram is forgotten after a while.
     let later = now + 200 * SECOND;
     assert_eq!(nat.outbound(inner(1), stranger, later), Some(outer));
 }
@@ -263,7 +263,7 @@ fn answers_to_whom_a_filter_let_in_leave_by_the_port_it_came_to() {
 fn a_block_is_shared_by_flows_to_different_sockets_and_full_for_one() {
     let now = beginning();
     let mut nat = Nat::new(Kind::SymBlock512, WAN, 1);
-    // A thousand flows fit in 512 ports when they go to different sockets.
+    // A thousand flows fit into 512 ports if they go to different remote sockets.
     for port in 1..=1000 {
         nat.outbound(inner(1), remote(1, port), now).unwrap();
     }
@@ -285,7 +285,7 @@ fn what_a_nat_remembers_is_bounded_and_room_comes_back() {
     assert_eq!(flows(&mut nat, now), FLOWS_MAX);
     assert_eq!(nat.flows(), FLOWS_MAX);
     assert_eq!(flows(&mut nat, now + 31 * SECOND), FLOWS_MAX);
-    // Strangers cost an open input no more.
+    // Unsolicited datagrams are bounded, too.
     let mut nat = Nat::new(Kind::LinuxOpenInput, WAN, 1);
     for number in 0..u16::MAX {
         nat.inbound(SocketAddr::new(WAN, 1), remote(1, number), now);

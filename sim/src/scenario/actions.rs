@@ -1,4 +1,4 @@
-//! What happens to the network and its machines while it is disturbed.
+//! Random events that disturb the network and its machines.
 
 use super::{MACHINES_MAX, Scenario};
 use crate::machine::State;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use wire::invite::InviteRole;
 
 impl Scenario {
-    /// Does one thing.
+    /// Performs one random action.
     pub(super) fn act(&mut self) {
         match self.random.below(100) {
             0..=27 => self.talk(),
@@ -34,7 +34,7 @@ impl Scenario {
         self.random.below(self.world.machines().len())
     }
 
-    /// An admin that runs; the founder when there is no other.
+    /// A running admin, or machine 0 if there is none.
     pub(super) fn any_admin(&mut self) -> usize {
         let is_admin = |number: &usize| {
             self.world.view(*number).is_some_and(|view| view.own.roles.admin && !view.is_revoked)
@@ -63,8 +63,9 @@ impl Scenario {
         }
     }
 
-    /// All but machine 0 roam, so that whoever has lost sight of somebody finds him by way of 0. Only machine 1 has a NAT
-    /// that forgets: of two that do not know their own addresses neither could tell the other.
+    /// All machines except machine 0 roam, so that nodes that have lost each other meet again through machine 0. Only
+    /// machine 1 has a NAT that changes its port: if two nodes did not know their own addresses, neither could inform
+    /// the other.
     fn roam(&mut self) {
         let machine = self.any_machine();
         let founder = self.world.machines()[0].id();
@@ -86,7 +87,7 @@ impl Scenario {
     fn restart(&mut self) {
         let machine = self.any_machine();
         if self.world.machines()[machine].disk.has_failed(StateFile::Records) {
-            // A revocation that nobody else has heard of would be lost with it.
+            // The restart would lose a revocation that no other node has received yet.
             return;
         }
         match self.world.machines()[machine].state {
@@ -125,7 +126,7 @@ impl Scenario {
         }
     }
 
-    /// Strangers send noise, and what they have overheard, from elsewhere.
+    /// Sends random bytes and replayed datagrams from an unknown address.
     fn be_a_stranger(&mut self) {
         let from = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(203, 0, 113, 9)), 4000);
         for _ in 0..self.random.below(8) + 1 {
@@ -147,7 +148,7 @@ impl Scenario {
         }
     }
 
-    /// One machine more is invited; sometimes two with one invite.
+    /// Invites one more machine, and sometimes two with the same invite.
     fn newcomer(&mut self) {
         if self.world.machines().len() >= MACHINES_MAX + 2 {
             return;
@@ -179,7 +180,7 @@ impl Scenario {
         }
     }
 
-    /// A member leaves; an admin does not: what it has signed needs it.
+    /// A member leaves. Admins stay, because the credentials that they signed depend on them.
     fn leave(&mut self) {
         let machine = self.any_machine();
         if self.world.view(machine).is_some_and(|view| !view.own.roles.admin) {

@@ -1,4 +1,4 @@
-//! Whether everybody is together: connected, and of one mind about who is a member, by what name and address.
+//! Checks that all machines are connected and agree on the members, their names and their addresses.
 
 use crate::machine::Machine;
 use crate::world::World;
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use wire::{Name, NodeId};
 
-/// What a node believes of all members: name and addresses.
+/// A node's view of the members: names and addresses.
 type Beliefs = BTreeMap<NodeId, (Name, Vec<IpAddr>)>;
 
 fn beliefs(view: &View) -> Beliefs {
@@ -18,7 +18,8 @@ fn beliefs(view: &View) -> Beliefs {
     others.chain((!view.is_revoked).then_some(own)).collect()
 }
 
-/// Machines that must be together: those that run and are members in the eyes of machine 0, whose role nobody can take.
+/// The machines that must be connected: those that run and that machine 0 regards as members. Machine 0 is never
+/// revoked.
 pub(super) fn required(world: &World) -> Vec<usize> {
     let Some(view) = world.view(0) else { return vec![] };
     let state = |node: &NodeId| view.peers.iter().find(|peer| peer.node == *node).map(|peer| peer.state);
@@ -26,8 +27,8 @@ pub(super) fn required(world: &World) -> Vec<usize> {
     let counts = |machine: &Machine| match state(&machine.id()) {
         _ if !machine.is_up() || is_out(&machine.id()) || knows_only(world, machine, is_out) => false,
         Some(_) => true,
-        // Out from the beginning are those whom an admin has enrolled that was revoked and did not know it yet, and
-        // those that were revoked before they told anybody of themselves.
+        // Machine 0 never learns of machines that were enrolled by a revoked admin that did not know of its revocation
+        // yet, or that were revoked before they contacted any other node.
         None => {
             !machine.signer().is_some_and(|admin| is_out(&admin)) && !is_revoked_somewhere(world, machine)
         }
@@ -35,8 +36,8 @@ pub(super) fn required(world: &World) -> Vec<usize> {
     (0..world.machines().len()).filter(|number| *number == 0 || counts(&world.machines()[*number])).collect()
 }
 
-/// Whether all that a machine has ever heard of are of a kind: who met but a node that was then revoked is lost until
-/// nodes find each other by other means.
+/// Whether `is_such` is true for all peers that a machine knows. If it has only met a node that was revoked afterwards,
+/// it is isolated until nodes can find each other in another way.
 fn knows_only(world: &World, machine: &Machine, is_such: impl Fn(&NodeId) -> bool) -> bool {
     let view = machine.node().map(|node| node.view(world.now()));
     view.is_some_and(|view| !view.peers.is_empty() && view.peers.iter().all(|peer| is_such(&peer.node)))
@@ -48,19 +49,19 @@ fn is_revoked_somewhere(world: &World, machine: &Machine) -> bool {
     views.any(|view| view.peers.iter().any(|peer| peer.node == id && peer.state == PeerState::Revoked))
 }
 
-/// Whether everybody is together.
+/// Whether all required machines are connected and agree.
 #[must_use]
 pub fn is_together(world: &World) -> bool {
     apart(world).is_none()
 }
 
-/// Why not everybody is together.
+/// Why the machines are not connected or do not agree; `None` if they are and do.
 #[must_use]
 pub fn apart(world: &World) -> Option<String> {
     let views: BTreeMap<usize, View> =
         required(world).into_iter().filter_map(|machine| Some((machine, world.view(machine)?))).collect();
     let Some(founder) = views.get(&0) else { return Some("machine 0 is down".to_owned()) };
-    // A joiner that never got its answer, or left at once, is a member in the eyes of its issuer alone.
+    // If a joiner never received its answer or left immediately, only its issuer regards it as a member.
     let is_up = |node: &NodeId| world.machine_of(node).is_some_and(|machine| world.is_up(machine));
     let beliefs =
         |view: &View| -> Beliefs { beliefs(view).into_iter().filter(|(node, _)| is_up(node)).collect() };
@@ -86,7 +87,7 @@ pub fn apart(world: &World) -> Option<String> {
         .or_else(|| not_of_one_epoch(world, &views))
 }
 
-/// A machine that was revoked and is still talked to.
+/// Finds a revoked machine that is still connected to a member.
 fn not_expelled(world: &World, mut members: impl Iterator<Item = usize>) -> Option<String> {
     let founder = world.view(0)?;
     let revoked = founder.peers.iter().filter(|peer| peer.state == PeerState::Revoked);
@@ -102,7 +103,7 @@ fn not_expelled(world: &World, mut members: impl Iterator<Item = usize>) -> Opti
     })
 }
 
-/// A machine with another network secret than the founder's, or one that is revoked and has the same.
+/// Finds a member whose network secret differs from the founder's, or a revoked machine that has the same secret.
 fn not_of_one_epoch(world: &World, views: &BTreeMap<usize, View>) -> Option<String> {
     let founder = world.view(0)?;
     let behind = views.iter().find(|(_, view)| view.commitment != founder.commitment);

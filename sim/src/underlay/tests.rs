@@ -1,4 +1,4 @@
-//! Ways of datagrams through routers, without a Node.
+//! Datagrams through routers, without a Node.
 
 mod pairs;
 
@@ -17,7 +17,7 @@ struct Place {
     now: Instant,
 }
 
-/// Who got a datagram, by which socket, and from where, as it sees it.
+/// The machine and the socket that received a datagram, and the source address that they saw.
 type Receipt = (usize, SocketId, SocketAddr);
 
 impl Place {
@@ -39,7 +39,7 @@ impl Place {
         self.machines.len() - 1
     }
 
-    /// A machine on the internet, or alone in a home of a kind.
+    /// Adds a machine on the internet, or one behind a router of its own.
     fn home(&mut self, kind: Kind, number: u8) -> usize {
         let public = [198, 19, 0, number];
         if kind == Kind::Open {
@@ -74,7 +74,7 @@ impl Place {
         ttl: Option<u8>,
     ) -> Option<Transit> {
         let from = self.machines[machine].address_towards(to, socket)?;
-        self.underlay.depart(&self.machines, (machine, from), to, ttl, self.now)
+        self.underlay.depart(&self.machines, machine, from, to, ttl, self.now)
     }
 
     fn address(&self, machine: usize) -> SocketAddr {
@@ -102,7 +102,7 @@ fn neighbours_reach_each_other_by_their_own_addresses_and_nobody_else_does() {
     assert_eq!(place.send(a, place.address(b)), Some((b, MAIN, place.address(a))));
     assert_eq!(place.underlay.nat(realm).unwrap().flows(), 0, "the router sees nothing of it");
     assert_eq!(place.send(public, place.address(b)), None);
-    // In another home the same address is somebody else.
+    // In another home, a different machine has the same address.
     let twin = place.home(Kind::PortRestricted, 2);
     assert_eq!(place.address(twin), place.address(a));
     assert_eq!(place.send(b, place.address(twin)), Some((a, MAIN, place.address(b))));
@@ -118,7 +118,7 @@ fn what_a_home_sends_is_seen_from_its_outer_address_and_answered_there() {
     assert_eq!(place.send(public, seen), Some((home, MAIN, place.address(public))));
     place.underlay.nat_mut(Realm::behind(0)).unwrap().restart();
     assert_eq!(place.send(public, seen), None);
-    // Another outer address is seen at once.
+    // Remote sockets see a new outer address immediately.
     place.underlay.nat_mut(Realm::behind(0)).unwrap().readdress([198, 19, 7, 7].into());
     let (_, _, moved) = place.send(home, place.address(public)).unwrap();
     assert_eq!(moved, address([198, 19, 7, 7], seen.port()));
@@ -156,10 +156,11 @@ fn a_low_ttl_opens_our_own_nat_and_never_reaches_the_peers() {
     let [a, b] = [1, 2].map(|number| place.home(Kind::LinuxOpenInput, number));
     let outer = |number| address([198, 19, 0, number], 7000);
     assert_eq!(place.send_by(a, MAIN, outer(2), Some(2)), None);
-    // Ours is open, and the peer's was not knocked at: it shows its own port, and gets in.
+    // Our NAT has a flow now, and the peer's NAT received nothing unsolicited. So the peer keeps its port, and its
+    // datagrams get in.
     assert_eq!(place.send(b, outer(1)), Some((a, MAIN, outer(2))));
     assert_eq!(place.send(a, outer(2)), Some((b, MAIN, outer(1))));
-    // One hop is too few for even our own router to let it out.
+    // With a TTL of 1, not even our own router forwards the datagram.
     let c = place.home(Kind::PortRestricted, 3);
     assert_eq!(place.send_by(c, MAIN, outer(1), Some(1)), None);
     assert_eq!(place.underlay.nat(Realm::behind(2)).unwrap().flows(), 0);

@@ -1,20 +1,21 @@
-//! The way of datagrams: from a machine through routers and the network to another machine.
+//! The way of datagrams from one machine through routers and the network to another.
 
-use super::{Happening, World};
+use super::{ScheduledEvent, World};
 use crate::network::Copy;
 use crate::underlay::{Realm, Transit};
 use overlay::{Remote, SocketId};
 use std::net::SocketAddr;
 
-/// Datagrams that are remembered for replay.
+/// Number of recent datagrams that are kept for replay.
 const OVERHEARD_MAX: usize = 64;
-/// Sockets of one machine at the same time: those of a hard attempt, of one or two that have just ended, and what was won.
+/// Maximum number of spare sockets of one machine at a time: those of one port-guessing attempt, those of one or two
+/// attempts that have just ended, and the sockets in use.
 const SOCKETS_MAX: usize = 2048;
-/// Ports that the operating system gives to sockets that want any.
+/// Port range of the operating system for automatically assigned ports.
 const EPHEMERAL_PORTS: std::ops::Range<u16> = 32_768..61_000;
 
 impl World {
-    /// Puts a datagram on the wire. With a low TTL it dies on the way, but routers near the machine remember it.
+    /// Sends a datagram. One with a low TTL is dropped on the way, but routers near the sender create a flow for it.
     pub(super) fn transmit(&mut self, machine: usize, remote: Remote, ttl: Option<u8>, bytes: Vec<u8>) {
         self.check_datagram(machine, &bytes);
         self.note_datagram(machine, "sends", &bytes);
@@ -28,7 +29,7 @@ impl World {
             return self.multicast(machine, from, &bytes);
         }
         let now = self.now();
-        let departed = self.underlay.depart(&self.machines, (machine, from), to, ttl, now);
+        let departed = self.underlay.depart(&self.machines, machine, from, to, ttl, now);
         let Some(at) = departed else { return };
         let receivers = self.underlay.receivers(&self.machines, &at);
         if !receivers.iter().any(|to| self.network.passes(machine, *to)) {
@@ -36,15 +37,15 @@ impl World {
         }
         for copy in self.copies(machine, at.realm, &bytes) {
             let (bytes, is_damaged) = (copy.bytes, copy.is_damaged);
-            self.plan(copy.after, Happening::Datagram { sender: machine, at, bytes, is_damaged });
+            self.plan(copy.after, ScheduledEvent::Datagram { sender: machine, at, bytes, is_damaged });
         }
     }
 
-    /// A datagram reaches the edge of a realm.
+    /// Delivers a datagram that has reached the edge of a network segment.
     pub(super) fn come(&mut self, sender: usize, at: Transit, bytes: Vec<u8>, is_damaged: bool) {
         let now = self.now();
         let Some((machine, socket)) = self.underlay.arrive(&self.machines, at, now) else { return };
-        // Of the machines behind a router, some may be in another part of the world than the sender.
+        // Some machines behind a router may be in another partition than the sender.
         let is_behind = self.machines[machine].realm != at.realm;
         if is_behind && !self.network.passes(sender, machine) {
             return;
@@ -54,7 +55,7 @@ impl World {
         self.arrive(machine, remote, bytes, is_damaged);
     }
 
-    /// All other machines of a home get what one sends to a group. The internet carries no such thing.
+    /// Sends a multicast datagram to all other machines of the same home. The internet does not forward multicast.
     fn multicast(&mut self, machine: usize, from: SocketAddr, bytes: &[u8]) {
         let realm = self.machines[machine].realm;
         let is_neighbour = |other: &usize| *other != machine && self.machines[*other].realm == realm;
@@ -65,18 +66,18 @@ impl World {
         for to in neighbours.into_iter().filter(|to| self.network.passes(machine, *to)).collect::<Vec<_>>() {
             for copy in self.copies(machine, realm, bytes) {
                 let (bytes, is_damaged) = (copy.bytes, copy.is_damaged);
-                self.plan(copy.after, Happening::Multicast { to, from, bytes, is_damaged });
+                self.plan(copy.after, ScheduledEvent::Multicast { to, from, bytes, is_damaged });
             }
         }
     }
 
-    /// A machine of the home gets what was sent to the group.
+    /// Delivers a multicast datagram to one machine.
     pub(super) fn come_to_all(&mut self, to: usize, from: SocketAddr, bytes: Vec<u8>, is_damaged: bool) {
         self.note_datagram(to, "gets from the group", &bytes);
         self.arrive(to, Remote::udp(from), bytes, is_damaged);
     }
 
-    /// What the network lets through of a datagram into a realm.
+    /// The copies of a datagram that the network delivers into a segment.
     fn copies(&mut self, sender: usize, realm: Realm, bytes: &[u8]) -> Vec<Copy> {
         let is_at_home = realm != Realm::INTERNET && realm == self.machines[sender].realm;
         let conditions = if is_at_home { self.network.lan_conditions } else { self.network.conditions };
@@ -91,10 +92,10 @@ impl World {
         self.overheard.push((from, to, bytes.to_vec()));
     }
 
-    /// Opens sockets of a machine on ports of the operating system's choice.
+    /// Opens sockets on ports that the simulated operating system chooses.
     ///
     /// # Panics
-    /// When a node wants more than 2,048 at the same time.
+    /// If the machine would have more than 2,048 spare sockets.
     pub fn open_sockets(&mut self, machine: usize, first: SocketId, count: u16) {
         let open = self.machines[machine].sockets.len();
         assert!(

@@ -1,4 +1,4 @@
-//! Promises that hold after every step; a broken one ends the run.
+//! Invariants that are checked after each step. The first violation ends the run.
 
 use super::World;
 use crate::machine::State;
@@ -8,14 +8,14 @@ use overlay::limits::STAGED_PACKETS_TOTAL_MAX;
 use std::net::IpAddr;
 use wire::datagram::{Datagram, OVERHEAD};
 
-/// Places for sessions that a peer may have cost: three sessions, and an attempt a second for five seconds under three
-/// network secrets, with slack.
+/// Session slots that each peer may occupy: three sessions, and one attempt per second for five seconds under each of
+/// three network secrets, with some reserve.
 const PLACES_PER_PEER_MAX: usize = 24;
-/// Longest datagram that a Node makes: the longest of the slow path, or the longest packet of a scenario.
+/// Maximum length of a datagram: a control message, or the longest packet of a scenario.
 const DATAGRAM_LENGTH_MAX: usize = 1500 + OVERHEAD;
 
 impl World {
-    /// No plaintext and no key leaves a machine.
+    /// Checks that no plaintext and no key leaves a machine.
     pub(super) fn check_datagram(&mut self, machine: usize, bytes: &[u8]) {
         if let Some(what) = self.secrets.found_in(bytes) {
             self.violate(format!("machine {machine} sends {what} in the clear"));
@@ -25,7 +25,7 @@ impl World {
         }
     }
 
-    /// What can be seen of a Node from outside, whenever it waits.
+    /// Checks the externally visible state of a Node whenever it waits.
     pub(super) fn check_machine(&mut self, machine: usize) {
         let State::Up(up) = &self.machines[machine].state else { return };
         let (staged, places) = (up.staged, up.tables.places());
@@ -37,7 +37,8 @@ impl World {
         }
     }
 
-    /// A packet comes out of the TUN: it is the one that was sent, from whom it says, once, and from a member.
+    /// Checks a packet that a machine writes to its TUN: it is unaltered, arrives once, and comes from the member that
+    /// owns its source address.
     pub(super) fn deliver(&mut self, machine: usize, packet: &[u8]) {
         let Some(number) = self.ledger.number(packet) else {
             self.violate(format!("machine {machine} gets a packet that nobody sent"));
@@ -57,7 +58,8 @@ impl World {
         }
         let sender = self.machines[from].id();
         let Some(view) = self.view(machine) else { return };
-        // Whose address it is may just have changed, but nobody takes what is not his own.
+        // The owner of an address may just have changed, but no machine accepts packets for an address that is not its
+        // own.
         if ![IpAddr::V4(view.own.ipv4.addr()), IpAddr::V6(view.own.ipv6())].contains(&destination) {
             self.violate(format!("packet {number} for {destination} came to machine {machine}"));
         }
@@ -78,14 +80,15 @@ impl World {
         }
     }
 
-    /// A datagram that was altered on its way is refused and changes nothing.
+    /// Delivers a damaged datagram, and checks that the machine rejects it and changes no state.
     pub(super) fn arrive_damaged(&mut self, machine: usize, remote: Remote, bytes: Vec<u8>) {
         if let Some(Datagram::Labelled(_)) = Datagram::parse(&bytes) {
-            // A hop cannot tell: the end of the circuit does, which is no longer seen here but for what it delivers.
+            // A relay cannot detect the damage. The end of the circuit does, and is checked only through the packets
+            // that it delivers.
             self.inbound(machine, remote, bytes);
             return self.drive(machine);
         }
-        // Whatever is due for another reason comes first.
+        // First do everything that is due for other reasons.
         self.drive(machine);
         let before = self.picture(machine);
         let delivered = self.ledger.packets().iter().filter(|sent| sent.arrived.is_some()).count();
@@ -112,7 +115,7 @@ impl World {
         }
     }
 
-    /// All that can be seen of a Node, and the sum of its drops.
+    /// The complete visible state of a Node, and the sum of its drop counters.
     fn picture(&self, machine: usize) -> Option<(String, u64)> {
         let State::Up(up) = &self.machines[machine].state else { return None };
         let wake = self.machines[machine].wake.map(|at| at - self.start);

@@ -1,7 +1,7 @@
-//! What the daemon does with a Node: datagrams and packets through the fast path, the rest to the Node, and then what the
-//! Node asks for, until it waits.
+//! Does the work of the daemon: passes datagrams and packets through the fast path and to the Node, then carries out
+//! the Node's outputs until it waits.
 
-use super::{Happening, World};
+use super::{ScheduledEvent, World};
 use crate::machine::{State, Write};
 use overlay::Remote;
 use overlay::fastpath::{self, Inbound, Outbound};
@@ -10,13 +10,14 @@ use overlay::{JoinOutput, Output};
 use std::time::Duration;
 use wire::offload::Offload;
 
-/// The longest datagram that a machine's interface takes in one piece: Ethernet's, over IPv4.
+/// Longest datagram that a machine can send in one piece, in bytes: Ethernet's MTU minus the headers of IPv4 and UDP.
 const DATAGRAM_MAX: usize = 1472;
-/// Outputs of one Node at one instant before it must wait: a flood of all records to all peers stays below.
+/// Maximum number of outputs of a Node at one instant before it must wait. Sending all records to all peers takes
+/// fewer.
 const POLLS_MAX: usize = 5_000;
 
 impl World {
-    /// A datagram reaches a machine.
+    /// Delivers a datagram to a machine.
     pub(super) fn arrive(&mut self, machine: usize, remote: Remote, bytes: Vec<u8>, is_damaged: bool) {
         if is_damaged {
             self.arrive_damaged(machine, remote, bytes);
@@ -39,7 +40,7 @@ impl World {
                     let packet = bytes[opened.range].to_vec();
                     self.deliver(machine, &packet);
                 }
-                Inbound::Half(packet, news) => {
+                Inbound::Fragment(packet, news) => {
                     if let Some((news, from)) = news {
                         up.node.handle_slow(news, from, now);
                     }
@@ -51,9 +52,11 @@ impl World {
                     if let Some(notice) = notice {
                         up.node.handle_slow(notice, remote, now);
                     }
+                    self.machines[machine].activity.carried += 1;
                     self.transmit(machine, to, None, bytes);
                 }
-                // Machines here have no guests.
+                Inbound::Answer(bytes) => self.transmit(machine, remote, None, bytes),
+                // Simulated machines have no guests.
                 Inbound::WireGuard => up.drops.count(overlay::DropReason::Guest),
                 Inbound::Slow(input, from) => up.node.handle_slow(input, from, now),
                 Inbound::Drop(reason) => {
@@ -64,12 +67,19 @@ impl World {
         }
     }
 
-    /// A packet from the TUN, or again after the Node has let it go.
+    /// Sends a packet from the TUN, or one that the Node has released.
     pub(super) fn outbound(&mut self, machine: usize, packet: Vec<u8>) {
         let now = self.now();
         let Some(up) = self.machines[machine].up() else { return };
         let (mut bytes, tables) = (packet.clone(), up.tables.clone());
-        let outcome = fastpath::outbound(&tables, Offload::NONE, &mut bytes, &mut self.trains, &mut |_| {});
+        let outcome = fastpath::outbound(
+            &tables,
+            overlay::Port::Host,
+            Offload::NONE,
+            &mut bytes,
+            &mut self.trains,
+            &mut |_| {},
+        );
         let Some(up) = self.machines[machine].up() else { return };
         match outcome {
             Outbound::Sealed => {
@@ -81,7 +91,7 @@ impl World {
                 up.staged += 1;
                 up.node.handle_packet(position, packet, now);
             }
-            Outbound::Guest(_) => self.refuse(machine, &packet, "for a guest"),
+            Outbound::Deliver(_) => self.refuse(machine, &packet, "for another port"),
             Outbound::TooBig(mtu) => self.refuse(machine, &packet, &format!("longer than {mtu}")),
             Outbound::Unreachable(_, reason) | Outbound::Drop(reason) => {
                 up.drops.count(reason);
@@ -98,7 +108,7 @@ impl World {
         }
     }
 
-    /// Does what a machine asks for until it waits.
+    /// Carries out the outputs of a machine until it waits.
     pub(super) fn drive(&mut self, machine: usize) {
         for _ in 0..POLLS_MAX {
             let goes_on = match self.machines[machine].state {
@@ -118,17 +128,17 @@ impl World {
         let Some(up) = self.machines[machine].up() else { return false };
         match up.node.poll_output(now) {
             Output::Transmit { remote, bytes, ttl } => self.transmit(machine, remote, ttl, bytes),
-            Output::TransmitWhole { bytes, probe, .. } if bytes.len() > DATAGRAM_MAX => {
-                up.node.handle_refused(probe, now);
+            Output::TransmitWhole { bytes, node, token, .. } if bytes.len() > DATAGRAM_MAX => {
+                up.node.handle_refused(node, token, now);
             }
             Output::TransmitWhole { remote, bytes, .. } => self.transmit(machine, remote, None, bytes),
-            Output::InterfaceMtu(_) | Output::Guests(_) => {}
+            Output::InterfaceMtu(_) | Output::Guests(_) | Output::AppRecords(_) => {}
             Output::OpenSockets { first, count } => self.open_sockets(machine, first, count),
             Output::CloseSockets { first, count } => self.close_sockets(machine, first, count),
-            // Machines here say that they have no streams.
+            // Simulated machines have no TCP streams.
             Output::Dial(address) => self.violate(format!("machine {machine} dials {address}")),
             Output::CloseStream(number) => self.violate(format!("machine {machine} has a stream {number}")),
-            // No machine of this world has carriers of hints.
+            // Simulated machines have neither LAN beacons nor a DHT.
             Output::Beacon(_) | Output::Dht(_) => {}
             Output::Publish(tables) => up.tables = tables,
             Output::Release(packets) => {
@@ -173,7 +183,7 @@ impl World {
         true
     }
 
-    /// Network secrets that are made on the way are not to be read on the wire either.
+    /// Adds new network secrets to those that must not appear on the wire.
     fn keep_secret(&mut self, machine: usize, bytes: &[u8]) {
         if let Ok(network) = Network::decode(bytes, &self.machines[machine].identity) {
             network.secrets.all().for_each(|secret| self.secrets.add("a network secret", secret.bytes()));
@@ -218,18 +228,18 @@ impl World {
         let writer = &mut self.machines[machine];
         let incarnation = writer.incarnation;
         writer.disk.pending.push_back(write);
-        // Writes end in the order in which they began, whatever the slowness is by then.
+        // Writes finish in the order in which they began, even if the delay has changed since.
         let others_wait = writer.disk.pending.len() > 1;
         match writer.disk.slowness {
             None if !others_wait => self.finish_write(machine),
             slowness => {
                 let after = slowness.unwrap_or(Duration::from_millis(1));
-                self.plan(after, Happening::Written { machine, incarnation });
+                self.plan(after, ScheduledEvent::Written { machine, incarnation });
             }
         }
     }
 
-    /// The oldest write ends, well or not.
+    /// Finishes the oldest write, successfully or not.
     pub(super) fn finish_write(&mut self, machine: usize) {
         let now = self.now();
         let writer = &mut self.machines[machine];
@@ -246,7 +256,8 @@ impl World {
         }
     }
 
-    /// Finishes all writes now, as a daemon does before it answers a person; whether a file's last one went well.
+    /// Finishes all writes, as a daemon does before it replies to a command. Returns whether the last write of `file`
+    /// succeeded.
     pub(super) fn flush(&mut self, machine: usize, file: StateFile) -> bool {
         self.machines[machine].disk.went_well.remove(&file);
         self.drive(machine);

@@ -1,36 +1,37 @@
-//! Homes: routers of all kinds, the machines behind them, and public machines.
+//! Homes: routers of all kinds with machines behind them, and public machines.
 
 use super::World;
 use crate::nat::{Behaviour, Kind, Nat};
 use crate::underlay::Realm;
 use std::net::{IpAddr, SocketAddr};
 
-/// The port that every node listens at.
+/// The port of every node.
 const PORT: u16 = 41641;
 /// The last octet of the first machine of a home.
 const FIRST_HOST: usize = 10;
 
-/// A home that was built: what it is behind, and its machines.
+/// A home: its router and its machines.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Home {
-    /// What it is behind.
+    /// The kind of its router.
     pub kind: Kind,
-    /// Where its machines are; the internet, when it is open.
+    /// The network segment of its machines: the internet if there is no router.
     pub realm: Realm,
     /// The numbers of its machines.
     pub machines: Vec<usize>,
 }
 
 impl World {
-    /// Builds homes with so many machines each, all off. Every home behind a NAT has the same 192.168.1.0/24.
+    /// Builds homes with the given numbers of machines, which are off. All homes behind a NAT use the same prefix
+    /// 192.168.1.0/24.
     pub fn homes(&mut self, homes: &[(Kind, usize)]) -> Vec<Home> {
         homes.iter().map(|(kind, machines)| self.add_home(*kind, (*kind).into(), *machines)).collect()
     }
 
-    /// Builds a home on the internet whose router behaves in some way.
+    /// Builds a home on the internet, with a router of the given behaviour.
     ///
     /// # Panics
-    /// When it has more machines behind a NAT than a /24 has room for.
+    /// If there are more machines behind a NAT than a /24 can hold.
     pub fn add_home(&mut self, kind: Kind, behaviour: Behaviour, machines: usize) -> Home {
         let realm = if kind == Kind::Open {
             Realm::INTERNET
@@ -42,18 +43,19 @@ impl World {
         Home { kind, realm, machines }
     }
 
-    /// Puts a router into a realm, with an address there; the realm behind it. A router behind another makes double NAT.
+    /// Adds a router with the outer address `wan` to a segment, and returns the segment behind it. Two routers in a row
+    /// make a double NAT.
     pub fn add_router(&mut self, behaviour: impl Into<Behaviour>, outer: Realm, wan: IpAddr) -> Realm {
         let nat = Nat::new(behaviour, wan, self.random.u64());
         self.underlay.add_router(nat, outer)
     }
 
-    /// The router before a realm, to look at it, restart it or give it another address.
+    /// The router in front of a segment.
     pub fn nat_mut(&mut self, realm: Realm) -> Option<&mut Nat> {
         self.underlay.nat_mut(realm)
     }
 
-    /// Adds a machine to a home, off.
+    /// Adds a machine to a home. It is off.
     fn add_host(&mut self, realm: Realm, host: usize) -> usize {
         let translates = self.underlay.nat(realm).is_some_and(|nat| nat.wan().is_some());
         let ip = if translates {
@@ -66,7 +68,7 @@ impl World {
         self.add_machine_in(realm, name, vec![SocketAddr::new(ip, PORT)])
     }
 
-    /// An address for one more machine behind a firewall: behind one of its neighbours', of the same /24.
+    /// An address for another machine behind a firewall: the one after its last neighbour's, in the same /24.
     fn public_address_in(&mut self, realm: Realm) -> IpAddr {
         let mut neighbours =
             self.machines.iter().filter(|machine| machine.realm == realm && realm != Realm::INTERNET);
@@ -76,8 +78,9 @@ impl World {
         }
     }
 
-    /// An IPv4 address of the internet that nobody has had, of the networks for benchmarks (RFC 2544) in turn: what a node believes
-    /// of its own address, witnesses in two networks must say. Each is in a /24 of its own while there are so many.
+    /// An unused public IPv4 address, alternately from the two halves of the benchmarking network (RFC 2544): a node
+    /// believes in its own public address only if observers in two networks report it. Each address is in a separate
+    /// /24 while there are enough of them.
     pub fn new_public_address(&mut self) -> IpAddr {
         self.public_addresses += 1;
         let [round, subnet] = (self.public_addresses / 2).to_be_bytes();

@@ -1,8 +1,8 @@
-//! What people do with services, and what machines see of them.
+//! Actions on services, and the services that machines see.
 
 use super::World;
 use overlay::state::{Leases, StateFile, decode_leases, decode_services, encode_leases, encode_services};
-use overlay::{HeldView, Publication, PublishError, Standing, Zone};
+use overlay::{HeldView, NameStatus, Publication, PublishError, Zone};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use wire::record::{Content, Lease, TTL_S_MAX};
 use wire::service::Version;
 
 impl World {
-    /// Publishes a service on a machine that is up.
+    /// Publishes a service on a machine; `None` if it does not run.
     pub fn publish(&mut self, machine: usize, publication: Publication) -> Option<Result<(), PublishError>> {
         let now = self.now();
         let result = self.machines[machine].up()?.node.publish(publication, now);
@@ -20,7 +20,7 @@ impl World {
         Some(result)
     }
 
-    /// Withdraws a service from a machine that is up.
+    /// Withdraws a service from a machine; `None` if it does not run.
     pub fn unpublish(
         &mut self,
         machine: usize,
@@ -34,8 +34,8 @@ impl World {
         Some(result)
     }
 
-    /// Lets an evil machine publish under a name whoever holds it: on its disk it finds a claim of its own, and goes on from there as
-    /// if it had had it for long.
+    /// Lets a malicious machine publish a service regardless of who owns the name. The machine restarts with a forged
+    /// claim on its disk, as if it had held the name for a long time.
     pub fn squat(&mut self, machine: usize, publication: Publication) {
         self.kill(machine);
         self.trace.note(self.at, machine, &format!("squats on {}", publication.name), &[]);
@@ -44,7 +44,7 @@ impl World {
         let (node, files) = (evil.identity.node(), &mut evil.disk.files);
         let sharing = publication.sharing.clone();
         let claim = Content::Claim { node, name: publication.name.clone(), sharing };
-        // Above all that it has signed since its start.
+        // Higher than all sequence numbers that it has signed since its start.
         let sequence = (evil.identity.starts << 32) + (1 << 31);
         let lease = Lease { sequence, not_before_s: written_s, ttl_s: TTL_S_MAX, labels: BTreeMap::new() };
         let claim = claim.sign_lease(lease, &evil.identity.signing).expect("a claim is short");
@@ -63,7 +63,7 @@ impl World {
         self.start(machine);
     }
 
-    /// Tells a machine that is up whether an instance of its own is well.
+    /// Reports the health of a machine's own instance to its Node.
     pub fn tell_health(&mut self, machine: usize, name: &Name, is_healthy: bool) {
         let now = self.now();
         if let Some(up) = self.machines[machine].up() {
@@ -72,13 +72,14 @@ impl World {
         }
     }
 
-    /// What names mean to a machine, while it runs.
+    /// The zone of a machine; `None` if it does not run.
     #[must_use]
     pub fn zone(&self, machine: usize) -> Option<Arc<Zone>> {
         self.machines[machine].node().map(overlay::Node::zone)
     }
 
-    /// Asks for a name on a machine that is up; whether it is asked for. What it is told is in [`crate::machine::Machine::found`].
+    /// Looks up a name on a machine. Returns whether it queries other nodes. The result appears in
+    /// [`crate::machine::Machine::found`].
     pub fn find(&mut self, machine: usize, name: &Name) -> bool {
         let now = self.now();
         self.machines[machine].found.remove(name);
@@ -88,15 +89,15 @@ impl World {
         is_asked
     }
 
-    /// What a machine holds of the records, while it runs.
+    /// The records that a machine holds; `None` if it does not run.
     #[must_use]
     pub fn held(&self, machine: usize) -> Option<HeldView> {
         self.machines[machine].node().map(overlay::Node::held)
     }
 
-    /// How a publication stands on a machine, while it runs.
+    /// The status of a name that a machine publishes; `None` if the machine does not run.
     #[must_use]
-    pub fn standing(&self, machine: usize, name: &Name) -> Option<Standing> {
+    pub fn standing(&self, machine: usize, name: &Name) -> Option<NameStatus> {
         self.machines[machine].node().map(|node| node.standing(name))
     }
 }

@@ -1,4 +1,4 @@
-//! Networks of more machines than each keeps sessions with.
+//! Networks with more machines than each node keeps sessions with.
 
 use super::SECOND;
 use overlay::PeerState;
@@ -7,14 +7,15 @@ use sim::{Family, World, any_member};
 
 /// More than a node keeps sessions with.
 const MACHINES: usize = 32;
-/// Of them can be dialled.
+/// Number of machines with public addresses.
 const OPEN: usize = 8;
-/// Neighbours, those whose neighbour it is, and its anchors; a hop of somebody's.
+/// Maximum number of sessions of an ordinary node: its neighbours, nodes that have it as a neighbour, its anchors, and
+/// one for relaying.
 const SESSIONS_MAX: usize = 14;
-/// An anchor keeps the other anchors besides, and is kept by three of eight of those that are none.
+/// An anchor also keeps sessions with all other anchors, and three in eight of the other nodes use it as their anchor.
 const SESSIONS_OF_ANCHOR_MAX: usize = 28;
 
-/// So many machines, some of which can be dialled, that have had nothing to say for so long that sessions rest.
+/// A network that has been idle for so long that unneeded sessions have ended.
 fn idle() -> World {
     let mut world = World::new(3);
     let homes =
@@ -44,7 +45,7 @@ fn nobody_keeps_sessions_with_all_and_every_packet_arrives() {
         assert_eq!(is_anchor, machine < OPEN);
         let most = if is_anchor { SESSIONS_OF_ANCHOR_MAX } else { SESSIONS_MAX };
         assert!((1..=most).contains(&connected), "{machine} is connected to {connected}");
-        let resting = states(&world, machine, PeerState::Resting);
+        let resting = states(&world, machine, PeerState::Idle);
         assert_eq!(connected + resting, MACHINES - 1, "{machine} calls nobody offline whom it has not asked");
     }
     for from in 0..MACHINES {
@@ -61,17 +62,17 @@ fn a_session_that_is_used_stays_and_one_that_is_not_ends_at_both_ends() {
     let resting = |world: &World, of: usize| {
         let view = world.view(0).unwrap();
         let peer = view.peers.iter().find(|peer| peer.node == world.machines()[of].id()).unwrap();
-        peer.state == PeerState::Resting
+        peer.state == PeerState::Idle
     };
     let other = (1..MACHINES).find(|machine| resting(&world, *machine)).unwrap();
-    // A packet a minute is enough.
+    // One packet per minute keeps the session.
     for _ in 0..10 {
         let number = world.send(0, other, Family::V4).unwrap();
         world.run_for(60 * SECOND).unwrap();
         assert!(world.ledger().packet(number).arrived.is_some());
         assert!(!resting(&world, other));
     }
-    // It may have become a neighbour meanwhile, which changes now and then.
+    // The other machine may have become a neighbour in the meantime. Neighbours change occasionally.
     assert!(world.run_until(3600 * SECOND, |world| resting(world, other)).unwrap());
     let number = world.send(other, 0, Family::V4).unwrap();
     world.run_for(SECOND).unwrap();

@@ -1,4 +1,4 @@
-//! Homes behind NATs of every kind, and what their machines reach without help of others.
+//! Homes behind NATs of every kind, and the connectivity of their machines.
 
 use super::{SECOND, come_together, state};
 use overlay::PeerState;
@@ -7,7 +7,8 @@ use sim::{Family, Home, Realm, World, any_member};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-/// Homes with so many machines each; the first machine of the first founds the network, and the others join it.
+/// Creates homes with the given numbers of machines. The first machine of the first home creates the network, and the
+/// others join it.
 fn settle(homes: &[(Kind, usize)]) -> (World, Vec<Home>) {
     settle_by(11, homes)
 }
@@ -33,7 +34,7 @@ fn are_connected(world: &World, a: usize, b: usize) -> bool {
     [(a, b), (b, a)].iter().all(|(at, of)| state(world, *at, *of) == Some(PeerState::Connected))
 }
 
-/// Whether packets get through both ways within a second.
+/// Whether a packet arrives in each direction within a second.
 fn talk(world: &mut World, a: usize, b: usize) -> bool {
     let numbers = [(a, b), (b, a)].map(|(from, to)| world.send(from, to, Family::V4).unwrap());
     world.run_for(SECOND).unwrap();
@@ -54,12 +55,32 @@ fn machines_of_every_home_join_and_talk_with_public_ones() {
 }
 
 #[test]
+fn one_public_member_is_enough_to_meet_behind_nats_of_two_kinds() {
+    let (mut world, homes) = settle(&[(Kind::Open, 1), (Kind::SymRandom, 1), (Kind::PortRestricted, 1)]);
+    let [a, b] = [1, 2].map(|home| homes[home].machines[0]);
+    let id = world.machines()[b].id();
+    let is_direct = |world: &World| {
+        let view = world.view(a);
+        let peer = view.as_ref().and_then(|view| view.peers.iter().find(|peer| peer.node == id));
+        peer.is_some_and(|peer| matches!(peer.path, overlay::PathView::Direct { .. }))
+    };
+    for _ in 0..120 {
+        if is_direct(&world) {
+            return;
+        }
+        // Port guessing is only attempted between nodes that exchange packets.
+        talk(&mut world, a, b);
+    }
+    panic!("they talk by the public member for ever");
+}
+
+#[test]
 fn neighbours_talk_without_leaving_their_home() {
     for kind in Kind::ALL.into_iter().filter(|kind| kind.profile().translates) {
         let (mut world, homes) = settle(&[(Kind::Open, 1), (kind, 2)]);
         let [a, b] = homes[1].machines[..] else { panic!("two machines") };
         assert!(world.run_until(10 * SECOND, |world| are_connected(world, a, b)).unwrap(), "{kind:?}");
-        // Without their router, nothing but the home is left.
+        // Without the router, only the local network remains.
         let wan = IpAddr::from([198, 51, 100, 1]);
         world.nat_mut(homes[1].realm).unwrap().readdress(wan);
         world.network.groups = vec![0, 1, 1];
@@ -80,7 +101,8 @@ fn an_idle_path_outlives_mappings_of_thirty_seconds() {
 #[test]
 fn machines_measure_how_long_mappings_live_with_a_neighbour_that_can_hear_them() {
     let homes = [(Kind::Open, 2), (Kind::PortRestricted, 1), (Kind::PortRestricted, 1)];
-    // Whoever has the lowest id: those behind NATs hear nothing of a socket that only measures, and nothing follows from that.
+    // The result must not depend on which node has the lowest ID. Nodes behind NATs receive nothing from a socket that
+    // only measures, and must not conclude anything from that.
     for seed in 0..8 {
         let (mut world, homes) = settle_by(seed, &homes);
         world.run_for(300 * SECOND).unwrap();
@@ -104,7 +126,7 @@ fn a_router_that_restarts_or_moves_is_left_behind_within_seconds() {
         } else {
             router.restart()
         }
-        // The home speaks first: nobody else could get in.
+        // The machine in the home sends first, because its router admits no other traffic now.
         let number = world.send(home, 0, Family::V4).unwrap();
         world.run_for(SECOND).unwrap();
         assert!(world.ledger().packet(number).arrived.is_some(), "moves: {moves}");
@@ -151,7 +173,7 @@ fn a_mapping_that_lives_five_seconds_is_the_behaviour_of_its_home_alone() {
     assert!(world.nat_mut(Realm::INTERNET).is_none());
 }
 
-/// `a` asks every 50 ms and `b` answers, for this long; the longest time without an answer.
+/// `a` sends a packet every 50 ms and `b` answers. Returns the longest time without an answer.
 fn converse(world: &mut World, a: usize, b: usize, duration: Duration) -> Duration {
     let (end, step) = (world.at() + duration, Duration::from_millis(10));
     let (mut asked, mut answered, mut answers) = (vec![], 0, vec![]);

@@ -1,4 +1,4 @@
-//! What must hold in particular situations, one by one.
+//! Scenarios for individual properties of a network.
 
 #![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
 
@@ -26,7 +26,7 @@ fn addresses(number: usize, generation: u8) -> Vec<SocketAddr> {
     [v4, v6].map(|ip| SocketAddr::new(ip, 7000)).to_vec()
 }
 
-/// A machine that is off.
+/// Adds a machine that is off.
 fn add(world: &mut World) -> usize {
     let number = world.machines().len();
     world.add_machine(format!("m{number}").parse().unwrap(), addresses(number, 0))
@@ -40,7 +40,7 @@ fn enrol(world: &mut World, issuer: usize, request: &InviteRequest) -> usize {
     machine
 }
 
-/// Machines in one network, all together, whose sessions live that long.
+/// A network of connected machines that rekey after `rekey_after`.
 fn network(machines: usize, rekey_after: Duration) -> World {
     let mut world = World::new(7);
     let founder = add(&mut world);
@@ -67,7 +67,7 @@ fn state(world: &World, at: usize, of: usize) -> Option<PeerState> {
     world.view(at)?.peers.iter().find(|peer| peer.node == id).map(|peer| peer.state)
 }
 
-/// Sends a packet and says whether it arrives within a second.
+/// Sends a packet and returns whether it arrives within a second.
 fn reaches(world: &mut World, from: usize, to: usize, family: Family) -> bool {
     let number = world.send(from, to, family).unwrap();
     world.run_for(SECOND).unwrap();

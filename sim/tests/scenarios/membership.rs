@@ -1,4 +1,4 @@
-//! Who is a member, and who is not any more.
+//! Joining, leaving and revocation.
 
 use super::*;
 
@@ -64,7 +64,7 @@ fn an_invite_stays_used_whenever_its_issuer_is_killed() {
         world.kill(0);
         world.start(0);
         world.join(second, &invite);
-        // Two Nodes with credentials by one invite are a violation, which ends the run.
+        // If one invite admits two Nodes, the World reports a violation, which ends the run.
         world.run_for(25 * SECOND).unwrap();
         let joined = [first, second].map(|machine| world.is_up(machine));
         assert!(joined[0] || joined[1], "killed after {kill_after_ms} ms");
@@ -113,7 +113,7 @@ fn what_could_not_be_written_is_written_later() {
 #[test]
 fn a_live_session_ends_when_its_peer_is_revoked_whatever_the_peer_knows() {
     let mut world = network(3, 120 * SECOND);
-    // It hears nothing of its revocation, and goes on as if nothing had happened.
+    // The revoked node does not learn of its revocation, and continues as before.
     world.network.blocked.extend([(0, 2), (1, 2)]);
     let id = world.machines()[2].id().to_string();
     world.command(0, |node, now| node.revoke(&id, now)).unwrap().unwrap();
@@ -128,7 +128,7 @@ fn a_live_session_ends_when_its_peer_is_revoked_whatever_the_peer_knows() {
     assert!(packets.iter().all(|number| world.ledger().packet(*number).arrived.is_none()));
 }
 
-/// An admin and a member that it has enrolled; then the admin is revoked by the founder.
+/// Creates a network with an admin and a member that the admin has enrolled. Then the founder revokes the admin.
 fn revoke_an_admin(prepare: impl FnOnce(&mut World, usize)) -> World {
     let mut world = network(2, 120 * SECOND);
     let admin = enrol(&mut world, 0, &InviteRequest { role: InviteRole::Admin, ..any_member() });
@@ -201,9 +201,9 @@ fn a_joiner_that_never_got_its_answer_holds_its_address_in_everybodys_eyes() {
     let invite = world.invite(admin, &any_member()).unwrap();
     let lost = add(&mut world);
     world.join(lost, &invite);
-    // Its request is on its way to the admin; the answer will not come back.
+    // Its request is on the way to the admin. The response will not arrive.
     world.run_for(Duration::from_millis(12)).unwrap();
-    // Nor by way of a member that vouches.
+    // Nor will a response that another member relays.
     world.network.blocked.extend((0..lost).map(|at| (at, lost)));
     world.run_for(30 * SECOND).unwrap();
     assert_eq!(world.machines()[lost].joined, Some(Err(JoinError::NoAnswer)));
@@ -237,7 +237,7 @@ fn members_that_were_away_in_turn_are_brought_up_to_date_by_each_other() {
     revoke(&mut world, 4);
     world.run_for(15 * SECOND).unwrap();
     assert_eq!(world.view(0).unwrap().epoch, 3);
-    // In the first epoch the one, in the second the other; who has revoked is gone.
+    // Machine 2 is in the first epoch and machine 1 in the second. The admin that changed the epochs is off.
     world.kill(0);
     world.start(2);
     world.start(1);

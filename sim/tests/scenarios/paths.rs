@@ -1,4 +1,4 @@
-//! Partitions, roaming, restarts, rekeying: who is connected, and what is lost.
+//! Partitions, roaming, restarts and rekeying: which nodes remain connected, and which packets are lost.
 
 use super::*;
 
@@ -107,7 +107,7 @@ fn state_that_could_not_be_written_is_learnt_again() {
 fn whoever_hears_of_a_peers_new_address_asks_there_at_once() {
     for cut_s in (20..100).step_by(7) {
         let mut world = network(3, 120 * SECOND);
-        // 1 and 2 lose sight of each other, and 1 moves; 2 can reach nobody else for a while.
+        // Machines 1 and 2 lose their connection, and 1 moves. Machine 2 is isolated for a while.
         world.network.groups = vec![0, 0, 1];
         for (from, to) in [(0, 2), (2, 0), (2, 1), (1, 2)] {
             world.send(from, to, Family::V4);
@@ -116,7 +116,7 @@ fn whoever_hears_of_a_peers_new_address_asks_there_at_once() {
         world.roam(1, addresses(1, 1), true);
         world.run_for(cut_s * SECOND).unwrap();
         world.network.heal();
-        // What 1 asks 2 by itself is lost for now.
+        // Block the initiations from 1 to 2 for now.
         world.network.blocked.insert((1, 2));
         let is_connected = |other| move |world: &World| state(world, 2, other) == Some(PeerState::Connected);
         assert!(world.run_until(40 * SECOND, is_connected(0)).unwrap());
@@ -131,13 +131,13 @@ fn a_hop_that_is_no_member_any_more_is_left_behind() {
     for pair in [(0, 1), (1, 0), (1, 2), (2, 1)] {
         world.network.blocked.insert(pair);
     }
-    // A packet shows that the path is dead.
+    // Packets reveal the dead path.
     reaches(&mut world, 0, 1, Family::V4);
     world.run_for(10 * SECOND).unwrap();
     assert!(reaches(&mut world, 0, 1, Family::V4), "by way of 3");
     let hop = world.machines()[3].id().to_string();
     world.command(0, |node, now| node.revoke(&hop, now)).unwrap().unwrap();
-    // The machine is not busy with a packet that has no way any more.
+    // A packet without a path must not keep the machine busy.
     assert!(!reaches(&mut world, 0, 1, Family::V4));
     world.network.heal();
     world.run_for(30 * SECOND).unwrap();

@@ -1,21 +1,21 @@
-//! Services of a network whose machines come and go.
+//! Services in a network whose machines start and stop.
 
 use super::*;
-use overlay::{Publication, Sharing, Standing};
+use overlay::{NameStatus, Publication, Sharing};
 use sim::names::{self, is_of_one_mind, numbered, picture};
 use sim::{Random, Violation};
 use wire::{Name, NodeId};
 
-/// Rounds in which two nodes claim one name apart.
+/// Number of rounds in which two nodes claim the same name during a partition.
 const ROUNDS: u64 = 200;
-/// Rounds in which the oldest member claims what another has.
+/// Number of rounds in which the oldest member claims another node's name.
 const SPITEFUL_ROUNDS: u64 = 50;
 
 fn web() -> Name {
     "web".parse().unwrap()
 }
 
-/// Machines whose instances of `web` a machine sees that are well, the first one first.
+/// The machines whose healthy instances of `web` a machine sees, best first.
 fn seen(world: &World, at: usize) -> Vec<usize> {
     let zone = world.zone(at).unwrap();
     let instances = zone.services.get(&web()).into_iter().flat_map(|service| service.healthy());
@@ -49,7 +49,8 @@ fn whose_word_is_lost_is_not_believed_for_longer() {
     let mut world = network(4, 120 * SECOND);
     publish(&mut world, 1, numbered("web", 1, Sharing::Owner));
     assert!(world.run_until(3 * SECOND, |world| all_see(world, &[1])).unwrap());
-    // Cut off it says that it is not well, which nobody hears; once it is back, all do.
+    // The isolated node reports that it is unhealthy, which no other node receives. All learn of it after the partition
+    // has healed.
     world.network.groups = vec![0, 1];
     world.tell_health(1, &web(), false);
     world.run_for(5 * SECOND).unwrap();
@@ -93,7 +94,7 @@ fn the_instance_in_use_stays_first_while_it_is_well_and_then_the_nearest_is() {
     assert_ne!(seen(&world, 1)[0], 1, "also for the machine itself");
 }
 
-/// Two claim one name while they are apart; how long it takes all to agree once they are together again.
+/// Two machines claim the same name during a partition. Returns how long it takes until all agree after it has healed.
 fn claim_apart(seed: u64) -> Result<Duration, Violation> {
     let mut random = Random::new(seed);
     let machines = 3 + random.below(3);
@@ -122,7 +123,8 @@ fn claim_apart(seed: u64) -> Result<Duration, Violation> {
     }
     let healed = world.at();
     let settled = |world: &World| {
-        let holders = [first, second].map(|machine| world.standing(machine, &web()) == Some(Standing::Held));
+        let holders =
+            [first, second].map(|machine| world.standing(machine, &web()) == Some(NameStatus::Held));
         is_of_one_mind(world) && holders.iter().filter(|holds| **holds).count() == 1
     };
     if !world.run_until(10 * SECOND, settled)? {
@@ -133,7 +135,7 @@ fn claim_apart(seed: u64) -> Result<Duration, Violation> {
     let owner = |world: &World| -> NodeId { world.zone(0).unwrap().services[&web()].owner };
     let (holder, loser) =
         if owner(&world) == world.machines()[first].id() { (first, second) } else { (second, first) };
-    // It stays so, until the holder does not want the name any more.
+    // The result is stable until the holder withdraws the name.
     world.run_for(40 * SECOND)?;
     if owner(&world) != world.machines()[holder].id() || !settled(&world) {
         return Err(Violation("the name changes hands by itself".to_owned()));
@@ -145,7 +147,7 @@ fn claim_apart(seed: u64) -> Result<Duration, Violation> {
             zone.services.get(&web()).is_some_and(|service| {
                 let is_kept = service.owner == world.machines()[holder].id();
                 let instances = service.instances.iter().filter(|i| i.node == world.machines()[loser].id());
-                // Shared with the loser, it stays the holder's for the sake of that one's instance.
+                // If the name was shared with the loser, the holder keeps it as long as the loser's instance exists.
                 (is_kept || service.owner == world.machines()[loser].id()) && instances.count() == 1
             })
         })
@@ -165,7 +167,7 @@ fn two_that_claim_one_name_apart_settle_alike_everywhere() {
     assert_eq!(took.len(), ROUNDS as usize);
 }
 
-/// The oldest member claims a name that another has, alone or with some it is cut off with, while the admin is up or not.
+/// The oldest member claims another node's name, with or without a partition, and with or without a running admin.
 fn claim_in_spite(seed: u64) -> Result<(), Violation> {
     let mut random = Random::new(seed);
     let machines = 4;
@@ -186,7 +188,7 @@ fn claim_in_spite(seed: u64) -> Result<(), Violation> {
     world.squat(1, numbered("web", 2, Sharing::Owner));
     for _ in 0..random.below(200) {
         world.run_for(SECOND / 10)?;
-        // The evil one itself is told by those whom it meets.
+        // The malicious machine itself learns the truth only from its peers.
         if all_up(&world).into_iter().any(|at| at != 1 && !held(&world, at)) {
             return Err(Violation("somebody believed it".to_owned()));
         }
@@ -208,7 +210,7 @@ fn claim_in_spite(seed: u64) -> Result<(), Violation> {
 }
 
 #[test]
-fn nobody_takes_over_a_name_that_an_admin_has_confirmed() {
+fn nobody_takes_over_a_name_that_an_admin_has_attested() {
     for seed in 0..SPITEFUL_ROUNDS {
         claim_in_spite(seed).map_err(|violation| format!("seed {seed}: {violation}")).unwrap();
     }
@@ -218,7 +220,7 @@ fn nobody_takes_over_a_name_that_an_admin_has_confirmed() {
 fn an_old_disk_brings_no_name_back_to_who_knows_better() {
     let mut world = network(3, 120 * SECOND);
     publish(&mut world, 1, numbered("web", 1, Sharing::Owner));
-    // Time enough for everything to be written, in what a malicious member will show again.
+    // Wait until everything is written, because a malicious member will present these old files again.
     world.run_for(40 * SECOND).unwrap();
     let old = world.machines()[2].disk.files().clone();
     world.unpublish(1, &web(), None).unwrap().unwrap();

@@ -1,10 +1,10 @@
-//! A network whose machines are upgraded one by one while it runs, and set back again.
+//! Upgrades and then downgrades the machines of a running network, one by one.
 
 use super::*;
 use overlay::{DropReason, GuestRequest};
 use sim::Random;
 use std::collections::BTreeSet;
-use wire::record::RouteOffer;
+use wire::record::AdvertisedRoute;
 use wire::{GuestKey, NodeId, Revision, Revisions};
 
 const MACHINES: usize = 6;
@@ -17,7 +17,7 @@ fn is_new(world: &World, machine: usize) -> bool {
     world.machines()[machine].revisions.highest() == Revision::CURRENT
 }
 
-/// Machines of the earliest version, each with a guest and a subnet of which its version knows nothing yet.
+/// Machines with the earliest revision. Each has a guest and a subnet route, which this revision does not support yet.
 fn early(seed: u64) -> World {
     let mut world = World::new(seed);
     for machine in 0..MACHINES {
@@ -40,10 +40,10 @@ fn early(seed: u64) -> World {
     world
 }
 
-/// What the daemon tells its Node after each start.
+/// Advertises a subnet route, as the daemon does after each start.
 fn offer(world: &mut World, machine: usize) {
     let prefix = format!("192.168.{machine}.0/24").parse().unwrap();
-    let offers = vec![RouteOffer { prefix, behind: None, is_masqueraded: true }];
+    let offers = vec![AdvertisedRoute { prefix, behind: None, is_masqueraded: true }];
     let told = world.command(machine, |node, now| {
         node.handle_offers(offers, now);
         Ok(())
@@ -51,7 +51,7 @@ fn offer(world: &mut World, machine: usize) {
     told.unwrap().unwrap();
 }
 
-/// Ends a machine's daemon, one way or the other, and starts it as another version.
+/// Stops or kills a machine's daemon, and starts it with another revision.
 fn install(world: &mut World, machine: usize, highest: Revision, random: &mut Random) {
     if random.below(2) == 0 {
         world.stop(machine)
@@ -65,7 +65,7 @@ fn install(world: &mut World, machine: usize, highest: Revision, random: &mut Ra
     world.run_for(SECOND * random.below(8) as u32).unwrap();
 }
 
-/// The hosts of guests that a machine knows, and the routers.
+/// The hosts of guests and the subnet routers that a machine knows.
 fn known(world: &World, machine: usize) -> [BTreeSet<NodeId>; 2] {
     let node = world.machines()[machine].node().unwrap();
     let routes = node.routes();
@@ -73,22 +73,23 @@ fn known(world: &World, machine: usize) -> [BTreeSet<NodeId>; 2] {
     [node.guests().iter().map(|guest| guest.host).collect(), routers.map(|router| router.node).collect()]
 }
 
-/// Those of a version that knows them know what the machines have said that were ever of it; the others nothing.
+/// Whether a machine knows the right guests and routes: with the current revision, those of all machines that ever ran
+/// it, and none with an older revision.
 fn knows_its_share(world: &World, machine: usize, ever: &BTreeSet<NodeId>) -> bool {
     let nothing = BTreeSet::new();
     let expected = if is_new(world, machine) { ever } else { &nothing };
     known(world, machine).iter().all(|known| known == expected)
 }
 
-/// What was sent to compare records, and the records, by all machines together.
+/// Number of datagrams that all machines have sent to compare and exchange records.
 fn compared(world: &World) -> u64 {
-    let kinds = ["have", "want", "digests", "record", "news"];
+    let kinds = ["have", "want", "digests", "record", "gossip"];
     let nodes = world.machines().iter().filter_map(|machine| machine.node());
     let sent = nodes.flat_map(|node| node.sent().iter());
     sent.filter(|(kind, _)| kinds.contains(kind)).map(|(_, tally)| tally.datagrams).sum()
 }
 
-/// Everybody is together, has what it should have, and after that asks nobody for anything.
+/// Waits until all machines are connected and have the right records, and checks that they then stop comparing records.
 fn settle(world: &mut World, ever: &BTreeSet<NodeId>, what: &str) {
     let has_all = |world: &World| (0..MACHINES).all(|machine| knows_its_share(world, machine, ever));
     let done = world.run_until(120 * SECOND, |world| is_together(world) && has_all(world)).unwrap();

@@ -1,53 +1,48 @@
-//! A guest's configuration, in the form of wg-quick(8), which the apps of `WireGuard` read as well.
+//! The configuration of a guest in the format of wg-quick(8), which the WireGuard apps also read.
 
 use std::net::IpAddr;
 
 use data_encoding::BASE64;
 use zeroize::Zeroizing;
 
-/// Seconds between messages of a guest that has nothing to say, so that the NAT before it lets the mesh in: what `WireGuard`'s own
-/// documents recommend.
+/// Interval between keepalive packets of an idle guest, in seconds, so that its NAT keeps the mapping. The WireGuard
+/// documentation recommends this value.
 const KEEPALIVE_S: u32 = 25;
 
-/// What a guest needs to know.
+/// The data for the configuration of a guest.
 pub(super) struct Configuration<'a> {
     reply: &'a api::AddGuestReply,
     secret: Option<&'a [u8; 32]>,
 }
 
 impl<'a> Configuration<'a> {
-    /// Of a guest whose secret key is known, or not.
+    /// `secret` is the guest's secret key, if we created it.
     pub(super) fn new(reply: &'a api::AddGuestReply, secret: Option<&'a [u8; 32]>) -> Self {
         Self { reply, secret }
     }
 
-    /// Whether nothing is left for the person to fill in.
+    /// Whether the configuration is complete, so that the user need not add anything.
     pub(super) fn is_whole(&self) -> bool {
         self.secret.is_some() && !self.reply.endpoints.is_empty()
     }
 
-    /// What a person should know, as comments.
+    /// Notes for the user, as comments.
     pub(super) fn remarks(&self) -> Vec<String> {
         let name = self.reply.guest.as_ref().map_or("", |guest| guest.name.as_str());
         let mut remarks = vec![];
         if self.secret.is_some() {
-            remarks.push(format!(
-                "# The secret key of {name} is here and nowhere else: this is not shown again."
-            ));
+            remarks.push(format!("# This is the only copy of {name}'s private key. It is not shown again."));
         }
         remarks.extend(self.reply.warning.iter().map(|warning| format!("# ! {warning}")));
         if let [_, others @ ..] = &self.reply.endpoints[..]
             && !others.is_empty()
         {
-            remarks.push(format!(
-                "# Other addresses of the machine that may do as Endpoint: {}",
-                others.join(" ")
-            ));
+            remarks.push(format!("# Other addresses that may work as Endpoint: {}", others.join(" ")));
         }
         remarks
     }
 
-    /// The configuration; no part of it but names of ours came from another machine.
+    /// The text of the configuration. Our own daemon provides all values except names, so no other node can inject lines.
     pub(super) fn text(&self) -> Zeroizing<String> {
         let api::AddGuestReply { guest, host_public_key, endpoints, allowed_ips, dns, domain, mtu, .. } =
             self.reply;
@@ -59,7 +54,7 @@ impl<'a> Configuration<'a> {
         };
         match &secret {
             Some(secret) => line("[Interface]\nPrivateKey", secret),
-            None => line("[Interface]\n# PrivateKey", "the secret key of this guest"),
+            None => line("[Interface]\n# PrivateKey", "the private key of this guest"),
         }
         line("Address", &addresses.collect::<Vec<_>>().join(", "));
         if !dns.is_empty() {
@@ -70,7 +65,7 @@ impl<'a> Configuration<'a> {
         line("\n[Peer]\nPublicKey", &BASE64.encode(host_public_key));
         match endpoints.first() {
             Some(endpoint) => line("Endpoint", endpoint),
-            None => line("# Endpoint", "where the machine can be dialled, as ADDRESS:PORT"),
+            None => line("# Endpoint", "the public address of this machine, as ADDRESS:PORT"),
         }
         line("AllowedIPs", &allowed_ips.join(", "));
         line("PersistentKeepalive", &KEEPALIVE_S.to_string());
@@ -78,7 +73,7 @@ impl<'a> Configuration<'a> {
     }
 }
 
-/// An address as a prefix of its own.
+/// Converts an address to a prefix that contains only this address.
 fn host_prefix(address: &str) -> String {
     match address.parse() {
         Ok(IpAddr::V4(address)) => format!("{address}/32"),
@@ -104,7 +99,7 @@ mod tests {
             dns: vec!["10.7.0.1".to_owned()],
             domain: "home.internal".to_owned(),
             mtu: 1280,
-            warning: Some("Nobody has dialled this machine.".to_owned()),
+            warning: Some("No peer has reached this machine.".to_owned()),
         }
     }
 
@@ -127,7 +122,7 @@ mod tests {
         assert_eq!(*configuration.text(), expected);
         let remarks = configuration.remarks();
         assert!(remarks.iter().all(|remark| remark.starts_with("# ")), "{remarks:?}");
-        assert!(remarks[1].contains("Nobody has dialled") && remarks[2].ends_with("10.0.0.2:41820"));
+        assert!(remarks[1].contains("No peer has reached") && remarks[2].ends_with("10.0.0.2:41820"));
     }
 
     #[test]

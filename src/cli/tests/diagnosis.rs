@@ -1,9 +1,9 @@
-//! `netcheck` and `why`: the JSON that programs depend on, and what people read.
+//! Tests of `netcheck` and `why`: the JSON fields that programs depend on, and the text output.
 
 use serde_json::json;
+use tonic::Status;
 
 use super::FakeDaemon;
-use crate::control::{Command, Refusal, RefusalKind, Reply};
 
 fn text(text: &str) -> String {
     text.to_owned()
@@ -40,7 +40,7 @@ fn netcheck() -> api::NetcheckReply {
         candidates: vec![text("192.168.1.5:41820"), text("198.51.100.1:10300")],
         port_mapping: Some(api::PortMapping {
             state: api::PortMappingState::Mapped.into(),
-            words: text("198.51.100.1:41820 by UPnP"),
+            words: text("198.51.100.1:41820 via UPnP"),
             external: Some(text("198.51.100.1:41820")),
             protocol: Some(text("UPnP")),
         }),
@@ -87,15 +87,12 @@ fn why() -> api::WhyReply {
 }
 
 fn daemon() -> FakeDaemon {
-    FakeDaemon::new(|command| {
-        if command == Command::Netcheck {
-            Ok(Reply::Netcheck(Box::new(netcheck())))
-        } else if command == (Command::Why { node: text("b") }) {
-            Ok(Reply::Why(Box::new(why())))
-        } else {
-            Err(Refusal::new(RefusalKind::NotFound, "no node is called so"))
-        }
-    })
+    FakeDaemon::new().on(|_: api::NetcheckRequest| Ok(netcheck())).on(
+        |request: api::WhyRequest| match request.node.as_str() {
+            "b" => Ok(why()),
+            _ => Err(Status::not_found("no node is called so")),
+        },
+    )
 }
 
 #[test]
@@ -119,7 +116,7 @@ fn netcheck_as_json() {
             ],
             "reflexive": ["198.51.100.1:10300"],
             "candidates": ["192.168.1.5:41820", "198.51.100.1:10300"],
-            "port_mapping": { "state": "mapped", "words": "198.51.100.1:41820 by UPnP",
+            "port_mapping": { "state": "mapped", "words": "198.51.100.1:41820 via UPnP",
                               "external": "198.51.100.1:41820", "protocol": "UPnP" },
             "udp": "works",
             "tcp": "blocked",
@@ -171,12 +168,12 @@ NAT           a NAT that is hard
               mapping address-and-port-dependent, filtering address-dependent, ports block 10240 to 10751
 UDP           works
 TCP           blocked
-IPv6          global address, unknown
+IPv6          global address, connectivity unknown
 seen as       198.51.100.1:10300 by b, c; 198.51.100.1:3462 by d
-dialled at    192.168.1.5:41820  198.51.100.1:10300
-port mapping  198.51.100.1:41820 by UPnP
+candidates    192.168.1.5:41820  198.51.100.1:10300
+port mapping  198.51.100.1:41820 via UPnP
 anchors       b 12.4 ms
-LAN           2 beacons heard
+LAN           2 beacons received
 DHT           120 nodes known, published 5 min 5 s ago
 keepalive     every 25 s
 ";
@@ -185,19 +182,19 @@ keepalive     every 25 s
 
 #[test]
 fn netcheck_says_what_is_not_known() {
-    let daemon = FakeDaemon::new(|_| Ok(Reply::Netcheck(<_>::default())));
+    let daemon = FakeDaemon::new().on(|_: api::NetcheckRequest| Ok(api::NetcheckReply::default()));
     let golden = "\
-Nothing is known to be wrong.
+No problems found.
 
 NAT           not known yet
 UDP           unknown
 TCP           unknown
 IPv6          no global address
-seen as       nobody has told yet
-dialled at    nowhere
+seen as       not known yet
+candidates    none
 port mapping  not known
 anchors       none known
-LAN           not listened to
+LAN           not listening
 DHT           not known
 keepalive     not known yet
 ";
@@ -212,7 +209,7 @@ keepalive     not known yet
 #[test]
 fn an_anchor_says_so_and_a_dht_says_how_far_it_is() {
     let said = |reply: api::NetcheckReply| {
-        FakeDaemon::new(move |_| Ok(Reply::Netcheck(Box::new(reply.clone())))).run(&["netcheck"]).out
+        FakeDaemon::new().on(move |_: api::NetcheckRequest| Ok(reply.clone())).run(&["netcheck"]).out
     };
     let out = said(api::NetcheckReply { is_anchor: true, ..<_>::default() });
     assert!(out.contains("anchors       this node is one; others: none known\n"), "{out}");
@@ -237,16 +234,16 @@ fn why_says_the_reason_and_what_to_do_before_the_facts() {
     let golden = "\
 b: via c (RTT 12.4 ms, loss 0 %)
 
-because   both NATs are hard
-to do     Forward a port.
-or        Give both IPv6.
-here      a NAT that is hard
-there     a NAT at b
-next try  in 4 min 10 s
+reason     both NATs are hard
+to do      Forward a port.
+or         Give both IPv6.
+NAT here   a NAT that is hard
+NAT there  a NAT at b
+next try   in 4 min 10 s
 
-TRIED     DATAGRAMS  TOOK    RESULT     BEGAN
-birthday  1024       3 s     no answer  1 min 1 s ago
-plain     30         150 ms  no answer  1 min 10 s ago
+STRATEGY  DATAGRAMS  DURATION  RESULT     STARTED
+birthday  1024       3 s       no answer  1 min 1 s ago
+plain     30         150 ms    no answer  1 min 10 s ago
 ";
     assert_eq!(daemon().run(&["why", "b"]).out, golden);
     let done = daemon().run(&["why", "x"]);
@@ -256,7 +253,7 @@ plain     30         150 ms  no answer  1 min 10 s ago
 #[test]
 fn a_direct_path_needs_no_reason_and_a_silent_node_has_no_figures() {
     let said = |reply: api::WhyReply| {
-        FakeDaemon::new(move |_| Ok(Reply::Why(Box::new(reply.clone())))).run(&["why", "b"]).out
+        FakeDaemon::new().on(move |_: api::WhyRequest| Ok(reply.clone())).run(&["why", "b"]).out
     };
     let remote = Some(text("203.0.113.5:41641"));
     let direct = api::Path { remote, mtu: Some(1440), ..path(api::PathKind::Direct) };
@@ -269,14 +266,14 @@ fn a_direct_path_needs_no_reason_and_a_silent_node_has_no_figures() {
     let golden = "\
 b: direct 203.0.113.5:41641 (RTT 12.4 ms, MTU 1440)
 
-here   not known yet
-there  not told yet
+NAT here   not known yet
+NAT there  not known yet
 ";
     assert_eq!(said(reply), golden);
     let out = said(api::WhyReply { node: text("b"), reason: text("silence"), ..<_>::default() });
-    assert!(out.starts_with("b: not reached\n\nbecause  silence\n"), "{out}");
+    assert!(out.starts_with("b: no path\n\nreason     silence\n"), "{out}");
     let out = said(api::WhyReply { attempts: vec![api::Attempt::default(); 13], ..<_>::default() });
-    assert!(out.ends_with("\nand 3 before: see them with --json\n"), "{out}");
+    assert!(out.ends_with("\nand 3 earlier attempts: see --json\n"), "{out}");
     let evil = api::Attempt { result: text("\x1b[2J"), took_s: f64::NAN, ago_s: -1.0, ..<_>::default() };
     let out = said(api::WhyReply { node: text("b\x1b"), attempts: vec![evil], ..<_>::default() });
     assert!(!out.contains(|c: char| c != '\n' && c.is_control()), "{out:?}");
@@ -287,7 +284,7 @@ fn peers_show_hops_and_streams() {
     let shown = |path: api::Path| {
         let peer = api::Peer { name: text("b"), path: Some(path), ..api::Peer::default() };
         let reply = api::StatusReply { peers: vec![peer], ..<_>::default() };
-        let daemon = FakeDaemon::new(move |_| Ok(Reply::Status(Box::new(reply.clone()))));
+        let daemon = FakeDaemon::new().on(move |_: api::StatusRequest| Ok(reply.clone()));
         ["peers", "status"].map(|command| daemon.run(&[command]).out)
     };
     let hops = vec![text("b"), text("c")];

@@ -1,4 +1,4 @@
-//! What `doctor` and `bug-report` print: the findings are examples, the program and the files are real.
+//! Tests of `doctor` and `bug-report`. The findings are examples; the commands and files are real.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -7,29 +7,28 @@ use serde_json::{Value, json};
 
 use super::super::doctor::{findings_json, lines};
 use super::{FakeDaemon, hopmesh, status};
-use crate::control::{Command, Reply};
 use crate::doctor::{Finding, Outcome, Trouble};
 
-/// The checks in their order, all well.
+/// All checks in order, without problems.
 fn healthy() -> Vec<Finding> {
     let ok = |check, seen: &str| Finding { check, outcome: Outcome::Ok(seen.to_owned()) };
     vec![
-        ok("daemon", "answers, version 0.1.0"),
+        ok("daemon", "running, version 0.1.0"),
         ok("TUN", "/dev/net/tun can be opened"),
         ok("capabilities", "the daemon has CAP_NET_ADMIN and CAP_NET_BIND_SERVICE"),
-        ok("clock", "kept right by a time service; those of 2 peers agree with it"),
-        ok("state", "/var/lib/hopmesh/home is ours alone, and its 9 files are whole"),
-        ok("port", "the daemon has UDP port 41641"),
-        ok("firewall", "no rule of nftables is known to drop our packets"),
-        ok("routes", "10.7.0.0/16 and fd12::/48 lead into hm-home, and no other route is in their way"),
-        ok("MTU", "hm-home has 1440, the widest path carries 1440"),
-        ok("names", "a.home.internal is found as programs find it"),
+        ok("clock", "synchronized by a time service; the clocks of 2 peers agree"),
+        ok("state", "/var/lib/hopmesh/home is private, and its 9 files are intact"),
+        ok("port", "the daemon uses UDP port 41641"),
+        ok("firewall", "no nftables rule is known to drop our packets"),
+        ok("routes", "10.7.0.0/16 and fd12::/48 are routed to hm-home, and no other route conflicts"),
+        ok("MTU", "hm-home has 1440, the widest path supports 1440"),
+        ok("names", "programs can resolve a.home.internal"),
         ok("DHT", "answers, 120 nodes known"),
-        ok("version", "daemon and command are both 0.1.0; what peers run is not known"),
+        ok("version", "daemon and command are both 0.1.0; peers' versions are unknown"),
     ]
 }
 
-/// The same with other outcomes.
+/// The same findings with some outcomes replaced.
 fn with(changes: Vec<(&str, Outcome)>) -> Vec<Finding> {
     let mut findings = healthy();
     for (check, outcome) in changes {
@@ -42,17 +41,17 @@ fn trouble(reason: &str, to_do: &str) -> Trouble {
     Trouble { reason: reason.to_owned(), to_do: to_do.to_owned() }
 }
 
-/// What is wrong on a machine whose daemon runs.
+/// Findings of a machine with problems whose daemon is running.
 fn faulty() -> Vec<Finding> {
     let firewall = trouble(
-        "chain in of table inet mine drops what arrives at UDP port 41641 (IPv4 and IPv6)",
-        "remove it, or accept before it: `udp dport 41641 accept`",
+        "chain in of table inet mine drops packets to UDP port 41641 (IPv4 and IPv6)",
+        "remove it, or add this rule before it: `udp dport 41641 accept`",
     );
     let clock = trouble("the clock of b is 2 hours ahead of this one", "set the clock that is wrong");
     with(vec![
         ("clock", Outcome::Warning(clock)),
         ("firewall", Outcome::Failed(firewall)),
-        ("MTU", Outcome::Skipped("the daemon says nothing of it".to_owned())),
+        ("MTU", Outcome::Skipped("the daemon does not report it".to_owned())),
     ])
 }
 
@@ -63,21 +62,21 @@ fn said(findings: Vec<Finding>) -> String {
 #[test]
 fn a_healthy_machine_is_a_list_that_fits_a_screen() {
     let golden = "\
-Nothing is known to be wrong.
+No problems found.
 
-ok  daemon        answers, version 0.1.0
+ok  daemon        running, version 0.1.0
 ok  TUN           /dev/net/tun can be opened
 ok  capabilities  the daemon has CAP_NET_ADMIN and CAP_NET_BIND_SERVICE
-ok  clock         kept right by a time service; those of 2 peers agree with it
-ok  state         /var/lib/hopmesh/home is ours alone, and its 9 files are whole
-ok  port          the daemon has UDP port 41641
-ok  firewall      no rule of nftables is known to drop our packets
-ok  routes        10.7.0.0/16 and fd12::/48 lead into hm-home, and no other
-                  route is in their way
-ok  MTU           hm-home has 1440, the widest path carries 1440
-ok  names         a.home.internal is found as programs find it
+ok  clock         synchronized by a time service; the clocks of 2 peers agree
+ok  state         /var/lib/hopmesh/home is private, and its 9 files are intact
+ok  port          the daemon uses UDP port 41641
+ok  firewall      no nftables rule is known to drop our packets
+ok  routes        10.7.0.0/16 and fd12::/48 are routed to hm-home, and no other
+                  route conflicts
+ok  MTU           hm-home has 1440, the widest path supports 1440
+ok  names         programs can resolve a.home.internal
 ok  DHT           answers, 120 nodes known
-ok  version       daemon and command are both 0.1.0; what peers run is not known
+ok  version       daemon and command are both 0.1.0; peers' versions are unknown
 ";
     assert_eq!(said(healthy()), golden);
 }
@@ -85,15 +84,16 @@ ok  version       daemon and command are both 0.1.0; what peers run is not known
 #[test]
 fn the_worst_stands_first_with_what_to_do() {
     let golden = "\
-1 failed, 1 warning; 1 of 12 could not be judged.
+1 failed, 1 warning; 1 of 12 could not be checked.
 
-failed   firewall      chain in of table inet mine drops what arrives at UDP
-                       port 41641 (IPv4 and IPv6)
-         to do         remove it, or accept before it: `udp dport 41641 accept`
+failed   firewall      chain in of table inet mine drops packets to UDP port
+                       41641 (IPv4 and IPv6)
+         to do         remove it, or add this rule before it:
+                       `udp dport 41641 accept`
 warning  clock         the clock of b is 2 hours ahead of this one
          to do         set the clock that is wrong
-skipped  MTU           the daemon says nothing of it
-ok       daemon        answers, version 0.1.0
+skipped  MTU           the daemon does not report it
+ok       daemon        running, version 0.1.0
 ";
     let said = said(faulty());
     assert!(said.starts_with(golden), "{said}");
@@ -107,15 +107,15 @@ fn checks_that_wait_for_the_daemon_share_a_line() {
         ["capabilities", "firewall", "routes", "MTU", "names", "DHT"].map(|check| (check, skipped()));
     let down = trouble(
         "no daemon is running for network home",
-        "start it with `hopmesh up`; on a machine that is no member yet, `hopmesh join INVITE`",
+        "start it with `hopmesh up`; on a machine that is not a member yet, use `hopmesh join`",
     );
     let changes = [("daemon", Outcome::Failed(down))].into_iter().chain(waiting).collect();
     let golden = "\
-1 failed; 6 of 12 could not be judged.
+1 failed; 6 of 12 could not be checked.
 
 failed   daemon    no daemon is running for network home
-         to do     start it with `hopmesh up`; on a machine that is no member
-                   yet, `hopmesh join INVITE`
+         to do     start it with `hopmesh up`; on a machine that is not a member
+                   yet, use `hopmesh join`
 skipped  6 checks  capabilities, firewall, routes, MTU, names, DHT: the daemon
                    is not running
 ok       TUN       /dev/net/tun can be opened
@@ -129,11 +129,8 @@ fn headlines_count() {
     let two = || Outcome::Warning(trouble("a", "b"));
     let three = || Outcome::Failed(trouble("a", "b"));
     for (changes, golden) in [
-        (vec![], "Nothing is known to be wrong."),
-        (
-            vec![("DHT", Outcome::Skipped(String::new()))],
-            "Nothing is known to be wrong; 1 of 12 could not be judged.",
-        ),
+        (vec![], "No problems found."),
+        (vec![("DHT", Outcome::Skipped(String::new()))], "No problems found; 1 of 12 could not be checked."),
         (vec![("DHT", two())], "1 warning."),
         (vec![("DHT", two()), ("port", two())], "2 warnings."),
         (vec![("DHT", three())], "1 failed."),
@@ -153,21 +150,21 @@ fn programs_read_counts_and_checks_in_their_order() {
         "warnings": 1,
         "skipped": 1,
         "checks": [
-            ok("daemon", "answers, version 0.1.0"),
+            ok("daemon", "running, version 0.1.0"),
             ok("TUN", "/dev/net/tun can be opened"),
             ok("capabilities", "the daemon has CAP_NET_ADMIN and CAP_NET_BIND_SERVICE"),
             { "check": "clock", "outcome": "warning", "reason": "the clock of b is 2 hours ahead of this one",
               "to_do": "set the clock that is wrong" },
-            ok("state", "/var/lib/hopmesh/home is ours alone, and its 9 files are whole"),
-            ok("port", "the daemon has UDP port 41641"),
+            ok("state", "/var/lib/hopmesh/home is private, and its 9 files are intact"),
+            ok("port", "the daemon uses UDP port 41641"),
             { "check": "firewall", "outcome": "failed",
-              "reason": "chain in of table inet mine drops what arrives at UDP port 41641 (IPv4 and IPv6)",
-              "to_do": "remove it, or accept before it: `udp dport 41641 accept`" },
-            ok("routes", "10.7.0.0/16 and fd12::/48 lead into hm-home, and no other route is in their way"),
-            { "check": "MTU", "outcome": "skipped", "reason": "the daemon says nothing of it", "to_do": null },
-            ok("names", "a.home.internal is found as programs find it"),
+              "reason": "chain in of table inet mine drops packets to UDP port 41641 (IPv4 and IPv6)",
+              "to_do": "remove it, or add this rule before it: `udp dport 41641 accept`" },
+            ok("routes", "10.7.0.0/16 and fd12::/48 are routed to hm-home, and no other route conflicts"),
+            { "check": "MTU", "outcome": "skipped", "reason": "the daemon does not report it", "to_do": null },
+            ok("names", "programs can resolve a.home.internal"),
             ok("DHT", "answers, 120 nodes known"),
-            ok("version", "daemon and command are both 0.1.0; what peers run is not known"),
+            ok("version", "daemon and command are both 0.1.0; peers' versions are unknown"),
         ],
     });
     assert_eq!(json, golden);
@@ -188,25 +185,24 @@ fn the_command_looks_at_a_real_machine_and_fails_with_what_failed() {
         "outcome": "failed",
         "reason": "no daemon is running for network lab",
         "to_do": format!(
-            "start it with `hopmesh --network lab --state-dir {0} up`; on a machine that is no member yet, `hopmesh --network lab --state-dir {0} join INVITE`",
+            "start it with `hopmesh --network lab --state-dir {0} up`; on a machine that is not a member yet, use `hopmesh --network lab --state-dir {0} join`",
             state.display()
         ),
     });
     assert_eq!(said["checks"][0], daemon);
 }
 
-/// A daemon that is well but for what it says itself.
+/// A daemon that responds and reports a problem.
 fn complaining() -> FakeDaemon {
-    FakeDaemon::new(|command| {
-        let is_status = command == Command::Status;
-        Ok(if is_status { Reply::Status(Box::new(status())) } else { Reply::Netcheck(<_>::default()) })
-    })
+    FakeDaemon::new()
+        .on(|_: api::StatusRequest| Ok(status()))
+        .on(|_: api::NetcheckRequest| Ok(api::NetcheckReply::default()))
 }
 
 #[test]
 fn what_the_daemon_complains_of_is_among_it() {
     let said = complaining().run(&["doctor", "--json"]).json();
-    assert_eq!(said["checks"][0]["reason"], "the daemon says: UDP is blocked: open port 41641");
+    assert_eq!(said["checks"][0]["reason"], "the daemon reports: UDP is blocked: open port 41641");
 }
 
 #[test]
@@ -244,7 +240,7 @@ fn a_bug_report_is_sections_without_public_addresses() {
     };
     assert_eq!(section("version"), format!("hopmesh {}", env!("CARGO_PKG_VERSION")));
     assert!(section("doctor").lines().next().unwrap().ends_with('.'), "{}", section("doctor"));
-    // One peer is at 203.0.113.5, which is numbered first; the other address comes after it.
+    // The peer at 203.0.113.5 appears first in the report, so its address is number 1.
     let said: Value = serde_json::from_str(&section("status and peers")).unwrap();
     assert_eq!(said["peers"][1]["path"]["remote"], "public-v4-1:41641");
     assert_eq!(said["peers"][1]["addresses"], json!(["10.7.0.2", "fd12::2"]));
@@ -252,7 +248,7 @@ fn a_bug_report_is_sections_without_public_addresses() {
 
     let again = daemon.run(&["bug-report", "--output", target]);
     let words =
-        format!("hopmesh: cannot write {target}: it is there already: name another file with --output\n");
+        format!("hopmesh: cannot write {target}: it already exists: choose another file with --output\n");
     assert_eq!((again.code, again.out.as_str(), again.err), (1, "", words));
     let other = daemon.directory().join("other.txt");
     let other = other.to_str().unwrap();

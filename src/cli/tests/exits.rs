@@ -1,14 +1,10 @@
-//! `exit`: its arguments, its JSON, and what people read.
-
-use std::sync::mpsc;
+//! Tests of `exit`: arguments, JSON and text output.
 
 use serde_json::json;
 
-use super::usage::some_answer;
-use super::{FakeDaemon, hopmesh};
-use crate::control::{Command, Reply};
+use super::{FakeDaemon, assert_sends, hopmesh};
 
-fn exits() -> api::ExitsReply {
+fn exits() -> api::ListExitsReply {
     let exit = |node: &str, state: api::ExitState, ipv6, is_chosen| api::Exit {
         node: node.to_owned(),
         id: format!("{node}0{node}1"),
@@ -17,7 +13,7 @@ fn exits() -> api::ExitsReply {
         ipv6,
         is_chosen,
     };
-    api::ExitsReply {
+    api::ListExitsReply {
         exits: vec![
             exit("home-server", api::ExitState::Silent, true, true),
             exit("office", api::ExitState::Reached, false, false),
@@ -29,11 +25,11 @@ fn exits() -> api::ExitsReply {
 
 #[test]
 fn exits_have_a_line_each() {
-    let daemon = FakeDaemon::new(|_| Ok(Reply::Exits(exits())));
+    let daemon = FakeDaemon::new().on(|_: api::ListExitsRequest| Ok(exits()));
     let golden = "\
 EXIT         FAMILIES   STATE            HERE
-home-server  IPv4 IPv6  does not answer  used, local networks besides
-office       IPv4       reached          -
+home-server  IPv4 IPv6  does not answer  used, LAN allowed
+office       IPv4       reachable        -
 ";
     assert_eq!(daemon.run(&["exit", "list"]).out, golden);
     let listed = daemon.run(&["exit", "list", "--json"]).json();
@@ -45,28 +41,28 @@ office       IPv4       reached          -
             "is_chosen": true,
         })
     );
-    let none = FakeDaemon::new(|_| Ok(Reply::Exits(<_>::default())));
+    let none = FakeDaemon::new().on(|_: api::ListExitsRequest| Ok(api::ListExitsReply::default()));
     let said = none.run(&["exit", "list"]).out;
-    assert!(said.starts_with("no exits: `hopmesh"), "{said}");
-    let alone = FakeDaemon::new(|_| Ok(Reply::Exits(api::ExitsReply { is_offered: true, ..<_>::default() })));
-    assert_eq!(alone.run(&["exit", "list"]).out, "this machine is an exit\nno other machine is\n");
+    assert!(said.starts_with("no exits yet: run `hopmesh"), "{said}");
+    let offered = || api::ListExitsReply { is_offered: true, ..<_>::default() };
+    let alone = FakeDaemon::new().on(move |_: api::ListExitsRequest| Ok(offered()));
+    assert_eq!(alone.run(&["exit", "list"]).out, "this machine is an exit\nthere are no other exits\n");
 }
 
 #[test]
 fn an_exit_is_used_or_none_is() {
-    let daemon = FakeDaemon::new(|command| {
-        let Command::UseExit { node, allow_lan } = command else { panic!("{command:?}") };
+    let daemon = FakeDaemon::new().on(|api::SelectExitRequest { node, allow_lan }| {
         let (node, id) = node.map_or_else(Default::default, |node| (node, "b0b1".to_owned()));
-        Ok(Reply::ExitUsed(api::UseExitReply { node, id, allow_lan }))
+        Ok(api::SelectExitReply { node, id, allow_lan })
     });
     let words = ["exit", "use", "b", "--allow-lan"];
     assert_eq!(
         daemon.run(&words).out,
-        "all traffic of this machine leaves by b; local networks are reached besides\n"
+        "all traffic of this machine now goes through b; local networks remain reachable\n"
     );
     let json = daemon.run(&["exit", "use", "b", "--json"]).json();
     assert_eq!(json, json!({ "node": "b", "id": "b0b1", "allow_lan": false }));
-    assert_eq!(daemon.run(&["exit", "use", "none"]).out, "traffic of this machine leaves by no exit\n");
+    assert_eq!(daemon.run(&["exit", "use", "none"]).out, "this machine uses no exit\n");
     assert_eq!(daemon.run(&["exit", "use", "none", "--json"]).json(), json!({ "node": null }));
     assert_eq!(daemon.run(&["exit", "use", "none", "--allow-lan"]).code, 2);
 }
@@ -77,7 +73,7 @@ fn none_is_used_without_a_daemon_too() {
     let state = parent.path().join("never-there");
     let words = ["--state-dir", state.to_str().unwrap(), "exit", "use"];
     let done = hopmesh(&[&words[..], &["none"]].concat());
-    assert_eq!((done.code, done.out.as_str()), (0, "traffic of this machine leaves by no exit\n"));
+    assert_eq!((done.code, done.out.as_str()), (0, "this machine uses no exit\n"));
     assert!(!state.exists());
     let done = hopmesh(&[&words[..], &["b"]].concat());
     assert_eq!(done.code, 1);
@@ -85,21 +81,13 @@ fn none_is_used_without_a_daemon_too() {
 }
 
 #[test]
-fn arguments_become_these_commands() {
-    let (tell, told) = mpsc::channel();
-    let daemon = FakeDaemon::new(move |command| {
-        let answer = some_answer(&command);
-        tell.send(command).unwrap();
-        Ok(answer)
-    });
-    for (arguments, command) in [
-        (&["exit", "offer"][..], Command::OfferExit { is_offered: true }),
-        (&["exit", "withdraw"], Command::OfferExit { is_offered: false }),
-        (&["exit", "use", "b"], Command::UseExit { node: Some("b".to_owned()), allow_lan: false }),
-        (&["exit", "use", "none"], Command::UseExit { node: None, allow_lan: false }),
-        (&["exit", "list"], Command::Exits),
-    ] {
-        assert_eq!(daemon.run(arguments).code, 0, "{arguments:?}");
-        assert_eq!(told.recv().unwrap(), command);
+fn arguments_become_these_requests() {
+    for (word, withdraw) in [("offer", false), ("withdraw", true)] {
+        assert_sends::<_, api::OfferExitReply>(&["exit", word], api::OfferExitRequest { withdraw });
     }
+    for (word, node) in [("b", Some("b".to_owned())), ("none", None)] {
+        let request = api::SelectExitRequest { node, allow_lan: false };
+        assert_sends::<_, api::SelectExitReply>(&["exit", "use", word], request);
+    }
+    assert_sends::<_, api::ListExitsReply>(&["exit", "list"], api::ListExitsRequest {});
 }

@@ -1,19 +1,19 @@
-//! The JSON of every command, field by field: programs depend on it.
+//! Tests of the JSON output of every command, field by field, because programs depend on it.
 
 use std::net::SocketAddr;
 
 use serde_json::json;
+use tonic::Status;
 
 use super::super::Global;
 use super::super::context::Context;
 use super::super::lifecycle::announce;
 use super::{FakeDaemon, status};
-use crate::control::{Command, Refusal, RefusalKind, Reply};
 use crate::daemon::Ready;
 
 #[test]
 fn status_and_peers() {
-    let daemon = FakeDaemon::new(|_| Ok(Reply::Status(Box::new(status()))));
+    let daemon = FakeDaemon::new().on(|_: api::StatusRequest| Ok(status()));
     let none = json!({ "kind": "none", "remote": null, "rtt_ms": null, "loss_per_mille": null });
     let peers = json!([
         { "name": "c", "id": "c0c1", "addresses": ["10.7.0.3", "fd12::3"], "state": "offline", "path": none,
@@ -42,7 +42,7 @@ fn status_and_peers() {
             "names": { "domain": "home.internal", "listen": ["10.7.0.1:53"],
                        "host": "names under home.internal are resolved by systemd-resolved" },
             "held": { "records": 812, "shared_out": 790, "full_replication_max": 1000, "parts": 4, "is_complete": true },
-            "fronts": vec![json!({ "name": "printer", "version": "2", "protocol": "tcp", "port": 631,
+            "proxied_services": vec![json!({ "name": "printer", "version": "2", "protocol": "tcp", "port": 631,
                 "to": "192.168.1.9:80", "connections": 3, "passed": 40, "refused": 7, "unreached": 0 }); 4],
             "exit": { "node": "b", "id": "b0b1b2", "state": "reached", "ipv4": true, "ipv6": false, "is_chosen": true },
             "allow_lan": true,
@@ -55,30 +55,24 @@ fn status_and_peers() {
 #[test]
 fn metrics_and_reload() {
     let text = "# HELP hopmesh_epoch Number.\n# TYPE hopmesh_epoch gauge\nhopmesh_epoch 3\n";
-    let daemon = FakeDaemon::new(move |command| {
-        if command == Command::Metrics {
-            return Ok(Reply::Metrics(text.to_owned()));
-        }
-        assert_eq!(command, Command::Reload);
-        Ok(Reply::Reloaded(api::ReloadReply {
-            applied: vec!["log.level".to_owned()],
-            at_start: vec!["listen.port".to_owned()],
-            at_joining: vec![],
-        }))
-    });
+    let reloaded = api::ReloadReply {
+        applied: vec!["log.level".to_owned()],
+        at_start: vec!["listen.port".to_owned()],
+        at_joining: vec![],
+    };
+    let daemon = FakeDaemon::new()
+        .on(move |_: api::MetricsRequest| Ok(api::MetricsReply { text: text.to_owned() }))
+        .on(move |_: api::ReloadRequest| Ok(reloaded.clone()));
     assert_eq!(daemon.run(&["metrics"]).out, text);
     assert_eq!(daemon.run(&["metrics", "--json"]).json(), json!({ "text": text }));
     let reloaded = json!({ "applied": ["log.level"], "at_start": ["listen.port"], "at_joining": [] });
     assert_eq!(daemon.run(&["reload", "--json"]).json(), reloaded);
-    let refused = FakeDaemon::new(|_| {
-        Err(Refusal::new(
-            RefusalKind::Precondition,
-            "the configuration stays as it was: line 2: no".to_owned(),
-        ))
-    });
+    let refusal =
+        || Err::<(), _>(Status::failed_precondition("the node keeps its current configuration: line 2: no"));
+    let refused = FakeDaemon::new().on(move |_: api::ReloadRequest| refusal());
     let done = refused.run(&["reload"]);
     assert_eq!((done.code, done.out.as_str()), (1, ""));
-    assert_eq!(done.err, "hopmesh: the configuration stays as it was: line 2: no\n");
+    assert_eq!(done.err, "hopmesh: the node keeps its current configuration: line 2: no\n");
 }
 
 #[test]
@@ -110,10 +104,10 @@ fn every_kind_of_path() {
         ),
     ] {
         let path = api::Path { kind: kind.into(), ..path };
-        let daemon = FakeDaemon::new(move |_| {
+        let daemon = FakeDaemon::new().on(move |_: api::StatusRequest| {
             let state = api::PeerState::Connecting.into();
             let peer = api::Peer { state, path: Some(path.clone()), ..api::Peer::default() };
-            Ok(Reply::Status(Box::new(api::StatusReply { peers: vec![peer], ..<_>::default() })))
+            Ok(api::StatusReply { peers: vec![peer], ..<_>::default() })
         });
         let mut peer = daemon.run(&["peers", "--json"]).json()["peers"][0].take();
         assert_eq!(peer["state"], "connecting");
@@ -128,45 +122,7 @@ fn every_kind_of_path() {
 
 #[test]
 fn invite_assign_revoke_down_leave() {
-    let text = str::to_owned;
-    let daemon = FakeDaemon::new(move |command| match command {
-        Command::Invite { .. } => {
-            Ok(Reply::Invite(api::InviteReply { invite: text("hopmesh1x"), expires_unix: 1_800_000_000 }))
-        }
-        Command::Assign { node, address } => {
-            Ok(Reply::Assigned(api::AssignReply { node, id: text("b0"), address: address.to_string() }))
-        }
-        Command::Delegate { node, services } => Ok(Reply::Delegated(api::DelegateReply {
-            node,
-            id: "b0".to_owned(),
-            services: services.iter().map(ToString::to_string).collect(),
-        })),
-        Command::Revoke { node } => Ok(Reply::Revoked(api::RevokeReply { node, id: text("b0") })),
-        Command::Down | Command::Leave { .. } => Ok(Reply::Done),
-        Command::Status
-        | Command::Ping { .. }
-        | Command::Netcheck
-        | Command::Why { .. }
-        | Command::Mesh
-        | Command::Publish { .. }
-        | Command::Unpublish { .. }
-        | Command::AddGuest { .. }
-        | Command::Guests
-        | Command::RemoveGuest { .. }
-        | Command::Services
-        | Command::Zone
-        | Command::Find { .. }
-        | Command::Watch
-        | Command::AdvertiseRoute { .. }
-        | Command::WithdrawRoute { .. }
-        | Command::ApproveRoute { .. }
-        | Command::Routes
-        | Command::OfferExit { .. }
-        | Command::UseExit { .. }
-        | Command::Exits
-        | Command::Metrics
-        | Command::Reload => Err(Refusal::new(RefusalKind::Internal, "not asked for")),
-    });
+    let daemon = admin();
     for (arguments, golden) in [
         (&["invite"][..], json!({ "invite": "hopmesh1x", "expires_unix": 1_800_000_000 })),
         (&["assign", "b", "10.7.0.9"], json!({ "node": "b", "address": "10.7.0.9" })),
@@ -184,13 +140,13 @@ fn invite_assign_revoke_down_leave() {
 #[test]
 fn ping_counts_what_came_back() {
     let mut sent = 0;
-    let daemon = FakeDaemon::new(move |command| {
-        assert!(matches!(&command, Command::Ping { node, .. } if node == "10.7.0.2"), "{command:?}");
+    let daemon = FakeDaemon::new().on(move |request: api::PingRequest| {
+        assert_eq!(request.node, "10.7.0.2");
         sent += 1;
         if sent == 2 {
-            return Err(Refusal::new(RefusalKind::Timeout, "no answer"));
+            return Err(Status::deadline_exceeded("no answer"));
         }
-        Ok(Reply::Ping(pong()))
+        Ok(pong())
     });
     let done = daemon.run(&["ping", "10.7.0.2", "-c", "3", "--interval-ms", "0", "--json"]);
     assert_eq!(done.code, 0);
@@ -207,14 +163,35 @@ fn ping_counts_what_came_back() {
 
 #[test]
 fn ping_of_the_silent_and_of_the_unknown_fails() {
-    let silent = FakeDaemon::new(|_| Err(Refusal::new(RefusalKind::Timeout, "no answer")));
-    let done = silent.run(&["ping", "b", "-c", "1", "--json"]);
+    let done = silent().run(&["ping", "b", "-c", "1", "--json"]);
     assert_eq!((done.code, done.err.as_str()), (1, ""));
     assert_eq!(done.json(), json!({ "node": "b", "sent": 1, "received": 0, "replies": [] }));
-    let unknown = FakeDaemon::new(|_| Err(Refusal::new(RefusalKind::NotFound, "no node is called b")));
+    let refusal = || Err::<(), _>(Status::not_found("no node is called b"));
+    let unknown = FakeDaemon::new().on(move |_: api::PingRequest| refusal());
     let done = unknown.run(&["ping", "b", "--json"]);
     assert_eq!((done.code, done.err.as_str()), (1, "hopmesh: no node is called b\n"));
     assert_eq!(done.json(), json!({ "error": "no node is called b" }));
+}
+
+/// A daemon that carries out what an admin wants.
+pub(super) fn admin() -> FakeDaemon {
+    let id = || "b0".to_owned();
+    FakeDaemon::new()
+        .on(|_: api::InviteRequest| {
+            Ok(api::InviteReply { invite: "hopmesh1x".to_owned(), expires_unix: 1_800_000_000 })
+        })
+        .on(move |api::AssignRequest { node, address }| Ok(api::AssignReply { node, id: id(), address }))
+        .on(move |api::DelegateRequest { node, services }| {
+            Ok(api::DelegateReply { node, id: id(), services })
+        })
+        .on(move |api::RevokeRequest { node }| Ok(api::RevokeReply { node, id: id() }))
+        .on(|_: api::DownRequest| Ok(api::DownReply {}))
+        .on(|_: api::LeaveRequest| Ok(api::LeaveReply {}))
+}
+
+/// A daemon whose peers do not answer pings.
+pub(super) fn silent() -> FakeDaemon {
+    FakeDaemon::new().on(|_: api::PingRequest| Err::<(), _>(Status::deadline_exceeded("no answer")))
 }
 
 pub(super) fn pong() -> api::PingReply {

@@ -1,14 +1,13 @@
-//! `guest`: what is asked of the daemon, and what people and programs are shown.
+//! Tests of `guest`: the requests to the daemon, and the JSON and text output.
 
 use std::sync::mpsc;
 
 use boringtun::x25519::{PublicKey, StaticSecret};
 use data_encoding::BASE64;
-use overlay::GuestRequest;
 use serde_json::json;
+use tonic::Status;
 
 use super::{FakeDaemon, hopmesh};
-use crate::control::{Command, Refusal, RefusalKind, Reply};
 
 fn phone() -> api::Guest {
     api::Guest {
@@ -34,9 +33,9 @@ fn others() -> api::Guest {
     }
 }
 
-fn added(key: [u8; 32]) -> api::AddGuestReply {
+fn added(public_key: Vec<u8>) -> api::AddGuestReply {
     api::AddGuestReply {
-        guest: Some(api::Guest { public_key: key.to_vec(), is_own: true, ..phone() }),
+        guest: Some(api::Guest { public_key, is_own: true, ..phone() }),
         host_public_key: vec![7; 32],
         endpoints: vec!["198.51.100.1:41820".to_owned()],
         allowed_ips: vec!["10.7.0.0/16".to_owned(), "fd12::/48".to_owned()],
@@ -47,23 +46,21 @@ fn added(key: [u8; 32]) -> api::AddGuestReply {
     }
 }
 
-/// A daemon that takes every guest in, and what it was asked.
-fn daemon() -> (FakeDaemon, mpsc::Receiver<GuestRequest>) {
+/// A daemon that accepts every guest, with a channel of the received requests.
+fn daemon() -> (FakeDaemon, mpsc::Receiver<api::AddGuestRequest>) {
     let (sender, asked) = mpsc::channel();
-    let daemon = FakeDaemon::new(move |command| {
-        let Command::AddGuest { guest: request, .. } = command else { panic!("{command:?}") };
+    let daemon = FakeDaemon::new().on(move |request: api::AddGuestRequest| {
         sender.send(request.clone()).unwrap();
-        Ok(Reply::GuestAdded(Box::new(added(request.key.0))))
+        Ok(added(request.public_key))
     });
     (daemon, asked)
 }
 
 #[test]
 fn a_guest_sends_everything_by_its_host_when_that_is_wished() {
-    let daemon = FakeDaemon::new(|command| {
-        let Command::AddGuest { guest, is_full } = command else { panic!("{command:?}") };
-        assert_eq!(is_full, guest.name.as_str() == "full");
-        Ok(Reply::GuestAdded(Box::new(added(guest.key.0))))
+    let daemon = FakeDaemon::new().on(|guest: api::AddGuestRequest| {
+        assert_eq!(guest.full_tunnel, guest.name == "full");
+        Ok(added(guest.public_key))
     });
     assert_eq!(daemon.run(&["guest", "add", "full", "--full-tunnel"]).code, 0);
     assert_eq!(daemon.run(&["guest", "add", "phone"]).code, 0);
@@ -80,14 +77,14 @@ fn a_key_is_made_here_and_its_secret_half_is_printed_once() {
     let secret: [u8; 32] = BASE64.decode(secret.as_bytes()).unwrap().try_into().unwrap();
     assert_eq!(
         PublicKey::from(&StaticSecret::from(secret)).to_bytes(),
-        request.key.0,
+        *request.public_key,
         "it belongs to the key"
     );
     let code: Vec<&str> = done.out.lines().filter(|line| line.contains('█')).collect();
     assert!(code.len() > 20 && code.iter().all(|line| line.starts_with("# ")), "{}", done.out);
     assert!(code.iter().all(|line| line.chars().count() <= 80), "it fits a terminal");
     let other = daemon.run(&["guest", "add", "phone"]);
-    assert_ne!(asked.recv().unwrap().key, request.key, "each has its own: {}", other.out);
+    assert_ne!(asked.recv().unwrap().public_key, request.public_key, "each has its own: {}", other.out);
 }
 
 #[test]
@@ -96,13 +93,13 @@ fn a_key_that_is_given_has_its_secret_half_elsewhere() {
     let key = BASE64.encode(&[5; 32]);
     let done = daemon.run(&["guest", "add", "phone", "--public-key", &key, "--address", "10.7.0.9"]);
     let request = asked.recv().unwrap();
-    assert_eq!((request.key.0, request.address), ([5; 32], Some("10.7.0.9".parse().unwrap())));
-    assert!(done.out.contains("\n# PrivateKey = the secret key of this guest\n"), "{}", done.out);
+    assert_eq!((request.public_key, request.address), (vec![5; 32], Some("10.7.0.9".to_owned())));
+    assert!(done.out.contains("\n# PrivateKey = the private key of this guest\n"), "{}", done.out);
     assert!(!done.out.contains('█'), "there is nothing to scan");
     for wrong in ["x", "BQUFBQ==", &BASE64.encode(&[5; 33])] {
         let done = hopmesh(&["guest", "add", "phone", "--public-key", wrong]);
         assert_eq!(done.code, 2);
-        assert!(done.err.contains("as `wg pubkey` prints it"), "{}", done.err);
+        assert!(done.err.contains("the output of `wg pubkey`"), "{}", done.err);
     }
 }
 
@@ -117,21 +114,20 @@ fn programs_get_the_configuration_in_one_piece() {
 
 #[test]
 fn guests_are_listed_and_stand_behind_their_hosts_among_the_peers() {
-    let daemon = FakeDaemon::new(|command| {
-        let guests = vec![phone(), others()];
-        if command == Command::Guests {
-            return Ok(Reply::Guests(api::GuestsReply { guests }));
-        }
-        assert_eq!(command, Command::Status);
-        Ok(Reply::Status(Box::new(api::StatusReply { guests, ..api::StatusReply::default() })))
-    });
-    let table = "GUEST   OF   LAST HANDSHAKE  FROM                RECEIVED  SENT   ADDRESSES\n\
-        phone   a    1 min 1 s ago   198.51.100.7:51820  1.2 MB    812 B  10.7.255.224 fd12::9\n\
-        tablet  nas  -               -                   -         -      fd12::a\n";
+    let guests = || vec![phone(), others()];
+    let daemon = FakeDaemon::new()
+        .on(move |_: api::ListGuestsRequest| Ok(api::ListGuestsReply { guests: guests() }))
+        .on(move |request: api::StatusRequest| {
+            assert!(!request.former_members);
+            Ok(api::StatusReply { guests: guests(), ..api::StatusReply::default() })
+        });
+    let table = "GUEST   HOST  LAST HANDSHAKE  FROM                RECEIVED  SENT   ADDRESSES\n\
+        phone   a     1 min 1 s ago   198.51.100.7:51820  1.2 MB    812 B  10.7.255.224 fd12::9\n\
+        tablet  nas   -               -                   -         -      fd12::a\n";
     assert_eq!(daemon.run(&["guest", "list"]).out, table);
     assert_eq!(daemon.run(&["peers"]).out, format!("\n{table}"));
     let status = daemon.run(&["status"]).out;
-    assert!(status.contains("guests     1 here, 1 of them connected; 1 of others\n"), "{status}");
+    assert!(status.contains("guests     1 on this machine, 1 connected; 1 on others\n"), "{status}");
     let golden = json!([
         { "name": "phone", "host": "a", "addresses": ["10.7.255.224", "fd12::9"],
           "public_key": BASE64.encode(&[5; 32]),
@@ -148,14 +144,11 @@ fn guests_are_listed_and_stand_behind_their_hosts_among_the_peers() {
 
 #[test]
 fn a_guest_is_removed_or_it_is_said_where_it_is() {
-    let daemon = FakeDaemon::new(|command| {
-        let Command::RemoveGuest { name } = command else { panic!("{command:?}") };
-        if name.as_str() == "phone" {
-            return Ok(Reply::GuestRemoved(api::RemoveGuestReply { name: name.to_string() }));
-        }
-        Err(Refusal::new(RefusalKind::NotFound, "tablet is a guest of nas: remove it there"))
+    let daemon = FakeDaemon::new().on(|api::RemoveGuestRequest { name }| match name.as_str() {
+        "phone" => Ok(api::RemoveGuestReply { name }),
+        _ => Err(Status::not_found("tablet is a guest of nas: remove it there")),
     });
-    assert_eq!(daemon.run(&["guest", "remove", "phone"]).out, "phone is no guest any more\n");
+    assert_eq!(daemon.run(&["guest", "remove", "phone"]).out, "removed guest phone\n");
     let json = daemon.run(&["guest", "remove", "phone", "--json"]).json();
     assert_eq!(json, json!({ "ok": true, "name": "phone" }));
     let done = daemon.run(&["guest", "remove", "tablet"]);

@@ -1,4 +1,4 @@
-//! `status --watch`: what is printed again, when, and what happens while the daemon is away.
+//! Tests of `status --watch`: when it prints again, and its output while the daemon is not running.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -10,13 +10,12 @@ use super::super::Global;
 use super::super::context::Context;
 use super::super::live::{Screen, watch_status};
 use super::{FakeDaemon, status};
-use crate::control::{Command, Refusal, Reply};
 
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Whoever has read so many bytes without finding the words reads in vain.
+/// Maximum number of bytes to read before the test fails because the expected text is missing.
 const HEARD_MAX: usize = 100_000;
 
-/// The writing end of what somebody reads.
+/// The writing end of the command's output.
 struct Pipe(mpsc::Sender<Vec<u8>>);
 
 impl Write for Pipe {
@@ -30,7 +29,7 @@ impl Write for Pipe {
     }
 }
 
-/// `status --watch` and its reader.
+/// A running `status --watch`, with its output.
 struct Watching {
     heard: String,
     pipe: mpsc::Receiver<Vec<u8>>,
@@ -50,7 +49,7 @@ impl Watching {
         Self { heard: String::new(), pipe, watch }
     }
 
-    /// Reads until it has read so many of these words.
+    /// Reads until `words` has appeared `count` times.
     fn read_until(&mut self, words: &str, count: usize) {
         while self.heard.matches(words).count() < count {
             let more = self.pipe.recv_timeout(PATIENCE);
@@ -60,7 +59,7 @@ impl Watching {
         }
     }
 
-    /// Reads no more, which is no failure of the other end.
+    /// Closes the reading end. The command must treat this as success.
     fn close(self) -> String {
         drop(self.pipe);
         assert_eq!(self.watch.join().unwrap(), 0);
@@ -68,19 +67,19 @@ impl Watching {
     }
 }
 
-/// A daemon whose epoch grows with every third answer.
+/// A daemon whose epoch increases with every third response.
 fn growing() -> FakeDaemon {
-    FakeDaemon::new(growing_script())
+    growing_at(tempfile::tempdir().unwrap())
 }
 
-fn growing_script() -> impl FnMut(Command) -> Result<Reply, Refusal> + Send + 'static {
+fn growing_at(directory: tempfile::TempDir) -> FakeDaemon {
     let mut answers = 0;
-    move |_| {
+    FakeDaemon::at(directory).on(move |_: api::StatusRequest| {
         let mut reply = status();
         reply.network.as_mut().unwrap().epoch = answers / 3;
         answers += 1;
-        Ok(Reply::Status(Box::new(reply)))
-    }
+        Ok(reply)
+    })
 }
 
 #[test]
@@ -125,7 +124,7 @@ fn it_outlives_the_daemon() {
     watching.read_until("network    home", 1);
     let directory = first.stop();
     watching.read_until("\n! the daemon of network home is not running: waiting for it\n", 1);
-    let _second = FakeDaemon::at(directory, growing_script());
+    let _second = growing_at(directory);
     watching.read_until("epoch ", watching.heard.matches("epoch ").count() + 2);
     watching.close();
 }

@@ -1,25 +1,25 @@
-//! The command line from arguments to exit code, against a real control socket with a script behind it.
+//! Tests of the command line from its arguments to the exit status, with a real control socket and a fake daemon.
 
 mod diagnosis;
 mod doctor;
 mod exits;
+mod fake;
 mod golden;
 mod guest;
+mod identity;
 mod live;
 mod people;
+mod record;
 mod routes;
 pub(super) mod services;
 mod usage;
 
-use std::path::Path;
-use std::thread::JoinHandle;
-
 use serde_json::Value;
-use tokio::sync::{mpsc, oneshot};
 
-use crate::control::{self, Command, REQUESTS_MAX, Refusal, Reply, Socket};
+pub(super) use self::fake::FakeDaemon;
+use self::fake::assert_sends;
 
-/// What a command did.
+/// The result of a command.
 #[derive(Debug)]
 pub(super) struct Done {
     code: u8,
@@ -28,7 +28,7 @@ pub(super) struct Done {
 }
 
 impl Done {
-    /// The only line of the output, as JSON.
+    /// Parses the output, which must be a single line of JSON.
     fn json(&self) -> Value {
         assert_eq!(self.out.lines().count(), 1, "{self:?}");
         serde_json::from_str(&self.out).unwrap()
@@ -43,77 +43,9 @@ fn hopmesh(arguments: &[&str]) -> Done {
     Done { code, out: String::from_utf8(out).unwrap(), err: String::from_utf8(err).unwrap() }
 }
 
-/// A control socket that answers as it is told to.
-pub(super) struct FakeDaemon {
-    directory: Option<tempfile::TempDir>,
-    stop: Option<oneshot::Sender<()>>,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl FakeDaemon {
-    pub(super) fn new(script: impl FnMut(Command) -> Result<Reply, Refusal> + Send + 'static) -> Self {
-        Self::at(tempfile::tempdir().unwrap(), script)
-    }
-
-    /// In a directory that another has left.
-    pub(super) fn at(
-        directory: tempfile::TempDir,
-        mut script: impl FnMut(Command) -> Result<Reply, Refusal> + Send + 'static,
-    ) -> Self {
-        let path = directory.path().join("control.sock");
-        let (stop, stopped) = oneshot::channel::<()>();
-        let (bound, is_bound) = std::sync::mpsc::channel();
-        let thread = std::thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-            runtime.block_on(async {
-                let socket = Socket::bind(&path).unwrap();
-                bound.send(()).unwrap();
-                let (sender, mut requests) = mpsc::channel::<control::Request>(REQUESTS_MAX);
-                let answers = async {
-                    while let Some(request) = requests.recv().await {
-                        let _caller_is_gone = request.reply.send(script(request.command));
-                    }
-                };
-                let stopped = async {
-                    let _dropped = stopped.await;
-                };
-                tokio::join!(control::serve(socket, sender, stopped), answers);
-            });
-        });
-        is_bound.recv().unwrap();
-        Self { directory: Some(directory), stop: Some(stop), thread: Some(thread) }
-    }
-
-    /// Where its socket is.
-    pub(super) fn directory(&self) -> &Path {
-        self.directory.as_ref().expect("it is given away by `stop` alone").path()
-    }
-
-    /// Ends it, and leaves the directory to another.
-    pub(super) fn stop(mut self) -> tempfile::TempDir {
-        self.directory.take().expect("it is given away here alone")
-    }
-
-    /// Runs `hopmesh` with these arguments against this daemon.
-    pub(super) fn run(&self, arguments: &[&str]) -> Done {
-        let state_dir = self.directory().to_str().unwrap();
-        hopmesh(&[&["--state-dir", state_dir], arguments].concat())
-    }
-}
-
-impl Drop for FakeDaemon {
-    fn drop(&mut self) {
-        drop(self.stop.take());
-        let ended = self.thread.take().map(JoinHandle::join);
-        if !std::thread::panicking() {
-            ended.unwrap().unwrap();
-        }
-    }
-}
-
-/// A printer that is passed on.
-fn front() -> api::Front {
-    api::Front {
+/// A proxied printer.
+fn front() -> api::ProxiedService {
+    api::ProxiedService {
         name: "printer".to_owned(),
         version: Some("2".to_owned()),
         protocol: api::Protocol::Tcp.into(),
@@ -138,7 +70,7 @@ fn exit() -> api::Exit {
     }
 }
 
-/// A node with three peers and one of everything.
+/// The status of a node with three peers, an exit, proxied services and a problem.
 pub(super) fn status() -> api::StatusReply {
     let text = str::to_owned;
     let direct = api::Path {
@@ -162,6 +94,7 @@ pub(super) fn status() -> api::StatusReply {
         exit: Some(exit()),
         allow_lan: true,
         is_exit: false,
+        is_root_key_only_here: false,
         version: text("0.1.0"),
         network: Some(api::Network {
             name: text("home"),
@@ -205,7 +138,7 @@ pub(super) fn status() -> api::StatusReply {
             is_complete: true,
         }),
         guests: vec![],
-        fronts: vec![front(); 4],
+        proxied_services: vec![front(); 4],
         problems: vec![text("UDP is blocked: open port 41641")],
     }
 }

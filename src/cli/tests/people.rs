@@ -1,17 +1,18 @@
-//! What people read.
+//! Tests of the text output.
+
+use tonic::Status;
 
 use super::super::Global;
 use super::super::context::Context;
 use super::super::lifecycle::{announce, show};
 use super::super::observe::status_lines;
-use super::golden::{pong, ready};
+use super::golden::{admin, pong, ready, silent};
 use super::{FakeDaemon, hopmesh, status};
-use crate::control::{Command, Refusal, RefusalKind, Reply};
 use crate::daemon::{Progress, Ready};
 
 #[test]
 fn status_says_first_what_is_wrong() {
-    let daemon = FakeDaemon::new(|_| Ok(Reply::Status(Box::new(status()))));
+    let daemon = FakeDaemon::new().on(|_: api::StatusRequest| Ok(status()));
     let done = daemon.run(&["status"]);
     assert_eq!((done.code, done.err.as_str()), (0, ""));
     let golden = "\
@@ -23,10 +24,10 @@ addresses  10.7.0.1  fd12::1
 interface  hm-home  MTU 1420
 listening  0.0.0.0:41641  [::]:41641
 names      names under home.internal are resolved by systemd-resolved
-exit       all traffic leaves by b (reached), local networks besides
+exit       all traffic goes through b (reachable), LAN allowed
 records    812  1/4 of all services
 up         2 h 5 min  version 0.1.0
-passed on  printer 2 to 192.168.1.9:80, printer 2 to 192.168.1.9:80, 2 more; 12 connections, 28 refused
+proxied    printer 2 to 192.168.1.9:80, printer 2 to 192.168.1.9:80, 2 more; 12 connections, 28 refused
 peers      1 connected, 1 offline, 1 revoked
 drops      30 no route, 2 replay
 
@@ -38,13 +39,13 @@ d     10.7.0.4  revoked    none                      -       -
     assert_eq!(done.out, golden);
 }
 
-/// A network of eight others with IPv6 paths and names of a dozen letters, of which one is off.
+/// A network with eight peers, IPv6 paths and names of a dozen letters. One peer is offline.
 fn ordinary() -> api::StatusReply {
     let mut reply = status();
     reply.problems.clear();
     reply.held = None;
     reply.exit = None;
-    reply.fronts.clear();
+    reply.proxied_services.clear();
     reply.network.as_mut().unwrap().ipv6_prefix = "fd12:3456:789a::/48".to_owned();
     reply.node.as_mut().unwrap().addresses[1] = "fd12:3456:789a:7c3f:19b2:ee01:a2b3:4c5d".to_owned();
     let connected = reply.peers[1].clone();
@@ -94,22 +95,22 @@ living-room-9  10.107.134.109  offline    none                     -       -
 fn what_is_wrong_stands_first_and_each_says_what_to_do() {
     let mut reply = ordinary();
     reply.problems = [
-        "No peer answers: see whether this machine is on a network that lets UDP out; `hopmesh netcheck` and `hopmesh why NODE` say more. After more than 400 days away, or 16 revocations, only `hopmesh leave` and a new invite help.",
-        "State cannot be written: no space is left to write /var/lib/hopmesh/home/records.state: free some; the state before is kept. It is tried again every few seconds; until then a restart forgets what is new.",
-        "The configuration has another listen.port: it counts when the node is started again.",
-        "The host does not ask us for names: the system bus (unix:path=/run/dbus/system_bus_socket) does not answer: no such file; start dbus.",
-        "This machine has IPv6 switched off: the mesh is reached by IPv4 only. To have both, `sysctl net.ipv6.conf.all.disable_ipv6=0` and start the node again.",
+        "No peer answers: check that this machine's network allows outgoing UDP; `hopmesh netcheck` and `hopmesh why NODE` show details. After more than 400 days offline, or 16 revocations, rejoin with `hopmesh leave` and a new invite.",
+        "Cannot save a state file: no space is left to write /var/lib/hopmesh/home/records.state: free some; the previous state is kept. The node retries every few seconds; until then, a restart loses new changes.",
+        "The configuration of listen.port, interface.mtu has changed: restart the node to apply it.",
+        "This machine does not resolve names of the mesh: the system bus (unix:path=/run/dbus/system_bus_socket) does not answer: no such file; start dbus.",
+        "This machine has IPv6 switched off, so it uses only IPv4. To use both, run `sysctl net.ipv6.conf.all.disable_ipv6=0` and restart the node.",
     ]
     .map(str::to_owned)
     .into();
     let golden = "\
-! No peer answers: see whether this machine is on a network that lets UDP out;
-  `hopmesh netcheck` and `hopmesh why NODE` say more. After more than 400 days
-  away, or 16 revocations, only `hopmesh leave` and a new invite help.
-! State cannot be written: no space is left to write
-  /var/lib/hopmesh/home/records.state: free some; the state before is kept. It
-  is tried again every few seconds; until then a restart forgets what is new.
-! and 3 more: `hopmesh --network lab status --json` has all
+! No peer answers: check that this machine's network allows outgoing UDP;
+  `hopmesh netcheck` and `hopmesh why NODE` show details. After more than 400
+  days offline, or 16 revocations, rejoin with `hopmesh leave` and a new invite.
+! Cannot save a state file: no space is left to write
+  /var/lib/hopmesh/home/records.state: free some; the previous state is kept.
+  The node retries every few seconds; until then, a restart loses new changes.
+! and 3 more: `hopmesh --network lab status --json` shows all
 
 network    home  10.7.0.0/16  fd12:3456:789a::/48  id 0011223344  epoch 3
 ";
@@ -130,40 +131,42 @@ fn a_status_fits_a_screen_whatever_the_network() {
     let lines = status_lines(&reply, "hopmesh");
     assert!(lines.len() < 24, "{} lines", lines.len());
     let shown = lines.join("\n");
-    for words in
-        ["! and 46 more: `hopmesh status --json` has all", "and 499 more: `hopmesh peers`", "49 reason 49, "]
-    {
+    for words in [
+        "! and 46 more: `hopmesh status --json` shows all",
+        "and 499 more: `hopmesh peers`",
+        "49 reason 49, ",
+    ] {
         assert!(shown.contains(words), "no {words:?} in\n{shown}");
     }
-    // A daemon that says nothing at all is no reason to fail.
+    // An empty reply from the daemon must not cause an error.
     assert!(!status_lines(&api::StatusReply::default(), "").is_empty());
-    // A path is worth more than the width of the screen.
+    // The path is shown even if the line becomes wider than the screen.
     reply.peers[0].name = "a".repeat(63);
     assert!(status_lines(&reply, "hopmesh").iter().any(|line| line.contains(" none ")));
 }
 
 #[test]
 fn peers_show_everything() {
-    let daemon = FakeDaemon::new(|_| Ok(Reply::Status(Box::new(status()))));
+    let daemon = FakeDaemon::new().on(|_: api::StatusRequest| Ok(status()));
     let out = daemon.run(&["peers"]).out;
     let golden = "\
-NAME  ID          STATE      PATH                      RTT     LOSS   MTU   RECEIVED  SENT   LAST HANDSHAKE  ADDRESSES
-c     c0c1        offline    none                      -       -      -     0 B       0 B    -               10.7.0.3 fd12::3
-b     b0b1b2b3b4  connected  direct 203.0.113.5:41641  0.8 ms  1.5 %  1440  1.2 MB    812 B  1 min 1 s ago   10.7.0.2 fd12::2
-d     d0d1        revoked    none                      -       -      -     0 B       0 B    -               10.7.0.4 fd12::4
+NAME  ID          STATE      PATH                      RTT     LOSS   MTU   RECEIVED  SENT   LAST HANDSHAKE  KEYS  ADDRESSES
+c     c0c1        offline    none                      -       -      -     0 B       0 B    -               -     10.7.0.3 fd12::3
+b     b0b1b2b3b4  connected  direct 203.0.113.5:41641  0.8 ms  1.5 %  1440  1.2 MB    812 B  1 min 1 s ago   -     10.7.0.2 fd12::2
+d     d0d1        revoked    none                      -       -      -     0 B       0 B    -               -     10.7.0.4 fd12::4
 ";
     assert_eq!(out, golden);
-    let alone = FakeDaemon::new(|_| Ok(Reply::Status(<_>::default())));
+    let alone = FakeDaemon::new().on(|_: api::StatusRequest| Ok(api::StatusReply::default()));
     assert!(alone.run(&["peers"]).out.starts_with("no peers yet: `hopmesh --state-dir "));
 }
 
 #[test]
 fn names_cannot_command_the_terminal() {
-    let daemon = FakeDaemon::new(|_| {
+    let daemon = FakeDaemon::new().on(|_: api::StatusRequest| {
         let mut reply = status();
         reply.peers[0].name = "evil\x1b]0;owned\x07\nb".to_owned();
         reply.problems = vec!["\x1b[2Jnothing\u{202e}".to_owned()];
-        Ok(Reply::Status(Box::new(reply)))
+        Ok(reply)
     });
     for command in ["status", "peers"] {
         let out = daemon.run(&[command]).out;
@@ -171,94 +174,50 @@ fn names_cannot_command_the_terminal() {
         assert!(!out.contains(|c: char| c != '\n' && c.is_control()), "{out:?}");
         assert!(!out.contains('\u{202e}'));
     }
-    let daemon = FakeDaemon::new(|_| Err(Refusal::new(RefusalKind::NotFound, "no\x1b[1m node\n is")));
+    let refusal = || Err::<(), _>(Status::not_found("no\x1b[1m node\n is"));
+    let daemon = FakeDaemon::new().on(move |_: api::RevokeRequest| refusal());
     assert_eq!(daemon.run(&["revoke", "b"]).err, "hopmesh: no[1m node is\n");
 }
 
 #[test]
 fn ping_prints_a_line_a_reply_and_a_summary() {
     let mut sent = 0;
-    let daemon = FakeDaemon::new(move |_| {
+    let daemon = FakeDaemon::new().on(move |_: api::PingRequest| {
         sent += 1;
         match sent {
-            1 => Ok(Reply::Ping(pong())),
-            2 => Err(Refusal::new(RefusalKind::Timeout, "no answer")),
+            1 => Ok(pong()),
+            2 => Err(Status::deadline_exceeded("no answer")),
             _ => {
                 let kind = api::PathKind::Hop.into();
                 let path = api::Path { kind, hops: vec!["c".to_owned()], ..api::Path::default() };
-                Ok(Reply::Ping(api::PingReply { rtt_ms: 2.4, path: Some(path), ..pong() }))
+                Ok(api::PingReply { rtt_ms: 2.4, path: Some(path), ..pong() })
             }
         }
     });
     let done = daemon.run(&["ping", "b", "-c3", "--interval-ms=0"]);
     let golden = "\
 from b 10.7.0.2: sequence 1, direct 203.0.113.5:41641, 0.8 ms
-no answer from b: sequence 2 within 3 s
+no answer from b within 3 s: sequence 2
 from b 10.7.0.2: sequence 3, via c, 2.4 ms
-3 sent, 2 received, 33.3 % lost, time least 0.8 ms, mean 1.6 ms, most 2.4 ms
+3 sent, 2 received, 33.3 % lost, time min 0.8 ms, avg 1.6 ms, max 2.4 ms
 ";
     assert_eq!((done.code, done.out.as_str()), (0, golden));
-    let silent = FakeDaemon::new(|_| Err(Refusal::new(RefusalKind::Timeout, "no answer")));
-    let done = silent.run(&["ping", "b", "-c1"]);
+    let done = silent().run(&["ping", "b", "-c1"]);
     assert_eq!(done.code, 1);
-    assert!(
-        done.out.ends_with("1 sent, 0 received: nothing answered, see `hopmesh status`\n"),
-        "{}",
-        done.out
-    );
+    assert!(done.out.ends_with("1 sent, 0 received: no answer, see `hopmesh status`\n"), "{}", done.out);
 }
 
 #[test]
 fn an_admins_commands_answer_in_one_line() {
-    let daemon = FakeDaemon::new(move |command| match command {
-        Command::Invite { .. } => Ok(Reply::Invite(api::InviteReply {
-            invite: "hopmesh1x".to_owned(),
-            ..api::InviteReply::default()
-        })),
-        Command::Assign { node, address } => Ok(Reply::Assigned(api::AssignReply {
-            node,
-            address: address.to_string(),
-            ..api::AssignReply::default()
-        })),
-        Command::Delegate { node, services } => Ok(Reply::Delegated(api::DelegateReply {
-            node,
-            id: "b0".to_owned(),
-            services: services.iter().map(ToString::to_string).collect(),
-        })),
-        Command::Revoke { node } => Ok(Reply::Revoked(api::RevokeReply { node, id: "b0".to_owned() })),
-        Command::Down | Command::Leave { .. } => Ok(Reply::Done),
-        Command::Status
-        | Command::Ping { .. }
-        | Command::Netcheck
-        | Command::Why { .. }
-        | Command::Mesh
-        | Command::Publish { .. }
-        | Command::Unpublish { .. }
-        | Command::AddGuest { .. }
-        | Command::Guests
-        | Command::RemoveGuest { .. }
-        | Command::Services
-        | Command::Zone
-        | Command::Find { .. }
-        | Command::Watch
-        | Command::AdvertiseRoute { .. }
-        | Command::WithdrawRoute { .. }
-        | Command::ApproveRoute { .. }
-        | Command::Routes
-        | Command::OfferExit { .. }
-        | Command::UseExit { .. }
-        | Command::Exits
-        | Command::Metrics
-        | Command::Reload => Err(Refusal::new(RefusalKind::Internal, "not asked for")),
-    });
+    let daemon = admin();
     for (arguments, said) in [
         (&["invite"][..], "hopmesh1x\n"),
-        (&["assign", "b", "10.7.0.9"], "b has 10.7.0.9\n"),
+        (&["assign", "b", "10.7.0.9"], "b now has the address 10.7.0.9\n"),
         (&["delegate", "b", "web", "db"], "b owns web, db\n"),
-        (&["delegate", "b"], "b has no service names of its own any more\n"),
-        (&["revoke", "b"], "b is no member any more (id b0); the others are given a new network secret\n"),
-        (&["down"], "network home is down\n"),
-        (&["leave"], "network home is left: this machine is no member any more\n"),
+        (&["delegate", "b"], "b no longer has reserved service names\n"),
+        (&["revoke", "b"], "revoked b (id b0); rotating the network key\n"),
+        (&["down"], "network home: the node is down\n"),
+        (&["leave"], "network home: this machine is no longer a member\n"),
     ] {
         let done = daemon.run(arguments);
         assert_eq!((done.code, done.out.as_str(), done.err.as_str()), (0, said, ""), "{arguments:?}");
@@ -273,7 +232,7 @@ fn up_prints_who_we_are_and_the_invite_as_text_and_code() {
         String::from_utf8(out).unwrap()
     };
     let said = print(&ready());
-    for line in ["network    home  id 0011", "addresses  10.7.0.1  fd12::1", "hopmesh join hopmesh1abc"] {
+    for line in ["network    home  id 0011", "addresses  10.7.0.1  fd12::1", "hopmesh1abc"] {
         assert!(said.lines().any(|said| said == line), "no {line:?} in\n{said}");
     }
     assert!(said.contains('█'), "{said}");
@@ -289,7 +248,7 @@ fn steps_on_the_way_are_lines_for_people_only() {
     assert_eq!(err, b"");
     show(&step, false, &mut err);
     show(&Progress::Creating { network: "a\x1bb".to_owned() }, false, &mut err);
-    assert_eq!(String::from_utf8(err).unwrap(), "asking 203.0.113.5:41820 …\ncreating the network ab\n");
+    assert_eq!(String::from_utf8(err).unwrap(), "contacting 203.0.113.5:41820 …\ncreating the network ab\n");
 }
 
 #[test]

@@ -1,16 +1,11 @@
-//! `route`: its arguments, its JSON, and what people read.
-
-use std::sync::mpsc;
+//! Tests of `route`: arguments, JSON and text output.
 
 use serde_json::json;
-use wire::record::RouteOffer;
 
-use super::FakeDaemon;
-use super::usage::some_answer;
-use crate::control::{Command, Reply};
+use super::{FakeDaemon, assert_sends};
 
-/// What is told of two subnets.
-fn routes() -> api::RoutesReply {
+/// The state of two subnets.
+fn routes() -> api::ListRoutesReply {
     let text = str::to_owned;
     let router = |node: &str, is_approved, is_offered| api::SubnetRouter {
         node: text(node),
@@ -21,18 +16,18 @@ fn routes() -> api::RoutesReply {
     };
     let mapped =
         api::SubnetRouter { behind: Some(text("192.168.1.0/24")), no_snat: true, ..router("b", true, true) };
-    api::RoutesReply {
+    api::ListRoutesReply {
         routes: vec![
             api::Route {
                 prefix: text("10.50.1.0/24"),
-                state: api::RouteState::Taken.into(),
+                state: api::RouteState::Active.into(),
                 via: text("b"),
                 reason: String::new(),
                 routers: vec![mapped, router("c", true, true), router("d", false, true)],
             },
             api::Route {
                 prefix: text("192.168.9.0/24"),
-                state: api::RouteState::Refused.into(),
+                state: api::RouteState::Rejected.into(),
                 reason: text("it overlaps with 192.168.0.0/16"),
                 routers: vec![router("b", true, true)],
                 ..api::Route::default()
@@ -41,50 +36,28 @@ fn routes() -> api::RoutesReply {
     }
 }
 
+fn advertised(request: api::AdvertiseRouteRequest) -> api::AdvertiseRouteReply {
+    let api::AdvertiseRouteRequest { prefix, behind, no_snat } = request;
+    assert_eq!(prefix, "10.50.1.0/24");
+    assert_eq!(behind.as_deref(), Some("192.168.1.0/24"));
+    assert!(no_snat);
+    api::AdvertiseRouteReply { node: "b".to_owned(), prefix, is_approved: false }
+}
+
 #[test]
 fn routes_are_told_and_decided_about() {
-    let daemon = FakeDaemon::new(|command| match command {
-        Command::Routes => Ok(Reply::Routes(routes())),
-        Command::AdvertiseRoute { offer } => {
-            assert_eq!(offer.prefix.to_string(), "10.50.1.0/24");
-            assert_eq!(offer.behind.map(|behind| behind.to_string()).as_deref(), Some("192.168.1.0/24"));
-            assert!(!offer.is_masqueraded);
-            let (node, prefix) = ("b".to_owned(), offer.prefix.to_string());
-            Ok(Reply::Advertised(api::AdvertiseRouteReply { node, prefix, is_approved: false }))
-        }
-        Command::WithdrawRoute { .. } => Ok(Reply::Done),
-        Command::ApproveRoute { node, .. } => Ok(Reply::Approved(node, "b0b1".to_owned())),
-        Command::Status
-        | Command::Invite { .. }
-        | Command::Ping { .. }
-        | Command::Assign { .. }
-        | Command::Delegate { .. }
-        | Command::Revoke { .. }
-        | Command::Netcheck
-        | Command::Why { .. }
-        | Command::Mesh
-        | Command::Publish { .. }
-        | Command::Unpublish { .. }
-        | Command::AddGuest { .. }
-        | Command::Services
-        | Command::Guests
-        | Command::RemoveGuest { .. }
-        | Command::Zone
-        | Command::Find { .. }
-        | Command::Watch
-        | Command::Reload
-        | Command::Metrics
-        | Command::OfferExit { .. }
-        | Command::UseExit { .. }
-        | Command::Exits
-        | Command::Down
-        | Command::Leave { .. } => panic!("{command:?}"),
-    });
+    let id = || "b0b1".to_owned();
+    let daemon = FakeDaemon::new()
+        .on(|_: api::ListRoutesRequest| Ok(routes()))
+        .on(|request: api::AdvertiseRouteRequest| Ok(advertised(request)))
+        .on(|_: api::WithdrawRouteRequest| Ok(api::WithdrawRouteReply {}))
+        .on(move |api::ApproveRouteRequest { node, .. }| Ok(api::ApproveRouteReply { node, id: id() }))
+        .on(move |api::RejectRouteRequest { node, .. }| Ok(api::RejectRouteReply { node, id: id() }));
     let listed = daemon.run(&["route", "list", "--json"]).json();
     assert_eq!(
         listed["routes"][0],
         json!({
-            "prefix": "10.50.1.0/24", "state": "taken", "via": "b", "reason": null,
+            "prefix": "10.50.1.0/24", "state": "active", "via": "b", "reason": null,
             "routers": [
                 { "node": "b", "id": "b0b1", "is_approved": true, "is_offered": true,
                   "behind": "192.168.1.0/24", "no_snat": true },
@@ -99,7 +72,7 @@ fn routes_are_told_and_decided_about() {
         daemon.run(&advertise).json(),
         json!({ "node": "b", "prefix": "10.50.1.0/24", "is_approved": false })
     );
-    for (word, is) in [("approve", "is approved"), ("reject", "is no router")] {
+    for (word, is) in [("approve", "is approved"), ("reject", "is no longer a router")] {
         let arguments = ["route", word, "b", "10.50.1.0/24"];
         assert!(daemon.run(&arguments).out.starts_with(&format!("b {is}")), "{word}");
         assert_eq!(
@@ -109,55 +82,46 @@ fn routes_are_told_and_decided_about() {
     }
     assert_eq!(
         daemon.run(&["route", "withdraw", "10.50.1.0/24"]).out,
-        "10.50.1.0/24 is not offered any more\n"
+        "10.50.1.0/24 is no longer advertised\n"
     );
 }
 
 #[test]
 fn routes_have_a_line_for_each_router() {
-    let daemon = FakeDaemon::new(|_| Ok(Reply::Routes(routes())));
+    let daemon = FakeDaemon::new().on(|_: api::ListRoutesRequest| Ok(routes()));
     let golden = "\
-PREFIX          ROUTER  OFFERED  APPROVED  HOW                            HERE
-10.50.1.0/24    b       yes      yes       no snat, 192.168.1.0/24 there  used
-10.50.1.0/24    c       yes      yes       snat                           standby
-10.50.1.0/24    d       yes      no        snat                           -
-192.168.9.0/24  b       yes      yes       snat                           refused: it overlaps with 192.168.0.0/16
+PREFIX          ROUTER  ADVERTISED  APPROVED  MODE                             HERE
+10.50.1.0/24    b       yes         yes       no snat, maps to 192.168.1.0/24  used
+10.50.1.0/24    c       yes         yes       snat                             standby
+10.50.1.0/24    d       yes         no        snat                             -
+192.168.9.0/24  b       yes         yes       snat                             rejected: it overlaps with 192.168.0.0/16
 ";
     assert_eq!(daemon.run(&["route", "list"]).out, golden);
-    let none = FakeDaemon::new(|_| Ok(Reply::Routes(<_>::default())));
-    assert!(none.run(&["route", "list"]).out.starts_with("no routes: `hopmesh --state-dir "));
+    let none = FakeDaemon::new().on(|_: api::ListRoutesRequest| Ok(api::ListRoutesReply::default()));
+    assert!(none.run(&["route", "list"]).out.starts_with("no routes yet: run `hopmesh --state-dir "));
 }
 
 #[test]
 fn what_is_said_of_routes_reaches_the_daemon() {
-    let (sender, asked) = mpsc::channel();
-    let daemon = FakeDaemon::new(move |command| {
-        sender.send(command.clone()).unwrap();
-        Ok(some_answer(&command))
-    });
-    let (node, prefix) = (|| "b".to_owned(), || "10.9.0.0/16".parse().unwrap());
-    let offer = RouteOffer { prefix: prefix(), behind: None, is_masqueraded: true };
-    let known_as =
-        RouteOffer { prefix: prefix(), behind: "192.168.0.0/16".parse().ok(), is_masqueraded: false };
-    for (words, command) in [
-        (&["route", "list"][..], Command::Routes),
-        (&["route", "withdraw", "10.9.0.0/16"], Command::WithdrawRoute { prefix: prefix() }),
-        (&["route", "advertise", "10.9.0.0/16"], Command::AdvertiseRoute { offer }),
-        (&["route", "advertise", "10.9.0.0/16", "--snat"], Command::AdvertiseRoute { offer }),
-        (
-            &["route", "advertise", "192.168.0.0/16", "--as", "10.9.0.0/16", "--no-snat"],
-            Command::AdvertiseRoute { offer: known_as },
-        ),
-        (
-            &["route", "approve", "b", "10.9.0.0/16"],
-            Command::ApproveRoute { node: node(), prefix: prefix(), is_approved: true },
-        ),
-        (
-            &["route", "reject", "b", "10.9.0.0/16"],
-            Command::ApproveRoute { node: node(), prefix: prefix(), is_approved: false },
-        ),
+    let (node, prefix) = (|| "b".to_owned(), || "10.9.0.0/16".to_owned());
+    let offer = api::AdvertiseRouteRequest { prefix: prefix(), behind: None, no_snat: false };
+    let known_as = api::AdvertiseRouteRequest {
+        prefix: prefix(),
+        behind: Some("192.168.0.0/16".to_owned()),
+        no_snat: true,
+    };
+    for (words, request) in [
+        (&["route", "advertise", "10.9.0.0/16"][..], offer.clone()),
+        (&["route", "advertise", "10.9.0.0/16", "--snat"], offer),
+        (&["route", "advertise", "192.168.0.0/16", "--as", "10.9.0.0/16", "--no-snat"], known_as),
     ] {
-        assert_eq!(daemon.run(words).code, 0, "{words:?}");
-        assert_eq!(asked.recv().unwrap(), command, "{words:?}");
+        assert_sends::<_, api::AdvertiseRouteReply>(words, request);
     }
+    assert_sends::<_, api::ListRoutesReply>(&["route", "list"], api::ListRoutesRequest {});
+    let request = api::WithdrawRouteRequest { prefix: prefix() };
+    assert_sends::<_, api::WithdrawRouteReply>(&["route", "withdraw", "10.9.0.0/16"], request);
+    let request = api::ApproveRouteRequest { node: node(), prefix: prefix() };
+    assert_sends::<_, api::ApproveRouteReply>(&["route", "approve", "b", "10.9.0.0/16"], request);
+    let request = api::RejectRouteRequest { node: node(), prefix: prefix() };
+    assert_sends::<_, api::RejectRouteReply>(&["route", "reject", "b", "10.9.0.0/16"], request);
 }

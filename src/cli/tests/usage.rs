@@ -1,19 +1,15 @@
-//! Arguments: what parses to what, and which mistakes end with which code.
+//! Tests of the arguments: how they are parsed, and the exit status for mistakes.
 
 use std::path::Path;
-use std::sync::{Arc, mpsc};
-use std::time::Duration;
+use std::sync::mpsc;
 
 use clap::{CommandFactory, Parser};
-use overlay::Zone;
-use wire::NodeId;
 
 use super::super::{Cli, Command as Parsed};
-use super::{FakeDaemon, hopmesh};
-use crate::control::{Command, Reply, Role};
+use super::{FakeDaemon, assert_sends, hopmesh};
 
-/// Every command with the arguments it needs.
-const COMMANDS: [&[&str]; 34] = [
+/// Every command with its required arguments.
+const COMMANDS: [&[&str]; 40] = [
     &["up"],
     &["invite"],
     &["join", "hopmesh1x"],
@@ -21,15 +17,19 @@ const COMMANDS: [&[&str]; 34] = [
     &["leave"],
     &["status"],
     &["peers"],
+    &["whois", "10.7.0.2"],
     &["top"],
     &["ping", "b"],
     &["netcheck"],
     &["why", "b"],
     &["doctor"],
     &["bug-report"],
+    &["rename", "desk"],
     &["assign", "b", "10.7.0.9"],
     &["delegate", "b", "web"],
     &["revoke", "b"],
+    &["recovery", "create"],
+    &["rotate-key"],
     &["guest", "list"],
     &["route", "list"],
     &["exit", "list"],
@@ -38,11 +38,13 @@ const COMMANDS: [&[&str]; 34] = [
     &["services"],
     &["resolve", "web"],
     &["watch"],
+    &["record", "list"],
     &["web"],
     &["metrics"],
     &["reload"],
     &["restore-host"],
     &["close-exit"],
+    &["set-resolver"],
     &["dht-node"],
     &["service", "install"],
     &["version"],
@@ -50,8 +52,9 @@ const COMMANDS: [&[&str]; 34] = [
     &["man", "man1"],
 ];
 
-/// What becomes a daemon, or needs none; these are not run here, `service` least of all.
-const WITHOUT_DAEMON: [&str; 12] = [
+/// Commands that start a daemon or need none. These tests do not run them, because some of them, such as `service`,
+/// change the machine.
+const WITHOUT_DAEMON: [&str; 13] = [
     "doctor",
     "bug-report",
     "up",
@@ -59,6 +62,7 @@ const WITHOUT_DAEMON: [&str; 12] = [
     "leave",
     "restore-host",
     "close-exit",
+    "set-resolver",
     "dht-node",
     "service",
     "version",
@@ -104,72 +108,86 @@ fn every_command_helps_with_an_example() {
     }
     let done = hopmesh(&["--help"]);
     assert_eq!(done.code, 0);
-    assert!(done.out.contains("hopmesh join INVITE"), "{}", done.out);
+    assert!(done.out.contains("hopmesh join\n"), "{}", done.out);
     assert_eq!(hopmesh(&["--version"]).out, format!("hopmesh {}\n", env!("CARGO_PKG_VERSION")));
 }
 
+/// Arguments that the program refuses.
+const MISTAKES: &[&[&str]] = &[
+    &[],
+    &["fly"],
+    &["dht-node", "--listen", "192.0.2.1"],
+    &["dht-node", "--listen", "[::1]:6881"],
+    &["dht-node", "--bootstrap", "host"],
+    &["status", "--fast"],
+    &["status", "--interval-ms", "500"],
+    &["status", "--watch", "--interval-ms", "5"],
+    &["top", "--interval-ms", "0"],
+    &["--network", "a.b", "status"],
+    &["--network", "../etc", "status"],
+    &["up", "--node-name", "my laptop"],
+    &["invite", "--expires", "1w"],
+    &["invite", "--expires", "0s"],
+    &["invite", "--role", "king"],
+    &["invite", "--address", "10.7.0"],
+    &["invite", "--node-name", "-x"],
+    &["join", "x", "--node-name", "é"],
+    &["ping"],
+    &["ping", "b", "-c", "0"],
+    &["ping", "b", "-c", "x"],
+    &["ping", "b c"],
+    &["why"],
+    &["why", "b c"],
+    &["whois"],
+    &["whois", "b"],
+    &["netcheck", "b"],
+    &["assign", "b"],
+    &["assign", "b", "300.1.1.1"],
+    &["revoke", ""],
+    &["route"],
+    &["route", "advertise", "192.168.9.1/24"],
+    &["route", "advertise", "192.168.9.0/24", "--snat", "--no-snat"],
+    &["route", "approve", "192.168.9.0/24"],
+    &["delegate"],
+    &["delegate", "b", "a.b"],
+    &["invite", "--service", "a b"],
+    &["publish", "web"],
+    &["publish", "web", "--port", "0"],
+    &["publish", "web", "--port", "65536"],
+    &["publish", "web.home", "--port", "80"],
+    &["publish", "web", "--port", "80", "--protocol", "sctp"],
+    &["publish", "web", "--port", "80", "--version", "a b"],
+    &["publish", "web", "--port", "80", "--label", "zone"],
+    &["publish", "web", "--port", "80", "--label", "a=1", "--label", "a=2"],
+    &["publish", "web", "--port", "80", "--health", "http:up"],
+    &["publish", "web", "--port", "80", "--ttl", "2s"],
+    &["publish", "web", "--port", "80", "--allow-publisher", "a b"],
+    &["unpublish"],
+    &["services", "web"],
+    &["resolve"],
+    &["resolve", "web", "--label", "=x"],
+    &["watch", "web", "db"],
+    &["record"],
+    &["record", "put"],
+    &["record", "put", "notes"],
+    &["record", "put", "notes/door", "open", "--ttl", "soon"],
+    &["record", "put", "notes/door", "open", "closed"],
+    &["record", "get", "notes"],
+    &["record", "list", "notes/door"],
+    &["record", "watch", "notes/a b"],
+    &["record", "delete"],
+    &["web", "--port", "0"],
+    &["completions", "tcsh9"],
+];
+
 #[test]
 fn mistakes_in_the_arguments_end_with_2() {
-    for arguments in [
-        &[][..],
-        &["fly"],
-        &["dht-node", "--listen", "192.0.2.1"],
-        &["dht-node", "--listen", "[::1]:6881"],
-        &["dht-node", "--bootstrap", "host"],
-        &["status", "--fast"],
-        &["status", "--interval-ms", "500"],
-        &["status", "--watch", "--interval-ms", "5"],
-        &["top", "--interval-ms", "0"],
-        &["--network", "a.b", "status"],
-        &["--network", "../etc", "status"],
-        &["up", "--node-name", "my laptop"],
-        &["invite", "--expires", "1w"],
-        &["invite", "--expires", "0s"],
-        &["invite", "--role", "king"],
-        &["invite", "--address", "10.7.0"],
-        &["invite", "--node-name", "-x"],
-        &["join"],
-        &["join", "x", "--node-name", "é"],
-        &["ping"],
-        &["ping", "b", "-c", "0"],
-        &["ping", "b", "-c", "x"],
-        &["ping", "b c"],
-        &["why"],
-        &["why", "b c"],
-        &["netcheck", "b"],
-        &["assign", "b"],
-        &["assign", "b", "300.1.1.1"],
-        &["revoke", ""],
-        &["route"],
-        &["route", "advertise", "192.168.9.1/24"],
-        &["route", "advertise", "192.168.9.0/24", "--snat", "--no-snat"],
-        &["route", "approve", "192.168.9.0/24"],
-        &["delegate"],
-        &["delegate", "b", "a.b"],
-        &["invite", "--service", "a b"],
-        &["publish", "web"],
-        &["publish", "web", "--port", "0"],
-        &["publish", "web", "--port", "65536"],
-        &["publish", "web.home", "--port", "80"],
-        &["publish", "web", "--port", "80", "--protocol", "sctp"],
-        &["publish", "web", "--port", "80", "--version", "a b"],
-        &["publish", "web", "--port", "80", "--label", "zone"],
-        &["publish", "web", "--port", "80", "--label", "a=1", "--label", "a=2"],
-        &["publish", "web", "--port", "80", "--health", "http:up"],
-        &["publish", "web", "--port", "80", "--ttl", "2s"],
-        &["publish", "web", "--port", "80", "--with", "a b"],
-        &["unpublish"],
-        &["services", "web"],
-        &["resolve"],
-        &["resolve", "web", "--label", "=x"],
-        &["watch", "web", "db"],
-        &["web", "--port", "0"],
-        &["completions", "tcsh9"],
-    ] {
+    for arguments in MISTAKES {
         let done = hopmesh(arguments);
         assert_eq!((done.code, done.out.as_str()), (2, ""), "{arguments:?}: {done:?}");
         assert!(!done.err.is_empty());
     }
+    assert!(hopmesh(&["stauts"]).err.contains("status"), "suggests a similar command");
     let done = hopmesh(&["invite", "--expires", "1w", "--json"]);
     let first = done.err.lines().next().unwrap();
     assert!(first.starts_with("hopmesh: invalid value '1w' for '--expires <TIME>'"), "{first}");
@@ -218,65 +236,23 @@ fn a_configuration_that_is_missing_or_wrong_is_a_failure() {
     assert!(!state_dir.exists(), "nothing was touched");
 }
 
-/// Any answer of the right kind.
-pub(super) fn some_answer(command: &Command) -> Reply {
-    match command {
-        Command::Invite { .. } => Reply::Invite(<_>::default()),
-        Command::Ping { .. } => Reply::Ping(<_>::default()),
-        Command::Assign { .. } => Reply::Assigned(<_>::default()),
-        Command::Revoke { .. } => Reply::Revoked(<_>::default()),
-        Command::Delegate { .. } => Reply::Delegated(<_>::default()),
-        Command::Netcheck => Reply::Netcheck(<_>::default()),
-        Command::Why { .. } => Reply::Why(<_>::default()),
-        Command::Mesh => Reply::Mesh(<_>::default()),
-        Command::Status => Reply::Status(<_>::default()),
-        Command::Metrics => Reply::Metrics(<_>::default()),
-        Command::Reload => Reply::Reloaded(<_>::default()),
-        Command::Services => {
-            Reply::Services(Arc::new(Zone::empty("home".parse().unwrap(), NodeId([1; 32]))), <_>::default())
-        }
-        Command::Zone => Reply::Zone(Arc::new(Zone::empty("home".parse().unwrap(), NodeId([1; 32])))),
-        Command::Publish { .. } => Reply::Published(<_>::default()),
-        Command::Unpublish { .. } => Reply::Unpublished(<_>::default()),
-        Command::AddGuest { .. } => Reply::GuestAdded(<_>::default()),
-        Command::Guests => Reply::Guests(<_>::default()),
-        Command::RemoveGuest { .. } => Reply::GuestRemoved(<_>::default()),
-        Command::Find { .. } => panic!("the zone knows all"),
-        Command::Watch => panic!("it would not end"),
-        Command::AdvertiseRoute { .. } => Reply::Advertised(<_>::default()),
-        Command::ApproveRoute { .. } => Reply::Approved("b".to_owned(), "b0".to_owned()),
-        Command::Routes => Reply::Routes(<_>::default()),
-        Command::Exits => Reply::Exits(<_>::default()),
-        Command::UseExit { .. } => Reply::ExitUsed(<_>::default()),
-        Command::Down | Command::Leave { .. } | Command::WithdrawRoute { .. } | Command::OfferExit { .. } => {
-            Reply::Done
-        }
-    }
-}
-
-#[test]
-fn arguments_reach_the_daemon() {
-    let (sender, asked) = mpsc::channel();
-    let daemon = FakeDaemon::new(move |command| {
-        sender.send(command.clone()).unwrap();
-        Ok(some_answer(&command))
-    });
-    let node = || "b".to_owned();
-    let plain = Command::Invite {
-        node_name: None,
-        address: None,
-        role: Role::Member,
-        expires: Duration::from_secs(3600),
-        services: vec![],
+/// Arguments of `invite` with every option, and the resulting requests without options, with every option, and with
+/// `--replace`.
+fn invites() -> ([&'static str; 11], [api::InviteRequest; 3]) {
+    let plain = api::InviteRequest {
+        role: api::Role::Member.into(),
+        expires_s: 3600,
+        ..api::InviteRequest::default()
     };
-    let full = Command::Invite {
-        node_name: Some("web-1".parse().unwrap()),
-        address: Some("10.7.0.9".parse().unwrap()),
-        role: Role::Admin,
-        expires: Duration::from_secs(7 * 86_400),
-        services: vec!["web".parse().unwrap()],
+    let full = api::InviteRequest {
+        node_name: Some("web-1".to_owned()),
+        address: Some("10.7.0.9".to_owned()),
+        role: api::Role::Admin.into(),
+        expires_s: 7 * 86_400,
+        services: vec!["web".to_owned()],
+        replaces: None,
     };
-    let address = "fd12::9".parse().unwrap();
+    let replacing = api::InviteRequest { replaces: Some("b".to_owned()), ..plain.clone() };
     let full_words = [
         "invite",
         "--node-name",
@@ -290,33 +266,64 @@ fn arguments_reach_the_daemon() {
         "--service",
         "Web",
     ];
-    for (words, command) in [
-        (&["invite"][..], plain),
-        (&full_words, full),
-        (&["ping", "b", "-c", "1"], Command::Ping { node: node(), timeout: Duration::from_secs(3) }),
-        (&["assign", "b", "fd12::9"], Command::Assign { node: node(), address }),
-        (&["revoke", "b"], Command::Revoke { node: node() }),
-        (
-            &["delegate", "b", "Web", "db"],
-            Command::Delegate {
-                node: node(),
-                services: ["web", "db"].map(|name| name.parse().unwrap()).to_vec(),
-            },
-        ),
-        (&["status"], Command::Status),
-        (&["peers"], Command::Status),
-        (&["netcheck"], Command::Netcheck),
-        (&["why", "b"], Command::Why { node: node() }),
-        (&["services"], Command::Services),
-        (&["unpublish", "web"], Command::Unpublish { name: "web".parse().unwrap(), version: None }),
-        (&["down"], Command::Down),
-        (&["leave"], Command::Leave { force: false }),
-        (&["leave", "--force"], Command::Leave { force: true }),
-    ] {
-        assert_eq!(daemon.run(words).code, 0, "{words:?}");
-        assert_eq!(asked.recv().unwrap(), command);
+    (full_words, [plain, full, replacing])
+}
+
+#[test]
+fn arguments_about_members_reach_the_daemon() {
+    let node = || "b".to_owned();
+    let (full_words, [plain, full, replacing]) = invites();
+    for (words, request) in
+        [(&["invite"][..], plain), (&full_words, full), (&["invite", "--replace", "b"], replacing)]
+    {
+        assert_sends::<_, api::InviteReply>(words, request);
     }
-    daemon.run(&["ping", "b", "--interval-ms", "0"]);
-    assert_eq!(asked.try_iter().count(), 4, "four pings unless told otherwise");
+    let request = api::AssignRequest { node: node(), address: "fd12::9".to_owned() };
+    assert_sends::<_, api::AssignReply>(&["assign", "b", "fd12::9"], request);
+    assert_sends::<_, api::RevokeReply>(&["revoke", "b"], api::RevokeRequest { node: node() });
+    let services = ["web", "db"].map(str::to_owned).to_vec();
+    let request = api::DelegateRequest { node: node(), services };
+    assert_sends::<_, api::DelegateReply>(&["delegate", "b", "Web", "db"], request);
+    let request = api::RenameRequest { name: "desk".to_owned(), node: None };
+    assert_sends::<_, api::RenameReply>(&["rename", "Desk"], request);
+    let holders = ["anna", "ben", "cleo"].map(str::to_owned).to_vec();
+    for (words, holders) in [
+        (&["recovery", "create"][..], vec![]),
+        (&["recovery", "create", "--shares", "Anna,ben,cleo"], holders),
+    ] {
+        assert_sends::<_, api::CreateRecoveryKeyReply>(words, api::CreateRecoveryKeyRequest { holders });
+    }
+}
+
+#[test]
+fn other_arguments_reach_the_daemon() {
+    let node = || "b".to_owned();
+    for (words, former_members) in
+        [(&["status"][..], false), (&["peers"], false), (&["peers", "--all"], true)]
+    {
+        assert_sends::<_, api::StatusReply>(words, api::StatusRequest { former_members });
+    }
+    let request = api::PingRequest { node: node(), timeout_ms: 3000 };
+    assert_sends::<_, api::PingReply>(&["ping", "b", "-c", "1"], request);
+    assert_sends::<_, api::NetcheckReply>(&["netcheck"], api::NetcheckRequest {});
+    assert_sends::<_, api::WhyReply>(&["why", "b"], api::WhyRequest { node: node() });
+    assert_sends::<_, api::ListServicesReply>(&["services"], api::ListServicesRequest {});
+    let request = api::UnpublishRequest { name: "web".to_owned(), version: None };
+    assert_sends::<_, api::UnpublishReply>(&["unpublish", "web"], request);
+    assert_sends::<_, api::DownReply>(&["down"], api::DownRequest {});
+    for (words, force) in [(&["leave"][..], false), (&["leave", "--force"], true)] {
+        assert_sends::<_, api::LeaveReply>(words, api::LeaveRequest { force });
+    }
     assert!(matches!(parse(&["up", "--node-name", "A"]).command, Parsed::Up(_)));
+}
+
+#[test]
+fn there_are_four_pings_unless_told_otherwise() {
+    let (sender, asked) = mpsc::channel();
+    let daemon = FakeDaemon::new().on(move |request: api::PingRequest| {
+        sender.send(request).unwrap();
+        Ok(api::PingReply::default())
+    });
+    daemon.run(&["ping", "b", "--interval-ms", "0"]);
+    assert_eq!(asked.try_iter().count(), 4);
 }

@@ -1,4 +1,5 @@
-//! What `top` shows: the latest status, the rates since the one before, the order and the place in the list.
+//! The data that `top` shows: the latest status, the rates since the previous one, the sort order and the scroll
+//! position.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -11,19 +12,19 @@ use crate::cli::observe::path;
 use crate::cli::text::{self, clean};
 use crate::cli::view::state_word;
 
-/// Rates over less time than this say nothing.
+/// Minimum time between two samples. Rates over shorter times are meaningless.
 const SAMPLE_MIN: Duration = Duration::from_millis(50);
-/// Lines that the page keys move.
+/// Number of rows that the page keys scroll.
 const PAGE: usize = 10;
 
-/// What a key asks of the program.
+/// The effect of a key on the program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wish {
     Stay,
     Quit,
 }
 
-/// A column that the list can be sorted by.
+/// A column by which the list can be sorted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Column {
     Name,
@@ -37,7 +38,7 @@ pub(super) enum Column {
 }
 
 impl Column {
-    /// From left to right.
+    /// All columns, from left to right.
     pub(super) const ALL: [Self; 8] = [
         Self::Name,
         Self::Path,
@@ -55,13 +56,13 @@ impl Column {
         Self::ALL[(at + count).saturating_add_signed(step) % count]
     }
 
-    /// Figures stand right, and the largest is looked for first.
+    /// Whether the column contains numbers. They are aligned to the right and sorted in descending order by default.
     pub(super) fn is_figure(self) -> bool {
         !matches!(self, Self::Name | Self::Path)
     }
 }
 
-/// What passes in a second.
+/// Traffic per second.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(super) struct Rates {
     pub(super) bytes_in: f64,
@@ -70,38 +71,38 @@ pub(super) struct Rates {
     pub(super) packets_out: f64,
 }
 
-/// A line of the list.
+/// A row of the list.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Row {
     pub(super) name: String,
     id: String,
-    /// How packets travel, or what the session is doing when they do not.
+    /// The path, or the state of the session if there is none.
     pub(super) path: String,
     pub(super) is_reached: bool,
     pub(super) round_trip_ms: Option<f64>,
     pub(super) loss_per_mille: Option<u32>,
-    /// None until two answers tell the difference.
+    /// `None` until there are two samples.
     pub(super) rates: Option<Rates>,
 }
 
-/// Counters of all peers at one moment, by id.
+/// The counters of all peers at one time, by node ID.
 struct Sample {
     at: Instant,
     counters: BTreeMap<String, [u64; 4]>,
 }
 
-/// All that is drawn.
+/// All data that is drawn.
 pub(super) struct Model {
-    /// Absent until the first answer.
+    /// `None` until the first response.
     pub(super) headline: Option<String>,
-    /// What is wrong, the most important first.
+    /// The daemon's problems, most important first.
     pub(super) problems: Vec<String>,
-    /// Why there is no answer; what is shown is old then.
+    /// Why the daemon does not respond. While this is set, the other data is outdated.
     pub(super) away: Option<String>,
     pub(super) rows: Vec<Row>,
     pub(super) sort: Column,
     pub(super) is_descending: bool,
-    /// Lines that are scrolled out at the top.
+    /// Number of rows scrolled out at the top.
     pub(super) offset: usize,
     sample: Option<Sample>,
 }
@@ -120,7 +121,7 @@ impl Model {
         }
     }
 
-    /// Takes what the daemon says, or why it says nothing.
+    /// Processes a response from the daemon, or the error message.
     pub(super) fn handle_answer(&mut self, answer: Result<StatusReply, String>, now: Instant) {
         let status = match answer {
             Ok(status) => status,
@@ -141,7 +142,7 @@ impl Model {
         self.arrange();
     }
 
-    /// Takes a key.
+    /// Processes a key event.
     pub(super) fn handle_key(&mut self, key: KeyEvent) -> Wish {
         let is_control = key.modifiers.contains(KeyModifiers::CONTROL);
         if key.kind == KeyEventKind::Release {
@@ -166,7 +167,7 @@ impl Model {
         Wish::Stay
     }
 
-    /// All rates together.
+    /// The sum of all rates.
     pub(super) fn total(&self) -> Option<Rates> {
         let sum = |a: Rates, b: Rates| Rates {
             bytes_in: a.bytes_in + b.bytes_in,
@@ -182,7 +183,7 @@ impl Model {
         self.is_descending = column.is_figure();
     }
 
-    /// Puts the rows in order; at least one stays on the screen.
+    /// Sorts the rows and limits the scroll position, so that at least one row remains visible.
     fn arrange(&mut self) {
         let (column, is_descending) = (self.sort, self.is_descending);
         self.rows.sort_by(|a, b| {
@@ -195,7 +196,7 @@ impl Model {
 }
 
 fn compare(column: Column, a: &Row, b: &Row) -> Ordering {
-    // What is not known is less than any figure.
+    // Unknown values rank below all numbers.
     let figures = |of: &dyn Fn(&Row) -> Option<f64>| {
         let [a, b] = [a, b].map(|row| of(row).unwrap_or(-1.0));
         a.total_cmp(&b)
@@ -212,7 +213,7 @@ fn compare(column: Column, a: &Row, b: &Row) -> Ordering {
     }
 }
 
-/// `home  a  10.7.0.1  up 2 h 5 min  3 peers, 1 connected`.
+/// Example: `home  a  10.7.0.1  up 2 h 5 min  3 peers, 1 connected`.
 fn headline(status: &StatusReply) -> String {
     let network = status.network.as_ref().map_or("", |network| &network.name);
     let (node, address) = status
@@ -246,7 +247,7 @@ fn counters(peer: &Peer) -> [u64; 4] {
     [peer.rx_bytes, peer.tx_bytes, peer.rx_packets, peer.tx_packets]
 }
 
-/// None where a peer is new, or its counters began anew with the daemon.
+/// `None` if the peer is new, or if its counters were reset by a restart of the daemon.
 fn rates(before: &Sample, peer: &Peer, now: Instant) -> Option<Rates> {
     let elapsed = Some(now.saturating_duration_since(before.at)).filter(|elapsed| *elapsed >= SAMPLE_MIN)?;
     let earlier = before.counters.get(&peer.id)?;

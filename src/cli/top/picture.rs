@@ -1,5 +1,5 @@
-//! The picture of a [`Model`] on a terminal of any size. Weight and brightness alone carry meaning besides the words, so that
-//! nobody's colours matter.
+//! Draws a [`Model`] on a terminal of any size. Apart from text, only bold and dim styles carry meaning, so it works
+//! with any colour scheme.
 
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
@@ -10,7 +10,7 @@ use ratatui::widgets::{Cell, Paragraph, Row as TableRow, Table};
 use super::model::{Column, Model, Rates, Row};
 use crate::cli::text;
 
-/// Columns in the order in which they get room, with the characters that they take at least.
+/// Columns by priority, with their minimum width in characters.
 const ROOM: [(Column, u16); 8] = [
     (Column::Name, 10),
     (Column::Path, 12),
@@ -21,11 +21,11 @@ const ROOM: [(Column, u16); 8] = [
     (Column::PacketsIn, 7),
     (Column::PacketsOut, 8),
 ];
-/// Lines from which on there is room for more than the list.
+/// Minimum terminal height for showing more than the list.
 const ROOMY_HEIGHT: u16 = 8;
-const KEYS: &str = "q quits   ← → column   r turns the order   ↑ ↓ scroll";
+const KEYS: &str = "q quit   ← → sort column   r reverse order   ↑ ↓ scroll";
 
-/// Draws everything.
+/// Draws the complete screen.
 pub(super) fn draw(frame: &mut Frame<'_>, model: &Model) {
     let area = frame.area();
     if area.height < ROOMY_HEIGHT {
@@ -43,7 +43,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, model: &Model) {
     frame.render_widget(Line::from(KEYS).style(Modifier::DIM), bottom);
 }
 
-/// Who we are, what is wrong, and how much passes.
+/// The lines above the list: errors and problems, this node, and the total traffic.
 fn above(model: &Model) -> Vec<Line<'_>> {
     let mut lines = vec![];
     if let Some(away) = &model.away {
@@ -56,7 +56,7 @@ fn above(model: &Model) -> Vec<Line<'_>> {
         };
         lines.push(Line::from(format!("! {more}{problem}")).style(Modifier::BOLD));
     }
-    lines.push(Line::from(model.headline.as_deref().unwrap_or("asking the daemon …")));
+    lines.push(Line::from(model.headline.as_deref().unwrap_or("connecting to the daemon …")));
     lines.push(Line::from(model.total().map_or_else(String::new, totals)));
     lines.push(Line::default());
     lines
@@ -96,13 +96,13 @@ fn draw_list(frame: &mut Frame<'_>, model: &Model, area: Rect) {
     frame.render_widget(Table::new(rows, widths).header(header).column_spacing(1), area);
 }
 
-/// Those that there is room for, from left to right.
+/// The columns that fit, from left to right.
 fn columns(room: u16) -> Vec<Column> {
     let mut left = room;
     let mut columns = vec![];
     for (column, width) in ROOM {
         let needed = width + u16::from(!columns.is_empty());
-        // A name that is cut off is better than none.
+        // The first column is always shown, even if names are cut off.
         if needed > left && !columns.is_empty() {
             break;
         }
@@ -130,7 +130,7 @@ fn heading_of(column: Column) -> &'static str {
     }
 }
 
-/// Words stand left, figures right.
+/// Aligns text to the left and numbers to the right.
 fn cell(column: Column, text: String) -> Cell<'static> {
     if column.is_figure() { Cell::from(Line::from(text).right_aligned()) } else { Cell::from(text) }
 }
@@ -159,7 +159,7 @@ fn bytes(rate: f64) -> String {
     text::bytes(rate.round() as u64)
 }
 
-/// Packets in at most six characters: 812, 12.4k, 1.2M.
+/// Formats a packet rate with at most six characters: 812, 12.4k, 1.2M.
 fn count(rate: f64) -> String {
     match rate {
         rate if rate < 999.5 => format!("{rate:.0}"),

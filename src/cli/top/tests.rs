@@ -1,4 +1,4 @@
-//! What `top` shows, to the character.
+//! Tests of the exact screen that `top` draws.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use crate::io::clock;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// The lines of a screen of this size, without blanks at their ends.
+/// The lines of a screen of this size, without trailing blanks.
 fn picture(model: &Model, width: u16, height: u16) -> Vec<String> {
     let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
     terminal.draw(|frame| draw(frame, model)).unwrap();
@@ -23,7 +23,7 @@ fn picture(model: &Model, width: u16, height: u16) -> Vec<String> {
     (0..height).map(line).collect()
 }
 
-/// The status of the other tests, and the one of two seconds later.
+/// The status from the other tests, and another one two seconds later.
 fn two_looks() -> [StatusReply; 2] {
     let before = status();
     let mut after = before.clone();
@@ -70,7 +70,7 @@ c          via b               12.4 ms      -      0 B      0 B       0        0
 d          revoked                   -      -      0 B      0 B       0        0";
     assert_eq!(lines[..8].join("\n"), golden);
     assert!(lines[8..23].iter().all(String::is_empty), "{lines:?}");
-    assert_eq!(lines[23], "q quits   ← → column   r turns the order   ↑ ↓ scroll");
+    assert_eq!(lines[23], "q quit   ← → sort column   r reverse order   ↑ ↓ scroll");
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn wide_screens_show_whole_paths_and_narrow_ones_what_matters_most() {
 #[test]
 fn before_the_first_answer_and_while_the_daemon_is_away_it_says_so() {
     let mut model = Model::new();
-    assert_eq!(picture(&model, 40, 10)[0], "asking the daemon …");
+    assert_eq!(picture(&model, 40, 10)[0], "connecting to the daemon …");
     let (full, now) = shown();
     assert!(full.rows[0].rates.is_some());
     model = full;
@@ -106,7 +106,7 @@ fn before_the_first_answer_and_while_the_daemon_is_away_it_says_so() {
     let lines = picture(&model, 80, 24);
     assert_eq!(lines[0], "! the daemon of network home[2J is not running");
     assert!(lines[5].contains("direct 203.0.113.5:  0.8 ms  1.5 %        -        -"), "{lines:#?}");
-    // Another daemon counts from nothing: there is no rate until its second answer.
+    // A restarted daemon counts from zero, so there are no rates until its second response.
     model.handle_answer(Ok(status()), now + 2 * SECOND);
     assert!(model.away.is_none() && model.rows.iter().all(|row| row.rates.is_none()));
 }

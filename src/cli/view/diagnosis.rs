@@ -1,11 +1,11 @@
-//! The JSON of `netcheck` and `why`.
+//! The JSON output of `netcheck` and `why`.
 
 use api::{Dependence, PortMappingState, Ports, Reach};
 use serde::Serialize;
 
 use super::{Path, thousandths};
 
-/// `netcheck`.
+/// The output of `netcheck`.
 #[derive(Debug, Serialize)]
 pub(in crate::cli) struct Netcheck<'a> {
     nat: Option<Nat<'a>>,
@@ -24,7 +24,7 @@ pub(in crate::cli) struct Netcheck<'a> {
     problems: &'a [String],
 }
 
-/// What is before a node.
+/// The NAT in front of a node.
 #[derive(Debug, Serialize)]
 struct Nat<'a> {
     words: &'a str,
@@ -77,7 +77,7 @@ struct Dht {
     last_published_s: Option<f64>,
 }
 
-/// `why`.
+/// The output of `why`.
 #[derive(Debug, Serialize)]
 pub(in crate::cli) struct Why<'a> {
     node: &'a str,
@@ -189,7 +189,7 @@ impl<'a> From<Option<&'a api::PortMapping>> for PortMapping<'a> {
     }
 }
 
-/// The words of RFC 4787, here and on the screen.
+/// The terms of RFC 4787 for NAT behaviour, in JSON and text.
 pub(in crate::cli) fn dependence_word(dependence: Dependence) -> &'static str {
     match dependence {
         Dependence::Unspecified => "unknown",
@@ -199,7 +199,7 @@ pub(in crate::cli) fn dependence_word(dependence: Dependence) -> &'static str {
     }
 }
 
-/// The word for an allocation of ports, here and on the screen.
+/// The name of a port allocation behaviour, in JSON and text.
 pub(in crate::cli) fn ports_word(ports: Ports) -> &'static str {
     match ports {
         Ports::Unspecified => "unknown",
@@ -211,7 +211,7 @@ pub(in crate::cli) fn ports_word(ports: Ports) -> &'static str {
     }
 }
 
-/// The word for what reaches others, here and on the screen.
+/// The name of a connectivity result, in JSON and text.
 pub(in crate::cli) fn reach_word(reach: Reach) -> &'static str {
     match reach {
         Reach::Unspecified => "unknown",

@@ -1,8 +1,8 @@
-//! The JSON of `exit list`.
+//! The JSON output of `exit list`.
 
 use serde_json::{Value, json};
 
-/// One exit, here and in `status`.
+/// An exit in the output of `exit list` and `status`.
 pub(in crate::cli) fn exit_json(exit: &api::Exit) -> Value {
     json!({
         "node": exit.node,

@@ -1,8 +1,8 @@
-//! The JSON of `route list`.
+//! The JSON output of `route list`.
 
 use serde_json::{Value, json};
 
-/// One subnet.
+/// A subnet with its routers.
 pub(in crate::cli) fn route_json(route: &api::Route) -> Value {
     let routers = route.routers.iter().map(|router| {
         json!({
@@ -26,10 +26,10 @@ pub(in crate::cli) fn route_json(route: &api::Route) -> Value {
 
 fn state_word(state: api::RouteState) -> &'static str {
     match state {
-        api::RouteState::Taken => "taken",
-        api::RouteState::Served => "served",
-        api::RouteState::Waiting => "waiting",
-        api::RouteState::Refused => "refused",
+        api::RouteState::Active => "active",
+        api::RouteState::Serving => "serving",
+        api::RouteState::PendingApproval => "pending approval",
+        api::RouteState::Rejected => "rejected",
         api::RouteState::Unspecified => "unknown",
     }
 }

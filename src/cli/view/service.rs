@@ -1,25 +1,25 @@
-//! The JSON of `services`, `resolve` and `watch`.
+//! The JSON output of `services`, `resolve` and `watch`.
 
 use std::collections::BTreeMap;
 
-use api::{ChangeKind, Protocol, Title};
+use api::{ChangeKind, OwnershipBasis, Protocol};
 use serde::Serialize;
 
 use super::thousandths;
 
-/// One of `services`.
+/// A service in the output of `services`.
 #[derive(Debug, Serialize)]
 pub(in crate::cli) struct Service<'a> {
     name: &'a str,
-    /// Absent when the owner is no member any more.
+    /// Null if the owner is no longer a member.
     owner: Option<&'a str>,
     owner_id: &'a str,
-    /// Absent when the daemon does not say it.
+    /// Null if the daemon does not provide it.
     title: Option<&'static str>,
     instances: Vec<Instance<'a>>,
 }
 
-/// One instance.
+/// An instance of a service.
 #[derive(Debug, Serialize)]
 pub(in crate::cli) struct Instance<'a> {
     node: &'a str,
@@ -32,12 +32,12 @@ pub(in crate::cli) struct Instance<'a> {
     healthy: bool,
     rtt_ms: Option<f64>,
     ttl_s: u32,
-    /// Only where this machine passes on.
+    /// Present only if this machine proxies the instance.
     #[serde(skip_serializing_if = "Option::is_none")]
     to: Option<&'a str>,
 }
 
-/// One line of `watch`.
+/// A line in the output of `watch`.
 #[derive(Debug, Serialize)]
 pub(in crate::cli) struct Change<'a> {
     change: &'static str,
@@ -58,10 +58,10 @@ impl<'a> From<&'a api::Service> for Service<'a> {
             owner: said(&service.owner),
             owner_id: &service.owner_id,
             title: match service.title() {
-                Title::Unspecified => None,
-                Title::Delegated => Some("delegated"),
-                Title::Confirmed => Some("confirmed"),
-                Title::Claimed => Some("claimed"),
+                OwnershipBasis::Unspecified => None,
+                OwnershipBasis::Delegated => Some("delegated"),
+                OwnershipBasis::Confirmed => Some("confirmed"),
+                OwnershipBasis::Claimed => Some("claimed"),
             },
             instances: service.instances.iter().map(Instance::from).collect(),
         }
@@ -98,7 +98,7 @@ impl<'a> From<&'a api::WatchReply> for Change<'a> {
     }
 }
 
-/// The word for a protocol, here and in tables.
+/// The name of a protocol in JSON and tables.
 pub(in crate::cli) fn protocol_word(protocol: Protocol) -> &'static str {
     match protocol {
         Protocol::Tcp | Protocol::Unspecified => "tcp",

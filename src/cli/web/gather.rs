@@ -1,4 +1,4 @@
-//! Asks the daemon for all that the page shows.
+//! Collects all data for the page from the daemon.
 
 use std::time::{Duration, Instant};
 
@@ -9,12 +9,13 @@ use super::picture::Picture;
 use crate::cli::client::Line;
 use crate::io::clock;
 
-/// However many pages are open, the daemon is asked no more often.
+/// How long a response is cached, so that further open pages do not cause more requests to the daemon.
 const STATE_LIFE: Duration = Duration::from_millis(500);
-/// Peers that the daemon is asked the reason of: more are read by nobody, and each costs it a look at all.
+/// Maximum number of peers for which the daemon explains the path. Nobody reads more, and each explanation examines all
+/// peers.
 pub(super) const WHY_MAX: usize = 16;
 
-/// Asks, and remembers the answer for a moment.
+/// Queries the daemon and caches the result for [`STATE_LIFE`].
 pub(super) struct Gatherer {
     line: Line,
     latest: Option<(Instant, Bytes)>,
@@ -25,7 +26,7 @@ impl Gatherer {
         Self { line, latest: None }
     }
 
-    /// The state as JSON; a sentence when the daemon does not give it.
+    /// The state as JSON. The error is a message for the user.
     pub(super) async fn state(&mut self) -> Result<Bytes, String> {
         if let Some((at, state)) = &self.latest
             && clock::now() < *at + STATE_LIFE
@@ -40,25 +41,29 @@ impl Gatherer {
 
     async fn gather(&mut self) -> Result<Vec<u8>, String> {
         let line = &mut self.line;
-        let status = line.ask(|mut client| async move { client.status(api::StatusRequest {}).await }).await?;
-        let mesh = line.ask(|mut client| async move { client.mesh(api::MeshRequest {}).await }).await?;
-        let services = line.ask(|mut client| async move { client.services(api::ServicesRequest {}).await });
+        let status = line
+            .ask(|client| async move { client.diagnosis().status(api::StatusRequest::default()).await })
+            .await?;
+        let mesh =
+            line.ask(|client| async move { client.diagnosis().mesh(api::MeshRequest {}).await }).await?;
+        let services =
+            line.ask(|client| async move { client.services().list(api::ListServicesRequest {}).await });
         let services = services.await?;
         let mut whys: Vec<WhyReply> = vec![];
         for node in questionable(&status) {
             let request = api::WhyRequest { node };
-            // A peer may have been removed since.
-            whys.extend(line.ask(|mut client| async move { client.why(request).await }).await);
+            // The peer may have been removed in the meantime, so ignore errors.
+            whys.extend(line.ask(|client| async move { client.diagnosis().why(request).await }).await);
         }
         let picture = Picture::new(&status, &mesh, &services, &whys);
-        serde_json::to_vec(&picture).map_err(|error| format!("the state cannot be written as JSON: {error}"))
+        serde_json::to_vec(&picture).map_err(|error| format!("cannot encode the state as JSON: {error}"))
     }
 }
 
-/// Ids of peers that are not reached directly, though somebody needs them.
+/// The IDs of peers that are needed but have no direct path.
 fn questionable(status: &StatusReply) -> Vec<String> {
     let is_direct = |peer: &Peer| peer.path.as_ref().is_some_and(|path| path.kind() == PathKind::Direct);
-    let is_wanted = |peer: &&Peer| !matches!(peer.state(), PeerState::Revoked | PeerState::Resting);
+    let is_wanted = |peer: &&Peer| !matches!(peer.state(), PeerState::Revoked | PeerState::Idle);
     let peers = status.peers.iter().filter(is_wanted).filter(|peer| !is_direct(peer));
     peers.take(WHY_MAX).map(|peer| peer.id.clone()).collect()
 }

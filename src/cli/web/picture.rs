@@ -1,8 +1,9 @@
-//! The state that the page shows, as JSON: the words of `status` and `services`, and who reaches whom and why not directly.
+//! The state of the network for the page, as JSON: the output of `status` and `services`, and the connections between
+//! all nodes, with the reasons why they are not direct.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use api::{MeshNode, MeshReply, PathKind, Peer, PeerState, ServicesReply, StatusReply, WhyReply};
+use api::{ListServicesReply, MeshNode, MeshReply, PathKind, Peer, PeerState, StatusReply, WhyReply};
 use overlay::HOPS_MAX;
 use overlay::limits::LINKS_TOLD_MAX;
 use serde::Serialize;
@@ -10,25 +11,27 @@ use serde::Serialize;
 use crate::cli::observe::path;
 use crate::cli::view::{self, kind_word, state_word, thousandths};
 
-/// Nodes on the map: more are a tangle. The first are this node, then peers that are connected, then anchors.
+/// Maximum number of nodes on the map, so that it remains readable. This node comes first, followed by connected peers
+/// and anchors.
 pub(super) const NODES_MAX: usize = 40;
-/// Pairs of other nodes in the table.
+/// Maximum number of pairs of other nodes in the table.
 pub(super) const PAIRS_MAX: usize = 300;
-/// Up to this many nodes everybody keeps sessions with everybody and tells all its links: what is not told is not there.
+/// In networks of up to this many nodes, all nodes keep sessions with each other and advertise all their links. A link
+/// that is not advertised does not exist there.
 const TELLING_ALL_MAX: usize = LINKS_TOLD_MAX + 1;
 
-/// All of it.
+/// All data for the page.
 #[derive(Debug, Serialize)]
 pub(super) struct Picture<'a> {
     status: view::Status<'a>,
     nodes: Vec<Spot<'a>>,
-    /// Members that are on no map.
+    /// Number of members that are not on the map.
     left_out: usize,
     reach: Vec<Reach<'a>>,
-    /// Pairs that are in no table.
+    /// Number of pairs that are not in the table.
     pairs_left_out: usize,
     services: Vec<view::Service<'a>>,
-    /// As `services --json` says it: 1 when all services are known.
+    /// The field `parts` of `services --json`: 1 if all services are known.
     service_parts: u32,
 }
 
@@ -40,25 +43,25 @@ struct Spot<'a> {
     is_own: bool,
     state: &'static str,
     is_anchor: bool,
-    /// What is before it; absent until it has told.
+    /// Describes the NAT of the node. `None` until the node has advertised it.
     nat: Option<&'a str>,
 }
 
-/// How two nodes reach each other.
+/// The path between two nodes.
 #[derive(Debug, Serialize)]
 struct Reach<'a> {
     from: &'a str,
     to: &'a str,
     from_id: &'a str,
     to_id: &'a str,
-    /// direct, stream, via, none or unknown.
+    /// One of `direct`, `stream`, `via`, `none` and `unknown`.
     kind: &'static str,
-    /// For people.
+    /// Describes the path in words.
     way: String,
-    /// Names of the hops.
+    /// The names of the hops.
     hops: Vec<&'a str>,
     rtt_ms: Option<f64>,
-    /// Why not directly; empty for a direct path.
+    /// Why the path is not direct. Empty for a direct path.
     why: String,
 }
 
@@ -66,7 +69,7 @@ impl<'a> Picture<'a> {
     pub(super) fn new(
         status: &'a StatusReply,
         mesh: &'a MeshReply,
-        services: &'a ServicesReply,
+        services: &'a ListServicesReply,
         whys: &'a [WhyReply],
     ) -> Self {
         let nodes = spots(status, mesh);
@@ -99,7 +102,7 @@ impl<'a> Picture<'a> {
     }
 }
 
-/// This node, and the peers that come onto the map, by name.
+/// This node, followed by the peers on the map, sorted by name.
 fn spots<'a>(status: &'a StatusReply, mesh: &'a MeshReply) -> Vec<Spot<'a>> {
     let told: BTreeMap<&str, &'a MeshNode> = mesh.nodes.iter().map(|node| (node.id.as_str(), node)).collect();
     let spot = |name: &'a str, id: &'a str, is_own: bool, state: &'static str| {
@@ -125,13 +128,13 @@ fn spots<'a>(status: &'a StatusReply, mesh: &'a MeshReply) -> Vec<Spot<'a>> {
     own.chain(peers).collect()
 }
 
-/// How this node reaches a peer, which it knows best.
+/// The path from this node to a peer, from our own status.
 fn own_reach<'a>(own: &'a api::Node, peer: &'a Peer, whys: &'a [WhyReply]) -> Reach<'a> {
     let kind = peer.path.as_ref().map_or(PathKind::None, api::Path::kind);
     let why = whys.iter().find(|why| why.id == peer.id);
     let why = match (kind, peer.state(), why) {
         (PathKind::Direct, _, _) => String::new(),
-        (_, PeerState::Resting, _) => "nobody needs a session now: the next packet makes one".to_owned(),
+        (_, PeerState::Idle, _) => "no session is needed now: the next packet starts one".to_owned(),
         (_, _, Some(why)) => {
             let advice = why.advice.first().map_or_else(String::new, |advice| format!("; to do: {advice}"));
             format!("{}{advice}", why.reason)
@@ -151,10 +154,10 @@ fn own_reach<'a>(own: &'a api::Node, peer: &'a Peer, whys: &'a [WhyReply]) -> Re
     }
 }
 
-/// What nodes tell of their links.
+/// The links that nodes advertise.
 struct Links<'a> {
     nodes: BTreeMap<&'a str, &'a MeshNode>,
-    /// Whether nodes that could reach each other need not have a link.
+    /// Whether the network is so large that two nodes may have no link although they can reach each other.
     is_large: bool,
 }
 
@@ -163,7 +166,7 @@ impl<'a> Links<'a> {
         Self { nodes: mesh.nodes.iter().map(|node| (node.id.as_str(), node)).collect(), is_large }
     }
 
-    /// How two other nodes reach each other, as far as they have told.
+    /// The path between two other nodes, according to the links that they advertise.
     fn reach(&self, from: &Spot<'a>, to: &Spot<'a>) -> Reach<'a> {
         let [a, b] = [from, to].map(|spot| self.nodes.get(spot.id).copied());
         let link = a.and_then(|a| a.links.iter().find(|link| link.id == to.id));
@@ -186,24 +189,24 @@ impl<'a> Links<'a> {
         }
         let (Some(a), Some(b)) = (a, b) else {
             let silent = if a.is_none() { from.name } else { to.name };
-            return plain("unknown", "not known", format!("{silent} has not told of its links"));
+            return plain("unknown", "not known", format!("{silent} has not advertised its links yet"));
         };
         if self.is_large {
-            let why = "they tell of no link; in a large network packets make one when it is needed";
+            let why = "they advertise no link; in large networks, nodes connect only when packets need it";
             return plain("unknown", "not known", why.to_owned());
         }
         let before = |node: &MeshNode| node.nat.as_ref().map_or("not known", |nat| &nat.words).to_owned();
-        let between = format!("before {}: {}; before {}: {}", a.name, before(a), b.name, before(b));
+        let between = format!("NAT of {}: {}; NAT of {}: {}", a.name, before(a), b.name, before(b));
         match self.route(a, b) {
             Some(hops) => {
-                let way = format!("via {}, as their links tell", hops.join(", "));
+                let way = format!("via {}, according to their links", hops.join(", "));
                 Reach { hops, ..plain("via", &way, between) }
             }
-            None => plain("none", "none", format!("no link leads from one to the other; {between}")),
+            None => plain("none", "none", format!("no links connect them; {between}")),
         }
     }
 
-    /// Names of the hops of a shortest way.
+    /// The names of the hops on a shortest path.
     fn route(&self, from: &'a MeshNode, to: &'a MeshNode) -> Option<Vec<&'a str>> {
         let mut next = VecDeque::from([(from, vec![])]);
         let mut seen = BTreeSet::from([from.id.as_str()]);

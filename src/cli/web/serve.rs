@@ -1,4 +1,4 @@
-//! What the page's requests get.
+//! Serves the requests of the page.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use hyper::http::request::Parts;
 use tokio::net::TcpListener;
 use tokio::sync::Mutex;
 
-use super::door::{Door, Refusal, Wish};
+use super::auth::{Auth, Refusal, Wish};
 use super::gather::Gatherer;
 use crate::cli::client::Line;
 use crate::io::loopback::{self, Answer, text, with_status};
@@ -19,7 +19,8 @@ const PAGE: &str = include_str!("assets/page.html");
 const STYLE: &str = include_str!("assets/page.css");
 const SCRIPT: &str = include_str!("assets/page.js");
 
-/// What every answer says: to load and to be loaded by nothing but this page, and to be kept nowhere.
+/// Headers of every response. They prevent the page from loading external resources, from being embedded, and from
+/// being cached.
 const ALWAYS: [(HeaderName, &str); 8] = [
     (
         header::CONTENT_SECURITY_POLICY,
@@ -35,19 +36,19 @@ const ALWAYS: [(HeaderName, &str); 8] = [
     (header::CONNECTION, "close"),
 ];
 
-/// What all connections share.
+/// State that all connections share.
 pub(super) struct Shared {
-    door: Mutex<Door>,
+    auth: Mutex<Auth>,
     gatherer: Mutex<Gatherer>,
 }
 
 impl Shared {
-    pub(super) fn new(door: Door, line: Line) -> Arc<Self> {
-        Arc::new(Self { door: Mutex::new(door), gatherer: Mutex::new(Gatherer::new(line)) })
+    pub(super) fn new(auth: Auth, line: Line) -> Arc<Self> {
+        Arc::new(Self { auth: Mutex::new(auth), gatherer: Mutex::new(Gatherer::new(line)) })
     }
 }
 
-/// Serves the page until `end`; then connections are cut off.
+/// Serves the page until `end` completes. Then closes all connections.
 pub(super) async fn serve(listener: TcpListener, shared: Arc<Shared>, end: impl Future<Output = ()>) {
     let answer = move |request: Parts| {
         let shared = shared.clone();
@@ -57,9 +58,9 @@ pub(super) async fn serve(listener: TcpListener, shared: Arc<Shared>, end: impl 
 }
 
 async fn answer(shared: &Shared, request: &Parts) -> Answer {
-    let wish = shared.door.lock().await.judge(request);
+    let wish = shared.auth.lock().await.judge(request);
     let mut answer = match wish {
-        Ok(Wish::Cookie) => exchanged(&shared.door.lock().await.cookie()),
+        Ok(Wish::Cookie) => exchanged(&shared.auth.lock().await.cookie()),
         Ok(Wish::Page) => text("text/html; charset=utf-8", PAGE.into()),
         Ok(Wish::Style) => text("text/css; charset=utf-8", STYLE.into()),
         Ok(Wish::Script) => text("text/javascript; charset=utf-8", SCRIPT.into()),
@@ -83,7 +84,7 @@ async fn state(shared: &Shared) -> Answer {
     }
 }
 
-/// Gives the cookie, and leads to the page without the token in its address.
+/// Sets the cookie and redirects to the page, which removes the token from the URL.
 fn exchanged(cookie: &str) -> Answer {
     let mut answer = with_status(StatusCode::SEE_OTHER, text("text/plain", Bytes::new()));
     answer.headers_mut().insert(header::LOCATION, HeaderValue::from_static("/"));

@@ -1,13 +1,12 @@
-//! The page's HTTP, byte by byte, over a real loopback port and a control socket with a script behind it.
+//! Tests of the page's HTTP responses, over a real loopback port, with a fake daemon.
 
+mod auth;
 mod browser;
-mod door;
 mod picture;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -15,18 +14,17 @@ use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
-use super::door::Door;
+use super::auth::Auth;
 use super::serve::{Shared, serve};
 use crate::cli::Global;
 use crate::cli::client::Daemon;
 use crate::cli::context::Context;
-use crate::cli::tests::services::zone;
+use crate::cli::tests::services::services;
 use crate::cli::tests::{FakeDaemon, status};
-use crate::control::{Command, Refusal, Reply, Targets};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// This node is a. It reaches b directly, c over b, e not at all; d was revoked.
+/// The status of node a. It has a direct path to b, a relayed path to c through b, and no path to e. Node d was revoked.
 fn house() -> api::StatusReply {
     let mut house = status();
     let [c, b, _] = &mut house.peers[..] else { panic!("three peers") };
@@ -74,21 +72,23 @@ fn why(node: &str) -> api::WhyReply {
     }
 }
 
-fn script(command: Command) -> Result<Reply, Refusal> {
-    #[expect(clippy::wildcard_enum_match_arm, reason = "whatever else there will be is not for the page")]
-    match command {
-        Command::Status => Ok(Reply::Status(Box::new(house()))),
-        Command::Mesh => Ok(Reply::Mesh(Box::new(mesh()))),
-        Command::Services => Ok(Reply::Services(Arc::new(zone()), Targets::new())),
-        Command::Why { node } => Ok(Reply::Why(Box::new(why(&node)))),
-        command => panic!("the page only looks: {command:?}"),
-    }
+/// A daemon with the calls that the page needs, which only look.
+fn daemon() -> FakeDaemon {
+    daemon_at(tempfile::tempdir().unwrap())
 }
 
-/// The page, served as long as this lives.
+fn daemon_at(directory: tempfile::TempDir) -> FakeDaemon {
+    FakeDaemon::at(directory)
+        .on(|_: api::StatusRequest| Ok(house()))
+        .on(|_: api::MeshRequest| Ok(mesh()))
+        .on(|_: api::ListServicesRequest| Ok(services()))
+        .on(|request: api::WhyRequest| Ok(why(&request.node)))
+}
+
+/// Serves the page until it is dropped.
 struct Site {
     port: u16,
-    /// The address that works once, without the host.
+    /// The path and query of the URL that works once.
     token: String,
     end: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
@@ -105,12 +105,12 @@ impl Site {
             let (runtime, line) = Daemon::reach(&context).unwrap().stay(&context);
             runtime.block_on(async {
                 let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-                let (door, url) = Door::new(listener.local_addr().unwrap());
+                let (auth, url) = Auth::new(listener.local_addr().unwrap());
                 ready.send(url).unwrap();
                 let ended = async {
                     let _dropped = ended.await;
                 };
-                serve(listener, Shared::new(door, line), ended).await;
+                serve(listener, Shared::new(auth, line), ended).await;
             });
         });
         let url = is_ready.recv().unwrap();
@@ -118,11 +118,11 @@ impl Site {
         Self { port: host.parse().unwrap(), token: format!("/{token}"), end: Some(end), thread: Some(thread) }
     }
 
-    /// Sends these bytes and reads all that comes.
+    /// Sends these bytes and reads the complete response.
     fn talk(&self, bytes: &[u8]) -> String {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        // Whoever sends too much may be cut off while it sends.
+        // The server may close the connection before it has received an oversized request completely.
         let _cut_off = stream.write_all(bytes);
         let mut answer = vec![];
         let _reset = stream.read_to_end(&mut answer);
@@ -134,7 +134,7 @@ impl Site {
         Answer::of(&self.talk(format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{headers}\r\n").as_bytes()))
     }
 
-    /// Uses the token up, and gives the header with the cookie.
+    /// Opens the page with the token and returns the `Cookie` header.
     fn open(&self) -> String {
         let answer = self.get(&self.token, "");
         assert_eq!((answer.status, answer.header("location")), (303, Some("/")), "{answer:?}");
@@ -175,14 +175,14 @@ impl Answer {
 
 #[test]
 fn the_token_opens_the_page_once_and_the_cookie_from_then_on() {
-    let daemon = FakeDaemon::new(script);
+    let daemon = daemon();
     let site = Site::new(daemon.directory());
     assert_eq!(site.get("/", "").status, 403);
     let cookie = site.open();
     let again = site.get(&site.token, &cookie);
     assert_eq!(
         (again.status, again.body.as_str()),
-        (403, "This address works once, and it was used: start `hopmesh web` again for a new one.\n")
+        (403, "This URL works only once and was already used: run `hopmesh web` again for a new one.\n")
     );
     for (path, kind, words) in [
         ("/", "text/html; charset=utf-8", "<title>Hopmesh</title>"),
@@ -199,7 +199,7 @@ fn the_token_opens_the_page_once_and_the_cookie_from_then_on() {
 
 #[test]
 fn every_answer_forbids_what_the_page_does_not_need() {
-    let daemon = FakeDaemon::new(script);
+    let daemon = daemon();
     let site = Site::new(daemon.directory());
     let cookie = site.open();
     for (path, headers) in
@@ -222,7 +222,7 @@ fn every_answer_forbids_what_the_page_does_not_need() {
 
 #[test]
 fn what_is_meant_for_others_comes_from_others_or_would_change_something_is_refused() {
-    let daemon = FakeDaemon::new(script);
+    let daemon = daemon();
     let site = Site::new(daemon.directory());
     let cookie = site.open();
     let port = site.port;
@@ -247,7 +247,7 @@ fn what_is_meant_for_others_comes_from_others_or_would_change_something_is_refus
 
 #[test]
 fn what_is_too_long_or_no_request_is_refused_and_hurts_nobody() {
-    let daemon = FakeDaemon::new(script);
+    let daemon = daemon();
     let site = Site::new(daemon.directory());
     let cookie = site.open();
     let long = site.get("/", &format!("{cookie}X: {}\r\n", "x".repeat(20_000)));
@@ -262,7 +262,7 @@ fn what_is_too_long_or_no_request_is_refused_and_hurts_nobody() {
 
 #[test]
 fn so_many_connections_that_say_nothing_are_borne_and_cut_off() {
-    let daemon = FakeDaemon::new(script);
+    let daemon = daemon();
     let site = Site::new(daemon.directory());
     let cookie = site.open();
     let silent: Vec<_> = (0..20).map(|_| TcpStream::connect(("127.0.0.1", site.port)).unwrap()).collect();
@@ -274,7 +274,7 @@ fn so_many_connections_that_say_nothing_are_borne_and_cut_off() {
 
 #[test]
 fn the_page_says_when_the_daemon_is_away_and_goes_on_when_it_is_back() {
-    let daemon = FakeDaemon::new(script);
+    let daemon = daemon();
     let site = Site::new(daemon.directory());
     let cookie = site.open();
     let directory = daemon.stop();
@@ -282,6 +282,6 @@ fn the_page_says_when_the_daemon_is_away_and_goes_on_when_it_is_back() {
     let error: Value = serde_json::from_str(&answer.body).unwrap();
     let sentence = "the daemon of network home is not running: waiting for it";
     assert_eq!((answer.status, error["error"].as_str()), (503, Some(sentence)));
-    let _next = FakeDaemon::at(directory, script);
+    let _next = daemon_at(directory);
     assert_eq!(site.get("/state.json", &cookie).status, 200);
 }

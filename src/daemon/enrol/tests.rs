@@ -1,4 +1,4 @@
-//! An enrolment over loopback, with a Node in a thread as the issuer.
+//! An enrolment over loopback. The issuer is a Node in another thread.
 
 use super::*;
 use std::net::UdpSocket;
@@ -12,14 +12,14 @@ use wire::Candidate;
 use wire::handshake::Suite;
 use wire::invite::InviteRole;
 
-/// How often the issuer looks whether it is to end.
+/// How often the issuer checks whether it must stop.
 const LOOK: Duration = Duration::from_millis(20);
 
 fn name(text: &str) -> Name {
     text.parse().unwrap()
 }
 
-/// The founder of a network, at a socket of loopback.
+/// The founder of a network, on a loopback socket.
 struct Issuer {
     invite: Invite,
     stop: Arc<AtomicBool>,
@@ -30,12 +30,18 @@ impl Issuer {
     fn new() -> Self {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         socket.set_read_timeout(Some(LOOK)).unwrap();
-        let mut node = node();
+        let mut node = node(1);
         let candidate = Candidate::new(socket.local_addr().unwrap()).unwrap();
         node.handle_candidates(vec![candidate], clock::now());
         let life = Duration::from_secs(3600);
-        let request =
-            InviteRequest { name: None, address: None, role: InviteRole::Member, life, services: vec![] };
+        let request = InviteRequest {
+            name: None,
+            address: None,
+            role: InviteRole::Member,
+            life,
+            services: vec![],
+            replaces: None,
+        };
         let invite = node.invite(&request, clock::now()).unwrap();
         let stop = Arc::new(AtomicBool::new(false));
         let thread = std::thread::spawn({
@@ -60,8 +66,9 @@ impl Drop for Issuer {
     }
 }
 
-fn node() -> Node {
-    let identity = Identity::generate([1; 32]);
+/// The founder of a network, with keys from this seed.
+pub(in crate::daemon) fn node(seed: u8) -> Node {
+    let identity = Identity::generate([seed; 32]);
     let range = "10.7.0.0/24".parse().unwrap();
     let network = found(name("home"), name("a"), range, &identity, clock::unix_s(), [2; 32]);
     let params = Params {
@@ -72,6 +79,7 @@ fn node() -> Node {
         contacts: vec![],
         publications: vec![],
         guests: vec![],
+        app_records: vec![],
         leases: overlay::state::Leases::default(),
         rekey_after: Duration::from_secs(120),
         suites: vec![Suite::ChaCha20Poly1305],
@@ -82,12 +90,13 @@ fn node() -> Node {
         full_replication_max: 1000,
         streams: overlay::DialStreams::Never,
         mtu_max: overlay::MTU_MAX,
+        test_port: 1,
         unix_s: clock::unix_s(),
     };
     Node::new(params, clock::now())
 }
 
-/// Takes one datagram, if there is one, and does what the Node wants.
+/// Handles one datagram, if there is one, and carries out the Node's outputs.
 fn answer(node: &mut Node, socket: &UdpSocket) {
     let mut bytes = [0; 2048];
     if let Ok((length, remote)) = socket.recv_from(&mut bytes) {
@@ -108,6 +117,7 @@ fn answer(node: &mut Node, socket: &UdpSocket) {
             | Output::CloseSockets { .. }
             | Output::Publish(_)
             | Output::Zone(_)
+            | Output::AppRecords(_)
             | Output::Routes(_)
             | Output::Found { .. }
             | Output::Release(_)
@@ -130,7 +140,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 fn whoever_joins_is_told_who_is_asked_and_who_answers() {
     let issuer = Issuer::new();
     let there = issuer.invite.addresses[0].socket_address();
-    // Nobody reads there: an address of the invite that does not answer.
+    // An address from the invite at which no node answers.
     let deaf = UdpSocket::bind("127.0.0.1:0").unwrap();
     let mut invite = issuer.invite.clone();
     invite.addresses.insert(0, Candidate::new(deaf.local_addr().unwrap()).unwrap());
@@ -139,12 +149,12 @@ fn whoever_joins_is_told_who_is_asked_and_who_answers() {
     let ways = Ways { udp: &udp, lan: &Asker::default(), tcp: false, dht: None };
     let identity = Identity::generate([7; 32]);
     let Joined { network, contacts, .. } =
-        block_on(enrol(ways, invite, identity, (name("b"), true), &mut |step| {
+        block_on(enrol(ways, invite, identity, name("b"), true, &mut |step| {
             told.push(step.clone());
         }))
         .unwrap();
     assert_eq!((network.name, contacts[0].node), (name("home"), issuer.invite.issuer));
-    // A machine that is very busy may take long enough to be told so.
+    // A busy machine may be slow enough to report this.
     told.retain(|step| !matches!(step, Progress::StillWaiting { .. }));
     assert_eq!(
         told,
@@ -165,9 +175,9 @@ fn an_invite_without_addresses_says_what_to_do() {
     let mut told = 0;
     let identity = Identity::generate([7; 32]);
     let ways = Ways { udp: &udp, lan: &Asker::default(), tcp: false, dht: None };
-    let Err(error) = block_on(enrol(ways, invite, identity, (name("b"), true), &mut |_| told += 1)) else {
+    let Err(error) = block_on(enrol(ways, invite, identity, name("b"), true, &mut |_| told += 1)) else {
         panic!("joined by nobody")
     };
-    assert!(error.to_string().contains("names no address"), "{error}");
+    assert!(error.to_string().contains("contains no address"), "{error}");
     assert_eq!(told, 0);
 }

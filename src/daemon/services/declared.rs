@@ -1,4 +1,4 @@
-//! What the configuration declares: published for as long as it does.
+//! Services that the configuration declares. They stay published as long as the configuration contains them.
 
 use std::collections::BTreeSet;
 
@@ -9,12 +9,12 @@ use super::{Driver, identity};
 use crate::health::Identity;
 use crate::io::clock;
 
-/// The word of the configuration that shares a name with every member.
+/// The value in the configuration that lets every member publish under the same name.
 const ANY: &str = "any";
 
 impl Driver {
-    /// Publishes what the configuration declares, beside what was published before the restart. The Node does not write
-    /// it, and withdraws what it no longer hears of.
+    /// Publishes the declared services, in addition to those that were published before the restart. The Node does
+    /// not save declared services, and withdraws those of the last run that are not declared again.
     pub(in crate::daemon) fn declare(&mut self, declared: Vec<config::Service>) {
         let kept: Vec<(Identity, bool)> =
             self.node.publications().map(|ours| (identity(ours), ours.health == HealthCheck::None)).collect();
@@ -24,7 +24,7 @@ impl Driver {
         self.declare_each(declared);
     }
 
-    /// Publishes what the configuration declares by now, and withdraws what it declares no more.
+    /// Publishes the services that the configuration declares now, and withdraws those that it no longer declares.
     pub(in crate::daemon) fn redeclare(&mut self, declared: Vec<config::Service>) {
         let wanted: BTreeSet<Identity> = declared
             .iter()
@@ -36,14 +36,15 @@ impl Driver {
             .partition::<BTreeSet<_>, _>(|declared| wanted.contains(declared));
         self.services.declared = kept;
         for (name, version) in gone {
-            // Somebody may have withdrawn it meanwhile.
+            // The user may have withdrawn it already.
             let _not_there = self.node.unpublish(&name, version.as_ref(), clock::now());
         }
         self.services.failed.clear();
         self.declare_each(declared);
     }
 
-    /// Tries again what could not be published, such as what is shared with a node that nobody had told us of.
+    /// Retries services that could not be published, for example because they are shared with a node that was still
+    /// unknown.
     pub(in crate::daemon) fn declare_again(&mut self) {
         if !self.services.failed.is_empty() {
             let failed = std::mem::take(&mut self.services.failed);
@@ -61,7 +62,7 @@ impl Driver {
             });
             if let Err(error) = declared {
                 let problem =
-                    format!("Service {} of the configuration is not published: {error}.", service.name);
+                    format!("Service {} from the configuration is not published: {error}.", service.name);
                 tracing::warn!("{problem}");
                 self.services.failed.push((service, problem));
             }
@@ -70,7 +71,7 @@ impl Driver {
     }
 }
 
-/// A declaration as a publication, and the nodes that share its name.
+/// Converts a declaration to a publication, and lists the nodes that may publish under the same name.
 fn publication(service: &config::Service) -> Result<(Publication, Vec<String>), String> {
     let (sharing, nodes) = match &service.with[..] {
         [] => (Sharing::Owner, vec![]),

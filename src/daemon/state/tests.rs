@@ -1,4 +1,4 @@
-//! State that a disk has damaged, and state that other versions have written.
+//! Damaged state files, and state files of other versions.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
@@ -7,7 +7,7 @@ use std::path::Path;
 
 use super::*;
 
-/// A directory with every file in it.
+/// Writes every state file to the directory.
 fn member(directory: &StateDirectory) {
     let identity = Identity::generate([1; 32]);
     let (range, name) = ("10.7.0.0/24".parse().unwrap(), |name: &str| name.parse().unwrap());
@@ -20,16 +20,17 @@ fn member(directory: &StateDirectory) {
     put(state::StateFile::Contacts, &state::encode_contacts(&vec![]));
     put(state::StateFile::Services, &state::encode_services(&vec![]));
     put(state::StateFile::Guests, &state::encode_guests(&vec![]));
+    put(state::StateFile::AppRecords, &state::encode_app_records(&vec![]));
     put(state::StateFile::Leases, &state::encode_leases(&Leases::default()));
     let (prefix, behind) = ("10.50.1.0/24".parse().unwrap(), "192.168.1.0/24".parse().ok());
-    save_offers(directory, &vec![RouteOffer { prefix, behind, is_masqueraded: true }]).unwrap();
+    save_offers(directory, &vec![AdvertisedRoute { prefix, behind, is_masqueraded: true }]).unwrap();
     let place = Candidate::new("192.0.2.9:51820".parse().unwrap()).unwrap();
     save_places(directory, &vec![(GuestKey([1; 32]), place)]).unwrap();
     save_port(directory, 41_820).unwrap();
     save_dht(directory, &["192.0.2.1:6881".parse().unwrap()]).unwrap();
 }
 
-/// As a disk may have left it, with the rights that it had.
+/// Overwrites a file as a failing disk might, with the usual permissions.
 fn put(path: &Path, bytes: &[u8]) {
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path).unwrap();
     file.write_all(bytes).unwrap();
@@ -49,6 +50,7 @@ fn a_file_cut_at_any_length_is_done_without_or_named() {
         state::StateFile::Contacts,
         state::StateFile::Services,
         state::StateFile::Guests,
+        state::StateFile::AppRecords,
         state::StateFile::Leases,
     ];
     for stored in all.map(store_file).into_iter().chain([OFFERS, LISTEN, DHT, PLACES]) {
@@ -87,7 +89,8 @@ fn a_few_nodes_of_the_dht_are_there_again_after_a_restart() {
     assert_eq!(load_dht(&directory), ["192.0.2.1:257".parse().unwrap()]);
 }
 
-/// What version 0.1 has written, as it is to be read for ever: never written anew, another version has files of its own.
+/// State files written by version 0.1. They must stay readable forever, so never regenerate them: other versions get
+/// files of their own.
 const VERSION_0_1: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/daemon/state/tests/0.1");
 
 #[test]
@@ -105,8 +108,12 @@ fn the_state_of_version_0_1_is_read() {
     assert_eq!(claims.node, loaded.identity.node());
     assert!(loaded.network.root.is_some(), "a founder's");
     let counts = [loaded.invites.len(), loaded.records.len(), loaded.contacts.len()];
-    assert_eq!(counts, [1, 2, 1], "invites, records, contacts");
-    assert_eq!((loaded.publications.len(), loaded.leases.claims.len()), (1, 1));
+    assert_eq!(counts, [1, 3, 1], "invites, records, contacts");
+    assert_eq!(
+        (loaded.publications.len(), loaded.leases.claims.len()),
+        (1, 2),
+        "a claim and its attestation"
+    );
     assert_eq!(load_port(&directory), Some(41_820));
     assert_eq!(load_dht(&directory), ["192.0.2.1:6881".parse().unwrap()]);
     let left = fs::read_dir(directory.path()).unwrap().filter_map(Result::ok).map(|entry| entry.file_name());

@@ -1,6 +1,7 @@
-//! From the network to the TUN: a batch is opened, what goes on from each other is joined, and written before the next batch.
+//! From the network to the ports: decrypts a batch, joins consecutive segments, and writes them before it reads the
+//! next batch.
 
-use overlay::fastpath::{Inbound, Merger, Opened, Train, inbound};
+use overlay::fastpath::{Coalescer, Inbound, Opened, SegmentBatch, inbound};
 use overlay::{DropReason, Remote, SocketId, Tables};
 use std::ops::Range;
 use std::sync::PoisonError;
@@ -13,10 +14,10 @@ use crate::io::tun::Offloads;
 use crate::io::udp::Family;
 use crate::reach::stun::{self, looks_like_stun};
 
-/// Batches taken from one socket before others get their turn.
+/// Maximum number of batches to read from one socket before the other sockets get their turn.
 const BATCHES_MAX: usize = 4;
 
-/// Datagrams of a train that go on to the same remote, one behind the other: they are sent in one call.
+/// Consecutive datagrams of a batch to forward to the same remote in one system call.
 struct Forwarded {
     to: Remote,
     range: Range<usize>,
@@ -24,7 +25,7 @@ struct Forwarded {
 }
 
 impl Forwarded {
-    /// Whether a datagram behind these belongs to them.
+    /// Whether this datagram can be sent in the same system call.
     fn goes_on(&self, to: Remote, datagram: &Range<usize>) -> bool {
         self.to == to
             && self.range.end == datagram.start
@@ -46,9 +47,9 @@ impl Worker {
                 Ok(trains) => {
                     (0..trains).for_each(|train| self.take_train(tables, socket, train, buffers));
                     self.write_merged(&mut buffers.merger, buffers.received.bytes());
-                    buffers.trains.flush(&mut |train: &Train| self.send_train(train));
+                    buffers.sending.trains.flush(&mut |train: &SegmentBatch| self.send_train(train));
                 }
-                // An error is the echo of something that we sent (ICMP): the socket goes on.
+                // The error is an ICMP report about a datagram that we sent. The socket still works.
                 Err(_) => {}
             }
         }
@@ -72,7 +73,7 @@ impl Worker {
         self.forward(forwarded, buffers);
     }
 
-    /// Takes a datagram; the remote that it goes on to, if it does.
+    /// Handles a datagram. Returns the remote to forward it to, if it must be forwarded.
     fn take_datagram(
         &self,
         tables: &Tables,
@@ -86,12 +87,14 @@ impl Worker {
             return None;
         }
         let verdict = match inbound(tables, datagram, remote) {
-            // Made while this batch was read, perhaps: it is there by now, for the Node publishes before it answers.
+            // The session may have been created while this batch was read. The latest tables contain it, because the
+            // Node publishes them before it replies.
             Inbound::Drop(DropReason::NoSession) => inbound(&self.shared.tables.load(), datagram, remote),
             verdict @ (Inbound::Packet(..)
-            | Inbound::Half(..)
+            | Inbound::Fragment(..)
             | Inbound::Slow(..)
             | Inbound::Forward(..)
+            | Inbound::Answer(_)
             | Inbound::WireGuard
             | Inbound::Drop(_)) => verdict,
         };
@@ -99,22 +102,19 @@ impl Worker {
             Inbound::Packet(opened, notice) => {
                 let inner = range.start + opened.range.start..range.start + opened.range.end;
                 let opened = Opened { range: inner, ..opened };
-                match opened.guest {
-                    None => buffers.merger.push(&opened, buffers.received.bytes()),
-                    Some(guest) => {
-                        let packet = buffers.received.bytes()[opened.range.clone()].to_vec();
-                        self.give_to_guest(tables, (guest, opened.is_unsummed), packet, buffers);
-                    }
-                }
+                let Buffers { received, merger, sending, .. } = buffers;
+                self.deliver_opened(tables, &opened, received.bytes(), merger, sending);
                 if let Some((notice, remote)) = notice {
                     self.tell_node(ToNode::Slow(notice, remote));
                 }
             }
-            Inbound::Half(packet, notice) => {
+            Inbound::Fragment(packet, notice) => {
                 if let Some((opened, mut bytes)) = packet {
-                    // What came before it is written before it.
-                    self.write_merged(&mut buffers.merger, buffers.received.bytes());
-                    self.take_opened(tables, &opened, &mut bytes, buffers);
+                    // Write the earlier packets first, to preserve their order.
+                    let Buffers { received, merger, sending, .. } = buffers;
+                    self.write_merged(merger, received.bytes());
+                    self.deliver_opened(tables, &opened, &mut bytes, merger, sending);
+                    self.write_merged(merger, &mut bytes);
                 }
                 if let Some((notice, remote)) = notice {
                     self.tell_node(ToNode::Slow(notice, remote));
@@ -127,6 +127,7 @@ impl Worker {
                 }
                 return Some(to);
             }
+            Inbound::Answer(bytes) => self.shared.send(remote, &bytes),
             Inbound::WireGuard => self.take_wireguard(tables, range, remote, buffers),
             Inbound::Drop(reason) => self.shared.drops.count(reason),
         }
@@ -137,14 +138,16 @@ impl Worker {
         let Some(Forwarded { to, range, segment }) = forwarded else { return };
         let bytes = &buffers.received.bytes()[range];
         if is_measure(bytes, segment) {
-            // In fragments it would come through, and say that packets of its length do.
+            // An MTU probe must not be fragmented. Otherwise it would arrive, and the sender would overestimate the
+            // path's MTU.
             self.shared.send_whole(to, bytes);
         } else {
             self.shared.send_segments(to, bytes, segment);
         }
     }
 
-    /// Answers STUN, and hands on what may be an answer to us. The clock is read, and the budget locked, for such datagrams only.
+    /// Answers STUN requests, and passes possible answers to our own requests to the Node. Only such datagrams cost a
+    /// clock read and a lock.
     fn take_stun(&self, datagram: &[u8], remote: Remote) {
         let Some(from) = remote.address() else { return };
         let answer = {
@@ -160,25 +163,8 @@ impl Worker {
         }
     }
 
-    /// Takes a packet that came otherwise than by a batch.
-    pub(super) fn take_opened(
-        &self,
-        tables: &Tables,
-        opened: &Opened,
-        bytes: &mut [u8],
-        buffers: &mut Buffers,
-    ) {
-        if let Some(guest) = opened.guest {
-            let packet = bytes[opened.range.clone()].to_vec();
-            return self.give_to_guest(tables, (guest, opened.is_unsummed), packet, buffers);
-        }
-        let merger = &mut buffers.merger;
-        merger.push(opened, bytes);
-        self.write_merged(merger, bytes);
-    }
-
-    /// Writes what has come for this machine.
-    fn write_merged(&self, merger: &mut Merger, bytes: &mut [u8]) {
+    /// Writes the joined packets to the TUN.
+    pub(super) fn write_merged(&self, merger: &mut Coalescer, bytes: &mut [u8]) {
         merger.finish(bytes);
         for written in merger.written() {
             let offload = written.offload();
@@ -187,7 +173,7 @@ impl Worker {
         merger.clear();
     }
 
-    /// Gives the machine a packet. Where the kernel completes no checksum, it is completed here.
+    /// Writes a packet to the TUN. Completes the checksum first if the kernel does not.
     pub(super) fn write<'a>(&self, offload: Offload, parts: impl Iterator<Item = &'a [u8]>) {
         let written = if offload != Offload::NONE && self.tun.offloads() == Offloads::None {
             let mut packet = parts.flatten().copied().collect::<Vec<u8>>();
@@ -197,7 +183,7 @@ impl Worker {
             self.tun.send(offload, parts)
         };
         if written.is_err() {
-            self.shared.drops.count(DropReason::Os);
+            self.shared.drops.count(DropReason::SendError);
         }
     }
 }

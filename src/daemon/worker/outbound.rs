@@ -1,34 +1,33 @@
-//! From the TUN to the network: what is there is read, sealed into trains, and sent before the worker sleeps.
+//! From the TUN to the network: reads all available packets, encrypts them, and sends them in batches before the
+//! worker sleeps.
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use overlay::fastpath::{Outbound, Train, outbound, whole_packets};
-use overlay::{DropReason, Remote, Tables};
-use wire::icmp::{self, Unreachable};
-use wire::offload::{OFFLOAD_LENGTH, Offload};
-use wire::packet::Packet;
+use overlay::fastpath::SegmentBatch;
+use overlay::{DropReason, Port, Remote, Tables};
+use wire::offload::OFFLOAD_LENGTH;
 
 use super::{Buffers, Shared, ToNode, Worker};
 use crate::io::udp::Sent;
 
-/// Reads of the TUN before datagrams get their turn.
+/// Maximum number of reads from the TUN before the UDP sockets get their turn.
 const READS_MAX: usize = 64;
-/// Bytes of them: some milliseconds of bulk.
+/// Maximum number of bytes in these reads: a few milliseconds of bulk traffic.
 const READ_BYTES_MAX: usize = 1 << 20;
 
-/// Whether that says that there is nothing to read.
+/// Whether the error means that there is nothing to read.
 fn is_empty(error: &std::io::Error) -> bool {
     error.kind() == std::io::ErrorKind::WouldBlock
 }
 
 impl Shared {
-    /// Sends a train.
-    fn send_train(&self, train: &Train) -> Sent {
+    /// Sends a batch of segments.
+    fn send_train(&self, train: &SegmentBatch) -> Sent {
         let (bytes, segment) = train.segments();
         match train.remote() {
             Remote::Udp { socket, address } if train.in_fragments() && address.is_ipv4() => {
                 if self.udp.send_in_fragments(socket, address, bytes, segment).is_err() {
-                    train.datagrams().for_each(|_| self.drops.count(DropReason::Os));
+                    train.datagrams().for_each(|_| self.drops.count(DropReason::SendError));
                 }
                 Sent::Whole
             }
@@ -38,13 +37,13 @@ impl Shared {
         }
     }
 
-    /// Sends datagrams of one length, of which the last may be shorter; what the system does not take is counted.
+    /// Sends datagrams of equal length, the last of which may be shorter. Failures are counted.
     pub(super) fn send_segments(&self, to: Remote, bytes: &[u8], segment: usize) -> Sent {
         let datagrams = || bytes.chunks(segment.max(1));
         match to {
             Remote::Udp { socket, address } => {
                 self.udp.send_segments(socket, address, bytes, segment).unwrap_or_else(|_| {
-                    datagrams().for_each(|_| self.drops.count(DropReason::Os));
+                    datagrams().for_each(|_| self.drops.count(DropReason::SendError));
                     Sent::Whole
                 })
             }
@@ -57,7 +56,7 @@ impl Shared {
 }
 
 impl Worker {
-    /// Reads what the machine sends.
+    /// Reads packets from the TUN and sends them.
     ///
     /// # Errors
     /// When the interface is gone.
@@ -66,11 +65,14 @@ impl Worker {
         for _ in 0..READS_MAX {
             match self.tun.recv(&mut buffers.packet) {
                 Ok((offload, length)) => {
-                    self.send_packet(tables, (offload, length), buffers);
+                    let Buffers { packet, sending, .. } = &mut *buffers;
+                    let packet = &mut packet[OFFLOAD_LENGTH..][..length];
+                    self.send_packet(tables, Port::Host, offload, packet, sending);
                     (bytes, packets) = (bytes + length, packets + 1);
                 }
-                // Of several packets the sender has more, perhaps, and waits for this core: let it go on, once, and a call carries
-                // all of them. Where the core has nothing else to do, that is over in less time than a read takes.
+                // After several packets, the sender may have more and be waiting for this core. Yield once, so that
+                // one system call can send them all. If the core has nothing else to do, yielding takes less time
+                // than a read.
                 Err(error) if is_empty(&error) && packets > 1 && !has_yielded => {
                     has_yielded = true;
                     std::thread::yield_now();
@@ -85,62 +87,17 @@ impl Worker {
                 break;
             }
         }
-        buffers.trains.flush(&mut |train: &Train| self.send_train(train));
+        buffers.sending.trains.flush(&mut |train: &SegmentBatch| self.send_train(train));
         Ok(())
     }
 
-    /// Sends a train. When it was known to be too long for the path the Node gets to know, once until it has looked.
-    pub(super) fn send_train(&self, train: &Train) {
+    /// Sends a batch. If it was too long for the path, notifies the Node, but not again until the Node has handled
+    /// the notification.
+    pub(super) fn send_train(&self, train: &SegmentBatch) {
         if self.shared.send_train(train) == Sent::InFragments
             && !self.shared.too_long_told.swap(true, Relaxed)
         {
             self.tell_node(ToNode::TooLong(train.remote()));
         }
     }
-
-    /// Seals the packet of this length that is in the buffer.
-    pub(super) fn send_packet(
-        &self,
-        tables: &Tables,
-        (offload, length): (Offload, usize),
-        buffers: &mut Buffers,
-    ) {
-        let packet = &mut buffers.packet[OFFLOAD_LENGTH..][..length];
-        let mut send = |train: &Train| self.send_train(train);
-        let mut outcome = outbound(tables, offload, packet, &mut buffers.trains, &mut send);
-        if let Outbound::Guest(guest) = outcome {
-            let Buffers { packet, guest: scratch, trains, .. } = buffers;
-            let packet = &mut packet[OFFLOAD_LENGTH..][..length];
-            outcome = self.seal_for_guest(guest, offload, packet, scratch, trains);
-        }
-        let packet = &mut buffers.packet[OFFLOAD_LENGTH..][..length];
-        match outcome {
-            Outbound::Sealed | Outbound::Guest(_) => {}
-            Outbound::Stage(position) => whole_packets(offload, packet, |packet| {
-                self.tell_node(ToNode::Packet(position, packet.to_vec()));
-            }),
-            Outbound::Unreachable(reason, drop) => {
-                self.shared.drops.count(drop);
-                let report = unreachable(packet, reason);
-                self.report(tables, report, buffers);
-            }
-            Outbound::TooBig(mtu) => {
-                self.shared.drops.count(DropReason::TooBig);
-                let report =
-                    Packet::parse(packet).ok().and_then(|p| icmp::too_big(packet, p.destination, mtu));
-                self.report(tables, report, buffers);
-            }
-            Outbound::Drop(reason) => self.shared.drops.count(reason),
-        }
-    }
-
-    /// Tells the local sender that its packet cannot be delivered. The report comes from the destination itself: Linux
-    /// believes no ICMP error from an address of its own that arrives from outside.
-    pub(super) fn refuse(&self, tables: &Tables, packet: &[u8], reason: Unreachable, buffers: &mut Buffers) {
-        self.report(tables, unreachable(packet, reason), buffers);
-    }
-}
-
-fn unreachable(packet: &[u8], reason: Unreachable) -> Option<Vec<u8>> {
-    Packet::parse(packet).ok().and_then(|p| icmp::unreachable(packet, p.destination, reason))
 }

@@ -1,5 +1,5 @@
-//! The beginning of a node of the crate: where to enter the DHT, and its socket. Names become addresses anew each time,
-//! because a machine that starts before its network is up would otherwise never enter.
+//! Starts DHT nodes of the `mainline` crate: finds addresses for the bootstrap and opens the socket. Names are resolved
+//! again for each start, because a machine that boots before its network is up would otherwise never bootstrap.
 
 use std::io;
 use std::net::{SocketAddr, SocketAddrV4, UdpSocket};
@@ -11,10 +11,10 @@ use tokio::task::JoinSet;
 
 use crate::discovery::seeds;
 
-/// Most addresses to enter by: each is asked in every query while few nodes are known.
+/// Maximum number of bootstrap addresses: each receives every query while few nodes are known.
 const ENTRIES_MAX: usize = 16;
 
-/// The remembered nodes, and whatever the names resolve to; empty when there is neither.
+/// The remembered nodes and the addresses of the bootstrap hosts. Empty if there are neither.
 pub(super) async fn resolve(bootstrap: Option<&[HostPort]>, contacts: &[SocketAddrV4]) -> Vec<SocketAddrV4> {
     let hosts = match bootstrap {
         Some(hosts) => hosts.to_vec(),
@@ -29,7 +29,7 @@ pub(super) async fn resolve(bootstrap: Option<&[HostPort]>, contacts: &[SocketAd
         for address in resolved.unwrap_or_default() {
             match address {
                 SocketAddr::V4(address) if !entries.contains(&address) => entries.push(address),
-                // The crate knows no IPv6.
+                // The crate does not support IPv6.
                 SocketAddr::V4(_) | SocketAddr::V6(_) => {}
             }
         }
@@ -38,16 +38,16 @@ pub(super) async fn resolve(bootstrap: Option<&[HostPort]>, contacts: &[SocketAd
     entries
 }
 
-/// Starts a node of the crate at an address.
+/// Starts a DHT node at an address.
 ///
 /// # Errors
-/// When the address cannot be bound.
+/// If the address cannot be bound.
 pub(in crate::discovery) async fn start(
     mut builder: DhtBuilder,
     listen: SocketAddrV4,
 ) -> io::Result<AsyncDht> {
     let start = move || {
-        // A node that cannot bind panics more often than it says so: whether it can is tried first.
+        // The crate often panics if it cannot bind. Check first whether it can.
         drop(UdpSocket::bind(listen)?);
         builder.port(listen.port()).bind_address(*listen.ip()).build()
     };

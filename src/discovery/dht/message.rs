@@ -1,88 +1,90 @@
-//! What the DHT's client tells. What it is asked is [`overlay::DhtRequest`].
+//! Events of the DHT client. Its commands are [`overlay::DhtRequest`].
 
 use std::fmt;
 use std::net::SocketAddrV4;
 
 use wire::Candidate;
 
-/// Something that happened. All of it is strangers' word.
+/// An event of the DHT client. All of its content comes from unauthenticated sources.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A value, as soon as one DHT node gave it. There may be several of one seed, in any order; the one with the highest
-    /// sequence that opens and verifies counts.
+    /// A value, reported as soon as one DHT node returns it. There may be several for one seed, in any order. Use the
+    /// one with the highest sequence that can be decrypted and verified.
     Value {
-        /// As commanded.
+        /// The seed from the command.
         seed: [u8; 32],
-        /// The publisher's.
+        /// The sequence number that the publisher assigned.
         sequence: u64,
-        /// What was put; whoever has the seed can have put it.
+        /// The stored value. Anyone who has the seed can have written it.
         bytes: Vec<u8>,
     },
-    /// Who announced themselves, as soon as one DHT node told. There may be several events of one lookup.
+    /// Peers that have announced themselves, reported as soon as one DHT node returns them. One lookup may cause
+    /// several events.
     Peers {
-        /// As commanded.
+        /// The info hash from the command.
         info_hash: [u8; 20],
-        /// Each once in a lookup.
+        /// The addresses. Each is reported once per lookup.
         addresses: Vec<Candidate>,
     },
-    /// A command is done.
+    /// A command has finished.
     Ended(Ended),
-    /// The state is another one.
+    /// The state has changed.
     State(State),
 }
 
-/// How a command ended.
+/// The result of a command.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Ended {
-    /// A value was stored on as many DHT nodes; 0 when it was on none.
+    /// The number of DHT nodes that stored a value; 0 if it failed.
     Put {
-        /// As commanded.
+        /// The seed from the command.
         seed: [u8; 32],
-        /// DHT nodes that have it now.
+        /// DHT nodes that stored the value.
         nodes: u32,
     },
-    /// A search ended, with as many different values.
+    /// A search for values has finished.
     Get {
-        /// As commanded.
+        /// The seed from the command.
         seed: [u8; 32],
-        /// Events before.
+        /// Number of different values in earlier events.
         values: usize,
     },
-    /// An announcement was made.
+    /// An announcement has finished.
     Announce {
-        /// As commanded.
+        /// The info hash from the command.
         info_hash: [u8; 20],
-        /// Whether any DHT node took it.
+        /// Whether at least one DHT node accepted it.
         announced: bool,
     },
-    /// A lookup ended, with as many different addresses.
+    /// A lookup of peers has finished.
     Lookup {
-        /// As commanded.
+        /// The info hash from the command.
         info_hash: [u8; 20],
-        /// Addresses in the events before.
+        /// Number of different addresses in earlier events.
         addresses: usize,
     },
 }
 
-/// How things are.
+/// The state of the DHT client.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct State {
-    /// DHT nodes that answered lately.
+    /// DHT nodes that responded recently.
     pub nodes: usize,
-    /// Whether the DHT has been entered.
+    /// Whether the client is bootstrapped.
     pub bootstrapped: bool,
-    /// A few of the nodes: to remember, and to ping from the data socket (BEP 5, BEP 42).
+    /// Some of the nodes, to remember and to ping from the data socket (BEP 5, BEP 42).
     pub contacts: Vec<SocketAddrV4>,
-    /// Where DHT nodes see the client's own socket: the address is also the data socket's, the port is not.
+    /// The address at which DHT nodes see the client's own socket. The data socket has the same IP address but another
+    /// port.
     pub observed: Option<SocketAddrV4>,
 }
 
-/// Too much waits already.
+/// The command queue is full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the DHT has more to do than it can")]
 pub struct Busy;
 
-// Seeds are secret: they stand in no log.
+// Seeds are secret and must not appear in logs, so `Debug` omits them.
 
 impl fmt::Debug for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

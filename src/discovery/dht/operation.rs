@@ -1,4 +1,4 @@
-//! One command against the DHT, from its first query to its last event.
+//! Executes one command in the DHT and reports its events.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -12,33 +12,33 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use wire::Candidate;
-use wire::mailbox::VALUE_LENGTH_MAX;
+use wire::rendezvous::VALUE_LENGTH_MAX;
 
 use super::message::{Ended, Event, State};
 use overlay::DhtRequest;
 
-/// How long an operation may take; a slow one takes 5 s. What takes longer will not end any more.
+/// Timeout of an operation: slow ones take 5 s, and longer ones never finish.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(20);
-/// Most values of one search: who writes others under a slot's key is a member, and shall not drown the right one.
+/// Values per search: any member can write to a slot, and must not be able to hide the right value among many.
 const VALUES_MAX: usize = 8;
-/// Most addresses of one lookup: strangers can add any number.
+/// Addresses per lookup: anyone can add any number.
 const ADDRESSES_MAX: usize = 64;
 
 /// How the task of an operation ended.
 pub(super) enum Outcome {
-    /// Its events are out.
+    /// All its events have been sent.
     Done,
-    /// The DHT looks like this, to the node that was born then.
+    /// The state of the DHT, as seen by the DHT node that was started at this time.
     Looked(Instant, State),
-    /// It hangs.
+    /// The operation timed out.
     TimedOut,
 }
 
-/// What all operations have in common.
+/// State that all operations share.
 #[derive(Clone)]
 pub(super) struct Operations {
     events: mpsc::Sender<Event>,
-    /// One announcement or lookup at a time: in the crate they would take each other's queries for their own.
+    /// Allows one announcement or lookup at a time: the crate would confuse the queries of simultaneous ones.
     rendezvous: Arc<Mutex<()>>,
 }
 
@@ -47,7 +47,7 @@ impl Operations {
         Self { events, rendezvous: Arc::default() }
     }
 
-    /// Begins a command.
+    /// Starts a command.
     pub(super) fn spawn(&self, running: &mut JoinSet<Outcome>, node: &AsyncDht, command: DhtRequest) {
         let (operations, node) = (self.clone(), node.clone());
         running.spawn(async move {
@@ -60,7 +60,7 @@ impl Operations {
         });
     }
 
-    /// Begins to look how the DHT is, to the node that was born then.
+    /// Starts a check of the DHT's state. `born` identifies the DHT node.
     pub(super) fn look(&self, running: &mut JoinSet<Outcome>, node: &AsyncDht, born: Instant) {
         let node = node.clone();
         running.spawn(async move {
@@ -71,7 +71,7 @@ impl Operations {
         });
     }
 
-    /// Ends a command with nothing done.
+    /// Reports a command as failed.
     pub(super) fn fail(&self, command: &DhtRequest) {
         match *command {
             DhtRequest::Put { seed, .. } => self.tell(Event::Ended(Ended::Put { seed, nodes: 0 })),
@@ -139,7 +139,7 @@ impl Operations {
         seen.len()
     }
 
-    /// A control thread that is not there to listen is worse off than without a hint: events are never waited for.
+    /// Never waits for the control thread: losing an event is better than blocking.
     fn tell(&self, event: Event) {
         if self.events.try_send(event).is_err() {
             tracing::debug!("an event of the DHT is lost");

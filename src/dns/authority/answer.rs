@@ -1,4 +1,4 @@
-//! Answers: from what is at a name, and the type that is asked for, to records.
+//! Builds the records of a response from the meaning of a name and the requested type.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -6,6 +6,7 @@ use hickory_proto::op::{Query, ResponseCode};
 use hickory_proto::rr::rdata::{HINFO, NS, PTR, SOA, SRV};
 use hickory_proto::rr::{DNSClass, Name, RData, Record};
 use overlay::Instance;
+use wire::NodeId;
 
 use super::meaning::{Meaning, Place};
 use super::text::text;
@@ -16,21 +17,29 @@ use crate::dns::limits::{
     SOA_RETRY_S, TTL_MAX_S,
 };
 
-/// What is answered to a question.
+/// The content of a response.
 #[derive(Debug)]
 pub(in crate::dns) struct Answer {
-    /// Whether there is such a name, or why nothing is said of it.
+    /// The response code.
     pub(in crate::dns) code: ResponseCode,
-    /// The records asked for.
+    /// The requested records.
     pub(in crate::dns) answers: Vec<Record>,
-    /// For a negative answer, the SOA record, which says how long it may be kept.
+    /// For a negative answer, the SOA record, which limits how long it may be cached.
     pub(in crate::dns) authorities: Vec<Record>,
-    /// What will be asked for next; may be left out.
+    /// Records that the client will need next. They may be left out.
     pub(in crate::dns) additionals: Vec<Record>,
 }
 
+/// The addresses at which programs can reach a member.
+#[derive(Clone, Copy)]
+struct Usable {
+    v4: Ipv4Addr,
+    /// `None` if the member's machine has no IPv6.
+    v6: Option<Ipv6Addr>,
+}
+
 impl Authority {
-    /// Answers a question. The records have the name in the case in which it was asked for.
+    /// Answers a question. The records repeat the name in the case of the query.
     pub(in crate::dns) fn answer(&self, question: &Query) -> Answer {
         let (owner, wanted) = (&question.name, Wanted::from(question.query_type));
         let is_answered = question.query_class == DNSClass::IN && wanted != Wanted::Transfer;
@@ -54,7 +63,9 @@ impl Authority {
                 Answer::of([Record::from_rdata(owner.clone(), NEGATIVE_TTL_S, self.soa())])
             }
             (Meaning::Apex, Wanted::Ns) => self.servers(owner),
-            (Meaning::Node(node), _) => Answer::of(address(owner, NODE_TTL_S, (node.v4, node.v6), wanted)),
+            (Meaning::Node(node), _) => {
+                Answer::of(address(owner, NODE_TTL_S, self.usable(&node.node, node.v4, node.v6), wanted))
+            }
             (Meaning::Guest(guest), Wanted::Aaaa) => {
                 Answer::of([Record::from_rdata(owner.clone(), NODE_TTL_S, RData::AAAA(guest.v6.into()))])
             }
@@ -76,17 +87,23 @@ impl Authority {
         }
     }
 
-    /// Who serves the zone: as far as anybody here is concerned, we do.
+    /// The NS records: every node is the server of its own copy of the zone.
     fn servers(&self, owner: &Name) -> Answer {
         let mut answer =
             Answer::of([Record::from_rdata(owner.clone(), NODE_TTL_S, RData::NS(NS(self.server.clone())))]);
         if let Some(node) = self.zone.nodes.values().find(|node| node.node == self.zone.own) {
-            answer.add_additionals(addresses(&self.server, NODE_TTL_S, (node.v4, node.v6)));
+            let usable = self.usable(&node.node, node.v4, node.v6);
+            answer.add_additionals(addresses(&self.server, NODE_TTL_S, usable));
         }
         answer
     }
 
-    /// Addresses, places or texts of instances.
+    /// The addresses at which programs can reach a member.
+    fn usable(&self, node: &NodeId, v4: Ipv4Addr, v6: Ipv6Addr) -> Usable {
+        Usable { v4, v6: self.zone.usable_ipv6(node, v6) }
+    }
+
+    /// Address, SRV or TXT records of instances.
     fn instances(&self, instances: &[&Instance], owner: &Name, wanted: Wanted) -> Answer {
         let instances = &instances[..instances.len().min(INSTANCES_MAX)];
         let ttl_s = ttl_s(instances);
@@ -97,13 +114,15 @@ impl Authority {
             } else if wanted == Wanted::Txt {
                 answer.add([Record::from_rdata(owner.clone(), ttl_s, RData::TXT(text(instance)))]);
             } else {
-                answer.add(address(owner, ttl_s, (instance.v4, instance.v6), wanted));
+                let usable = self.usable(&instance.node, instance.v4, instance.v6);
+                answer.add(address(owner, ttl_s, usable, wanted));
             }
         }
         answer
     }
 
-    /// Where an instance is, behind those that are nearer, and the addresses that go with it.
+    /// Adds the SRV record of an instance, with a lower priority than the nearer ones before it, and its address
+    /// records.
     fn add_service(&self, answer: &mut Answer, owner: &Name, ttl_s: u32, instance: &Instance) {
         let Some(target) = below(instance.node_name.as_str(), self.domain.apex()) else { return };
         let is_known = answer.answers.iter().any(|record| {
@@ -113,12 +132,13 @@ impl Authority {
             return;
         }
         let priority = u16::try_from(answer.answers.len()).expect("at most INSTANCES_MAX");
-        answer.add_additionals(addresses(&target, NODE_TTL_S, (instance.v4, instance.v6)));
+        let usable = self.usable(&instance.node, instance.v4, instance.v6);
+        answer.add_additionals(addresses(&target, NODE_TTL_S, usable));
         let service = RData::SRV(SRV::new(priority, 0, instance.port, target));
         answer.answers.push(Record::from_rdata(owner.clone(), ttl_s, service));
     }
 
-    /// Names of instances, and what they are where they are few (RFC 6763 section 12.1).
+    /// Lists the names of instances. If there are few, adds their SRV, TXT and address records (RFC 6763 section 12.1).
     fn browse(&self, offers: &[Offer], owner: &Name) -> Answer {
         let mut answer = Answer::empty(ResponseCode::NoError);
         let listed = &offers[..offers.len().min(BROWSED_MAX)];
@@ -161,7 +181,7 @@ impl Authority {
 }
 
 impl Answer {
-    /// Without records.
+    /// An answer without records.
     pub(in crate::dns) fn empty(code: ResponseCode) -> Self {
         Self { code, answers: vec![], authorities: vec![], additionals: vec![] }
     }
@@ -170,7 +190,7 @@ impl Answer {
         Self { answers: records.into_iter().collect(), ..Self::empty(ResponseCode::NoError) }
     }
 
-    /// Adds records that are not there yet: two instances may have one address (RFC 2181 section 5).
+    /// Adds records that are not there yet: two instances may have the same address (RFC 2181 section 5).
     fn add(&mut self, records: impl IntoIterator<Item = Record>) {
         for record in records {
             if !self.answers.contains(&record) {
@@ -188,7 +208,7 @@ impl Answer {
     }
 }
 
-/// To whom asks for anything, one record that says nothing (RFC 8482 section 4.2).
+/// The minimal answer to a query of type ANY: one HINFO record (RFC 8482 section 4.2).
 fn minimal(owner: &Name) -> Answer {
     let nothing = RData::HINFO(HINFO::new("RFC8482".to_owned(), String::new()));
     Answer::of([Record::from_rdata(owner.clone(), NODE_TTL_S, nothing)])
@@ -200,17 +220,18 @@ fn pointers(owner: &Name, names: impl IntoIterator<Item = Name>) -> Answer {
     )
 }
 
-/// Records of one name and type have one TTL (RFC 2181 section 5.2): the shortest.
+/// The shortest TTL of the instances: all records of one name and type must have the same TTL (RFC 2181 section 5.2).
 fn ttl_s(instances: &[&Instance]) -> u32 {
     instances.iter().map(|instance| instance.ttl_s).min().unwrap_or(NODE_TTL_S).min(TTL_MAX_S)
 }
 
-fn address(owner: &Name, ttl_s: u32, (v4, v6): (Ipv4Addr, Ipv6Addr), wanted: Wanted) -> Option<Record> {
-    let v4 = (wanted == Wanted::A).then(|| RData::A(v4.into()));
-    let address = v4.or_else(|| (wanted == Wanted::Aaaa).then(|| RData::AAAA(v6.into())))?;
+fn address(owner: &Name, ttl_s: u32, usable: Usable, wanted: Wanted) -> Option<Record> {
+    let v4 = (wanted == Wanted::A).then(|| RData::A(usable.v4.into()));
+    let address =
+        v4.or_else(|| usable.v6.filter(|_| wanted == Wanted::Aaaa).map(|v6| RData::AAAA(v6.into())))?;
     Some(Record::from_rdata(owner.clone(), ttl_s, address))
 }
 
-fn addresses(owner: &Name, ttl_s: u32, both: (Ipv4Addr, Ipv6Addr)) -> impl Iterator<Item = Record> {
-    [Wanted::A, Wanted::Aaaa].into_iter().filter_map(move |wanted| address(owner, ttl_s, both, wanted))
+fn addresses(owner: &Name, ttl_s: u32, usable: Usable) -> impl Iterator<Item = Record> {
+    [Wanted::A, Wanted::Aaaa].into_iter().filter_map(move |wanted| address(owner, ttl_s, usable, wanted))
 }

@@ -1,4 +1,4 @@
-//! What a name means: from the labels of a question to what the zone has there, whatever type is asked for.
+//! Finds what a name stands for in the zone, independently of the requested record type.
 
 use hickory_proto::rr::Name;
 use overlay::{Instance, ZoneGuest, ZoneNode, ZoneService};
@@ -7,45 +7,45 @@ use wire::service::Protocol;
 use super::{Authority, Kind, Offer};
 use crate::dns::reverse::Reverse;
 
-/// A name that is ours.
+/// A name that we are authoritative for.
 pub(super) struct Place<'a> {
-    /// Name of the zone that it is in.
+    /// The apex of the zone that contains the name.
     pub(super) apex: Name,
-    /// What is there.
+    /// What the name stands for.
     pub(super) meaning: Meaning<'a>,
 }
 
-/// What is at a name.
+/// What a name stands for.
 pub(super) enum Meaning<'a> {
-    /// Nothing, and nothing below (RFC 8020).
+    /// The name does not exist, and nor does any name below it (RFC 8020).
     Nothing,
-    /// Nothing, but there may be something below.
+    /// The name has no records, but names below it may exist (an empty non-terminal).
     Hollow,
-    /// The beginning of a zone.
+    /// The apex of a zone.
     Apex,
     /// A node.
     Node(&'a ZoneNode),
     /// A guest of a node.
     Guest(&'a ZoneGuest),
-    /// A service, or some of its instances: those that are well, the nearest first.
+    /// A service, or some of its instances: the healthy ones, the nearest first.
     Instances(Vec<&'a Instance>),
-    /// What can be browsed of one kind.
+    /// The instances of one service type.
     Kind(&'a [Offer]),
-    /// Instances by the name under which they are browsed: one, unless names are very long.
+    /// The instances with one DNS-SD name: a single one, unless names are very long.
     Offers(Vec<&'a Offer>),
-    /// What kinds can be browsed.
+    /// The list of service types.
     Kinds,
-    /// Where to browse.
+    /// The domain to browse.
     BrowsingDomain,
-    /// A mesh address, by the name of its node.
+    /// A mesh address, with the name of its node.
     Address(&'a wire::Name),
 }
 
 impl Authority {
-    /// What is at `name`; `None` when it is no name of ours.
+    /// Looks up `name`. Returns `None` if we are not authoritative for it.
     pub(super) fn place(&self, name: &Name) -> Option<Place<'_>> {
         let Some(labels) = lower_case(name) else {
-            // No name of ours has bytes beyond ASCII.
+            // No name in our zone contains non-ASCII bytes.
             let is_ours = ends_in(name, self.domain.apex());
             return is_ours.then(|| self.forward(Meaning::Nothing));
         };
@@ -57,7 +57,7 @@ impl Authority {
         self.reverse(&labels, name)
     }
 
-    /// The service that a name depends on, when the zone does not know it.
+    /// The service that a name depends on, if the zone does not know it.
     pub(in crate::dns) fn unknown(&self, name: &Name) -> Option<wire::Name> {
         if !ends_in(name, self.domain.apex()) {
             return None;
@@ -68,7 +68,8 @@ impl Authority {
         let is_node = |label: &str| label.parse().is_ok_and(|name| self.zone.nodes.contains_key(&name));
         let service = match labels[..] {
             [] | ["_dns-sd" | "_tcp" | "_udp"] | [.., "_dns-sd", "_udp"] => return None,
-            // `web on nas`; a type that a label says has no name of its own, and shows what is held here.
+            // `web on nas`. A type that comes from a `type` label belongs to no single service, so only instances known
+            // here are listed.
             [offer, _, "_tcp" | "_udp"] => offer.split(' ').next()?,
             [kind, "_tcp" | "_udp"] => kind.strip_prefix('_')?,
             [label, node] if is_node(node) && self.is_guest(label, node) => return None,
@@ -87,7 +88,7 @@ impl Authority {
         Place { apex: self.domain.apex().clone(), meaning }
     }
 
-    /// What is below the domain at these labels.
+    /// What the labels below the domain stand for.
     fn meaning(&self, labels: &[&str]) -> Meaning<'_> {
         match labels {
             [] => Meaning::Apex,
@@ -102,7 +103,7 @@ impl Authority {
         }
     }
 
-    /// What a kind `_http` over `_tcp` has; `None` when there is no such kind.
+    /// The instances of a service type such as `_http._tcp`. Returns `None` if the type does not exist.
     fn kind(&self, kind: &str, protocol: &str) -> Option<&[Offer]> {
         let protocol = if protocol == "_tcp" { Protocol::Tcp } else { Protocol::Udp };
         let kind = Kind { protocol, name: kind.strip_prefix('_')?.to_owned() };
@@ -115,10 +116,10 @@ impl Authority {
         if offers.is_empty() { Meaning::Nothing } else { Meaning::Offers(offers) }
     }
 
-    /// A node, a service or a guest, or what is below one. A node hides a service of the same name, and both hide a guest.
+    /// A node, a service, a guest, or a name below one. A node hides a service of the same name, and both hide a guest.
     fn named(&self, below: &[&str], parent: &str) -> Meaning<'_> {
         let Ok(name) = parent.parse::<wire::Name>() else { return Meaning::Nothing };
-        if let Some(node) = self.zone.nodes.get(&name) {
+        if let Some(node) = self.zone.node(&name) {
             return match below {
                 [] => Meaning::Node(node),
                 [service] => self.on_node(service, &name),
@@ -133,7 +134,7 @@ impl Authority {
         }
     }
 
-    /// `<service>.<node>` and `<guest>.<node>`: there when that node publishes the one, or answers for the other.
+    /// `<service>.<node>` and `<guest>.<node>`: exists if that node publishes the service or hosts the guest.
     fn on_node(&self, label: &str, node: &wire::Name) -> Meaning<'_> {
         let Ok(name) = label.parse::<wire::Name>() else { return Meaning::Nothing };
         let service = self.zone.services.get(&name);
@@ -142,7 +143,7 @@ impl Authority {
         on_node.or_else(guest).unwrap_or(Meaning::Nothing)
     }
 
-    /// What is at a reverse name of our ranges; `None` at any other name.
+    /// Looks up a reverse name in our ranges. Returns `None` for any other name.
     fn reverse(&self, labels: &[&str], name: &Name) -> Option<Place<'_>> {
         let reverse = Reverse::parse(labels)?;
         let (bits, apex_bits) = (reverse.bits, self.domain.reverse_bits(reverse.address.is_ipv6()));
@@ -164,8 +165,9 @@ impl Authority {
     }
 }
 
-/// What is below a service: its instance on a node, `laptop.web`; those of a version, `v2.web`; else every host name is
-/// the service itself, so that it may serve several by their names (RFC 4592's wildcard, but only for host names).
+/// A name below a service: its instance on a node (`laptop.web`) or those of a version (`v2.web`). Any other host name
+/// stands for the service itself, so that a service can host several sites by name. This is the wildcard of RFC 4592,
+/// limited to host names.
 fn below_service<'a>(service: &'a ZoneService, hosts: &[&str], nearest: &str) -> Meaning<'a> {
     let is_host = |label: &str| label.parse::<wire::Name>().is_ok();
     if !hosts.iter().all(|label| is_host(label)) {
@@ -174,7 +176,7 @@ fn below_service<'a>(service: &'a ZoneService, hosts: &[&str], nearest: &str) ->
     selected(service, |instance| instance.node_name.as_str() == nearest)
         .or_else(|| selected(service, |instance| version_label(instance).as_deref() == Some(nearest)))
         .unwrap_or_else(|| {
-            // Whoever asks for a version that is not there must not get another one.
+            // A query for a version that does not exist must not return another version.
             let is_version =
                 nearest.strip_prefix('v').is_some_and(|v| v.starts_with(|c: char| c.is_ascii_digit()));
             if is_host(nearest) && !is_version {
@@ -185,7 +187,7 @@ fn below_service<'a>(service: &'a ZoneService, hosts: &[&str], nearest: &str) ->
         })
 }
 
-/// Instances that are chosen and well; `None` when none is chosen.
+/// The healthy ones of the selected instances. Returns `None` if none is selected.
 fn selected(service: &ZoneService, is_chosen: impl Fn(&Instance) -> bool) -> Option<Meaning<'_>> {
     let chosen: Vec<&Instance> = service.instances.iter().filter(|instance| is_chosen(instance)).collect();
     if chosen.is_empty() {
@@ -194,13 +196,13 @@ fn selected(service: &ZoneService, is_chosen: impl Fn(&Instance) -> bool) -> Opt
     Some(Meaning::Instances(chosen.into_iter().filter(|instance| instance.is_healthy).collect()))
 }
 
-/// A version as a label: `v` and the version, with hyphens for its dots, none at the end.
+/// A version as a label: `v` and the version, with hyphens for dots and without trailing hyphens.
 fn version_label(instance: &Instance) -> Option<String> {
     let version = instance.version.as_ref()?.as_str().replace('.', "-");
     Some(format!("v{}", version.trim_end_matches('-')))
 }
 
-/// The labels in lower case; `None` when there are bytes beyond ASCII.
+/// The labels in lower case. Returns `None` if there are non-ASCII bytes.
 fn lower_case(name: &Name) -> Option<Vec<String>> {
     let lower = |label: &[u8]| {
         let text = std::str::from_utf8(label).ok().filter(|text| text.is_ascii())?;

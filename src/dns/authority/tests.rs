@@ -1,4 +1,4 @@
-//! Every name and type, as the records that are answered.
+//! The records that are returned for every name and type.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ fn authority(zone: Zone) -> Authority {
     Authority::new(Arc::new(domain), Arc::new(zone))
 }
 
-/// A name of labels with dots between, or with slashes where labels have dots.
+/// A name from labels separated by dots, or by slashes if the labels contain dots.
 fn named(text: &str) -> Name {
     Name::from_labels(text.split(if text.contains('/') { '/' } else { '.' }).map(str::as_bytes)).unwrap()
 }
@@ -28,7 +28,7 @@ fn ask_of(authority: &Authority, asked: &str, kind: RecordType) -> Answer {
     authority.answer(&Query::query(named(asked), kind))
 }
 
-/// Asks the world about `name` below its domain.
+/// Queries the test network for `name` below its domain.
 fn ask(name: &str, kind: RecordType) -> Answer {
     let domain = if name.contains('/') { "/home/internal" } else { ".home.internal" };
     ask_of(&authority(world::home()), &format!("{name}{domain}"), kind)
@@ -45,7 +45,7 @@ fn found(name: &str, kind: RecordType) -> Vec<String> {
     shown(&answer.answers)
 }
 
-/// `NXDOMAIN`, `NODATA` or `REFUSED`; panics where something is found.
+/// `NXDOMAIN`, `NODATA` or `REFUSED`; panics if there are records.
 fn negative(answer: &Answer) -> &'static str {
     assert!(answer.answers.is_empty(), "{answer:?}");
     if answer.code == ResponseCode::Refused {
@@ -139,7 +139,7 @@ fn versions_are_labels_with_hyphens_for_dots() {
     assert_eq!(found("v2.web", RecordType::A), ["11 10.77.0.1"]);
     assert_eq!(found("v1-4.web", RecordType::SRV), ["12 0 0 8080 server.home.internal."]);
     assert_eq!(negative(&ask("v1-5-rc1.web", RecordType::A)), "NODATA");
-    // Nobody who asks for a version gets another one.
+    // A query for a version never returns another version.
     assert_eq!(negative(&ask("v3.web", RecordType::A)), "NXDOMAIN");
     assert_eq!(found("www.v2.web", RecordType::A), ["11 10.77.0.1"]);
 }

@@ -1,11 +1,12 @@
-//! The text of an instance: what it says of itself, one string for each (RFC 6763 section 6).
+//! The TXT record of an instance, one string per attribute (RFC 6763 section 6).
 
 use hickory_proto::rr::rdata::TXT;
 use overlay::Instance;
 
 use crate::dns::limits::{TXT_LENGTH_MAX, TXT_STRING_LENGTH_MAX};
 
-/// The version and the labels, as `key=value`. What is too long for a string is left out, and what comes after too much.
+/// The version and the labels, as `key=value`. Strings that are too long are skipped; the record ends before it exceeds
+/// its maximum length.
 pub(super) fn text(instance: &Instance) -> TXT {
     let version = instance.version.iter().map(|version| format!("version={version}"));
     let labels = instance.labels.iter().filter(|(key, _)| instance.version.is_none() || *key != "version");
@@ -19,7 +20,7 @@ pub(super) fn text(instance: &Instance) -> TXT {
         })
         .collect();
     if strings.is_empty() {
-        // A record has at least one string, which may be empty.
+        // A TXT record has at least one string, which may be empty.
         strings.push(String::new());
     }
     TXT::new(strings)

@@ -1,8 +1,8 @@
-//! What a question wants: the types that there are records of here, and those that are asked for otherwise.
+//! The record types of queries, reduced to those that make a difference here.
 
 use hickory_proto::rr::RecordType;
 
-/// What is wanted of a name.
+/// The requested record type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wanted {
     A,
@@ -12,11 +12,11 @@ pub(super) enum Wanted {
     Soa,
     Srv,
     Txt,
-    /// Whatever there is.
+    /// Type ANY.
     Any,
-    /// The whole zone.
+    /// A zone transfer (AXFR, IXFR).
     Transfer,
-    /// A type of which nothing has records here.
+    /// A type that no name here has records of.
     Other,
 }
 

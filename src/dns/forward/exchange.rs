@@ -1,4 +1,4 @@
-//! One question to one upstream, and its answer.
+//! Sends one query to one upstream and receives the response.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -11,28 +11,28 @@ use crate::dns::limits::{UNFIT_ANSWERS_MAX, UPSTREAM_ANSWER_LENGTH_MAX};
 use crate::dns::message::Transport;
 use crate::io::entropy;
 
-/// Length of the header.
+/// Length of the header, in bytes.
 const HEADER_LENGTH: usize = 12;
-/// Length of the id, which comes first.
+/// Length of the id at the start of the header, in bytes.
 const ID_LENGTH: usize = 2;
-/// Type and class, which end a question.
+/// Length of the type and class at the end of a question, in bytes.
 const KIND_LENGTH: usize = 4;
 
-/// A message that was understood: exactly one question, which begins behind the header.
+/// A valid query. It has exactly one question, directly after the header.
 pub(super) struct Question<'a> {
     pub(super) bytes: &'a [u8],
-    /// Where its question ends.
+    /// End of the question section, in bytes from the start of the message.
     pub(super) end: usize,
 }
 
-/// Asks, and gives the first answer that is one, with the id of the question. Wait no longer than one likes.
+/// Sends the query and returns the first response that matches it, with the original id. Has no timeout of its own.
 pub(super) async fn exchange(
     upstream: SocketAddr,
     transport: Transport,
     question: &Question<'_>,
     counters: &Counters,
 ) -> io::Result<Vec<u8>> {
-    // An id and, by the kernel, a port that nobody can guess (RFC 5452 section 9.2).
+    // A random id and, from the kernel, a random source port make the response hard to forge (RFC 5452 section 9.2).
     let mut asked = question.bytes.to_vec();
     entropy::fill(&mut asked[..ID_LENGTH]);
     let mut answer = match transport {
@@ -43,7 +43,7 @@ pub(super) async fn exchange(
     Ok(answer)
 }
 
-/// Whether an upstream says that it cannot or does not want to answer: another one may.
+/// Whether a response is an error that another upstream may not return.
 pub(super) fn says_no(answer: &[u8]) -> bool {
     const SERVFAIL: u8 = 2;
     const NOTIMP: u8 = 4;
@@ -57,7 +57,7 @@ async fn by_udp(upstream: SocketAddr, asked: &[u8], end: usize, counters: &Count
         SocketAddr::V6(_) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
     };
     let socket = UdpSocket::bind((any, 0)).await?;
-    // From now on it hears nobody else.
+    // From now on, the kernel drops datagrams from other sources.
     socket.connect(upstream).await?;
     socket.send(asked).await?;
     let mut answer = vec![0; UPSTREAM_ANSWER_LENGTH_MAX];
@@ -89,7 +89,7 @@ fn unfit() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "its answers are to other questions")
 }
 
-/// Whether an answer is to this question: id, name, type and class. Upstreams may write the name in another case.
+/// Whether a response matches the query in id, name, type and class. Upstreams may change the case of the name.
 fn fits(asked: &[u8], end: usize, answer: &[u8]) -> bool {
     const RESPONSE: u8 = 0x80;
     const OPCODE: u8 = 0x78;
@@ -117,7 +117,7 @@ mod tests {
         let mut other_case = good.clone();
         other_case[13] = b'A';
         assert!(fits(&asked, end, &other_case));
-        // Id, response, operation, number of questions, name, type (another letter in the other case), class.
+        // Id, response bit, opcode, number of questions, name, type (a letter that differs only in case), class.
         for (at, byte) in [(0, 0x13), (1, 0), (2, 1), (2, 0x91), (5, 2), (13, b'b'), (20, 0x61), (22, 3)] {
             let mut bad = good.clone();
             bad[at] = byte;

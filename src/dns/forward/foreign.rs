@@ -1,30 +1,34 @@
-//! Which names leave this machine.
+//! Decides which names may be sent to other resolvers.
 
 use hickory_proto::rr::{DNSClass, Name, RecordType};
 
 use crate::dns::authority::Authority;
 use crate::dns::message::parse_question_of;
 
-/// A question about a name that is not ours.
+/// A query for a name that we are not authoritative for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::dns) enum Foreign {
-    /// It may be passed on; the question itself ends here, in bytes from the start of the message.
+    /// It may be forwarded. The number is the end of the question section, in bytes from the start of the message.
     Passes(usize),
-    /// It stays here, and there is no such name.
+    /// It must stay here, and gets NXDOMAIN.
     Stays,
 }
 
-/// Last labels of names that mean nothing to the resolvers of others: this machine (RFC 6761), its links (RFC 6762), insides
-/// (`internal` is reserved for them), nothing, and what is no DNS (RFC 7686, RFC 9476).
+/// Top-level labels that other resolvers cannot resolve: this machine (RFC 6761), the local link (RFC 6762), private
+/// networks (`internal` is reserved for them), `invalid` (RFC 6761), and names outside DNS (RFC 7686, RFC 9476).
 const STAYING: [&[u8]; 6] = [b"localhost", b"local", b"internal", b"invalid", b"onion", b"alt"];
 
-/// Whether `request` asks about a name that is not ours, and whether that may be passed on; `None` where it is ours, or no
-/// question that is answered at all.
+/// Whether `request` asks for a name outside our domain, and whether it may be forwarded. Returns `None` if the name is
+/// ours, or if the query is of a kind that we never answer.
 ///
-/// Names of one label stay here: they are machines' and come of a search list that was forgotten. Only a validator asks about
-/// them in earnest, for the keys of a top-level domain. Reverse names pass, but for those of our own ranges: the host's
-/// resolver may know the addresses of its office, and is the one to keep them from the internet (RFC 6303).
-pub(in crate::dns) fn foreign(request: &[u8], authority: &Authority) -> Option<Foreign> {
+/// Names of one label stay here: they are host names, left over from a missing search list. Only DNSSEC validators have
+/// a reason to query them, for the keys of a top-level domain. Reverse names are forwarded, except those in our own
+/// ranges: the host's resolver may know the addresses of its site, and must itself keep private ones from the internet
+/// (RFC 6303).
+///
+/// The host's own queries (`is_host`) are always forwarded to the servers that it used before: its site may have names
+/// of one label, or below `internal`.
+pub(in crate::dns) fn foreign(request: &[u8], authority: &Authority, is_host: bool) -> Option<Foreign> {
     let (question, end) = parse_question_of(request)?;
     let is_answered = question.query_class == DNSClass::IN
         && ![RecordType::AXFR, RecordType::IXFR].contains(&question.query_type);
@@ -32,7 +36,7 @@ pub(in crate::dns) fn foreign(request: &[u8], authority: &Authority) -> Option<F
         return None;
     }
     let is_key = [RecordType::DS, RecordType::DNSKEY].contains(&question.query_type);
-    Some(if may_leave(&question.name, is_key) { Foreign::Passes(end) } else { Foreign::Stays })
+    Some(if is_host || may_leave(&question.name, is_key) { Foreign::Passes(end) } else { Foreign::Stays })
 }
 
 fn may_leave(name: &Name, is_key: bool) -> bool {

@@ -1,4 +1,4 @@
-//! The server on loopback, and upstreams that the test plays.
+//! The server on loopback, with upstreams played by the test.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
@@ -9,15 +9,15 @@ use super::*;
 use crate::dns::limits::FORWARDS_PER_SOURCE_MAX;
 use crate::dns::{Counted, Dns, Domain, world};
 
-/// Nothing here takes longer, unless it is broken.
+/// Longer than any step takes unless something is broken.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// Who is permitted.
+/// The permitted source.
 const GUEST: &str = "127.0.0.5:0";
 const SERVFAIL: u8 = 2;
 const NXDOMAIN: u8 = 3;
 const REFUSED: u8 = 5;
 
-/// A server for the guest, with these upstreams, each of which may take so long.
+/// A server that forwards for the guest to these upstreams, with this timeout for each.
 fn server(upstreams: &[&UdpSocket], timeout: Duration) -> (Dns, SocketAddr, Forwarding) {
     let these = upstreams.iter().map(|upstream| upstream.local_addr().unwrap()).collect();
     let forwarding = Forwarding::to(To::These(these), timeout);
@@ -28,7 +28,7 @@ fn server(upstreams: &[&UdpSocket], timeout: Duration) -> (Dns, SocketAddr, Forw
     let zone = Arc::new(ArcSwap::from_pointee(zone));
     let (nobody, _) = mpsc::channel(1);
     let own = ["127.0.0.1:0".parse().unwrap()];
-    let dns = Dns::start_asking(zone, domain, own, (nobody, forwarding.clone())).unwrap();
+    let dns = Dns::start_asking(zone, domain, own, nobody, forwarding.clone()).unwrap();
     let address = dns.addresses()[0];
     (dns, address, forwarding)
 }
@@ -46,7 +46,7 @@ fn client(of: &str, server: SocketAddr) -> UdpSocket {
     socket
 }
 
-/// A question of type A, with an OPT record that has an option nobody knows.
+/// A query of type A, with an OPT record that has an unknown option.
 fn question(id: u16, name: &str) -> Vec<u8> {
     let header: Vec<u8> = [id, 0x0100, 1, 0, 0, 1].into_iter().flat_map(u16::to_be_bytes).collect();
     let labels = name.split('.').filter(|label| !label.is_empty());
@@ -56,7 +56,7 @@ fn question(id: u16, name: &str) -> Vec<u8> {
     [header, labels.collect(), kind.to_vec(), opt.to_vec()].concat()
 }
 
-/// An answer to what an upstream has heard, with this code, and with bytes that nobody understands behind it.
+/// A response to a query that an upstream received, with this code and some unparseable bytes at the end.
 fn answer(heard: &[u8], code: u8) -> Vec<u8> {
     let mut answer = heard.to_vec();
     answer[2] |= 0x80;
@@ -113,7 +113,7 @@ fn all_questions_go_to_the_exit_while_there_is_one() {
     own.send(&question(1, "example.org")).unwrap();
     assert_eq!(code(&hear(&own).0), REFUSED, "this machine's own resolver may ask us");
     forwarding.lead(Some(vec![exit.local_addr().unwrap()]));
-    // Loopback is this machine, whatever the address.
+    // Every loopback address is this machine.
     for asker in [&guest, &own, &other] {
         asker.send(&question(2, "example.org")).unwrap();
         let (heard, from) = hear(&exit);
@@ -173,7 +173,7 @@ fn who_is_silent_or_cannot_answer_leaves_it_to_the_next() {
     let (heard, from) = hear(&good);
     good.send_to(&answer(&heard, 0), from).unwrap();
     assert_eq!(code(&hear(&guest).0), 0);
-    // The best that anybody has said, and if nobody says anything, that we cannot say.
+    // The last response of any upstream, or SERVFAIL if none responds.
     guest.send(&question(8, "example.org")).unwrap();
     let (heard, from) = hear(&unwilling);
     unwilling.send_to(&answer(&heard, REFUSED), from).unwrap();
@@ -241,7 +241,7 @@ fn nobody_is_permitted_unless_somebody_says_so_and_this_machine_never() {
 fn by_tcp_it_is_asked_by_tcp() {
     let upstream = upstream();
     let listener = TcpListener::bind(upstream.local_addr().unwrap()).unwrap();
-    // It counts for connections that do not come.
+    // On a listener, the read timeout applies to `accept`.
     socket2::SockRef::from(&listener).set_read_timeout(Some(PATIENCE)).unwrap();
     let (dns, server, _) = server(&[&upstream], PATIENCE);
     let guest = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();

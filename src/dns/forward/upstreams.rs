@@ -1,4 +1,4 @@
-//! Whom the host itself asks: the servers of its resolv.conf, as it stands.
+//! The servers that the host itself uses, from its current resolv.conf.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -10,22 +10,23 @@ use crate::dns::limits::UPSTREAMS_MAX;
 use crate::io::clock;
 use crate::resolver::Host;
 
-/// Where servers listen.
+/// The port of the upstreams.
 const PORT: u16 = 53;
-/// The file is read this often at most: whoever changes networks waits no longer, and a flood of questions reads it once.
+/// Minimum time between two reads of the file: short enough to follow a change of network, and long enough that a flood
+/// of queries does not read it each time.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
-/// Loopback addresses of networks' nodes on this machine ([`crate::dns::loopback_address`]), which are no upstreams: they pass
-/// nothing on for us, and what they know of another network is no business of this one's.
+/// Loopback addresses of other networks' nodes on this machine ([`crate::dns::loopback_address`]). They are not used as
+/// upstreams: they forward nothing for us, and one network must not see another's names.
 const NODES: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(127, 77, 0, 0), 16);
 
-/// What was read last.
+/// The upstreams, and when they were read.
 #[derive(Debug, Default)]
 pub(super) struct Upstreams {
     read: Option<(Instant, Vec<IpAddr>)>,
 }
 
 impl Upstreams {
-    /// The host's servers but for `own` addresses, in the host's order.
+    /// The host's servers except for `own` addresses, in the host's order.
     pub(super) fn of(&mut self, host: &Host, own: &BTreeSet<IpAddr>) -> Vec<SocketAddr> {
         self.at(host, own, clock::now())
     }

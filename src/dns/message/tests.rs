@@ -1,4 +1,4 @@
-//! Bytes in, bytes out; hickory-proto's own reader is the judge of what comes out.
+//! Parses responses with hickory-proto's own decoder.
 
 mod random;
 
@@ -13,7 +13,7 @@ use crate::dns::authority::Authority;
 use crate::dns::domain::Domain;
 use crate::dns::world::{self, RANGES};
 
-/// The world, and services of which answers are long.
+/// The test network, with additional services that have long responses.
 fn authority() -> Authority {
     let mut zone = world::home();
     let many = |count: u16| (0..count).map(|port| world::instance("server", 1000 + port));
@@ -28,26 +28,26 @@ fn authority() -> Authority {
     Authority::new(Arc::new(domain.unwrap()), Arc::new(zone))
 }
 
-/// A question with the id 7 that wants recursion, as resolvers send it.
+/// A query with id 7 and recursion desired, as resolvers send it.
 fn question(name: &str, kind: RecordType, payload_max: Option<u16>) -> Message {
     let mut message = Message::new(7, MessageType::Query, OpCode::Query);
     message.metadata.recursion_desired = true;
     message.add_query(Query::query(Name::from_ascii(format!("{name}.")).unwrap(), kind));
     if let Some(payload_max) = payload_max {
         let mut edns = Edns::new();
-        // Its setter lets nothing below 512 through, which we must cope with.
+        // The setter does not allow less than 512, which we must handle.
         edns.set_max_payload(payload_max);
         message.set_edns(edns);
     }
     message
 }
 
-/// The answer's bytes, and what they say.
+/// The bytes of the response, and the parsed message.
 fn answer(request: &[u8], transport: Transport) -> Option<(Vec<u8>, Message)> {
     let mut bytes = vec![0xff; 3];
     let outcome = respond(request, transport, &authority(), &mut bytes)?;
     let message = Message::from_vec(&bytes).unwrap();
-    // Two codes have the number 16, for different records.
+    // Two response codes have the number 16, for different records.
     assert_eq!(u16::from(outcome.code), u16::from(message.response_code));
     assert_eq!(outcome.is_truncated, message.truncation);
     Some((bytes, message))
@@ -57,7 +57,7 @@ fn udp(message: &Message) -> (Vec<u8>, Message) {
     answer(&message.to_vec().unwrap(), Transport::Udp).unwrap()
 }
 
-/// A header of these counts, opcode 0.
+/// A header with these counts and opcode 0.
 fn header(flags: u16, counts: [u16; 4]) -> Vec<u8> {
     [7, flags].into_iter().chain(counts).flat_map(u16::to_be_bytes).collect()
 }
@@ -148,7 +148,7 @@ fn an_answer_over_udp_is_cut_at_what_was_offered() {
         let (bytes, message) = udp(&question("wordy.home.internal", RecordType::TXT, payload_max));
         assert!(bytes.len() <= limit, "{} > {limit}", bytes.len());
         assert!(message.truncation && message.edns.is_some() == payload_max.is_some(), "{payload_max:?}");
-        // Nothing stays of the record that did not fit.
+        // Nothing remains of the record that did not fit.
         assert_eq!(message.to_vec().unwrap().len(), bytes.len());
     }
     let opt_of_zero = [

@@ -1,4 +1,4 @@
-//! TCP: questions one after the other on a connection, each with its length in front (RFC 7766).
+//! DNS over TCP: queries in sequence on one connection, each with a length prefix (RFC 7766).
 
 use std::io;
 use std::net::IpAddr;
@@ -13,7 +13,7 @@ use super::{Response, Seat, Server};
 use crate::dns::limits::{QUESTION_LENGTH_MAX, SOCKET_AGAIN, TCP_IDLE};
 use crate::dns::message::Transport;
 
-/// Takes connections at one socket for ever. They end with it.
+/// Accepts connections on one socket, forever. Dropping the future closes them.
 pub(super) async fn serve(server: &Rc<Server>, listener: &TcpListener) {
     let mut connections = JoinSet::new();
     loop {
@@ -29,7 +29,7 @@ pub(super) async fn serve(server: &Rc<Server>, listener: &TcpListener) {
     }
 }
 
-/// Answers until the other end is silent, goes, or says what makes no sense.
+/// Answers queries until the client is idle, disconnects, or sends a query that gets no response.
 async fn converse(server: Rc<Server>, mut stream: TcpStream, source: IpAddr, _seat: Seat) {
     let (mut question, mut answer) = (Vec::new(), Vec::new());
     while let Ok(Ok(())) = timeout(TCP_IDLE, receive(&mut stream, &mut question)).await {
@@ -57,7 +57,7 @@ async fn receive(stream: &mut TcpStream, question: &mut Vec<u8>) -> io::Result<(
     Ok(())
 }
 
-/// Length and answer in one packet, where they fit one: some resolvers wait for no second.
+/// Sends the length and the response in one write, because some resolvers do not wait for a second packet.
 async fn send(stream: &mut TcpStream, answer: &[u8]) -> io::Result<()> {
     let length = u16::try_from(answer.len()).expect("an answer is at most 64 KiB");
     let mut bytes = Vec::with_capacity(2 + answer.len());

@@ -1,4 +1,4 @@
-//! UDP: a question in each datagram, answered from where it came to.
+//! DNS over UDP: one query per datagram. The response leaves from the address that received the query.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,8 +12,8 @@ use super::{Later, Response, Server, Sockets};
 use crate::dns::limits::{QUESTION_LENGTH_MAX, SOCKET_AGAIN, UDP_ANSWER_LENGTH_MAX, UDP_BATCH};
 use crate::dns::message::Transport;
 
-/// Answers at one socket for ever. What has come is answered at once, without a task or a timer for any of it, unless it
-/// depends on what others say.
+/// Serves one socket, forever. Queries are answered immediately, without a task or a timer, unless the response depends
+/// on other servers or members.
 pub(super) async fn serve(server: &Rc<Server>, sockets: &Arc<Sockets>) {
     let socket = &sockets.udp;
     let mut waiting = JoinSet::new();
@@ -25,7 +25,7 @@ pub(super) async fn serve(server: &Rc<Server>, sockets: &Arc<Sockets>) {
             Some(_) = waiting.join_next() => continue,
         };
         let drained = readable.and_then(|()| {
-            drain(server, socket, (&mut question, &mut answer), |later, question, source| {
+            drain(server, socket, &mut question, &mut answer, |later, question, source| {
                 let answered =
                     answer_later(server.clone(), sockets.clone(), later, question.to_vec(), source);
                 waiting.spawn_local(answered);
@@ -38,11 +38,12 @@ pub(super) async fn serve(server: &Rc<Server>, sockets: &Arc<Sockets>) {
     }
 }
 
-/// Answers what waits at a socket, up to a batch.
+/// Answers the queries that are waiting at a socket, up to [`UDP_BATCH`].
 fn drain(
     server: &Server,
     socket: &UdpSocket,
-    (question, answer): (&mut [u8], &mut Vec<u8>),
+    question: &mut [u8],
+    answer: &mut Vec<u8>,
     mut answer_later: impl FnMut(Later, &[u8], SocketAddr),
 ) -> io::Result<()> {
     for _ in 0..UDP_BATCH {
@@ -58,7 +59,7 @@ fn drain(
                 false
             }
         };
-        // Whoever gets no answer asks again; waiting for one would keep all others waiting.
+        // The resolver retries if it gets no response. Waiting for the socket would delay all other queries.
         if is_answered && socket.try_send_to(answer, source).is_err() {
             server.shared.counters.unsent();
         }
@@ -66,7 +67,7 @@ fn drain(
     Ok(())
 }
 
-/// Answers when others have had their say.
+/// Waits for other servers or members, then sends the response.
 async fn answer_later(
     server: Rc<Server>,
     sockets: Arc<Sockets>,

@@ -1,20 +1,20 @@
-//! One packet of ours, or one that we forward, and whether it is what a match of nftables asks for.
+//! Describes a packet that we send, receive or forward, and evaluates whether an nftables match applies to it.
 
 use serde_json::Value;
 
-/// A packet, as far as it is known.
+/// The known properties of a packet.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Packet<'a> {
     pub(super) family: Family,
     pub(super) direction: Direction,
-    /// Where it arrives, where that means something; `None`: somewhere.
+    /// The inbound interface, if the hook has one; `None` if it is unknown.
     pub(super) arrives: Option<&'a str>,
-    /// Where it leaves.
+    /// The outbound interface.
     pub(super) leaves: Option<&'a str>,
-    /// Where it certainly does neither; empty: not known.
+    /// An interface that the packet certainly does not use; empty if there is none.
     pub(super) not_interface: &'a str,
     pub(super) carries: Carried,
-    /// The first packet that connection tracking sees, or one of a flow that it knows.
+    /// Whether connection tracking sees the first packet of a flow, instead of one of an established flow.
     pub(super) is_new: bool,
 }
 
@@ -33,14 +33,14 @@ pub(super) enum Direction {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Carried {
-    /// From and to our UDP port.
+    /// To or from our UDP port.
     Udp(u16),
     Ping,
-    /// Of any port.
+    /// With any port.
     Tcp,
 }
 
-/// Whether a rule asks for what the packet is.
+/// Whether a match applies to a packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Answer {
     Yes,
@@ -56,7 +56,7 @@ impl Family {
         }
     }
 
-    /// What tables of that family alone are called.
+    /// The name of this address family in nftables.
     pub(super) fn table(self) -> &'static str {
         match self {
             Self::V4 => "ip",
@@ -65,7 +65,7 @@ impl Family {
     }
 }
 
-/// Whether `packet` is what `asked` asks for.
+/// Evaluates the nftables match `asked` for `packet`.
 pub(super) fn answer(asked: &Value, packet: &Packet<'_>) -> Answer {
     let (left, right) = (&asked["left"], &asked["right"]);
     let is = match text_of(asked, "op") {
@@ -77,11 +77,11 @@ pub(super) fn answer(asked: &Value, packet: &Packet<'_>) -> Answer {
         },
         _ => Answer::Unknown,
     };
-    // A header that the packet has not is never matched, also by `!=`.
+    // If the packet does not have the header, the match fails, even with `!=`.
     if is_foreign(left, packet) { Answer::No } else { is }
 }
 
-/// Whether the packet lacks the header that is asked for.
+/// Whether the packet lacks the header that the match refers to.
 fn is_foreign(left: &Value, packet: &Packet<'_>) -> bool {
     let (carries, family) = (packet.carries, packet.family);
     match text_of(&left["payload"], "protocol") {
@@ -176,7 +176,7 @@ fn port_in(value: &Value, port: u64) -> Answer {
     known(value.as_u64().map(|number| number == port))
 }
 
-/// Whether `name` is that of the interface where the packet arrives, or leaves.
+/// Whether `name` is the packet's inbound or outbound interface `own`.
 fn interface(name: &str, own: Option<&str>, packet: &Packet<'_>) -> Answer {
     let fits = |own: &str| match name.strip_suffix('*') {
         Some(beginning) => own.starts_with(beginning),
@@ -187,7 +187,7 @@ fn interface(name: &str, own: Option<&str>, packet: &Packet<'_>) -> Answer {
     }
     match own {
         Some(own) if fits(own) => Answer::Yes,
-        // Underlay packets may come by other interfaces than that of the default route.
+        // Underlay packets may use other interfaces than that of the default route.
         Some(_) if matches!(packet.carries, Carried::Udp(_)) => Answer::Unknown,
         Some(_) => Answer::No,
         None => Answer::Unknown,

@@ -1,4 +1,4 @@
-//! The rules of nftables, followed for one packet.
+//! Evaluates the rules of nftables for one packet.
 
 use std::fmt;
 
@@ -6,38 +6,38 @@ use serde_json::Value;
 
 use super::packet::{Answer, Direction, Packet, answer, text_of};
 
-/// Jumps within jumps that are followed; the kernel allows 16.
+/// Maximum depth of nested jumps. The kernel allows 16.
 const DEPTH_MAX: usize = 16;
-/// Rules that are followed for one packet, so that chains which call each other over and over end.
+/// Maximum number of rules evaluated per packet. Chains that call each other repeatedly would otherwise take very long.
 const STEPS_MAX: usize = 20_000;
-/// Statements that are for every packet and decide nothing.
+/// Statements that apply to every packet and do not affect the verdict.
 const HARMLESS: [&str; 5] = ["counter", "log", "comment", "mangle", "notrack"];
 
-/// What becomes of a packet.
+/// The result for a packet on its hook.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Fate {
     Passed,
     Dropped(Place),
-    /// It depends on what is not known of it.
+    /// The result depends on unknown properties of the packet.
     Unknown,
 }
 
-/// Who drops it.
+/// The rule or policy that drops a packet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Place {
     table: String,
     chain: String,
-    /// The rule's handle; `None`: the chain's policy.
+    /// The handle of the rule; `None` for the policy of the chain.
     handle: Option<u64>,
 }
 
-/// What a rule, or a chain to its end, does with a packet.
+/// The result of a rule or a chain for a packet.
 enum Verdict {
     Accept,
     Drop(Place),
-    /// On with the next rule of the chain.
+    /// Continue with the next rule of the chain.
     Continue,
-    /// Back to the chain that jumped here.
+    /// Return to the calling chain.
     Return,
     Unknown,
 }
@@ -49,14 +49,14 @@ pub(super) struct Ruleset {
 
 #[derive(Debug)]
 struct Chain {
-    /// `inet filter`.
+    /// Family and name, such as `inet filter`.
     table: String,
     family: String,
     name: String,
     hook: Option<String>,
     priority: i64,
     drops_by_policy: bool,
-    /// Handle and statements of each.
+    /// Handle and statements of each rule.
     rules: Vec<(u64, Vec<Value>)>,
 }
 
@@ -71,11 +71,11 @@ impl fmt::Display for Place {
 }
 
 impl Ruleset {
-    /// Reads what `nft --json list ruleset` says.
+    /// Parses the output of `nft --json list ruleset`.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        let json: Value = serde_json::from_str(text)
-            .map_err(|error| format!("nft says what is not understood: {error}"))?;
-        let items = json["nftables"].as_array().ok_or("nft says what is not understood")?;
+        let json: Value =
+            serde_json::from_str(text).map_err(|error| format!("cannot parse the output of nft: {error}"))?;
+        let items = json["nftables"].as_array().ok_or("cannot parse the output of nft")?;
         let mut chains: Vec<Chain> = items.iter().filter_map(|item| chain(item.get("chain")?)).collect();
         for rule in items.iter().filter_map(|item| item.get("rule")) {
             let (table, name) = (table(rule), text_of(rule, "chain"));
@@ -88,13 +88,13 @@ impl Ruleset {
         Ok(Self { chains })
     }
 
-    /// Whether this machine is a router: our own rules of that are there.
+    /// Whether this machine forwards traffic for `network`, according to our own rules.
     pub(super) fn forwards(&self, network: &str) -> bool {
         let table = format!("inet hopmesh-{network}");
         self.chains.iter().any(|chain| chain.table == table && chain.hook.as_deref() == Some("forward"))
     }
 
-    /// What becomes of `packet` on its hook: who drops it in one base chain has dropped it.
+    /// Evaluates all base chains of the packet's hook. The packet is dropped if any of them drops it.
     pub(super) fn fate(&self, packet: &Packet<'_>) -> Fate {
         let hook = match packet.direction {
             Direction::Input => "input",
@@ -121,11 +121,11 @@ impl Ruleset {
     }
 }
 
-/// A packet on its way through the chains.
+/// The evaluation of one packet.
 struct Walk<'a> {
     ruleset: &'a Ruleset,
     packet: &'a Packet<'a>,
-    /// Rules that it has passed.
+    /// Number of rules evaluated so far.
     steps: usize,
 }
 
@@ -160,7 +160,7 @@ impl Walk<'_> {
                 return Verdict::Unknown;
             } else if let Some(verdict) = self.verdict(chain, handle, statement, depth) {
                 return match verdict {
-                    // What may be dropped, or may not, goes on: a later rule decides for certain, or nobody does.
+                    // An uncertain drop does not decide. A later rule may drop or accept the packet for certain.
                     Verdict::Drop(_) if !is_certain => Verdict::Continue,
                     Verdict::Accept | Verdict::Return | Verdict::Unknown if !is_certain => Verdict::Unknown,
                     verdict @ (Verdict::Accept
@@ -170,14 +170,14 @@ impl Walk<'_> {
                     | Verdict::Unknown) => verdict,
                 };
             } else if !HARMLESS.iter().any(|key| is(key)) {
-                // A limit, a match of iptables: it may be for this packet or not.
+                // A rate limit or an iptables extension may or may not match this packet.
                 is_certain = false;
             }
         }
         Verdict::Continue
     }
 
-    /// What a statement that ends a rule says; none for any other.
+    /// The verdict of a terminal statement; `None` for all other statements.
     fn verdict(&mut self, chain: &Chain, handle: u64, statement: &Value, depth: usize) -> Option<Verdict> {
         let is = |key: &str| statement.get(key).is_some();
         if is("accept") {

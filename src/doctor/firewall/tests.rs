@@ -1,8 +1,8 @@
-//! Rulesets as `nft --json list ruleset` prints them.
+//! Tests with rulesets in the format of `nft --json list ruleset`.
 
 use super::*;
 
-/// A ruleset with one base chain; rules are the JSON of their statements.
+/// Judges a ruleset with one base chain. Each rule is given as the JSON of its statements.
 fn judged(family: &str, hook: &str, policy: &str, rules: &[&str]) -> Outcome {
     let mut items = vec![
         r#"{"metainfo":{"version":"1.1.3","release_name":"Commodore Bullmoose #4","json_schema_version":1}}"#
@@ -151,7 +151,7 @@ fn nobody_comes_back_from_goto() {
     assert_eq!(judge_text(&ruleset("jump")).word(), "failed");
 }
 
-/// As Docker has it: a policy that drops, and a chain of the user's own.
+/// Uses Docker's rules: a `drop` policy and a chain for the user's own rules.
 #[test]
 fn who_is_a_router_is_told_of_a_policy_that_drops_what_it_forwards() {
     let docker = |ours: &str, user: &str| {
@@ -178,5 +178,5 @@ fn who_is_a_router_is_told_of_a_policy_that_drops_what_it_forwards() {
     let answers = docker("hopmesh-home", &MESH.replace("iifname", "oifname"));
     assert!(answers.reason().contains("from hm-home"), "the other way is asked as well: {answers:?}");
     assert_eq!(docker("hopmesh-home", r#"{"accept":null}"#).word(), "ok");
-    assert_eq!(docker("hopmesh-lab", nothing).word(), "ok", "it is no router for this network");
+    assert_eq!(docker("hopmesh-lab", nothing).word(), "ok", "it is not a router for this network");
 }

@@ -1,32 +1,44 @@
-//! Gives the interface its MTU, addresses and routes.
+//! Sets the MTU, addresses and routes of the interface.
 //!
-//! Never takes a route from another interface: one that exists elsewhere is an error with its prefix.
+//! An address is set without its automatic route. Routes to the mesh are in a table of their own (`diversion`): in
+//! the main table, they would send the mesh's own datagrams into the mesh.
+//!
+//! Never replaces a route of another interface. If one exists, the error names its prefix.
 
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use rtnetlink::packet_route::address::AddressHeaderFlags;
-use rtnetlink::packet_route::link::{AfSpecInet6, AfSpecUnspec, In6AddrGenMode, LinkAttribute};
+use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags};
+use rtnetlink::packet_route::link::{AfSpecInet6, AfSpecUnspec, In6AddrGenMode, LinkAttribute, LinkFlags};
 use rtnetlink::packet_route::route::{RouteAttribute, RouteScope};
 use rtnetlink::{LinkUnspec, RouteMessageBuilder};
 use rustix::io::Errno;
 
 use super::{Netlink, NetlinkError, address_of, destination, errno, failure, is_choosable};
 
-/// What came of a configuration that succeeded.
+/// The result of a successful configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use]
 pub struct Applied {
-    /// Whether IPv6 addresses and routes were set. False where the machine has IPv6 switched off: IPv4 works then.
+    /// Whether IPv6 addresses and routes were set. False if IPv6 is switched off on this machine; IPv4 works anyway.
+    pub ipv6: bool,
+}
+
+/// The result of [`Netlink::hold_interface`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Held {
+    /// Whether anything was missing and has been restored.
+    pub is_restored: bool,
+    /// See [`Applied::ipv6`].
     pub ipv6: bool,
 }
 
 impl Netlink {
-    /// Sets MTU (bytes), addresses (each with the length of its on-link prefix) and routes of `interface`, and brings it
-    /// up or down. Addresses and routes that are there already stay; routes need `up`.
+    /// Sets the MTU (in bytes), addresses (each with the prefix length of its network) and routes of `interface`, and
+    /// brings it up or down. Keeps existing addresses and routes. Routes are set only if `up` is true.
     ///
     /// # Errors
-    /// [`NetlinkError`]; what was set before the failure stays set.
+    /// [`NetlinkError`]. Settings made before the failure remain.
     pub async fn configure(
         &self,
         interface: &str,
@@ -49,6 +61,45 @@ impl Netlink {
         Ok(Applied { ipv6 })
     }
 
+    /// Brings `interface` up and adds those of `addresses` that are missing.
+    ///
+    /// # Errors
+    /// [`NetlinkError`].
+    pub async fn hold_interface(&self, interface: &str, addresses: &[IpNet]) -> Result<Held, NetlinkError> {
+        let index = self.index(interface).await?;
+        let links = self.dump_links().await?;
+        let is_up = links.iter().any(|l| l.header.index == index && l.header.flags.contains(LinkFlags::Up));
+        if !is_up {
+            let link = LinkUnspec::new_with_index(index).up().build();
+            let what = || format!("bringing {interface} up");
+            self.handle.link().set(link).execute().await.map_err(|error| failure(what(), error))?;
+        }
+        let present: Vec<IpNet> = self
+            .dump_addresses()
+            .await?
+            .iter()
+            .filter(|message| message.header.index == index)
+            .filter_map(|message| IpNet::new(address_of(message)?, message.header.prefix_len).ok())
+            .collect();
+        let missing: Vec<IpNet> = addresses.iter().filter(|own| !present.contains(own)).copied().collect();
+        let ipv6 = self.add_addresses(index, &missing).await?;
+        let is_restored = !is_up || missing.iter().any(|address| address.addr().is_ipv4() || ipv6);
+        Ok(Held { is_restored, ipv6 })
+    }
+
+    /// The MTU of `interface`, in bytes.
+    ///
+    /// # Errors
+    /// [`NetlinkError`].
+    pub async fn mtu(&self, interface: &str) -> Result<u32, NetlinkError> {
+        let link = self.link(interface).await?;
+        let mtu = link
+            .attributes
+            .iter()
+            .find_map(|attribute| if let LinkAttribute::Mtu(mtu) = attribute { Some(*mtu) } else { None });
+        Ok(mtu.unwrap_or(0))
+    }
+
     /// Sets the MTU of `interface`, in bytes.
     ///
     /// # Errors
@@ -60,11 +111,11 @@ impl Netlink {
         self.handle.link().set(link).execute().await.map_err(|error| failure(what(), error))
     }
 
-    /// Makes `addresses` the addresses of `interface`, less link-local ones, which are the kernel's, and `routes`
-    /// routes through it. Connections over addresses that stay are not disturbed.
+    /// Replaces the addresses of `interface` with `addresses`, except for link-local ones, which belong to the
+    /// kernel. Adds `routes` through it. Does not disturb connections over addresses that stay.
     ///
     /// # Errors
-    /// [`NetlinkError`]; what was set before the failure stays set.
+    /// [`NetlinkError`]. Settings made before the failure remain.
     pub async fn replace_addresses(
         &self,
         interface: &str,
@@ -72,8 +123,8 @@ impl Netlink {
         routes: &[IpNet],
     ) -> Result<Applied, NetlinkError> {
         let index = self.index(interface).await?;
-        // Before any goes: with the last address of a family the kernel drops its routes, and packets for the mesh would
-        // leave by the default route.
+        // Add the new addresses first. When the last address of a family is removed, the kernel drops the interface's
+        // routes, and packets for the mesh would leave through the default route.
         let _ = self.add_addresses(index, addresses).await?;
         for message in self.dump_addresses().await? {
             let Some(address) = address_of(&message) else { continue };
@@ -84,37 +135,37 @@ impl Netlink {
             }
             match self.handle.address().del(message).execute().await {
                 Ok(()) => {}
-                // It went together with the one before, of which it was a secondary.
+                // The kernel has removed this secondary address together with its primary one.
                 Err(error) if errno(&error) == Some(Errno::ADDRNOTAVAIL) => {}
                 Err(error) => return Err(failure(format!("removing {address} from {interface}"), error)),
             }
         }
-        // With an address go its secondaries, which may be all the new ones: set again.
+        // Removing an address also removes its secondary addresses, which may include the new ones, so add them
+        // again.
         let ipv6_addresses = self.add_addresses(index, addresses).await?;
         let ipv6_routes = self.add_routes(index, routes).await?;
         Ok(Applied { ipv6: ipv6_addresses && ipv6_routes })
     }
 
-    /// A mesh interface wants no link-local address: it would send router solicitations to nobody. A kernel without
-    /// IPv6 refuses, and needs it not.
+    /// Disables link-local addresses, which a mesh interface does not need: it would send router solicitations that
+    /// no router answers. A kernel without IPv6 returns an error, which does no harm.
     async fn keep_link_local_off(&self, index: u32) {
         let none = vec![AfSpecInet6::AddrGenMode(In6AddrGenMode::None)];
         let spec = LinkAttribute::AfSpecUnspec(vec![AfSpecUnspec::Inet6(none)]);
         let link = LinkUnspec::new_with_index(index).append_extra_attribute(spec);
         if let Err(error) = self.handle.link().set(link.build()).execute().await {
-            tracing::debug!("the kernel keeps IPv6 link-local addresses as they are: {error}");
+            tracing::debug!("cannot disable IPv6 link-local addresses: {error}");
         }
     }
 
-    /// Whether there is IPv6 for what wants it.
+    /// Returns false if an IPv6 address could not be set because IPv6 is off.
     async fn add_addresses(&self, index: u32, addresses: &[IpNet]) -> Result<bool, NetlinkError> {
         let mut ipv6 = true;
         for prefix in addresses {
             let mut request = self.handle.address().add(index, prefix.addr(), prefix.prefix_len()).replace();
-            if prefix.addr().is_ipv6() {
-                // No two nodes have one address, and duplicate detection would keep it unusable for a second.
-                request.message_mut().header.flags |= AddressHeaderFlags::Nodad;
-            }
+            // Node addresses are unique, and duplicate address detection would block them for a second.
+            let flags = AddressFlags::Noprefixroute | AddressFlags::Nodad;
+            request.message_mut().attributes.push(AddressAttribute::Flags(flags));
             match request.execute().await {
                 Ok(()) => {}
                 Err(error) if is_ipv6_off(prefix, &error) => ipv6 = false,
@@ -145,7 +196,7 @@ impl Netlink {
         Ok(ipv6)
     }
 
-    /// A route that exists is fine when it is ours.
+    /// Accepts an existing route if it leads to our interface.
     async fn expect_route(&self, index: u32, prefix: IpNet) -> Result<(), NetlinkError> {
         let is_ours = self.dump_routes().await?.iter().any(|route| {
             destination(route) == Some(prefix) && route.attributes.contains(&RouteAttribute::Oif(index))
@@ -154,7 +205,8 @@ impl Netlink {
     }
 }
 
-/// What the kernel says to IPv6 settings where IPv6 is switched off: by sysctl, or from the command line.
+/// Whether the kernel rejected an IPv6 setting because IPv6 is switched off, by sysctl or on the kernel's command
+/// line.
 pub(super) fn is_ipv6_off(prefix: &IpNet, error: &rtnetlink::Error) -> bool {
     let refused = [Errno::ACCESS, Errno::OPNOTSUPP, Errno::AFNOSUPPORT, Errno::NODEV];
     prefix.addr().is_ipv6() && errno(error).is_some_and(|errno| refused.contains(&errno))

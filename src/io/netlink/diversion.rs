@@ -1,7 +1,13 @@
-//! A routing table of our own, and the rule by which packets look there first, unless they carry the mesh itself.
+//! Our own routing table, and the rule that makes packets use it first, except for datagrams that carry the mesh
+//! itself.
 //!
-//! The table's routes lead to our interface and go with it. The rule stays when we are killed, and then leads to an empty
-//! table, which is as if there were none.
+//! The kernel removes routes to our interface when the interface is gone, so each one has an `unreachable` route as a
+//! fallback. Packets for the mesh and its subnets are therefore rejected while the interface is down or gone, even if
+//! the node was killed: the rule and the fallback routes remain.
+//!
+//! The main table contains such a fallback for the mesh as well. It applies when another program has removed the
+//! rule, and to the mesh's own datagrams, which must not be sent to mesh addresses. Routes of other programs, for
+//! example from a DHCP server, are in tables that the kernel consults later.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -9,22 +15,88 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use futures_util::TryStreamExt;
 use ipnet::IpNet;
 use rtnetlink::packet_route::AddressFamily;
-use rtnetlink::packet_route::route::{RouteAttribute, RouteMessage, RouteScope, RouteType};
+use rtnetlink::packet_route::route::{RouteAttribute, RouteHeader, RouteMessage, RouteScope, RouteType};
 use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleFlags, RuleMessage};
 use rtnetlink::{IpVersion, RouteMessageBuilder};
 use rustix::io::Errno;
 
-use super::{Netlink, NetlinkError, destination, errno, failure, is_cached, is_ipv6_off};
+use super::{
+    Netlink, NetlinkError, destination, errno, failure, is_cached, is_choosable, is_ipv6_off,
+    prefix_of_address,
+};
 
-/// Before the kernel's own rule for the main table, 32766, and behind the one for this machine's own addresses, 0.
+/// The metric of `unreachable` routes. It gives them the lowest priority.
+const LAST: u32 = u32::MAX;
+/// The number of the main table.
+const MAIN: u32 = RouteHeader::RT_TABLE_MAIN as u32;
+/// Minimum prefix length of a network, for IPv4 and IPv6. Other VPNs use shorter prefixes to capture all traffic.
+const NETWORK_LENGTH_MIN: [u8; 2] = [8, 16];
+/// Priority of our rule: before the kernel's rule for the main table (32766), after its rule for local addresses (0).
 const PRIORITY: u32 = 30_000;
 
+/// The content of our routing table. The longest prefix decides.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Table {
+    /// Prefixes of the mesh. They are routed to our interface, and have a fallback in the main table.
+    pub mesh: Vec<IpNet>,
+    /// Other prefixes that are routed to our interface.
+    pub through: Vec<IpNet>,
+    /// Prefixes that must not be reached.
+    pub blocked: Vec<IpNet>,
+    /// Prefixes for which the machine's other tables decide.
+    pub beside: Vec<IpNet>,
+}
+
+/// The effect of a route in our table. Routes are added in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Way {
+    Nowhere,
+    Beside,
+    Through,
+}
+
+/// A route: its effect, the number of its table, and its prefix.
+type Entry = (Way, u32, IpNet);
+
+/// The networks that this machine reaches through interfaces other than ours.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Reached {
+    /// All prefixes that have a route.
+    pub routes: Vec<IpNet>,
+    /// Networks in which the machine has an address, or which it reaches through a tunnel. A DHCP server can add
+    /// routes, but none of these.
+    pub attached: Vec<IpNet>,
+}
+
+impl Table {
+    /// The routes that belong in our table, which has this number, and in the main table.
+    fn entries(&self, number: u32) -> BTreeSet<Entry> {
+        let through = || self.mesh.iter().chain(&self.through);
+        // Default routes need no fallback: the kill switch blocks traffic that bypasses the exit.
+        let backed = through().chain(&self.blocked).filter(|prefix| prefix.prefix_len() > 0);
+        let own = backed
+            .map(|prefix| (Way::Nowhere, prefix))
+            .chain(self.beside.iter().map(|prefix| (Way::Beside, prefix)))
+            .chain(through().map(|prefix| (Way::Through, prefix)))
+            .map(|(way, prefix)| (way, number, prefix.trunc()));
+        own.chain(self.mesh.iter().map(|prefix| (Way::Nowhere, MAIN, prefix.trunc()))).collect()
+    }
+
+    /// Whether we added this route to the main table for the mesh. Its prefix may have become another network's
+    /// since.
+    fn has_put(&self, route: &RouteMessage) -> bool {
+        is_last_in_main(route)
+            && prefix_of(route).is_some_and(|p| self.mesh.contains(&p) || self.beside.contains(&p))
+    }
+}
+
 impl Netlink {
-    /// Has packets without `mark` look for a route in `table` first. Nothing happens when they do already.
+    /// Makes packets without `mark` look for a route in `table` first. Returns whether a rule was missing.
     ///
     /// # Errors
     /// [`NetlinkError`].
-    pub async fn divert(&self, table: u32, mark: u32) -> Result<(), NetlinkError> {
+    pub async fn divert(&self, table: u32, mark: u32) -> Result<bool, NetlinkError> {
+        let mut is_new = false;
         for family in [AddressFamily::Inet, AddressFamily::Inet6] {
             let mut request = self.handle.rule().add();
             let message = request.message_mut();
@@ -38,16 +110,16 @@ impl Netlink {
                 RuleAttribute::Table(table),
             ];
             match request.execute().await {
-                Ok(()) => {}
+                Ok(()) => is_new = true,
                 Err(error) if errno(&error) == Some(Errno::EXIST) => {}
                 Err(error) if is_family_off(&error) => {}
                 Err(error) => return Err(failure(format!("adding the rule for table {table}"), error)),
             }
         }
-        Ok(())
+        Ok(is_new)
     }
 
-    /// Takes every rule for `table` away; nothing happens when there is none.
+    /// Removes all rules for `table`, and its routes. Does nothing if there are none.
     ///
     /// # Errors
     /// [`NetlinkError`].
@@ -68,79 +140,144 @@ impl Netlink {
                 }
             }
         }
+        let routes: Vec<_> =
+            self.dump_routes().await?.into_iter().filter(|route| !is_cached(route)).collect();
+        let (own, others): (Vec<_>, Vec<_>) = routes.into_iter().partition(|route| table_of(route) == table);
+        let blocked: Vec<_> =
+            own.iter().filter(|r| r.header.kind == RouteType::Unreachable).map(prefix_of).collect();
+        let in_main = others.into_iter().filter(|r| is_last_in_main(r) && blocked.contains(&prefix_of(r)));
+        // Remove those in the main table first, because the routes in our table identify them.
+        for route in in_main.chain(own) {
+            self.remove_route(route).await?;
+        }
         Ok(())
     }
 
-    /// Makes `through` all routes of `table` through `interface`, and has packets to `beside` look on in other tables.
+    /// Makes `content` the exact content of the table with this number. Returns whether any route was missing.
     ///
     /// # Errors
-    /// [`NetlinkError`]; what was set before the failure stays set.
+    /// [`NetlinkError`]. Routes set before the failure remain.
     pub async fn fill_table(
         &self,
-        table: u32,
+        number: u32,
         interface: &str,
-        (through, beside): (&[IpNet], &[IpNet]),
-    ) -> Result<(), NetlinkError> {
+        content: &Table,
+    ) -> Result<bool, NetlinkError> {
         let index = self.index(interface).await?;
-        let entry = |prefix: &IpNet, is_beside| (prefix.trunc(), is_beside);
-        let wanted: BTreeSet<(IpNet, bool)> =
-            through.iter().map(|p| entry(p, false)).chain(beside.iter().map(|p| entry(p, true))).collect();
-        let mut present = BTreeSet::new();
+        let mut missing = content.entries(number);
+        let mut stale = vec![];
         for route in self.dump_routes().await? {
-            let is_of_table = table_of(&route) == table && !is_cached(&route);
-            let Some(prefix) = prefix_of(&route).filter(|_| is_of_table) else { continue };
-            let entry = (prefix, route.header.kind == RouteType::Throw);
-            if wanted.contains(&entry) {
-                present.insert(entry);
-            } else {
-                match self.handle.route().del(route).execute().await {
-                    Ok(()) => {}
-                    Err(error) if errno(&error) == Some(Errno::SRCH) => {}
-                    Err(error) => return Err(failure(format!("removing the route to {prefix}"), error)),
-                }
+            let table = table_of(&route);
+            if is_cached(&route) || (table != number && !content.has_put(&route)) {
+                continue;
+            }
+            let entry = way_of(&route, index).zip(prefix_of(&route));
+            if !entry.is_some_and(|(way, prefix)| missing.remove(&(way, table, prefix))) {
+                stale.push(route);
             }
         }
-        for (prefix, is_beside) in wanted.difference(&present) {
-            let what = || format!("setting the route to {prefix}");
-            let invalid =
-                |_| NetlinkError::Os { what: what(), source: std::io::ErrorKind::InvalidInput.into() };
-            let builder = RouteMessageBuilder::<IpAddr>::new()
-                .destination_prefix(prefix.network(), prefix.prefix_len())
-                .map_err(invalid)?
-                .table_id(table);
-            let scope = if prefix.addr().is_ipv4() { RouteScope::Link } else { RouteScope::Universe };
-            let route = match is_beside {
-                true => builder.kind(RouteType::Throw).scope(RouteScope::Universe),
-                false => builder.output_interface(index).scope(scope),
-            };
-            match self.handle.route().add(route.build()).execute().await {
-                Ok(()) => {}
-                Err(error) if errno(&error) == Some(Errno::EXIST) => {}
-                Err(error) if is_ipv6_off(prefix, &error) => {}
-                Err(error) => return Err(failure(what(), error)),
-            }
+        let mut is_changed = false;
+        // Add the fallbacks first. While a prefix has no other route, its packets are rejected instead of leaving
+        // unencrypted.
+        let (first, then): (Vec<_>, Vec<_>) = missing.into_iter().partition(|(way, ..)| *way == Way::Nowhere);
+        for entry in first {
+            is_changed |= self.add_route(index, entry).await?;
         }
-        Ok(())
+        for route in stale {
+            self.remove_route(route).await?;
+        }
+        for entry in then {
+            is_changed |= self.add_route(index, entry).await?;
+        }
+        Ok(is_changed)
     }
 
-    /// As [`Netlink::routes`], without those through `interface`: what this machine reaches by other ways.
+    /// Returns whether the route was added. It is not if it exists already, or if the machine does not have the
+    /// address family.
+    async fn add_route(&self, interface: u32, (way, table, prefix): Entry) -> Result<bool, NetlinkError> {
+        let what = || format!("setting the route to {prefix}");
+        let invalid = |_| NetlinkError::Os { what: what(), source: std::io::ErrorKind::InvalidInput.into() };
+        let builder = RouteMessageBuilder::<IpAddr>::new()
+            .destination_prefix(prefix.network(), prefix.prefix_len())
+            .map_err(invalid)?
+            .table_id(table);
+        let scope = if prefix.addr().is_ipv4() { RouteScope::Link } else { RouteScope::Universe };
+        let route = match way {
+            Way::Nowhere => builder.kind(RouteType::Unreachable).scope(RouteScope::Universe).priority(LAST),
+            Way::Beside => builder.kind(RouteType::Throw).scope(RouteScope::Universe),
+            Way::Through => builder.output_interface(interface).scope(scope),
+        };
+        match self.handle.route().add(route.build()).execute().await {
+            Ok(()) => Ok(true),
+            Err(error) if errno(&error) == Some(Errno::EXIST) => Ok(false),
+            Err(error) if is_ipv6_off(&prefix, &error) => Ok(false),
+            Err(error) => Err(failure(what(), error)),
+        }
+    }
+
+    async fn remove_route(&self, route: RouteMessage) -> Result<(), NetlinkError> {
+        let what =
+            prefix_of(&route).map_or("removing a route".to_owned(), |p| format!("removing the route to {p}"));
+        match self.handle.route().del(route).execute().await {
+            Ok(()) => Ok(()),
+            Err(error) if errno(&error) == Some(Errno::SRCH) => Ok(()),
+            Err(error) => Err(failure(what, error)),
+        }
+    }
+
+    /// The networks that this machine reaches through interfaces other than `interface`.
     ///
     /// # Errors
     /// [`NetlinkError`].
-    pub async fn routes_beside(&self, interface: &str) -> Result<Vec<IpNet>, NetlinkError> {
+    pub async fn reached_beside(&self, interface: &str) -> Result<Reached, NetlinkError> {
         let index = self.index(interface).await?;
-        self.routes_unless(|told| told == Some(index)).await
+        let tunnels = self.tunnels().await?;
+        let (mut routes, mut attached) = (BTreeSet::new(), BTreeSet::new());
+        for route in self.dump_routes().await? {
+            let output = output_of(&route);
+            let is_reached = matches!(route.header.kind, RouteType::Unicast | RouteType::Local);
+            if output == Some(index) || !is_reached || is_cached(&route) {
+                continue;
+            }
+            let prefix = destination(&route);
+            routes.extend(prefix);
+            attached.extend(prefix.filter(|prefix| {
+                output.is_some_and(|output| tunnels.contains(&output))
+                    && prefix.prefix_len() >= NETWORK_LENGTH_MIN[usize::from(prefix.addr().is_ipv6())]
+            }));
+        }
+        for message in self.dump_addresses().await?.iter().filter(|message| message.header.index != index) {
+            routes.extend(prefix_of_address(message));
+            attached.extend(prefix_of_address(message));
+        }
+        let choosable = |prefixes: BTreeSet<IpNet>| prefixes.into_iter().filter(is_choosable).collect();
+        Ok(Reached { routes: choosable(routes), attached: choosable(attached) })
     }
 }
 
-pub(super) fn output_of(route: &RouteMessage) -> Option<u32> {
+fn way_of(route: &RouteMessage, interface: u32) -> Option<Way> {
+    let ways = [(RouteType::Unreachable, Way::Nowhere), (RouteType::Throw, Way::Beside)];
+    if route.header.kind == RouteType::Unicast {
+        return (output_of(route) == Some(interface)).then_some(Way::Through);
+    }
+    ways.into_iter().find(|(kind, _)| *kind == route.header.kind).map(|(_, way)| way)
+}
+
+/// Whether this is a fallback route in the main table, like the ones that we add.
+fn is_last_in_main(route: &RouteMessage) -> bool {
+    route.header.kind == RouteType::Unreachable
+        && table_of(route) == MAIN
+        && route.attributes.contains(&RouteAttribute::Priority(LAST))
+}
+
+fn output_of(route: &RouteMessage) -> Option<u32> {
     route
         .attributes
         .iter()
         .find_map(|attribute| if let RouteAttribute::Oif(index) = attribute { Some(*index) } else { None })
 }
 
-/// The prefix of a route; a default route has no destination.
+/// The prefix of a route. The kernel omits the destination of a default route.
 fn prefix_of(route: &RouteMessage) -> Option<IpNet> {
     destination(route).or_else(|| {
         match (route.header.destination_prefix_length, route.header.address_family) {
@@ -159,7 +296,7 @@ fn table_of(route: &RouteMessage) -> u32 {
     long.unwrap_or(route.header.table.into())
 }
 
-/// What a kernel says that has no rules for a family.
+/// Whether the kernel does not support rules for the address family.
 fn is_family_off(error: &rtnetlink::Error) -> bool {
     matches!(errno(error), Some(Errno::OPNOTSUPP | Errno::AFNOSUPPORT))
 }

@@ -1,4 +1,4 @@
-//! The router behind which this machine is: the gateway of the default route.
+//! The gateway of the default route: the router between this machine and the internet.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -10,16 +10,16 @@ use rtnetlink::packet_route::route::{
 
 use super::{Netlink, NetlinkError, address_of};
 
-/// The router that IPv4 packets to the internet go to.
+/// The router that receives this machine's IPv4 packets to the internet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DefaultGateway {
-    /// Its address in our network.
+    /// The router's address in the local network.
     pub gateway: Ipv4Addr,
-    /// Our address, which packets to it come from.
+    /// The source address of our packets to the router.
     pub local: Ipv4Addr,
 }
 
-/// What matters of a route.
+/// The relevant attributes of a route.
 struct Route {
     metric: u32,
     interface: u32,
@@ -28,14 +28,14 @@ struct Route {
 }
 
 impl Netlink {
-    /// The gateway of the best IPv4 default route in the main table; `None` without one, and where the best one has no
-    /// gateway, like a tunnel's: a router beside it would get nothing of what we send.
+    /// The gateway of the best IPv4 default route in the main table. `None` if there is no default route, or if the
+    /// best one has no gateway, as with a tunnel: then our traffic does not pass a router on the local network.
     ///
     /// # Errors
     /// [`NetlinkError`].
     pub async fn default_gateway(&self) -> Result<Option<DefaultGateway>, NetlinkError> {
         let routes = self.dump_routes().await?;
-        // Of two with the same metric the kernel takes the first, and so does this.
+        // If two routes have the same metric, the kernel uses the first, and so does `min_by_key`.
         let Some(route) = routes.iter().filter_map(default_route).min_by_key(|route| route.metric) else {
             return Ok(None);
         };
@@ -72,8 +72,8 @@ fn default_route(message: &RouteMessage) -> Option<Route> {
     Some(Route { metric, interface: interface?, gateway, preferred })
 }
 
-/// The address that the kernel sends from to a gateway: the first of the interface in the gateway's own network, else
-/// the first there is.
+/// The source address that the kernel uses for packets to a gateway: the interface's first address in the gateway's
+/// network, or its first address if none is in that network.
 fn source(addresses: &[AddressMessage], interface: u32, gateway: Ipv4Addr) -> Option<Ipv4Addr> {
     let own: Vec<Ipv4Net> = addresses
         .iter()

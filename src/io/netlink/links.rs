@@ -1,4 +1,6 @@
-//! The interfaces that lead to a network of neighbours.
+//! The interfaces that lead to neighbours on a local network.
+
+use std::collections::BTreeSet;
 
 use futures_util::TryStreamExt;
 use rtnetlink::packet_route::link::{InfoKind, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
@@ -7,8 +9,8 @@ use super::{Netlink, NetlinkError, failure};
 use crate::io::multicast::Interface;
 
 impl Netlink {
-    /// The interfaces that are up and have neighbours to hear a multicast, in order of their index: no loopback, and no
-    /// tunnel, where a beacon would be seen by whoever keeps its other end.
+    /// The interfaces that are up and have neighbours that can receive multicast, ordered by index. Excludes
+    /// loopback, and tunnels, because the operator of the remote end would see the beacons.
     ///
     /// # Errors
     /// [`NetlinkError`].
@@ -18,6 +20,12 @@ impl Netlink {
         Ok(interfaces)
     }
 
+    /// The indices of interfaces that lead to a tunnel or to this machine itself. There is no DHCP server on these.
+    pub(super) async fn tunnels(&self) -> Result<BTreeSet<u32>, NetlinkError> {
+        let links = self.dump_links().await?;
+        Ok(links.iter().filter(|link| !has_neighbours(link)).map(|link| link.header.index).collect())
+    }
+
     pub(super) async fn dump_links(&self) -> Result<Vec<LinkMessage>, NetlinkError> {
         let links = self.handle.link().get().execute().try_collect().await;
         links.map_err(|error| failure("listing the interfaces".to_owned(), error))
@@ -25,10 +33,7 @@ impl Netlink {
 }
 
 fn lan_interface(link: &LinkMessage) -> Option<Interface> {
-    let flags = link.header.flags;
-    let wanted = LinkFlags::Up | LinkFlags::Multicast;
-    let unwanted = LinkFlags::Loopback | LinkFlags::Pointopoint | LinkFlags::Noarp;
-    if !flags.contains(wanted) || flags.intersects(unwanted) || is_tun(link) {
+    if !link.header.flags.contains(LinkFlags::Up | LinkFlags::Multicast) || !has_neighbours(link) {
         return None;
     }
     link.attributes.iter().find_map(|attribute| {
@@ -37,7 +42,12 @@ fn lan_interface(link: &LinkMessage) -> Option<Interface> {
     })
 }
 
-/// TUN and TAP: the other end is a program.
+pub(super) fn has_neighbours(link: &LinkMessage) -> bool {
+    let unwanted = LinkFlags::Loopback | LinkFlags::Pointopoint | LinkFlags::Noarp;
+    !link.header.flags.intersects(unwanted) && !is_tun(link)
+}
+
+/// Whether this is a TUN or TAP device, whose other end is a program.
 fn is_tun(link: &LinkMessage) -> bool {
     link.attributes.iter().any(|attribute| {
         let LinkAttribute::LinkInfo(infos) = attribute else { return false };

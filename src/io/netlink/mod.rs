@@ -1,7 +1,6 @@
-//! Links, addresses and routes of the machine, by netlink: what there is, what we set, and when it changes.
+//! Reads, changes and watches the machine's links, addresses and routes through netlink.
 //!
-//! Works in the network namespace of the thread that opened it. Reads and writes are here and in `configure`;
-//! [`Changes`] has a socket of its own.
+//! A [`Netlink`] works in the network namespace of the thread that opened it. [`Changes`] has a socket of its own.
 
 mod changes;
 mod configure;
@@ -9,23 +8,27 @@ mod diversion;
 mod gateway;
 mod links;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 
 use futures_util::TryStreamExt;
 use ipnet::IpNet;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, AddressScope};
-use rtnetlink::packet_route::link::LinkFlags;
+use rtnetlink::packet_route::link::{LinkFlags, LinkMessage};
 use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute, RouteFlags, RouteMessage, RouteType};
 use rtnetlink::{Handle, RouteMessageBuilder};
 use rustix::io::Errno;
 use tokio::task::JoinHandle;
 
 pub use changes::Changes;
-pub use configure::Applied;
 use configure::is_ipv6_off;
-use diversion::output_of;
+pub use configure::{Applied, Held};
+use links::has_neighbours;
+use overlay::is_private;
+
+use crate::io::mark::addresses_to_internet;
+pub use diversion::{Reached, Table};
 pub use gateway::DefaultGateway;
 
 /// An open netlink socket.
@@ -35,44 +38,55 @@ pub struct Netlink {
     connection: JoinHandle<()>,
 }
 
-/// Why a netlink request failed.
+/// An address of this machine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LocalAddress {
+    /// The address.
+    pub ip: IpAddr,
+    /// Whether the kernel probably uses this address as the source of its replies to datagrams that arrive there. For
+    /// further addresses of an interface, and for addresses on an interface without neighbours, it uses another
+    /// source.
+    pub is_answered_from: bool,
+}
+
+/// The reason why a netlink request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum NetlinkError {
     /// The socket could not be opened.
-    #[error("the kernel gives no netlink socket, which Hopmesh sets addresses and routes by: {0}")]
+    #[error("the kernel provides no netlink socket, which Hopmesh needs to set addresses and routes: {0}")]
     Unavailable(io::Error),
-    /// The process may not change the network.
+    /// The process lacks permission to change the network.
     #[error("{what} needs root or CAP_NET_ADMIN: run hopmesh with sudo")]
     NotPermitted {
-        /// What was tried.
+        /// The failed action.
         what: String,
     },
-    /// The interface is gone or never was.
+    /// The interface does not exist.
     #[error("there is no interface named {name}")]
     NoInterface {
-        /// The name asked for.
+        /// The requested name.
         name: String,
     },
-    /// A route of that prefix leads elsewhere; it was left alone.
+    /// Another interface has a route with this prefix, which was not changed.
     #[error(
-        "{prefix} is routed elsewhere on this machine already: remove that route, or choose another range"
+        "{prefix} is already routed elsewhere on this machine: remove that route, or choose another range"
     )]
     RouteTaken {
         /// The prefix.
         prefix: IpNet,
     },
-    /// Anything else the kernel said.
+    /// Any other error of the kernel.
     #[error("{what} failed: {source}")]
     Os {
-        /// What was tried.
+        /// The failed action.
         what: String,
-        /// What the kernel said.
+        /// The error of the kernel.
         source: io::Error,
     },
 }
 
 impl Netlink {
-    /// Opens the socket; a task of the current tokio runtime serves it until this is dropped.
+    /// Opens the socket. A task in the current tokio runtime serves it until this is dropped.
     ///
     /// # Errors
     /// [`NetlinkError::Unavailable`].
@@ -81,7 +95,7 @@ impl Netlink {
         Ok(Self { handle, connection: tokio::spawn(connection) })
     }
 
-    /// Tells of changes of addresses, links, routes and rules from now on.
+    /// Subscribes to changes of addresses, links, routes and rules.
     ///
     /// # Errors
     /// [`NetlinkError::Unavailable`].
@@ -89,75 +103,71 @@ impl Netlink {
         Changes::of_routing().map_err(NetlinkError::Unavailable)
     }
 
-    /// Every prefix that the machine routes or owns, in any table, in order: what a new network must not clash with.
-    /// Without the default route, and without loopback, link-local and multicast, which no network is chosen from.
+    /// Every prefix that the machine has a route to or an address in, in all tables, sorted. A new network must not
+    /// overlap with them. Excludes default routes, loopback, link-local and multicast prefixes, from which no network
+    /// is chosen.
     ///
     /// # Errors
     /// [`NetlinkError`].
     pub async fn routes(&self) -> Result<Vec<IpNet>, NetlinkError> {
-        self.routes_unless(|_| false).await
-    }
-
-    /// Without those of an interface that `is_left_out` is true of, by its index.
-    async fn routes_unless(
-        &self,
-        is_left_out: impl Fn(Option<u32>) -> bool,
-    ) -> Result<Vec<IpNet>, NetlinkError> {
         let mut prefixes = BTreeSet::new();
-        let routes = self.dump_routes().await?;
-        for route in routes.iter().filter(|route| !is_left_out(output_of(route)) && !is_cached(route)) {
+        for route in self.dump_routes().await?.iter().filter(|route| !is_cached(route)) {
             if !matches!(route.header.kind, RouteType::Broadcast | RouteType::Anycast | RouteType::Multicast)
             {
                 prefixes.extend(destination(route));
             }
         }
-        for message in self.dump_addresses().await? {
-            if is_left_out(Some(message.header.index)) {
-                continue;
-            }
-            let prefix = address_of(&message)
-                .and_then(|address| IpNet::new(address, message.header.prefix_len).ok())
-                .map(|prefix| prefix.trunc());
-            prefixes.extend(prefix);
-        }
+        prefixes.extend(self.dump_addresses().await?.iter().filter_map(prefix_of_address));
         Ok(prefixes.into_iter().filter(is_choosable).collect())
     }
 
-    /// The addresses at which another machine may dial this one: of global scope, usable, on interfaces that are up,
-    /// without those of the interface `except`, which is our own.
+    /// The addresses at which other machines may dial this one: usable, of global scope, and on interfaces that are
+    /// up, except for our own interface `except`. The addresses that this machine uses towards the internet come
+    /// first, because there may be dozens of container networks.
     ///
     /// # Errors
     /// [`NetlinkError`].
-    pub async fn local_addresses(&self, except: &str) -> Result<Vec<IpAddr>, NetlinkError> {
-        let up = self.links_up(except).await?;
-        let mut addresses = Vec::new();
-        for message in self.dump_addresses().await? {
-            if up.contains(&message.header.index) && is_dialable(&message) {
-                addresses.extend(address_of(&message).filter(|address| !addresses.contains(address)));
-            }
-        }
-        Ok(addresses)
-    }
-
-    async fn links_up(&self, except: &str) -> Result<BTreeSet<u32>, NetlinkError> {
+    pub async fn local_addresses(&self, except: &str) -> Result<Vec<LocalAddress>, NetlinkError> {
         let excluded = match self.index(except).await {
             Ok(index) => Some(index),
             Err(NetlinkError::NoInterface { .. }) => None,
             Err(error) => return Err(error),
         };
+        let is_wanted = |link: &&LinkMessage| {
+            link.header.flags.contains(LinkFlags::Up) && Some(link.header.index) != excluded
+        };
         let links = self.dump_links().await?;
-        Ok(links
-            .into_iter()
-            .filter(|link| link.header.flags.contains(LinkFlags::Up) && Some(link.header.index) != excluded)
-            .map(|link| link.header.index)
-            .collect())
+        let up: BTreeMap<u32, bool> =
+            links.iter().filter(is_wanted).map(|link| (link.header.index, has_neighbours(link))).collect();
+        let outward = addresses_to_internet();
+        let (mut addresses, mut firsts) = (Vec::<LocalAddress>::new(), BTreeSet::new());
+        for message in self.dump_addresses().await?.iter().filter(|message| is_dialable(message)) {
+            let (Some(has_neighbours), Some(ip)) = (up.get(&message.header.index), address_of(message))
+            else {
+                continue;
+            };
+            if addresses.iter().any(|known| known.ip == ip) {
+                continue;
+            }
+            let is_first = firsts.insert((message.header.index, ip.is_ipv4()));
+            // Without a route to the internet, only neighbours can send datagrams.
+            let is_nearby = || is_private(ip) || !outward.iter().any(|other| other.is_ipv4() == ip.is_ipv4());
+            let is_answered_from = outward.contains(&ip) || (is_first && *has_neighbours && is_nearby());
+            addresses.push(LocalAddress { ip, is_answered_from });
+        }
+        addresses.sort_by_key(|address| !outward.contains(&address.ip));
+        Ok(addresses)
     }
 
     async fn index(&self, interface: &str) -> Result<u32, NetlinkError> {
+        Ok(self.link(interface).await?.header.index)
+    }
+
+    async fn link(&self, interface: &str) -> Result<LinkMessage, NetlinkError> {
         let absent = || NetlinkError::NoInterface { name: interface.to_owned() };
         let mut links = self.handle.link().get().match_name(interface).execute();
         match links.try_next().await {
-            Ok(link) => link.map(|link| link.header.index).ok_or_else(absent),
+            Ok(link) => link.ok_or_else(absent),
             Err(error) if errno(&error) == Some(Errno::NODEV) => Err(absent()),
             Err(error) => Err(failure(format!("looking for the interface {interface}"), error)),
         }
@@ -175,7 +185,7 @@ impl Netlink {
         for family in [v4, v6] {
             let part: Vec<_> = match self.handle.route().get(family).execute().try_collect().await {
                 Ok(part) => part,
-                // A kernel without IPv6 has no such routes.
+                // A kernel without IPv6 has no IPv6 routes.
                 Err(error) if matches!(errno(&error), Some(Errno::OPNOTSUPP | Errno::AFNOSUPPORT)) => {
                     continue;
                 }
@@ -193,8 +203,8 @@ impl Drop for Netlink {
     }
 }
 
-/// Whether the kernel has made it of another one, for a host that a redirect or a narrow path is known of: no prefix of the
-/// machine's own.
+/// Whether the kernel has derived this route from another one, after a redirect or for a host with a small path MTU.
+/// Such a route is not a prefix of the machine.
 fn is_cached(route: &RouteMessage) -> bool {
     route.header.flags.contains(RouteFlags::Cloned)
 }
@@ -213,7 +223,8 @@ fn destination(route: &RouteMessage) -> Option<IpNet> {
     IpNet::new(address, route.header.destination_prefix_length).ok()
 }
 
-/// The address itself: `Local` where both are given, since `Address` is then the other end's.
+/// The interface's own address. If both attributes are present, `Address` is the remote end's, so `Local` takes
+/// precedence.
 fn address_of(message: &AddressMessage) -> Option<IpAddr> {
     let own = message.attributes.iter().find_map(|attribute| {
         if let AddressAttribute::Local(address) = attribute { Some(*address) } else { None }
@@ -226,6 +237,11 @@ fn address_of(message: &AddressMessage) -> Option<IpAddr> {
     own.or_else(other)
 }
 
+/// The network of an address.
+fn prefix_of_address(message: &AddressMessage) -> Option<IpNet> {
+    IpNet::new(address_of(message)?, message.header.prefix_len).ok().map(|prefix| prefix.trunc())
+}
+
 fn is_dialable(message: &AddressMessage) -> bool {
     let long_flags = message.attributes.iter().find_map(|attribute| {
         if let AddressAttribute::Flags(flags) = attribute { Some(*flags) } else { None }
@@ -233,7 +249,7 @@ fn is_dialable(message: &AddressMessage) -> bool {
     let flags = long_flags.unwrap_or(AddressFlags::from_bits_retain(message.header.flags.bits().into()));
     let mut unusable = AddressFlags::Tentative | AddressFlags::Dadfailed | AddressFlags::Deprecated;
     let Some(address) = address_of(message) else { return false };
-    // For IPv6 the same bit says that a privacy address is meant: made to be dialled from, and short-lived.
+    // For IPv6, this bit marks temporary privacy addresses, which are meant for outgoing connections.
     if address.is_ipv6() {
         unusable |= AddressFlags::Secondary;
     }
@@ -242,7 +258,7 @@ fn is_dialable(message: &AddressMessage) -> bool {
         && is_choosable(&IpNet::from(address))
 }
 
-/// Whether a prefix is neither everything nor of a kind that is never a network's: loopback, link-local, multicast.
+/// Whether a prefix can belong to a network: it is not a default route, loopback, link-local or multicast.
 fn is_choosable(prefix: &IpNet) -> bool {
     if prefix.prefix_len() == 0 {
         return false;
@@ -294,7 +310,7 @@ mod tests {
     async fn this_machine_can_be_read_without_privilege() {
         let netlink = Netlink::open().unwrap();
         let routes = netlink.routes().await.unwrap();
-        for address in netlink.local_addresses("no-such-device").await.unwrap() {
+        for LocalAddress { ip: address, .. } in netlink.local_addresses("no-such-device").await.unwrap() {
             assert!(!address.is_loopback());
             assert!(
                 routes.iter().any(|prefix| prefix.contains(&address)),

@@ -1,4 +1,4 @@
-//! What ends a wait, and what it says: over loopback.
+//! Checks over loopback what ends a wait, and what the wait reports.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use super::*;
 use crate::io::clock;
 use crate::io::udp::{ReceiveBuffers, SPARE_FIRST, TEST};
 
-/// A spare that another thread opened, and has something, is waited for no longer than this before a test fails.
+/// Maximum time to wait for a datagram at a spare socket that another thread has opened.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 fn loopback(udp: &Udp, socket: SocketId) -> std::net::SocketAddr {
@@ -84,7 +84,7 @@ fn of_256_spares_exactly_the_ready_ones_are_named() {
         wanted.iter().for_each(|&id| udp.send(loopback(&udp, id), &id.0.to_be_bytes()).unwrap());
         let expected: Vec<_> = wanted.iter().map(|&id| (id, Family::V4)).collect();
         let (mut named, since) = (vec![], clock::now());
-        // Loopback may deliver later than `send` returns: then they are named one after the other.
+        // Loopback may deliver after `send` has returned. Then the sockets are reported one after the other.
         while named.len() < expected.len() {
             named = poll.wait(Some(PATIENCE)).unwrap().others.to_vec();
             named.sort_by_key(|(id, _)| *id);

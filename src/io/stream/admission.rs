@@ -1,5 +1,5 @@
-//! Who may begin a stream: how many there are, from where, and how fast they come. Pure but for [`Slot`], which
-//! gives the place back.
+//! Limits the number and the rate of streams, in total and per source. Free of I/O, except that a dropped [`Slot`]
+//! frees its place.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -12,7 +12,7 @@ use super::limits::{
     TOTAL_BURST, TOTAL_INTERVAL,
 };
 
-/// Whoever shares this is taken for one: an IPv4 address, or the first half of an IPv6 one.
+/// The source of a connection, for the limits: an IPv4 address, or the /64 prefix of an IPv6 address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Prefix(IpAddr);
 
@@ -25,35 +25,35 @@ impl Prefix {
     }
 }
 
-/// Why a connection is not taken.
+/// The reason why a connection is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Refusal {
-    /// There are [`ACCEPTED_MAX`].
+    /// There are already [`ACCEPTED_MAX`] connections.
     Full,
-    /// There are [`ACCEPTED_PER_PREFIX_MAX`] from there.
+    /// There are already [`ACCEPTED_PER_PREFIX_MAX`] connections from this source.
     PrefixFull,
-    /// They come too fast.
+    /// Connections arrive too fast.
     TooFast,
-    /// They come too fast from there.
+    /// Connections from this source arrive too fast.
     PrefixTooFast,
 }
 
-/// A budget that refills with time.
+/// A token bucket.
 #[derive(Debug, Clone, Copy)]
 struct Bucket {
-    /// When it was, or will be, full.
+    /// The time at which the bucket is full again. It may have passed.
     full_at: Instant,
 }
 
 impl Bucket {
-    /// Takes one, if there is one.
+    /// Takes one token, if there is one.
     fn take(full_at: Option<Self>, burst: u32, interval: Duration, now: Instant) -> Option<Self> {
         let full_at = full_at.map_or(now, |bucket| bucket.full_at.max(now)) + interval;
         (full_at <= now + interval * burst).then_some(Self { full_at })
     }
 }
 
-/// The places, and the rates.
+/// The counts and rates of all connections.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     accepted: BTreeMap<Prefix, usize>,
@@ -63,7 +63,7 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    /// Gives a place to a connection from `ip`. What is refused costs nobody else a place or a chance.
+    /// Admits a connection from `ip`, or rejects it. A rejected connection does not count against the limits.
     fn accept(&mut self, ip: IpAddr, now: Instant) -> Result<Prefix, Refusal> {
         let prefix = Prefix::of(ip);
         if self.prefixes.len() >= PREFIXES_MAX {
@@ -91,7 +91,7 @@ impl Ledger {
         has_room
     }
 
-    /// `None`: a dialled one.
+    /// Frees the place of an accepted connection, or of a dialled one if `prefix` is `None`.
     fn release(&mut self, prefix: Option<Prefix>) {
         let Some(prefix) = prefix else {
             self.dialled -= 1;
@@ -103,26 +103,26 @@ impl Ledger {
         }
     }
 
-    /// How many there are: accepted ones, and dialled ones.
+    /// The numbers of accepted and of dialled connections.
     pub(super) fn counts(&self) -> (usize, usize) {
         (self.accepted.values().sum(), self.dialled)
     }
 }
 
-/// A place, given back when dropped.
+/// The place of one connection. Dropping it frees the place.
 pub(super) struct Slot {
     shared: Arc<Shared>,
     prefix: Option<Prefix>,
 }
 
 impl Slot {
-    /// A place for who dialled us.
+    /// Reserves a place for a connection that another node has dialled.
     pub(super) fn accepted(shared: &Arc<Shared>, ip: IpAddr, now: Instant) -> Result<Self, Refusal> {
         let prefix = shared.ledger().accept(ip, now)?;
         Ok(Self { shared: Arc::clone(shared), prefix: Some(prefix) })
     }
 
-    /// A place for whom we dial, if there is one.
+    /// Reserves a place for a connection that this node dials, if there is one.
     pub(super) fn dialled(shared: &Arc<Shared>) -> Option<Self> {
         let has_room = shared.ledger().dial();
         has_room.then(|| Self { shared: Arc::clone(shared), prefix: None })
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
     use crate::io::clock;
 
-    /// Long enough for every bucket to be full again.
+    /// Long enough to refill every bucket.
     const PAUSE: Duration = Duration::from_secs(3600);
 
     fn ip(text: &str) -> IpAddr {
@@ -219,7 +219,7 @@ mod tests {
             assert!(ledger.prefixes.len() <= PREFIXES_MAX);
             now += Duration::from_millis(5);
         }
-        // A burst, and one every 50 ms of 100 s, the last of which is not over.
+        // The burst, then one connection every 50 ms for 100 s. The last interval is not complete.
         assert_eq!(accepted, TOTAL_BURST + 2000 - 1);
     }
 }

@@ -1,6 +1,6 @@
-//! One stream, from the TCP connection to its end: a task of its own.
+//! One stream, from the TCP connection to its end. Each has its own task.
 //!
-//! Reading and writing go on side by side, so that neither a full queue of events nor a slow other end stops the other
+//! Reading and writing are concurrent, so that neither a full event queue nor a slow receiver blocks the other
 //! direction.
 
 use std::io;
@@ -27,7 +27,7 @@ use crate::io::mark::mark;
 type Source = SplitStream<WebSocketStream<TcpStream>>;
 type Sink = SplitSink<WebSocketStream<TcpStream>, Message>;
 
-/// A connection that another end began.
+/// Handles a connection that another node has dialled.
 pub(super) async fn accept(shared: Arc<Shared>, slot: Slot, mut stream: TcpStream, remote: SocketAddr) {
     prepare(&stream);
     let answered = timeout(shared.timing.handshake, upgrade::answer(&mut stream));
@@ -43,13 +43,17 @@ pub(super) async fn accept(shared: Arc<Shared>, slot: Slot, mut stream: TcpStrea
             let websocket = websocket(stream, rest, Role::Server).await;
             carry(&shared, slot, registered, websocket).await;
         }
-        Ok(Err(UpgradeError::Refused)) => tracing::debug!(%remote, "what came over TCP wants no stream"),
-        Ok(Err(UpgradeError::Io(error))) => tracing::debug!(%remote, %error, "no stream came of it"),
-        Err(_late) => tracing::debug!(%remote, "no stream came of it in time"),
+        Ok(Err(UpgradeError::Refused)) => {
+            tracing::debug!(%remote, "a TCP connection did not request a stream")
+        }
+        Ok(Err(UpgradeError::Io(error))) => {
+            tracing::debug!(%remote, %error, "a TCP connection failed before the stream was open")
+        }
+        Err(_late) => tracing::debug!(%remote, "a TCP connection did not request a stream in time"),
     }
 }
 
-/// A connection that we begin.
+/// Dials a connection and handles it.
 pub(super) async fn dial(shared: Arc<Shared>, slot: Slot, registered: Registered, remote: SocketAddr) {
     let number = registered.number;
     let stop = registered.stop();
@@ -65,7 +69,7 @@ pub(super) async fn dial(shared: Arc<Shared>, slot: Slot, registered: Registered
             return carry(&shared, slot, registered, websocket).await;
         }
         Ok(Err(UpgradeError::Refused)) => CloseReason::NoNode,
-        // It took the connection, and wanted no more when it saw our request.
+        // The server accepted the connection, but closed it when it received our request.
         Ok(Err(UpgradeError::Io(error))) if is_end(&error) => CloseReason::NoNode,
         Ok(Err(UpgradeError::Io(error))) => CloseReason::Os(error.kind()),
         Err(_late) => CloseReason::NoAnswer,
@@ -83,7 +87,8 @@ async fn connect(remote: SocketAddr) -> Result<(TcpStream, Vec<u8>), UpgradeErro
     Ok((stream, rest))
 }
 
-/// Small messages go at once, and little waits in the kernel. A system that cannot do it still carries streams.
+/// Sends small messages without delay, and keeps little data in the kernel's queue. Streams work without these
+/// options too.
 fn prepare(stream: &TcpStream) {
     let _slower = stream.set_nodelay(true);
     let _more_delay = SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_MAX);
@@ -93,14 +98,14 @@ async fn websocket(stream: TcpStream, rest: Vec<u8>, role: Role) -> WebSocketStr
     let config = WebSocketConfig::default()
         .read_buffer_size(READ_SIZE)
         .write_buffer_size(WRITE_SIZE)
-        // Never reached: a message is only added when what was there before has gone.
+        // Never reached: a message is added only after the previous ones were written.
         .max_write_buffer_size(WRITE_SIZE + 2 * DATAGRAM_LENGTH_MAX)
         .max_message_size(Some(DATAGRAM_LENGTH_MAX))
         .max_frame_size(Some(DATAGRAM_LENGTH_MAX));
     WebSocketStream::from_partially_read(stream, rest, role, Some(config)).await
 }
 
-/// Carries datagrams both ways until something ends it.
+/// Carries datagrams in both directions until the stream ends.
 async fn carry(
     shared: &Shared,
     slot: Slot,
@@ -116,19 +121,19 @@ async fn carry(
         () = shared.events.closed() => return,
     };
     drop((registered, slot));
-    tracing::debug!(number, %reason, "a stream is over");
+    tracing::debug!(number, %reason, "a stream was closed");
     shared.tell(StreamEvent::Closed { number, reason }).await;
 }
 
-/// Hands on what comes. Waits with the other end when the control thread has enough to do.
+/// Passes received datagrams to the control thread. If that is busy, TCP slows the sender down.
 async fn read(shared: &Shared, number: u32, source: &mut Source) -> CloseReason {
     loop {
         match timeout(shared.timing.idle, source.next()).await {
-            // Copied: what is read lies in a buffer that is much larger than most datagrams.
+            // Copy the datagram: it is part of a buffer that is much larger than most datagrams.
             Ok(Some(Ok(Message::Binary(bytes)))) => {
                 shared.tell(StreamEvent::Datagram { number, bytes: bytes.to_vec() }).await;
             }
-            // Pings are answered by the library; that something came is what counts.
+            // The library answers pings. Any message shows that the connection is alive.
             Ok(Some(Ok(Message::Ping(_) | Message::Pong(_)))) => {}
             Ok(Some(Ok(Message::Text(_) | Message::Frame(_)))) => return CloseReason::NoDatagrams,
             Ok(Some(Ok(Message::Close(_))) | None) => return CloseReason::Ended,
@@ -138,7 +143,7 @@ async fn read(shared: &Shared, number: u32, source: &mut Source) -> CloseReason 
     }
 }
 
-/// Sends what is queued, and pings.
+/// Sends queued datagrams and pings.
 async fn write(shared: &Shared, registered: &mut Registered, sink: &mut Sink) -> CloseReason {
     let timing = shared.timing;
     let mut pings = interval_at(Instant::now() + timing.ping, timing.ping);
@@ -148,7 +153,7 @@ async fn write(shared: &Shared, registered: &mut Registered, sink: &mut Sink) ->
             bytes = registered.next() => Some(Message::Binary(bytes.into())),
             _ = pings.tick() => Some(Message::Ping(Bytes::new())),
         };
-        // All that is there goes in as few segments as can be.
+        // Write everything that is queued, in as few segments as possible.
         while let Some(message) = next {
             match timeout(timing.write, sink.feed(message)).await {
                 Ok(Ok(())) => next = registered.try_next().map(|bytes| Message::Binary(bytes.into())),
@@ -168,7 +173,7 @@ fn reason_of(error: &Error) -> CloseReason {
     match error {
         Error::Io(error) if is_end(error) => CloseReason::Ended,
         Error::Io(error) => CloseReason::Os(error.kind()),
-        // Nobody says goodbye here: whoever closes a stream closes the connection.
+        // There is no closing handshake: a node that closes a stream just closes the connection.
         Error::ConnectionClosed
         | Error::AlreadyClosed
         | Error::Protocol(ProtocolError::ResetWithoutClosingHandshake) => CloseReason::Ended,

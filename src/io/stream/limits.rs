@@ -2,62 +2,65 @@
 
 use std::time::Duration;
 
-/// Longest datagram, in bytes: what UDP's 16 bits of length allow.
+/// Maximum length of a datagram in bytes, as in UDP, which has 16 bits for the length.
 pub const DATAGRAM_LENGTH_MAX: usize = 65_535;
-/// Streams that others began. Each may make us hold two datagrams of the greatest length: 32 MiB in all.
+/// Maximum number of streams that other nodes have opened. Each may occupy two datagrams of maximum length: 32 MiB in
+/// total.
 pub const ACCEPTED_MAX: usize = 256;
-/// Of those, from one IPv4 address or one /64 of IPv6: a company behind one address, but no sixteenth of the places
-/// for one attacker.
+/// The share of one IPv4 address or one IPv6 /64. This is enough for a company behind one address, and limits an
+/// attacker to a sixteenth of the places.
 pub const ACCEPTED_PER_PREFIX_MAX: usize = 16;
-/// Streams that we began: a node needs one to each of its three anchors, and some tries.
+/// Maximum number of streams that this node has opened. It needs one to each of its three anchors, and some attempts.
 pub const DIALLED_MAX: usize = 16;
-/// Connections taken at once from one prefix, after a pause.
+/// Connections that one prefix may open at once after a pause.
 pub(super) const PREFIX_BURST: u32 = 32;
-/// How often the one prefix may have another: a client that is cut off comes back, but not more often.
+/// Interval at which one prefix may open further connections: often enough for a client that was disconnected.
 pub(super) const PREFIX_INTERVAL: Duration = Duration::from_secs(1);
-/// Connections taken at once from everywhere: half of a full house that comes back after an outage.
+/// Connections that all prefixes together may open at once. After an outage, half of the maximum number can return
+/// immediately.
 pub(super) const TOTAL_BURST: u32 = 128;
-/// How often there may be another from anywhere. A handshake costs some 50 µs: at this rate a thousandth of a core.
+/// Interval at which all prefixes together may open further connections. A handshake takes about 50 µs, so this costs
+/// a thousandth of a core.
 pub(super) const TOTAL_INTERVAL: Duration = Duration::from_millis(50);
-/// Prefixes whose rate is remembered. No more than `TOTAL_BURST` and those of the time in which one is forgotten
-/// (32 s · 20 a second) can have been let in.
+/// Maximum number of prefixes whose rate is stored. Fewer can be admitted before the first is forgotten:
+/// `TOTAL_BURST`, and 20 per second for 32 s.
 pub(super) const PREFIXES_MAX: usize = 1024;
-/// Connections that the kernel keeps for us while we do something else.
+/// Connections that the kernel queues until we accept them.
 pub(super) const BACKLOG: i32 = 64;
-/// Pause after the system could give us no connection, so that a lack of descriptors does not take the core too.
+/// Pause after a failed accept, so that a lack of descriptors does not cause a busy loop.
 pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Longest head of an HTTP request or response, in bytes: ours has 200; proxies may add to it.
+/// Maximum size of the head of an HTTP request or response in bytes. Ours has 200; proxies may add to it.
 pub(super) const HEAD_LENGTH_MAX: usize = 4096;
-/// Most header lines in it.
+/// Maximum number of header lines.
 pub(super) const HEADERS_MAX: usize = 32;
 
-/// Events that wait for the control thread; beyond, connections are not read, and TCP tells the other ends to wait.
-/// 8 MiB of the longest datagrams.
+/// Maximum number of events that wait for the control thread: 8 MiB if all are datagrams of maximum length. If the
+/// queue is full, connections are not read, and TCP makes the senders wait.
 pub(super) const EVENTS_MAX: usize = 128;
-/// Datagrams that wait for one connection.
+/// Maximum number of datagrams in one connection's queue.
 pub(super) const QUEUE_LENGTH_MAX: usize = 512;
-/// Bytes that wait for one connection: 100 ms at 20 Mbit/s. More would be delay that nobody wants.
+/// Maximum number of bytes in one connection's queue: 100 ms at 20 Mbit/s. A longer queue would only add delay.
 pub(super) const QUEUE_BYTES_MAX: usize = 256 << 10;
-/// Bytes that wait inside the kernel without having been sent, for the same reason.
+/// Maximum number of unsent bytes in the kernel, for the same reason.
 pub(super) const UNSENT_MAX: u32 = 64 << 10;
-/// Read at a time. Allocated for every connection that was upgraded, and grows to one datagram.
+/// Size of a connection's read buffer in bytes. It is allocated after the upgrade, and grows up to one datagram.
 pub(super) const READ_SIZE: usize = 8 << 10;
-/// Written at a time.
+/// Size of a connection's write buffer in bytes.
 pub(super) const WRITE_SIZE: usize = 16 << 10;
 
-/// The deadlines; a test may have shorter ones.
+/// The deadlines. Tests use shorter ones.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Timing {
-    /// From the TCP connection to the end of the upgrade, for who dials us: three round trips of a slow network.
+    /// From an accepted TCP connection to the end of the upgrade: three round trips in a slow network.
     pub(super) handshake: Duration,
-    /// From nothing to the end of the upgrade, where we dial: two lost SYNs (1 s, 2 s) and a slow network.
+    /// From dialling to the end of the upgrade: two lost SYNs (1 s, 2 s) and a slow network.
     pub(super) dial: Duration,
-    /// With nothing received: three pings without an answer, and some.
+    /// Without receiving anything: three unanswered pings and a margin.
     pub(super) idle: Duration,
-    /// Between our pings, below the 30 s after which the strictest routers forget.
+    /// Between our pings: less than the 30 s after which the strictest routers forget a connection.
     pub(super) ping: Duration,
-    /// With nothing taken by the other end.
+    /// Without progress in sending.
     pub(super) write: Duration,
 }
 

@@ -1,7 +1,7 @@
-//! The queues towards the streams, and the handle by which any thread fills them.
+//! The outbound queues of the streams, and the handle with which any thread fills them.
 //!
-//! The table of queues is replaced as a whole when a stream begins or ends; whoever sends takes it as it is, without a
-//! lock. A queue is limited in datagrams and in bytes.
+//! The table of queues is replaced as a whole when a stream opens or closes, so senders read it without a lock. Each
+//! queue is limited in datagrams and in bytes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,21 +12,21 @@ use tokio::sync::{Notify, mpsc};
 
 use super::limits::{DATAGRAM_LENGTH_MAX, QUEUE_BYTES_MAX, QUEUE_LENGTH_MAX};
 
-/// Why a datagram was not queued.
+/// The reason why a datagram was not queued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SendError {
-    /// The stream is over, or never was.
+    /// The stream has closed or never existed.
     #[error("there is no such stream")]
     NoStream,
-    /// The stream is slower than what is sent over it.
+    /// The stream is slower than its senders.
     #[error("the stream's queue is full")]
     Full,
-    /// Longer than [`DATAGRAM_LENGTH_MAX`].
-    #[error("too long for a datagram")]
+    /// The datagram is longer than [`DATAGRAM_LENGTH_MAX`].
+    #[error("the datagram is too long")]
     TooLong,
 }
 
-/// Sends datagrams over streams, from any thread.
+/// Sends datagrams over streams from any thread.
 #[derive(Clone)]
 pub struct StreamSender {
     outbound: Arc<Outbound>,
@@ -37,10 +37,10 @@ impl StreamSender {
         Self { outbound }
     }
 
-    /// Queues a datagram for the stream of this number. Never waits.
+    /// Queues a datagram for the stream with this number. Never waits.
     ///
     /// # Errors
-    /// [`SendError`]; the datagram is dropped and counted.
+    /// [`SendError`]. The datagram is dropped and counted.
     pub fn try_send(&self, number: u32, bytes: Vec<u8>) -> Result<(), SendError> {
         let queued = match self.outbound.table.load().get(&number) {
             Some(queue) => queue.push(bytes),
@@ -52,7 +52,7 @@ impl StreamSender {
         queued
     }
 
-    /// How many datagrams [`StreamSender::try_send`] has refused, of all streams since the beginning.
+    /// The number of datagrams that [`StreamSender::try_send`] has rejected, on all streams since the start.
     #[must_use]
     pub fn dropped(&self) -> u64 {
         self.outbound.dropped.load(Relaxed)
@@ -67,7 +67,7 @@ pub(super) struct Outbound {
     dropped: AtomicU64,
 }
 
-/// The sending end of one queue.
+/// The sender's side of one queue.
 #[derive(Clone)]
 struct Queue {
     datagrams: mpsc::Sender<Vec<u8>>,
@@ -81,7 +81,7 @@ impl Queue {
         if length > DATAGRAM_LENGTH_MAX {
             return Err(SendError::TooLong);
         }
-        // Counted first: many threads at once cannot go beyond the limit together.
+        // Add the length first, so that concurrent senders cannot exceed the limit together.
         let fits = self.bytes.fetch_add(length, Relaxed) + length <= QUEUE_BYTES_MAX;
         let pushed =
             if fits { self.datagrams.try_send(bytes).map_err(refusal) } else { Err(SendError::Full) };
@@ -100,7 +100,7 @@ fn refusal(error: mpsc::error::TrySendError<Vec<u8>>) -> SendError {
 }
 
 impl Outbound {
-    /// A new stream, with a number that none has.
+    /// Registers a new stream with an unused number.
     pub(super) fn register(self: &Arc<Self>) -> Registered {
         let (to_datagrams, datagrams) = mpsc::channel(QUEUE_LENGTH_MAX);
         let queue = Queue { datagrams: to_datagrams, bytes: Arc::default(), stop: Arc::default() };
@@ -119,7 +119,7 @@ impl Outbound {
         Registered { number, datagrams, bytes, stop, outbound: Arc::clone(self) }
     }
 
-    /// Tells the task of a stream to end.
+    /// Signals the task of a stream to end.
     pub(super) fn close(&self, number: u32) {
         if let Some(queue) = self.table.load().get(&number) {
             queue.stop.notify_one();
@@ -127,7 +127,7 @@ impl Outbound {
     }
 }
 
-/// A stream's own side of its queue, and its place in the table, which it leaves when this is dropped.
+/// The stream's side of its queue. Dropping it removes the stream from the table.
 pub(super) struct Registered {
     pub(super) number: u32,
     datagrams: mpsc::Receiver<Vec<u8>>,
@@ -137,13 +137,13 @@ pub(super) struct Registered {
 }
 
 impl Registered {
-    /// Waits for the next datagram. May be given up and called again.
+    /// Waits for the next datagram. Cancel-safe.
     pub(super) async fn next(&mut self) -> Vec<u8> {
         let bytes = self.datagrams.recv().await.expect("the table holds a sender until this is dropped");
         self.taken(bytes)
     }
 
-    /// The next datagram, if there is one.
+    /// Returns the next datagram, if there is one.
     pub(super) fn try_next(&mut self) -> Option<Vec<u8>> {
         self.datagrams.try_recv().ok().map(|bytes| self.taken(bytes))
     }
@@ -153,7 +153,7 @@ impl Registered {
         bytes
     }
 
-    /// Something to await the order to end on.
+    /// Notified when the stream must end.
     pub(super) fn stop(&self) -> Arc<Notify> {
         Arc::clone(&self.stop)
     }

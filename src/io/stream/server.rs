@@ -1,4 +1,4 @@
-//! Where others begin streams: the TCP socket, and the loop that lets them in.
+//! Accepts streams from other nodes: the TCP socket and its accept loop.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -14,24 +14,24 @@ use super::limits::{ACCEPT_PAUSE, BACKLOG};
 use crate::io::clock;
 use crate::io::mark::mark;
 
-/// A TCP socket that waits for streams.
+/// A TCP socket that accepts streams.
 pub struct StreamServer {
     listener: TcpListener,
     port: u16,
 }
 
 impl StreamServer {
-    /// Listens on `local`; on `[::]`, for IPv4 too. To be called in a tokio runtime.
+    /// Listens on `local`. On `[::]`, accepts IPv4 too. Must be called in a tokio runtime.
     ///
     /// # Errors
-    /// The system's: the port is in use, or needs a right.
+    /// Any system error, for example if the port is in use or privileged.
     pub fn bind(local: SocketAddr) -> io::Result<Self> {
         let socket = Socket::new(Domain::for_address(local), Type::STREAM, Some(Protocol::TCP))?;
         if local.is_ipv6() {
             socket.set_only_v6(!local.ip().is_unspecified())?;
         }
         mark(&socket)?;
-        // What is left of connections of an earlier start must not keep us from our port.
+        // Remaining connections of an earlier run must not block the port.
         socket.set_reuse_address(true)?;
         socket.set_nonblocking(true)?;
         socket.bind(&local.into())?;
@@ -41,8 +41,8 @@ impl StreamServer {
         Ok(Self { listener, port })
     }
 
-    /// Listens on every address: on `port`, or else on `other_port`; 0 as `port` is not at all. That there is a web
-    /// server on 443 already, or that it needs a right that we have not, is normal and only told.
+    /// Listens on every address, on `port` or otherwise on `other_port`. If `port` is 0, does not listen at all. It
+    /// is normal that a port is in use or privileged, so this is only logged.
     #[must_use]
     pub fn on_port(port: u16, other_port: u16) -> Option<Self> {
         if port == 0 {
@@ -51,10 +51,10 @@ impl StreamServer {
         for port in [port, other_port] {
             match Self::on_every_address(port) {
                 Ok(server) => {
-                    tracing::info!(port, "streams over TCP are taken");
+                    tracing::info!(port, "accepting streams over TCP");
                     return Some(server);
                 }
-                Err(error) => tracing::info!(port, %error, "no streams over TCP on this port"),
+                Err(error) => tracing::info!(port, %error, "cannot accept streams over TCP on this port"),
             }
         }
         None
@@ -63,20 +63,20 @@ impl StreamServer {
     fn on_every_address(port: u16) -> io::Result<Self> {
         match Self::bind((Ipv6Addr::UNSPECIFIED, port).into()) {
             Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
-                // A kernel without IPv6, perhaps; if it is something else, it is said again.
+                // The kernel may have no IPv6. If the reason is another one, this attempt fails too.
                 Self::bind((Ipv4Addr::UNSPECIFIED, port).into())
             }
             done => done,
         }
     }
 
-    /// The port.
+    /// The port on which the server listens.
     #[must_use]
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// Takes connections for ever, each in a task of its own.
+    /// Accepts connections forever. Each has its own task.
     pub(super) async fn serve(self, shared: Arc<Shared>) {
         loop {
             match self.listener.accept().await {
@@ -86,11 +86,11 @@ impl StreamServer {
                         Ok(slot) => {
                             tokio::spawn(connection::accept(Arc::clone(&shared), slot, stream, remote));
                         }
-                        Err(refusal) => tracing::debug!(%remote, ?refusal, "a stream was not taken"),
+                        Err(refusal) => tracing::debug!(%remote, ?refusal, "a stream was refused"),
                     }
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "no connection can be taken");
+                    tracing::debug!(%error, "cannot accept a connection");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }

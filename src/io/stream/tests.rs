@@ -1,4 +1,4 @@
-//! Streams over loopback: between two of ours, and against who does not keep to the rules.
+//! Streams over loopback, between two nodes and with misbehaving clients.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
@@ -9,9 +9,9 @@ use tokio::time::timeout;
 
 use super::*;
 
-/// What does not come in this time does not come.
+/// Maximum time to wait for anything that must happen.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// A deadline that a test waits for.
+/// A short deadline that a test waits for.
 const SHORT: Duration = Duration::from_millis(100);
 
 async fn next(streams: &mut Streams) -> StreamEvent {
@@ -24,7 +24,7 @@ fn server(timing: Timing) -> (Streams, SocketAddr) {
     (Streams::with_timing(Some(server), timing), address)
 }
 
-/// Who was dialled and who dialled, each with its number for the stream between them.
+/// The dialled and the dialling end, each with its number for the stream between them.
 async fn pair() -> ((Streams, u32), (Streams, u32)) {
     let (mut there, address) = server(Timing::default());
     let mut here = Streams::new(None);
@@ -37,7 +37,7 @@ async fn pair() -> ((Streams, u32), (Streams, u32)) {
     ((there, theirs), (here, ours))
 }
 
-/// A client that is upgraded, and then does what a test wants.
+/// An upgraded client under the test's control.
 async fn stranger(streams: &mut Streams, address: SocketAddr) -> (TcpStream, u32) {
     let mut stream = TcpStream::connect(address).await.unwrap();
     assert!(upgrade::ask(&mut stream, address).await.unwrap().is_empty());
@@ -47,7 +47,7 @@ async fn stranger(streams: &mut Streams, address: SocketAddr) -> (TcpStream, u32
     (stream, number)
 }
 
-/// A frame as a client sends it, with a mask that changes nothing.
+/// A WebSocket frame from a client, with a mask of zeros.
 fn frame(first: u8, payload: &[u8]) -> Vec<u8> {
     let mut frame = vec![first];
     match u16::try_from(payload.len()) {
@@ -66,14 +66,14 @@ fn frame(first: u8, payload: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// Reads to the end, which may be a reset.
+/// Reads until the connection ends, possibly with a reset.
 async fn read_to_end(stream: &mut TcpStream) -> Vec<u8> {
     let mut bytes = vec![];
     let _reset = timeout(PATIENCE, stream.read_to_end(&mut bytes)).await.expect("the connection ends");
     bytes
 }
 
-/// Waits until all places are given back.
+/// Waits until all places are free.
 async fn until_empty(streams: &Streams) {
     let empty = async {
         while streams.counts() != (0, 0) {
@@ -331,7 +331,7 @@ async fn a_taken_port_is_left_to_its_owner_and_0_is_none() {
     assert!(![0, taken].contains(&server.port()));
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, server.port()));
     let mut there = Streams::new(Some(server));
-    // By IPv4 and by IPv6, on one socket; nobody sees a mapped address.
+    // IPv4 and IPv6 share one socket, but events never contain a mapped address.
     for address in [address, (Ipv6Addr::LOCALHOST, address.port()).into()] {
         let here = Streams::new(None);
         let _number = here.dial(address).unwrap();

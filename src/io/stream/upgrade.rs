@@ -1,7 +1,7 @@
-//! From TCP to WebSocket: the HTTP that both ends say before the first datagram (RFC 6455 section 4).
+//! The HTTP upgrade from TCP to WebSocket (RFC 6455 section 4).
 //!
-//! Done by hand and not by a web server, so that a stranger gets no more memory than the head of one small request
-//! until that is exactly ours. The pure parts ([`judge`], [`is_our_answer`]) are apart from those that read and write.
+//! This does not use a web server, so that an unauthenticated client can occupy only the memory for one small
+//! request. The functions that decide ([`judge`], [`is_our_answer`]) are separate from those that do I/O.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,19 +13,19 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use super::limits::{HEAD_LENGTH_MAX, HEADERS_MAX};
 use crate::io::entropy;
 
-/// The path of the URL.
+/// The path of the WebSocket's URL.
 pub const PATH: &str = "/hopmesh";
-/// The subprotocol, by which both ends know each other from other WebSockets.
+/// The subprotocol, which distinguishes Hopmesh from other WebSockets.
 const PROTOCOL: &str = "hopmesh";
-/// RFC 6455 section 1.3: hashed with the key, it shows that the answer is a WebSocket's.
+/// Hashed together with the key, this proves that the server understands WebSockets (RFC 6455 section 1.3).
 const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
-/// Length of a key, in bytes, before Base64.
+/// Length of the key in bytes, before Base64 encoding.
 const KEY_LENGTH: usize = 16;
 
-/// Why there is no WebSocket.
+/// The reason why an upgrade has failed.
 #[derive(Debug)]
 pub(super) enum UpgradeError {
-    /// The other end wants something else, and was told so.
+    /// The other end does not want a Hopmesh stream. A client has received an HTTP error.
     Refused,
     /// The connection failed.
     Io(io::Error),
@@ -37,18 +37,18 @@ impl From<io::Error> for UpgradeError {
     }
 }
 
-/// What a request gets.
+/// The response to a request.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
-    /// A WebSocket, and this proof.
+    /// Accept the upgrade, with this proof.
     Switch(String),
-    /// 426: it is the right place, but not for that.
+    /// 426: the path is right, but the request is not a valid upgrade.
     UpgradeRequired,
-    /// 404: nothing is here.
+    /// 404: there is nothing at this path.
     NotFound,
 }
 
-/// Answers a request. Gives the bytes that came behind it.
+/// Reads a request and answers it. Returns the bytes that followed the request.
 pub(super) async fn answer<S>(stream: &mut S) -> Result<Vec<u8>, UpgradeError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -65,7 +65,7 @@ where
     }
 }
 
-/// Asks for a WebSocket. Gives the bytes that came behind the answer.
+/// Requests an upgrade. Returns the bytes that followed the response.
 pub(super) async fn ask<S>(stream: &mut S, remote: SocketAddr) -> Result<Vec<u8>, UpgradeError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -80,8 +80,8 @@ where
     }
 }
 
-/// Reads to the empty line that ends a head, and gives the head and what came behind it. `None` for what does not begin
-/// as it should, or is too long.
+/// Reads up to the empty line that ends a head. Returns the head and the bytes that followed it, or `None` if the
+/// head does not start with `beginning` or is too long.
 async fn read_head<S>(stream: &mut S, beginning: &[u8]) -> io::Result<Option<(Vec<u8>, Vec<u8>)>>
 where
     S: AsyncRead + Unpin,
@@ -110,7 +110,7 @@ where
 }
 
 fn request(remote: SocketAddr, key: &str) -> String {
-    // Written anew: an address of IPv6 may have a scope, which is nobody else's business.
+    // Rebuild the address without its IPv6 scope, which has no meaning for other machines.
     let host = SocketAddr::new(remote.ip(), remote.port());
     format!(
         "GET {PATH} HTTP/1.1\r\nHost: {host}\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
@@ -133,7 +133,7 @@ fn response(verdict: &Verdict) -> String {
     }
 }
 
-/// What a request, from its first line to the empty one, gets.
+/// Decides how to answer a complete request head.
 fn judge(head: &[u8]) -> Verdict {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut request = httparse::Request::new(&mut headers);
@@ -156,7 +156,7 @@ fn judge(head: &[u8]) -> Verdict {
     }
 }
 
-/// Whether an answer is that of a node to a request with this key.
+/// Whether a response accepts the upgrade that was requested with this key.
 fn is_our_answer(head: &[u8], key: &str) -> bool {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut response = httparse::Response::new(&mut headers);
@@ -182,13 +182,13 @@ impl<'a> Headers<'a> {
         named.filter_map(|header| str::from_utf8(header.value).ok().map(str::trim))
     }
 
-    /// The value of a header that may be there once.
+    /// The value of a header, if it occurs exactly once.
     fn only(&self, name: &str) -> Option<&'a str> {
         let mut values = self.values(name);
         values.next().filter(|_| values.next().is_none())
     }
 
-    /// Whether a header's list, which may stand in several lines, has this word.
+    /// Whether a header's comma-separated list, which may span several lines, contains `word`.
     fn list(&self, name: &str, word: &str) -> bool {
         self.values(name).flat_map(|value| value.split(',')).any(|one| one.trim().eq_ignore_ascii_case(word))
     }

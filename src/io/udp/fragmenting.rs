@@ -1,9 +1,9 @@
-//! Datagrams that are treated by their length otherwise than usual: sent in one piece or not at all, or in fragments of IPv4
-//! whatever the kernel knows of the path.
+//! Changes how datagrams of excessive length are sent: never in fragments, or in IPv4 fragments regardless of what
+//! the kernel knows about the path.
 //!
-//! Linux has no such word beside a single datagram, only the socket's options, which are changed for the time of the call. Two
-//! who change them take turns. What a third thread sends meanwhile has these options too, and loses nothing by it: its datagrams
-//! fit, for their length was measured.
+//! Linux has only socket options for this, not a flag for a single datagram, so the options are changed for the
+//! duration of a call. Threads that change them take turns. They also affect datagrams that other threads send in the
+//! meantime. This does no harm, because the length of those was chosen to fit the path.
 
 use std::io;
 use std::sync::{Mutex, PoisonError};
@@ -14,26 +14,29 @@ use rustix::net::sockopt::{
 };
 use socket2::Socket;
 
-/// How datagrams are treated that are too long.
+/// The treatment of datagrams that are too long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fragmenting {
-    /// In fragments where the kernel knows that they are, by the interface or because a router said so.
+    /// The kernel fragments them if it knows that they are too long, from the interface's MTU or from a router's
+    /// report.
     WhereKnown,
-    /// Refused (EMSGSIZE) when the interface cannot take them; not fragmented by anybody, whatever routers said.
+    /// Sending fails with EMSGSIZE if they are too long for the interface. No router may fragment them, and earlier
+    /// reports of routers are ignored.
     Never,
-    /// As [`Fragmenting::WhereKnown`], over IPv4 by any router too.
+    /// Like [`Fragmenting::WhereKnown`], but over IPv4 routers may fragment them too.
     Anywhere,
 }
 
-/// Who changes a socket's options holds this.
+/// Serialises changes to a socket's options.
 #[derive(Debug, Default)]
 pub(super) struct Turn(Mutex<()>);
 
 impl Turn {
-    /// Lets `act` send while the socket treats datagrams so.
+    /// Calls `act` while the socket has this treatment, then restores the default.
     pub(super) fn with<T>(
         &self,
-        (socket, is_ipv4): (&Socket, bool),
+        socket: &Socket,
+        is_ipv4: bool,
         fragmenting: Fragmenting,
         act: impl FnOnce() -> io::Result<T>,
     ) -> io::Result<T> {
@@ -44,7 +47,7 @@ impl Turn {
     }
 }
 
-/// How a socket treats datagrams from now on.
+/// Sets the treatment for all further datagrams of a socket.
 pub(super) fn set(socket: &Socket, is_ipv4: bool, fragmenting: Fragmenting) -> io::Result<()> {
     if is_ipv4 {
         let discovery = match fragmenting {
@@ -55,7 +58,7 @@ pub(super) fn set(socket: &Socket, is_ipv4: bool, fragmenting: Fragmenting) -> i
         return Ok(set_ip_mtu_discover(socket, discovery)?);
     }
     let (discovery, is_whole) = match fragmenting {
-        // No router fragments IPv6, and the kernel only by what it knows.
+        // Routers never fragment IPv6. Only the kernel does, if it knows the path MTU.
         Fragmenting::WhereKnown | Fragmenting::Anywhere => (Ipv6PathMtuDiscovery::WANT, false),
         Fragmenting::Never => (Ipv6PathMtuDiscovery::PROBE, true),
     };

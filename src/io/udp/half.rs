@@ -1,9 +1,11 @@
-//! One socket of one family, and the room that datagrams are received into.
+//! One socket of one address family, and the buffers for received datagrams.
 
 use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use quinn_udp::{RecvMeta, Transmit, UdpSockRef, UdpSocketState};
 use rustix::io::Errno;
 use rustix::net::sockopt::{set_socket_recv_buffer_size_force, set_socket_send_buffer_size_force};
@@ -14,35 +16,38 @@ use super::fragmenting::{self, Fragmenting, Turn};
 use super::remote::canonical;
 use crate::io::mark::mark;
 
-/// Buffers of a socket that carries data: 4 MiB holds what 1 Gbit/s brings in 30 ms, which a busy worker may be away.
+/// Buffer size in bytes of a socket that carries data. 4 MiB hold the traffic of 30 ms at 1 Gbit/s, while a worker is
+/// busy.
 pub(super) const SOCKET_BUFFER_SIZE: usize = 4 << 20;
-/// Room for the largest datagram and for the longest train the kernel coalesces: both fit 16 bits of length.
+/// Buffer size for one train, in bytes. Both the largest datagram and the longest train have 16 bits of length.
 const RECEIVE_SIZE: usize = 65_536;
-/// Trains of one batch: enough to share the system call among small datagrams of many remotes, and of bulk no more than caches hold.
+/// Maximum number of trains in a batch. Small datagrams from many remotes share one system call, and bulk data still
+/// fits into the CPU's caches.
 pub const TRAINS_MAX: usize = 16;
-/// IPv6 and UDP header, which count towards the 16 bits of length.
+/// Size of the IPv6 and UDP headers in bytes, which count towards the 16 bits of length.
 const HEADERS_SIZE: usize = 48;
 
-/// Room for one batch of received datagrams: made once, used for every [`super::Udp::receive`] of a thread.
+/// Buffers for one batch of received datagrams. Each thread allocates them once and reuses them.
 pub struct ReceiveBuffers {
-    /// [`TRAINS_MAX`] buffers in a row; the kernel commits the pages only when bytes arrive there.
+    /// [`TRAINS_MAX`] consecutive buffers. The kernel allocates their pages only when data arrives.
     bytes: Box<[u8]>,
     meta: [RecvMeta; TRAINS_MAX],
 }
 
-/// What one system call has brought of one remote: datagrams one behind the other, all of one length but the last.
+/// A train: consecutive datagrams from one remote, which the kernel has coalesced. All have the same length, but the
+/// last may be shorter.
 #[derive(Debug, Clone)]
 pub struct ReceivedTrain {
-    /// Who sent them; never an IPv4-mapped IPv6 address.
+    /// The sender. Never an IPv4-mapped IPv6 address.
     pub remote: SocketAddr,
-    /// Where they stand in [`ReceiveBuffers::bytes`].
+    /// The position of the train in [`ReceiveBuffers::bytes`].
     pub range: Range<usize>,
-    /// Length of each but the last, which may be shorter; at least 1.
+    /// The length of each datagram except the last. At least 1.
     pub stride: usize,
 }
 
 impl ReceivedTrain {
-    /// Where each of them stands; one, when it is empty.
+    /// The position of each datagram. An empty train contains one empty datagram.
     pub fn datagrams(&self) -> impl Iterator<Item = Range<usize>> + use<> {
         let Self { range: Range { start, end }, stride, .. } = *self;
         let empty = (start == end).then_some(start..end);
@@ -51,7 +56,7 @@ impl ReceivedTrain {
 }
 
 impl ReceiveBuffers {
-    /// The train at this position of the latest batch.
+    /// The train at this position in the latest batch.
     #[must_use]
     pub fn train(&self, position: usize) -> ReceivedTrain {
         let (begin, meta) = (position * RECEIVE_SIZE, &self.meta[position]);
@@ -59,13 +64,13 @@ impl ReceiveBuffers {
         ReceivedTrain { remote: canonical(meta.addr), range, stride: meta.stride.max(1) }
     }
 
-    /// All buffers, one behind the other.
+    /// All buffers, as one slice.
     #[must_use]
     pub fn bytes(&mut self) -> &mut [u8] {
         &mut self.bytes
     }
 
-    /// Empty buffers.
+    /// Allocates the buffers.
     #[must_use]
     pub fn new() -> Self {
         Self {
@@ -81,26 +86,29 @@ impl Default for ReceiveBuffers {
     }
 }
 
-/// Who has a socket's port.
+/// The use of a socket's port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Use {
-    /// It alone.
+    /// The socket has the port for itself.
     Alone,
-    /// Further sockets of ours, too.
+    /// The socket shares the port with others of this node.
     Shared,
 }
 
-/// A socket.
+/// One UDP socket.
 #[derive(Debug)]
 pub(super) struct Half {
     pub(super) socket: Socket,
     pub(super) local: SocketAddr,
-    state: UdpSocketState,
+    /// Replaced as a whole to try segmentation again, because quinn-udp disables it permanently after a refusal.
+    state: ArcSwap<UdpSocketState>,
+    /// Whether the kernel supports segmentation.
+    has_segmentation: bool,
     turn: Turn,
 }
 
 impl Half {
-    /// A socket on `local` with buffers of `buffer_size` bytes, or of what the kernel allows.
+    /// Binds a socket to `local`, with buffers of `buffer_size` bytes or as large as the kernel permits.
     pub(super) fn bind(local: SocketAddr, use_of_port: Use, buffer_size: usize) -> Result<Self, BindError> {
         let port = local.port();
         let socket = Socket::new(Domain::for_address(local), Type::DGRAM, Some(Protocol::UDP))?;
@@ -116,17 +124,24 @@ impl Half {
         let local =
             socket.local_addr()?.as_socket().expect("a socket of an internet family has such an address");
         let state = UdpSocketState::new(UdpSockRef::from(&socket))?;
-        // quinn-udp forbids fragments, which loses what is longer than a path that was not measured yet.
+        // quinn-udp forbids fragmentation, which would lose datagrams that are too long for a path of unknown MTU.
         fragmenting::set(&socket, local.is_ipv4(), Fragmenting::WhereKnown)?;
-        Ok(Self { socket, local, state, turn: Turn::default() })
+        let has_segmentation = state.max_gso_segments() > 1;
+        Ok(Self {
+            socket,
+            local,
+            state: ArcSwap::from_pointee(state),
+            has_segmentation,
+            turn: Turn::default(),
+        })
     }
 
-    /// Lets further sockets of ours on its port.
+    /// Permits other sockets of this node to use the same port.
     pub(super) fn share(&self) -> io::Result<()> {
         self.socket.set_reuse_port(true)
     }
 
-    /// Sends one datagram, or several of `segment_size` bytes. The kernel must take `remote` for an address.
+    /// Sends one datagram, or several of `segment_size` bytes. The kernel must accept `remote` as a destination.
     pub(super) fn send(
         &self,
         remote: SocketAddr,
@@ -134,10 +149,10 @@ impl Half {
         segment_size: Option<usize>,
     ) -> io::Result<()> {
         let transmit = Transmit { destination: remote, ecn: None, contents, segment_size, src_ip: None };
-        self.state.try_send(UdpSockRef::from(&self.socket), &transmit)
+        self.state.load().try_send(UdpSockRef::from(&self.socket), &transmit)
     }
 
-    /// Sends datagrams of `segment_size` bytes, each by itself, treated so when they are too long.
+    /// Sends datagrams of `segment_size` bytes one by one, with this treatment if they are too long.
     pub(super) fn send_as(
         &self,
         fragmenting: Fragmenting,
@@ -145,17 +160,32 @@ impl Half {
         contents: &[u8],
         segment_size: usize,
     ) -> io::Result<()> {
-        self.turn.with((&self.socket, self.local.is_ipv4()), fragmenting, || {
+        self.turn.with(&self.socket, self.local.is_ipv4(), fragmenting, || {
             contents.chunks(segment_size.max(1)).try_for_each(|datagram| self.send(remote, datagram, None))
         })
     }
 
-    /// How many segments one system call takes.
+    /// The maximum number of segments in one system call.
     pub(super) fn segments_max(&self) -> usize {
-        self.state.max_gso_segments()
+        self.state.load().max_gso_segments()
     }
 
-    /// Hands the datagrams of one batch to `each`, and says how many there were.
+    /// Tries segmentation again if it was refused. An interface whose MTU has shrunk refuses long segments with the
+    /// same error as one that does not support segmentation.
+    pub(super) fn retry_segmentation(&self) {
+        if !self.has_segmentation || self.segments_max() > 1 {
+            return;
+        }
+        let renewed = self.turn.with(&self.socket, self.local.is_ipv4(), Fragmenting::WhereKnown, || {
+            self.state.store(Arc::new(UdpSocketState::new(UdpSockRef::from(&self.socket))?));
+            Ok(())
+        });
+        if let Err(error) = renewed {
+            tracing::debug!(%error, "cannot enable segmentation again");
+        }
+    }
+
+    /// Receives one batch, and calls `each` with every datagram. Returns the number of datagrams.
     pub(super) fn receive(
         &self,
         buffers: &mut ReceiveBuffers,
@@ -172,34 +202,34 @@ impl Half {
         Ok(datagrams)
     }
 
-    /// Receives one batch, and says how many trains it has: 0 when the socket is empty.
+    /// Receives one batch. Returns the number of trains, or 0 if the socket is empty.
     pub(super) fn receive_batch(&self, buffers: &mut ReceiveBuffers) -> io::Result<usize> {
         let mut parts = buffers.bytes.chunks_exact_mut(RECEIVE_SIZE);
         let mut slices: [_; TRAINS_MAX] =
             std::array::from_fn(|_| IoSliceMut::new(parts.next().expect("TRAINS_MAX buffers were made")));
-        match self.state.recv(UdpSockRef::from(&self.socket), &mut slices, &mut buffers.meta) {
+        match self.state.load().recv(UdpSockRef::from(&self.socket), &mut slices, &mut buffers.meta) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(0),
             received => received,
         }
     }
 
-    /// Sets both buffers of the socket, in bytes.
+    /// Sets the size of both socket buffers, in bytes.
     pub(super) fn set_buffers(&self, size: usize) {
         set_buffers(&self.socket, size);
     }
 }
 
-/// How datagrams went.
+/// How the kernel has sent datagrams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sent {
-    /// As they are, as far as the kernel says.
+    /// Without fragmentation, as far as the kernel reports.
     Whole,
-    /// The path is known to be too narrow for them: in fragments.
+    /// In fragments, because they are too long for the path.
     InFragments,
 }
 
-/// Gives `send` as many segments at a time as `segments_max` allows, which quinn-udp sets to 1 for good when an interface
-/// refuses segmentation; the bytes refused for that reason go again, one by one.
+/// Calls `send` with as many segments at a time as `segments_max` permits. If an interface refuses segmentation,
+/// quinn-udp reduces that number to 1 permanently, and the refused bytes are sent again one by one.
 pub(super) fn send_in_batches(
     mut bytes: &[u8],
     segment_size: usize,
@@ -209,14 +239,14 @@ pub(super) fn send_in_batches(
     let mut sent = Sent::Whole;
     while !bytes.is_empty() {
         let segments = segments_max().max(1);
-        // One sendmsg takes no more than one datagram's length, whatever the segments.
+        // One system call can send at most the length of one datagram, whatever the number of segments.
         let fitting = (RECEIVE_SIZE - 1 - HEADERS_SIZE) / segment_size;
         let segments_now = segments.min(fitting.max(1));
         let (batch, rest) = bytes.split_at(bytes.len().min(segments_now.saturating_mul(segment_size)));
         match send(batch) {
             Ok(()) => bytes = rest,
             Err(_) if segments > 1 && segments_max() == 1 => {}
-            // Too long for the path: each goes in fragments.
+            // The segments are too long for the path. Send them one by one, so that the kernel can fragment them.
             Err(error) if batch.len() > segment_size && is_too_long(&error) => {
                 batch.chunks(segment_size).try_for_each(&mut send)?;
                 (bytes, sent) = (rest, Sent::InFragments);
@@ -231,7 +261,8 @@ pub(super) fn is_too_long(error: &io::Error) -> bool {
     error.raw_os_error().map(Errno::from_raw_os_error) == Some(Errno::MSGSIZE)
 }
 
-/// Asks for buffers beyond the administrator's limit where the process may; what the kernel gives is enough.
+/// Requests buffers beyond the administrator's limit if the process has the privilege. Any size that the kernel
+/// grants is sufficient.
 fn set_buffers(socket: &Socket, size: usize) {
     if set_socket_recv_buffer_size_force(socket, size).is_err() {
         let _ = socket.set_recv_buffer_size(size);

@@ -1,5 +1,5 @@
-//! One more pair of sockets on the main port, for one more thread: the kernel shares datagrams out among the lanes of a port by
-//! where they come from and go to (SO_REUSEPORT), so that all of a remote come to one, in their order.
+//! Additional sockets on the main port, for additional threads. The kernel distributes datagrams among the lanes by
+//! their source and destination (SO_REUSEPORT), so that all datagrams of a remote arrive at the same lane, in order.
 
 use std::io;
 
@@ -10,8 +10,8 @@ use super::pair::Pair;
 use super::{BindError, Family, ReceiveBuffers, Udp};
 use crate::io::epoll::{Epoll, Token};
 
-/// A further lane of the main port. Only what is received is shared out: whatever lane a datagram leaves by, it comes from the
-/// same port, and sending takes no lock, so all send by the first.
+/// An additional lane of the main port. It is only for receiving. All threads send through the first lane, because
+/// that takes no lock and the source port is the same.
 #[derive(Debug)]
 pub struct Lane {
     pair: Pair,
@@ -19,28 +19,29 @@ pub struct Lane {
 }
 
 impl Lane {
-    /// Receives one batch, and says how many trains there are now in `buffers`: 0 when the socket is empty.
+    /// Receives one batch. Returns the number of trains in `buffers`, or 0 if the socket is empty.
     ///
     /// # Errors
-    /// The kernel's own; the socket stays usable.
+    /// Any error of the kernel. The socket remains usable.
     pub fn receive_batch(&self, family: Family, buffers: &mut ReceiveBuffers) -> io::Result<usize> {
         self.pair.of(family).map_or(Ok(0), |half| half.receive_batch(buffers))
     }
 
-    /// The set in which its sockets are.
+    /// The set that contains the lane's sockets.
     pub(in crate::io) fn epoll(&self) -> &Epoll {
         &self.epoll
     }
 }
 
 impl Udp {
-    /// Opens one more lane of the main port. From now on its owner must receive by it: some remotes are heard there alone.
+    /// Opens an additional lane of the main port. The caller must receive from it from now on, because the datagrams
+    /// of some remotes arrive only there.
     ///
     /// # Errors
-    /// [`BindError`]; the lanes that there are go on.
+    /// [`BindError`]. The existing lanes keep working.
     pub fn open_lane(&self) -> Result<Lane, BindError> {
-        // The first lane was bound without: so nobody else had the port, and other programs stay refused that do not ask for
-        // the same, as do those of other users.
+        // The first lane was bound without SO_REUSEPORT, which proves that no other program had the port. The kernel
+        // still rejects programs that do not set this option, and those of other users.
         self.main.share()?;
         let pair = Pair::bind_beside(&self.main, SOCKET_BUFFER_SIZE)?;
         let epoll = Epoll::new()?;
@@ -50,7 +51,7 @@ impl Udp {
 }
 
 impl Pair {
-    /// Takes both sockets into a set.
+    /// Adds both sockets to a set.
     pub(super) fn add_to(&self, epoll: &Epoll, id: SocketId) -> io::Result<()> {
         epoll.add(&self.v4.socket, Token::Udp(id, Family::V4))?;
         self.v6.as_ref().map_or(Ok(()), |v6| epoll.add(&v6.socket, Token::Udp(id, Family::V6)))

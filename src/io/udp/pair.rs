@@ -8,23 +8,23 @@ use rustix::io::Errno;
 use super::half::{Half, Use};
 use super::{BindError, Family};
 
-/// Ports to try before giving up on one that is free in both families.
+/// Number of attempts to find a port that is free in both families.
 pub(super) const FREE_PORT_ATTEMPTS: usize = 16;
 
-/// Two sockets on one port.
+/// An IPv4 and an IPv6 socket on the same port.
 #[derive(Debug)]
 pub(super) struct Pair {
     pub(super) v4: Half,
-    /// Absent where the kernel has no IPv6.
+    /// `None` if the kernel has no IPv6.
     pub(super) v6: Option<Half>,
 }
 
 impl Pair {
-    /// On `port`; 0 picks one that is free in both families.
+    /// Binds to `port`. 0 selects a port that is free in both families.
     pub(super) fn bind_free(port: u16, buffer_size: usize) -> Result<Self, BindError> {
         for _ in 1..FREE_PORT_ATTEMPTS {
             match Self::bind(port, buffer_size) {
-                // Free in IPv4 but not in IPv6: the next one may be.
+                // The port is free for IPv4 but not for IPv6. Try another one.
                 Err(BindError::PortInUse { .. }) if port == 0 => {}
                 done => return done,
             }
@@ -32,17 +32,17 @@ impl Pair {
         Self::bind(port, buffer_size)
     }
 
-    /// On `port` in both families.
+    /// Binds to `port` in both families.
     pub(super) fn bind(port: u16, buffer_size: usize) -> Result<Self, BindError> {
         Self::bind_as(Use::Alone, port, buffer_size)
     }
 
-    /// On the port of another pair that is shared ([`Pair::share`]).
+    /// Binds to the port of another pair, which must be shared ([`Pair::share`]).
     pub(super) fn bind_beside(other: &Self, buffer_size: usize) -> Result<Self, BindError> {
         Self::bind_as(Use::Shared, other.v4.local.port(), buffer_size)
     }
 
-    /// Lets further pairs on its port.
+    /// Permits other pairs to use the same port.
     pub(super) fn share(&self) -> io::Result<()> {
         [Some(&self.v4), self.v6.as_ref()].into_iter().flatten().try_for_each(Half::share)
     }
@@ -59,7 +59,7 @@ impl Pair {
         Ok(Self { v4, v6 })
     }
 
-    /// The socket of this family, if there is one.
+    /// The socket of this family, if it exists.
     pub(super) fn of(&self, family: Family) -> Option<&Half> {
         match family {
             Family::V4 => Some(&self.v4),
@@ -67,7 +67,7 @@ impl Pair {
         }
     }
 
-    /// The socket to reach `remote` by.
+    /// The socket that can reach `remote`.
     pub(super) fn half(&self, remote: SocketAddr) -> io::Result<&Half> {
         let family = if remote.is_ipv4() { Family::V4 } else { Family::V6 };
         self.of(family).ok_or_else(|| Errno::AFNOSUPPORT.into())

@@ -1,8 +1,8 @@
-//! Addresses of the other end: one form for each, and none that the kernel would refuse.
+//! Normalises remote addresses, and recognises those that the kernel would reject.
 
 use std::net::{IpAddr, SocketAddr};
 
-/// `address` as the IPv4 address that it is, if it is one.
+/// Converts an IPv4-mapped IPv6 address to IPv4. Returns other addresses unchanged.
 pub(super) fn canonical(address: SocketAddr) -> SocketAddr {
     match address.ip().to_canonical() {
         IpAddr::V4(ip) => SocketAddr::from((ip, address.port())),
@@ -10,8 +10,9 @@ pub(super) fn canonical(address: SocketAddr) -> SocketAddr {
     }
 }
 
-/// Whether the kernel would take the address. What it refuses with EINVAL must not reach quinn-udp, which takes EINVAL
-/// for a sign that the socket cannot do segmentation and stops using it: any stranger's candidate could do that.
+/// Whether the kernel accepts the address as a destination. If not, sending fails with EINVAL, which quinn-udp takes
+/// as a sign that the socket does not support segmentation. An unauthenticated sender could disable segmentation with
+/// such a candidate.
 pub(super) fn is_reachable(remote: SocketAddr) -> bool {
     let valid = match remote {
         SocketAddr::V4(remote) => remote.ip().octets()[0] != 0,

@@ -1,4 +1,4 @@
-//! Over loopback: every length, both families, trains, and what must not break the sockets.
+//! UDP over loopback: all lengths, both families, trains, and input that must not break the sockets.
 
 use std::cell::Cell;
 use std::io::IoSliceMut;
@@ -21,7 +21,7 @@ fn loopback(udp: &Udp, family: Family) -> SocketAddr {
     }
 }
 
-/// The next `count` datagrams of `family`, with their senders.
+/// Receives the next `count` datagrams of `family`, with their senders.
 fn collect(udp: &Udp, family: Family, count: usize) -> Vec<(SocketAddr, Vec<u8>)> {
     let wake = Wake::new().unwrap();
     let mut poll = Poll::new(None, udp, &wake).unwrap();
@@ -70,7 +70,7 @@ fn a_port_in_use_is_named_in_either_family() {
 #[test]
 fn datagrams_of_extreme_lengths_survive() {
     let (a, b) = (Udp::bind(0).unwrap(), Udp::bind(0).unwrap());
-    // A stranger's socket, which fragments: ours would refuse what is longer than loopback's MTU.
+    // An ordinary socket, which fragments. Ours would reject datagrams that are longer than the MTU of loopback.
     let strangers = [
         (Family::V4, UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap(), 65_507),
         (Family::V6, UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).unwrap(), 65_527),
@@ -95,14 +95,14 @@ fn what_is_sent_whole_is_refused_when_the_interface_is_narrower_and_leaves_no_tr
     for family in [Family::V4, Family::V6] {
         let to = loopback(&b, family);
         let headers = if family == Family::V4 { 28 } else { 48 };
-        // Loopback takes packets of 65,536 bytes, and IP has none that are longer than 65,535.
+        // Loopback accepts packets of 65,536 bytes, but an IP packet has at most 65,535.
         assert!(a.send_whole(SocketId::MAIN, to, &[7; 65_000]).unwrap());
         assert_eq!(collect(&b, family, 1)[0].1.len(), 65_000);
         assert!(!a.send_whole(SocketId::MAIN, to, &vec![7; 65_536 - headers + 1]).unwrap());
         a.send_in_fragments(SocketId::MAIN, to, &[8; 5000], 2000).unwrap();
         let lengths: Vec<usize> = collect(&b, family, 3).iter().map(|(_, bytes)| bytes.len()).collect();
         assert_eq!(lengths, [2000, 2000, 1000]);
-        // As ever afterwards: a train in one call.
+        // Afterwards, segmentation works as before.
         assert_eq!(a.send_segments(SocketId::MAIN, to, &[9; 3000], 1400).unwrap(), Sent::Whole);
         assert_eq!(collect(&b, family, 3).len(), 3);
     }
@@ -118,7 +118,7 @@ fn trains_that_are_known_to_be_too_long_are_told_of() {
 #[test]
 fn segments_come_as_the_datagrams_they_are() {
     let (a, b) = (Udp::bind(0).unwrap(), Udp::bind(0).unwrap());
-    // The second has more bytes in 64 segments than one system call takes.
+    // For the second size, 64 segments are more bytes than one system call can send.
     for (family, size) in [(Family::V4, 400), (Family::V6, 400), (Family::V4, 1400), (Family::V6, 1400)] {
         let bytes: Vec<u8> = (0..150 * size + 17).map(|i| (i % 253) as u8).collect();
         a.send_segments(SocketId::MAIN, loopback(&b, family), &bytes, size).unwrap();
@@ -169,7 +169,7 @@ fn an_address_that_cannot_be_does_not_cost_us_segmentation() {
         let error = udp.send(remote.parse().unwrap(), b"x").unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::InvalidInput, "{remote}: {error}");
     }
-    // Not refused by us: whatever the kernel says is a result.
+    // We do not reject these addresses. Any result of the kernel is fine.
     for remote in [
         "255.255.255.255:9",
         "240.0.0.1:9",
@@ -228,7 +228,7 @@ fn two_threads_send_at_once() {
 
 #[test]
 fn the_test_port_is_the_next_one_or_any_other() {
-    // Some other program may have the next port: then ours is another one.
+    // Another program may use the next port. Then try again.
     let a = loop {
         let a = Udp::bind(0).unwrap();
         if Some(a.test_port()) == a.port().checked_add(1) {
@@ -249,7 +249,7 @@ fn the_test_port_is_the_next_one_or_any_other() {
     }
 }
 
-/// The next datagrams of a socket that is not a main one.
+/// Receives the next datagrams from a socket other than the main ones.
 fn collect_on(udp: &Udp, socket: SocketId, family: Family) -> Vec<(SocketAddr, Vec<u8>)> {
     let wake = Wake::new().unwrap();
     let ready = Poll::new(None, udp, &wake).unwrap().wait(Some(PATIENCE)).unwrap().others.to_vec();
@@ -304,7 +304,7 @@ fn a_spare_has_small_buffers_until_it_carries_data_and_no_ipv6() {
     udp.open_spare(SPARE_FIRST).unwrap();
     let size =
         || udp.spares.with(SPARE_FIRST, |half| socket_recv_buffer_size(&half.socket).unwrap()).unwrap();
-    // The kernel doubles what it is asked for.
+    // The kernel doubles the requested size.
     assert!(size() <= 128 << 10, "{}", size());
     udp.enlarge_spare(SPARE_FIRST);
     assert!(size() > 128 << 10, "{}", size());
@@ -312,7 +312,7 @@ fn a_spare_has_small_buffers_until_it_carries_data_and_no_ipv6() {
     assert_eq!(error.raw_os_error(), Some(Errno::AFNOSUPPORT.raw_os_error()));
 }
 
-/// A stranger's socket that is told the time to live of what it receives.
+/// An ordinary socket that reports the TTL of received datagrams.
 fn observer(family: Family) -> UdpSocket {
     use nix::sys::socket::{setsockopt, sockopt};
     let local = match family {
@@ -328,7 +328,7 @@ fn observer(family: Family) -> UdpSocket {
     socket
 }
 
-/// The next datagram's content and time to live.
+/// The content and the TTL of the next datagram.
 fn observe(socket: &UdpSocket) -> (Vec<u8>, i32) {
     use nix::sys::socket::{ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg};
     let (mut bytes, mut control) = ([0; 64], nix::cmsg_space!(i32));
@@ -374,7 +374,7 @@ fn a_time_to_live_is_one_datagrams_own() {
 
 #[test]
 fn data_of_another_thread_keeps_its_time_to_live() {
-    // Enough for one of the two threads to be interrupted anywhere.
+    // Enough iterations to interrupt one of the threads at any point.
     const OPENERS: usize = 20_000;
     let udp = Udp::bind(0).unwrap();
     let (stranger, far) = (observer(Family::V4), UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap());
@@ -394,7 +394,7 @@ fn data_of_another_thread_keeps_its_time_to_live() {
     });
 }
 
-/// What has come to a lane of `udp`, or to the first for none, with the ports it came from.
+/// The datagrams that arrived at a lane of `udp`, or at the first one if `None`, with their source ports.
 fn came(udp: &Udp, lane: Option<&Lane>) -> Vec<(u16, u8)> {
     let mut buffers = ReceiveBuffers::new();
     let mut came = vec![];

@@ -1,5 +1,5 @@
-//! A datagram with a time to live of its own, told to the kernel beside the datagram itself: the socket's option would
-//! also touch what another thread sends meanwhile.
+//! Sends a datagram with its own TTL. The TTL is passed with the datagram, because the socket option would affect
+//! other threads that are sending at the same time.
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
@@ -8,7 +8,7 @@ use std::os::fd::AsRawFd;
 use nix::sys::socket::{ControlMessage, MsgFlags, SockaddrStorage, sendmsg};
 use socket2::Socket;
 
-/// Sends `bytes` to `remote`, to be dropped by the router that is `ttl` hops away.
+/// Sends `bytes` to `remote`. The router that is `ttl` hops away drops the datagram.
 pub(super) fn send(socket: &Socket, remote: SocketAddr, bytes: &[u8], ttl: u8) -> io::Result<()> {
     if ttl == 0 {
         return Err(io::ErrorKind::InvalidInput.into());

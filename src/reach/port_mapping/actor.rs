@@ -1,7 +1,8 @@
-//! The task: what it holds, when it asks, and how it ends.
+//! The actor's task and its state machine.
 //!
-//! Everything it waits for is in one place, [`Actor::wait`]: a deadline, another network, the end. Asking can be
-//! interrupted by another network and, within a limit, by the end: a mapping that is on its way is taken and given back.
+//! [`Actor::wait`] is the only place that waits for a deadline, a change of network or the end. A change of network
+//! interrupts a request. When the actor is closed, it waits a limited time for the response, so that a new mapping can
+//! be released.
 
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
@@ -18,17 +19,17 @@ use crate::reach::limits::{
     RETRY_FIRST, RETRY_MAX,
 };
 
-/// Where things stand.
+/// The state of the actor.
 enum State {
-    /// There is nobody to ask.
+    /// There is no gateway.
     NoGateway,
-    /// Nobody was asked yet, or nobody gave anything: ask then. `retry` is the wait after the next failure.
+    /// There is no mapping. Request one at `ask`. `retry` is the delay after the next failure.
     Idle { ask: Instant, retry: Duration },
-    /// There is a mapping, to be renewed then.
+    /// There is a mapping. Renew it at `renew`.
     Mapped { given: Box<Given>, mapping: Mapping, renew: Instant, failures: u32 },
 }
 
-/// What ended a wait.
+/// Why [`Actor::wait`] returned.
 enum Woken {
     Deadline,
     Network,
@@ -46,7 +47,7 @@ struct Actor {
     state: State,
 }
 
-/// Runs until the other end of `closed` is gone, and gives back what it has.
+/// Runs until the sender of `closed` is dropped, then releases the mapping.
 pub(super) async fn run(
     params: Params,
     told: watch::Receiver<Option<Network>>,
@@ -76,9 +77,11 @@ pub(super) async fn run(
     }
     if let State::Mapped { given, mapping, .. } = actor.state {
         match timeout(CLOSE_WAIT, router::give_back(given.lease)).await {
-            Ok(Ok(())) => tracing::info!("gave the mapping of {} back", mapping.external),
-            Ok(Err(answer)) => tracing::debug!("giving the mapping of {} back: {answer:?}", mapping.external),
-            Err(_) => tracing::debug!("giving the mapping of {} back took too long", mapping.external),
+            Ok(Ok(())) => tracing::info!("the router removed the mapping of {}", mapping.external),
+            Ok(Err(answer)) => {
+                tracing::debug!("cannot remove the mapping of {}: {answer:?}", mapping.external)
+            }
+            Err(_) => tracing::debug!("removing the mapping of {} took too long", mapping.external),
         }
     }
 }
@@ -98,7 +101,8 @@ impl Actor {
         }
     }
 
-    /// Another network: what we have does not count there. The same: look again whether it still does.
+    /// Handles a reported network. If it has changed, the mapping is lost. If not, checks soon whether the mapping
+    /// still exists.
     async fn take_network(&mut self) {
         let network = *self.told.borrow_and_update();
         if network == self.network {
@@ -122,11 +126,12 @@ impl Actor {
         }
     }
 
-    /// Forgets the mapping. It is not given back: whoever gave it cannot be reached from here any more, or denies it.
+    /// Forgets the mapping without releasing it: either its router is no longer reachable, or it does not renew the
+    /// mapping.
     async fn lose(&mut self, why: &str) {
         let idle = State::Idle { ask: clock::now(), retry: RETRY_FIRST };
         if let State::Mapped { mapping, .. } = std::mem::replace(&mut self.state, idle) {
-            tracing::info!("the mapping of {} is lost: {why}", mapping.external);
+            tracing::info!("the mapping of {} was lost: {why}", mapping.external);
             self.answers.clear();
             self.tell(Event::Lost).await;
         }
@@ -145,7 +150,7 @@ impl Actor {
             tokio::select! {
                 biased;
                 came = &mut asking => Ending::Came(came),
-                // Taken up by the next wait. An answer that is under way is lost, and its lease ends by itself.
+                // The next wait handles the change. If the router has already created a mapping, it expires.
                 () = another(&mut self.told, network) => Ending::Network,
                 _ = &mut self.closed => Ending::Closed(timeout(CLOSE_WAIT, &mut asking).await.ok()),
             }
@@ -176,7 +181,7 @@ impl Actor {
                 let now = clock::now();
                 let over = mapping.expires.is_some_and(|expires| expires <= now);
                 if over || *failures >= RENEW_FAILURES_MAX {
-                    self.lose(&format!("the router does not renew it ({answer:?})")).await;
+                    self.lose(&format!("the router did not renew it ({answer:?})")).await;
                 } else {
                     let share = given.life.unwrap_or(RENEW_AFTER_MAX) / 8;
                     *renew = now + share.clamp(RENEW_AFTER_MIN, RENEW_AGAIN);
@@ -201,7 +206,11 @@ impl Actor {
         let renew = clock::now() + half.clamp(RENEW_AFTER_MIN, RENEW_AFTER_MAX);
         self.state = State::Mapped { given: Box::new(given), mapping, renew, failures: 0 };
         if !known {
-            tracing::info!("the router maps {} to us by {}", mapping.external, mapping.protocol.as_str());
+            tracing::info!(
+                "the router forwards {} to this machine ({})",
+                mapping.external,
+                mapping.protocol.as_str()
+            );
         }
         self.tell(Event::Mapped(mapping)).await;
         self.report(Outcome::Mapped(mapping)).await;
@@ -213,27 +222,27 @@ impl Actor {
         self.tell(Event::State(report)).await;
     }
 
-    /// Nobody listens any more when we are being closed.
+    /// Sending only fails while the actor is being closed.
     async fn tell(&self, event: Event) {
         let _closing = self.events.send(event).await;
     }
 }
 
-/// How asking ended.
+/// How a request ended.
 enum Ending {
     Came(Came),
     Network,
-    /// What came of it all the same, if anything did in time.
+    /// The actor was closed. Contains the result if it arrived in time.
     Closed(Option<Came>),
 }
 
-/// What came of asking.
+/// The result of a request.
 struct Came {
     result: Result<Given, Answer>,
     answers: Vec<(Protocol, Answer)>,
 }
 
-/// Renews what there is, or goes through the protocols until one gives something.
+/// Renews the mapping, or tries the protocols in order until one succeeds.
 async fn attempt(protocols: &[Protocol], question: Question, state: &State) -> Came {
     if let State::Mapped { given, mapping, .. } = state {
         let result = router::renew(question, &given.lease).await;
@@ -252,11 +261,11 @@ async fn attempt(protocols: &[Protocol], question: Question, state: &State) -> C
     Came { result: Err(Answer::Silent), answers }
 }
 
-/// Waits until the network is another, which the next look at `told` still finds unseen.
+/// Waits until the network changes, and leaves the change marked as unseen in `told`.
 async fn another(told: &mut watch::Receiver<Option<Network>>, network: Network) {
     let is_told = told.wait_for(|now| *now != Some(network)).await.is_ok();
     if !is_told {
-        // Nobody can tell any more; the end is near.
+        // The sender was dropped, so the actor is about to be closed.
         return std::future::pending().await;
     }
     told.mark_changed();

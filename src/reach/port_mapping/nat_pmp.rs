@@ -1,4 +1,4 @@
-//! NAT-PMP (RFC 6886), by `crab_nat`.
+//! NAT-PMP (RFC 6886), with `crab_nat`.
 
 use std::net::SocketAddr;
 
@@ -7,20 +7,20 @@ use crab_nat::{InternetProtocol, PortMapping, PortMappingOptions, natpmp};
 use super::report::{Answer, is_usable};
 use super::router::{Given, Lease, Question, from_io, life, patience};
 
-/// What NAT-PMP gave.
+/// A mapping that was created with NAT-PMP.
 #[derive(Debug)]
 pub(super) struct NatPmpLease {
     mapping: PortMapping,
 }
 
 impl NatPmpLease {
-    /// Asks for a mapping, or for the same again. The address outside is asked for first: without one, routers give
-    /// mappings that lead nowhere.
+    /// Requests a mapping, or renews one. Queries the external address first: routers without one still create
+    /// mappings, which do not work.
     pub(super) async fn ask(question: Question, before: Option<&Self>) -> Result<Given, Answer> {
         let gateway = question.network.gateway.into();
         let ip = natpmp::external_address(gateway, Some(patience())).await.map_err(|e| answer(&e))?;
         if !is_usable(ip) {
-            return Err(Answer::refused("it has no address outside"));
+            return Err(Answer::refused("the router has no external address"));
         }
         let options = PortMappingOptions {
             external_port: Some(before.map_or(question.port, |lease| lease.mapping.external_port())),

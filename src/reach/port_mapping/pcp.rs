@@ -1,4 +1,4 @@
-//! PCP (RFC 6887), by `crab_nat`.
+//! PCP (RFC 6887), with `crab_nat`.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -7,7 +7,7 @@ use crab_nat::{InternetProtocol, PortMapping, PortMappingOptions, PortMappingTyp
 use super::report::{Answer, is_usable};
 use super::router::{Given, Lease, Question, from_io, life, patience};
 
-/// What PCP gave.
+/// A mapping that was created with PCP.
 #[derive(Debug)]
 pub(super) struct PcpLease {
     mapping: PortMapping,
@@ -16,7 +16,7 @@ pub(super) struct PcpLease {
 }
 
 impl PcpLease {
-    /// Asks for a mapping, or for the same again.
+    /// Requests a mapping, or renews one.
     pub(super) async fn ask(question: Question, before: Option<&Self>) -> Result<Given, Answer> {
         let base = pcp::BaseMapRequest::new(
             question.network.gateway.into(),
@@ -29,14 +29,14 @@ impl PcpLease {
             lifetime_seconds: Some(question.lease_s()),
             timeout_config: Some(patience()),
         };
-        // The nonce says that it is we who renew; the address, that we want to stay where we are.
+        // The nonce authenticates the renewal. The address asks the router to keep the external address.
         let (nonce, address) = (before.map(|lease| lease.nonce), before.map(|lease| lease.external.ip()));
         let mapping = pcp::port_mapping(base, nonce, address, options).await.map_err(|e| answer(&e))?;
         let PortMappingType::Pcp { nonce, external_ip: IpAddr::V4(ip), .. } = mapping.mapping_type() else {
-            return Err(Answer::refused("its address outside is not IPv4"));
+            return Err(Answer::refused("the router's external address is not IPv4"));
         };
         if !is_usable(ip) {
-            return Err(Answer::refused("it has no address outside"));
+            return Err(Answer::refused("the router has no external address"));
         }
         let external = SocketAddr::from((ip, mapping.external_port().get()));
         let life = life(mapping.lifetime())?;

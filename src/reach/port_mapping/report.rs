@@ -1,4 +1,4 @@
-//! What came of asking, for people.
+//! The status of the port mapping, for users.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
@@ -7,46 +7,46 @@ use std::time::Instant;
 use super::{Mapping, Network, Protocol};
 use crate::reach::limits::WORDS_LENGTH_MAX;
 
-/// What `netcheck` shows.
+/// The status that `netcheck` shows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
-    /// Whom we asked; `None` without an IPv4 default route.
+    /// The network that we are on. `None` without an IPv4 default route.
     pub network: Option<Network>,
-    /// What each protocol that was tried came to, in the order of trying.
+    /// The response to each protocol, in the order of the attempts.
     pub answers: Vec<(Protocol, Answer)>,
-    /// What came of it all.
+    /// The overall result.
     pub outcome: Outcome,
 }
 
-/// What the router said to one protocol.
+/// The router's response to one protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// Nothing.
+    /// No response.
     Silent,
-    /// No, in these words.
+    /// A rejection, with the error message.
     Refused(String),
     /// A mapping.
     Given,
 }
 
-/// Where things stand.
+/// The overall result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// There is no gateway to ask.
+    /// There is no gateway.
     NoGateway,
-    /// Answers are awaited.
+    /// Waiting for a response.
     Asking,
     /// There is a mapping.
     Mapped(Mapping),
-    /// There is none.
+    /// There is no mapping.
     Failed {
-        /// When the router is asked again.
+        /// Time of the next attempt.
         next_try: Instant,
     },
 }
 
 impl Answer {
-    /// No, in words that are not ours: cut to length, without control characters.
+    /// A rejection. The message is shortened and stripped of control characters, because it may come from the router.
     pub(super) fn refused(words: impl fmt::Display) -> Self {
         let words = words.to_string();
         Self::Refused(words.chars().filter(|c| !c.is_control()).take(WORDS_LENGTH_MAX).collect())
@@ -56,29 +56,31 @@ impl Answer {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (&self.outcome, &self.network) {
-            (Outcome::NoGateway, _) | (_, None) => f.write_str("there is no IPv4 router to ask for a port"),
-            (Outcome::Asking, Some(network)) => write!(f, "asking {} for a port", network.gateway),
+            (Outcome::NoGateway, _) | (_, None) => {
+                f.write_str("there is no IPv4 router that could map a port")
+            }
+            (Outcome::Asking, Some(network)) => write!(f, "requesting a port from {}", network.gateway),
             (Outcome::Mapped(mapping), Some(network)) => {
                 write!(
                     f,
-                    "{} maps {} to us by {}",
+                    "{} forwards {} to this machine ({})",
                     network.gateway,
                     mapping.external,
                     mapping.protocol.as_str()
                 )?;
                 if mapping.is_behind_another_nat() {
-                    f.write_str("; that is no public address: another NAT is in front of the router")?;
+                    f.write_str("; this is not a public address: another NAT is in front of the router")?;
                 }
                 Ok(())
             }
             (Outcome::Failed { .. }, Some(network)) => {
-                write!(f, "{} maps no port to us", network.gateway)?;
+                write!(f, "{} did not map a port", network.gateway)?;
                 for (n, (protocol, answer)) in self.answers.iter().enumerate() {
                     f.write_str(if n == 0 { ": " } else { "; " })?;
                     match answer {
-                        Answer::Silent => write!(f, "no answer to {}", protocol.as_str())?,
-                        Answer::Refused(words) => write!(f, "{} says: {words}", protocol.as_str())?,
-                        Answer::Given => write!(f, "{} gave one that was lost", protocol.as_str())?,
+                        Answer::Silent => write!(f, "{}: no answer", protocol.as_str())?,
+                        Answer::Refused(words) => write!(f, "{}: {words}", protocol.as_str())?,
+                        Answer::Given => write!(f, "{}: the mapping was lost", protocol.as_str())?,
                     }
                 }
                 Ok(())
@@ -87,7 +89,8 @@ impl fmt::Display for Report {
     }
 }
 
-/// Whether the internet can reach an address (RFC 6890, less the blocks for documentation, which only a lab has).
+/// Whether an address is public (RFC 6890). The blocks for documentation count as public, because test networks use
+/// them.
 pub(super) fn is_public(ip: IpAddr) -> bool {
     let IpAddr::V4(ip) = ip.to_canonical() else { return false };
     let [a, b, ..] = ip.octets();
@@ -97,7 +100,7 @@ pub(super) fn is_public(ip: IpAddr) -> bool {
     !(ip.is_private() || ip.is_loopback() || ip.is_link_local() || ip.is_multicast() || shared || special)
 }
 
-/// Whether an address outside can be one at all.
+/// Whether an address can be an external address at all.
 pub(super) fn is_usable(ip: Ipv4Addr) -> bool {
     !(ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() || ip.is_broadcast())
 }
@@ -118,7 +121,7 @@ mod tests {
             [(Protocol::Pcp, Answer::Silent), (Protocol::Upnp, Answer::refused("not\u{1b}[2J authorized"))];
         assert_eq!(
             report(Outcome::Failed { next_try }, &answers),
-            "192.168.1.1 maps no port to us: no answer to PCP; UPnP says: not[2J authorized"
+            "192.168.1.1 did not map a port: PCP: no answer; UPnP: not[2J authorized"
         );
         let mapping = |external: &str| {
             let external = external.parse().unwrap();
@@ -126,10 +129,10 @@ mod tests {
         };
         assert_eq!(
             report(mapping("203.0.113.9:41"), &[]),
-            "192.168.1.1 maps 203.0.113.9:41 to us by NAT-PMP"
+            "192.168.1.1 forwards 203.0.113.9:41 to this machine (NAT-PMP)"
         );
         assert!(report(mapping("100.64.0.9:41"), &[]).ends_with("another NAT is in front of the router"));
-        assert_eq!(report(Outcome::NoGateway, &[]), "there is no IPv4 router to ask for a port");
+        assert_eq!(report(Outcome::NoGateway, &[]), "there is no IPv4 router that could map a port");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Asking one router, by whichever protocol it speaks.
+//! Requests to the router, independent of the protocol.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
@@ -14,7 +14,7 @@ use super::{Mapping, Network, Protocol};
 use crate::io::clock;
 use crate::reach::limits::{ANSWER_RETRIES_MAX, ANSWER_WAIT_FIRST, LEASE_MAX};
 
-/// A question to a router.
+/// The parameters of a request.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Question {
     pub(super) network: Network,
@@ -23,13 +23,13 @@ pub(super) struct Question {
 }
 
 impl Question {
-    /// The lease as routers want it. Never 0, which would take the mapping away.
+    /// The requested lifetime in seconds. Never 0, which would delete the mapping.
     pub(super) fn lease_s(&self) -> u32 {
         u32::try_from(self.lease.as_secs()).unwrap_or(u32::MAX).max(1)
     }
 }
 
-/// What a router gave: whatever is needed to renew it and give it back.
+/// The data needed to renew or release a mapping.
 #[derive(Debug)]
 pub(super) enum Lease {
     Pcp(PcpLease),
@@ -37,7 +37,7 @@ pub(super) enum Lease {
     Upnp(UpnpLease),
 }
 
-/// One answer: what was given, for how long (`None`: for ever), at which address.
+/// A successful response: the mapping, its external address and its lifetime (`None` if it does not expire).
 #[derive(Debug)]
 pub(super) struct Given {
     pub(super) lease: Lease,
@@ -46,7 +46,7 @@ pub(super) struct Given {
 }
 
 impl Given {
-    /// The mapping, from now on.
+    /// The mapping, with its lifetime counted from now.
     pub(super) fn mapping(&self) -> Mapping {
         let protocol = match self.lease {
             Lease::Pcp(_) => Protocol::Pcp,
@@ -58,7 +58,7 @@ impl Given {
     }
 }
 
-/// Asks by one protocol.
+/// Requests a mapping with one protocol.
 pub(super) async fn ask(question: Question, protocol: Protocol) -> Result<Given, Answer> {
     match protocol {
         Protocol::Pcp => PcpLease::ask(question, None).await,
@@ -67,7 +67,7 @@ pub(super) async fn ask(question: Question, protocol: Protocol) -> Result<Given,
     }
 }
 
-/// Asks for the same again, before it ends.
+/// Renews a mapping.
 pub(super) async fn renew(question: Question, lease: &Lease) -> Result<Given, Answer> {
     match lease {
         Lease::Pcp(lease) => PcpLease::ask(question, Some(lease)).await,
@@ -76,7 +76,7 @@ pub(super) async fn renew(question: Question, lease: &Lease) -> Result<Given, An
     }
 }
 
-/// Gives a mapping back. What fails here ends with its lease.
+/// Releases a mapping. If this fails, the mapping expires.
 pub(super) async fn give_back(lease: Lease) -> Result<(), Answer> {
     match lease {
         Lease::Pcp(lease) => lease.give_back().await,
@@ -85,7 +85,7 @@ pub(super) async fn give_back(lease: Lease) -> Result<(), Answer> {
     }
 }
 
-/// How long PCP and NAT-PMP wait: much less than their RFCs say, because the next protocol waits for its turn.
+/// Timeouts for PCP and NAT-PMP: much shorter than in their RFCs, so that the next protocol gets its turn soon.
 pub(super) fn patience() -> TimeoutConfig {
     TimeoutConfig {
         initial_timeout: ANSWER_WAIT_FIRST,
@@ -94,15 +94,15 @@ pub(super) fn patience() -> TimeoutConfig {
     }
 }
 
-/// The life of a lease of PCP or NAT-PMP, whose 0 means that there is none.
+/// The lifetime of a PCP or NAT-PMP mapping. Zero means that there is no mapping.
 pub(super) fn life(lease_s: u32) -> Result<Option<Duration>, Answer> {
     if lease_s == 0 {
-        return Err(Answer::refused("it gave a mapping for 0 s"));
+        return Err(Answer::refused("the router created a mapping for 0 s"));
     }
     Ok(Some(Duration::from_secs(lease_s.into())))
 }
 
-/// Whether a failure to talk to the gateway at all is silence: nobody listens there.
+/// Classifies an I/O error: if the gateway refuses or drops the connection, it does not support the protocol.
 pub(super) fn from_io(error: &std::io::Error) -> Answer {
     use std::io::ErrorKind::{ConnectionRefused, ConnectionReset, TimedOut};
     if matches!(error.kind(), ConnectionRefused | ConnectionReset | TimedOut) {
@@ -112,7 +112,7 @@ pub(super) fn from_io(error: &std::io::Error) -> Answer {
     }
 }
 
-/// A moment that is never, for a deadline that need not be there.
+/// Sleeps until `deadline`, or forever if there is none.
 pub(super) async fn sleep_until(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline.into()).await,

@@ -1,5 +1,4 @@
-//! The actor against a router made of a UDP socket on a loopback address of its own: NAT-PMP, whose bytes fit a screen.
-//! A real router is asked in `netns-tests`.
+//! Tests the actor with a simulated NAT-PMP router on a loopback address. `netns-tests` uses a real router.
 
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -12,16 +11,16 @@ use super::*;
 const PATIENCE: Duration = Duration::from_secs(20);
 const PORT: u16 = 41_000;
 
-/// Each test has a router of its own, since the port is always the same.
+/// Each test has its own router address, because the port is always the same.
 static ROUTERS: AtomicU8 = AtomicU8::new(1);
 
-/// A router that does nothing unless told to.
+/// A router that only responds when the test tells it to.
 struct Router {
     socket: UdpSocket,
     network: Network,
 }
 
-/// What a mapping request asked for.
+/// The content of a mapping request.
 #[derive(Debug, PartialEq, Eq)]
 struct Asked {
     internal: u16,
@@ -44,8 +43,8 @@ impl Router {
         actor
     }
 
-    /// The next request to map a port, with the address where its sender is. Questions for the address outside are
-    /// answered with `outside`.
+    /// Receives the next mapping request and its source address. Answers queries for the external address with
+    /// `outside`.
     async fn asked(&self, outside: [u8; 4]) -> (Asked, SocketAddr) {
         let mut bytes = [0; 2000];
         loop {
@@ -63,7 +62,7 @@ impl Router {
                     };
                     return (asked, from);
                 }
-                // PCP: an older version is wanted.
+                // PCP: unsupported version.
                 ([2, ..], _) => {
                     self.socket.send_to(&[0, 129, 0, 1, 0, 0, 0, 9], from).await.unwrap();
                 }
@@ -90,7 +89,7 @@ async fn event(actor: &mut PortMapping) -> Event {
     timeout(PATIENCE, actor.next_event()).await.expect("there is an event")
 }
 
-/// The next event that is no report.
+/// The next event that is not a report.
 async fn change(actor: &mut PortMapping) -> Event {
     loop {
         let event = event(actor).await;
@@ -106,7 +105,7 @@ async fn mapped(actor: &mut PortMapping) -> Mapping {
     mapping
 }
 
-/// The next report of a result.
+/// The next report with a result.
 async fn result(actor: &mut PortMapping) -> Report {
     loop {
         if let Event::State(report) = event(actor).await
@@ -117,7 +116,7 @@ async fn result(actor: &mut PortMapping) -> Report {
     }
 }
 
-/// Closes the actor, and gives what the router hears of it.
+/// Closes the actor and returns the release request that the router receives.
 async fn closed(actor: PortMapping, router: &Router) -> Asked {
     let ((), asked) = tokio::join!(actor.close(), async {
         let (asked, from) = router.asked([203, 0, 113, 9]).await;
@@ -142,7 +141,7 @@ async fn a_mapping_is_asked_for_renewed_and_given_back() {
     assert!(first.expires.unwrap() >= before + Duration::from_secs(4));
     assert!(!first.is_behind_another_nat());
 
-    // The port that we have is wished for, and another one is taken as well.
+    // The renewal requests the assigned port, but accepts another one.
     let (asked, from) = router.asked([203, 0, 113, 9]).await;
     assert_eq!(asked.external, 5000);
     assert!(Instant::now() >= before + Duration::from_secs(2), "renewed before half its life");
@@ -179,7 +178,7 @@ async fn a_refusal_is_told_in_the_routers_words() {
     let Outcome::Failed { next_try } = report.outcome else { panic!("{report}") };
     assert!(next_try >= before + crate::reach::limits::RETRY_FIRST);
     assert!(
-        report.to_string().contains("NAT-PMP says: ") && report.to_string().contains("authorized"),
+        report.to_string().contains("NAT-PMP: ") && report.to_string().contains("authorized"),
         "{report}"
     );
     actor.close().await;
@@ -203,7 +202,7 @@ async fn a_router_without_an_address_or_with_a_life_of_nothing_gives_nothing() {
         result(&mut actor).await
     };
     let report = timeout(PATIENCE, ask).await.unwrap();
-    assert!(report.to_string().ends_with("it has no address outside"), "{report}");
+    assert!(report.to_string().ends_with("the router has no external address"), "{report}");
 }
 
 #[tokio::test]
@@ -250,7 +249,7 @@ async fn another_gateway_is_asked_at_once() {
     let _ = mapped(&mut actor).await;
     actor.set_network(Some(other.network));
     assert_eq!(change(&mut actor).await, Event::Lost);
-    // It interrupts what is under way: the other router never answers, and the first is asked again.
+    // The change interrupts the request to the other router, which never responds.
     let _ = other.asked([203, 0, 113, 9]).await;
     actor.set_network(Some(router.network));
     let (_, from) = router.asked([203, 0, 113, 9]).await;
@@ -270,7 +269,7 @@ async fn an_answer_that_comes_while_closing_is_given_back() {
         router.give(from, 5000, 7200).await;
         loop {
             let (asked, from) = router.asked([203, 0, 113, 9]).await;
-            // The question may have been repeated meanwhile.
+            // The request may have been retransmitted in the meantime.
             if asked.lease_s == 0 {
                 let deleted = [&[0, 129, 0, 0, 0, 0, 0, 9][..], &PORT.to_be_bytes(), &[0; 6]].concat();
                 router.socket.send_to(&deleted, from).await.unwrap();

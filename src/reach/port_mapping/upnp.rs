@@ -1,6 +1,6 @@
-//! UPnP's Internet Gateway Device, by `igd-next`.
+//! UPnP's Internet Gateway Device protocol, with `igd-next`.
 //!
-//! Any device of the LAN can call itself a gateway; only the one that our default route leads to is asked.
+//! Any device on the LAN can claim to be a gateway. Only the gateway of our default route is used.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::num::NonZeroU16;
@@ -18,18 +18,18 @@ use super::report::{Answer, is_usable};
 use super::router::{Given, Lease, Question};
 use crate::reach::limits::{SEARCH_WAIT, UPNP_WAIT};
 
-/// Where devices listen for searches.
+/// The port on which devices listen for searches.
 const SSDP_PORT: u16 = 1900;
-/// The group of all devices that do.
+/// The multicast group for searches.
 const SSDP_GROUP: Ipv4Addr = Ipv4Addr::new(239, 255, 255, 250);
-/// What the router's own pages call the mapping.
+/// The description of the mapping in the router's user interface.
 const DESCRIPTION: &str = "hopmesh";
-/// A lease without end, the only kind that some routers give.
+/// The lease duration of a permanent mapping, the only kind that some routers support.
 const FOR_EVER: u32 = 0;
-/// Codes by which other routers say that they give no other kind: invalid arguments, action failed.
+/// Error codes of routers that only support permanent mappings: invalid arguments, action failed.
 const NO_LEASES: [u16; 2] = [402, 501];
 
-/// What UPnP gave.
+/// A mapping that was created with UPnP.
 #[derive(Debug)]
 pub(super) struct UpnpLease {
     gateway: Gateway<Tokio>,
@@ -52,7 +52,8 @@ impl UpnpLease {
     }
 }
 
-/// Searches by multicast, and then by unicast: some access points keep multicast away, some routers do not answer unicast.
+/// Searches by multicast, then by unicast: some access points block multicast, and some routers ignore unicast
+/// searches.
 async fn find(network: Network) -> Result<Gateway<Tokio>, Answer> {
     let mut answer = Answer::Silent;
     for target in [SSDP_GROUP, network.gateway] {
@@ -65,7 +66,7 @@ async fn find(network: Network) -> Result<Gateway<Tokio>, Answer> {
             Ok(gateway) if gateway.addr.ip() == IpAddr::V4(network.gateway) => return Ok(gateway),
             Ok(gateway) => {
                 answer =
-                    Answer::refused(format_args!("{} answers, which is not our router", gateway.addr.ip()));
+                    Answer::refused(format_args!("{} responded, which is not our router", gateway.addr.ip()));
             }
             Err(SearchError::NoResponseWithinTimeout) => {}
             Err(error) => answer = Answer::refused(error),
@@ -74,17 +75,17 @@ async fn find(network: Network) -> Result<Gateway<Tokio>, Answer> {
     Err(answer)
 }
 
-/// A router that takes too long has not answered.
+/// Limits the time of a request. A timeout counts as no response.
 async fn patiently(asking: impl Future<Output = Result<Given, Answer>>) -> Result<Given, Answer> {
     timeout(UPNP_WAIT, asking).await.unwrap_or(Err(Answer::Silent))
 }
 
 async fn map(gateway: Gateway<Tokio>, question: Question, wished: NonZeroU16) -> Result<Given, Answer> {
     let IpAddr::V4(ip) = gateway.get_external_ip().await.map_err(Answer::refused)? else {
-        return Err(Answer::refused("its address outside is not IPv4"));
+        return Err(Answer::refused("the router's external address is not IPv4"));
     };
     if !is_usable(ip) {
-        return Err(Answer::refused("it has no address outside"));
+        return Err(Answer::refused("the router has no external address"));
     }
     let local = SocketAddr::from(SocketAddrV4::new(question.network.local, question.port.get()));
     let lease_s = question.lease_s();
@@ -93,7 +94,7 @@ async fn map(gateway: Gateway<Tokio>, question: Question, wished: NonZeroU16) ->
         other => (other, lease_s),
     };
     let external_port = port.map_err(|refusal| match refusal {
-        Refusal::OnlyForEver => Answer::refused("it gives neither leases nor mappings without end"),
+        Refusal::OnlyForEver => Answer::refused("the router offers neither temporary nor permanent mappings"),
         Refusal::Other(answer) => answer,
     })?;
     let external = SocketAddr::from((ip, external_port.get()));
@@ -107,7 +108,7 @@ enum Refusal {
     Other(Answer),
 }
 
-/// Maps the wished port, or any where somebody else has that one.
+/// Maps the requested port, or any other if it is in use.
 async fn map_port(
     gateway: &Gateway<Tokio>,
     local: SocketAddr,
@@ -127,7 +128,9 @@ async fn map_port(
         Err(error) => return Err(Refusal::Other(Answer::refused(error))),
     }
     match gateway.add_any_port(udp, local, lease_s, DESCRIPTION).await {
-        Ok(port) => NonZeroU16::new(port).ok_or_else(|| Refusal::Other(Answer::refused("it mapped port 0"))),
+        Ok(port) => {
+            NonZeroU16::new(port).ok_or_else(|| Refusal::Other(Answer::refused("the router mapped port 0")))
+        }
         Err(AddAnyPortError::OnlyPermanentLeasesSupported) => Err(Refusal::OnlyForEver),
         Err(error) => Err(Refusal::Other(Answer::refused(error))),
     }

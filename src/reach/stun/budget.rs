@@ -1,7 +1,7 @@
-//! How many strangers are answered in a second, altogether and in one neighbourhood.
+//! Limits the number of responses per second, in total and per prefix: of STUN, and of ICMP errors.
 //!
-//! A fixed table of counters, cleared every second: nothing is kept for strangers, and neighbourhoods whose counters
-//! coincide only get fewer answers.
+//! It uses a fixed table of counters that are reset every second, so that unauthenticated senders cause no allocation.
+//! Prefixes that share a counter only get fewer responses.
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
@@ -11,14 +11,14 @@ use crate::reach::limits::{STUN_ANSWERS_PER_PREFIX, STUN_ANSWERS_PER_SECOND, STU
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// What is left of this second.
+/// The responses of the current second.
 #[derive(Debug)]
 pub struct Budget {
-    /// Answers given in this second, by the hash of the neighbourhood.
+    /// Number of responses, indexed by the hash of the prefix.
     given: Box<[u8; STUN_COUNTERS]>,
     given_in_all: u16,
     since: Instant,
-    /// Seeded for each process, so that nobody can choose whom he shares a counter with.
+    /// Randomly seeded, so that an attacker cannot choose which prefixes share a counter.
     hash: RandomState,
 }
 
@@ -29,7 +29,7 @@ impl Budget {
         Self { given: Box::new([0; STUN_COUNTERS]), given_in_all: 0, since: now, hash: RandomState::new() }
     }
 
-    /// Takes one answer to `ip` from the budget; false when there is none left for it in this second.
+    /// Uses one response to `ip` from the budget. Returns `false` if there is none left in this second.
     pub fn take(&mut self, ip: IpAddr, now: Instant) -> bool {
         if now.saturating_duration_since(self.since) >= SECOND {
             self.given.fill(0);
@@ -47,7 +47,7 @@ impl Budget {
     }
 }
 
-/// The /24 or /56 of an address: what one customer or one corner of a carrier has, and one attacker can send from.
+/// The /24 or /56 of an address: about what one customer has, or one attacker can send from.
 fn neighbourhood(ip: IpAddr) -> [u8; 8] {
     let mut prefix = [0; 8];
     match ip.to_canonical() {
@@ -89,7 +89,7 @@ mod tests {
         let pairs = [("192.0.2.1", "192.0.3.1"), ("2001:db8::1", "2001:db8:0:100::1")];
         for (one, other) in pairs {
             let start = Instant::now();
-            // Two of 1024 counters coincide now and then, three times in a row never.
+            // Two prefixes may share one of the 1024 counters by chance, but not three times in a row.
             let apart = (0..3).any(|_| {
                 let mut budget = Budget::new(start);
                 let _ = taken(&mut budget, one, 100, start);

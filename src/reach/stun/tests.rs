@@ -1,11 +1,11 @@
-//! Bytes written out by hand from RFC 8489 and RFC 5769, and what strangers may send.
+//! Messages written by hand according to RFC 8489 and RFC 5769, and malicious requests.
 
 use std::time::Instant;
 
 use super::*;
 use crate::io::entropy;
 
-/// Header of a Binding request with `length` bytes of attributes.
+/// The header of a Binding request with `length` bytes of attributes.
 fn header(length: u16) -> Vec<u8> {
     let mut bytes = vec![0, 1];
     bytes.extend(length.to_be_bytes());
@@ -20,15 +20,38 @@ fn with_attributes(attributes: &[u8]) -> Vec<u8> {
     bytes
 }
 
+/// The same request with an additional SOFTWARE attribute, so that it is long enough for any response.
+fn padded(datagram: &[u8]) -> Vec<u8> {
+    let software = &request([0; 12])[HEADER_LENGTH..];
+    with_attributes(&[&datagram[HEADER_LENGTH..], software].concat())
+}
+
 fn asked(datagram: &[u8], from: &str) -> Option<Vec<u8>> {
     let now = Instant::now();
     answer(datagram, from.parse().unwrap(), &mut Budget::new(now), now)
 }
 
 #[test]
-fn a_request_is_twenty_bytes() {
-    assert_eq!(request(*b"transaction!"), header(0));
+fn a_request_says_no_more_than_the_name_of_this_software() {
+    assert_eq!(request(*b"transaction!"), padded(&header(0)));
     assert!(looks_like_stun(&request([0; 12])));
+    assert_eq!(request([0; 12])[HEADER_LENGTH + 4..], b"hopmesh ".repeat(14));
+}
+
+#[test]
+fn no_answer_exceeds_half_of_its_request() {
+    for (from, headers, least) in [("192.0.2.1:9", 28, 92), ("[2001:db8::7]:9", 48, 136)] {
+        for more in 0..=130_u8 {
+            let length = more.next_multiple_of(4);
+            let software = [&[0x80, 0x22, 0, length][..], &vec![b'x'; usize::from(length)]].concat();
+            for request in [header(0), with_attributes(&software)] {
+                let told = asked(&request, from);
+                assert_eq!(told.is_some(), request.len() >= least, "{} bytes from {from}", request.len());
+                let told = told.map_or(0, |told| told.len() + headers);
+                assert!(told * 2 <= request.len() + headers);
+            }
+        }
+    }
 }
 
 #[test]
@@ -40,9 +63,9 @@ fn an_answer_is_the_address_and_nothing_else() {
         &[0, 0x20, 0, 8, 0, 1, 0xa1, 0x47, 0xe1, 0x12, 0xa6, 0x43],
     ]
     .concat();
-    assert_eq!(asked(&header(0), "192.0.2.1:32853").unwrap(), expected);
-    // A socket of both families tells an IPv4 address this way.
-    assert_eq!(asked(&header(0), "[::ffff:192.0.2.1]:32853").unwrap(), expected);
+    assert_eq!(asked(&padded(&header(0)), "192.0.2.1:32853").unwrap(), expected);
+    // A dual-stack socket reports IPv4 addresses in this form.
+    assert_eq!(asked(&padded(&header(0)), "[::ffff:192.0.2.1]:32853").unwrap(), expected);
 }
 
 #[test]
@@ -58,14 +81,14 @@ fn what_one_side_answers_the_other_understands() {
 
 #[test]
 fn what_need_not_be_understood_is_passed_over() {
-    // SOFTWARE "abc", and an attribute nobody knows.
+    // SOFTWARE "abc", and an unknown optional attribute.
     let optional = with_attributes(&[0x80, 0x22, 0, 3, b'a', b'b', b'c', 0, 0xfe, 0xdc, 0, 4, 1, 2, 3, 4]);
-    assert!(parse_response(&asked(&optional, "192.0.2.1:9").unwrap(), *b"transaction!").is_some());
+    assert!(parse_response(&asked(&padded(&optional), "192.0.2.1:9").unwrap(), *b"transaction!").is_some());
 }
 
 #[test]
 fn what_must_be_understood_and_is_not_gets_error_420() {
-    // CHANGE-REQUEST of RFC 5780: asks for an answer from elsewhere, which would make us a cannon.
+    // CHANGE-REQUEST (RFC 5780) asks for a response from another address, which would help an attacker.
     let change = with_attributes(&[0, 3, 0, 4, 0, 0, 0, 6]);
     let expected = [
         &[1, 0x11, 0, 16, 0x21, 0x12, 0xa4, 0x42][..],
@@ -74,25 +97,25 @@ fn what_must_be_understood_and_is_not_gets_error_420() {
         &[0, 10, 0, 2, 0, 3, 0, 0],
     ]
     .concat();
-    let told = asked(&change, "192.0.2.1:9").unwrap();
+    let told = asked(&padded(&change), "192.0.2.1:9").unwrap();
     assert_eq!(told, expected);
     assert_eq!(parse_response(&told, *b"transaction!"), None, "an error is no address");
 }
 
 #[test]
-fn an_error_is_hardly_longer_than_its_request() {
+fn nor_does_an_error() {
     for number in 1..=132_u16 {
         let attributes: Vec<u8> =
             (0..number).flat_map(|n| [0x70 + n.to_be_bytes()[0], n.to_be_bytes()[1], 0, 0]).collect();
         let request = with_attributes(&attributes);
-        let told = asked(&request, "192.0.2.1:9").unwrap();
-        assert!(told.len() <= request.len() + 16, "{number}: {} to {}", told.len(), request.len());
+        let told = asked(&request, "192.0.2.1:9").map_or(0, |told| told.len() + 28);
+        assert!(told * 2 <= request.len() + 28, "{number}: {told} to {}", request.len());
     }
 }
 
 #[test]
 fn whatever_else_is_silence() {
-    let plain = header(0);
+    let plain = request(*b"transaction!");
     let change = |at: usize, to: u8| {
         let mut bytes = plain.clone();
         bytes[at] = to;
@@ -129,14 +152,14 @@ fn a_spent_budget_is_silence() {
     let now = Instant::now();
     let mut budget = Budget::new(now);
     let from = "192.0.2.1:9".parse().unwrap();
-    let answers = (0..100).filter(|_| answer(&header(0), from, &mut budget, now).is_some()).count();
+    let answers = (0..100).filter(|_| answer(&request([0; 12]), from, &mut budget, now).is_some()).count();
     assert_eq!(answers, usize::from(crate::reach::limits::STUN_ANSWERS_PER_PREFIX));
-    // What is not answered costs nothing of it.
+    // Requests without a response do not use the budget.
     let mut budget = Budget::new(now);
     for _ in 0..1000 {
         assert_eq!(answer(&header(4), from, &mut budget, now), None);
     }
-    assert!(answer(&header(0), from, &mut budget, now).is_some());
+    assert!(answer(&request([0; 12]), from, &mut budget, now).is_some());
 }
 
 #[test]
@@ -154,7 +177,7 @@ fn a_response_that_names_nowhere_is_none() {
 
 #[test]
 fn no_bytes_can_do_harm() {
-    // All that a stranger controls: kinds, lengths and values of attributes, each of the known kinds among them.
+    // Everything that an attacker controls: types, lengths and values of attributes, including all known types.
     let mut random = [0; 512];
     for round in 0..20_000_usize {
         entropy::fill(&mut random);

@@ -13,7 +13,7 @@ fn addresses<const N: usize>(texts: [&str; N]) -> [SocketAddr; N] {
     texts.map(|text| text.parse().unwrap())
 }
 
-/// Everything until the next wait, and that.
+/// All outputs until the next wait, and its deadline.
 fn outputs(client: &mut StunClient, now: Instant) -> (Vec<Output>, Option<Instant>) {
     let mut outputs = Vec::new();
     loop {
@@ -25,7 +25,7 @@ fn outputs(client: &mut StunClient, now: Instant) -> (Vec<Output>, Option<Instan
     }
 }
 
-/// A client whose server is known, with the questions that it sent.
+/// A client with a resolved server, and the requests that it sent.
 fn asked(now: Instant, known: &[SocketAddr]) -> (StunClient, Vec<(SocketAddr, Vec<u8>)>) {
     let mut client = client(now);
     assert_eq!(outputs(&mut client, now), (vec![Output::Resolve(SERVER.to_owned())], None));
@@ -83,10 +83,10 @@ fn silence_is_asked_twice_more_and_then_told() {
     let (told, until) = outputs(&mut client, start + STUN_RETRANSMIT * 3);
     assert_eq!(told, [Output::Silent { server: SERVER.to_owned(), unresolved: false }]);
     assert_eq!(until, Some(start + STUN_INTERVAL));
-    // It may have moved.
+    // Its address may have changed, so it is resolved again.
     let (told, _) = outputs(&mut client, start + STUN_INTERVAL);
     assert_eq!(told, [Output::Resolve(SERVER.to_owned())]);
-    // And if nobody can say where to, it is asked where it was.
+    // If that fails, the old address is used.
     client.handle_resolved(SERVER, &[], start + STUN_INTERVAL);
     assert_eq!(outputs(&mut client, start + STUN_INTERVAL).0.len(), 1);
 }
@@ -117,7 +117,7 @@ fn only_the_answer_to_the_question_counts() {
     error[1] = 0x11;
     assert!(client.handle_datagram(*to, &error), "an error is for us, but no address");
     assert_eq!(outputs(&mut client, start).0, []);
-    // As a socket of both families tells it.
+    // A dual-stack socket reports IPv4 addresses in this form.
     assert!(client.handle_datagram("[::ffff:192.0.2.1]:3478".parse().unwrap(), &good));
     assert_eq!(outputs(&mut client, start).0, [Output::Observed { server: *to, observed: seen }]);
     assert!(!client.handle_datagram(*to, &good), "twice");

@@ -1,4 +1,4 @@
-//! A resolv.conf in a directory of its own, through the public API.
+//! Edits a resolv.conf in a temporary directory.
 
 use std::os::unix::fs::symlink;
 
@@ -95,7 +95,7 @@ async fn a_file_that_somebody_wrote_anew_is_kept() {
     let new = "nameserver 198.51.100.1\n";
     machine.put(new);
     assert!(!machine.resolver.is_in_effect());
-    assert!(machine.resolver.describe().contains("written anew"), "{}", machine.resolver.describe());
+    assert!(machine.resolver.describe().contains("overwritten"), "{}", machine.resolver.describe());
     machine.revert().await;
     assert_eq!(machine.text(), new);
 
@@ -104,7 +104,7 @@ async fn a_file_that_somebody_wrote_anew_is_kept() {
     machine.revert().await;
     assert_eq!(machine.text(), format!("{new}nameserver 198.51.100.2\n"));
 
-    // A program that keeps servers and drops comments.
+    // A program that keeps the servers and drops the comments.
     machine.apply().await.unwrap();
     machine.put("nameserver 127.0.0.77\nnameserver 198.51.100.3\n");
     machine.revert().await;

@@ -1,4 +1,4 @@
-//! Damage of every kind, permissions, leftovers, and two who want the same directory.
+//! Tests for damaged files, permissions, interrupted writes and concurrent use.
 
 use std::os::unix::fs::symlink;
 
@@ -109,7 +109,7 @@ fn a_corrupt_file_says_what_to_do() {
         directory.write(file, b"content").unwrap();
         fs::write(directory.path_of(file), b"HOPMESH1").unwrap();
         let text = directory.read(file).unwrap_err().to_string();
-        assert!(text.contains(file.name()) && text.contains("cut short") && text.contains(advice), "{text}");
+        assert!(text.contains(file.name()) && text.contains("truncated") && text.contains(advice), "{text}");
     }
 }
 
@@ -193,7 +193,7 @@ fn a_key_that_others_may_read_is_not_used() {
 fn a_write_that_fails_keeps_the_old_content_and_leaves_nothing() {
     let (_parent, path) = temporary();
     let directory = StateDirectory::open(&path).unwrap();
-    // A directory in the place of the file: the rename at the end fails, for root too.
+    // A directory in place of the file makes the final rename fail, even for root.
     fs::create_dir(path.join("peers.state")).unwrap();
     assert!(matches!(directory.write(PEERS, b"new"), Err(StoreError::Os { .. })));
     assert_eq!(directory.names().unwrap(), ["lock", "peers.state"]);
@@ -226,7 +226,7 @@ fn a_file_grown_beyond_all_bounds_is_not_read_into_memory() {
     let (_parent, path) = temporary();
     let directory = StateDirectory::open(&path).unwrap();
     directory.write(PEERS, b"content").unwrap();
-    // Sparse: takes no space on the disk.
+    // A sparse file takes no space on the disk.
     let file = fs::OpenOptions::new().write(true).open(path.join("peers.state")).unwrap();
     file.set_len(1 << 40).unwrap();
     assert!(matches!(directory.read(PEERS), Err(StoreError::Corrupt { damage: Damage::Trailing, .. })));
@@ -279,6 +279,7 @@ fn root_takes_over_what_a_services_user_has_left_unless_it_is_in_use() {
     let directory = StateDirectory::open(&path).unwrap();
     directory.write(IDENTITY, b"key").unwrap();
     if effective_uid() != ROOT {
+        assert!(std::env::var_os("CI").is_none(), "only root can try this");
         StateDirectory::take_over(&path).expect("who is not root does nothing");
         return;
     }

@@ -1,4 +1,4 @@
-//! The claim set of a credential and its CWT encoding.
+//! The claims of a credential and their CWT encoding.
 
 use super::CredentialError;
 use crate::address::{ipv6_address, ipv6_prefix};
@@ -10,15 +10,16 @@ use coset::{CborSerializable, RegisteredLabelWithPrivate};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-/// Most prefixes in one credential, beyond the node's own addresses.
+/// Maximum number of prefixes in a credential, in addition to the node's own addresses.
 pub const PREFIXES_MAX: usize = 8;
-/// Most tags in one credential.
+/// Maximum number of tags in a credential.
 const TAGS_MAX: usize = 8;
-/// Most service names delegated in one credential.
+/// Number of bits of a serial below the seconds.
+pub const SERIAL_BITS: u32 = 20;
+/// Maximum number of service names delegated in a credential.
 pub const SERVICES_MAX: usize = 8;
 
 // Claim numbers below -65536 are for private use (RFC 8392 section 9.1).
-const NETWORK: i64 = -65537;
 const NODE: i64 = -65538;
 const NOISE_KEY: i64 = -65539;
 const IPV4: i64 = -65540;
@@ -27,13 +28,23 @@ const ROLES: i64 = -65542;
 const PREFIXES: i64 = -65543;
 const TAGS: i64 = -65544;
 const SERVICES: i64 = -65545;
+const FORMER_NAME: i64 = -65546;
 
-/// What a node may do in the network beyond being a member of it.
+/// The previous name of a renamed node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FormerName {
+    /// The previous name.
+    pub name: Name,
+    /// Until then the name still resolves to the node and no other node can get it; seconds since 1970.
+    pub until_s: u64,
+}
+
+/// Permissions of a node beyond plain membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Roles {
-    /// May invite, assign addresses and revoke.
+    /// May invite machines, assign addresses and revoke nodes.
     pub admin: bool,
-    /// May forward other nodes' datagrams.
+    /// May forward datagrams of other nodes.
     pub hop: bool,
 }
 
@@ -47,44 +58,67 @@ impl Roles {
     }
 }
 
-/// What the network says of a node.
+/// Claims of the network about a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claims {
     /// The network.
     pub network: NetworkId,
     /// The node.
     pub node: NodeId,
-    /// The key that the node proves in every handshake.
+    /// The node's Noise key. Every handshake proves its possession.
     pub noise_key: NoisePublicKey,
     /// The node's name, one DNS label.
     pub name: Name,
-    /// The node's IPv4 mesh address, with the length of the network's range as its prefix length.
+    /// The previous name, which remains valid for a while.
+    pub former_name: Option<FormerName>,
+    /// The node's IPv4 mesh address. Its prefix length is that of the network's range.
     pub ipv4: Ipv4Net,
-    /// Prefixes behind the node, beyond its own addresses.
+    /// The node's IPv6 mesh address if it differs from the one derived from the node id. A machine keeps its address
+    /// when its keys are replaced.
+    pub kept_ipv6: Option<Ipv6Addr>,
+    /// Prefixes behind the node, in addition to its own addresses.
     pub prefixes: Vec<IpNet>,
-    /// Labels for policy.
+    /// Tags for policies.
     pub tags: Vec<Name>,
-    /// Service names that are delegated to the node: nobody who lacks them here can own them.
+    /// Service names delegated to the node. A node without such a delegation cannot own these names.
     pub services: Vec<Name>,
-    /// What the node may do.
+    /// The node's permissions.
     pub roles: Roles,
-    /// Grows with the time of issue; the lower one keeps an address that two credentials claim,
-    /// the higher one of a node replaces the other.
+    /// The time of the first issue in seconds since 1970, times 2^20, plus bits that distinguish credentials issued in
+    /// the same second. Each reissue adds one. The highest serial of a node counts.
     pub serial: u64,
-    /// Beginning of validity, seconds since 1970.
+    /// Start of validity, seconds since 1970.
     pub not_before_s: u64,
     /// End of validity, seconds since 1970.
     pub expires_s: u64,
 }
 
 impl Claims {
-    /// The node's IPv6 mesh address; it follows from network and node id, and a credential that says otherwise is refused.
+    /// The node's IPv6 mesh address: the one in the credential, or else the one derived from the network id and the
+    /// node id.
     #[must_use]
     pub fn ipv6(&self) -> Ipv6Addr {
-        ipv6_address(&self.network, &self.node)
+        self.kept_ipv6.unwrap_or_else(|| ipv6_address(&self.network, &self.node))
     }
 
-    /// Everything that the node may send from and be sent: its two addresses and its routed prefixes.
+    /// Rank among nodes that claim the same name or address: the lowest keeps it.
+    ///
+    /// Admins rank before members, then lower serials before higher ones. Because only the root key signs admins, no
+    /// admin can issue a credential that takes a name or address from another admin.
+    #[must_use]
+    pub fn precedence(&self) -> u64 {
+        const OF_MEMBERS: u64 = 1 << 63;
+        if self.roles.admin { self.serial & !OF_MEMBERS } else { self.serial | OF_MEMBERS }
+    }
+
+    /// When the node's first credential was issued, in seconds since 1970. The serial contains this time.
+    #[must_use]
+    pub fn issued_s(&self) -> u64 {
+        self.serial >> SERIAL_BITS
+    }
+
+    /// All prefixes that the node may use as a source and receive packets for: its two addresses and its other
+    /// prefixes.
     #[must_use]
     pub fn owned_prefixes(&self) -> Vec<IpNet> {
         [IpNet::V4(self.ipv4.addr().into()), IpNet::V6(self.ipv6().into())]
@@ -93,7 +127,7 @@ impl Claims {
             .collect()
     }
 
-    /// Blocks of the network's own range that the node gives to its guests.
+    /// Blocks in the network's IPv4 range from which the node addresses its guests.
     pub fn guest_blocks(&self) -> impl Iterator<Item = Ipv4Net> {
         let range = self.ipv4.trunc();
         self.prefixes.iter().filter_map(move |prefix| match prefix {
@@ -102,27 +136,38 @@ impl Claims {
         })
     }
 
-    /// Whether a prefix is a part of the network's own: of its IPv4 range, or of its IPv6 prefix.
+    /// Whether a prefix lies inside the network's IPv4 range or IPv6 prefix.
     #[must_use]
     pub fn is_of_network(&self, prefix: &IpNet) -> bool {
         self.network_prefixes().iter().any(|own| own.contains(prefix))
     }
 
-    /// The network's own prefixes: its IPv4 range, and its IPv6 prefix.
+    /// The network's IPv4 range and IPv6 prefix.
     #[must_use]
     pub fn network_prefixes(&self) -> [IpNet; 2] {
         [IpNet::V4(self.ipv4.trunc()), IpNet::V6(ipv6_prefix(&self.network))]
     }
 
-    /// Prefixes of subnets behind the node, for which it is a router, as others may be.
+    /// Prefixes of subnets behind the node. Several nodes may be routers for the same subnet.
     pub fn routed_prefixes(&self) -> impl Iterator<Item = IpNet> + '_ {
         self.prefixes.iter().copied().filter(|prefix| !self.is_of_network(prefix))
     }
 
-    /// What belongs to the node and to no other: its two addresses, and its prefixes inside the network's own.
+    /// Prefixes that belong to this node alone: its two addresses, and its prefixes inside the network's own.
     #[must_use]
     pub fn exclusive_prefixes(&self) -> Vec<IpNet> {
         self.owned_prefixes().into_iter().filter(|prefix| self.is_of_network(prefix)).collect()
+    }
+
+    /// Whether the explicit IPv6 address, if any, is valid: inside the network's prefix, and different from the derived
+    /// one. The second rule keeps the encoding of claims unique.
+    fn may_keep_ipv6(&self) -> bool {
+        let prefix = ipv6_prefix(&self.network);
+        self.kept_ipv6.is_none_or(|kept| {
+            prefix.contains(&kept)
+                && kept != prefix.network()
+                && kept != ipv6_address(&self.network, &self.node)
+        })
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
@@ -132,12 +177,13 @@ impl Claims {
             .expiration_time(seconds(self.expires_s))
             .not_before(seconds(self.not_before_s))
             .cwt_id(self.serial.to_be_bytes().to_vec())
-            .private_claim(NETWORK, bytes(&self.network.0))
             .private_claim(NODE, bytes(&self.node.0))
             .private_claim(NOISE_KEY, bytes(&self.noise_key.0))
-            .private_claim(IPV4, bytes(&prefix_bytes(&IpNet::V4(self.ipv4))))
-            .private_claim(IPV6, bytes(&self.ipv6().octets()))
-            .private_claim(ROLES, Value::Integer(self.roles.to_bits().into()));
+            .private_claim(IPV4, bytes(&prefix_bytes(&IpNet::V4(self.ipv4))));
+        if let Some(ipv6) = self.kept_ipv6 {
+            set = set.private_claim(IPV6, bytes(&ipv6.octets()));
+        }
+        set = set.private_claim(ROLES, Value::Integer(self.roles.to_bits().into()));
         if !self.prefixes.is_empty() {
             let prefixes = self.prefixes.iter().map(|p| bytes(&prefix_bytes(p))).collect();
             set = set.private_claim(PREFIXES, Value::Array(prefixes));
@@ -150,29 +196,38 @@ impl Claims {
             let services = self.services.iter().map(|s| Value::Text(s.as_str().to_owned())).collect();
             set = set.private_claim(SERVICES, Value::Array(services));
         }
+        if let Some(FormerName { name, until_s }) = &self.former_name {
+            let former = vec![Value::Text(name.as_str().to_owned()), Value::Integer((*until_s).into())];
+            set = set.private_claim(FORMER_NAME, Value::Array(former));
+        }
         set.build().to_vec().expect("integers, text and bytes always encode")
     }
 
-    pub(super) fn decode(payload: &[u8]) -> Result<Self, CredentialError> {
+    pub(super) fn decode(payload: &[u8], network: NetworkId) -> Result<Self, CredentialError> {
         let set = ClaimsSet::from_slice(payload).map_err(|_| CredentialError::Malformed)?;
-        let claims = Self::from_set(&set).ok_or(CredentialError::Malformed)?;
-        if set_bytes(&set, IPV6) != Some(&claims.ipv6().octets()[..]) {
-            return Err(CredentialError::Malformed);
-        }
-        // The caller compares the whole credential with its canonical encoding, so claims that we do not
-        // know, or in another order, do not pass.
+        let claims = Self::from_set(&set, network).ok_or(CredentialError::Malformed)?;
+        // The caller compares the whole credential with its canonical encoding. That rejects unknown claims and claims
+        // in another order.
         Ok(claims)
     }
 
-    fn from_set(set: &ClaimsSet) -> Option<Self> {
+    fn from_set(set: &ClaimsSet, network: NetworkId) -> Option<Self> {
         let claims = Self {
-            network: set_bytes(set, NETWORK)?.try_into().ok()?,
+            network,
             node: set_bytes(set, NODE)?.try_into().ok()?,
             noise_key: set_bytes(set, NOISE_KEY)?.try_into().ok()?,
             name: set.subject.as_ref()?.parse().ok()?,
+            former_name: match set_claim(set, FORMER_NAME) {
+                None => None,
+                Some(value) => Some(parse_former_name(value)?),
+            },
             ipv4: match parse_prefix(set_bytes(set, IPV4)?)? {
                 IpNet::V4(net) if net.prefix_len() <= 30 => net,
                 IpNet::V4(_) | IpNet::V6(_) => return None,
+            },
+            kept_ipv6: match set_claim(set, IPV6) {
+                None => None,
+                Some(value) => Some(<[u8; 16]>::try_from(value.as_bytes()?.as_slice()).ok()?.into()),
             },
             prefixes: set_array(set, PREFIXES, PREFIXES_MAX, |v| parse_prefix(v.as_bytes()?))?,
             tags: set_array(set, TAGS, TAGS_MAX, |v| v.as_text()?.parse().ok())?,
@@ -183,18 +238,20 @@ impl Claims {
             expires_s: unix(set.expiration_time.as_ref()?)?,
         };
         let routable = claims.prefixes.iter().all(is_routable) && is_host(claims.ipv4);
-        (routable && claims.not_before_s < claims.expires_s).then_some(claims)
+        (routable && claims.may_keep_ipv6() && claims.not_before_s < claims.expires_s).then_some(claims)
     }
 }
 
-/// Whether an address can be a node's own: neither the first nor the last of its range, and of a kind that is sent to.
+/// Whether an address can belong to a node: not the first or last address of its range, and not a [`Forbidden`] one.
 fn is_host(address: Ipv4Net) -> bool {
     let ip = address.addr();
     ip != address.network() && ip != address.broadcast() && Forbidden::of(ip.into()).is_none()
 }
 
-/// Whether a prefix can lie behind a node: not so short that a few of them make a default route (RFC 1122 has no
-/// network shorter than /8), and of a kind that is sent to.
+/// Whether a prefix can lie behind a node.
+///
+/// It must not be so short that a few such prefixes add up to a default route: at least /8 for IPv4 (RFC 1122 has no
+/// shorter network) and /16 for IPv6. Its host bits must be zero, and its address must not be [`Forbidden`].
 #[must_use]
 pub fn is_routable(prefix: &IpNet) -> bool {
     let length_min = if prefix.addr().is_ipv4() { 8 } else { 16 };
@@ -221,7 +278,13 @@ fn set_bytes(set: &ClaimsSet, number: i64) -> Option<&[u8]> {
     set_claim(set, number)?.as_bytes().map(Vec::as_slice)
 }
 
-/// An array claim; absent when empty, so an empty one present is not canonical.
+fn parse_former_name(value: &Value) -> Option<FormerName> {
+    let [name, until_s] = value.as_array()?.as_slice() else { return None };
+    let name = name.as_text()?.parse().ok()?;
+    Some(FormerName { name, until_s: u64::try_from(i128::from(until_s.as_integer()?)).ok()? })
+}
+
+/// Reads an array claim. An absent claim is an empty array; an empty array that is present is not canonical.
 fn set_array<T>(
     set: &ClaimsSet,
     number: i64,

@@ -1,7 +1,13 @@
 use super::*;
 use crate::NoisePublicKey;
+use crate::address::ipv6_address;
 
 const NOW: u64 = 1_800_000_000;
+
+/// The key binding for the Noise key in [`claims`].
+fn binding(network: NetworkId, node: &SigningKey) -> KeyBinding {
+    KeyBinding::sign(&network, &NoisePublicKey([9; 32]), node)
+}
 
 struct Network {
     root: SigningKey,
@@ -16,6 +22,8 @@ fn claims(network: NetworkId, node: &SigningKey, name: &str, ipv4: &str, admin: 
         noise_key: NoisePublicKey([9; 32]),
         name: name.parse().unwrap(),
         ipv4: ipv4.parse().unwrap(),
+        kept_ipv6: None,
+        former_name: None,
         prefixes: vec![],
         tags: vec![],
         services: vec![],
@@ -29,7 +37,7 @@ fn claims(network: NetworkId, node: &SigningKey, name: &str, ipv4: &str, admin: 
 fn network() -> Network {
     let (root, admin) = (SigningKey::from_bytes(&[1; 32]), SigningKey::from_bytes(&[2; 32]));
     let id = NetworkId::of_root(&root.verifying_key().to_bytes());
-    let chain = Chain::of_root(claims(id, &admin, "a", "10.7.0.1/16", true), &root);
+    let chain = Chain::of_root(claims(id, &admin, "a", "10.7.0.1/16", true), binding(id, &admin), &root);
     Network { root, admin, chain }
 }
 
@@ -38,9 +46,14 @@ impl Network {
         self.chain.claims().network
     }
 
+    fn bind(&self, node: &SigningKey) -> KeyBinding {
+        binding(self.id(), node)
+    }
+
     fn member(&self) -> Chain {
         let node = SigningKey::from_bytes(&[3; 32]);
-        self.chain.extend(claims(self.id(), &node, "b", "10.7.0.2/16", false), &self.admin).unwrap()
+        let claims = claims(self.id(), &node, "b", "10.7.0.2/16", false);
+        self.chain.extend(claims, self.bind(&node), &self.admin).unwrap()
     }
 }
 
@@ -56,11 +69,13 @@ fn chains_of_one_and_two_verify() {
         assert!(Chain::verify_under(&bytes, chain.root()).is_err());
         assert_eq!(Chain::verify(&bytes, &network.id()), Ok(chain));
     }
-    let mut rich = claims(network.id(), &SigningKey::from_bytes(&[3; 32]), "b", "10.7.0.2/16", false);
+    let node = SigningKey::from_bytes(&[3; 32]);
+    let mut rich = claims(network.id(), &node, "b", "10.7.0.2/16", false);
+    rich.kept_ipv6 = Some(ipv6_address(&network.id(), &NodeId([5; 32])));
     rich.prefixes = vec!["192.168.1.0/24".parse().unwrap(), "2001:db8::/32".parse().unwrap()];
     rich.tags = vec!["web".parse().unwrap()];
     rich.services = vec!["db".parse().unwrap(), "web".parse().unwrap()];
-    let chain = network.chain.extend(rich.clone(), &network.admin).unwrap();
+    let chain = network.chain.extend(rich.clone(), network.bind(&node), &network.admin).unwrap();
     assert_eq!(Chain::verify(&chain.encode(), &network.id()).unwrap().claims(), &rich);
 }
 
@@ -87,30 +102,74 @@ fn every_flipped_bit_and_every_truncation_is_refused() {
 fn authority_comes_from_the_root_alone() {
     let network = network();
     let mallory = SigningKey::from_bytes(&[66; 32]);
-    let own_admin = claims(network.id(), &mallory, "m", "10.7.0.9/16", true);
-    assert_eq!(network.chain.extend(own_admin.clone(), &network.admin), Err(CredentialError::Authority));
+    let (own_admin, bound) =
+        (claims(network.id(), &mallory, "m", "10.7.0.9/16", true), network.bind(&mallory));
+    let by_admin = network.chain.extend(own_admin.clone(), bound, &network.admin);
+    assert_eq!(by_admin, Err(CredentialError::Authority));
     let member = network.member();
     assert_eq!(
-        member.extend(claims(network.id(), &mallory, "m", "10.7.0.9/16", false), &mallory),
+        member.extend(claims(network.id(), &mallory, "m", "10.7.0.9/16", false), bound, &mallory),
         Err(CredentialError::Authority)
     );
-    let own_root = Chain::of_root(own_admin, &mallory);
+    let own_root = Chain::of_root(own_admin, bound, &mallory);
     assert_eq!(Chain::verify(&own_root.encode(), &network.id()), Err(CredentialError::WrongNetwork));
-    let no_admin = Chain::of_root(claims(network.id(), &mallory, "m", "10.7.0.9/16", false), &network.root);
+    let plain = claims(network.id(), &mallory, "m", "10.7.0.9/16", false);
+    let no_admin = Chain::of_root(plain.clone(), bound, &network.root);
     assert_eq!(Chain::verify(&no_admin.encode(), &network.id()), Err(CredentialError::Authority));
-    let forged =
-        network.chain.extend(claims(network.id(), &mallory, "m", "10.7.0.9/16", false), &mallory).unwrap();
+    let forged = network.chain.extend(plain, bound, &mallory).unwrap();
     assert_eq!(Chain::verify(&forged.encode(), &network.id()), Err(CredentialError::Signature));
 }
 
 #[test]
-fn a_member_cannot_leave_the_range_or_choose_its_ipv6_address() {
+fn an_admin_cannot_bind_another_nodes_id_to_a_noise_key() {
+    let network = network();
+    let (victim, own_key) = (network.member(), NoisePublicKey([66; 32]));
+    let claims = Claims { noise_key: own_key, serial: 8, ..victim.claims().clone() };
+    let bindings = [
+        victim.binding(),
+        network.chain.binding(),
+        KeyBinding::sign(&network.id(), &own_key, &network.admin),
+    ];
+    for binding in bindings {
+        let stolen = network.chain.extend(claims.clone(), binding, &network.admin).unwrap();
+        assert_eq!(Chain::verify(&stolen.encode(), &network.id()), Err(CredentialError::KeyBinding));
+    }
+    let elsewhere =
+        KeyBinding::sign(&NetworkId([1; 16]), &victim.claims().noise_key, &SigningKey::from_bytes(&[3; 32]));
+    let other = network.chain.extend(victim.claims().clone(), elsewhere, &network.admin).unwrap();
+    assert_eq!(
+        Chain::verify(&other.encode(), &network.id()),
+        Err(CredentialError::KeyBinding),
+        "another network"
+    );
+}
+
+#[test]
+fn a_credential_is_one_networks_and_names_an_ipv6_address_only_where_it_must() {
+    let network = network();
+    let node = SigningKey::from_bytes(&[3; 32]);
+    let good = claims(network.id(), &node, "b", "10.7.0.2/16", false);
+    let derived = good.ipv6();
+    let outside = ipv6_address(&NetworkId([1; 16]), &good.node);
+    for kept in [derived, outside, crate::address::ipv6_prefix(&network.id()).network()] {
+        let claims = Claims { kept_ipv6: Some(kept), ..good.clone() };
+        let chain = network.chain.extend(claims, network.bind(&node), &network.admin).unwrap();
+        assert_eq!(Chain::verify(&chain.encode(), &network.id()), Err(CredentialError::Malformed), "{kept}");
+    }
+}
+
+#[test]
+fn a_member_cannot_leave_the_range_or_the_network() {
     let network = network();
     let node = SigningKey::from_bytes(&[3; 32]);
     let outside = claims(network.id(), &node, "b", "10.8.0.2/16", false);
-    assert_eq!(network.chain.extend(outside, &network.admin), Err(CredentialError::Malformed));
+    assert_eq!(
+        network.chain.extend(outside, network.bind(&node), &network.admin),
+        Err(CredentialError::Malformed)
+    );
     let other_network = claims(NetworkId([1; 16]), &node, "b", "10.7.0.2/16", false);
-    assert_eq!(network.chain.extend(other_network, &network.admin), Err(CredentialError::WrongNetwork));
+    let other_network = network.chain.extend(other_network, network.bind(&node), &network.admin);
+    assert_eq!(other_network, Err(CredentialError::WrongNetwork));
 }
 
 #[test]
@@ -127,7 +186,7 @@ fn addresses_and_prefixes_that_lead_nowhere_or_everywhere_are_refused() {
     let network = network();
     let node = SigningKey::from_bytes(&[3; 32]);
     let verdict = |claims: Claims| {
-        let chain = network.chain.extend(claims, &network.admin).unwrap();
+        let chain = network.chain.extend(claims, network.bind(&node), &network.admin).unwrap();
         Chain::verify(&chain.encode(), &network.id()).map(|_| ())
     };
     let good = claims(network.id(), &node, "b", "10.7.0.2/16", false);

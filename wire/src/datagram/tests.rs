@@ -5,7 +5,7 @@ fn keys() -> GateKeys {
     GateKeys::of_receiver(&secret(1), &NoisePublicKey([2; 32]))
 }
 
-/// Of epoch 260, whose mark is 4.
+/// The keys of epoch 260, whose mark is 4.
 fn secret(byte: u8) -> NetworkSecret {
     NetworkSecret::new(260, [byte; 32])
 }
@@ -96,13 +96,15 @@ fn foreign_protocols_on_the_port_are_none_of_ours() {
 
 #[test]
 fn hints_read_back_and_an_answer_is_half_of_its_ask() {
-    assert_eq!(ASK_LENGTH, 2 * HINT_LENGTH);
-    for stage in [HintStage::Ask, HintStage::Answer, HintStage::Beacon] {
+    assert_eq!(ASK_LENGTH, 2 * ADDRESS_RECORD_LENGTH);
+    for stage in [AddressRecordStage::Ask, AddressRecordStage::Answer, AddressRecordStage::Beacon] {
         let sealed: Vec<u8> = (0..stage.length() - 4).map(|n| n as u8).collect();
         let bytes = write_hint(stage, 4, &sealed);
-        let Some(Datagram::Hint(hint)) = Datagram::parse(&bytes) else { panic!("{stage:?}") };
-        assert_eq!(hint, HintMessage { stage, mark: 4, sealed: &sealed });
-        assert_eq!(hint.nonce()[..], sealed[..12]);
+        let Some(Datagram::AddressRecord(address_record)) = Datagram::parse(&bytes) else {
+            panic!("{stage:?}")
+        };
+        assert_eq!(address_record, AddressRecordMessage { stage, mark: 4, sealed: &sealed });
+        assert_eq!(address_record.nonce()[..], sealed[..12]);
         for length in (0..2 * ASK_LENGTH).filter(|length| *length != stage.length()) {
             let mut other = bytes.clone();
             other.resize(length, 0);

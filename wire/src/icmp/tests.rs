@@ -1,4 +1,4 @@
-//! Errors are read back field by field, with a checksum of another make than the code's.
+//! The tests parse each error field by field and verify its checksum with an independent implementation.
 
 use super::*;
 
@@ -32,7 +32,7 @@ fn ipv6(source: &str, destination: &str, next_header: u8, payload: &[u8]) -> Vec
     [&bytes, payload].concat()
 }
 
-/// A number sequence that is the same in every run (xorshift64).
+/// A reproducible sequence of numbers (xorshift64).
 fn random_bytes(length: usize, seed: u64) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut next = || {
@@ -44,7 +44,7 @@ fn random_bytes(length: usize, seed: u64) -> Vec<u8> {
     (0..length).map(|_| next()).collect()
 }
 
-/// Whether bytes with their checksum in place sum up to all ones, byte by byte in one's complement.
+/// Whether the one's complement sum of bytes that include their checksum is all ones, added byte by byte.
 fn verifies(parts: &[&[u8]]) -> bool {
     let bytes = parts.concat();
     let (mut high, mut low) = (0u64, 0u64);
@@ -54,7 +54,7 @@ fn verifies(parts: &[&[u8]]) -> bool {
     (high * 256 + low) % 0xffff == 0 && high + low > 0
 }
 
-/// Checks all that holds for every error, and returns type, code, second word and the quoted bytes.
+/// Checks the properties that all errors share. Returns type, code, second word and the quoted bytes.
 fn dissect(error: &[u8]) -> (u8, u8, u32, &[u8]) {
     let packet = Packet::parse(error).expect("an error is a packet");
     assert_eq!(packet.length, error.len());
@@ -80,7 +80,7 @@ fn dissect(error: &[u8]) -> (u8, u8, u32, &[u8]) {
 
 #[test]
 fn the_independent_checksum_knows_right_from_wrong() {
-    // The worked IPv4 header of RFC 1071's companions: checksum 0xb861.
+    // A well-known example of an IPv4 header with the checksum 0xb861.
     let mut header = vec![0x45, 0, 0, 0x73, 0, 0, 0x40, 0, 0x40, 0x11, 0xb8, 0x61];
     header.extend([0xc0, 0xa8, 0, 1, 0xc0, 0xa8, 0, 0xc7]);
     assert!(verifies(&[&header]));
@@ -138,7 +138,7 @@ fn icmp_errors_are_never_answered() {
         let answered = unreachable(&offending, ipv4_reporter(), Unreachable::NoRoute).is_some();
         assert_eq!(answered, query, "ICMP type {kind}");
         let information = (128..=255).contains(&kind) && kind != 137;
-        // A hop-by-hop header before it makes no difference.
+        // A preceding hop-by-hop header makes no difference.
         let direct = ipv6("fd09::2", "fd09::3", 58, &[kind, 0, 0, 0, 0, 0, 0, 0]);
         let behind = ipv6("fd09::2", "fd09::3", 0, &[58, 0, 1, 4, 0, 0, 0, 0, kind, 0, 0, 0]);
         for offending in [direct, behind] {
@@ -191,7 +191,7 @@ fn random_bytes_of_any_length_do_no_harm() {
     for length in 0..200 {
         for seed in 0..60 {
             let mut bytes = random_bytes(length, seed << 8 | length as u64);
-            // Half of them begin like a packet of the right length, so that more than the version is tried.
+            // Half of the inputs start like a packet of the right length, so that the test gets past the version check.
             if let Some([first, _, a, b, c, d]) = bytes.first_chunk_mut() {
                 match seed % 4 {
                     0 => (*first, *a, *b) = (0x45 + (seed % 3) as u8, 0, length as u8),

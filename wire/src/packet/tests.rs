@@ -1,4 +1,4 @@
-//! Packets are made by hand, byte by byte.
+//! The tests build packets byte by byte.
 
 use super::*;
 
@@ -84,7 +84,7 @@ fn extension_headers_are_walked_to_the_payload() {
     let options = [60, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]; // 16 bytes, then destination options
     let more_options = [51, 0, 0, 0, 0, 0, 0, 0]; // 8 bytes, then an authentication header
     let authentication = [44, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]; // 16 bytes, then a fragment header
-    let first_fragment = [17, 255, 0, 1, 0, 0, 0, 0]; // 8 bytes whatever its reserved byte says
+    let first_fragment = [17, 255, 0, 1, 0, 0, 0, 0]; // always 8 bytes, whatever its reserved byte contains
     let chain = [&options[..], &more_options, &authentication, &first_fragment].concat();
     let packet = Packet::parse(&ipv6(0, &[&chain[..], b"data"].concat())).unwrap();
     assert_eq!((packet.protocol, packet.payload_offset, packet.later_fragment), (17, 88, false));

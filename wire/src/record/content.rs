@@ -1,13 +1,14 @@
-//! What the kinds of records say, and who may say it.
+//! The content of each kind of record, and the rules for who may publish it.
 
+use super::app::encode_value;
 use super::epoch::{Epoch, EpochPayload};
 use super::guest::GuestPayload;
-use super::lease::{ClaimPayload, ConfirmationPayload, ServicePayload, split_name};
+use super::lease::{AttestationPayload, ClaimPayload, ServicePayload, split_name};
 use super::policy::{Policy, PolicyPayload};
-use super::route::{RouteOffer, RoutesPayload};
+use super::route::{AdvertisedRoute, RoutesPayload};
 use super::{
-    Body, Key, Kind, Lease, Record, RecordError, key_of_claim, key_of_confirmation, key_of_guest,
-    key_of_service,
+    AppRecordName, Body, Key, Kind, Lease, Record, RecordError, key_of_app_record, key_of_attestation,
+    key_of_claim, key_of_guest, key_of_service,
 };
 use crate::credential::verify_signature;
 use crate::service::{Protocol, Sharing, Version};
@@ -18,26 +19,26 @@ use minicbor::{Decode, Encode};
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-/// Most candidates in a member record: two of each kind (host IPv4 and IPv6, reflexive, port-mapped).
+/// Maximum number of candidates in a member record: two of each kind (host IPv4 and IPv6, reflexive, port-mapped).
 pub const CANDIDATES_MAX: usize = 8;
 
-/// The judged content of a record. Dates of chains are left to the reader's clock.
+/// The validated content of a record. The reader must check the dates of credential chains by its own clock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Content {
-    /// A member speaks of itself.
+    /// A member's credentials and candidates.
     Member {
-        /// Its credentials.
+        /// The member's credentials.
         chain: Chain,
-        /// Where it can be dialled.
+        /// Where the member may be reached.
         candidates: Vec<Candidate>,
     },
-    /// A node is no member any more.
+    /// The revocation of a node.
     Revocation {
-        /// The node.
+        /// The revoked node.
         node: NodeId,
-        /// Credentials of who says so: the node itself, or an admin.
+        /// Credentials of the node that signed the revocation: the revoked node itself, or an admin.
         by: Box<Chain>,
-        /// Whether the root key agrees, without which no admin can be revoked by another.
+        /// Whether the root key has signed the revocation too. Without it, an admin cannot revoke another admin.
         by_root: bool,
     },
     /// New credentials for a node.
@@ -45,118 +46,135 @@ pub enum Content {
         /// The credentials.
         chain: Chain,
     },
-    /// Whom a node reaches, and what it is to others.
+    /// A node's links to other nodes, and its functions for them.
     LinkState {
-        /// The node. Whether it is a member is for the reader to know: its own record says so.
+        /// The node. The reader must check that it is a member.
         node: NodeId,
-        /// What it says.
+        /// The node's link state.
         state: LinkState,
     },
-    /// An instance of a service; its labels are those of the record.
+    /// An instance of a service. Its labels are those of the record.
     Service {
-        /// Who publishes it. Whether it may is for the reader to judge: that takes all claims to the name.
+        /// The node that publishes the instance. The reader must check that it may, which requires all claims to the
+        /// name.
         node: NodeId,
         /// Name of the service.
         name: Name,
-        /// And its version, when there are several.
+        /// The version, if the service has several.
         version: Option<Version>,
-        /// What it speaks.
+        /// The transport protocol.
         protocol: Protocol,
-        /// Where it listens.
+        /// The port on which the instance listens.
         port: u16,
-        /// Whether it is well.
+        /// Whether the instance passes its health check.
         is_healthy: bool,
     },
-    /// A node wants a service name for its own.
+    /// A node's claim to own a service name.
     Claim {
-        /// The node.
+        /// The node that claims the name.
         node: NodeId,
-        /// The name.
+        /// The service name.
         name: Name,
-        /// Who may publish instances under it besides the node.
+        /// The other nodes that may publish instances under this name.
         sharing: Sharing,
     },
-    /// There is a new network secret.
+    /// A new network secret exists.
     Epoch {
-        /// What is said of it.
+        /// The epoch of the secret.
         epoch: Epoch,
-        /// Credentials of the admin who says so.
+        /// Credentials of the admin that started the epoch.
         by: Box<Chain>,
     },
     /// A document for all members.
     Policy {
         /// The document.
         policy: Policy,
-        /// Credentials of the admin who says so.
+        /// Credentials of the admin that signed the policy.
         by: Box<Chain>,
     },
-    /// A node's claim to a service name came first.
-    Confirmation {
-        /// Who says so. Whether it is an admin is for the reader to know: its own record says so.
+    /// An attestation that a node was the first to claim a service name.
+    Attestation {
+        /// The node that signed the attestation. The reader must check that it is an admin.
         by: NodeId,
-        /// The node.
+        /// The node that owns the name.
         node: NodeId,
-        /// The name.
+        /// The service name.
         name: Name,
     },
-    /// A `WireGuard` client is in the network by a member.
+    /// A WireGuard client behind a member.
     Guest {
-        /// The member that answers for it.
+        /// The member behind which the guest is.
         host: NodeId,
-        /// Name of the guest.
+        /// The guest's name.
         name: Name,
-        /// By which the member knows it.
+        /// The guest's WireGuard public key.
         key: GuestKey,
-        /// Its IPv4 mesh address, or the one that is wished for; none when any will do. Whether it is the host's to give is for the
-        /// reader to judge: the host's credentials say so.
+        /// The guest's IPv4 mesh address, or the requested one; `None` if any address will do. The reader must check
+        /// that the address lies in a block of the host's credential.
         ipv4: Option<Ipv4Addr>,
     },
-    /// The subnets that a node offers to be a router for.
+    /// The subnets that a node advertises as a router.
     Routes {
-        /// The node. Whether it is a member is for the reader to know: its own record says so.
+        /// The node. The reader must check that it is a member.
         node: NodeId,
-        /// Each prefix once, ascending.
-        offers: Vec<RouteOffer>,
+        /// The advertised routes in ascending order, each prefix once.
+        offers: Vec<AdvertisedRoute>,
     },
-    /// What was said under a key is not so any more: a tombstone.
+    /// A fact of a program.
+    AppRecord {
+        /// The node on which the program runs. The reader must check that it is a member.
+        node: NodeId,
+        /// The name.
+        name: AppRecordName,
+        /// The value, which only programs interpret.
+        value: Vec<u8>,
+        /// Whether the record expires unless the program renews it.
+        is_leased: bool,
+    },
+    /// The record with this key was withdrawn (a tombstone).
     Withdrawn {
-        /// The key.
+        /// The key of the withdrawn record.
         key: Key,
     },
 }
 
-/// Most links that a node tells of.
+/// Maximum number of links in a link state.
 pub const LINKS_MAX: usize = 64;
 
-/// A node that another one reaches without a hop.
+/// A node that the owner reaches without a hop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Link {
-    /// First 8 bytes of its id, big-endian.
+    /// The first 8 bytes of the node's id, big-endian.
     #[n(0)]
     pub node: u64,
-    /// Round trip in milliseconds.
+    /// Round-trip time in milliseconds.
     #[n(1)]
     pub round_trip_ms: u16,
 }
 
-/// Whom a node reaches by itself, and what it is to others.
+/// A node's direct links, and its functions for other nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct LinkState {
-    /// Whether it carries datagrams for other members.
+    /// Whether the node relays datagrams of other members.
     #[n(0)]
     pub is_hop: bool,
-    /// Whether unrelated members have dialled it: whom nobody else can reach may turn to it.
+    /// Whether the node is an anchor: unrelated members have dialled it, so nodes that cannot be dialled themselves can
+    /// meet there.
     #[n(1)]
     pub is_anchor: bool,
-    /// The NAT before it.
+    /// The NAT in front of the node.
     #[n(2)]
     pub profile: NatProfile,
-    /// TCP port at which it takes datagrams in a WebSocket.
+    /// The TCP port on which the node accepts datagrams over WebSocket.
     #[n(3)]
     pub stream_port: Option<u16>,
-    /// At most [`LINKS_MAX`], ascending.
+    /// The node's links in ascending order, at most [`LINKS_MAX`].
     #[n(4)]
     pub links: Vec<Link>,
+    /// Whether the machine has IPv6 disabled. DNS then must not return its IPv6 mesh address. Since
+    /// [`crate::Revision::THIRD`].
+    #[cbor(n(5), skip_if = "std::ops::Not::not")]
+    pub is_ipv4_only: bool,
 }
 
 #[derive(Encode, Decode)]
@@ -178,20 +196,20 @@ struct RevocationPayload {
 }
 
 impl LinkState {
-    /// Whether strangers can dial the node: others have, or nothing is in their way.
+    /// Whether unrelated nodes can probably dial this node: either others have done so, or it is not behind a NAT.
     #[must_use]
     pub fn may_be_dialled(&self) -> bool {
         self.is_anchor || !self.may_translate()
     }
 
-    /// Whether a NAT is before the node, or may be for all that it knows itself.
+    /// Whether the node is behind a NAT, or does not know yet.
     #[must_use]
     pub fn may_translate(&self) -> bool {
         self.profile.translates || self.profile.mapping == Dependence::Unknown
     }
 }
 
-/// What the root key signs to revoke an admin.
+/// The message that the root key signs to revoke an admin.
 #[must_use]
 pub fn revocation_of_admin_message(network: &NetworkId, node: &NodeId) -> Vec<u8> {
     [b"hopmesh revocation of admin ", &network.0[..], &node.0[..]].concat()
@@ -225,9 +243,9 @@ impl Content {
             Self::Policy { policy, by } => {
                 (Kind::Policy, policy.name.to_string(), cbor::encode(&PolicyPayload::of(policy, by)))
             }
-            Self::Confirmation { by, node, name } => {
-                let payload = ConfirmationPayload { node: *node };
-                (Kind::Confirmation, key_of_confirmation(*by, name).name, cbor::encode(&payload))
+            Self::Attestation { by, node, name } => {
+                let payload = AttestationPayload { node: *node };
+                (Kind::Attestation, key_of_attestation(*by, name).name, cbor::encode(&payload))
             }
             Self::Guest { host, name, key, ipv4 } => {
                 (Kind::Guest, key_of_guest(*host, name).name, GuestPayload::encode(key, *ipv4))
@@ -235,14 +253,19 @@ impl Content {
             Self::Routes { offers, .. } => {
                 (Kind::Routes, String::new(), cbor::encode(&RoutesPayload { offers: offers.clone() }))
             }
+            Self::AppRecord { node, name, value, is_leased } => {
+                let key = key_of_app_record(*node, name, *is_leased);
+                (key.kind, key.name, encode_value(value))
+            }
             Self::Withdrawn { key } => (key.kind, key.name.clone(), vec![]),
         }
     }
 
-    /// Signs a record with this content that counts until it is replaced. `root` is the network's root key, where its word is needed.
+    /// Signs a record with this content that is valid until it is replaced. `root` is the network's root key; it adds
+    /// the root signature to the revocation of an admin.
     ///
     /// # Errors
-    /// [`RecordError::Malformed`] when the record would be too long.
+    /// [`RecordError::Malformed`] if the record would be too long.
     pub fn sign(
         &self,
         sequence: u64,
@@ -257,7 +280,7 @@ impl Content {
     /// Signs a lease with this content.
     ///
     /// # Errors
-    /// [`RecordError::Malformed`] when the record would be too long or its labels are no labels.
+    /// [`RecordError::Malformed`] if the record would be too long or has invalid labels.
     pub fn sign_lease(&self, lease: Lease, key: &SigningKey) -> Result<Record, RecordError> {
         self.sign_under(lease, key, None)
     }
@@ -277,16 +300,18 @@ impl Content {
 }
 
 impl Record {
-    /// Reads what the record says and judges whether its owner may say it in a network.
+    /// Decodes the record's content. Checks the credentials that it contains, and whether its owner may publish it if
+    /// these prove that ([`super::Authority::Proven`]). For all other kinds, the caller must check the owner.
     ///
     /// # Errors
-    /// [`RecordError::Malformed`] when the payload does not fit the kind or its chain does not verify,
-    /// [`RecordError::Authority`] when somebody else would have to say it.
+    /// [`RecordError::Malformed`] if the payload does not match the kind or contains an invalid credential chain,
+    /// [`RecordError::Authority`] if the owner is not authorized, [`RecordError::Signature`] if the root signature of a
+    /// revocation is invalid.
     pub fn content(&self, network: &NetworkId) -> Result<Content, RecordError> {
-        let Body { kind, owner, name, payload, .. } = &self.body;
+        let Body { kind, owner, name, payload, .. } = &*self.body;
         self.check_lease()?;
         if self.is_tombstone() {
-            split_name(*kind, name)?;
+            self.check_withdrawn_name()?;
             return Ok(Content::Withdrawn { key: self.key() });
         }
         let chain = |bytes: &[u8]| Chain::verify(bytes, network).map_err(|_| RecordError::Malformed);
@@ -325,10 +350,10 @@ impl Record {
             }
             Kind::Epoch => self.epoch(network)?,
             Kind::Policy => self.policy(network)?,
-            Kind::Confirmation => {
+            Kind::Attestation => {
                 let (service, _) = split_name(*kind, name)?;
-                let ConfirmationPayload { node } = cbor::decode(payload)?;
-                (Content::Confirmation { by: *owner, node, name: service }, true, name.clone())
+                let AttestationPayload { node } = cbor::decode(payload)?;
+                (Content::Attestation { by: *owner, node, name: service }, true, name.clone())
             }
             Kind::Guest => {
                 let (guest, _) = split_name(*kind, name)?;
@@ -339,9 +364,10 @@ impl Record {
                 let offers = cbor::decode::<RoutesPayload>(payload)?.offers()?;
                 (Content::Routes { node: *owner, offers }, true, String::new())
             }
+            Kind::AppLease | Kind::AppRecord => (self.app_record()?, true, name.clone()),
             Kind::Reissue => {
                 let chain = chain(payload)?;
-                // Whoever signed the credentials answers for the record: the admin, or the root key itself.
+                // The record must be signed by the key that signed the credentials: the admin's key or the root key.
                 let may = chain.admin().map_or(chain.root(), |admin| &admin.node.0) == &owner.0;
                 let name = chain.claims().node.to_string();
                 (Content::Reissue { chain }, may, name)
@@ -354,9 +380,10 @@ impl Record {
         }
     }
 
-    /// That a node is revoked; whether the owner may say so; and the proper name.
+    /// The revocation in the record, whether the owner is authorized to publish it, and the name that the record must
+    /// have.
     fn revocation(&self, network: &NetworkId) -> Result<(Content, bool, String), RecordError> {
-        let Body { owner, payload, .. } = &self.body;
+        let Body { owner, payload, .. } = &*self.body;
         let RevocationPayload { node, by, root_signature } = cbor::decode(payload)?;
         let by = Box::new(Chain::verify(&by, network).map_err(|_| RecordError::Malformed)?);
         let message = revocation_of_admin_message(network, &node);

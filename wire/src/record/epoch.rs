@@ -1,25 +1,25 @@
-//! Records of epochs: an admin has made a new network secret. The secret itself stands in no record.
+//! Records that announce a new network secret. They must never contain the secret itself.
 
 use super::{Content, Record, RecordError};
 use crate::{Chain, Commitment, NetworkId, NodeId, cbor};
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
-/// Most revoked nodes that a record of an epoch names: it fits into a record then with the longest credentials of an
-/// admin. Of more, their own revocations tell.
+/// Maximum number of revoked nodes in an epoch record, so that it fits with the longest admin credentials. Further
+/// nodes are only named by their own revocations.
 pub const EPOCH_NODES_MAX: usize = 8;
 
-/// What an admin says of an epoch that it begins.
+/// An epoch that an admin starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Epoch {
-    /// Number of the epoch; also the sequence of the record.
+    /// The epoch number, which is also the sequence of the record.
     pub number: u32,
-    /// To the epoch's secret.
+    /// The commitment to the epoch's secret.
     pub commitment: Commitment,
-    /// Revoked nodes for whose sake it is: nobody gives them the secret, even who has not heard of their
-    /// revocation yet. At most [`EPOCH_NODES_MAX`], ascending.
+    /// The revoked nodes that caused this epoch. No node sends them the secret, even if it has not received their
+    /// revocations yet. At most [`EPOCH_NODES_MAX`], in ascending order.
     pub nodes: Vec<NodeId>,
-    /// How many revocations the admin knew. Who knows of more knows that another epoch is due.
+    /// The number of revocations that the admin knew. A node that knows more of them knows that another epoch is due.
     pub revocations: u32,
 }
 
@@ -43,7 +43,7 @@ impl EpochPayload {
 }
 
 impl Record {
-    /// The epoch that the record speaks of, whether its owner may, and the proper name of the record.
+    /// The epoch in the record, whether the owner is authorized to start it, and the name that the record must have.
     pub(super) fn epoch(&self, network: &NetworkId) -> Result<(Content, bool, String), RecordError> {
         let EpochPayload { commitment, nodes, revocations, by } = cbor::decode(&self.body.payload)?;
         let number = u32::try_from(self.body.sequence).map_err(|_| RecordError::Malformed)?;

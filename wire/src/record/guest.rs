@@ -1,4 +1,4 @@
-//! Guests: `WireGuard` clients that a member answers for.
+//! Guests: WireGuard clients behind a member.
 
 use super::{Key, Kind, RecordError};
 use crate::{GuestKey, Name, NodeId, cbor};
@@ -6,9 +6,10 @@ use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};
 use std::net::Ipv4Addr;
 
-/// Most guests that one member answers for: each has a record that everybody holds.
+/// Maximum number of guests of one member. Every node holds a record for each guest.
 pub const GUESTS_MAX: usize = 256;
-/// Seconds that an admin leaves the guests of another's member to who signed the member's credential.
+/// If another admin signed a member's credential, an admin waits this many seconds before it allocates addresses to the
+/// member's guests. The other admin acts first.
 pub const GRANT_DELAY_S: u64 = 3;
 
 /// The key of a guest's record.
@@ -30,7 +31,7 @@ impl GuestPayload {
         cbor::encode(&Self { key: *key, ipv4: ipv4.map(|ipv4| ipv4.octets().into()) })
     }
 
-    /// Key and IPv4 address.
+    /// Decodes the guest's key and IPv4 address.
     pub(super) fn decode(bytes: &[u8]) -> Result<(GuestKey, Option<Ipv4Addr>), RecordError> {
         let Self { key, ipv4 } = cbor::decode(bytes)?;
         Ok((key, ipv4.map(|octets| Ipv4Addr::from(<[u8; 4]>::from(octets)))))

@@ -1,28 +1,28 @@
-//! Labels: what a record says of itself for selection, in words that are safe to print and to put into DNS.
+//! Labels by which readers select records. Keys and values are safe to print and to put into DNS.
 
 use std::collections::BTreeMap;
 
-/// Most labels of a record.
+/// Maximum number of labels of a record.
 pub const LABELS_MAX: usize = 16;
-/// Longest key of a label in bytes, as a DNS label.
+/// Maximum length of a label's key in bytes, as for a DNS label.
 pub const LABEL_KEY_LENGTH_MAX: usize = 63;
-/// Longest value of a label in bytes: `key=value` is one string of a TXT record, which has 255.
+/// Maximum length of a label's value in bytes. `key=value` must fit into one TXT string of 255 bytes.
 pub const LABEL_VALUE_LENGTH_MAX: usize = 191;
 
-/// Why labels are none.
+/// Why labels are rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LabelError {
-    /// Too many.
-    #[error("there are at most {LABELS_MAX} labels: leave some out")]
+    /// There are too many labels.
+    #[error("a service can have at most {LABELS_MAX} labels: remove some")]
     TooMany,
-    /// A key that is no word.
+    /// The key is empty, too long, or has an invalid character.
     #[error(
-        "the label key {0:?} is not 1 to {LABEL_KEY_LENGTH_MAX} lower-case letters, digits, hyphens, dots and underscores"
+        "the label key {0:?} must consist of 1 to {LABEL_KEY_LENGTH_MAX} lower-case letters, digits, hyphens, dots and underscores"
     )]
     Key(String),
-    /// A value that cannot be printed in one line.
+    /// The value is too long or not printable in one line.
     #[error(
-        "the value of the label {0:?} is not at most {LABEL_VALUE_LENGTH_MAX} printable ASCII characters"
+        "the value of the label {0:?} must consist of at most {LABEL_VALUE_LENGTH_MAX} printable ASCII characters"
     )]
     Value(String),
 }
@@ -30,7 +30,7 @@ pub enum LabelError {
 /// Checks the labels of a record.
 ///
 /// # Errors
-/// [`LabelError`] for the first that is wrong.
+/// [`LabelError`] for the first invalid label.
 pub fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), LabelError> {
     if labels.len() > LABELS_MAX {
         return Err(LabelError::TooMany);

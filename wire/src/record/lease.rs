@@ -1,30 +1,32 @@
-//! Leases: records that end by themselves. A publisher renews its own while it is up, so what it leaves behind
-//! when it crashes goes by itself; and what it withdraws is told by a tombstone, which lives as long as the longest lease.
+//! Leases: records that expire or can be withdrawn.
+//!
+//! A publisher renews its leases while it is running, so they disappear some time after it has crashed. To withdraw a
+//! lease, it publishes a tombstone, which is valid as long as the longest lease.
 
-use super::{Key, Kind, Record, RecordError};
+use super::{AppRecordName, Body, Key, Kind, Life, Record, RecordError};
 use crate::service::{Protocol, Sharing, Version};
 use crate::{Name, NodeId};
 use minicbor::{Decode, Encode};
 use std::collections::BTreeMap;
 
-/// Shortest life of a lease in seconds: renewed at half of it, it survives a lost datagram.
+/// Minimum lifetime of a lease in seconds. It is renewed at half of its lifetime, so one lost datagram does no harm.
 pub const TTL_S_MIN: u32 = 5;
-/// Longest life of a lease in seconds, and the life of every tombstone: for so long an old record of the key may still
-/// be held by somebody.
+/// Maximum lifetime of a lease about a name in seconds, and the lifetime of its tombstone. Until then, some node may
+/// still hold an old record with this key.
 pub const TTL_S_MAX: u32 = 3600;
-/// Most nodes that a claim lists: with them it fits into a record.
+/// Maximum number of nodes in a claim, so that it fits in a record.
 pub const SHARED_NODES_MAX: usize = 24;
 
-/// What the owner of a record decides about it besides its content.
+/// The properties of a record that its owner chooses in addition to the content.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lease {
-    /// Grows with every change and every renewal.
+    /// Increases with every change and every renewal.
     pub sequence: u64,
-    /// Beginning of validity, seconds since 1970.
+    /// Start of validity, seconds since 1970.
     pub not_before_s: u64,
-    /// Seconds of validity from signing; 0 for records that are no leases.
+    /// Seconds of validity after signing; 0 for records that do not expire.
     pub ttl_s: u32,
-    /// For selection.
+    /// Labels by which readers select records.
     pub labels: BTreeMap<String, String>,
 }
 
@@ -35,10 +37,10 @@ pub fn key_of_service(owner: NodeId, name: &Name, version: Option<&Version>) -> 
     Key { kind: Kind::Service, owner, name }
 }
 
-/// The key of an admin's confirmation of somebody's claim to a service name.
+/// The key of an admin's attestation for a service name.
 #[must_use]
-pub fn key_of_confirmation(admin: NodeId, name: &Name) -> Key {
-    Key { kind: Kind::Confirmation, owner: admin, name: name.to_string() }
+pub fn key_of_attestation(admin: NodeId, name: &Name) -> Key {
+    Key { kind: Kind::Attestation, owner: admin, name: name.to_string() }
 }
 
 /// The key of a claim to a service name.
@@ -57,14 +59,15 @@ pub(super) struct ServicePayload {
     pub(super) is_healthy: bool,
 }
 
-/// Whose claim it is.
+/// The node that owns the name.
 #[derive(Encode, Decode)]
-pub(super) struct ConfirmationPayload {
+pub(super) struct AttestationPayload {
     #[n(0)]
     pub(super) node: NodeId,
 }
 
-/// The nodes that may publish, none for the owner only; or everybody.
+/// The other nodes that may publish under a name: all members, or the listed ones. If `members` is false and the list
+/// is empty, only the owner may.
 #[derive(Encode, Decode)]
 pub(super) struct ClaimPayload {
     #[n(0)]
@@ -99,24 +102,36 @@ impl ClaimPayload {
 }
 
 impl Record {
-    /// Whether the record withdraws what was said under its key.
+    /// Whether the record is a tombstone, which withdraws the previous record with this key.
     #[must_use]
     pub fn is_tombstone(&self) -> bool {
-        self.body.kind.is_lease() && self.body.payload.is_empty()
+        self.body.kind.can_be_withdrawn() && self.body.payload.is_empty()
     }
 
-    /// The rules between kind, time to live and labels.
+    /// Checks that lifetime and labels are valid for this kind.
     pub(super) fn check_lease(&self) -> Result<(), RecordError> {
-        let fits = match (self.is_tombstone(), self.body.kind.ends()) {
-            (true, _) => self.body.ttl_s == TTL_S_MAX && self.body.labels.is_empty(),
-            (false, true) => (TTL_S_MIN..=TTL_S_MAX).contains(&self.body.ttl_s),
-            (false, false) => self.body.ttl_s == 0 && self.body.labels.is_empty(),
+        let (ttl_s, has_labels) = (self.body.ttl_s, !self.body.labels.is_empty());
+        let fits = match self.body.kind.rules().life {
+            Life::Withdrawn(tombstone_s) | Life::Leased(tombstone_s) if self.is_tombstone() => {
+                ttl_s == tombstone_s && !has_labels
+            }
+            Life::Leased(ttl_s_max) => (TTL_S_MIN..=ttl_s_max).contains(&ttl_s),
+            Life::Replaced | Life::Withdrawn(_) => ttl_s == 0 && !has_labels,
         };
         if fits { Ok(()) } else { Err(RecordError::Malformed) }
     }
+
+    /// Checks the name of a tombstone. Other records are checked with their payload.
+    pub(super) fn check_withdrawn_name(&self) -> Result<(), RecordError> {
+        let Body { kind, name, .. } = &*self.body;
+        if kind.is_of_application() {
+            return name.parse().map(|_: AppRecordName| ()).map_err(|_| RecordError::Malformed);
+        }
+        split_name(*kind, name).map(|_| ())
+    }
 }
 
-/// Reads the name of a lease: `web` or, of a service, `web/2`.
+/// Parses the name of a lease: `web`, or `web/2` for a version of a service.
 pub(super) fn split_name(kind: Kind, text: &str) -> Result<(Name, Option<Version>), RecordError> {
     let (name, version) = match text.split_once('/') {
         Some((name, version)) if kind == Kind::Service => (name, Some(version)),
@@ -125,7 +140,7 @@ pub(super) fn split_name(kind: Kind, text: &str) -> Result<(Name, Option<Version
     };
     let name: Name = name.parse().map_err(|_| RecordError::Malformed)?;
     let version: Option<Version> = version.map(str::parse).transpose().map_err(|_| RecordError::Malformed)?;
-    // Upper case would make two records of one service.
+    // An upper-case spelling would create a second record for the same service.
     let proper = key_of_service(NodeId([0; 32]), &name, version.as_ref()).name;
     if proper == text { Ok((name, version)) } else { Err(RecordError::Malformed) }
 }

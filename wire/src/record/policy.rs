@@ -1,21 +1,23 @@
-//! Records of policies: documents that an admin signs for all. What they mean is for their readers.
+//! Policy records: documents for all members, signed by an admin. This crate does not interpret them.
 
 use super::{Content, Record, RecordError};
 use crate::{Chain, Name, NetworkId, cbor};
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
-/// Longest media type of a policy in bytes, longer than all that are registered.
+/// Maximum length of a policy's media type in bytes. All registered types are shorter.
 pub const MEDIA_TYPE_LENGTH_MAX: usize = 100;
 
 /// A document for all members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Policy {
-    /// Which policy it is. Of all that admins have signed under one name the highest sequence counts.
+    /// The name of the policy. Of all policies with this name, from any admin, the one with the highest sequence
+    /// counts.
     pub name: Name,
-    /// What the document is, such as `application/rego`: two words of letters, digits and `!#$&-^_.+`, with a slash between.
+    /// The media type of the document, such as `application/rego`: two words of letters, digits and `!#$&-^_.+`,
+    /// separated by a slash.
     pub media_type: String,
-    /// The document, as long as a record has room. An empty one withdraws the policy.
+    /// The document, limited by the length of a record. An empty document withdraws the policy.
     pub document: Vec<u8>,
 }
 
@@ -36,7 +38,8 @@ impl PolicyPayload {
     }
 }
 
-/// Whether a text is a media type (RFC 6838, section 4.2), in lower case, so that one type has one spelling.
+/// Whether a text is a media type (RFC 6838, section 4.2). It must be in lower case, so that each type has one
+/// spelling.
 fn is_media_type(text: &str) -> bool {
     let is_word = |word: &str| {
         let fits =
@@ -48,7 +51,7 @@ fn is_media_type(text: &str) -> bool {
 }
 
 impl Record {
-    /// The policy that the record holds, whether its owner may, and the proper name of the record.
+    /// The policy in the record, whether the owner is authorized to publish it, and the name that the record must have.
     pub(super) fn policy(&self, network: &NetworkId) -> Result<(Content, bool, String), RecordError> {
         let PolicyPayload { media_type, document, by } = cbor::decode(&self.body.payload)?;
         let name: Name = self.body.name.parse().map_err(|_| RecordError::Malformed)?;

@@ -1,6 +1,8 @@
-//! Routes: the subnets that a node offers to be a router for. An offer alone changes nothing: an admin approves a prefix by
-//! putting it into the node's credential. A default route is the offer to be an exit, for those who choose this node as theirs:
-//! nobody approves that.
+//! Routes: subnets that a node advertises as a router.
+//!
+//! An advertised route has no effect until an admin approves the prefix by adding it to the node's credential. A
+//! default route advertises an exit node. It needs no approval, because it only applies to members that choose this
+//! exit.
 
 use super::RecordError;
 use crate::credential::{PREFIXES_MAX, is_routable, parse_prefix, prefix_bytes};
@@ -9,45 +11,50 @@ use minicbor::decode::{self, Decoder};
 use minicbor::encode::{self, Encoder, Write};
 use minicbor::{Decode, Encode};
 
-/// Most offers of one node: as many subnets as its credential has room for, and the default routes of an exit.
+/// Maximum number of routes that a node advertises: as many subnets as fit in its credential, and the two default
+/// routes of an exit.
 pub const ROUTE_OFFERS_MAX: usize = PREFIXES_MAX + 2;
 
-/// A subnet that a node is a router for.
+/// A subnet that a node routes to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-pub struct RouteOffer {
-    /// The prefix by which other members reach it.
+pub struct AdvertisedRoute {
+    /// The prefix that other members use.
     #[cbor(n(0), with = "prefix")]
     pub prefix: IpNet,
-    /// The prefix that it has itself, when that is another of the same length: addresses are translated one to one.
+    /// The subnet's real prefix if it differs from `prefix`. Both have the same length, and addresses are translated
+    /// one to one.
     #[cbor(n(1), with = "prefix_or_none")]
     pub behind: Option<IpNet>,
-    /// Whether the router puts its own address into the packets of members, so that the subnet needs no way back.
+    /// Whether the router replaces the source addresses of members with its own. The subnet then needs no return route.
     #[n(2)]
     pub is_masqueraded: bool,
 }
 
-impl RouteOffer {
-    /// The offer to be an exit for one family: `0.0.0.0/0` or `::/0`.
+impl AdvertisedRoute {
+    /// Advertises an exit for one address family: `0.0.0.0/0` or `::/0`.
     #[must_use]
     pub fn exit(default: IpNet) -> Self {
         debug_assert!(is_default(&default));
         Self { prefix: default, behind: None, is_masqueraded: true }
     }
 
-    /// Whether this is the offer to be an exit.
+    /// Whether this route advertises an exit.
     #[must_use]
     pub fn is_exit(&self) -> bool {
         is_default(&self.prefix)
     }
 
-    /// The prefix that the subnet has itself.
+    /// The subnet's real prefix.
     #[must_use]
     pub fn subnet(&self) -> IpNet {
         self.behind.unwrap_or(self.prefix)
     }
 
-    /// Whether this can be offered: a default route as [`RouteOffer::exit`] makes it; else prefixes that can lie behind a node
-    /// ([`is_routable`]), and of a translation both alike in family and length, and not the same.
+    /// Whether this route is valid.
+    ///
+    /// A default route must be as [`AdvertisedRoute::exit`] creates it. All other prefixes must be
+    /// [routable](is_routable). If the prefix is translated, both prefixes must be of the same family and length, and
+    /// different.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         if self.is_exit() {
@@ -67,24 +74,24 @@ fn is_default(prefix: &IpNet) -> bool {
     prefix.prefix_len() == 0
 }
 
-/// What the record of a node's offers says.
+/// The payload of a route record.
 #[derive(Encode, Decode)]
 pub(super) struct RoutesPayload {
     #[n(0)]
-    pub(super) offers: Vec<RouteOffer>,
+    pub(super) offers: Vec<AdvertisedRoute>,
 }
 
 impl RoutesPayload {
-    /// The offers, ascending, at most [`ROUTE_OFFERS_MAX`], each prefix once.
-    pub(super) fn offers(self) -> Result<Vec<RouteOffer>, RecordError> {
+    /// Checks the routes: ascending prefixes without duplicates, at most [`ROUTE_OFFERS_MAX`], all valid.
+    pub(super) fn offers(self) -> Result<Vec<AdvertisedRoute>, RecordError> {
         let is_ascending = self.offers.is_sorted_by(|one, next| one.prefix < next.prefix);
         let is_good = self.offers.len() <= ROUTE_OFFERS_MAX && is_ascending;
-        let is_good = is_good && self.offers.iter().all(RouteOffer::is_valid);
+        let is_good = is_good && self.offers.iter().all(AdvertisedRoute::is_valid);
         is_good.then_some(self.offers).ok_or(RecordError::Malformed)
     }
 }
 
-/// A prefix is the bytes of its address and its length.
+/// Encodes a prefix as the bytes of its address, followed by its length.
 mod prefix {
     use super::{Decoder, Encoder, IpNet, Write, decode, encode, parse_prefix, prefix_bytes};
 
@@ -101,7 +108,7 @@ mod prefix {
     }
 }
 
-/// The same, or null.
+/// Encodes an optional prefix; null if absent.
 mod prefix_or_none {
     use super::{Decoder, Encoder, IpNet, Write, decode, encode, prefix};
 
@@ -133,12 +140,12 @@ mod tests {
     use super::*;
     use crate::cbor;
 
-    fn offer(prefix: &str, behind: Option<&str>) -> RouteOffer {
+    fn offer(prefix: &str, behind: Option<&str>) -> AdvertisedRoute {
         let parse = |text: &str| text.parse().unwrap();
-        RouteOffer { prefix: parse(prefix), behind: behind.map(parse), is_masqueraded: true }
+        AdvertisedRoute { prefix: parse(prefix), behind: behind.map(parse), is_masqueraded: true }
     }
 
-    fn judged(offers: Vec<RouteOffer>) -> Result<usize, RecordError> {
+    fn judged(offers: Vec<AdvertisedRoute>) -> Result<usize, RecordError> {
         let bytes = cbor::encode(&RoutesPayload { offers });
         cbor::decode::<RoutesPayload>(&bytes)?.offers().map(|offers| offers.len())
     }
@@ -154,10 +161,10 @@ mod tests {
         assert_eq!(cbor::decode::<RoutesPayload>(&bytes).unwrap().offers(), Ok(good.clone()));
         assert_eq!(good[0].subnet(), "192.168.1.0/24".parse().unwrap());
         let translated =
-            RouteOffer { behind: Some("10.0.0.0/8".parse().unwrap()), ..offer("0.0.0.0/0", None) };
+            AdvertisedRoute { behind: Some("10.0.0.0/8".parse().unwrap()), ..offer("0.0.0.0/0", None) };
         for bad in [
             translated,
-            RouteOffer { is_masqueraded: false, ..offer("::/0", None) },
+            AdvertisedRoute { is_masqueraded: false, ..offer("::/0", None) },
             offer("0.0.0.0/1", None),
             offer("224.0.0.0/8", None),
             offer("10.50.1.0/24", Some("192.168.0.0/16")),
@@ -172,7 +179,7 @@ mod tests {
 
     #[test]
     fn an_exit_is_the_offer_of_default_routes() {
-        let exit = ["0.0.0.0/0", "::/0"].map(|default| RouteOffer::exit(default.parse().unwrap()));
+        let exit = ["0.0.0.0/0", "::/0"].map(|default| AdvertisedRoute::exit(default.parse().unwrap()));
         assert!(exit.iter().all(|offer| offer.is_exit() && offer.is_valid()));
         let offers = vec![exit[0], offer("192.168.9.0/24", None), exit[1]];
         assert_eq!(judged(offers), Ok(3));

@@ -1,6 +1,6 @@
 use super::*;
 use crate::credential::{Claims, Roles};
-use crate::{Candidate, Chain, Commitment, NetworkId, NoisePublicKey};
+use crate::{Candidate, Chain, Commitment, KeyBinding, NetworkId, NoisePublicKey};
 
 fn claims(network: NetworkId, key: &SigningKey, host: u8, admin: bool) -> Claims {
     Claims {
@@ -9,6 +9,8 @@ fn claims(network: NetworkId, key: &SigningKey, host: u8, admin: bool) -> Claims
         noise_key: NoisePublicKey([9; 32]),
         name: "a".repeat(63).parse().unwrap(),
         ipv4: format!("10.7.0.{host}/16").parse().unwrap(),
+        kept_ipv6: None,
+        former_name: None,
         prefixes: vec![],
         tags: vec![],
         services: vec![],
@@ -31,8 +33,9 @@ struct Keys {
 fn keys() -> Keys {
     let [root, admin, member] = [1, 2, 3].map(|n| SigningKey::from_bytes(&[n; 32]));
     let network = NetworkId::of_root(&root.verifying_key().to_bytes());
-    let admin_chain = Chain::of_root(claims(network, &admin, 1, true), &root);
-    let member_chain = admin_chain.extend(claims(network, &member, 2, false), &admin).unwrap();
+    let bind = |key| KeyBinding::sign(&network, &NoisePublicKey([9; 32]), key);
+    let admin_chain = Chain::of_root(claims(network, &admin, 1, true), bind(&admin), &root);
+    let member_chain = admin_chain.extend(claims(network, &member, 2, false), bind(&member), &admin).unwrap();
     Keys { network, root, admin, member, admin_chain, member_chain }
 }
 
@@ -105,7 +108,7 @@ fn reissues_carry_their_authority_in_the_chain() {
     assert_eq!(record.content(&keys.network), Ok(content.clone()));
     let by_member = content.sign(1, 2, &keys.member, None).unwrap();
     assert_eq!(by_member.content(&keys.network), Err(RecordError::Authority));
-    // What the root key has signed, only the root key may announce.
+    // Only the root key may publish credentials that the root key has signed.
     let content = Content::Reissue { chain: keys.admin_chain.clone() };
     let by_root = content.sign(1, 2, &keys.root, None).unwrap();
     assert_eq!(by_root.content(&keys.network), Ok(content.clone()));
@@ -147,7 +150,7 @@ fn epochs_come_from_admins_under_their_number_and_the_longest_fits() {
         let content = of(epoch(2, nodes), &keys.admin_chain);
         assert_eq!(judge(&content, 2, &keys.admin), Err(RecordError::Malformed));
     }
-    // Its name is its commitment, so that two that were begun apart are two records.
+    // The record is named after its commitment, so two epochs that were started independently are two records.
     let Body { kind, owner, sequence, payload, .. } = record.body().clone();
     let body = Body {
         kind,
@@ -194,16 +197,16 @@ fn what_is_about_one_name_is_in_one_range_of_hashes() {
     let key = |kind, owner: u8, name: &str| Key { kind, owner: NodeId([owner; 32]), name: name.to_owned() };
     let of_web = [key(Kind::Claim, 1, "web"), key(Kind::Service, 2, "web"), key(Kind::Service, 3, "web/1.4")];
     let begin = |key: &Key| key.hash() >> (63 - POSITION_BITS);
-    let expected = 1 << POSITION_BITS | u64::from(Position::of_name("web").number());
+    let expected = 1 << POSITION_BITS | u64::from(ShardKey::of_name("web").number());
     assert!(of_web.iter().all(|key| begin(key) == expected));
     assert_ne!(begin(&key(Kind::Claim, 1, "db")), expected);
-    for part in (0..=15).map(|depth| crate::Part::around(Position::of_name("web"), depth)) {
+    for part in (0..=15).map(|depth| crate::Shard::around(ShardKey::of_name("web"), depth)) {
         assert!(of_web.iter().all(|key| part.covers_hash(key.hash())), "{part:?}");
         assert!(!part.sibling().covers_hash(of_web[0].hash()) || part.depth() == 0);
     }
     for kind in [Kind::Member, Kind::Revocation, Kind::Reissue, Kind::LinkState] {
         let key = key(kind, 1, "web");
         assert_eq!((key.hash() >> 63, key.position()), (0, None));
-        assert!(!crate::Part::WHOLE.covers_hash(key.hash()));
+        assert!(!crate::Shard::WHOLE.covers_hash(key.hash()));
     }
 }

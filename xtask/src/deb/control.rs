@@ -1,4 +1,4 @@
-//! What dpkg wants to know of the package.
+//! Writes the package's metadata for dpkg.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -8,22 +8,22 @@ use std::process::Command;
 use super::{Build, stage, unusable};
 use crate::process::{Failure, output};
 
-/// The scripts that dpkg runs.
+/// The maintainer scripts.
 const SCRIPTS: [(&str, &str); 3] = [
     ("postinst", include_str!("../../debian/postinst")),
     ("prerm", include_str!("../../debian/prerm")),
     ("postrm", include_str!("../../debian/postrm")),
 ];
-/// dpkg counts a file in units of so many bytes.
+/// The unit of installed sizes, in bytes.
 const SIZE_UNIT: u64 = 1024;
-/// What the names of the C library's versions begin with.
+/// The common prefix of the C library's symbol versions.
 const LIBC_VERSION: &[u8] = b"GLIBC_2.";
 
-/// Writes the folder DEBIAN, and gives the architecture.
+/// Creates the folder DEBIAN and returns the architecture of the package.
 pub(super) fn all(build: &Build) -> Result<String, Failure> {
     let architecture = output(Command::new("dpkg").arg("--print-architecture"))
         .map(|told| told.trim().to_owned())
-        .ok_or_else(|| Failure::Failed("dpkg does not tell this machine's architecture".into()))?;
+        .ok_or_else(|| Failure::Failed("dpkg does not report this machine's architecture".into()))?;
     let program = fs::read(&build.binary).map_err(|error| unusable(&build.binary, &error))?;
     let size = installed_size(&build.tree).map_err(|error| unusable(&build.tree, &error))?;
     put_sums(build)?;
@@ -44,7 +44,7 @@ pub(super) fn all(build: &Build) -> Result<String, Failure> {
     Ok(architecture)
 }
 
-/// The version of the C library that the program needs: the highest of those whose symbols it names.
+/// The minimum version of the C library: the highest symbol version that the program references.
 fn libc_version(program: &[u8]) -> String {
     let number = |rest: &[u8]| {
         let digits: Vec<u8> = rest.iter().copied().take_while(u8::is_ascii_digit).collect();
@@ -55,7 +55,7 @@ fn libc_version(program: &[u8]) -> String {
     format!("2.{}", minor.unwrap_or(0))
 }
 
-/// In KiB, each file and folder rounded up, as dpkg-gencontrol counts.
+/// The installed size in KiB. Each file and folder is rounded up, as in dpkg-gencontrol.
 fn installed_size(folder: &Path) -> std::io::Result<u64> {
     let mut size = 1;
     for entry in fs::read_dir(folder)? {
@@ -69,7 +69,7 @@ fn installed_size(folder: &Path) -> std::io::Result<u64> {
     Ok(size)
 }
 
-/// `md5sums`, by which dpkg notices files that have changed.
+/// Writes `md5sums`, with which dpkg detects modified files.
 fn put_sums(build: &Build) -> Result<(), Failure> {
     let mut find = Command::new("sh");
     find.current_dir(&build.tree);

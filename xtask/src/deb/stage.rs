@@ -1,4 +1,4 @@
-//! The files of the package, where they will lie.
+//! Creates the tree of installed files.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -8,10 +8,12 @@ use std::process::{Command, Stdio};
 use super::{Build, unusable};
 use crate::process::{Failure, output, run};
 
-/// Files of the checkout that are installed as they are, and where.
-const FILES: [(&str, &str); 24] = [
+/// Files of the repository that are installed unchanged, with their target paths.
+const FILES: [(&str, &str); 28] = [
     ("systemd/hopmesh@.service", "usr/lib/systemd/system/hopmesh@.service"),
-    ("systemd/hopmesh-guard@.service", "usr/lib/systemd/system/hopmesh-guard@.service"),
+    ("systemd/hopmesh-killswitch@.service", "usr/lib/systemd/system/hopmesh-killswitch@.service"),
+    ("systemd/hopmesh-resolver.socket", "usr/lib/systemd/system/hopmesh-resolver.socket"),
+    ("systemd/hopmesh-resolver@.service", "usr/lib/systemd/system/hopmesh-resolver@.service"),
     ("systemd/sysusers.d/hopmesh.conf", "usr/lib/sysusers.d/hopmesh.conf"),
     ("systemd/tmpfiles.d/hopmesh.conf", "usr/lib/tmpfiles.d/hopmesh.conf"),
     ("systemd/polkit/50-hopmesh.rules", "usr/share/polkit-1/rules.d/50-hopmesh.rules"),
@@ -19,6 +21,7 @@ const FILES: [(&str, &str); 24] = [
     ("README.md", "usr/share/doc/hopmesh/README.md"),
     ("SECURITY.md", "usr/share/doc/hopmesh/SECURITY.md"),
     ("CHANGELOG.md", "usr/share/doc/hopmesh/CHANGELOG.md"),
+    ("docs/api.md", "usr/share/doc/hopmesh/docs/api.md"),
     ("docs/dns.md", "usr/share/doc/hopmesh/docs/dns.md"),
     ("docs/service.md", "usr/share/doc/hopmesh/docs/service.md"),
     ("docs/diagnosis.md", "usr/share/doc/hopmesh/docs/diagnosis.md"),
@@ -27,6 +30,7 @@ const FILES: [(&str, &str); 24] = [
     ("docs/guests.md", "usr/share/doc/hopmesh/docs/guests.md"),
     ("docs/mtu.md", "usr/share/doc/hopmesh/docs/mtu.md"),
     ("docs/paths.md", "usr/share/doc/hopmesh/docs/paths.md"),
+    ("docs/recovery.md", "usr/share/doc/hopmesh/docs/recovery.md"),
     ("docs/registry.md", "usr/share/doc/hopmesh/docs/registry.md"),
     ("docs/routes.md", "usr/share/doc/hopmesh/docs/routes.md"),
     ("docs/performance.md", "usr/share/doc/hopmesh/docs/performance.md"),
@@ -35,7 +39,7 @@ const FILES: [(&str, &str); 24] = [
     ("docs/grafana/hopmesh.json", "usr/share/doc/hopmesh/docs/grafana/hopmesh.json"),
     ("xtask/debian/copyright", "usr/share/doc/hopmesh/copyright"),
 ];
-/// Shells, and where each looks for completions.
+/// The target paths of the shell completions.
 const COMPLETIONS: [(&str, &str); 3] = [
     ("bash", "usr/share/bash-completion/completions/hopmesh"),
     ("zsh", "usr/share/zsh/vendor-completions/_hopmesh"),
@@ -45,7 +49,7 @@ const PROGRAM: &str = "usr/bin/hopmesh";
 const MANUAL: &str = "usr/share/man/man1";
 const CHANGELOG: &str = "usr/share/doc/hopmesh/changelog";
 
-/// Lays out everything below the tree, which is made anew.
+/// Creates the complete tree, replacing an existing one.
 pub(super) fn all(build: &Build) -> Result<(), Failure> {
     if build.tree.exists() {
         fs::remove_dir_all(&build.tree).map_err(|error| unusable(&build.tree, &error))?;
@@ -69,7 +73,7 @@ pub(super) fn all(build: &Build) -> Result<(), Failure> {
     directories_for_all(&build.tree)
 }
 
-/// Writes a file of the package, for all to read.
+/// Writes a file that all users can read.
 pub(super) fn put(build: &Build, to: &str, content: &[u8]) -> Result<(), Failure> {
     let path = build.tree.join(to);
     let written = fs::create_dir_all(path.parent().expect("a file lies in a folder"))
@@ -99,12 +103,12 @@ fn manual(build: &Build) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Without name and time, which would differ from build to build.
+/// Omits the file name and timestamp, which would make builds irreproducible.
 fn compress(path: &Path) -> Result<(), Failure> {
     run(Command::new("gzip").args(["-9", "--no-name"]).arg(path))
 }
 
-/// Whatever the umask was.
+/// Makes all folders readable, regardless of the umask.
 fn directories_for_all(folder: &Path) -> Result<(), Failure> {
     let os = |error| unusable(folder, &error);
     fs::set_permissions(folder, Permissions::from_mode(0o755)).map_err(os)?;

@@ -1,4 +1,4 @@
-//! Superpackets to be cut, and trains of packets to be joined.
+//! Superpackets to split, and trains of packets to join.
 
 use super::{Seed, ipv4, ipv6};
 use crate::merge::{HEADER, NEXT, TRANSPORT, UNSUMMED};
@@ -6,15 +6,15 @@ use wire::offload::{Offload, SegmentKind, Segments};
 
 const ACK: u8 = 0x10;
 const PSH: u8 = 0x08;
-/// Where the flags of TCP stand in a packet over IPv4.
+/// The offset of the TCP flags in an IPv4 packet without options.
 const FLAGS_AT: u8 = 33;
 
-/// All of them.
+/// Returns all inputs for splitting and joining.
 pub(super) fn seeds() -> Vec<Seed> {
     [cut(), joined()].concat()
 }
 
-/// A TCP header with timestamps before a payload.
+/// Builds a TCP header with timestamps, followed by the payload.
 fn tcp(flags: u8, payload: &[u8]) -> Vec<u8> {
     let header = [0, 7, 0, 80, 0xff, 0xff, 0xff, 0, 0, 0, 0, 9, 8 << 4, flags, 1, 0, 0, 0, 0, 0];
     let timestamps = [1, 1, 8, 10, 0, 0, 0, 1, 0, 0, 0, 2];
@@ -49,7 +49,7 @@ fn cut() -> Vec<Seed> {
     .to_vec()
 }
 
-/// A packet of a train.
+/// Builds one packet of a train, in the input format of `merge`.
 fn item(flags: u8, bytes: &[u8]) -> Vec<u8> {
     let length = u16::try_from(bytes.len()).expect("short").to_le_bytes();
     [&[flags][..], &length, bytes].concat()

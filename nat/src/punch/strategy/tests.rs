@@ -1,7 +1,7 @@
 use super::*;
 use Dependence::{AddressAndPortDependent, AddressDependent, EndpointIndependent, Unknown};
 
-/// The kinds of nat/README.md, section 3.
+/// The profile of each kind of NAT in the matrix below.
 fn kind(name: &str) -> NatProfile {
     let (mapping, filtering, ports) = match name {
         "open" | "full" => (EndpointIndependent, EndpointIndependent, Ports::Preserved),
@@ -22,9 +22,9 @@ fn kind(name: &str) -> NatProfile {
     NatProfile { translates: !matches!(name, "open" | "fw"), mapping, filtering, ports }
 }
 
-/// The letter that a strategy stands for. A plain one is P or R, since who is probed from elsewhere always probes back; and
-/// a low TTL comes before plain probes wherever both filter by port, for of the profile alone nobody knows a
-/// Linux host with an open INPUT chain.
+/// The letter of a strategy in the matrix. A plain strategy stands for P and R, because probes from unexpected
+/// addresses always cause probes in return. A low TTL precedes plain probes wherever both sides filter by port, because
+/// the profile does not reveal a Linux host with an open INPUT chain.
 fn letter(strategy: Strategy) -> &'static str {
     match strategy {
         Strategy::Plain => "PR",
@@ -98,8 +98,9 @@ fn both_sides_compute_matching_halves() {
     for ours in all_profiles() {
         for theirs in all_profiles() {
             let sides = [ours, theirs].map(|profile| Side { profile, ..Side::default() });
-            for rung in Rung::ALL {
-                let pair = (strategy_on(rung, &sides[0], &sides[1]), strategy_on(rung, &sides[1], &sides[0]));
+            for level in EscalationLevel::ALL {
+                let pair =
+                    (strategy_on(level, &sides[0], &sides[1]), strategy_on(level, &sides[1], &sides[0]));
                 let matches = match pair {
                     (Strategy::Sequential(one), Strategy::Sequential(other)) => one != other,
                     (
@@ -108,7 +109,7 @@ fn both_sides_compute_matching_halves() {
                     ) => one != other && ports == same,
                     (one, other) => one == other,
                 };
-                assert!(matches, "{rung:?} {ours:?} {theirs:?}: {pair:?}");
+                assert!(matches, "{level:?} {ours:?} {theirs:?}: {pair:?}");
             }
         }
     }
@@ -118,22 +119,22 @@ fn both_sides_compute_matching_halves() {
 fn unknown_classes_are_friendly_first_and_hard_later() {
     let ours = Side::default();
     let theirs = Side { profile: kind("port"), ..Side::default() };
-    let climb = Rung::ALL.map(|rung| strategy_on(rung, &ours, &theirs));
+    let climb = EscalationLevel::ALL.map(|level| strategy_on(level, &ours, &theirs));
     let birthday = |ports| Strategy::Birthday { role: Role::Opens, ports };
     assert_eq!(climb, [Strategy::Plain, Strategy::LowTtl, birthday(1024), birthday(2048)]);
     let port = Side { profile: kind("port"), ..Side::default() };
-    let climb = Rung::ALL.map(|rung| strategy_on(rung, &port, &theirs));
+    let climb = EscalationLevel::ALL.map(|level| strategy_on(level, &port, &theirs));
     assert_eq!(climb, [Strategy::LowTtl; 4], "what is known is not doubted");
     let sequence = Side { profile: kind("seq"), ..Side::default() };
-    assert_eq!(strategy_on(Rung::Wide, &sequence, &theirs), birthday(2048));
+    assert_eq!(strategy_on(EscalationLevel::Wide, &sequence, &theirs), birthday(2048));
 }
 
 #[test]
 fn rungs_have_numbers() {
-    for rung in Rung::ALL {
-        assert_eq!(Rung::from_number(rung.number()), Some(rung));
+    for level in EscalationLevel::ALL {
+        assert_eq!(EscalationLevel::from_number(level.number()), Some(level));
     }
-    assert_eq!(Rung::from_number(4), None);
+    assert_eq!(EscalationLevel::from_number(4), None);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! One punch by itself: what it sends when.
+//! The output of a single punch over time.
 
 use crate::punch::{Punch, PunchOutput, PunchParams, Role, Side, Strategy};
 use crate::remote::SocketId;
@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use wire::{Candidate, Dependence};
 
-/// The probes that are wanted at this instant.
+/// The probes that are due now.
 fn probes(punch: &mut Punch, now: Instant) -> Vec<(SocketAddr, Option<u8>)> {
     let mut probes = Vec::new();
     loop {

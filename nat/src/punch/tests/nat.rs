@@ -1,5 +1,5 @@
-//! A model of the NATs of nat/README.md section 3, after what Linux does: a flow is a socket, a port outside and a far
-//! end; what comes from the far end of a flow goes to its socket.
+//! A model of common NATs, based on the behaviour of Linux. A flow consists of an inner socket, an outer port and a
+//! remote endpoint; packets from the remote endpoint of a flow reach its socket.
 
 use crate::punch::Shuffle;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,16 +13,16 @@ pub(crate) enum Kind {
     FullCone,
     AddressRestricted,
     PortRestricted,
-    /// Port-restricted, but ports are not preserved.
+    /// Port-restricted, without port preservation.
     PortChanging,
-    /// Port-restricted until a stranger knocks: then the port towards it is another one.
+    /// Port-restricted, until an unsolicited packet arrives: its sender then gets a different port.
     LinuxOpenInput,
     Sequential,
     Random,
     Block(u16),
-    /// Another port for each address, and addresses are let in that were sent to.
+    /// One port per remote address. Accepts packets from addresses to which the node has sent.
     ByAddress,
-    /// Random ports, but strangers are let in.
+    /// Random ports, but accepts packets from unknown addresses.
     RandomOpen,
 }
 
@@ -56,13 +56,13 @@ impl Kind {
 #[derive(Debug)]
 pub(crate) struct Nat {
     kind: Kind,
-    /// Port outside, by the port inside and the far end.
+    /// Outer port, by inner port and remote endpoint.
     outward: BTreeMap<(u16, SocketAddr), u16>,
-    /// Port inside, by the port outside and the far end.
+    /// Inner port, by outer port and remote endpoint.
     inward: BTreeMap<(u16, SocketAddr), u16>,
-    /// Port inside, by the port outside, for all far ends.
+    /// Inner port by outer port, for all remote endpoints.
     learnt: BTreeMap<u16, u16>,
-    /// Addresses that a port outside has sent to.
+    /// Remote addresses to which an outer port has sent.
     sent_to: BTreeSet<(u16, IpAddr)>,
     by_address: BTreeMap<(u16, IpAddr), u16>,
     pub(crate) counter: u16,
@@ -83,7 +83,7 @@ impl Nat {
         }
     }
 
-    /// A packet leaves: its port outside.
+    /// Translates an outbound packet and returns its outer port.
     pub(crate) fn leave(&mut self, inside: u16, far: SocketAddr) -> u16 {
         if let Some(outside) = self.outward.get(&(inside, far)) {
             return *outside;
@@ -91,7 +91,7 @@ impl Nat {
         let mut outside = self.allocate(inside, far);
         while self.inward.contains_key(&(outside, far)) {
             self.by_address.remove(&(inside, far.ip()));
-            // The port is taken in both directions by who has knocked.
+            // An unsolicited packet has already claimed the port for this remote endpoint.
             let is_knocked = self.kind == Kind::LinuxOpenInput;
             outside = if is_knocked { self.between(1024, u16::MAX) } else { self.allocate(inside, far) };
         }
@@ -101,7 +101,7 @@ impl Nat {
         outside
     }
 
-    /// A packet comes from a far end to a port outside: the port inside, when it is let in.
+    /// Translates an inbound packet and returns its inner port; `None` if the packet is dropped.
     pub(crate) fn enter(&mut self, far: SocketAddr, outside: u16) -> Option<u16> {
         match self.inward.get(&(outside, far)) {
             Some(0) => return None,
@@ -113,7 +113,7 @@ impl Nat {
             Kind::FullCone | Kind::RandomOpen => true,
             Kind::AddressRestricted | Kind::ByAddress => self.sent_to.contains(&(outside, far.ip())),
             Kind::LinuxOpenInput => {
-                // The router's own: the flow ends there and keeps the port.
+                // The packet was for the router itself. Its flow ends there, but keeps the port.
                 self.inward.insert((outside, far), 0);
                 false
             }
@@ -129,8 +129,8 @@ impl Nat {
         Some(inside)
     }
 
-    /// What came in last is answered from where it came in. (Linux shows it inside under another source port when there is
-    /// a flow of our own already, to the same effect.)
+    /// Replies to the latest inbound packet leave through the port on which it arrived. (If there is already a flow of
+    /// our own, Linux changes the inner source port instead, to the same effect.)
     fn flow(&mut self, inside: u16, outside: u16, far: SocketAddr) {
         self.outward.insert((inside, far), outside);
         self.inward.insert((outside, far), inside);

@@ -1,9 +1,9 @@
-//! Two nodes, each behind a NAT, and a core between them. Packets take time, may be lost, and die when their TTL ends.
-//! A node here does what the real one does: it answers every probe, and tells its punch.
+//! Two nodes, each behind a NAT, with a core network between them. Packets have latency, may be lost, and expire with
+//! their TTL. Like real nodes, these answer every probe and report it to their punch.
 
 use super::nat::{Kind, Nat};
 use crate::punch::{
-    Punch, PunchOutput, PunchParams, PunchResult, Rung, Shuffle, Side, Strategy, strategy_on,
+    EscalationLevel, Punch, PunchOutput, PunchParams, PunchResult, Shuffle, Side, Strategy, strategy_on,
 };
 use crate::remote::SocketId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ use wire::{Candidate, NatProfile};
 const DELAY: Duration = Duration::from_millis(20);
 const MAIN_PORT: u16 = 40_001;
 
-/// What came of an attempt.
+/// The result of an attempt.
 pub(crate) struct Outcome {
     pub(crate) sides: [Result; 2],
 }
@@ -25,7 +25,7 @@ impl Outcome {
     }
 }
 
-/// What came of it on one side.
+/// The result on one side.
 pub(crate) struct Result {
     pub(crate) won: Option<(SocketId, SocketAddr)>,
     pub(crate) probes: u32,
@@ -53,12 +53,12 @@ pub(crate) struct World {
     nats: [Nat; 2],
     seed: u64,
     start: Instant,
-    /// What each knows of its NAT.
+    /// The properties of its own NAT that each side has detected.
     pub(crate) known: [NatProfile; 2],
     pub(crate) loses_percent: u32,
-    /// So much later begins the second.
+    /// How much later the second side starts.
     pub(crate) skew_ms: i64,
-    /// Mappings that others open behind each NAT before the start.
+    /// Mappings that other hosts open behind each NAT before the start.
     pub(crate) others: u16,
 }
 
@@ -103,18 +103,18 @@ impl World {
         Self { kinds, nats, seed, start, known, loses_percent: 0, skew_ms: 0, others: 0 }
     }
 
-    pub(crate) fn run(self, rung: Rung) -> Outcome {
+    pub(crate) fn run(self, level: EscalationLevel) -> Outcome {
         let mut world = self;
-        let strategies = world.strategies(rung);
+        let strategies = world.strategies(level);
         world.run_by(strategies)
     }
 
-    pub(crate) fn strategies(&mut self, rung: Rung) -> [Strategy; 2] {
+    pub(crate) fn strategies(&mut self, level: EscalationLevel) -> [Strategy; 2] {
         let sides = [self.side(0), self.side(1)];
-        [strategy_on(rung, &sides[0], &sides[1]), strategy_on(rung, &sides[1], &sides[0])]
+        [strategy_on(level, &sides[0], &sides[1]), strategy_on(level, &sides[1], &sides[0])]
     }
 
-    /// What a node tells of itself, after an anchor has seen it.
+    /// A node's description of itself, after an anchor has observed it.
     fn side(&mut self, side: usize) -> Side {
         let anchor = SocketAddr::new(Ipv4Addr::new(198, 51, 100, 1).into(), 7);
         let seen = self.nats[side].leave(MAIN_PORT, anchor);
@@ -198,7 +198,7 @@ impl World {
         Packet { from: side, source, target, is_answer, dies }
     }
 
-    /// A packet comes to the other side's NAT; the answer of the node behind it.
+    /// Delivers a packet to the other side's NAT, and returns the answer of the node behind it.
     fn arrive(&mut self, nodes: &mut [Node; 2], packet: Packet, now: Instant) -> Option<Packet> {
         let side = 1 - packet.from;
         if packet.dies || packet.target.ip() != ip(side) {
@@ -233,7 +233,7 @@ impl Node {
         }
     }
 
-    /// What it sends now, and when it wants to be asked again.
+    /// Returns the probes that are due now, and the time of the next poll.
     fn poll(&mut self, side: usize, now: Instant) -> (Vec<Probe>, Option<Instant>) {
         let mut packets = Vec::new();
         loop {

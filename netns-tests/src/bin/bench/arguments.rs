@@ -1,4 +1,4 @@
-//! What the command line asks for.
+//! The command line of the benchmarks.
 
 use std::path::PathBuf;
 
@@ -8,23 +8,27 @@ pub(crate) const HELP: &str = "\
 Usage: bench [--rounds N] [--peers A,B,…] [--reference PEER] [--seconds N] [--quick] [--offload on|soft|off]
              [--mtu N] [--veth-mtu N] [--json FILE] [--write]
        bench hop [--rounds N] [--seconds N] [--write]
+       bench flood [--rounds N] [--seconds N] [--write]
        bench guest [--rounds N] [--seconds N] [--write]
+       bench idle [--nodes N] [--minutes N] [--write]
        bench start [--rounds N] [--write]
 
-  --rounds N        how often each peer is measured (3)
-  --peers A,B,…     veth, hopmesh, wireguard-go, fastd, vpncloud, boringtun, gotatun; all that are installed unless said
-  --reference PEER  the one that ratios are taken to (wireguard-go, else the first that is no bare veth)
-  --seconds N       length of each TCP stream (5)
-  --quick           one round of short measurements, none of them repeated: does everything work?
-  --offload WHAT    of the underlay. on: superpackets cross it whole, as veth does; soft: the kernel cuts them before it and
-                    joins them behind it, as at an ordinary NIC; off: every packet alone
-  --mtu N           of the tunnel; what each program has by itself unless said
-  --veth-mtu N      of the underlay (1500)
-  --json FILE       appends every measurement as a line
-  --write           puts the table into docs/performance.md
+  --rounds N        measurements per peer (3)
+  --peers A,B,…     any of veth, hopmesh, wireguard-go, fastd, vpncloud, boringtun, gotatun (all that are installed)
+  --reference PEER  the peer that others are compared with (wireguard-go, otherwise the first except veth)
+  --seconds N       duration of each TCP stream (5)
+  --quick           one round of short measurements without repetitions, to check that everything works
+  --offload WHAT    offload of the underlay (on). on: superpackets cross it whole, as with veth; soft: the kernel splits
+                    them before it and joins them after it, as with an ordinary NIC; off: every packet is separate
+  --mtu N           MTU of the tunnel (the default of each program)
+  --veth-mtu N      MTU of the underlay (1500)
+  --nodes N         number of idle nodes (60)
+  --minutes N       duration of the idle measurement (60)
+  --json FILE       appends every measurement to FILE as a line of JSON
+  --write           updates the table in docs/performance.md
 ";
 
-/// What the underlay cuts and joins.
+/// Segmentation offload on the underlay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Offload {
     On,
@@ -43,7 +47,7 @@ impl Offload {
         Self::ALL.iter().find(|(_, offload)| *offload == self).expect("all are listed").0
     }
 
-    /// What ethtool is to set, if anything.
+    /// The arguments for `ethtool -K`; empty if nothing must be changed.
     pub(crate) fn features(self) -> &'static [&'static str] {
         match self {
             Self::On => &[],
@@ -53,13 +57,16 @@ impl Offload {
     }
 }
 
-/// All of it.
+/// The parsed command line.
 #[derive(Debug, Clone)]
 pub(crate) struct Arguments {
     pub(crate) rounds: usize,
     pub(crate) seconds: u32,
     pub(crate) is_quick: bool,
-    /// None: all that are installed.
+    /// For `bench idle`.
+    pub(crate) nodes: usize,
+    pub(crate) minutes: u32,
+    /// `None` selects all installed peers.
     pub(crate) peers: Option<Vec<&'static Peer>>,
     pub(crate) reference: Option<&'static Peer>,
     pub(crate) offload: Offload,
@@ -75,6 +82,8 @@ impl Arguments {
             rounds: 3,
             seconds: 5,
             is_quick: false,
+            nodes: 60,
+            minutes: 60,
             peers: None,
             reference: None,
             offload: Offload::On,
@@ -85,7 +94,7 @@ impl Arguments {
         }
     }
 
-    /// None for what is not understood.
+    /// Returns `None` for invalid arguments.
     pub(crate) fn parse(words: &[String]) -> Option<Self> {
         let mut arguments = Self::usual();
         let mut words = words.iter().map(String::as_str);
@@ -106,6 +115,8 @@ impl Arguments {
         match option {
             "--rounds" => self.rounds = value.parse().ok().filter(|n| *n > 0)?,
             "--seconds" => self.seconds = value.parse().ok().filter(|n| *n > 0)?,
+            "--nodes" => self.nodes = value.parse().ok().filter(|n| *n > 0)?,
+            "--minutes" => self.minutes = value.parse().ok().filter(|n| *n > 0)?,
             "--peers" => self.peers = Some(value.split(',').map(peers::named).collect::<Option<_>>()?),
             "--reference" => self.reference = Some(peers::named(value)?),
             "--offload" => self.offload = Offload::parse(value)?,

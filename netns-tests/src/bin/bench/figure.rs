@@ -1,10 +1,10 @@
-//! The figures of the table, and what is kept of each.
+//! The rows of the results table, and the samples for each.
 
 use std::collections::BTreeMap;
 
 use netns_tests::median;
 
-/// One line of the table.
+/// One row of the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Figure {
     Tcp,
@@ -26,7 +26,7 @@ pub(crate) enum Figure {
 }
 
 impl Figure {
-    /// In the order of the table: what it is called there, and how many decimals it has.
+    /// All figures in the order of the table, with their titles and numbers of decimals.
     pub(crate) const ALL: [(Self, &'static str, usize); 16] = [
         (Self::Tcp, "TCP, 1 stream, Gbit/s", 2),
         (Self::TcpReverse, "TCP, 1 stream, reverse, Gbit/s", 2),
@@ -46,38 +46,39 @@ impl Figure {
         (Self::Foreign, "foreign load, % of the machine", 1),
     ];
 
-    /// What it is called.
+    /// The title in the table.
     pub(crate) fn name(self) -> &'static str {
         Self::ALL.iter().find(|(figure, ..)| *figure == self).expect("all are listed").1
     }
 }
 
-/// What one measurement gave.
+/// The results of one measurement.
 pub(crate) type Figures = Vec<(Figure, f64)>;
 
-/// The figures of one peer, by round.
+/// The results for one peer, by round.
 #[derive(Debug, Default)]
 pub(crate) struct Samples(BTreeMap<Figure, BTreeMap<usize, f64>>);
 
 impl Samples {
-    /// Keeps the figures of a round.
+    /// Adds the results of a round.
     pub(crate) fn add(&mut self, round: usize, figures: &Figures) {
         for (figure, value) in figures {
             self.0.entry(*figure).or_default().insert(round, *value);
         }
     }
 
-    /// Was anything measured?
+    /// Whether there are no results.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The middle of all rounds.
+    /// The median of all rounds.
     pub(crate) fn median(&self, figure: Figure) -> Option<f64> {
         Some(median(&self.0.get(&figure)?.values().copied().collect::<Vec<_>>()))
     }
 
-    /// The middle of the ratios to another peer, each within a round: what disturbed a round disturbed both.
+    /// The median of the ratios to another peer. Each ratio is taken within one round, because a disturbance affects
+    /// both peers of a round.
     pub(crate) fn ratio(&self, figure: Figure, reference: &Self) -> Option<f64> {
         let theirs = reference.0.get(&figure)?;
         let pairs =

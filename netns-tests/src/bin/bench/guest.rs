@@ -1,14 +1,13 @@
-//! `bench guest`: what a device with WireGuard gets through a node that it is a guest of, beside what it gets through boringtun-cli on
-//! the same machine, alone and under a flood of initiations with a right MAC.
+//! `bench guest`: compares the throughput of a WireGuard client that is a guest of a Hopmesh node with that of a client
+//! of boringtun-cli on the same machine, with and without a flood of initiations that have a valid MAC.
 //!
 //! ```text
 //! device (wireguard-go) ── lab ── host: Hopmesh, or boringtun-cli
-//!                           └──── stranger, who sends again and again what the device began with
+//!                           └──── attacker, which replays the device's initiation
 //! ```
 
-use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use netns_tests::{Guest, Lab, Machine, Process, captured_udp, cpu_seconds};
 
@@ -19,21 +18,24 @@ use crate::needs::is_on_path;
 use crate::peers::{CLEAN, hopmesh::node};
 use crate::{page, pair};
 
-/// How long a tunnel may take until the first packet comes through.
+/// Maximum time until the first packet passes through a tunnel.
 const PATIENCE: Duration = Duration::from_secs(40);
-/// Datagrams of a flood, a second.
+/// Flood rates in datagrams per second.
 const FLOODS: [u32; 2] = [10_000, 50_000];
-/// A flood sleeps so long between bursts.
-const PAUSE: Duration = Duration::from_millis(2);
-/// Where boringtun-cli listens, and its addresses in the tunnel.
+/// The port of boringtun-cli, and the addresses in its tunnel.
 const PORT: u16 = 51_820;
 const INSIDE: [&str; 2] = ["10.99.0.1", "10.99.0.2"];
-/// What a guest of a node has.
+/// The MTU of Hopmesh guests.
 const MTU: u16 = 1280;
-const COLUMNS: [&str; 5] =
-    ["to the host, Gbit/s", "from it, Gbit/s", "host's CPU, s/GB", "left at 10 kpps", "left at 50 kpps"];
+const COLUMNS: [&str; 5] = [
+    "to the host, Gbit/s",
+    "from the host, Gbit/s",
+    "host's CPU, s/GB",
+    "flood of 10 kpps",
+    "flood of 50 kpps",
+];
 
-/// One host and what is around it.
+/// A host with its client and its attacker.
 struct Line<'a> {
     name: &'static str,
     device: &'a Machine,
@@ -42,23 +44,24 @@ struct Line<'a> {
     /// The host's address in the tunnel.
     target: IpAddr,
     daemon: u32,
-    /// Where the stranger sends to, and what.
+    /// Destination and content of the attacker's datagrams.
     door: SocketAddr,
     initiation: Vec<u8>,
     _kept: (Guest<'a>, Option<Process>),
 }
 
-/// What one turn gives, in the order of [`COLUMNS`], and the share of others.
+/// The results of one run in the order of [`COLUMNS`], and the share of the machine that other processes used.
 type Sample = ([f64; COLUMNS.len()], f64);
 
-/// Measures both in turn and shows the table.
+/// Measures both hosts in turn and prints the table.
 ///
 /// # Errors
-/// A sentence, when a program is missing or the page cannot be written.
+/// Returns an error message if a program is missing or the page cannot be written.
 pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
-    for (program, from) in
-        [("boringtun-cli", "`cargo install boringtun-cli`"), ("wireguard-go", "Debian package wireguard-go")]
-    {
+    for (program, from) in [
+        ("boringtun-cli", "run `cargo install boringtun-cli`"),
+        ("wireguard-go", "install the Debian package"),
+    ] {
         if !is_on_path(program) {
             return Err(format!("{program} is missing: {from}"));
         }
@@ -73,16 +76,16 @@ pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
     if arguments.writes { page::write("guest", &text) } else { Ok(()) }
 }
 
-/// A node, and the device as its guest.
+/// A Hopmesh node with the device as its guest.
 fn ours(machines: &[Machine; 3]) -> Line<'_> {
     let [_, host, _] = machines;
     let up = node(host, "", &["up"]);
     let added = host.json(&["guest", "add", "device"]);
     let configuration = added["configuration"].as_str().expect("`guest add` prints one");
-    line("guest of Hopmesh", machines, (configuration, up.v4.into(), up.port), (host.pid(), None))
+    line("guest of Hopmesh", machines, configuration, up.v4.into(), up.port, host.pid(), None)
 }
 
-/// boringtun-cli, and the device as its peer.
+/// boringtun-cli with the device as its peer.
 fn theirs(machines: &[Machine; 3]) -> Line<'_> {
     let [_, host, _] = machines;
     let key = || host.run(&["wg", "genkey"]).ok().trim().to_owned();
@@ -110,15 +113,18 @@ fn theirs(machines: &[Machine; 3]) -> Line<'_> {
         host.underlay4().expect("a lab has IPv4"),
     );
     let target = INSIDE[0].parse().expect("a literal");
-    line("boringtun-cli", machines, (&configuration, target, PORT), (process.pid(), Some(process)))
+    line("boringtun-cli", machines, &configuration, target, PORT, process.pid(), Some(process))
 }
 
-/// Has the device begin, and keeps what it began with.
+/// Starts the tunnel on the device, and keeps its first initiation.
 fn line<'a>(
     name: &'static str,
     [device, host, stranger]: &'a [Machine; 3],
-    (configuration, target, port): (&str, IpAddr, u16),
-    (daemon, process): (u32, Option<Process>),
+    configuration: &str,
+    target: IpAddr,
+    port: u16,
+    daemon: u32,
+    process: Option<Process>,
 ) -> Line<'a> {
     let capture = device.capture("udp");
     let guest = Guest::up(device, configuration);
@@ -145,40 +151,17 @@ impl Line<'_> {
     fn stream(&self, seconds: u32, words: &[&str]) -> Stream {
         let words = [&["-C", "cubic"], words].concat();
         let end = Iperf::start(self.device, self.host, self.target, seconds, &words).end();
-        Stream::read(&end).expect("iperf3 tells what arrived")
+        Stream::read(&end).expect("iperf3 reports what arrived")
     }
 
-    /// A stream to the host while the stranger sends so many initiations a second.
+    /// Measures a stream to the host while the attacker sends `rate` initiations per second.
     fn flooded(&self, rate: u32, seconds: u32) -> Stream {
-        let is_over = AtomicBool::new(false);
-        // A socket stays where it was opened.
-        let socket = self.stranger.enter(|| UdpSocket::bind("0.0.0.0:0").expect("any port"));
-        let (door, initiation) = (self.door, &self.initiation);
-        std::thread::scope(|scope| {
-            let flood = scope.spawn(|| flood(&socket, door, (initiation, rate), &is_over));
-            let stream = self.stream(seconds, &[]);
-            is_over.store(true, Ordering::Relaxed);
-            flood.join().expect("sending does not fail");
-            stream
-        })
+        let _until_then = self.stranger.flood(self.door, self.initiation.clone(), rate);
+        self.stream(seconds, &[])
     }
 }
 
-/// Sends until it is over, never behind by more than a burst.
-fn flood(socket: &UdpSocket, door: SocketAddr, (datagram, rate): (&[u8], u32), is_over: &AtomicBool) {
-    let (begun, mut sent) = (Instant::now(), 0.0);
-    while !is_over.load(Ordering::Relaxed) {
-        let due = begun.elapsed().as_secs_f64() * f64::from(rate);
-        while sent < due {
-            // The echo of what was sent before may come as an error.
-            let _refused = socket.send_to(datagram, door);
-            sent += 1.0;
-        }
-        std::thread::sleep(PAUSE);
-    }
-}
-
-/// All ratios are of the second line to the first, and medians of those within a round.
+/// Creates the table. Ratios compare the second host with the first, and are medians of the ratios within each round.
 fn table(names: [&str; 2], samples: &[Vec<Sample>; 2], arguments: &Arguments) -> String {
     let mut text = format!(
         "| one TCP stream of a device | {} |\n|---|{}\n",
@@ -193,7 +176,8 @@ fn table(names: [&str; 2], samples: &[Vec<Sample>; 2], arguments: &Arguments) ->
         row(name, &|column| pair::middle(samples, |(figures, _)| figures[column]));
     }
     row("ratio", &|column| pair::ratio(samples, |(figures, _)| figures[column]));
-    let more = format!(", tunnels of {MTU} bytes; *left* is the share of the rate without a flood");
+    let more =
+        format!(", tunnel MTU {MTU}; the last two columns are relative to the throughput without a flood");
     text += &pair::foot(arguments, &more, samples, |(_, foreign)| *foreign);
     text
 }

@@ -1,11 +1,13 @@
-//! What a hop adds: Hopmesh's own forwarding beside a plain forwarder of datagrams with the same sockets and the same loop.
+//! `bench hop`: measures the overhead of a Hopmesh relay, compared with a plain datagram forwarder that uses the same
+//! sockets and the same loop.
 //!
 //! ```text
-//! a ── internet ── hop ── internet ── b      nothing gets from a to b, or back, by another way
+//! a ── internet ── hop ── internet ── b      all other paths between a and b are blocked
 //! ```
 //!
-//! Both ends are nodes. Either the hop is a node too, and carries a circuit; or it runs `examples/forwarder.rs`, which passes
-//! on what one end sends to the other, and each end takes it for the address of the other.
+//! Both ends are Hopmesh nodes. The machine in the middle is either a node as well, which relays a circuit, or it runs
+//! `examples/forwarder.rs`, which forwards datagrams between the ends. In that case, each end takes the forwarder's
+//! address for that of the other end.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
@@ -20,24 +22,24 @@ use crate::peers::CLEAN;
 use crate::peers::hopmesh::node;
 use crate::{page, pair};
 
-/// How long nodes may take until they reach each other by the way that is measured.
+/// Maximum time until the nodes are connected through the machine in the middle.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Where the plain forwarder listens, and the founder.
+/// The port of the plain forwarder and of the founder.
 const PORT: u16 = 41_000;
 
-/// One way to be measured.
+/// A path to measure.
 struct Line {
     name: &'static str,
     a: Machine,
     b: Machine,
     target: IpAddr,
-    /// The program in the middle.
+    /// Process ID of the program in the middle.
     middle: u32,
     daemons: Vec<u32>,
     _kept: (Internet, Machine, Option<Process>),
 }
 
-/// One stream over a line.
+/// Results of one stream.
 #[derive(Debug, Clone, Copy)]
 struct Sample {
     gbit_s: f64,
@@ -46,10 +48,10 @@ struct Sample {
     foreign: f64,
 }
 
-/// Measures both in turn and shows the table.
+/// Measures both paths in turn and prints the table.
 ///
 /// # Errors
-/// A sentence, when the forwarder is not built or the page cannot be written.
+/// Returns an error message if the forwarder is not built or the page cannot be written.
 pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
     let lines = [plain(&forwarder()?), circuit()];
     let names = lines.each_ref().map(|line| line.name);
@@ -59,22 +61,22 @@ pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
     if arguments.writes { page::write("hop", &text) } else { Ok(()) }
 }
 
-/// The program that `examples/forwarder.rs` became.
+/// The path of the compiled `examples/forwarder.rs`.
 fn forwarder() -> Result<PathBuf, String> {
     let own = std::env::current_exe().map_err(|error| error.to_string())?;
     let path = own.with_file_name("examples").join("forwarder");
     let needed = "cargo build --release --package hopmesh-netns-tests --example forwarder";
-    if path.is_file() { Ok(path) } else { Err(format!("the forwarder is not built: {needed}")) }
+    if path.is_file() { Ok(path) } else { Err(format!("the forwarder is not built: run `{needed}`")) }
 }
 
-/// Three machines of which the outer two do not hear each other.
+/// Three machines. The outer two cannot reach each other directly.
 fn machines() -> (Internet, [Machine; 3]) {
     let internet = Internet::new();
     let line = internet.line(["a", "hop", "b"]);
     (internet, line)
 }
 
-/// The hop is a node.
+/// The machine in the middle is a Hopmesh node.
 fn circuit() -> Line {
     let (internet, [a, hop, b]) = machines();
     node(&hop, "", &["up"]);
@@ -89,7 +91,7 @@ fn circuit() -> Line {
     Line { name: "Hopmesh hop", a, b, target, middle, daemons, _kept: (internet, hop, None) }
 }
 
-/// The hop forwards datagrams and knows nothing of nodes.
+/// The machine in the middle only forwards datagrams.
 fn plain(forwarder: &std::path::Path) -> Line {
     let (internet, [a, hop, b]) = machines();
     let address = |machine: &Machine| -> Ipv4Addr { machine.underlay4().expect("public machines have IPv4") };
@@ -97,7 +99,7 @@ fn plain(forwarder: &std::path::Path) -> Line {
     let program = forwarder.display().to_string();
     let process = hop.start(&[&CLEAN[..], &[&program, &port, &founder]].concat());
     let ready = process.wait_stdout(PATIENCE, |said| said.contains("forwards").then_some(()));
-    assert!(ready.is_some(), "the forwarder does not start: {}", process.stderr());
+    assert!(ready.is_some(), "the forwarder did not start: {}", process.stderr());
     let advertised =
         format!("[listen]\nport = {PORT}\n[addresses]\nadvertise = [\"{}:{PORT}\"]\n", address(&hop));
     node(&a, &advertised, &["up"]);
@@ -120,13 +122,13 @@ impl Line {
         let end = Iperf::start(&self.a, &self.b, self.target, seconds, &["-C", "cubic"]).end();
         let now = used();
         let foreign = meter.foreign();
-        let Stream { gbit_s, bytes } = Stream::read(&end).expect("iperf3 tells what arrived");
+        let Stream { gbit_s, bytes } = Stream::read(&end).expect("iperf3 reports what arrived");
         let gb = bytes / 1e9;
         Sample { gbit_s, middle_s_gb: (now.0 - before.0) / gb, all_s_gb: (now.1 - before.1) / gb, foreign }
     }
 }
 
-/// All ratios are of the second line to the first, and medians of those within a round.
+/// Creates the table. Ratios compare the second path with the first, and are medians of the ratios within each round.
 fn table(names: [&str; 2], samples: &[Vec<Sample>; 2], arguments: &Arguments) -> String {
     let mut text = "| one TCP stream over | Gbit/s | CPU in the middle, s/GB | CPU of all three, s/GB |\n|---|---|---|---|\n".to_owned();
     let columns: [fn(&Sample) -> f64; 3] = [|s| s.gbit_s, |s| s.middle_s_gb, |s| s.all_s_gb];

@@ -1,4 +1,4 @@
-//! On what was measured: a table without that says nothing.
+//! Describes the machine and the versions that were measured. Without them, a table is meaningless.
 
 use std::fs::read_to_string;
 use std::process::Command;
@@ -7,11 +7,11 @@ use crate::arguments::Arguments;
 use crate::figure::{Figure, Samples};
 use crate::peers::Peer;
 
-/// The lines below the table.
+/// The text below the table.
 pub(crate) fn describe(arguments: &Arguments, columns: &[(&Peer, &Samples)]) -> String {
     let Arguments { rounds, seconds, offload, mtu, veth_mtu, is_quick, .. } = arguments;
-    let quick = if *is_quick { " Short measurements (--quick), none repeated." } else { "" };
-    let mtu = mtu.map_or_else(|| "each its own".to_owned(), |mtu| mtu.to_string());
+    let quick = if *is_quick { " Short measurements (--quick) without repetitions." } else { "" };
+    let mtu = mtu.map_or_else(|| "default".to_owned(), |mtu| mtu.to_string());
     let foreign =
         columns.iter().filter_map(|(_, samples)| samples.median(Figure::Foreign)).fold(0.0, f64::max);
     let versions: Vec<String> =
@@ -21,14 +21,14 @@ pub(crate) fn describe(arguments: &Arguments, columns: &[(&Peer, &Samples)]) -> 
     let failed = if failed.is_empty() { String::new() } else { format!(" Failed: {}.", failed.join(", ")) };
     format!(
         "{rounds} rounds, TCP streams of {seconds} s, cubic, underlay {veth_mtu} with offload {}, tunnel MTU {mtu}.{quick} \
-         Others used up to {foreign:.1} % of the machine (median of a peer).{failed} {}\nVersions: {}.\n",
+         Other programs used up to {foreign:.1} % of the machine (median per peer).{failed} {}\nVersions: {}.\n",
         offload.name(),
         machine(),
         versions.join("; "),
     )
 }
 
-/// The machine, its system, what was built, and when.
+/// The hardware, the operating system, the commit, and the date.
 pub(crate) fn machine() -> String {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let model = model(&read("/proc/cpuinfo"));
@@ -45,12 +45,12 @@ pub(crate) fn machine() -> String {
 fn commit() -> String {
     let folder = env!("CARGO_MANIFEST_DIR");
     let hash = said("git", &["-C", folder, "rev-parse", "--short", "HEAD"]);
-    // What the measurement writes itself is no change of the program.
+    // Changes to `docs` do not count, because the measurement itself writes there.
     let changed = said(
         "git",
         &["-C", folder, "status", "--porcelain", "--untracked-files=no", "--", "..", ":!../docs"],
     );
-    if changed.is_empty() { hash } else { format!("{hash} and changes") }
+    if changed.is_empty() { hash } else { format!("{hash} with changes") }
 }
 
 fn said(program: &str, words: &[&str]) -> String {
@@ -62,7 +62,7 @@ fn read(path: &str) -> String {
     read_to_string(path).unwrap_or_default()
 }
 
-/// Of the first core (proc_cpuinfo(5)).
+/// The model name of the first core (proc_cpuinfo(5)).
 fn model(cpuinfo: &str) -> String {
     let value = cpuinfo.lines().find_map(|line| line.strip_prefix("model name")?.split_once(':'));
     value.map_or_else(|| "an unknown CPU".to_owned(), |(_, model)| model.trim().to_owned())

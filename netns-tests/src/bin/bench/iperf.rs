@@ -1,4 +1,4 @@
-//! iperf3 between the two machines, and what its JSON says.
+//! Runs iperf3 between two machines and parses its JSON output.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -6,10 +6,10 @@ use std::time::Duration;
 use netns_tests::{Machine, Process, iperf_server};
 use serde_json::Value;
 
-/// How much longer than asked a client may take: under a flood its closing words are slow to arrive.
+/// Additional time for the client to finish. Under a flood, its final messages arrive late.
 const LATE: Duration = Duration::from_secs(60);
 
-/// A run that goes on, and the server it talks to.
+/// A running client with its server.
 pub(crate) struct Iperf {
     client: Process,
     _server: Process,
@@ -17,7 +17,7 @@ pub(crate) struct Iperf {
 }
 
 impl Iperf {
-    /// Starts one run of so many seconds from one machine to the other.
+    /// Starts a run of `seconds` from one machine to the other.
     pub(crate) fn start(from: &Machine, to: &Machine, address: IpAddr, seconds: u32, args: &[&str]) -> Self {
         let server = iperf_server(to, address);
         let address = address.to_string();
@@ -26,7 +26,7 @@ impl Iperf {
         Self { client: from.start(&[&words[..], args].concat()), _server: server, seconds }
     }
 
-    /// Waits for its end; the part of its JSON about the whole run.
+    /// Waits for the end and returns the JSON object that summarizes the run.
     pub(crate) fn end(self) -> Value {
         let done = self.client.done(Duration::from_secs(self.seconds.into()) + LATE);
         let told: Value = serde_json::from_str(&done.stdout).unwrap_or_default();
@@ -36,7 +36,7 @@ impl Iperf {
     }
 }
 
-/// What arrived of a TCP run.
+/// The received data of a TCP run.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Stream {
     pub(crate) gbit_s: f64,
@@ -44,31 +44,31 @@ pub(crate) struct Stream {
 }
 
 impl Stream {
-    /// None when it is not said.
+    /// Returns `None` if the summary is missing.
     pub(crate) fn read(end: &Value) -> Option<Self> {
         let received = &end["sum_received"];
         Some(Self { gbit_s: received["bits_per_second"].as_f64()? / 1e9, bytes: received["bytes"].as_f64()? })
     }
 }
 
-/// What became of a run of datagrams.
+/// The results of a UDP run.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Datagrams {
-    /// Sent, in packets a second.
+    /// Packets sent per second.
     pub(crate) offered_pps: f64,
-    /// Arrived, in packets a second.
+    /// Packets received per second.
     pub(crate) delivered_pps: f64,
-    /// From 0 to 1.
+    /// Share of lost packets, from 0 to 1.
     pub(crate) loss: f64,
 }
 
 impl Datagrams {
-    /// None when it is not said.
+    /// Returns `None` if the summary is missing.
     pub(crate) fn read(end: &Value) -> Option<Self> {
         let sum = &end["sum"];
         let (packets, lost) = (sum["packets"].as_f64()?, sum["lost_packets"].as_f64()?);
         let seconds = sum["seconds"].as_f64().filter(|seconds| *seconds > 0.0)?;
-        // Those that come twice or late count as less than nothing lost.
+        // Duplicate and late packets can make the number of lost packets negative.
         let arrived = (packets - lost).clamp(0.0, packets);
         let loss = if packets > 0.0 { 1.0 - arrived / packets } else { 1.0 };
         Some(Self { offered_pps: packets / seconds, delivered_pps: arrived / seconds, loss })

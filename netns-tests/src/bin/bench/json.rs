@@ -1,4 +1,4 @@
-//! Every measurement as a line of JSON, for whoever wants more than medians.
+//! Writes every measurement as a line of JSON, for further analysis.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -8,12 +8,12 @@ use serde_json::{Map, Value, json};
 
 use crate::figure::Figures;
 
-/// The file, if one is asked for.
+/// The output file; `None` if none was requested.
 pub(crate) struct Lines(Option<File>);
 
 impl Lines {
     /// # Errors
-    /// A sentence, when the file cannot be opened.
+    /// Returns an error message if the file cannot be opened.
     pub(crate) fn open(path: Option<&Path>) -> Result<Self, String> {
         let open = |path: &Path| {
             let file = OpenOptions::new().create(true).append(true).open(path);
@@ -23,7 +23,7 @@ impl Lines {
     }
 
     /// # Errors
-    /// A sentence, when the file cannot be written.
+    /// Returns an error message if the file cannot be written.
     pub(crate) fn add(
         &mut self,
         round: usize,

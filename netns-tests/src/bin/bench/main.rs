@@ -1,14 +1,16 @@
-//! `netns-tests/bench`: Hopmesh beside a bare cable and the tunnels of others that are installed, two machines and one cable, in the
-//! same run; the table of `docs/performance.md`.
+//! `netns-tests/bench`: compares Hopmesh with other installed tunnels and with a plain cable, between two machines and
+//! in the same run. The result is the table in `docs/performance.md`.
 //!
-//! Figures differ from machine to machine and from hour to hour; the ratios less so. The peers take turns within each
-//! round, and another one is first in each, so that whatever else the machine does hits all of them.
+//! Absolute values vary between machines and over time, ratios less so. The peers take turns within each round, and
+//! each round starts with a different peer, so that other load on the machine affects all of them.
 
 mod arguments;
 mod figure;
+mod flood;
 mod guest;
 mod hop;
 mod host;
+mod idle;
 mod iperf;
 mod json;
 mod measures;
@@ -32,7 +34,7 @@ use peers::Peer;
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let (what, words) = match words.split_first() {
-        Some((first, rest)) if ["guest", "hop", "start"].contains(&first.as_str()) => {
+        Some((first, rest)) if ["flood", "guest", "hop", "idle", "start"].contains(&first.as_str()) => {
             (first.clone(), rest.to_vec())
         }
         _ => (String::new(), words),
@@ -47,8 +49,10 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     let done = match what.as_str() {
+        "flood" => flood::measure(&arguments),
         "guest" => guest::measure(&arguments),
         "hop" => hop::measure(&arguments),
+        "idle" => idle::measure(&arguments),
         "start" => start::measure(arguments.rounds, arguments.writes),
         _ => compare(&arguments),
     };
@@ -61,7 +65,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Measures the peers in turn and shows the table.
+/// Measures all peers in turn and prints the table.
 fn compare(arguments: &Arguments) -> Result<(), String> {
     let peers = present(arguments);
     if peers.is_empty() {
@@ -86,13 +90,13 @@ fn compare(arguments: &Arguments) -> Result<(), String> {
     if arguments.writes { page::write("bench", &text) } else { Ok(()) }
 }
 
-/// Those that are asked for, or all, as far as they are installed; of the others it is said where to get them.
+/// The requested peers, or all, if they are installed. Prints where to get the others.
 fn present(arguments: &Arguments) -> Vec<&'static Peer> {
     let wanted: Vec<&'static Peer> = arguments.peers.clone().unwrap_or_else(|| peers::ALL.iter().collect());
     let is_present = |peer: &&Peer| {
         let lacks = peer.lacks();
         if let Some(lacks) = &lacks {
-            eprintln!("{} is left out: {lacks}", peer.name);
+            eprintln!("{} is skipped: {lacks}", peer.name);
         }
         lacks.is_none()
     };
@@ -106,7 +110,7 @@ fn reference(arguments: &Arguments, peers: &[&'static Peer]) -> &'static Peer {
     found.unwrap_or(peers[0])
 }
 
-/// What something gives; `None` when it failed, which has been told on standard error.
+/// Runs `work`. Returns `None` if it panics, which prints the reason to standard error.
 fn attempt<T>(work: impl FnOnce() -> T) -> Option<T> {
     catch_unwind(AssertUnwindSafe(work)).ok()
 }

@@ -1,4 +1,4 @@
-//! What is measured of a tunnel that is up, one file each.
+//! The measurements of a running tunnel, with one file for each.
 
 mod idle;
 mod memory;
@@ -12,7 +12,7 @@ use netns_tests::{Machine, cpu_seconds};
 use crate::figure::Figures;
 use crate::peers::Tunnel;
 
-/// A tunnel between two machines, and how long to look at it.
+/// A tunnel between two machines, and the duration of each measurement.
 pub(crate) struct Subject<'a> {
     pub(crate) machines: &'a [Machine; 2],
     pub(crate) tunnel: &'a Tunnel,
@@ -21,16 +21,16 @@ pub(crate) struct Subject<'a> {
 }
 
 impl Subject<'_> {
-    /// What the daemons have used so far, in seconds.
+    /// CPU time that the daemons have used so far, in seconds.
     fn cpu_s(&self) -> f64 {
         self.tunnel.daemons.iter().map(|pid| cpu_seconds(*pid)).sum()
     }
 }
 
-/// One measurement: its name, whether a noisy one is worth repeating, and how; it panics when it fails.
+/// A measurement: its name, whether to repeat it if other load disturbed it, and its function, which panics on failure.
 pub(crate) type Measure = (&'static str, bool, fn(&Subject<'_>) -> Figures);
 
-/// In the order of running: what is loaded comes behind what is idle.
+/// All measurements in order: those of an idle tunnel come first.
 pub(crate) const ALL: [Measure; 10] = [
     ("memory idle", false, memory::idle),
     ("idle", false, idle::measure),

@@ -1,25 +1,25 @@
-//! Who used the CPU while something was measured: the daemons, what was started to measure, the kernel, or others.
+//! Measures which processes use the CPU during a measurement: the daemons, the benchmark itself, the kernel, or others.
 
 use std::fs::{read_dir, read_to_string};
 use std::time::Instant;
 
 use netns_tests::{cpu_seconds, stat_ticks};
 
-/// Threads of the kernel that do the network's work, charged to no process.
+/// Kernel threads that process network traffic. Their CPU time belongs to no process.
 const KERNEL_THREADS: [&str; 4] = ["ksoftirqd", "kworker", "rcu_", "migration"];
 
 /// All counters at one moment, in seconds.
 #[derive(Debug, Clone, Copy)]
 struct Used {
-    /// Busy time of all cores, and what the hypervisor gave to others.
+    /// Busy time of all cores, including time that the hypervisor gave to other machines.
     machine: f64,
     daemons: f64,
-    /// This process and its children that have ended.
+    /// This process and its terminated children.
     own: f64,
     kernel: f64,
 }
 
-/// Watches from its making on.
+/// Counts from its creation.
 pub(crate) struct Meter<'a> {
     daemons: &'a [u32],
     began: Instant,
@@ -31,8 +31,8 @@ impl<'a> Meter<'a> {
         Self { daemons, began: Instant::now(), before: Used::now(daemons) }
     }
 
-    /// The share of all cores, from 0 to 1, that others have used since: neither the daemons, nor the kernel's threads, nor
-    /// this process and what it has started and waited for.
+    /// The share of all cores, from 0 to 1, that other processes have used since the start. Excludes the daemons, the
+    /// network threads of the kernel, this process, and its terminated children.
     pub(crate) fn foreign(&self) -> f64 {
         let now = Used::now(self.daemons);
         let grown = |of: fn(&Used) -> f64| of(&now) - of(&self.before);
@@ -55,11 +55,12 @@ impl Used {
     }
 }
 
-/// All but idle and waiting for disks, of the line for all cores (proc_stat(5)).
+/// The busy time in the summary line of `/proc/stat`, without idle and iowait (proc_stat(5)).
 fn machine_ticks(stat: &str) -> f64 {
     let line = stat.lines().next().unwrap_or_default();
     let ticks: Vec<f64> = line.split_whitespace().skip(1).filter_map(|n| n.parse().ok()).collect();
-    // user, nice, system, idle, iowait, irq, softirq, steal; what guests use is in the first two.
+    // The columns are user, nice, system, idle, iowait, irq, softirq and steal. The first two include the time of
+    // guests.
     ticks.iter().enumerate().filter(|(i, _)| !matches!(i, 3 | 4 | 8..)).map(|(_, ticks)| ticks).sum()
 }
 
@@ -92,7 +93,7 @@ mod tests {
     fn own_work_is_not_foreign() {
         let meter = Meter::begin(&[]);
         let mut sum = 1u64;
-        // Ends on any machine: the loop is the work that is waited for.
+        // This loop ends on any machine, because it waits for its own CPU time.
         while Used::now(&[]).own < meter.before.own + 0.05 {
             sum = std::hint::black_box(sum.wrapping_mul(3));
         }

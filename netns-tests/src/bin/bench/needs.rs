@@ -1,6 +1,7 @@
-//! What the measurements run, and which Debian package has it. Nothing is installed from here: `cargo xtask bench` does that.
+//! The programs that the benchmarks need, with their Debian packages. This module installs nothing; `cargo xtask bench`
+//! does.
 
-/// Programs without which nothing can be measured, and their packages.
+/// Programs that all measurements need, and their packages.
 const NEEDED: [(&str, &str); 5] = [
     ("ip", "iproute2"),
     ("iperf3", "iperf3"),
@@ -9,7 +10,7 @@ const NEEDED: [(&str, &str); 5] = [
     ("setpriv", "util-linux"),
 ];
 
-/// A sentence for each that is missing.
+/// One sentence for each missing program.
 pub(crate) fn missing(is_there: impl Fn(&str) -> bool) -> Vec<String> {
     let absent = NEEDED.iter().filter(|(program, _)| !is_there(program));
     absent
@@ -17,7 +18,7 @@ pub(crate) fn missing(is_there: impl Fn(&str) -> bool) -> Vec<String> {
         .collect()
 }
 
-/// Whether a program is found on PATH.
+/// Whether a program is in PATH.
 pub(crate) fn is_on_path(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|folder| folder.join(program).is_file())

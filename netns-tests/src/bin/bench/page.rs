@@ -1,12 +1,12 @@
-//! docs/performance.md, of which the tables between two marks are written by the measurements themselves.
+//! Updates the tables in docs/performance.md, each of which is between two marks.
 
 use std::fs;
 use std::path::Path;
 
-/// Puts `text` between the marks of that name.
+/// Replaces the text between the marks `name`.
 ///
 /// # Errors
-/// A sentence, when the page cannot be read or written or has no such marks.
+/// Returns an error message if the page cannot be read or written, or has no such marks.
 pub(crate) fn write(name: &str, text: &str) -> Result<(), String> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/performance.md");
     let failed = |error| format!("cannot use {}: {error}", path.display());
@@ -46,7 +46,7 @@ mod tests {
     #[test]
     fn the_page_has_the_marks() {
         let page = include_str!("../../../../docs/performance.md");
-        for name in ["bench", "hop", "start"] {
+        for name in ["bench", "flood", "guest", "hop", "idle", "start"] {
             assert!(replaced(page, name, "").is_some(), "{name}");
         }
     }

@@ -1,11 +1,11 @@
-//! Two ways to do the same, measured in turn within each round, so that whatever else the machine does hits both.
+//! Measures two alternatives in turn within each round, so that other load on the machine affects both.
 
 use netns_tests::median;
 
 use crate::arguments::Arguments;
 use crate::host;
 
-/// What `measure` gives of each, by round; another one is first in each.
+/// The results of `measure` for each alternative, by round. Each round starts with the other alternative.
 pub(crate) fn in_turn<T>(
     rounds: usize,
     names: [&str; 2],
@@ -22,17 +22,18 @@ pub(crate) fn in_turn<T>(
     samples
 }
 
-/// The median of a figure.
+/// The median of one value.
 pub(crate) fn middle<T>(samples: &[T], of: impl Fn(&T) -> f64) -> f64 {
     median(&samples.iter().map(of).collect::<Vec<_>>())
 }
 
-/// The median of the ratios of the second to the first within a round.
+/// The median of the ratios of the second alternative to the first, each within one round.
 pub(crate) fn ratio<T>([first, second]: &[Vec<T>; 2], of: impl Fn(&T) -> f64) -> f64 {
     median(&second.iter().zip(first).map(|(ours, theirs)| of(ours) / of(theirs)).collect::<Vec<_>>())
 }
 
-/// The line below a table: how it was measured, `more` about that, and what others used of the machine.
+/// The line below a table: the method, additional information in `more`, and the share of the machine that other
+/// processes used.
 pub(crate) fn foot<T>(
     arguments: &Arguments,
     more: &str,
@@ -41,7 +42,7 @@ pub(crate) fn foot<T>(
 ) -> String {
     let most = samples.iter().flatten().map(foreign).fold(0.0, f64::max) * 100.0;
     format!(
-        "\n{} rounds in turn of {} s, cubic{more}. Others used at most {most:.1} % of the machine. {}\n",
+        "\n{} alternating rounds of {} s, cubic{more}. Other programs used at most {most:.1} % of the machine. {}\n",
         arguments.rounds,
         arguments.seconds,
         host::machine(),

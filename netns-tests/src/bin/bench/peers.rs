@@ -1,4 +1,4 @@
-//! The tunnels that are measured, one file each: how its two ends come up on two machines with a cable between them.
+//! The tunnels to compare, with one file for each. A tunnel connects two machines with a cable between them.
 
 mod boringtun;
 mod fastd;
@@ -18,41 +18,42 @@ use rustix::process::Signal;
 
 use crate::needs::is_on_path;
 
-/// How long a tunnel may take until its interface is there, and to go.
+/// Maximum time until a tunnel has its interface, and until it has stopped.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// In front of every daemon: backtraces and logs of the caller's wishing would be measured too.
+/// Prefix of every daemon's command. Backtraces and logs that the caller's environment enables would distort the
+/// results.
 pub(crate) const CLEAN: [&str; 7] =
     ["env", "-u", "RUST_BACKTRACE", "-u", "RUST_LIB_BACKTRACE", "-u", "RUST_LOG"];
-/// Addresses in the tunnels that have none of their own.
+/// Addresses for tunnels that do not assign their own.
 const INSIDE: [&str; 2] = ["10.99.0.1", "10.99.0.2"];
 
-/// One program.
+/// A tunnel program to measure.
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) name: &'static str,
     pub(crate) program: Program,
-    /// Brings it up on both machines, with that MTU if one is asked for; panics when it does not come up.
+    /// Starts the tunnel on both machines, with the given MTU if there is one. Panics on failure.
     pub(crate) up: fn(&[Machine; 2], Option<u16>) -> Tunnel,
 }
 
-/// What runs.
+/// The program of a peer.
 #[derive(Debug)]
 pub(crate) enum Program {
-    /// Nothing.
+    /// No program: only the kernel.
     Kernel,
-    /// The binary under test.
+    /// The Hopmesh binary under test.
     Hopmesh,
-    /// A program of others that is looked for on PATH.
+    /// Another project's program in PATH.
     Other {
         name: &'static str,
-        /// What else it needs.
+        /// Other programs that it needs.
         with: &'static [&'static str],
         /// Where to get it.
         from: &'static str,
     },
 }
 
-/// In the order of the table.
+/// All peers in the order of the table.
 pub(crate) static ALL: [Peer; 7] = [
     veth::PEER,
     hopmesh::PEER,
@@ -63,21 +64,21 @@ pub(crate) static ALL: [Peer; 7] = [
     gotatun::PEER,
 ];
 
-/// The peer of that name.
+/// The peer with this name.
 pub(crate) fn named(name: &str) -> Option<&'static Peer> {
     ALL.iter().find(|peer| peer.name == name)
 }
 
 impl Peer {
-    /// What it lacks to be run here, and where that is to be had.
+    /// The missing programs and where to get them; `None` if the peer can run.
     pub(crate) fn lacks(&self) -> Option<String> {
         let Program::Other { name, with, from } = &self.program else { return None };
         let missing: Vec<&str> =
             std::iter::once(name).chain(*with).copied().filter(|n| !is_on_path(n)).collect();
-        (!missing.is_empty()).then(|| format!("no {} ({from})", missing.join(", no ")))
+        (!missing.is_empty()).then(|| format!("{} not found ({from})", missing.join(", ")))
     }
 
-    /// What it says of its version; empty where there is none.
+    /// The version that the program prints; empty without a program.
     pub(crate) fn version(&self) -> String {
         let program = match &self.program {
             Program::Kernel => return String::new(),
@@ -90,17 +91,17 @@ impl Peer {
     }
 }
 
-/// A tunnel that is up.
+/// A running tunnel.
 pub(crate) struct Tunnel {
-    /// The address of each end.
+    /// The address of each end inside the tunnel.
     pub(crate) targets: [IpAddr; 2],
-    /// The programs whose CPU and memory count.
+    /// Process IDs of the daemons whose CPU time and memory are measured.
     pub(crate) daemons: Vec<u32>,
     running: Vec<Process>,
 }
 
 impl Tunnel {
-    /// Of daemons with the addresses [`INSIDE`].
+    /// A tunnel whose daemons use the addresses [`INSIDE`].
     fn of(running: Vec<Process>) -> Self {
         let targets = INSIDE.map(|address| address.parse().expect("a literal"));
         Self { targets, daemons: running.iter().map(Process::pid).collect(), running }
@@ -108,22 +109,23 @@ impl Tunnel {
 }
 
 impl Drop for Tunnel {
-    /// Politely, so that nothing stays that lies outside of the lab, as the sockets of WireGuard's family.
+    /// Stops the daemons with SIGTERM, so that they remove files outside the lab, such as the control sockets of
+    /// WireGuard implementations.
     fn drop(&mut self) {
         for mut process in self.running.drain(..) {
             process.signal(Signal::TERM);
-            // One that does not go is killed; that must not end the measurement.
+            // A daemon that does not stop is killed. The measurement must continue anyway.
             let _ended = crate::attempt(|| process.done(PATIENCE));
         }
     }
 }
 
-/// Starts a daemon without what the caller's environment asks of such programs.
+/// Starts a daemon without the caller's debugging variables in its environment.
 fn start(machine: &Machine, words: &[&str]) -> Process {
     machine.start(&[&CLEAN[..], words].concat())
 }
 
-/// Waits for an interface, gives it its address and, where one is asked for, its MTU.
+/// Waits for an interface and sets its address, and its MTU if there is one.
 fn address(machine: &Machine, device: &str, which: usize, mtu: Option<u16>) {
     wait_until(&format!("{device} is there"), PATIENCE, || {
         (machine.run(&["ip", "link", "show", device]).code == Some(0)).then_some(())
@@ -132,7 +134,7 @@ fn address(machine: &Machine, device: &str, which: usize, mtu: Option<u16>) {
     machine.ip(&format!("addr replace {}/24 dev {device}\nlink set {device} {mtu} up", INSIDE[which]));
 }
 
-/// The underlay's address.
+/// The underlay address of a machine.
 fn underlay(machine: &Machine) -> String {
     machine.underlay4().expect("a crossover has IPv4").to_string()
 }

@@ -1,4 +1,4 @@
-//! One peer's turn: a lab of its own, the tunnel, and one measurement after the other.
+//! The measurements of one peer in one round, in a separate lab.
 
 use std::time::Duration;
 
@@ -11,14 +11,14 @@ use crate::measures::{self, Measure, Subject};
 use crate::meter::Meter;
 use crate::peers::Peer;
 
-/// How long a tunnel may take until the first packet comes through.
+/// Maximum time until the first packet passes through a tunnel.
 const PATIENCE: Duration = Duration::from_secs(40);
-/// Above this share of the machine that others use a measurement is made again, once.
+/// If other processes use more than this share of the machine, the measurement is repeated once.
 const NOISY: f64 = 0.04;
-/// How often at most.
+/// Maximum number of attempts.
 const TRIES: usize = 2;
 
-/// What was measured, by measurement. What fails is told on standard error and left out; the rest goes on.
+/// Returns the results of each measurement. A failed measurement prints its error and is omitted.
 pub(crate) fn run(peer: &Peer, arguments: &Arguments) -> Vec<(&'static str, Figures)> {
     let lab = Lab::new();
     let machines = lab.crossover(["a", "b"]);
@@ -29,7 +29,7 @@ pub(crate) fn run(peer: &Peer, arguments: &Arguments) -> Vec<(&'static str, Figu
         tunnel
     };
     let Some(tunnel) = attempt(up) else {
-        eprintln!("{} does not come up", peer.name);
+        eprintln!("{} did not start", peer.name);
         return Vec::new();
     };
     let Arguments { seconds, is_quick, .. } = *arguments;
@@ -46,7 +46,7 @@ pub(crate) fn run(peer: &Peer, arguments: &Arguments) -> Vec<(&'static str, Figu
     all
 }
 
-/// Makes the cable what is asked for.
+/// Sets the MTU and the offload of the cable.
 fn prepare(machines: &[Machine; 2], arguments: &Arguments) {
     for machine in machines {
         machine.ip(&format!("link set eth0 mtu {}", arguments.veth_mtu));
@@ -57,7 +57,8 @@ fn prepare(machines: &[Machine; 2], arguments: &Arguments) {
     }
 }
 
-/// Measures, once more where others used the machine, and gives what was disturbed less, with the share of the others.
+/// Runs a measurement, and repeats it if other processes disturbed it. Returns the least disturbed result with the
+/// share of other processes.
 fn quietest(subject: &Subject<'_>, (_, is_repeated, measure): &Measure) -> Option<Figures> {
     let tries = if *is_repeated && !subject.is_quick { TRIES } else { 1 };
     let mut best: Option<(Figures, f64)> = None;
@@ -80,7 +81,7 @@ fn quietest(subject: &Subject<'_>, (_, is_repeated, measure): &Measure) -> Optio
     })
 }
 
-/// The share of others over all measurements of a turn, in per cent.
+/// The mean share of other processes during all measurements, in per cent.
 fn mean_foreign(all: &[(&'static str, Figures)]) -> Option<f64> {
     let of =
         |figures: &Figures| figures.iter().find(|(figure, _)| *figure == Figure::Foreign).map(|(_, v)| *v);

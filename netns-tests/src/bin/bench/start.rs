@@ -1,5 +1,5 @@
-//! `bench start`: how long a node that is a member already takes until it is up, and how long wireguard-go takes until its interface
-//! is there. A line for `true` shows what of each figure is the way into the namespace.
+//! `bench start`: measures how long a member node takes to start, and how long wireguard-go takes to create its
+//! interface. The row for `true` shows how much of each time is spent on entering the namespace.
 
 use std::ffi::OsString;
 use std::fs;
@@ -11,17 +11,17 @@ use rustix::process::Signal;
 use crate::needs::is_on_path;
 use crate::{host, page};
 
-/// Nothing that is measured takes so long.
+/// Longer than anything that is measured.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How often it is looked whether an interface is there: the error of the figures.
+/// Polling interval for the interface, which is also the error of the results.
 const LOOK_AGAIN: Duration = Duration::from_micros(500);
-/// What a node asks nobody outside by.
+/// Disables discovery outside the lab.
 const CONFIGURATION: &str = "[dht]\nenabled = false\n[port_mapping]\nenabled = false\n";
 
-/// What is started, and how long each time took, in milliseconds.
+/// A command, and its times in milliseconds.
 type Row = (&'static str, Vec<f64>);
 
-/// Measures everything so many times in turn.
+/// Measures each command `rounds` times, in turn.
 pub(crate) fn measure(rounds: usize, writes: bool) -> Result<(), String> {
     let lab = Lab::new();
     let (node, empty) = (member(&lab), lab.machine("empty"));
@@ -30,7 +30,7 @@ pub(crate) fn measure(rounds: usize, writes: bool) -> Result<(), String> {
         "`true`",
         "`hopmesh --version`",
         "`hopmesh up`: the node is up",
-        "`wireguard-go`: its interface is there",
+        "`wireguard-go`: its interface exists",
     ]
     .map(|what| (what, vec![]))
     .into();
@@ -43,12 +43,12 @@ pub(crate) fn measure(rounds: usize, writes: bool) -> Result<(), String> {
             rows[3].1.push(interface(&empty, &words, "hmbench0"));
         }
     }
-    let text = format!("{}\n{rounds} rounds in turn. {}\n", table(&rows), host::machine());
+    let text = format!("{}\n{rounds} alternating rounds. {}\n", table(&rows), host::machine());
     println!("{text}");
     if writes { page::write("start", &text) } else { Ok(()) }
 }
 
-/// A node with state: keys, a peer, records, a service.
+/// A node with stored state: keys, a peer, records and a service.
 fn member(lab: &Lab) -> Machine {
     let (node, other) = (lab.machine("node"), lab.machine("other"));
     [&node, &other].into_iter().for_each(|machine| machine.configure(CONFIGURATION));
@@ -64,7 +64,7 @@ fn milliseconds(since: Instant) -> f64 {
     since.elapsed().as_secs_f64() * 1000.0
 }
 
-/// A command, from start to end.
+/// The run time of a command.
 fn run(machine: &Machine, words: &[OsString]) -> f64 {
     let words: Vec<&str> = words.iter().filter_map(|word| word.to_str()).collect();
     let begun = Instant::now();
@@ -72,7 +72,7 @@ fn run(machine: &Machine, words: &[OsString]) -> f64 {
     milliseconds(begun)
 }
 
-/// A node, from its start until it says that it is up, which is when a service manager is told.
+/// The time until a node reports that it is up. It notifies a service manager at the same moment.
 fn up(machine: &Machine) -> f64 {
     let begun = Instant::now();
     machine.up();
@@ -81,13 +81,13 @@ fn up(machine: &Machine) -> f64 {
     took
 }
 
-/// A daemon, from its start until its interface is there.
+/// The time until a daemon has created its interface.
 fn interface(machine: &Machine, words: &[&str], name: &str) -> f64 {
     let begun = Instant::now();
     let mut process = machine.start(words);
     let took = machine.enter(|| {
         while !has_interface(name) {
-            assert!(begun.elapsed() < PATIENCE, "{name} does not come");
+            assert!(begun.elapsed() < PATIENCE, "{name} was not created");
             std::thread::sleep(LOOK_AGAIN);
         }
         milliseconds(begun)
@@ -101,7 +101,7 @@ fn end(process: &mut Process) {
     process.signal(Signal::TERM);
 }
 
-/// Whether the namespace of this thread has it.
+/// Whether the network namespace of this thread has the interface.
 fn has_interface(name: &str) -> bool {
     let interfaces = fs::read_to_string("/proc/thread-self/net/dev").expect("every thread has such a file");
     interfaces
@@ -110,7 +110,7 @@ fn has_interface(name: &str) -> bool {
 }
 
 fn table(rows: &[Row]) -> String {
-    let mut text = "| from exec until | p50, ms | least | p90 |\n|---|---|---|---|\n".to_owned();
+    let mut text = "| time from exec until | p50, ms | minimum | p90 |\n|---|---|---|---|\n".to_owned();
     for (what, times) in rows.iter().filter(|(_, times)| !times.is_empty()) {
         let [least, p90] = [0.0, 0.9].map(|share| quantile(times, share));
         text += &format!("| {what} | {:.0} | {least:.0} | {p90:.0} |\n", median(times));

@@ -1,11 +1,11 @@
-//! The table: a line for each figure, a column for each peer, and behind each value the ratio to one of them.
+//! The table: a row for each figure, a column for each peer, and after each value its ratio to the reference peer.
 
 use std::fmt::Write as _;
 
 use crate::figure::{Figure, Samples};
 use crate::peers::Peer;
 
-/// In Markdown. A peer of which nothing was measured has a column of dashes.
+/// Returns the table as Markdown. A peer without results has a column of dashes.
 pub(crate) fn table(columns: &[(&Peer, &Samples)], reference: &Peer) -> String {
     let names: Vec<&str> = columns.iter().map(|(peer, _)| peer.name).collect();
     let mut text = format!("| median, and ratio to {} | {} |\n", reference.name, names.join(" | "));

@@ -1,4 +1,5 @@
-//! How long traffic stands still after something has happened to a machine or its router, once that is over.
+//! Measures how long traffic is interrupted after an event on a machine or its router, counted from the end of the
+//! event.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -10,16 +11,17 @@ use super::{PATIENCE, attempt, home};
 const DOWN: Duration = Duration::from_secs(3);
 const ASLEEP: Duration = Duration::from_secs(10);
 
-/// Its name in the table, and how to do it to a machine behind `port_restricted`, or to its router.
+/// The title in the table, and a function that causes the event on a machine behind `port_restricted`, or on its
+/// router.
 type Event = (&'static str, fn(&Machine, &Router));
 const EVENTS: [Event; 4] = [
     ("its interface is down for 3 s", |machine, _| machine.flap(DOWN)),
     ("its daemon is stopped for 10 s", |machine, _| machine.sleep(ASLEEP)),
-    ("its router forgets everything", |_, router| router.reboot()),
+    ("its router loses all mappings", |_, router| router.reboot()),
     ("its router gets another address", |_, router| router.renumber()),
 ];
 
-/// A machine in a home, and whom it talks to.
+/// A machine in a home, and the peers that it communicates with.
 struct Scene {
     _internet: Internet,
     _anchor: Machine,
@@ -31,7 +33,7 @@ struct Scene {
 /// Prints the table.
 pub(crate) fn measure(runs: usize) {
     println!(
-        "\n| what happens to a node behind port_restricted | peer | runs | resumed after p50, s | longest, s |"
+        "\n| event at a node behind port_restricted | peer | runs | resumed after p50, s | longest, s |"
     );
     println!("|---|---|---|---|---|");
     for (name, happens) in EVENTS {

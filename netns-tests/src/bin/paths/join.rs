@@ -1,4 +1,4 @@
-//! From the start of `join` to the first ping that is answered.
+//! Measures the time from the start of `join` to the first answered ping.
 
 use std::net::IpAddr;
 use std::time::Instant;
@@ -7,12 +7,15 @@ use netns_tests::{Internet, Lab, Machine, NatKind, PathKind, await_path};
 
 use super::{PATIENCE, address, attempt, home, p50_p95};
 
-/// Its name in the table, and a run, which gives seconds.
+/// The title in the table, and a function that returns the time in seconds.
 type Scenario = (&'static str, fn() -> f64);
 const SCENARIOS: [Scenario; 7] = [
     ("open – open", open),
     ("both behind port_restricted, an anchor issues", || behind(NatKind::PortRestricted)),
-    ("the issuer behind port_restricted, an anchor vouches; joiner behind port_restricted", vouched),
+    (
+        "the issuer behind port_restricted, an anchor relays the enrolment; joiner behind port_restricted",
+        vouched,
+    ),
     ("joiner with UDP blocked (WebSocket), an anchor issues", udp_blocked),
     ("sym_random × sym_random, over a hop", || behind(NatKind::SymRandom)),
     ("one LAN", || lan(false)),
@@ -33,22 +36,22 @@ pub(crate) fn measure(runs: usize) {
     }
 }
 
-/// Joins and pings, and tells how long that took.
+/// Joins, pings, and returns the time in seconds.
 fn join(joiner: &Machine, invite: &str, target: IpAddr) -> f64 {
     let start = Instant::now();
     joiner.join(invite);
     let pings = joiner.ping_on(target, 10);
     let answered = pings.wait_stdout(PATIENCE, |text| text.contains("bytes from").then_some(()));
-    assert!(answered.is_some(), "{} gets no answer: {}", joiner.name(), pings.stdout());
+    assert!(answered.is_some(), "{} got no answer: {}", joiner.name(), pings.stdout());
     start.elapsed().as_secs_f64()
 }
 
-/// Three public members, of which the first is the founder.
+/// Three public members. The first is the founder.
 fn anchors(internet: &Internet) -> [Machine; 3] {
     internet.anchors(["anchor1", "anchor2", "anchor3"])
 }
 
-/// A member that was there before, with a direct path to each anchor.
+/// Waits until an existing member has direct paths to all anchors.
 fn settle(member: &Machine, anchors: &[Machine; 3]) {
     for anchor in anchors {
         await_path(member, anchor.name(), PATIENCE, PathKind::is_direct);

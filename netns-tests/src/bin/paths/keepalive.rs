@@ -1,4 +1,4 @@
-//! What an idle node behind a NAT sends and receives, by the counters of its own namespace.
+//! Measures the idle traffic of a node behind a NAT, with counters in its own namespace.
 
 use std::time::{Duration, Instant};
 
@@ -6,20 +6,21 @@ use netns_tests::{Internet, Machine, NatKind, Up};
 
 use super::home;
 
-/// After joining much is told and tried; a mapping's lifetime is being measured for longer.
+/// Joining causes additional traffic. Measuring the lifetime of NAT mappings takes longer than this and remains
+/// included.
 const SETTLED: Duration = Duration::from_secs(60);
 const IDLE: Duration = Duration::from_secs(360);
-/// Discovery has its own traffic, which does not grow with the number of peers.
+/// Disables discovery, whose traffic does not depend on the number of peers.
 const QUIET: &str = "[lan]\nenabled = false\n[dht]\nenabled = false\n[port_mapping]\nenabled = false\n";
 
-/// Bytes of IP and packets, each sent and received.
+/// Bytes of IP packets and number of packets, each as [sent, received].
 #[derive(Clone, Copy)]
 struct Count {
     bytes: [f64; 2],
     packets: [f64; 2],
 }
 
-/// Prints the table. Both nodes are idle at the same time.
+/// Prints the table. Both nodes are measured at the same time.
 pub(crate) fn measure(_runs: usize) {
     let internet = Internet::new();
     let few = lonely(&internet, ["x1"]);
@@ -32,12 +33,12 @@ pub(crate) fn measure(_runs: usize) {
     let after = [&few, &many].map(|(_, node, _)| count(node));
     let hours = start.elapsed().as_secs_f64() / 3600.0;
     println!(
-        "\nIdle for {:.0} s, from {:.0} s after joining on; bytes of IP at the data port, both ways.",
+        "\nIdle for {:.0} s, starting {:.0} s after joining; IP bytes at the data port, in both directions.",
         hours * 3600.0,
         SETTLED.as_secs_f64()
     );
     println!(
-        "\n| peers | bytes counted | per hour | per peer and hour | datagrams out, per peer and minute | keepalive interval, s |"
+        "\n| peers | bytes counted | per hour | per peer and hour | datagrams sent, per peer and minute | keepalive interval, s |"
     );
     println!("|---|---|---|---|---|---|");
     for (((_, node, _), before), (after, peers)) in
@@ -56,7 +57,7 @@ pub(crate) fn measure(_runs: usize) {
     }
 }
 
-/// A node behind a NAT whose peers are these.
+/// A node behind a NAT with the given peers.
 fn lonely<const N: usize>(internet: &Internet, peers: [&str; N]) -> (Vec<Machine>, Machine, Up) {
     let peers: Vec<Machine> = peers.map(|name| internet.public(name)).into();
     for (number, machine) in peers.iter().enumerate() {

@@ -1,7 +1,8 @@
-//! `netns-tests/bench paths`: what paths between machines behind NATs cost, as the tables of `docs/paths.md`.
+//! `netns-tests/bench paths`: measures the cost of paths between machines behind NATs, for the tables in
+//! `docs/paths.md`.
 //!
-//! Figures differ from machine to machine and from hour to hour. Each run has a lab of its own where anything could be
-//! remembered, and what is compared takes turns.
+//! Absolute values vary between machines and over time. Each run uses a separate lab if state could influence the next
+//! run, and the alternatives of a comparison take turns.
 
 mod event;
 mod join;
@@ -13,15 +14,15 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use netns_tests::{Conduct, Internet, Machine, NatKind, Plan, Router, quantile};
+use netns_tests::{Internet, LinkConditions, Machine, NatKind, Plan, Router, quantile};
 
 const HELP: &str = "\
 Usage: bench paths [--runs N] [WHAT...]
 
-  --runs N  how often each is measured (10 joins, 5 of all else; keepalive once)
-  WHAT      join, switch, event, throughput, keepalive; all of them unless said
+  --runs N  runs of each measurement (join: 10, keepalive: 1, others: 5)
+  WHAT      any of join, switch, event, throughput, keepalive (all)
 ";
-/// What can be measured: its name, the number of runs unless told otherwise, and how.
+/// A benchmark: its name, its default number of runs, and its function.
 type What = (&'static str, usize, fn(usize));
 const ALL: [What; 5] = [
     ("join", 10, join::measure),
@@ -30,9 +31,9 @@ const ALL: [What; 5] = [
     ("throughput", 5, throughput::measure),
     ("keepalive", 1, keepalive::measure),
 ];
-/// How long the way of a home to the internet takes.
+/// Delay between a home and the internet, in milliseconds.
 const WIRE_MS: u64 = 10;
-/// For whatever has to come before a measurement.
+/// Timeout for all preparations.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 fn main() -> ExitCode {
@@ -60,9 +61,9 @@ fn read(arguments: &[String]) -> Option<(Option<usize>, Vec<String>)> {
     chosen.iter().all(known).then(|| (runs, chosen.to_vec()))
 }
 
-/// A home of that kind, as far from the internet as all homes here.
+/// A home behind a router of this kind, with the common delay to the internet.
 fn home(internet: &Internet, kind: NatKind) -> Router {
-    internet.home(Plan::new(kind).wire(Conduct::delay_ms(WIRE_MS)))
+    internet.home(Plan::new(kind).wire(LinkConditions::delay_ms(WIRE_MS)))
 }
 
 /// The first mesh address of the node on a machine.
@@ -71,12 +72,12 @@ fn address(machine: &Machine) -> std::net::IpAddr {
     status["node"]["addresses"][0].as_str().and_then(|text| text.parse().ok()).expect("a node has addresses")
 }
 
-/// What a run gives; `None` when it failed, which its machines have told on standard error.
+/// Runs a measurement. Returns `None` if it panics; its machines have printed the reason to standard error.
 fn attempt<T>(run: impl FnOnce() -> T) -> Option<T> {
     catch_unwind(AssertUnwindSafe(run)).ok()
 }
 
-/// The middle and the 95th of a hundred, for a table.
+/// Median and 95th percentile as two cells of a table.
 fn p50_p95(values: &[f64], decimals: usize) -> String {
     if values.is_empty() {
         return "– | –".to_owned();

@@ -1,15 +1,15 @@
-//! What is lost when a path changes from a hop to the direct one, and when the direct one dies without a word.
+//! Measures packet loss when a path changes from a relay to a direct one, and when the direct path fails silently.
 
 use netns_tests::{Internet, Machine, NatKind, PathKind, Ping, Router, await_path, stop_ping};
 
 use super::{PATIENCE, home, p50_p95};
 
-/// A ping every so many milliseconds.
+/// Interval between pings, in milliseconds.
 const PING_MS: u32 = 5;
-/// Pings that are answered before and after a change.
+/// Number of answered pings before and after a change.
 const AROUND: usize = 200;
 
-/// Two machines, their routers, and the way between these.
+/// Two machines behind their routers.
 struct Pair {
     internet: Internet,
     routers: [Router; 2],
@@ -21,7 +21,7 @@ struct Pair {
 /// Prints the table.
 pub(crate) fn measure(runs: usize) {
     println!(
-        "\n| change of path, a ping every {PING_MS} ms | runs | pings | lost | most in one run | stands still p50, ms | p95, ms |"
+        "\n| change of path, a ping every {PING_MS} ms | runs | pings | lost | most in one run | interruption p50, ms | p95, ms |"
     );
     println!("|---|---|---|---|---|---|---|");
     for kinds in [[NatKind::Open; 2], [NatKind::PortRestricted; 2]] {
@@ -33,11 +33,11 @@ pub(crate) fn measure(runs: usize) {
         }
         let [one, other] = kinds.map(NatKind::name);
         row(&format!("hop → direct, {one} × {other}"), &to_direct);
-        row(&format!("direct dies silently → hop, {one} × {other}"), &to_hop);
+        row(&format!("direct fails silently → hop, {one} × {other}"), &to_hop);
     }
 }
 
-/// Its path leads over a hop at first.
+/// Two machines that are connected through a relay at first.
 fn pair(kinds: [NatKind; 2]) -> Pair {
     let internet = Internet::new();
     let anchors = internet.anchors(["anchor1", "anchor2", "anchor3"]);
@@ -58,7 +58,7 @@ fn cut(internet: &Internet, [one, other]: &[Router; 2], [a, b]: &[Machine; 2]) {
 }
 
 impl Pair {
-    /// Cuts or mends the direct way while pings go.
+    /// Blocks or restores the direct path while pings are running.
     fn change(&self, is_cut: bool) -> Ping {
         let [a, b] = &self.machines;
         let fits = |path: &PathKind, direct: bool| if direct { path.is_direct() } else { path.is_via() };

@@ -1,4 +1,4 @@
-//! One TCP stream straight, over one hop and over two, in turn.
+//! Measures one TCP stream over a direct path, one relay and two relays, in turn.
 
 use netns_tests::{Internet, Machine, PathKind, await_path, cpu_seconds, iperf_tcp, median};
 
@@ -7,14 +7,14 @@ use super::{PATIENCE, address};
 const SECONDS: &str = "5";
 const NAMES: [&str; 3] = ["direct", "one hop", "two hops"];
 
-/// One stream.
+/// Results of one stream.
 struct Sample {
     mbit_s: f64,
-    /// All daemons together.
+    /// CPU time of all daemons per gigabyte.
     cpu_s_gb: f64,
 }
 
-/// Prints the table. There is a lab for each, and all but one of them are idle at a time.
+/// Prints the table. Each path has a separate lab, and only one of them is active at a time.
 pub(crate) fn measure(runs: usize) {
     let labs = [0, 1, 2].map(line);
     let mut samples: [Vec<Sample>; 3] = Default::default();
@@ -24,7 +24,7 @@ pub(crate) fn measure(runs: usize) {
         }
     }
     println!(
-        "\n| one TCP stream of {SECONDS} s, cubic, {runs} runs in turn | Mbit/s, median | of direct | CPU s/GB, all daemons |"
+        "\n| one TCP stream of {SECONDS} s, cubic, {runs} alternating runs | Mbit/s, median | relative to direct | CPU s/GB, all daemons |"
     );
     println!("|---|---|---|---|");
     let middle = |samples: &[Sample], value: fn(&Sample) -> f64| {
@@ -38,7 +38,7 @@ pub(crate) fn measure(runs: usize) {
     }
 }
 
-/// Four public machines, of which the first and the last have so many others between them.
+/// Four public machines, with `hops` relays between the first and the last.
 fn line(hops: usize) -> (Internet, [Machine; 4]) {
     let internet = Internet::new();
     let line = internet.anchors(["a", "b", "c", "d"]);

@@ -1,11 +1,11 @@
-//! What is for a guest fits its tunnel and is whole; what comes from one says how long answers may be.
+//! Packets to a guest must fit its tunnel and have checksums, and the MSS in a guest's SYN must be lowered.
 
 use super::mtu::{partial, size_of, syn};
 use super::*;
 use crate::GuestRequest;
 use wire::GuestKey;
 
-/// The segment sizes for packets of [`GUEST_MTU`] bytes, IPv4 and IPv6.
+/// The MSS for packets of [`GUEST_MTU`] bytes, over IPv4 and IPv6.
 const SIZES: [u16; 2] = [GUEST_MTU - 40, GUEST_MTU - 60];
 
 fn verifies(packet: &[u8]) -> bool {
@@ -48,9 +48,11 @@ fn both_ends_of_a_connection_hear_what_a_guests_tunnel_takes() {
     lab.run(2 * SECOND);
     let guest = lab.machines[1].node.guests().remove(0).addresses;
     let tables = lab.machines[1].tables.clone();
+    let port = Port::Guest(0);
     for ((family, size), own) in SIZES.into_iter().enumerate().zip(lab.mesh(0)) {
         let mut from = syn(guest[family], own, 1460);
-        assert_eq!(from_guest(&tables, 0, &mut from), Ok(FromGuest::Onward));
+        let outcome = outbound(&tables, port, Offload::NONE, &mut from, &mut Trains::new(), &mut |_| {});
+        assert_eq!(outcome, Outbound::Sealed);
         let to = given(Offload::NONE, &syn(own, guest[family], 1460)).remove(0);
         let short = given(Offload::NONE, &syn(own, guest[family], 500)).remove(0);
         assert_eq!([&from, &to, &short].map(|syn| size_of(syn)), [size, size, 500]);

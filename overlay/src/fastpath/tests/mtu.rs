@@ -1,14 +1,14 @@
-//! Packets that are longer than the path carries.
+//! Packets that exceed the path MTU.
 
 use super::*;
 use nat::Mtu;
-use wire::datagram::{Half, LABEL_LENGTH, WHOLE_LENGTH_MIN};
+use wire::datagram::{Fragment, LABEL_LENGTH, WHOLE_LENGTH_MIN};
 
 const MEASURED: Mtu = Mtu { length: 1300, is_measured: true, is_narrow: false };
 const ASSUMED: Mtu = Mtu { length: 1300, is_measured: false, is_narrow: false };
 const NARROW: Mtu = Mtu { length: 1280, is_measured: true, is_narrow: true };
 
-/// A pair whose path carries so much, in both directions.
+/// Two machines whose path has this MTU in both directions.
 struct Path {
     pair: Pair,
     mtu: Mtu,
@@ -25,10 +25,10 @@ impl Path {
         tables
     }
 
-    /// What becomes of a packet, and the packets that come out at the other end, with what is said of their checksums.
+    /// Sends a packet. Returns the result, and the packets that arrive at the other end, each with `is_unsummed`.
     fn cross(&self, offload: Offload, packet: &[u8]) -> (Outbound, Vec<(Vec<u8>, bool)>) {
         let (mut trains, mut out) = (Trains::new(), vec![]);
-        let mut send = |train: &Train| {
+        let mut send = |train: &SegmentBatch| {
             assert_eq!(train.in_fragments(), self.mtu.is_narrow);
             for datagram in train.datagrams() {
                 let mut bytes = datagram.to_vec();
@@ -36,24 +36,26 @@ impl Path {
                 assert!(!self.mtu.is_narrow || bytes.len() <= 1232 - LABEL_LENGTH, "{}", bytes.len());
                 let (opened, bytes) = match inbound(&self.tables(1), &mut bytes, from) {
                     Inbound::Packet(opened, None) => (opened, bytes),
-                    Inbound::Half(Some(joined), None) => joined,
-                    Inbound::Half(None, None) => continue,
+                    Inbound::Fragment(Some(joined), None) => joined,
+                    Inbound::Fragment(None, None) => continue,
                     other @ (Inbound::Packet(..)
-                    | Inbound::Half(..)
+                    | Inbound::Fragment(..)
                     | Inbound::Slow(..)
                     | Inbound::Forward(..)
+                    | Inbound::Answer(_)
                     | Inbound::WireGuard
                     | Inbound::Drop(_)) => panic!("{other:?}"),
                 };
                 out.push((bytes[opened.range].to_vec(), opened.is_unsummed));
             }
         };
-        let outcome = outbound(&self.tables(0), offload, &mut packet.to_vec(), &mut trains, &mut send);
+        let outcome =
+            outbound(&self.tables(0), Port::Host, offload, &mut packet.to_vec(), &mut trains, &mut send);
         trains.flush(&mut send);
         (outcome, out)
     }
 
-    /// The same, of which nothing may be longer than the path carries.
+    /// The same, but asserts that all packets fit the path.
     fn fits(&self, offload: Offload, packet: &[u8]) -> Vec<(Vec<u8>, bool)> {
         let (outcome, out) = self.cross(offload, packet);
         assert_eq!(outcome, Outbound::Sealed);
@@ -63,7 +65,7 @@ impl Path {
     }
 }
 
-/// A TCP packet with a SYN and a segment size.
+/// A TCP SYN with an MSS option.
 pub(super) fn syn(source: IpAddr, destination: IpAddr, size: u16) -> Vec<u8> {
     let [high, low] = size.to_be_bytes();
     let mut bytes = tcp(source, destination, &[2, 4, high, low]);
@@ -76,7 +78,7 @@ pub(super) fn size_of(syn: &[u8]) -> u16 {
     u16::from_be_bytes(*syn.last_chunk().unwrap())
 }
 
-/// A packet as the kernel gives it whose checksum is left out: the field holds the sum of the pseudo-header.
+/// Turns a packet into one without a checksum, as the kernel delivers it: the field contains the sum of the pseudo-header.
 pub(super) fn partial(packet: &[u8]) -> Vec<u8> {
     let mut bytes = packet.to_vec();
     let parsed = Packet::parse(&bytes).unwrap();
@@ -86,7 +88,7 @@ pub(super) fn partial(packet: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The bytes that segments of TCP carry, one behind the other by their sequence numbers.
+/// The byte stream that TCP segments contain, in the order of their sequence numbers.
 fn stream(segments: &[(Vec<u8>, bool)]) -> Vec<u8> {
     let mut stream = vec![];
     for (segment, _) in segments {
@@ -153,7 +155,7 @@ fn a_segment_of_tcp_is_cut_until_the_path_was_measured() {
         assert_eq!(stream(&out), payload);
         assert_eq!(stream(&assumed.fits(left_out(&whole, None), &partial(&whole))), payload);
         assert_eq!(measured.cross(Offload::NONE, &whole).0, Outbound::TooBig(1300));
-        // What is wrong must stay wrong, and what has no parts is not parted.
+        // Segments with a wrong checksum, SYN, RST or URG must not be split.
         let at = whole.len() - 8900 - 20;
         for (position, value) in
             [(at + 16, whole[at + 16] ^ 1), (at + 13, 0x02), (at + 13, 0x14), (at + 13, 0x30)]
@@ -217,7 +219,7 @@ fn by_a_narrow_path_what_is_long_goes_in_halves() {
                 let wholes = [(Offload::NONE, whole.clone()), (left_out(&whole, None), partial(&whole))];
                 for (number, (offload, packet)) in wholes.into_iter().enumerate() {
                     let (outcome, out) = path.cross(offload, &packet);
-                    // One half has no checksum that could be left out.
+                    // A half cannot leave out its checksum.
                     let is_unsummed = number == 1 && packet.len() <= WHOLE_LENGTH_MIN;
                     let expected = if is_unsummed { packet } else { whole.clone() };
                     assert_eq!((outcome, out), (Outbound::Sealed, vec![(expected, is_unsummed)]), "{length}");
@@ -249,15 +251,15 @@ fn a_half_that_says_too_much_is_none() {
     let path = Path::new(NARROW);
     let from = path.pair.lab.machines[0].remote;
     let whole = packet(path.pair.a[0], path.pair.b[0], &[7; 2000]);
-    let mut long = path.pair.sealed(Kind::Half(Half::First), &whole[..=WHOLE_LENGTH_MIN]);
+    let mut long = path.pair.sealed(Kind::Fragment(Fragment::First), &whole[..=WHOLE_LENGTH_MIN]);
     let outcome = inbound(&path.tables(1), &mut long, from);
     assert_eq!(outcome, Inbound::Drop(DropReason::MalformedPacket));
-    // Together they are judged as any packet is.
+    // A packet from two halves is checked like any other.
     let spoofed = packet(path.pair.b[0], path.pair.b[0], &[7; 100]);
     let (first, second) = spoofed.split_at(60);
-    let mut first = path.pair.sealed(Kind::Half(Half::First), first);
-    assert_eq!(inbound(&path.tables(1), &mut first, from), Inbound::Half(None, None));
-    let mut second = path.pair.sealed(Kind::Half(Half::Second), second);
+    let mut first = path.pair.sealed(Kind::Fragment(Fragment::First), first);
+    assert_eq!(inbound(&path.tables(1), &mut first, from), Inbound::Fragment(None, None));
+    let mut second = path.pair.sealed(Kind::Fragment(Fragment::Second), second);
     assert_eq!(inbound(&path.tables(1), &mut second, from), Inbound::Drop(DropReason::SourceCheck));
 }
 
@@ -273,7 +275,7 @@ fn the_segment_size_of_a_syn_is_lowered_both_ways() {
             assert_eq!(summed(out[0].0.clone()), out[0].0, "the checksum goes with it");
             let (_, out) = path.cross(left_out(&whole, None), &partial(&whole));
             assert_eq!((size_of(&out[0].0), out[0].1), (expected, true));
-            // From a sender that does not lower it.
+            // The receiver lowers the MSS if the sender did not.
             for kind in [Kind::Data, Kind::Unsummed] {
                 let mut bytes = path.pair.sealed(kind, &whole);
                 let from = path.pair.lab.machines[0].remote;

@@ -1,74 +1,76 @@
-//! Words for people: what a NAT does, why a path is not direct, and what would make it so.
+//! Texts for the user: what a NAT does, why a path is not direct, and how to get a direct one.
 //!
-//! Pure functions over what both sides know of themselves. They follow the ladder of strategies: what it can
-//! reach needs no advice, what it cannot needs a port mapping, IPv6, or a node that passes packets on.
+//! All functions are pure and depend only on the facts about both ends. They follow the strategies of hole punching
+//! (`nat::Escalation`): where these may fail, the user needs a port mapping, IPv6 or a relay.
 
 use super::{PathView, Reach};
 use crate::peer::PeerState;
 use nat::Remote;
 use wire::{Dependence, Name, NatProfile, Ports};
 
-/// Two blocks of ports can be searched while the product of their sizes is at most this: 6,000 datagrams a side then
-/// meet in 98 of 100 tries.
+/// Two blocks of ports can be searched if the product of their sizes is at most this. With 6,000 datagrams from each
+/// side, 98 of 100 attempts then succeed.
 const BLOCKS_PRODUCT_MAX: u64 = 8_000_000;
 
-/// What is known of one end of a path.
+/// The facts about one end of a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Side {
-    /// The NAT or firewall before it; `None`: not told.
+    /// The NAT or firewall in front of it; `None` if unknown.
     pub profile: Option<NatProfile>,
     /// Whether UDP leaves its network.
     pub udp: Reach,
     /// Whether it has a global IPv6 address.
     pub has_ipv6: bool,
-    /// Whether its router passes a port on.
+    /// Whether its router forwards a port to it.
     pub has_port_mapping: bool,
 }
 
-/// All that the words depend on.
+/// All facts that the texts depend on.
 #[derive(Debug, Clone, Copy)]
 pub struct Situation<'a> {
     /// Name of the peer.
     pub peer: &'a Name,
-    /// How its packets travel now.
+    /// The current path.
     pub path: &'a PathView,
-    /// How the peer is.
+    /// State of the peer.
     pub state: PeerState,
     /// Our end.
     pub ours: Side,
     /// The peer's end.
     pub theirs: Side,
-    /// Whether we know an anchor, or are one.
+    /// Whether we know an anchor or are one.
     pub has_anchor: bool,
-    /// At how many addresses the peer may be dialled.
+    /// Whether a member accepts TCP connections on port 443, which even the most restrictive networks allow.
+    pub has_web_port: bool,
+    /// Number of addresses at which the peer may be dialled.
     pub addresses: usize,
 }
 
-/// How a NAT or firewall looks to somebody who wants through.
+/// Behaviour of a NAT or firewall towards a peer that wants to connect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Class {
     Unknown,
-    /// Whoever knows the address gets in.
+    /// Accepts datagrams from any sender.
     Open,
-    /// One mapping for everybody, and an answer gets in from any port of an address that was sent to.
+    /// One mapping for all peers. Accepts answers from any port of an address that was sent to.
     Lenient,
-    /// One mapping for everybody; an answer gets in from exactly where something was sent to.
+    /// One mapping for all peers. Accepts answers only from the exact address and port that was sent to.
     Steady,
-    /// Another port for every peer, one after the other.
+    /// A different port for each peer, in sequence.
     Stepping,
-    /// Another port for every peer, out of so many.
+    /// A different port for each peer, from a block of this size.
     Block(u64),
-    /// Another port for every peer, anywhere.
+    /// A different port for each peer, at random.
     Scattered,
 }
 
-/// What comes of two classes.
+/// Prospects of a direct path between two classes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Meeting {
     Unknown,
-    /// Both send, and it works.
+    /// Works as soon as both ends send.
     Plain,
-    /// It works after some search, mostly.
+    /// Usually works after a search for the port.
     Search,
     /// No search is long enough.
     Hopeless,
@@ -107,77 +109,75 @@ fn meeting(ours: &Side, theirs: &Side) -> Meeting {
     }
 }
 
-/// What a NAT or firewall does, in words for people.
+/// Describes a NAT or firewall.
 #[must_use]
 pub fn nat_words(profile: &NatProfile) -> &'static str {
     match (class(profile), profile.translates) {
-        (Class::Unknown, true) => "a NAT; what it does is not known yet",
+        (Class::Unknown, true) => "a NAT whose behaviour is not known yet",
         (Class::Unknown, false) => "not known yet",
-        (Class::Open, true) => "a NAT that lets everybody in",
-        (Class::Open, false) => "none: everybody can dial this node",
-        (Class::Lenient | Class::Steady, true) => {
-            "a NAT with one port for all peers: direct paths come easily"
-        }
+        (Class::Open, true) => "a NAT that accepts packets from any sender",
+        (Class::Open, false) => "none: any node can connect directly",
+        (Class::Lenient | Class::Steady, true) => "a NAT with one port for all peers: direct paths are easy",
         (Class::Steady, false) if profile.filtering == Dependence::Unknown => {
-            "no NAT; whether there is a firewall is not known yet"
+            "no NAT; a firewall is possible, but not known yet"
         }
-        (Class::Lenient | Class::Steady, false) => "a firewall without NAT: direct paths come easily",
+        (Class::Lenient | Class::Steady, false) => "a firewall without NAT: direct paths are easy",
         (Class::Stepping, _) => {
-            "a NAT with another port for every peer, one after the other: direct paths take a guess"
+            "a NAT with a different port for every peer, in sequence: direct paths need some guessing"
         }
         (Class::Block(_), _) => {
-            "a NAT with another port for every peer, out of a block: direct paths take a long search"
+            "a NAT with a different port for every peer, from a block: direct paths need a long search"
         }
         (Class::Scattered, _) => {
-            "a NAT with another port for every peer, at random: direct paths only to peers with an easier one"
+            "a NAT with a different random port for every peer: direct paths are only possible to peers with an easier NAT"
         }
     }
 }
 
-/// Why the path is as it is: one sentence without full stop.
+/// Explains the current path: one sentence without a full stop.
 #[must_use]
 pub fn reason(situation: &Situation<'_>) -> String {
     let Situation { peer, path, state, ours, theirs, addresses, .. } = situation;
     match path {
         _ if *state == PeerState::Revoked => return format!("{peer} was removed from the network"),
         PathView::Direct { remote: Remote::Stream(_) } => {
-            return "UDP does not get through, so datagrams go in a TCP connection".to_owned();
+            return "UDP is blocked, so datagrams use a TCP connection".to_owned();
         }
         PathView::Direct { .. } => return "the path is direct".to_owned(),
         PathView::None if *addresses == 0 => return format!("no address of {peer} is known yet"),
         PathView::None | PathView::Via { .. } => {}
     }
     if ours.udp == Reach::Blocked {
-        return "no UDP leaves the network that this machine is on".to_owned();
+        return "this machine's network blocks UDP".to_owned();
     }
     if theirs.udp == Reach::Blocked {
-        return format!("no UDP leaves the network that {peer} is on");
+        return format!("{peer}'s network blocks UDP");
     }
     match meeting(ours, theirs) {
         Meeting::Hopeless => {
-            "the NATs on both sides give another port to every peer, and neither side can foretell the other's"
+            "the NATs on both sides use a different port for every peer, and neither side can predict the other's"
                 .to_owned()
         }
         Meeting::Unknown | Meeting::Plain | Meeting::Search if **path == PathView::None => match addresses {
-            1 => format!("{peer} does not answer at the one address that is known of it"),
-            _ => format!("{peer} answers at none of the {addresses} addresses that are known of it"),
+            1 => format!("{peer} does not answer at its only known address"),
+            _ => format!("{peer} does not answer at any of its {addresses} known addresses"),
         },
-        Meeting::Unknown => "it is not known yet what the NATs on both sides do".to_owned(),
+        Meeting::Unknown => "the behaviour of the NATs on both sides is not known yet".to_owned(),
         Meeting::Search => {
-            "one of the NATs gives another port to every peer: it must be found by trying".to_owned()
+            "one of the NATs uses a different port for every peer, which has to be found by trying".to_owned()
         }
-        Meeting::Plain => "nothing is known to be in the way: a direct path is still being tried".to_owned(),
+        Meeting::Plain => "no obstacle is known, and a direct path is still being tried".to_owned(),
     }
 }
 
-/// What people can do for a direct path, or for any: sentences, each of which helps by itself. Empty when the path is
-/// direct, or becomes so without anybody.
+/// Ways to get a direct path, or any path at all, one per sentence. Each is sufficient. Empty if the path is direct or
+/// will become direct without help.
 #[must_use]
 pub fn advise(situation: &Situation<'_>) -> Vec<String> {
-    let Situation { peer, path, state, ours, theirs, has_anchor, .. } = situation;
+    let Situation { peer, path, state, ours, theirs, has_anchor, has_web_port, .. } = situation;
     if *state == PeerState::Revoked {
         return vec![
-            "To bring it back: `hopmesh leave` there, then `hopmesh join` with a new invite.".to_owned(),
+            "To readmit it, run `hopmesh leave` there, then `hopmesh join` with a new invite.".to_owned(),
         ];
     }
     if matches!(path, PathView::Direct { remote: Remote::Udp { .. } }) {
@@ -186,39 +186,46 @@ pub fn advise(situation: &Situation<'_>) -> Vec<String> {
     let mut advice = vec![];
     let is_stream = matches!(path, PathView::Direct { .. });
     if ours.udp == Reach::Blocked {
-        advice.push("Allow outgoing UDP on the network that this machine is on.".to_owned());
+        advice.push("Allow outgoing UDP on this machine's network.".to_owned());
     }
     if theirs.udp == Reach::Blocked {
-        advice.push(format!("Allow outgoing UDP on the network that {peer} is on."));
+        advice.push(format!("Allow outgoing UDP on {peer}'s network."));
     }
     if is_stream && advice.is_empty() {
         advice.push(format!("Allow UDP between this machine and {peer}, on both networks."));
     }
     if !advice.is_empty() {
-        // No other path could help while no datagram gets out.
+        // Nothing else can help while UDP does not get out.
         return advice;
     }
     let meeting = meeting(ours, theirs);
     if **path == PathView::None && meeting != Meeting::Hopeless {
-        advice.push(format!("Check that {peer} is up and on a network: `hopmesh status` there."));
+        advice
+            .push(format!("Check that {peer} is up and connected to a network: run `hopmesh status` there."));
     }
     if matches!(meeting, Meeting::Hopeless | Meeting::Search) {
         advice.push(
             "Turn on UPnP, PCP or NAT-PMP on one of the two routers, or forward a UDP port to the machine behind it \
-             and name it in `addresses.advertise`."
+             and add it to `addresses.advertise`."
                 .to_owned(),
         );
         advice.push(match (ours.has_ipv6, theirs.has_ipv6) {
-            (true, _) => format!("Give {peer} IPv6, which this machine has."),
-            (false, true) => format!("Give this machine IPv6, which {peer} has."),
-            (false, false) => "Give both machines IPv6.".to_owned(),
+            (true, _) => format!("Enable IPv6 on {peer}; this machine already has it."),
+            (false, true) => format!("Enable IPv6 on this machine; {peer} already has it."),
+            (false, false) => "Enable IPv6 on both machines.".to_owned(),
         });
+    }
+    if **path == PathView::None && meeting != Meeting::Hopeless && !has_web_port {
+        advice.push(
+            "If one of the two networks only allows web traffic, set `[stream] listen = 443` on a machine that is reachable from outside."
+                .to_owned(),
+        );
     }
     let needs_anchor = **path == PathView::None || meeting == Meeting::Unknown;
     if needs_anchor && !has_anchor {
         advice.push(
-            "Keep one node up that others can dial, with a public address or a forwarded UDP port: it becomes an \
-             anchor by itself, and the others meet by it."
+            "Keep one node running that is reachable from outside, with a public address or a forwarded UDP port: it \
+             automatically becomes an anchor that helps the others to connect."
                 .to_owned(),
         );
     }

@@ -27,7 +27,7 @@ fn a_silent_peer_shows_what_was_tried_and_when_next() {
     lab.run(60 * SECOND);
     assert_eq!(lab.peer(0, 1).unwrap().path, PathView::None);
     let why = lab.machines[0].node.why(&lab.id(1), lab.now).unwrap();
-    assert_eq!(why.reason, "b does not answer at the one address that is known of it");
+    assert_eq!(why.reason, "b does not answer at its only known address");
     assert!(why.advice[0].contains("b is up"), "{:?}", why.advice);
     let [attempt] = &why.attempts[..] else { panic!("{:?}", why.attempts) };
     assert!(attempt.probes > 2 && attempt.took > 10 * SECOND && attempt.result == "no answer yet");

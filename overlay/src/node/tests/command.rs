@@ -165,7 +165,7 @@ fn an_id_prefix_that_fits_two_nodes_names_none() {
     let mut lab = Lab::new();
     let ids = identities.map(|identity| {
         let (invite, id) = (lab.invite(0, &any_member()), identity.node().to_string());
-        lab.apply_as(identity, &invite, ("twin", false));
+        lab.apply_as(identity, &invite, "twin", false);
         lab.run(SECOND);
         id
     });

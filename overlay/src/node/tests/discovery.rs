@@ -2,29 +2,29 @@
 
 use super::lab::{Flight, GROUP, Lab, Store, enter_dht, entered, ping_answer, tell};
 use crate::limits::{
-    BEACON_INTERVAL, BEACON_INTERVAL_CONTENT, DHT_LOOKUPS_MAX, HINT_URGENT_TIME, HINTED_STRANGER_LIFE,
-    HINTED_STRANGERS_MAX, HINTS_PER_PREFIX,
+    ADDRESS_ONLY_PEER_LIFE, ADDRESS_ONLY_PEERS_MAX, ADDRESS_RECORD_URGENT_TIME, ADDRESS_RECORDS_PER_PREFIX,
+    BEACON_INTERVAL, BEACON_INTERVAL_CONTENT, DHT_LOOKUPS_MAX,
 };
-use crate::{Carriers, DhtEvent, DhtRequest, DropReason, HintSource, Identity};
+use crate::{AddressRecordSource, Carriers, DhtEvent, DhtRequest, DropReason, Identity};
 use nat::Remote;
 use std::net::SocketAddr;
 use std::time::Duration;
-use wire::datagram::{ASK_LENGTH, Datagram, HINT_LENGTH, HintStage, write_hint};
-use wire::hint::{Hint, HintBody, SealKey};
-use wire::mailbox::{self, Slot};
+use wire::address_record::{AddressRecord, AddressRecordBody, SealKey};
+use wire::datagram::{ADDRESS_RECORD_LENGTH, ASK_LENGTH, AddressRecordStage, Datagram, write_hint};
+use wire::rendezvous::{self, Slot};
 use wire::{Candidate, NoisePublicKey};
 
 const SECOND: Duration = Duration::from_secs(1);
 const LAN: Carriers = Carriers { lan: true, dht: false };
 
-fn stage(flight: &Flight) -> Option<HintStage> {
+fn stage(flight: &Flight) -> Option<AddressRecordStage> {
     match Datagram::parse(&flight.bytes) {
-        Some(Datagram::Hint(message)) => Some(message.stage),
+        Some(Datagram::AddressRecord(message)) => Some(message.stage),
         _ => None,
     }
 }
 
-fn count(lab: &Lab, wanted: HintStage) -> usize {
+fn count(lab: &Lab, wanted: AddressRecordStage) -> usize {
     lab.sent.iter().filter(|flight| stage(flight) == Some(wanted)).count()
 }
 
@@ -56,9 +56,9 @@ fn scattered(names: &[&str]) -> Lab {
     lab
 }
 
-fn body(lab: &Lab, of: usize, addresses: &[&str], unix_s: u64) -> HintBody {
+fn body(lab: &Lab, of: usize, addresses: &[&str], unix_s: u64) -> AddressRecordBody {
     let candidate = |text: &&str| Candidate::new(text.parse().unwrap()).unwrap();
-    HintBody {
+    AddressRecordBody {
         node: lab.id(of),
         noise_key: lab.machines[of].noise_key(),
         candidates: addresses.iter().map(candidate).collect(),
@@ -68,27 +68,27 @@ fn body(lab: &Lab, of: usize, addresses: &[&str], unix_s: u64) -> HintBody {
 }
 
 /// A hint that machine `of` signs.
-fn hint(lab: &Lab, of: usize, addresses: &[&str], unix_s: u64) -> Hint {
+fn address_record(lab: &Lab, of: usize, addresses: &[&str], unix_s: u64) -> AddressRecord {
     signed(lab, &body(lab, of, addresses, unix_s), &lab.machines[of].identity())
 }
 
-fn signed(lab: &Lab, body: &HintBody, identity: &Identity) -> Hint {
-    Hint::sign(body, &lab.machines[0].network().id(), &identity.signing).unwrap()
+fn signed(lab: &Lab, body: &AddressRecordBody, identity: &Identity) -> AddressRecord {
+    AddressRecord::sign(body, &lab.machines[0].network().id(), &identity.signing).unwrap()
 }
 
-fn take(lab: &mut Lab, at: usize, hint: &Hint, source: HintSource) {
-    lab.command(at, |node, now| node.take_hint(hint, source, None, now));
+fn take(lab: &mut Lab, at: usize, address_record: &AddressRecord, source: AddressRecordSource) {
+    lab.command(at, |node, now| node.take_hint(address_record, source, None, now));
 }
 
 /// Lets a machine take a hint of another one with this address, made at this time.
-fn told(lab: &mut Lab, at: usize, (of, address, unix_s): (usize, &str, u64), source: HintSource) {
-    let hint = hint(lab, of, &[address], unix_s);
-    take(lab, at, &hint, source);
+fn told(lab: &mut Lab, at: usize, of: usize, address: &str, unix_s: u64, source: AddressRecordSource) {
+    let address_record = address_record(lab, of, &[address], unix_s);
+    take(lab, at, &address_record, source);
 }
 
-fn beacon(lab: &Lab, hint: &Hint) -> Vec<u8> {
+fn beacon(lab: &Lab, address_record: &AddressRecord) -> Vec<u8> {
     let key = SealKey::lan(lab.machines[0].network().secrets.current());
-    write_hint(HintStage::Beacon, 1, &hint.seal(&key, [7; 12]))
+    write_hint(AddressRecordStage::Beacon, 1, &address_record.seal(&key, [7; 12]))
 }
 
 fn hear(lab: &mut Lab, at: usize, bytes: &[u8], from: &str) {
@@ -123,37 +123,37 @@ fn beacons_are_rare_while_nobody_is_missing() {
     let mut lab = Lab::with(&["b"]);
     carriers(&mut lab, LAN);
     lab.run(12 * SECOND);
-    assert_eq!(count(&lab, HintStage::Beacon), 6, "three each, for interfaces that are not ready");
+    assert_eq!(count(&lab, AddressRecordStage::Beacon), 6, "three each, for interfaces that are not ready");
     lab.sent.clear();
     lab.run(4 * BEACON_INTERVAL_CONTENT);
-    let few = count(&lab, HintStage::Beacon);
+    let few = count(&lab, AddressRecordStage::Beacon);
     assert!((6..=8).contains(&few), "{few}");
     lab.machines[1].is_up = false;
     lab.run(40 * SECOND);
     lab.sent.clear();
     lab.run(10 * BEACON_INTERVAL);
-    let many = count(&lab, HintStage::Beacon);
+    let many = count(&lab, AddressRecordStage::Beacon);
     assert!((8..=10).contains(&many), "{many}");
     lab.sent.clear();
     lab.carry(0, 77);
     lab.run(SECOND);
-    assert_eq!(count(&lab, HintStage::Beacon), 1, "at once after a change");
+    assert_eq!(count(&lab, AddressRecordStage::Beacon), 1, "at once after a change");
 }
 
 #[test]
 fn strangers_beacons_are_counted_and_forgotten() {
     let mut lab = scattered(&["b"]);
-    let hint = hint(&lab, 1, &["192.0.2.101:7000"], 1);
+    let address_record = address_record(&lab, 1, &["192.0.2.101:7000"], 1);
     let other = SealKey::lan(&wire::NetworkSecret::new(1, [9; 32]));
-    let strange = write_hint(HintStage::Beacon, 1, &hint.seal(&other, [7; 12]));
+    let strange = write_hint(AddressRecordStage::Beacon, 1, &address_record.seal(&other, [7; 12]));
     for bytes in [&strange[..], b"", b"d1:ad2:id", &strange[..100]] {
         hear(&mut lab, 0, bytes, "192.0.2.99:41819");
     }
-    assert_eq!(lab.drops(0, DropReason::Gate), 1);
+    assert_eq!(lab.drops(0, DropReason::BadMac1), 1);
     assert_eq!(lab.drops(0, DropReason::Unknown), 3);
     lab.run(5 * SECOND);
     assert_eq!(initiations_to(&lab, "192.0.2.101:7000".parse().unwrap()), 0);
-    let bytes = beacon(&lab, &hint);
+    let bytes = beacon(&lab, &address_record);
     hear(&mut lab, 0, &bytes, "192.0.2.99:41819");
     lab.run(5 * SECOND);
     assert!(lab.connected(0, 1), "and a member's is not");
@@ -162,27 +162,27 @@ fn strangers_beacons_are_counted_and_forgotten() {
 #[test]
 fn a_flood_of_a_members_beacons_is_bounded() {
     let mut lab = scattered(&["b"]);
-    let bytes = beacon(&lab, &hint(&lab, 1, &["192.0.2.55:7000"], 1));
+    let bytes = beacon(&lab, &address_record(&lab, 1, &["192.0.2.55:7000"], 1));
     for _ in 0..1000 {
         hear(&mut lab, 0, &bytes, "192.0.2.99:41819");
     }
-    assert_eq!(lab.drops(0, DropReason::HintFlood), 1000 - u64::from(HINTS_PER_PREFIX));
-    lab.run(HINT_URGENT_TIME);
+    assert_eq!(lab.drops(0, DropReason::AddressRecordFlood), 1000 - u64::from(ADDRESS_RECORDS_PER_PREFIX));
+    lab.run(ADDRESS_RECORD_URGENT_TIME);
     assert!(initiations_to(&lab, "192.0.2.55:7000".parse().unwrap()) <= 16);
 }
 
 #[test]
 fn a_stale_hint_does_not_win() {
     let mut lab = scattered(&["b"]);
-    told(&mut lab, 0, (1, "192.0.2.50:7000", 100), HintSource::Dht);
-    told(&mut lab, 0, (1, "192.0.2.51:7000", 99), HintSource::Dht);
-    assert_eq!(lab.drops(0, DropReason::Hint), 1);
+    told(&mut lab, 0, 1, "192.0.2.50:7000", 100, AddressRecordSource::Dht);
+    told(&mut lab, 0, 1, "192.0.2.51:7000", 99, AddressRecordSource::Dht);
+    assert_eq!(lab.drops(0, DropReason::AddressRecord), 1);
     lab.run(5 * SECOND);
     assert!(initiations_to(&lab, "192.0.2.50:7000".parse().unwrap()) > 0);
     assert_eq!(initiations_to(&lab, "192.0.2.51:7000".parse().unwrap()), 0);
     // Made by a clock far in the future, it does not count for ever.
-    told(&mut lab, 0, (1, "192.0.2.52:7000", u64::MAX), HintSource::Dht);
-    told(&mut lab, 0, (1, "192.0.2.101:7000", 101), HintSource::Dht);
+    told(&mut lab, 0, 1, "192.0.2.52:7000", u64::MAX, AddressRecordSource::Dht);
+    told(&mut lab, 0, 1, "192.0.2.101:7000", 101, AddressRecordSource::Dht);
     lab.run(10 * SECOND);
     assert!(lab.connected(0, 1));
 }
@@ -193,14 +193,15 @@ fn hints_of_the_revoked_of_ourselves_and_with_another_key_do_nothing() {
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     lab.run(SECOND);
     lab.sent.clear();
-    told(&mut lab, 0, (1, "192.0.2.50:7000", 1), HintSource::Lan);
+    told(&mut lab, 0, 1, "192.0.2.50:7000", 1, AddressRecordSource::Lan);
     assert!(lab.drops(0, DropReason::Revoked) > 0);
-    told(&mut lab, 0, (0, "192.0.2.51:7000", 1), HintSource::Lan);
+    told(&mut lab, 0, 0, "192.0.2.51:7000", 1, AddressRecordSource::Lan);
     lab.machines[2].is_up = false;
     lab.run(40 * SECOND);
-    let wrong = HintBody { noise_key: NoisePublicKey([9; 32]), ..body(&lab, 2, &["192.0.2.52:7000"], 1) };
+    let wrong =
+        AddressRecordBody { noise_key: NoisePublicKey([9; 32]), ..body(&lab, 2, &["192.0.2.52:7000"], 1) };
     let wrong = signed(&lab, &wrong, &lab.machines[2].identity());
-    take(&mut lab, 0, &wrong, HintSource::Dht);
+    take(&mut lab, 0, &wrong, AddressRecordSource::Dht);
     lab.run(20 * SECOND);
     for host in [50, 51, 52] {
         assert_eq!(initiations_to(&lab, SocketAddr::from(([192, 0, 2, host], 7000))), 0, "{host}");
@@ -214,19 +215,19 @@ fn made_up_nodes_are_few_and_forgotten() {
     let made_up = |n: u8| {
         let identity = Identity::generate([n; 32]);
         let (node, noise_key) = (identity.node(), identity.noise_key());
-        (HintBody { node, noise_key, ..body(&Lab::new(), 0, &["192.0.2.50:7000"], 1) }, identity)
+        (AddressRecordBody { node, noise_key, ..body(&Lab::new(), 0, &["192.0.2.50:7000"], 1) }, identity)
     };
     for n in 100..200 {
         let (body, identity) = made_up(n);
-        let hint = signed(&lab, &body, &identity);
-        take(&mut lab, 0, &hint, HintSource::Lan);
+        let address_record = signed(&lab, &body, &identity);
+        take(&mut lab, 0, &address_record, AddressRecordSource::Lan);
     }
     let there = "192.0.2.50:7000".parse().unwrap();
     lab.run(SECOND / 2);
-    assert_eq!(initiations_to(&lab, there), HINTED_STRANGERS_MAX);
-    lab.run(HINTED_STRANGER_LIFE);
+    assert_eq!(initiations_to(&lab, there), ADDRESS_ONLY_PEERS_MAX);
+    lab.run(ADDRESS_ONLY_PEER_LIFE);
     lab.sent.clear();
-    lab.run(HINTED_STRANGER_LIFE);
+    lab.run(ADDRESS_ONLY_PEER_LIFE);
     assert_eq!(initiations_to(&lab, there), 0);
 }
 
@@ -235,17 +236,17 @@ fn a_hint_makes_a_node_ask_for_half_a_minute_and_moves_no_path() {
     let mut lab = scattered(&["b"]);
     lab.run(60 * SECOND);
     let there: SocketAddr = "192.0.2.50:7000".parse().unwrap();
-    told(&mut lab, 0, (1, "192.0.2.50:7000", 1), HintSource::Dht);
+    told(&mut lab, 0, 1, "192.0.2.50:7000", 1, AddressRecordSource::Dht);
     lab.sent.clear();
-    lab.run(HINT_URGENT_TIME);
+    lab.run(ADDRESS_RECORD_URGENT_TIME);
     let asked = initiations_to(&lab, there);
     assert!((13..=17).contains(&asked), "{asked}");
     lab.sent.clear();
-    lab.run(HINT_URGENT_TIME);
+    lab.run(ADDRESS_RECORD_URGENT_TIME);
     assert!(initiations_to(&lab, there) <= 6, "as before");
     let mut lab = Lab::with(&["b"]);
     let before = lab.peer(0, 1).unwrap().remote;
-    told(&mut lab, 0, (1, "192.0.2.50:7000", 1), HintSource::Lan);
+    told(&mut lab, 0, 1, "192.0.2.50:7000", 1, AddressRecordSource::Lan);
     lab.run(60 * SECOND);
     assert_eq!(lab.peer(0, 1).unwrap().remote, before);
 }
@@ -258,12 +259,12 @@ fn a_seed_tells_who_it_is_and_the_answer_is_half_as_long() {
     lab.run(3 * SECOND);
     assert!(lab.connected(0, 1));
     let of = |wanted| lab.sent.iter().filter(move |f| stage(f) == Some(wanted)).map(|f| f.bytes.len());
-    assert_eq!(of(HintStage::Ask).collect::<Vec<_>>(), [ASK_LENGTH; 2]);
-    assert_eq!(of(HintStage::Answer).collect::<Vec<_>>(), [HINT_LENGTH]);
-    const { assert!(HINT_LENGTH * 2 <= ASK_LENGTH) };
+    assert_eq!(of(AddressRecordStage::Ask).collect::<Vec<_>>(), [ASK_LENGTH; 2]);
+    assert_eq!(of(AddressRecordStage::Answer).collect::<Vec<_>>(), [ADDRESS_RECORD_LENGTH]);
+    const { assert!(ADDRESS_RECORD_LENGTH * 2 <= ASK_LENGTH) };
     lab.sent.clear();
     lab.run(600 * SECOND);
-    assert_eq!(count(&lab, HintStage::Ask), 0, "until somebody is connected");
+    assert_eq!(count(&lab, AddressRecordStage::Ask), 0, "until somebody is connected");
 }
 
 #[test]
@@ -271,10 +272,10 @@ fn seeds_that_do_not_answer_are_asked_ever_more_rarely() {
     let mut lab = scattered(&["b"]);
     lab.command(0, |node, now| node.handle_seed(&[([192, 0, 2, 60], 7000).into()], now));
     lab.run(60 * SECOND);
-    let first = count(&lab, HintStage::Ask);
+    let first = count(&lab, AddressRecordStage::Ask);
     assert!((3..=5).contains(&first), "{first}");
     lab.run(3600 * SECOND);
-    let all = count(&lab, HintStage::Ask);
+    let all = count(&lab, AddressRecordStage::Ask);
     assert!((first + 9..=first + 14).contains(&all), "{all}");
 }
 
@@ -282,7 +283,7 @@ fn seeds_that_do_not_answer_are_asked_ever_more_rarely() {
 fn asks_are_answered_within_an_allowance_and_not_to_the_revoked() {
     let mut lab = scattered(&["b"]);
     lab.command(0, |node, now| node.handle_seed(&[([192, 0, 2, 101], 7000).into()], now));
-    let ask = lab.sent.iter().find(|flight| stage(flight) == Some(HintStage::Ask)).unwrap().clone();
+    let ask = lab.sent.iter().find(|flight| stage(flight) == Some(AddressRecordStage::Ask)).unwrap().clone();
     lab.lose = Box::new(|_| true);
     lab.sent.clear();
     // A stranger has caught it, and lets it come from elsewhere.
@@ -290,32 +291,33 @@ fn asks_are_answered_within_an_allowance_and_not_to_the_revoked() {
     for _ in 0..1000 {
         lab.arrive(&copy);
     }
-    assert_eq!(count(&lab, HintStage::Answer), HINTS_PER_PREFIX as usize);
-    assert_eq!(lab.drops(1, DropReason::HintFlood), 1000 - u64::from(HINTS_PER_PREFIX));
+    assert_eq!(count(&lab, AddressRecordStage::Answer), ADDRESS_RECORDS_PER_PREFIX as usize);
+    assert_eq!(lab.drops(1, DropReason::AddressRecordFlood), 1000 - u64::from(ADDRESS_RECORDS_PER_PREFIX));
 
     let mut lab = Lab::with(&["b", "c"]);
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     lab.run(SECOND);
     let key = SealKey::who(lab.machines[0].network().secrets.current());
-    let ask = hint(&lab, 1, &["192.0.2.50:7000"], 1).seal_ask(&key, [7; 12]);
-    let bytes = write_hint(HintStage::Ask, 1, &ask);
+    let ask = address_record(&lab, 1, &["192.0.2.50:7000"], 1).seal_ask(&key, [7; 12]);
+    let bytes = write_hint(AddressRecordStage::Ask, 1, &ask);
     lab.sent.clear();
-    lab.arrive(&Flight { from: lab.machines[1].remote, to: lab.machines[0].remote, bytes });
-    assert_eq!(count(&lab, HintStage::Answer), 0);
-    assert_eq!(lab.drops(0, DropReason::Hint), 1);
+    lab.arrive(&Flight { from: lab.machines[1].remote, to: lab.machines[0].remote, bytes, ttl: None });
+    assert_eq!(count(&lab, AddressRecordStage::Answer), 0);
+    assert_eq!(lab.drops(0, DropReason::AddressRecord), 1);
 }
 
 #[test]
 fn answers_that_nobody_asked_for_end_at_the_gate() {
     let mut lab = Lab::with(&["b"]);
     let key = SealKey::who(lab.machines[0].network().secrets.current());
-    let hint = hint(&lab, 1, &["192.0.2.50:7000"], 1);
-    let beaconed = beacon(&lab, &hint);
-    let answer = write_hint(HintStage::Answer, 1, &hint.seal(&key.answer_to(&[1; 12]), [7; 12]));
+    let address_record = address_record(&lab, 1, &["192.0.2.50:7000"], 1);
+    let beaconed = beacon(&lab, &address_record);
+    let answer =
+        write_hint(AddressRecordStage::Answer, 1, &address_record.seal(&key.answer_to(&[1; 12]), [7; 12]));
     for bytes in [answer, beaconed] {
-        lab.arrive(&Flight { from: lab.machines[1].remote, to: lab.machines[0].remote, bytes });
+        lab.arrive(&Flight { from: lab.machines[1].remote, to: lab.machines[0].remote, bytes, ttl: None });
     }
-    assert_eq!(lab.drops(0, DropReason::Gate), 2);
+    assert_eq!(lab.drops(0, DropReason::BadMac1), 2);
 }
 
 #[test]
@@ -357,7 +359,7 @@ fn our_hint_is_left_when_it_changes_and_every_half_hour() {
     enter_dht(&mut lab);
     let own = Slot::of_hint(
         lab.machines[0].network().secrets.current(),
-        mailbox::day(super::lab::UNIX_S),
+        rendezvous::day(super::lab::UNIX_S),
         &lab.id(0),
     );
     let first = lab.machines[0].dht.iter().find_map(|request| {
@@ -365,8 +367,8 @@ fn our_hint_is_left_when_it_changes_and_every_half_hour() {
         (seed == own.seed()).then(|| value.clone())
     });
     let network = lab.machines[0].network().id();
-    let hint = Hint::open(own.seal_key(), &network, &first.unwrap()).unwrap();
-    assert_eq!(hint.body().node, lab.id(0));
+    let address_record = AddressRecord::open(own.seal_key(), &network, &first.unwrap()).unwrap();
+    assert_eq!(address_record.body().node, lab.id(0));
     assert_eq!(puts(&mut lab, 1700), 0);
     assert_eq!(puts(&mut lab, 200), 1);
     lab.carry(0, 70);
@@ -409,13 +411,13 @@ fn what_others_write_into_a_slot_is_not_believed() {
     enter_dht(&mut lab);
     lab.run(8 * SECOND);
     let secret = lab.machines[0].network().secrets.current();
-    let slot = Slot::of_hint(secret, mailbox::day(super::lab::UNIX_S), &lab.id(1));
+    let slot = Slot::of_hint(secret, rendezvous::day(super::lab::UNIX_S), &lab.id(1));
     // Any member could write there: its own hint, or nonsense.
-    let foreign = hint(&lab, 2, &["192.0.2.50:7000"], 1).seal(slot.seal_key(), [1; 12]);
+    let foreign = address_record(&lab, 2, &["192.0.2.50:7000"], 1).seal(slot.seal_key(), [1; 12]);
     for bytes in [foreign, vec![], vec![7; 352]] {
         tell(&mut lab, 0, DhtEvent::Value { seed: *slot.seed(), bytes });
     }
-    assert_eq!(lab.drops(0, DropReason::Hint), 3);
+    assert_eq!(lab.drops(0, DropReason::AddressRecord), 3);
     lab.run(10 * SECOND);
     assert_eq!(initiations_to(&lab, "192.0.2.50:7000".parse().unwrap()), 0);
 }
@@ -460,7 +462,7 @@ fn a_joiner_is_heard_on_the_lan() {
     let mut bytes = first.bytes.clone();
     let last = bytes.len() - 1;
     bytes[last] ^= 1;
-    let gate = lab.drops(0, DropReason::Gate);
+    let gate = lab.drops(0, DropReason::BadMac1);
     hear(&mut lab, 0, &bytes, "192.0.2.10:7000");
-    assert_eq!(lab.drops(0, DropReason::Gate), gate + 1, "without the invite's secret");
+    assert_eq!(lab.drops(0, DropReason::BadMac1), gate + 1, "without the invite's secret");
 }

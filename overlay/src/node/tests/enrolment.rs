@@ -2,7 +2,6 @@
 
 use super::lab::{Flight, Lab, UNIX_S, any_member};
 use crate::joiner::JoinError;
-use crate::limits::ENROLMENTS_MAX;
 use crate::state::{StateFile, decode_invites};
 use crate::{CommandError, DropReason, Event, Identity, InviteRequest};
 use std::cell::RefCell;
@@ -52,10 +51,10 @@ fn a_used_invite_is_refused_to_others_and_gives_its_own_machine_the_same_again()
     let other = lab.apply(&invite, "c");
     lab.run(SECOND);
     assert_eq!(lab.refusal_of(other), JoinError::Refused(Refusal::Used));
-    let again = lab.apply_as(lab.identity_of(first), &invite, ("b", false));
+    let again = lab.apply_as(lab.identity_of(first), &invite, "b", false);
     lab.run(SECOND);
     lab.restart(0);
-    let later = lab.apply_as(lab.identity_of(first), &invite, ("another-wish", false));
+    let later = lab.apply_as(lab.identity_of(first), &invite, "another-wish", false);
     lab.run(SECOND);
     let chains = [first, again, later].map(|a| match &lab.applicants[a].outcome {
         Some(Ok((network, _))) => network.chain.clone(),
@@ -73,7 +72,7 @@ fn an_address_that_was_given_before_the_joiner_had_its_answer_counts_for_all() {
     lab.run(SECOND);
     let address = "10.7.0.77".parse().unwrap();
     lab.command(0, |node, now| node.assign("b", address, now)).unwrap();
-    let again = lab.apply_as(lab.identity_of(lost), &invite, ("b", false));
+    let again = lab.apply_as(lab.identity_of(lost), &invite, "b", false);
     lab.run(SECOND);
     let b = lab.move_in(again);
     lab.run(3 * SECOND);
@@ -109,20 +108,20 @@ fn who_does_not_know_the_secret_gets_no_answer() {
         assert_eq!(lab.refusal_of(applicant), JoinError::NoAnswer);
     }
     assert!(stages_sent(&lab).iter().all(|stage| *stage == 1));
-    assert_eq!(lab.drops(0, DropReason::Gate), stages_sent(&lab).len() as u64);
+    assert_eq!(lab.drops(0, DropReason::BadMac1), stages_sent(&lab).len() as u64);
 }
 
 #[test]
 fn a_taken_name_is_refused_when_it_is_firm_and_numbered_when_not() {
     let mut lab = Lab::new();
     let invites = [0; 3].map(|_| lab.invite(0, &any_member()));
-    let firm = lab.apply_as(Identity::generate([50; 32]), &invites[0], ("a", true));
-    let soft = lab.apply_as(Identity::generate([51; 32]), &invites[1], ("a", false));
+    let firm = lab.apply_as(Identity::generate([50; 32]), &invites[0], "a", true);
+    let soft = lab.apply_as(Identity::generate([51; 32]), &invites[1], "a", false);
     lab.run(SECOND);
     assert_eq!(lab.refusal_of(firm), JoinError::Refused(Refusal::NameTaken));
     let second = lab.move_in(soft);
     assert_eq!(lab.view(second).own.name.as_str(), "a-2");
-    let other = lab.apply_as(Identity::generate([50; 32]), &invites[0], ("b", true));
+    let other = lab.apply_as(Identity::generate([50; 32]), &invites[0], "b", true);
     lab.run(SECOND);
     let other = lab.move_in(other);
     assert_eq!(lab.view(other).own.name.as_str(), "b", "the refusal has not used the invite up");
@@ -275,7 +274,7 @@ fn of_two_joiners_at_the_same_instant_exactly_one_gets_in() {
 fn who_was_answered_makes_room_for_who_waits() {
     let mut lab = Lab::new();
     let invite = lab.invite(0, &any_member());
-    for n in 0..ENROLMENTS_MAX + 4 {
+    for n in 0..20 {
         let applicant = lab.apply(&invite, "b");
         lab.run(SECOND / 10);
         assert!(lab.applicants[applicant].outcome.is_some(), "applicant {n}");

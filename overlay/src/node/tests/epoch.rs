@@ -6,7 +6,7 @@ use crate::state::StateFile;
 use crate::{DropReason, Event, Node};
 use std::time::Duration;
 use wire::control::Message;
-use wire::datagram::{Datagram, HintStage, write_initiation};
+use wire::datagram::{AddressRecordStage, Datagram, write_initiation};
 use wire::epoch::EpochMessage;
 use wire::gate::GateKeys;
 use wire::record::{Content, Epoch};
@@ -19,11 +19,13 @@ fn epoch(lab: &Lab, at: usize) -> u32 {
 }
 
 fn secret(lab: &mut Lab, at: usize) -> [u8; 32] {
-    lab.command(at, |node, _| *node.members.network.secrets.current().bytes())
+    lab.command(at, |node, _| *node.membership.members().network.secrets.current().bytes())
 }
 
 fn records_of_epochs(lab: &mut Lab, at: usize) -> Vec<u64> {
-    lab.command(at, |node, _| node.registry.of_kind(Kind::Epoch).map(|r| r.body().sequence).collect())
+    lab.command(at, |node, _| {
+        node.directory.registry().of_kind(Kind::Epoch).map(|r| r.body().sequence).collect()
+    })
 }
 
 fn cut_off(lab: &mut Lab, at: usize) {
@@ -46,7 +48,7 @@ fn roll(lab: &mut Lab, name: &str) {
 
 fn tell(lab: &mut Lab, from: usize, to: usize, message: EpochMessage) {
     let to = lab.id(to);
-    lab.command(from, |node, _| node.send(&to, &Message::Epoch(message), None));
+    lab.command(from, |node, now| node.send(&to, &Message::Epoch(message), now));
     lab.run(SECOND / 10);
 }
 
@@ -219,6 +221,8 @@ fn who_was_away_for_too_many_is_told_what_that_may_mean() {
     let mut lab = Lab::with(&["b"]);
     lab.machines[1].is_up = false;
     (0..=EARLIER_SECRETS_MAX).for_each(|n| roll(&mut lab, &format!("x{n}")));
+    // The first that was revoked has the secret that it knows, and would answer.
+    lab.machines[2..].iter_mut().for_each(|machine| machine.is_up = false);
     lab.restart(1);
     lab.run(30 * SECOND);
     assert!(!lab.connected(1, 0));
@@ -270,13 +274,13 @@ fn two_admins_that_begin_an_epoch_apart_settle_it_alike() {
 fn founders_word(lab: &mut Lab, number: u32, commitment: Commitment) -> Vec<u8> {
     lab.command(0, |node, _| {
         let epoch = Epoch { number, commitment, nodes: vec![], revocations: 9 };
-        let content = Content::Epoch { epoch, by: Box::new(node.members.own().clone()) };
+        let content = Content::Epoch { epoch, by: Box::new(node.membership.members().own().clone()) };
         content.sign(number.into(), UNIX_S, &node.identity.signing, None).unwrap().bytes().to_vec()
     })
 }
 
 fn hear(lab: &mut Lab, at: usize, bytes: &[u8]) {
-    lab.command(at, |node: &mut Node, now| node.consume_record((bytes, None), None, now));
+    lab.command(at, |node: &mut Node, now| node.consume_record(bytes, None, None, now));
 }
 
 #[test]
@@ -330,7 +334,7 @@ fn nobody_gives_the_secret_to_who_is_revoked_or_named() {
     let commitment = Commitment::of(&lab.view(0).own.network, &secret);
     let record = lab.command(0, |node, _| {
         let epoch = Epoch { number: 2, commitment, nodes: vec![c], revocations: 0 };
-        let content = Content::Epoch { epoch, by: Box::new(node.members.own().clone()) };
+        let content = Content::Epoch { epoch, by: Box::new(node.membership.members().own().clone()) };
         content.sign(2, UNIX_S, &node.identity.signing, None).unwrap().bytes().to_vec()
     });
     hear(&mut lab, 1, &record);
@@ -362,7 +366,7 @@ fn nobody_gives_the_secret_before_it_has_heard_of_all_revocations_that_it_was_ma
             content(node).sign(2, UNIX_S, &node.identity.signing, None).unwrap().bytes().to_vec()
         })
     };
-    let by = |node: &Node| Box::new(node.members.own().clone());
+    let by = |node: &Node| Box::new(node.membership.members().own().clone());
     let record = word(&mut lab, &|node| {
         let epoch = Epoch { number: 2, commitment, nodes: vec![], revocations: 1 };
         Content::Epoch { epoch, by: by(node) }
@@ -388,21 +392,21 @@ fn who_was_revoked_passes_no_gate_but_the_narrow_one() {
     lab.command(0, |node, now| node.revoke("c", now)).unwrap();
     lab.run(SECOND);
     lab.machines[2].is_up = false;
-    let old = lab.command(2, |node, _| node.members.network.secrets.current().clone());
+    let old = lab.command(2, |node, _| node.membership.members().network.secrets.current().clone());
     let (from, to) = (lab.machines[2].remote, lab.machines[1].remote);
     let keys = GateKeys::of_receiver(&old, &lab.machines[1].noise_key());
     let flood = |lab: &mut Lab, count: u32| {
         for sender in 0..count {
             let bytes = write_initiation(sender, b"", &keys, None);
-            lab.arrive(&Flight { from, to, bytes });
+            lab.arrive(&Flight { from, to, bytes, ttl: None });
         }
     };
     // It cannot even pretend to be under the new one.
     let mut pretended = write_initiation(1, b"", &keys, None);
     pretended[3] = 2;
-    let gated = lab.drops(1, DropReason::Gate);
-    lab.arrive(&Flight { from, to, bytes: pretended });
-    assert_eq!(lab.drops(1, DropReason::Gate), gated + 1);
+    let gated = lab.drops(1, DropReason::BadMac1);
+    lab.arrive(&Flight { from, to, bytes: pretended, ttl: None });
+    assert_eq!(lab.drops(1, DropReason::BadMac1), gated + 1);
     let floods = lab.drops(1, DropReason::HandshakeFlood);
     flood(&mut lab, 200);
     assert!(lab.drops(1, DropReason::HandshakeFlood) >= floods + 100);
@@ -410,6 +414,18 @@ fn who_was_revoked_passes_no_gate_but_the_narrow_one() {
     lab.restart(0);
     lab.run(SECOND / 5);
     assert!(lab.connected(0, 1) && lab.connected(1, 0));
+}
+
+#[test]
+fn messages_under_earlier_secrets_are_accepted_again_after_the_node_has_run() {
+    let mut lab = Lab::with(&["b"]);
+    roll(&mut lab, "x");
+    let keys = lab.machines[0].tables.mac1_keys.clone();
+    let accept_first_epoch = || keys.admit(1, |_| true);
+    while accept_first_epoch().is_ok() {}
+    assert_eq!(accept_first_epoch(), Err(DropReason::HandshakeFlood));
+    lab.command(0, |_, _| {});
+    assert_eq!(accept_first_epoch(), Ok(()));
 }
 
 #[test]
@@ -436,17 +452,17 @@ fn hints_of_who_was_revoked_open_nothing_and_those_of_who_was_away_do() {
         lab.sent.clear();
         let carriers = crate::Carriers { lan: true, dht: false };
         lab.command(at, |node, now| node.handle_carriers(carriers, now));
-        let is_beacon = |flight: &&Flight| matches!(Datagram::parse(&flight.bytes), Some(Datagram::Hint(h)) if h.stage == HintStage::Beacon);
+        let is_beacon = |flight: &&Flight| matches!(Datagram::parse(&flight.bytes), Some(Datagram::AddressRecord(h)) if h.stage == AddressRecordStage::Beacon);
         let found = lab.sent.iter().find(is_beacon).cloned();
         found.expect("a beacon")
     };
     let news = beacon(&mut lab, 0);
     let old_word = {
-        let first = lab.command(3, |node, _| node.members.network.secrets.current().clone());
+        let first = lab.command(3, |node, _| node.membership.members().network.secrets.current().clone());
         wire::SealKey::lan(&first)
     };
-    let Some(Datagram::Hint(hint)) = Datagram::parse(&news.bytes) else { panic!() };
-    assert!(!old_word.opens(hint.sealed), "who has the first secret only cannot read it");
+    let Some(Datagram::AddressRecord(address_record)) = Datagram::parse(&news.bytes) else { panic!() };
+    assert!(!old_word.opens(address_record.sealed), "who has the first secret only cannot read it");
     // The member that was away reads nothing either, but is read.
     let c = lab.machines[3].remote;
     lab.lose = Box::new(move |flight| {
@@ -471,7 +487,7 @@ fn epochs_of_an_admin_that_was_revoked_end_with_it() {
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     lab.run(SECOND);
     let owners = |node: &mut Node, _| -> Vec<_> {
-        node.registry.of_kind(Kind::Epoch).map(|record| record.body().owner).collect()
+        node.directory.registry().of_kind(Kind::Epoch).map(|record| record.body().owner).collect()
     };
     for at in [0, 2] {
         assert_eq!(epoch(&lab, at), 3, "{at}");
@@ -481,7 +497,7 @@ fn epochs_of_an_admin_that_was_revoked_end_with_it() {
     // What it says now is not listened to.
     let word = lab.command(1, |node, _| {
         let epoch = Epoch { number: 9, commitment: Commitment([1; 32]), nodes: vec![], revocations: 0 };
-        let content = Content::Epoch { epoch, by: Box::new(node.members.own().clone()) };
+        let content = Content::Epoch { epoch, by: Box::new(node.membership.members().own().clone()) };
         content.sign(9, UNIX_S, &node.identity.signing, None).unwrap().bytes().to_vec()
     });
     hear(&mut lab, 2, &word);
@@ -531,7 +547,7 @@ fn an_anchor_is_found_in_the_dht_by_who_was_away() {
     lab.carry(2, 72);
     lab.run(10 * SECOND);
     for (is_anchor, rounds) in [(false, 40), (true, 200)] {
-        lab.command(0, |node, _| node.reach.is_anchor = is_anchor);
+        lab.command(0, |node, _| node.peering.set_anchor(is_anchor));
         lab.restart(2);
         enter_dht(&mut lab);
         let mut store = Store::default();
@@ -539,7 +555,7 @@ fn an_anchor_is_found_in_the_dht_by_who_was_away() {
             if lab.connected(2, 0) {
                 break;
             }
-            lab.command(0, |node, _| node.reach.is_anchor = is_anchor);
+            lab.command(0, |node, _| node.peering.set_anchor(is_anchor));
             store.run(&mut lab, 8);
         }
         assert_eq!(lab.connected(2, 0), is_anchor);
@@ -555,8 +571,11 @@ fn an_admin_whom_another_calls_revoked_gets_the_secret_all_the_same() {
     let founder = lab.id(0);
     // Without the root's word it counts for nothing.
     let word = lab.command(1, |node, _| {
-        let content =
-            Content::Revocation { node: founder, by: Box::new(node.members.own().clone()), by_root: false };
+        let content = Content::Revocation {
+            node: founder,
+            by: Box::new(node.membership.members().own().clone()),
+            by_root: false,
+        };
         content.sign(1 << 40, UNIX_S, &node.identity.signing, None).unwrap().bytes().to_vec()
     });
     for at in 0..3 {
@@ -566,7 +585,11 @@ fn an_admin_whom_another_calls_revoked_gets_the_secret_all_the_same() {
     assert_eq!(epoch(&lab, 0), epoch(&lab, 2));
     assert_eq!(secret(&mut lab, 0), secret(&mut lab, 1));
     let named = lab.command(2, |node, _| -> Vec<usize> {
-        let contents = node.registry.of_kind(Kind::Epoch).map(|record| record.content(&node.members.id()));
+        let contents = node
+            .directory
+            .registry()
+            .of_kind(Kind::Epoch)
+            .map(|record| record.content(&node.membership.members().id()));
         let count = |content| match content {
             Ok(Content::Epoch { epoch, .. }) => epoch.nodes.len(),
             other => panic!("{other:?}"),
@@ -585,11 +608,13 @@ fn a_peer_that_is_off_is_asked_under_few_secrets_at_a_time() {
     lab.run(60 * SECOND);
     lab.sent.clear();
     lab.run(120 * SECOND);
-    let to = lab.machines[1].remote;
+    // Those that were removed ask it as well.
+    let [from, to] = [0, 1].map(|at| lab.machines[at].remote);
     let is_initiation = |flight: &&Flight| {
-        flight.to == to && matches!(Datagram::parse(&flight.bytes), Some(Datagram::Initiation(_)))
+        (flight.from, flight.to) == (from, to)
+            && matches!(Datagram::parse(&flight.bytes), Some(Datagram::Initiation(_)))
     };
     let count = lab.sent.iter().filter(is_initiation).count();
-    // Every 30 s to 37.5 s: under the latest, under the one that it has shown last, and perhaps under one more.
-    assert!((4..=15).contains(&count), "{count}");
+    // Every 30 s to 37.5 s: under the latest, under the one that it has shown last, and perhaps under two more.
+    assert!((4..=16).contains(&count), "{count}");
 }

@@ -6,7 +6,7 @@ use crate::{ByFamily, CommandError, DropReason, ExitState};
 use ipnet::IpNet;
 use std::net::IpAddr;
 use std::time::Duration;
-use wire::record::RouteOffer;
+use wire::record::AdvertisedRoute;
 
 const SECOND: Duration = Duration::from_secs(1);
 const SITES: [&str; 2] = ["21.1.2.3", "2a00:1::7"];
@@ -16,7 +16,8 @@ fn ip(text: &str) -> IpAddr {
 }
 
 fn offer(lab: &mut Lab, at: usize, defaults: &[&str]) {
-    let offers = defaults.iter().map(|default| RouteOffer::exit(default.parse::<IpNet>().unwrap())).collect();
+    let offers =
+        defaults.iter().map(|default| AdvertisedRoute::exit(default.parse::<IpNet>().unwrap())).collect();
     lab.command(at, |node, now| node.handle_offers(offers, now));
     lab.run(SECOND);
 }
@@ -113,7 +114,7 @@ fn a_lost_exit_is_replaced_by_nothing_and_said() {
     choose(&mut lab, 2, Some(1));
     assert_eq!(came_by(&mut lab, 2, SITES[1]), None, "a family that the exit does not have goes nowhere");
     let problem =
-        |lab: &Lab| lab.view(2).problems.into_iter().find(|problem| problem.contains("leaves by b"));
+        |lab: &Lab| lab.view(2).problems.into_iter().find(|problem| problem.contains("uses the exit b"));
     assert_eq!(problem(&lab), None);
     lab.machines[1].is_up = false;
     lab.run(60 * SECOND);
@@ -126,7 +127,7 @@ fn a_lost_exit_is_replaced_by_nothing_and_said() {
     assert_eq!(came_by(&mut lab, 2, SITES[0]), Some(1));
     offer(&mut lab, 1, &[]);
     assert!(stays(&mut lab, 2, SITES[0]), "it is not even sent");
-    assert!(problem(&lab).unwrap().contains("does not offer"));
+    assert!(problem(&lab).unwrap().contains("is no longer an exit"));
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     lab.run(SECOND);
     assert!(stays(&mut lab, 2, SITES[0]));

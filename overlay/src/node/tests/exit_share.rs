@@ -5,7 +5,7 @@ use crate::limits::REKEY_AFTER;
 use crate::{DropReason, ExitParams, HopParams};
 use std::net::IpAddr;
 use std::time::Duration;
-use wire::record::RouteOffer;
+use wire::record::AdvertisedRoute;
 
 const TICK: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -28,7 +28,7 @@ fn site() -> IpAddr {
 /// A lab in which `b` is an exit with a rate, and all behind it use it.
 fn lab(users: &[&str], rate_max: Option<u64>) -> Lab {
     let mut lab = Lab::with(&[&["b"], users].concat());
-    let offer = RouteOffer::exit("0.0.0.0/0".parse().unwrap());
+    let offer = AdvertisedRoute::exit("0.0.0.0/0".parse().unwrap());
     lab.command(EXIT, |node, now| node.handle_offers(vec![offer], now));
     set_rate(&mut lab, rate_max);
     lab.run(SECOND);

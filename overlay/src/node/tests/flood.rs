@@ -1,12 +1,18 @@
-//! A member that signs its records anew without a pause keeps its neighbours busy, and nobody else.
+//! Floods: what others lose by them, and how much a node can be made to send.
 
-use super::lab::{Lab, UNIX_S};
+use super::lab::{Flight, Lab, UNIX_S, any_member};
+use crate::DropReason;
+use crate::fastpath::{Inbound, inbound};
+use crate::limits::{ANSWERED_AT_ONCE, ANSWERED_PER_SECOND, ENROLMENT_LIFE};
+use nat::Remote;
 use registry::limits::{NEWS_AT_ONCE, NEWS_INTERVAL};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use wire::control::Message;
+use wire::control::{Message, ROUTE_MAX};
+use wire::datagram::{Datagram, write_enrolment};
 use wire::record::{Content, Lease, TTL_S_MAX, key_of_claim};
 use wire::service::Sharing;
+use wire::{Candidate, Dependence, NatProfile, Ports};
 
 const SECOND: Duration = Duration::from_secs(1);
 const TURN: Duration = Duration::from_millis(1);
@@ -27,12 +33,12 @@ fn others_pass_on_a_part_of_what_is_signed_without_a_pause_and_end_with_the_late
     let neighbour = lab.id(0);
     let mut sequence = 1 << 40;
     for _ in 0..TURNS {
-        lab.command(1, |node, _| {
+        lab.command(1, |node, now| {
             // Above what its own Node says, which is honest and withdraws what it hears.
             sequence += 1000;
             let lease = Lease { sequence, not_before_s: UNIX_S, ttl_s: TTL_S_MAX, labels: BTreeMap::new() };
             let bytes = content.sign_lease(lease, &signing).unwrap().bytes().to_vec();
-            node.send(&neighbour, &Message::Record { bytes: bytes.into(), age_s: Some(0) }, None);
+            node.send(&neighbour, &Message::Record { bytes: bytes.into(), age_s: Some(0) }, now);
         });
         lab.run(TURN);
     }
@@ -44,8 +50,265 @@ fn others_pass_on_a_part_of_what_is_signed_without_a_pause_and_end_with_the_late
     assert!(evils >= 10_000, "{evils}");
     assert!(others < 2 * passed_on as usize, "{others} of others, {evils} of the evil one");
     lab.run(10 * SECOND);
-    let held = |at: usize| lab.machines[at].node.registry.get(&key).unwrap().body().sequence;
+    let held = |at: usize| lab.machines[at].node.directory.registry().get(&key).unwrap().body().sequence;
     // Told what it has said, its Node withdraws it: the very last word.
     assert!(held(0) >= sequence && (1..4).all(|at| held(at) == held(0)));
-    assert_eq!(lab.machines[0].node.registry.digest(), lab.machines[2].node.registry.digest());
+    assert_eq!(
+        lab.machines[0].node.directory.registry().digest(),
+        lab.machines[2].node.directory.registry().digest()
+    );
+}
+
+/// An address of nobody's, another for each number.
+fn forged(n: u32) -> Remote {
+    Remote::udp(([198, 51, (n / 250 % 250) as u8, (n % 250) as u8], 1024 + (n % 60_000) as u16).into())
+}
+
+fn sent_to(lab: &Lab, since: usize, is_meant: impl Fn(Remote) -> bool) -> (usize, usize) {
+    // With a short life a datagram does not get there.
+    let flights = lab.sent[since..].iter().filter(|flight| flight.ttl.is_none() && is_meant(flight.to));
+    flights.fold((0, 0), |(count, bytes), flight| (count + 1, bytes + flight.bytes.len()))
+}
+
+#[test]
+fn twenty_thousand_replayed_initiations_a_second_cost_nobody_a_session() {
+    let mut lab = Lab::with(&["b", "c", "d"]);
+    for at in 0..4 {
+        lab.machines[at].rekey_after = 4 * SECOND;
+        lab.restart(at);
+        lab.run(SECOND);
+    }
+    let a = lab.machines[0].remote;
+    let is_initiation = |flight: &&Flight| {
+        flight.to == a && matches!(Datagram::parse(&flight.bytes), Some(Datagram::Initiation(_)))
+    };
+    // The latest, of a peer that has a session, and from its own address too.
+    let old = lab.sent.iter().rfind(is_initiation).unwrap().clone();
+    let mut sessions = BTreeMap::<usize, Vec<u32>>::new();
+    for tenth in 0..80 {
+        for n in 0..2000 {
+            let from = if n % 2 == 0 { old.from } else { forged(n) };
+            lab.arrive(&Flight { from, ..old.clone() });
+        }
+        if tenth == 40 {
+            lab.restart(3);
+        }
+        for other in 1..4 {
+            lab.send(other, 0, b"packet");
+        }
+        lab.run(SECOND / 10);
+        for other in 1..4 {
+            let session = lab.session(0, other).unwrap_or_else(|| panic!("{other} has lost its session"));
+            let of_other = sessions.entry(other).or_default();
+            if of_other.last() != Some(&session.local_index) {
+                of_other.push(session.local_index);
+            }
+        }
+    }
+    assert!(sessions.values().all(|all| all.len() >= 2), "keys are replaced every 4 s: {sessions:?}");
+    assert!(lab.connected(0, 3) && lab.connected(3, 0), "and a machine that was started again is there");
+    assert_eq!(lab.received(0).len(), 3 * 80, "no packet was lost");
+    assert!(lab.drops(0, DropReason::Handshake) >= 159_900);
+}
+
+#[test]
+fn old_invites_take_no_place_from_new_ones() {
+    let mut lab = Lab::with(&["b"]);
+    let invite = lab.invite(0, &any_member());
+    lab.apply(&invite, "c");
+    lab.run(ENROLMENT_LIFE + SECOND);
+    // Used by now. Its holder begins as often as it can, and never goes on.
+    let first = lab.sent.iter().rfind(
+        |flight| matches!(Datagram::parse(&flight.bytes), Some(Datagram::Enrolment(e)) if e.stage == 1),
+    );
+    let first = first.unwrap().clone();
+    let Some(Datagram::Enrolment(message)) = Datagram::parse(&first.bytes) else { panic!() };
+    let begin = |lab: &mut Lab, conversation: u32| {
+        let bytes = write_enrolment(1, &invite.id, conversation, message.body, &invite.mac_key());
+        lab.arrive(&Flight { from: forged(conversation), to: first.to, bytes, ttl: None });
+    };
+    (0..100).for_each(|n| begin(&mut lab, n));
+    let d = lab.enrol("d");
+    assert_eq!(lab.view(d).own.name.as_str(), "d");
+    // Nor does the flood keep its own machine, or another one, from a clear answer a moment later.
+    lab.run(SECOND);
+    let late = lab.apply(&invite, "e");
+    lab.run(SECOND);
+    assert_eq!(lab.refusal_of(late), crate::JoinError::Refused(wire::enrolment::Refusal::Used));
+}
+
+#[test]
+fn an_enrolment_sends_a_forged_address_at_most_half_of_what_came_from_there() {
+    let mut lab = Lab::with(&["b"]);
+    let invite = lab.invite(0, &any_member());
+    lab.run(SECOND);
+    let before = lab.sent.len();
+    lab.apply(&invite, "c");
+    lab.run(SECOND);
+    let of_joiner = |flight: &&Flight| matches!(Datagram::parse(&flight.bytes), Some(Datagram::Enrolment(e)) if e.stage % 2 == 1);
+    let heard: Vec<Flight> = lab.sent[before..].iter().filter(of_joiner).cloned().collect();
+    let to_both: Vec<Flight> = (0..2)
+        .flat_map(|at| heard.iter().map(move |flight| (at, flight)))
+        .map(|(at, flight)| Flight { to: lab.machines[at].remote, ..flight.clone() })
+        .collect();
+    assert!(to_both.len() >= 4, "the first and the third message, to the issuer and to a member");
+    let since = lab.sent.len();
+    let mut came = 0;
+    for n in 0..10 {
+        for flight in &to_both {
+            came += flight.bytes.len();
+            lab.arrive(&Flight { from: forged(n), ..flight.clone() });
+            lab.run(SECOND / 10);
+        }
+    }
+    let (count, bytes) = sent_to(&lab, since, |to| (0..10).any(|n| to == forged(n)));
+    assert!(count > 0 && 2 * bytes <= came, "{count} datagrams of {bytes} bytes for {came}");
+}
+
+/// Datagrams to the victim in each minute after a member of a network of so many has announced its addresses, and has left.
+fn aimed(others: usize, minutes: usize) -> Vec<usize> {
+    let names: Vec<String> = (0..others).map(|n| format!("m{n}")).collect();
+    let mut lab = Lab::new();
+    for name in &names {
+        lab.enrol(name);
+    }
+    lab.run(10 * SECOND);
+    let is_victim = |to: Remote| to.address().is_some_and(|to| to.ip().to_string() == "203.0.113.5");
+    let victim = |port: u16| Candidate::new(([203, 0, 113, 5], port).into()).unwrap();
+    lab.command(others, |node, now| node.handle_candidates((1..=8).map(victim).collect(), now));
+    lab.run(2 * SECOND);
+    lab.machines[others].is_up = false;
+    let minute = |_| {
+        let since = lab.sent.len();
+        lab.run(60 * SECOND);
+        sent_to(&lab, since, is_victim).0
+    };
+    (0..minutes).map(minute).collect()
+}
+
+#[test]
+fn a_member_that_announces_a_victim_and_leaves_has_little_sent_there() {
+    // That it ends by itself shows `nat::hearsay`.
+    let few = aimed(5, 6);
+    assert!(few[0] <= 30 && few[1..].iter().all(|minute| *minute <= 10), "{few:?}");
+    let many = aimed(24, 2);
+    assert!(many.iter().all(|minute| *minute <= 120), "{many:?}");
+}
+
+#[test]
+fn a_member_that_names_a_victim_in_calls_has_little_sent_there() {
+    let mut lab = Lab::with(&["b", "c", "d", "e"]);
+    let callers: Vec<Remote> = lab.machines.iter().map(|machine| machine.remote).collect();
+    // Only by the first node does it reach the others.
+    let (caller, others) = (callers[1], callers[2..].to_vec());
+    let is_direct = move |one, other| one == caller && others.contains(&other);
+    lab.lose = Box::new(move |flight| is_direct(flight.from, flight.to) || is_direct(flight.to, flight.from));
+    lab.run(60 * SECOND);
+    assert!((2..5).all(|at| lab.connected(1, at)));
+    let victim = |port: u16| Candidate::new(([203, 0, 113, 5], port).into()).unwrap();
+    let is_victim = |to: Remote| to.address().is_some_and(|to| to.ip().to_string() == "203.0.113.5");
+    let ids: Vec<_> = (2..5).map(|at| lab.id(at)).collect();
+    let mut minute = |minute: u64| {
+        let since = lab.sent.len();
+        for second in 0..60 {
+            let nonce = minute * 60 + second;
+            let profile = NatProfile {
+                mapping: [Dependence::AddressAndPortDependent, Dependence::EndpointIndependent]
+                    [second as usize % 2],
+                filtering: Dependence::AddressAndPortDependent,
+                ports: Ports::Random,
+                ..NatProfile::default()
+            };
+            for id in &ids {
+                // With new addresses, the peer begins with the first kind of attempt again.
+                let candidates = (1..=8).map(|port| victim(port + 8 * second as u16)).collect();
+                let (public, last_port) = (Some(victim(9)), None);
+                let level = (second / 2 % 4) as u8;
+                let call = Message::PunchRequest {
+                    nonce,
+                    is_answer: false,
+                    level,
+                    profile,
+                    candidates,
+                    public,
+                    last_port,
+                };
+                lab.command(1, |node, now| node.send(id, &call, now));
+            }
+            lab.run(SECOND);
+        }
+        sent_to(&lab, since, is_victim).0
+    };
+    let sent: Vec<usize> = (0..3).map(&mut minute).collect();
+    assert!(sent[0] > 0 && sent.iter().all(|sent| *sent <= 3 * 5 * 2), "{sent:?}");
+}
+
+#[test]
+fn empty_summaries_call_forth_a_bounded_stream_of_records() {
+    let mut lab = Lab::with(&["b", "c"]);
+    lab.run(10 * SECOND);
+    let (a, b) = (lab.id(0), lab.machines[1].remote);
+    let signing = lab.machines[2].identity().signing.clone();
+    let owner = lab.id(2);
+    for n in 0..100 {
+        let name: wire::Name = format!("service-{n}").parse().unwrap();
+        let content = Content::Claim { node: owner, name, sharing: Sharing::Owner };
+        let labels = BTreeMap::new();
+        let lease = Lease { sequence: 1 << 40, not_before_s: UNIX_S, ttl_s: TTL_S_MAX, labels };
+        let record = content.sign_lease(lease, &signing).unwrap();
+        lab.command(0, |node, now| node.consume_record(record.bytes(), Some(0), None, now));
+    }
+    lab.machines[2].is_up = false;
+    lab.run(SECOND);
+    let since = lab.sent.len();
+    let seconds = 20;
+    for _ in 0..seconds * 50 {
+        let everything = Message::Have { from: 0, to: u64::MAX, entries: vec![] };
+        lab.command(1, |node, now| node.send(&a, &everything, now));
+        lab.run(SECOND / 50);
+    }
+    let (_, bytes) = sent_to(&lab, since, |to| to == b);
+    let most = ANSWERED_PER_SECOND * (seconds + ANSWERED_AT_ONCE.as_secs() + 1);
+    assert!(bytes as u64 <= most, "{bytes} of {most}");
+}
+
+#[test]
+fn a_route_as_long_as_a_datagram_can_be_is_not_even_read() {
+    let mut lab = Lab::with(&["b"]);
+    let (a, origin) = (lab.id(0), lab.id(1));
+    lab.lose = Box::new(|_| true);
+    for (hops, is_read) in [(ROUTE_MAX, true), (1900, false)] {
+        let route = (0..hops).map(|n| wire::NodeId([n as u8; 32])).collect();
+        let open = Message::CircuitOpen { label: 1, route, origin, passed: vec![] };
+        lab.command(1, |node, now| node.send(&a, &open, now));
+        let Flight { from, mut bytes, .. } = lab.sent.last().unwrap().clone();
+        // The worker's verdict: the control thread sees nothing of it.
+        let verdict = inbound(&lab.machines[0].tables, &mut bytes, from);
+        assert_eq!(matches!(verdict, Inbound::Slow(..)), is_read, "{hops} hops");
+        assert!(is_read || verdict == Inbound::Drop(DropReason::Control));
+    }
+}
+
+#[test]
+fn a_member_that_overstates_the_age_of_a_lease_ends_nobody_elses_service() {
+    let mut lab = Lab::with(&["b", "c"]);
+    lab.run(10 * SECOND);
+    let (a, owner) = (lab.id(0), lab.id(1));
+    let signing = lab.machines[1].identity().signing.clone();
+    lab.machines[1].is_up = false;
+    let name: wire::Name = "web".parse().unwrap();
+    let key = key_of_claim(owner, &name);
+    let content = Content::Claim { node: owner, name, sharing: Sharing::Owner };
+    let signed_s = lab.machines[0].node.unix_s(lab.now);
+    let lease = Lease { sequence: 1 << 40, not_before_s: signed_s, ttl_s: 60, labels: BTreeMap::new() };
+    let bytes = content.sign_lease(lease, &signing).unwrap().bytes().to_vec();
+    let lie = Message::Record { bytes: bytes.into(), age_s: Some(59) };
+    lab.command(2, |node, now| node.send(&a, &lie, now));
+    lab.run(45 * SECOND);
+    assert!(
+        lab.machines[0].node.directory.registry().get(&key).is_some(),
+        "its owner signs it again by then"
+    );
+    lab.run(20 * SECOND);
+    assert!(lab.machines[0].node.directory.registry().get(&key).is_none(), "and it does end");
 }

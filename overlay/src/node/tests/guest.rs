@@ -2,12 +2,14 @@
 
 use super::lab::{Lab, packet};
 use super::service::{publish, web};
-use crate::fastpath::{FromGuest, Outbound, from_guest};
+use crate::fastpath::{Outbound, Trains, outbound};
+use crate::tables::{Port, Tables};
 use crate::{CommandError, DropReason, GuestRequest, GuestView};
 use routing::range::AddressError;
 use std::net::IpAddr;
 use std::time::Duration;
 use wire::credential::PREFIXES_MAX;
+use wire::offload::Offload;
 use wire::record::{GRANT_DELAY_S, key_of_guest};
 use wire::{GuestKey, Name};
 
@@ -17,7 +19,7 @@ fn name(text: &str) -> Name {
     text.parse().unwrap()
 }
 
-fn request(text: &str, key: u8, address: Option<&str>) -> GuestRequest {
+pub(super) fn request(text: &str, key: u8, address: Option<&str>) -> GuestRequest {
     GuestRequest {
         name: name(text),
         key: GuestKey([key; 32]),
@@ -64,6 +66,11 @@ fn a_guest_gets_addresses_and_everybody_knows_them() {
     assert_eq!(lab.machines[0].hosted.len(), 0);
 }
 
+/// The result for a packet that enters through this port.
+fn through(tables: &Tables, port: Port, packet: &[u8]) -> Outbound {
+    outbound(tables, port, Offload::NONE, &mut packet.to_vec(), &mut Trains::new(), &mut |_| {})
+}
+
 #[test]
 fn packets_go_to_a_guest_and_come_from_it_and_from_nobody_else() {
     let mut lab = with_a_phone();
@@ -77,22 +84,22 @@ fn packets_go_to_a_guest_and_come_from_it_and_from_nobody_else() {
         lab.machines[1].for_guests.iter().all(|(guest, bytes)| *guest == 0 && bytes.ends_with(b"to phone"))
     );
 
-    let mut from_phone = packet(addresses[0], lab.mesh(2)[0], b"from phone");
+    let from_phone = packet(addresses[0], lab.mesh(2)[0], b"from phone");
     let tables = lab.machines[1].tables.clone();
-    assert_eq!(from_guest(&tables, 0, &mut from_phone), Ok(FromGuest::Onward));
     assert_eq!(lab.outbound(1, &from_phone), Outbound::Sealed);
-    let to_host = from_guest(&tables, 0, &mut packet(addresses[1], lab.mesh(1)[1], b"x"));
-    assert!(matches!(to_host, Ok(FromGuest::Here(opened)) if opened.range == (0..41)), "is reached as well");
+    let to_host = packet(addresses[1], lab.mesh(1)[1], b"x");
+    assert_eq!(through(&tables, Port::Guest(0), &to_host), Outbound::Deliver(Port::Host));
     lab.run(SECOND);
     assert_eq!(lab.received(2), [b"from phone"]);
     // Neither another guest's tunnel nor another member may use its address.
-    assert_eq!(from_guest(&tables, 1, &mut from_phone), Err(DropReason::SourceCheck));
-    assert_eq!(
-        from_guest(&tables, 0, &mut packet(lab.mesh(1)[0], lab.mesh(2)[0], b"x")),
-        Err(DropReason::SourceCheck)
-    );
-    let group = from_guest(&tables, 0, &mut packet(addresses[0], "224.0.0.251".parse().unwrap(), b"x"));
-    assert_eq!(group, Err(DropReason::Multicast));
+    let as_host = packet(lab.mesh(1)[0], lab.mesh(2)[0], b"x");
+    for (port, forged) in
+        [(Port::Guest(1), &from_phone), (Port::Host, &from_phone), (Port::Guest(0), &as_host)]
+    {
+        assert_eq!(through(&tables, port, forged), Outbound::Drop(DropReason::ForeignSource), "{port:?}");
+    }
+    let group = packet(addresses[0], "224.0.0.251".parse().unwrap(), b"x");
+    assert_eq!(through(&tables, Port::Guest(0), &group), Outbound::Drop(DropReason::Multicast));
     let (to_a, to_phone) = (lab.mesh(0)[0], addresses[0]);
     lab.machines[2].tables = lab.machines[2].tables.lying(to_phone, to_a, to_a).into();
     let before = lab.drops(0, DropReason::SourceCheck);
@@ -212,7 +219,7 @@ fn guests_survive_restarts_and_go_with_their_host() {
     assert!(lab.machines[1].hosted.is_empty(), "a revoked host lets nobody in");
     assert_eq!(lab.add_guest(1, request("tablet", 6, None)), Err(CommandError::Revoked));
     let record = key_of_guest(lab.id(1), &name("phone"));
-    assert!([0, 2].iter().all(|at| lab.machines[*at].node.registry.get(&record).is_none()));
+    assert!([0, 2].iter().all(|at| lab.machines[*at].node.directory.registry().get(&record).is_none()));
     let free = lab.command(0, |node, now| node.assign("c", before.unwrap().addresses[0], now));
     assert!(free.is_ok(), "its block is free again");
 }

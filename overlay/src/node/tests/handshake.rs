@@ -7,8 +7,8 @@ use crate::{DropReason, Event};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
-use wire::datagram::{Datagram, INITIATION_LENGTH, UNPROVED_REPLY_LENGTH_MAX};
-use wire::gate::MAC_LENGTH;
+use wire::datagram::{Datagram, INITIATION_LENGTH, UNPROVED_REPLY_LENGTH_MAX, write_initiation};
+use wire::gate::{GateKeys, MAC_LENGTH};
 use wire::handshake::{Refusal, Suite};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -33,6 +33,17 @@ fn restarted_b() -> Lab {
     lab
 }
 
+/// Sends a machine new initiations of a member, so many that others need a cookie.
+fn keep_busy(lab: &mut Lab, at: usize) {
+    let secret = lab.machines[at].node.membership.members().network.secrets.current().clone();
+    let keys = GateKeys::of_receiver(&secret, &lab.machines[at].noise_key());
+    let (from, to) = (nat::Remote::udp("198.51.100.1:9".parse().unwrap()), lab.machines[at].remote);
+    for n in 0..INITIATIONS_WITHOUT_COOKIE {
+        let bytes = write_initiation(n, b"", &keys, None);
+        lab.arrive(&Flight { from, to, bytes, ttl: None });
+    }
+}
+
 fn talk_both_ways(lab: &mut Lab) {
     lab.send(0, 1, b"ping");
     lab.send(1, 0, b"pong");
@@ -48,6 +59,8 @@ fn both_may_begin_at_once_and_agree_on_one_session() {
     lab.run(SECOND);
     lab.machines[0].is_up = false;
     lab.sent.clear();
+    // Later revisions replace the session at once: `secrecy` has the same for them.
+    (1..=2).for_each(|at| lab.machines[at].revisions = super::revision::range(1, 2));
     lab.restart(1);
     lab.restart(2);
     lab.run(SECOND);
@@ -100,7 +113,7 @@ fn a_tampered_response_leaves_the_attempt_alive() {
     });
     lab.run(SECOND / 2);
     let truth = caught.borrow()[0].clone();
-    let gated = lab.drops(1, DropReason::Gate);
+    let gated = lab.drops(1, DropReason::BadMac1);
     for at in 0..truth.bytes.len() - 2 * MAC_LENGTH {
         let mut bytes = truth.bytes.clone();
         bytes[at] ^= 1;
@@ -112,7 +125,7 @@ fn a_tampered_response_leaves_the_attempt_alive() {
         }
         assert!(!lab.connected(1, 0), "byte {at}");
     }
-    assert!(lab.drops(1, DropReason::Gate) > gated);
+    assert!(lab.drops(1, DropReason::BadMac1) > gated);
     lab.lose = Box::new(|_| false);
     lab.arrive(&truth);
     assert!(lab.connected(1, 0));
@@ -140,11 +153,7 @@ fn a_cookie_reply_is_answered_at_once() {
     let mut lab = Lab::with(&["b"]);
     lab.run(SECOND);
     lab.machines[1].is_up = false;
-    let a = lab.machines[0].remote;
-    let old = lab.sent.iter().find(|flight| flight.to == a && is_initiation(flight)).unwrap().clone();
-    for _ in 0..INITIATIONS_WITHOUT_COOKIE {
-        lab.arrive(&old);
-    }
+    keep_busy(&mut lab, 0);
     lab.sent.clear();
     lab.restart(1);
     lab.run(SECOND / 10);
@@ -165,11 +174,8 @@ fn a_cookie_reply_sends_nothing_to_whom_was_not_asked() {
     let mut lab = Lab::with(&["b"]);
     lab.run(SECOND);
     lab.machines[1].is_up = false;
-    let (a, b) = (lab.machines[0].remote, lab.machines[1].remote);
-    let old = lab.sent.iter().find(|flight| flight.to == a && is_initiation(flight)).unwrap().clone();
-    for _ in 0..INITIATIONS_WITHOUT_COOKIE {
-        lab.arrive(&old);
-    }
+    let b = lab.machines[1].remote;
+    keep_busy(&mut lab, 0);
     lab.sent.clear();
     lab.lose = Box::new(is_cookie_reply);
     lab.restart(1);
@@ -201,9 +207,9 @@ fn a_forged_cookie_reply_calls_forth_nothing() {
     };
     let (from, to) = (lab.machines[0].remote, lab.machines[1].remote);
     lab.sent.clear();
-    lab.arrive(&Flight { from, to, bytes: reply });
+    lab.arrive(&Flight { from, to, bytes: reply, ttl: None });
     assert!(lab.sent.is_empty());
-    assert_eq!(lab.drops(1, DropReason::Gate), 1);
+    assert_eq!(lab.drops(1, DropReason::BadMac1), 1);
 }
 
 #[test]

@@ -6,12 +6,11 @@ use crate::Identity;
 use crate::limits::REJECT_AFTER;
 use crate::noise::{EnrolmentNoise, Handshake};
 use crate::random::Random;
-use ed25519_dalek::Signer;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 use wire::datagram::{Datagram, write_enrolment};
-use wire::enrolment::{self, Request};
+use wire::enrolment::Request;
 use wire::{Invite, NodeId, cbor};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -52,20 +51,20 @@ impl Forger {
         let key = self.invite.mac_key();
         let first = self.handshake.write(b"").unwrap();
         let bytes = write_enrolment(1, &self.invite.id, CONVERSATION, &first, &key);
-        lab.arrive(&Flight { from, to, bytes });
+        lab.arrive(&Flight { from, to, bytes, ttl: None });
         let second = answers.borrow_mut().remove(0);
         let Some(Datagram::Enrolment(second)) = Datagram::parse(&second) else { panic!() };
         self.handshake.read(second.body).unwrap();
-        let proof = enrolment::proof_message(&self.handshake.hash(), &self.identity.noise_key());
         let request = Request {
             node,
-            proof: self.identity.signing.sign(&proof).to_bytes().into(),
+            binding: self.identity.binding(&self.invite.network),
             name: "x".parse().unwrap(),
             name_is_firm: false,
         };
         let third = self.handshake.write(&cbor::encode(&request)).unwrap();
+        let third = [first, third].concat();
         let bytes = write_enrolment(3, &self.invite.id, CONVERSATION, &third, &key);
-        lab.arrive(&Flight { from, to, bytes });
+        lab.arrive(&Flight { from, to, bytes, ttl: None });
         !answers.borrow().is_empty()
     }
 }

@@ -9,22 +9,20 @@ mod machine;
 
 pub(crate) use dht::{Store, enter_dht, entered, ping_answer, tell};
 pub(crate) use flight::GROUP;
-pub(crate) use machine::{Applicant, Flight, Machine};
+pub(crate) use machine::{Applicant, Flight, Machine, params_of};
 
 use crate::fastpath::{Outbound, Trains};
 use crate::joiner::{JoinError, Joiner};
 use crate::state::{Contact, Network, StateFile};
-use crate::{DropReason, Identity, InviteRequest, Node, PeerState, PeerView, View};
-use machine::start;
+use crate::{DropReason, Identity, InviteRequest, Node, Params, PeerState, PeerView, View};
 use nat::Remote;
 use nat::Source;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use wire::handshake::Suite;
 use wire::invite::InviteRole;
-use wire::{Invite, Name, NodeId, Revisions};
+use wire::{Invite, Name, NodeId};
 
 /// The wall clock when a lab begins, seconds since 1970.
 pub(crate) const UNIX_S: u64 = 1_800_000_000;
@@ -36,6 +34,8 @@ pub(crate) struct Lab {
     pub(crate) machines: Vec<Machine>,
     pub(crate) applicants: Vec<Applicant>,
     pub(crate) latency: Duration,
+    /// A machine that is further away than others.
+    pub(crate) far: Option<Remote>,
     /// Says of a datagram whether it is lost.
     pub(crate) lose: Box<dyn FnMut(&Flight) -> bool>,
     /// Everything that was ever sent, the lost included.
@@ -76,7 +76,14 @@ pub(crate) fn packet(source: IpAddr, destination: IpAddr, payload: &[u8]) -> Vec
 /// An invite request for a member that may choose for itself.
 pub(crate) fn any_member() -> InviteRequest {
     let life = Duration::from_secs(3600);
-    InviteRequest { name: None, address: None, role: InviteRole::Member, life, services: vec![] }
+    InviteRequest {
+        name: None,
+        address: None,
+        role: InviteRole::Member,
+        life,
+        services: vec![],
+        replaces: None,
+    }
 }
 
 impl Lab {
@@ -89,6 +96,7 @@ impl Lab {
             machines: vec![],
             applicants: vec![],
             latency: LATENCY,
+            far: None,
             lose: Box::new(|_| false),
             sent: vec![],
             is_lan: false,
@@ -131,12 +139,10 @@ impl Lab {
     }
 
     fn add(&mut self, identity: Identity, network: Network, remote: Remote, contacts: &[Contact]) {
-        let suites = vec![Suite::Aes256Gcm, Suite::ChaCha20Poly1305];
-        let rekey_after = crate::limits::REKEY_AFTER;
         let full_replication_max = self.full_replication_max;
-        let revisions = Revisions::OURS;
-        let settings = (rekey_after, &suites[..], full_replication_max, revisions);
-        let mut node = start(&identity, &network, &BTreeMap::new(), settings, self.clock());
+        let params = params_of(&identity, &network, &BTreeMap::new(), self.unix_s());
+        let (rekey_after, suites, revisions) = (params.rekey_after, params.suites.clone(), params.revisions);
+        let mut node = Node::new(Params { full_replication_max, ..params }, self.now);
         let mut machine = Machine {
             tables: node.snapshot(),
             node,
@@ -175,26 +181,59 @@ impl Lab {
         self.poll(self.machines.len() - 1);
     }
 
-    /// Virtual instant and the true wall clock at it.
-    fn clock(&self) -> (Instant, u64) {
-        (self.now, UNIX_S + (self.now - self.began).as_secs())
+    /// The true wall clock, in seconds since 1970.
+    fn unix_s(&self) -> u64 {
+        UNIX_S + (self.now - self.began).as_secs()
     }
 
     /// Kills a machine's daemon and starts it again from what was written.
     pub(crate) fn restart(&mut self, at: usize) {
-        let clock = self.clock();
+        let (now, unix_s) = (self.now, self.unix_s());
         let machine = &mut self.machines[at];
         machine.identity.starts += 1;
         if let Some(bytes) = machine.files.get(&StateFile::Network) {
             machine.network = Network::decode(bytes, &machine.identity).unwrap();
         }
-        let settings =
-            (machine.rekey_after, &machine.suites[..], machine.full_replication_max, machine.revisions);
-        machine.node = start(&machine.identity, &machine.network, &machine.files, settings, clock);
+        let params = Params {
+            rekey_after: machine.rekey_after,
+            suites: machine.suites.clone(),
+            full_replication_max: machine.full_replication_max,
+            revisions: machine.revisions,
+            ..params_of(&machine.identity, &machine.network, &machine.files, unix_s)
+        };
+        machine.node = Node::new(params, now);
         machine.tables = machine.node.snapshot();
         machine.is_up = true;
-        machine.node.handle_candidates(machine.remote.candidate().into_iter().collect(), clock.0);
+        machine.node.handle_candidates(machine.remote.candidate().into_iter().collect(), now);
         self.poll(at);
+    }
+
+    /// As [`Lab::restart`], with another count of starts: as after a backup was restored, where it is lower.
+    pub(crate) fn restart_as_start(&mut self, at: usize, starts: u64) {
+        self.machines[at].identity.starts = starts - 1;
+        self.restart(at);
+    }
+
+    /// Copies a machine with its keys and all that was written, and starts the copy at another address; its position.
+    pub(crate) fn clone_machine(&mut self, at: usize) -> usize {
+        let machine = &self.machines[at];
+        let (mut identity, network, files) =
+            (machine.identity.clone(), machine.network.clone(), machine.files.clone());
+        identity.starts += 100;
+        self.add(identity, network, underlay(self.machines.len() + 100), &[]);
+        let clone = self.machines.len() - 1;
+        self.machines[clone].files = files;
+        self.restart(clone);
+        clone
+    }
+
+    /// Starts a machine again under new keys, with the rest of what was written.
+    pub(crate) fn restart_as(&mut self, at: usize, identity: Identity, network: &Network) {
+        let machine = &mut self.machines[at];
+        machine.identity = identity;
+        machine.files.insert(StateFile::Network, network.encode().to_vec());
+        machine.files.remove(&StateFile::Invites);
+        self.restart(at);
     }
 
     /// Gives a machine another address, which it notices when it is up; others have the old one.
@@ -239,7 +278,7 @@ impl Lab {
     /// Lets a new machine begin to join; its position among the applicants.
     pub(crate) fn apply(&mut self, invite: &Invite, name: &str) -> usize {
         let n = self.applicants.len() as u8 + 10;
-        self.apply_as(Identity::generate([n; 32]), invite, (name, false))
+        self.apply_as(Identity::generate([n; 32]), invite, name, false)
     }
 
     /// The same with given keys; the name may be firm.
@@ -247,12 +286,13 @@ impl Lab {
         &mut self,
         identity: Identity,
         invite: &Invite,
-        (name, firm): (&str, bool),
+        name: &str,
+        name_is_firm: bool,
     ) -> usize {
         let n = self.applicants.len() + 10;
         let name: Name = name.parse().unwrap();
         let joiner =
-            Joiner::new(invite.clone(), identity.clone(), (name, firm), [n as u8 + 100; 32], self.now);
+            Joiner::new(invite.clone(), identity.clone(), name, name_is_firm, [n as u8 + 100; 32], self.now);
         let remote = underlay(n);
         let (outcome, dht, deadline) = (None, vec![], self.now);
         self.applicants.push(Applicant { outcome, remote, joiner, dht, identity, deadline });

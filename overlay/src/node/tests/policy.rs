@@ -8,7 +8,7 @@ use wire::record::Policy;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn policy(name: &str, document: &str) -> Policy {
+pub(super) fn policy(name: &str, document: &str) -> Policy {
     Policy {
         name: name.parse().unwrap(),
         media_type: "application/rego".to_owned(),
@@ -16,13 +16,13 @@ fn policy(name: &str, document: &str) -> Policy {
     }
 }
 
-fn publish(lab: &mut Lab, at: usize, policy: Policy) -> Result<(), CommandError> {
+pub(super) fn publish(lab: &mut Lab, at: usize, policy: Policy) -> Result<(), CommandError> {
     let outcome = lab.command(at, |node, now| node.publish_policy(policy, now));
     lab.run(2 * SECOND);
     outcome
 }
 
-fn document(lab: &mut Lab, at: usize, name: &str) -> Option<String> {
+pub(super) fn document(lab: &mut Lab, at: usize, name: &str) -> Option<String> {
     let policies = lab.command(at, |node, _| node.policies());
     policies.get(&name.parse().unwrap()).map(|policy| String::from_utf8(policy.document.clone()).unwrap())
 }
@@ -80,7 +80,7 @@ fn members_sign_none_and_those_of_a_revoked_admin_are_forgotten() {
     for at in [0, 2] {
         assert_eq!(document(&mut lab, at, "access").as_deref(), Some("one"), "{at}");
         assert_eq!(document(&mut lab, at, "other"), None);
-        assert_eq!(lab.command(at, |node, _| node.registry.of_kind(Kind::Policy).count()), 1);
+        assert_eq!(lab.command(at, |node, _| node.directory.registry().of_kind(Kind::Policy).count()), 1);
     }
     // And stay forgotten after a restart.
     lab.restart(2);

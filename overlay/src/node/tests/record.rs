@@ -213,12 +213,12 @@ fn who_is_no_member_any_more_leaves_no_links_behind() {
     lab.run(5 * SECOND);
     let c = lab.id(2);
     let tells = |node: &mut Node, _| {
-        node.registry.iter().any(|r| r.body().kind == Kind::LinkState && r.body().owner == c)
+        node.directory.registry().iter().any(|r| r.body().kind == Kind::LinkState && r.body().owner == c)
     };
     assert!((0..2).all(|at| lab.command(at, tells)));
     lab.command(0, |node, now| node.revoke("c", now)).unwrap();
     lab.run(SECOND);
     // Else whoever has heard of the revocation first has other records for ever than who has heard of the links first.
     assert!((0..2).all(|at| !lab.command(at, tells)));
-    assert!((0..2).all(|at| lab.command(at, |node, _| node.topology.state(&c).is_none())));
+    assert!((0..2).all(|at| lab.command(at, |node, _| node.peering.topology().state(&c).is_none())));
 }

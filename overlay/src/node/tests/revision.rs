@@ -7,22 +7,22 @@ use crate::{DropReason, Event, GuestRequest};
 use std::time::Duration;
 use wire::control::{HaveEntry, Message};
 use wire::datagram::Datagram;
+use wire::gossip::GossipMessage;
 use wire::handshake::Refusal;
-use wire::news::NewsMessage;
-use wire::record::RouteOffer;
+use wire::record::AdvertisedRoute;
 use wire::{GuestKey, Kind, Record, Revision, Revisions};
 
 const SECOND: Duration = Duration::from_secs(1);
 const FIRST: (u16, u16) = (1, 1);
 const BOTH: (u16, u16) = (1, 2);
 
-pub(super) fn range((lowest, highest): (u16, u16)) -> Revisions {
+pub(super) fn range(lowest: u16, highest: u16) -> Revisions {
     Revisions::new(Revision::new(lowest).unwrap(), Revision::new(highest).unwrap()).unwrap()
 }
 
 /// Starts a machine again as a version that speaks these revisions.
 fn start_as(lab: &mut Lab, at: usize, revisions: (u16, u16)) {
-    lab.machines[at].revisions = range(revisions);
+    lab.machines[at].revisions = range(revisions.0, revisions.1);
     lab.restart(at);
 }
 
@@ -47,17 +47,17 @@ fn publish(lab: &mut Lab) {
 
 fn offer(lab: &mut Lab, at: usize, subnet: usize) {
     let prefix = format!("192.168.{subnet}.0/24").parse().unwrap();
-    let offers = vec![RouteOffer { prefix, behind: None, is_masqueraded: true }];
+    let offers = vec![AdvertisedRoute { prefix, behind: None, is_masqueraded: true }];
     lab.command(at, |node, now| node.handle_offers(offers, now));
 }
 
 /// How many records of a kind a machine holds.
 fn held(lab: &Lab, at: usize, kind: Kind) -> usize {
-    lab.machines[at].node.registry.of_kind(kind).count()
+    lab.machines[at].node.directory.registry().of_kind(kind).count()
 }
 
 /// Messages that a machine has sent to compare records, and the records.
-fn compared(lab: &Lab, at: usize) -> u64 {
+pub(super) fn compared(lab: &Lab, at: usize) -> u64 {
     let kinds = ["have", "want", "digests", "record", "news"];
     let sent = lab.machines[at].node.sent().clone();
     sent.iter().filter(|(kind, _)| kinds.contains(kind)).map(|(_, tally)| tally.datagrams).sum()
@@ -127,7 +127,7 @@ fn an_earlier_version_asks_for_nothing_that_it_does_not_know() {
     let mut lab = lab_of(&[BOTH, FIRST, BOTH, FIRST, BOTH]);
     publish(&mut lab);
     rest(&mut lab);
-    // News of others is only offered by now, where the tree of links does not lead.
+    // Gossip of others is only offered by now, where the tree of links does not lead.
     let before = [1, 3].map(|at| compared(&lab, at));
     for subnet in 50..60 {
         offer(&mut lab, subnet % 5, subnet);
@@ -151,13 +151,14 @@ fn what_is_not_known_is_not_offered_and_not_taken() {
     let mut lab = lab_of(&[BOTH, FIRST, BOTH]);
     publish(&mut lab);
     rest(&mut lab);
-    let registry = &lab.machines[0].node.registry;
+    let registry = lab.machines[0].node.directory.registry();
     let of = |kind| registry.of_kind(kind).next().unwrap();
     let entry = |record: &Record| HaveEntry { key: record.key_hash(), sequence: record.body().sequence };
     let (known, unknown) = (entry(of(Kind::Member)), entry(of(Kind::Routes)));
     let bytes = of(Kind::Routes).bytes().to_vec();
-    let offer = |news: &[HaveEntry]| NewsMessage::Offer { news: news.to_vec() };
-    let offered = |to, news: &[HaveEntry]| lab.machines[0].node.known_news(&lab.id(to), offer(news));
+    let offer = |news: &[HaveEntry]| GossipMessage::IHave { news: news.to_vec() };
+    let offered =
+        |to, news: &[HaveEntry]| lab.machines[0].node.directory.known_news(&lab.id(to), offer(news));
     assert_eq!(offered(1, &[known, unknown]), Some(offer(&[known])));
     assert_eq!(offered(1, &[unknown]), None);
     assert_eq!(offered(2, &[unknown]), Some(offer(&[unknown])));
@@ -196,7 +197,7 @@ fn a_later_version_that_still_speaks_ours_is_talked_to() {
     publish(&mut lab);
     rest(&mut lab);
     talk(&mut lab);
-    assert_eq!(lab.peer(0, 1).unwrap().revision, Some(Revision::CURRENT));
+    assert_eq!(lab.peer(0, 1).unwrap().revision, Revision::new(BOTH.1));
     assert_eq!(lab.peer(1, 2).unwrap().revision, Revision::new(9));
     (0..3).for_each(|at| assert_eq!(held(&lab, at, Kind::Routes), 3, "at {at}"));
 }
@@ -207,7 +208,7 @@ fn with_whom_there_is_no_revision_people_see_who_is_to_be_upgraded() {
     for asks in [0, 1] {
         let mut lab = Lab::with(&["b"]);
         lab.machines[0].is_up = false;
-        lab.machines[1].revisions = range((7, 9));
+        lab.machines[1].revisions = range(7, 9);
         lab.run(REJECT_AFTER + SECOND);
         let other = 1 - asks;
         let asker = lab.machines[asks].remote;
@@ -227,11 +228,11 @@ fn with_whom_there_is_no_revision_people_see_who_is_to_be_upgraded() {
             (
                 0,
                 [
-                    "b speaks revisions 7 to 9 of the protocol, this machine 1 to 2",
+                    "b supports protocol revisions 7 to 9, this machine 1 to 3",
                     "Upgrade Hopmesh on this machine.",
                 ],
             ),
-            (1, ["a speaks revisions 1 to 2 of the protocol, this machine 7 to 9", "Upgrade Hopmesh on a."]),
+            (1, ["a supports protocol revisions 1 to 3, this machine 7 to 9", "Upgrade Hopmesh on a."]),
         ] {
             let problems = lab.view(at).problems;
             let sentence = format!("{}, so there is no session. {}", words[0], words[1]);

@@ -6,7 +6,7 @@ use crate::{CommandError, DropReason, RouteRefusal, RouteState};
 use ipnet::IpNet;
 use std::net::IpAddr;
 use std::time::Duration;
-use wire::record::RouteOffer;
+use wire::record::AdvertisedRoute;
 
 const SECOND: Duration = Duration::from_secs(1);
 const OFFICE: &str = "192.168.9.0/24";
@@ -21,7 +21,7 @@ fn ip(text: &str) -> IpAddr {
 }
 
 fn offer(lab: &mut Lab, at: usize, prefixes: &[&str]) {
-    let of = |prefix: &&str| RouteOffer { prefix: net(prefix), behind: None, is_masqueraded: false };
+    let of = |prefix: &&str| AdvertisedRoute { prefix: net(prefix), behind: None, is_masqueraded: false };
     let offers = prefixes.iter().map(of).collect();
     lab.command(at, |node, now| node.handle_offers(offers, now));
 }
@@ -61,11 +61,11 @@ fn an_offer_waits_until_an_admin_approves_it_and_ends_with_either_word() {
     let mut lab = Lab::with(&["b", "c"]);
     offer(&mut lab, 1, &[OFFICE]);
     lab.run(SECOND);
-    assert_eq!(state(&lab, 2, OFFICE), Some(RouteState::Waiting));
+    assert_eq!(state(&lab, 2, OFFICE), Some(RouteState::PendingApproval));
     assert_eq!(came_by(&mut lab, 2), None);
     approve(&mut lab, "b", OFFICE);
-    assert_eq!(state(&lab, 2, OFFICE), Some(RouteState::Taken(lab.id(1))));
-    assert_eq!(state(&lab, 1, OFFICE), Some(RouteState::Served));
+    assert_eq!(state(&lab, 2, OFFICE), Some(RouteState::Active(lab.id(1))));
+    assert_eq!(state(&lab, 1, OFFICE), Some(RouteState::Serving));
     assert_eq!(lab.machines[2].host_routes.taken, [net(OFFICE)]);
     assert_eq!(lab.machines[1].host_routes.served.len(), 1);
     assert_eq!(came_by(&mut lab, 2), Some(1));
@@ -76,7 +76,7 @@ fn an_offer_waits_until_an_admin_approves_it_and_ends_with_either_word() {
     assert_eq!(lab.received(2), [b"done"]);
     offer(&mut lab, 1, &[]);
     lab.run(SECOND);
-    assert_eq!(state(&lab, 2, OFFICE), Some(RouteState::Waiting));
+    assert_eq!(state(&lab, 2, OFFICE), Some(RouteState::PendingApproval));
     assert_eq!((came_by(&mut lab, 2), lab.machines[2].host_routes.taken.len()), (None, 0));
     assert!(matches!(lab.outbound(1, &answer), Outbound::Drop(DropReason::ForeignSource)));
     offer(&mut lab, 1, &[OFFICE]);
@@ -84,7 +84,7 @@ fn an_offer_waits_until_an_admin_approves_it_and_ends_with_either_word() {
     assert_eq!(came_by(&mut lab, 2), Some(1));
     lab.command(0, |node, now| node.reject_route("b", net(OFFICE), now)).unwrap();
     lab.run(SECOND);
-    assert_eq!(state(&lab, 2, OFFICE), Some(RouteState::Waiting));
+    assert_eq!(state(&lab, 2, OFFICE), Some(RouteState::PendingApproval));
     assert_eq!(came_by(&mut lab, 2), None);
     assert!(matches!(lab.outbound(1, &answer), Outbound::Drop(DropReason::ForeignSource)));
 }
@@ -106,6 +106,20 @@ fn a_lost_router_is_left_for_the_other_within_3_s() {
     offer(&mut lab, first, &[OFFICE]);
     lab.run(20 * SECOND);
     assert_eq!(came_by(&mut lab, 3), Some(other), "one that works as well is no reason to move");
+}
+
+#[test]
+fn the_nearer_router_is_used() {
+    let mut lab = office();
+    let first = came_by(&mut lab, 3).expect("one of two");
+    lab.far = Some(lab.machines[first].remote);
+    // How far it is shows in the answers to probes, of which a path that packets go by has some.
+    for _ in 0..60 {
+        came_by(&mut lab, 3);
+        lab.run(SECOND);
+        (0..4).for_each(|at| drop(lab.received(at)));
+    }
+    assert_eq!(came_by(&mut lab, 3), Some(3 - first));
 }
 
 #[test]
@@ -136,7 +150,7 @@ fn the_source_check_takes_a_subnet_from_each_of_its_routers_and_from_nobody_else
 fn what_would_lead_packets_astray_is_refused_and_said() {
     let mut lab = office();
     let refused = |lab: &Lab, prefix: &str| match state(lab, 3, prefix) {
-        Some(RouteState::Refused(refusal)) => Some(refusal),
+        Some(RouteState::Rejected(refusal)) => Some(refusal),
         _ => None,
     };
     let everything = vec![net("0.0.0.0/0"), net("::/0")];
@@ -144,7 +158,10 @@ fn what_would_lead_packets_astray_is_refused_and_said() {
         lab.command(3, |node, _| node.handle_host_prefixes(vec![net(local)], everything.clone()));
         assert_eq!(refused(&lab, OFFICE), Some(RouteRefusal::Local(net(local))));
         assert!(lab.view(3).problems.iter().any(|problem| problem.contains(OFFICE)), "{local}");
-        assert_eq!(lab.machines[3].host_routes.taken, []);
+        let host = &lab.machines[3].host_routes;
+        assert_eq!((&host.taken[..], &host.blocked[..]), (&[][..], &[net(OFFICE)][..]));
+        let part = if net(OFFICE).contains(&net(local)) { local } else { OFFICE };
+        assert_eq!(host.local, [net(part)], "packets to the rest go nowhere");
         assert_eq!(came_by(&mut lab, 3), None, "{local}");
         let answer = packet(ip(PRINTER), lab.mesh(3)[0], b"done");
         lab.outbound(1, &answer);
@@ -153,25 +170,61 @@ fn what_would_lead_packets_astray_is_refused_and_said() {
     }
     lab.command(3, |node, _| node.handle_host_prefixes(vec![], vec![net("10.0.0.0/8")]));
     assert_eq!(refused(&lab, OFFICE), Some(RouteRefusal::NotAccepted));
+    assert_eq!(lab.machines[3].host_routes.blocked, [], "people want it to go where it went");
     lab.command(3, |node, _| node.handle_host_prefixes(vec![net("192.168.8.0/24")], everything));
-    assert!(matches!(state(&lab, 3, OFFICE), Some(RouteState::Taken(_))));
+    assert!(matches!(state(&lab, 3, OFFICE), Some(RouteState::Active(_))));
 }
 
 #[test]
-fn a_prefix_with_the_address_of_a_peer_is_refused_whatever_an_admin_says() {
+fn an_address_that_members_announce_keeps_no_prefix_from_being_taken() {
     let mut lab = Lab::with(&["b", "c"]);
-    // Where all of the lab's machines are dialled.
+    // Where all of the lab's machines are dialled. Datagrams to them are marked, and take no route of the mesh.
     for prefix in ["192.0.2.0/24", "192.0.0.0/8"] {
         offer(&mut lab, 1, &[prefix]);
         approve(&mut lab, "b", prefix);
         let state = state(&lab, 2, prefix);
-        assert!(
-            matches!(state, Some(RouteState::Refused(RouteRefusal::Underlay(..)))),
-            "{prefix}: {state:?}"
-        );
+        assert_eq!(state, Some(RouteState::Active(lab.id(1))), "{prefix}");
         assert!(lab.connected(2, 0) && lab.connected(2, 1));
-        assert_eq!(lab.machines[2].host_routes.taken, []);
+        assert!(lab.machines[2].host_routes.taken.contains(&net(prefix)));
     }
+}
+
+#[test]
+fn an_approved_subnet_without_a_router_is_blocked_but_not_at_its_own() {
+    let mut lab = Lab::with(&["b", "c"]);
+    offer(&mut lab, 1, &[OFFICE]);
+    approve(&mut lab, "b", OFFICE);
+    assert_eq!(lab.machines[2].host_routes.blocked, []);
+    offer(&mut lab, 1, &[]);
+    lab.run(SECOND);
+    assert_eq!(lab.machines[2].host_routes.blocked, [net(OFFICE)]);
+    assert!(lab.machines[2].node.routes()[0].is_blocked);
+    assert_eq!(lab.machines[1].host_routes.blocked, []);
+    lab.command(0, |node, now| node.reject_route("b", net(OFFICE), now)).unwrap();
+    lab.run(SECOND);
+    assert_eq!(lab.machines[2].host_routes.blocked, []);
+}
+
+#[test]
+fn members_keep_their_addresses_in_a_local_network_with_addresses_of_the_mesh() {
+    let mut lab = Lab::with(&["b", "c"]);
+    let range = net("10.7.0.0/24");
+    assert!(lab.machines[2].host_routes.mesh.contains(&range));
+    let everything = vec![net("0.0.0.0/0"), net("::/0")];
+    for (attached, part) in
+        [("10.7.0.0/28", "10.7.0.0/28"), ("10.7.0.0/24", "10.7.0.0/24"), ("10.0.0.0/8", "10.7.0.0/24")]
+    {
+        lab.command(2, |node, _| node.handle_host_prefixes(vec![net(attached)], everything.clone()));
+        let host = &lab.machines[2].host_routes;
+        assert_eq!(host.local, [net(part)], "{attached}");
+        assert_eq!(host.mesh.contains(&range), net(part) != range, "{attached}");
+        for member in 0..3 {
+            assert!(host.members.contains(&lab.mesh(member)[0].into()), "{attached}: {:?}", host.members);
+        }
+        assert!(lab.view(2).problems.iter().any(|problem| problem.contains(attached)), "{attached}");
+    }
+    lab.command(2, |node, _| node.handle_host_prefixes(vec![], everything));
+    assert_eq!((&lab.machines[2].host_routes.local[..], lab.view(2).problems.len()), (&[][..], 0));
 }
 
 #[test]
@@ -219,7 +272,7 @@ fn a_credential_never_outgrows_what_others_read() {
 fn routes_are_there_again_after_a_restart_and_go_with_their_router() {
     let mut lab = office();
     lab.restart(3);
-    assert!(matches!(state(&lab, 3, OFFICE), Some(RouteState::Taken(_))), "from the disk");
+    assert!(matches!(state(&lab, 3, OFFICE), Some(RouteState::Active(_))), "from the disk");
     lab.run(SECOND);
     assert!(came_by(&mut lab, 3).is_some());
     for router in ["b", "c"] {
@@ -228,4 +281,14 @@ fn routes_are_there_again_after_a_restart_and_go_with_their_router() {
     }
     assert_eq!(state(&lab, 3, OFFICE), None);
     assert_eq!(lab.machines[3].host_routes.taken, []);
+}
+
+#[test]
+fn packets_for_members_have_routes_again_after_a_restart_in_a_network_with_a_revocation() {
+    let mut lab = Lab::with(&["b", "c"]);
+    lab.command(0, |node, now| node.revoke("c", now)).unwrap();
+    lab.run(SECOND * 10);
+    lab.machines[1].host_routes = crate::HostRoutes::default();
+    lab.restart(1);
+    assert!(!lab.machines[1].host_routes.mesh.is_empty());
 }

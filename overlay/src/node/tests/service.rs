@@ -2,7 +2,7 @@
 
 use super::lab::{Lab, any_member};
 use crate::state::StateFile;
-use crate::{Event, HealthCheck, InviteRequest, Publication, PublishError, Sharing, Standing};
+use crate::{Event, HealthCheck, InviteRequest, NameStatus, Publication, PublishError, Sharing};
 use std::time::Duration;
 use wire::record::{LabelError, key_of_service};
 use wire::service::Protocol;
@@ -100,7 +100,7 @@ fn a_name_that_somebody_holds_is_refused_with_a_word_on_whose_it_is() {
     assert_eq!(publish(&mut lab, 0, web()), Err(taken));
     assert_eq!(publish(&mut lab, 2, web()), Ok(()), "it is shared with this one");
     lab.run(SECOND);
-    assert_eq!(lab.machines[2].node.standing(&name("web")), Standing::Shared(lab.id(1)));
+    assert_eq!(lab.machines[2].node.standing(&name("web")), NameStatus::Shared(lab.id(1)));
     let (owner, instances) = seen(&lab, 0).unwrap();
     assert_eq!((owner, instances.len()), (lab.id(1), 2));
 }
@@ -144,7 +144,7 @@ fn delegation_takes_a_name_and_its_loser_waits_for_it() {
     let (b, c_id) = (lab.id(1), lab.id(c));
     assert!((0..3).all(|at| seen(&lab, at) == Some((c_id, vec![c_id]))));
     assert!(lab.machines[1].events.contains(&Event::NameLost(name("web"), c_id, name("c"))));
-    assert_eq!(lab.machines[1].node.standing(&name("web")), Standing::Taken(c_id));
+    assert_eq!(lab.machines[1].node.standing(&name("web")), NameStatus::Taken(c_id));
     assert!(lab.view(1).problems.iter().any(|problem| problem.contains("web belongs to c")));
     lab.command(c, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
     lab.run(SECOND);
@@ -237,7 +237,8 @@ fn a_withdrawal_that_reached_nobody_before_a_crash_is_said_again() {
     lab.restart(1);
     lab.machines[0].is_up = true;
     let key = key_of_service(lab.id(1), &name("web"), None);
-    let is_held = |lab: &Lab| lab.machines[0].node.registry.get(&key).is_some_and(|r| !r.is_tombstone());
+    let is_held =
+        |lab: &Lab| lab.machines[0].node.directory.registry().get(&key).is_some_and(|r| !r.is_tombstone());
     assert!(is_held(&lab), "it has not heard of it");
     lab.run(10 * SECOND);
     assert!(!is_held(&lab));
@@ -255,7 +256,7 @@ fn who_has_just_started_claims_nothing_before_it_knows_what_others_hold() {
     lab.run(20 * SECOND);
     let b = lab.id(1);
     assert_eq!(seen(&lab, 0), Some((b, vec![b])));
-    assert_eq!(lab.machines[0].node.standing(&name("web")), Standing::Taken(b));
+    assert_eq!(lab.machines[0].node.standing(&name("web")), NameStatus::Taken(b));
     lab.command(1, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
     lab.run(SECOND);
     assert_eq!(seen(&lab, 1), Some((lab.id(0), vec![lab.id(0)])), "then its turn has come");
@@ -285,8 +286,8 @@ fn a_revoked_owner_loses_its_names_at_once() {
     assert!([0, 2].into_iter().all(|at| seen(&lab, at).is_none()));
     let node = &lab.machines[0].node;
     assert!(!node.zone().nodes.contains_key(&name("b")));
-    assert!(node.services.is_empty(), "nothing of it is kept");
-    assert!(node.registry.iter().all(|record| !record.body().kind.is_lease()));
+    assert!(node.naming.services().is_empty(), "nothing of it is kept");
+    assert!(node.directory.registry().iter().all(|record| !record.body().kind.can_be_withdrawn()));
     assert_eq!(publish(&mut lab, 2, web()), Ok(()));
     let refused = publish(&mut lab, 1, web());
     assert_eq!(refused, Err(PublishError::Revoked));
@@ -298,9 +299,9 @@ fn old_records_are_not_believed_by_who_saw_the_new_one() {
     publish(&mut lab, 1, web()).unwrap();
     lab.run(SECOND);
     let (b, key) = (lab.id(1), key_of_service(lab.id(1), &name("web"), None));
-    let old = lab.machines[0].node.registry.get(&key).unwrap().bytes().to_vec();
+    let old = lab.machines[0].node.directory.registry().get(&key).unwrap().bytes().to_vec();
     let inject = |lab: &mut Lab, age_s| {
-        lab.command(0, |node, now| node.consume_record((&old, age_s), Some(b), now));
+        lab.command(0, |node, now| node.consume_record(&old, age_s, Some(b), now));
     };
     lab.command(1, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
     lab.run(SECOND);
@@ -315,7 +316,7 @@ fn old_records_are_not_believed_by_who_saw_the_new_one() {
     lab.run(SECOND);
     assert_eq!(seen(&lab, 0), None, "over for more than an hour by the wall clock");
     let key = key_of_service(b, &name("web"), None);
-    assert!(lab.machines[0].node.registry.get(&key).is_none());
+    assert!(lab.machines[0].node.directory.registry().get(&key).is_none());
 }
 
 #[test]
@@ -324,11 +325,11 @@ fn what_was_withdrawn_is_remembered_over_a_restart() {
     publish(&mut lab, 1, web()).unwrap();
     lab.run(SECOND);
     let (b, key) = (lab.id(1), key_of_service(lab.id(1), &name("web"), None));
-    let old = lab.machines[0].node.registry.get(&key).unwrap().bytes().to_vec();
+    let old = lab.machines[0].node.directory.registry().get(&key).unwrap().bytes().to_vec();
     lab.command(1, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
     lab.run(60 * SECOND);
     lab.machines[1].is_up = false;
     lab.restart(0);
-    lab.command(0, |node, now| node.consume_record((&old, None), Some(b), now));
-    assert!(lab.machines[0].node.registry.get(&key).is_none(), "nobody has told it again");
+    lab.command(0, |node, now| node.consume_record(&old, None, Some(b), now));
+    assert!(lab.machines[0].node.directory.registry().get(&key).is_none(), "nobody has told it again");
 }

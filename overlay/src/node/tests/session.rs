@@ -3,7 +3,7 @@
 use super::lab::{Flight, Lab, packet};
 use crate::fastpath::{Outbound, Trains, outbound};
 use crate::limits::{IDLE_REKEY_AFTER, REJECT_AFTER, REKEY_AFTER, RESPONDER_REKEY_DELAY};
-use crate::{DropReason, Event};
+use crate::{DropReason, Event, Port};
 use std::time::Duration;
 use wire::datagram::Datagram;
 use wire::offload::Offload;
@@ -14,10 +14,10 @@ const SECOND: Duration = Duration::from_secs(1);
 fn sealed(lab: &Lab, from: usize, to: usize, payload: &[u8]) -> Flight {
     let packet = packet(lab.mesh(from)[0], lab.mesh(to)[0], payload);
     let (tables, mut trains) = (&lab.machines[from].tables, Trains::new());
-    let outcome = outbound(tables, Offload::NONE, &mut packet.clone(), &mut trains, &mut |_| {});
+    let outcome = outbound(tables, Port::Host, Offload::NONE, &mut packet.clone(), &mut trains, &mut |_| {});
     assert_eq!(outcome, Outbound::Sealed, "no session");
     let (to, bytes) = trains.take().pop().unwrap();
-    Flight { from: lab.machines[from].remote, to, bytes }
+    Flight { from: lab.machines[from].remote, to, bytes, ttl: None }
 }
 
 /// Sends a numbered packet each way every 12 ms; how many did not come out.
@@ -71,6 +71,25 @@ fn a_rekey_loses_nothing_when_both_had_begun_at_once() {
     lab.restart(2);
     lab.run(SECOND);
     assert_eq!(lost_in(&mut lab, REKEY_AFTER + RESPONDER_REKEY_DELAY + 2 * SECOND), 0);
+}
+
+#[test]
+fn sessions_that_cross_lose_nothing_however_long_each_datagram_takes() {
+    for seed in 0..100 {
+        let (mut lab, mut random) = (Lab::with(&["b", "c"]), wire::SplitMix64::new(seed));
+        lab.restart(1);
+        lab.restart(2);
+        let mut sent = 0u16;
+        while sent < 100 {
+            lab.latency = Duration::from_millis(5 + random.draw() % 100);
+            lab.send(1, 2, &sent.to_be_bytes());
+            lab.send(2, 1, &sent.to_be_bytes());
+            lab.run(Duration::from_millis(random.draw() % 20));
+            sent += 1;
+        }
+        lab.run(SECOND);
+        assert_eq!((lab.received(1).len(), lab.received(2).len()), (100, 100), "seed {seed}");
+    }
 }
 
 #[test]

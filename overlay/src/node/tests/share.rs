@@ -1,7 +1,7 @@
 //! More services than a node holds: each holds a part, and asks others for the rest.
 
 use super::lab::Lab;
-use crate::{HealthCheck, Publication, Sharing, Standing, Zone};
+use crate::{HealthCheck, NameStatus, Publication, Sharing, Zone};
 use std::sync::Arc;
 use std::time::Duration;
 use wire::service::Protocol;
@@ -9,7 +9,7 @@ use wire::{Kind, Name};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Machines of a lab.
-const MACHINES: usize = 12;
+pub(super) const MACHINES: usize = 12;
 /// Services that each publishes under a name of its own.
 const EACH: usize = 6;
 /// Services and claims that a machine holds of the 144 that there are.
@@ -34,7 +34,7 @@ fn service(name: Name, port: u16) -> Publication {
 }
 
 /// Machines without services.
-fn machines() -> Lab {
+pub(super) fn machines() -> Lab {
     let mut lab = Lab::new();
     lab.full_replication_max = MAX;
     lab.machines[0].full_replication_max = MAX;
@@ -131,9 +131,9 @@ fn a_name_in_the_part_of_others_is_not_claimed_by_two() {
     // It does not know, and is not told no; but it asks before it claims.
     lab.command(other, |node, now| node.publish(service(taken.clone(), 9), now)).unwrap();
     lab.run(5 * SECOND);
-    assert_eq!(lab.machines[other].node.standing(&taken), Standing::Taken(lab.id(5)));
+    assert_eq!(lab.machines[other].node.standing(&taken), NameStatus::Taken(lab.id(5)));
     let claims = |lab: &Lab, at: usize| {
-        let registry = &lab.machines[at].node.registry;
+        let registry = lab.machines[at].node.directory.registry();
         registry.of_kind(Kind::Claim).filter(|record| record.body().name == taken.as_str()).count()
     };
     assert!((0..MACHINES).all(|at| claims(&lab, at) <= 1));
@@ -141,7 +141,7 @@ fn a_name_in_the_part_of_others_is_not_claimed_by_two() {
     let third = (0..MACHINES).find(|at| !lab.machines[*at].node.zone().knows(&free)).unwrap();
     lab.command(third, |node, now| node.publish(service(free.clone(), 9), now)).unwrap();
     lab.run(3 * SECOND);
-    assert_eq!(lab.machines[third].node.standing(&free), Standing::Held);
+    assert_eq!(lab.machines[third].node.standing(&free), NameStatus::Held);
     for at in 0..MACHINES {
         assert!(find(&mut lab, at, &free).unwrap().services.contains_key(&free), "{at}");
     }
@@ -165,9 +165,9 @@ fn who_starts_anew_takes_the_part_of_its_like_and_learns_it() {
 #[test]
 fn where_all_that_hold_a_part_start_anew_it_is_known_again() {
     let mut lab = crowded();
-    let part = lab.machines[0].node.registry.part();
+    let part = lab.machines[0].node.directory.registry().part();
     let (like, unlike): (Vec<usize>, Vec<usize>) =
-        (0..MACHINES).partition(|at| part.covers(lab.machines[*at].node.registry.position()));
+        (0..MACHINES).partition(|at| part.covers(lab.machines[*at].node.directory.registry().position()));
     assert!(!unlike.is_empty(), "others hold the rest, and stay");
     like.iter().for_each(|at| lab.machines[*at].is_up = false);
     lab.run(30 * SECOND);
@@ -214,8 +214,8 @@ fn whoever_asks_too_much_is_not_answered() {
     let mut lab = crowded();
     let (at, other) = (1, lab.id(2));
     for nonce in 0..2000 {
-        let name = name(3, usize::from(nonce) % EACH);
-        lab.command(at, |node, _| node.send(&other, &wire::control::Message::Find { nonce, name }, None));
+        let name = (&name(3, usize::from(nonce) % EACH)).into();
+        lab.command(at, |node, now| node.send(&other, &wire::control::Message::Find { nonce, name }, now));
     }
     let answers = |lab: &Lab| {
         let sent = lab.machines[2].node.sent().iter().find(|(kind, _)| *kind == "found");

@@ -108,6 +108,8 @@ fn ask_as_later(lab: &mut Lab, revisions: Revisions) -> ResponsePayload {
         suites: vec![Suite::ChaCha20Poly1305],
         chain: network.chain.encode().into(),
         revisions,
+        secret: Some(1),
+        run: Some(1),
     };
     let mut payload = [&payload.encode()[..], &[0x82, 1, 0x61, b'x', 0xf6]].concat();
     payload[0] += 2;
@@ -119,7 +121,7 @@ fn ask_as_later(lab: &mut Lab, revisions: Revisions) -> ResponsePayload {
     let bytes = write_initiation(7, &message, &GateKeys::of_receiver(secret, &to), None);
     let (from, to) = (lab.machines[1].remote, lab.machines[0].remote);
     let sent = lab.sent.len();
-    lab.arrive(&Flight { from, to, bytes });
+    lab.arrive(&Flight { from, to, bytes, ttl: None });
     let answer = lab.sent[sent..].iter().find_map(|flight| match Datagram::parse(&flight.bytes) {
         Some(Datagram::Response(response)) => Some(handshake.read(response.noise).unwrap()),
         _ => None,
@@ -130,12 +132,12 @@ fn ask_as_later(lab: &mut Lab, revisions: Revisions) -> ResponsePayload {
 #[test]
 fn fields_that_a_later_version_adds_change_nothing() {
     let mut lab = Lab::with(&["b"]);
-    let answer = ask_as_later(&mut lab, range((1, 9)));
+    let answer = ask_as_later(&mut lab, range(1, 9));
     let ResponsePayload::Accepted { revisions, .. } = answer else { panic!("{answer:?}") };
     assert_eq!(revisions, Revisions::OURS);
-    assert_eq!(lab.peer(0, 1).unwrap().revisions, Some(range((1, 9))));
+    assert_eq!(lab.peer(0, 1).unwrap().revisions, Some(range(1, 9)));
     let mut lab = Lab::with(&["b"]);
-    let answer = ask_as_later(&mut lab, range((7, 9)));
+    let answer = ask_as_later(&mut lab, range(7, 9));
     let ResponsePayload::Refused { refusal: Refusal::Revision, revisions, .. } = answer else {
         panic!("{answer:?}")
     };
@@ -162,13 +164,13 @@ fn who_is_accepted_by_mistake_makes_no_session_either() {
             observed: None,
             chain: network.chain.encode_without_root().into(),
             unix_s: super::lab::UNIX_S,
-            revisions: range(revisions),
+            revisions: range(revisions.0, revisions.1),
         };
         let message = handshake.write(&answer.encode()).unwrap();
         let keys = GateKeys::of_receiver(secret, &lab.machines[0].noise_key());
         let bytes = write_response(7, initiation.sender, &message, &keys);
         let (from, to) = (to, lab.machines[0].remote);
-        lab.arrive(&Flight { from, to, bytes });
+        lab.arrive(&Flight { from, to, bytes, ttl: None });
         assert_eq!(lab.connected(0, 1), is_taken);
         assert_eq!(lab.drops(0, DropReason::Revision), u64::from(!is_taken));
         assert_eq!(lab.view(0).problems.iter().any(|p| p.contains("Upgrade Hopmesh on this")), !is_taken);

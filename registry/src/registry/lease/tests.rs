@@ -2,7 +2,9 @@ use super::*;
 use crate::limits::{OWNER_SERVICES_MAX, SEQUENCE_LIFE};
 use crate::registry::RefusalReason;
 use ed25519_dalek::SigningKey;
-use wire::record::{Body, TTL_S_MAX};
+use wire::record::{
+    APP_LEASE_TTL_S_MAX, APP_RECORD_MEMORY_S, Body, OWNER_APP_RECORDS_MAX, TTL_S_MAX, TTL_S_MIN,
+};
 use wire::{Kind, NodeId};
 
 const NEWEST: wire::Revision = wire::Revision::CURRENT;
@@ -14,9 +16,13 @@ fn start() -> Instant {
 }
 
 fn lease(owner: u8, name: &str, sequence: u64, ttl_s: u32, payload: &[u8]) -> Record {
+    of_kind(Kind::Service, owner, name, sequence, ttl_s, payload)
+}
+
+fn of_kind(kind: Kind, owner: u8, name: &str, sequence: u64, ttl_s: u32, payload: &[u8]) -> Record {
     let key = SigningKey::from_bytes(&[owner; 32]);
     let body = Body {
-        kind: Kind::Service,
+        kind,
         owner: NodeId(key.verifying_key().to_bytes()),
         name: name.to_owned(),
         sequence,
@@ -44,11 +50,11 @@ fn leases_end_by_themselves_and_do_not_come_back() {
     let (hash, other) = (record.key_hash(), lease(1, "web", 6, 60, b"x"));
     let entry = |sequence| [wire::control::HaveEntry { key: hash, sequence }];
     assert_eq!(
-        registry.compare((0, u64::MAX), &entry(5), NEWEST).wanted,
+        registry.compare(0, u64::MAX, &entry(5), NEWEST).wanted,
         [],
         "who still has it is not asked for it"
     );
-    assert_eq!(registry.compare((0, u64::MAX), &entry(6), NEWEST).wanted, [hash]);
+    assert_eq!(registry.compare(0, u64::MAX, &entry(6), NEWEST).wanted, [hash]);
     assert_eq!(registry.next_sequence(&record.key()), 6);
     assert_eq!(registry.insert(other, Duration::ZERO, end), Merge::Replaced, "what is new counts");
 }
@@ -97,7 +103,8 @@ fn sequences_are_remembered_over_a_restart() {
     assert_eq!(again.insert(lease(1, "ended", 8, 60, b"x"), Duration::ZERO, now), Merge::Replaced);
 }
 
-/// Deadlines differ by what it took to pass a lease on: in between there is a difference, but nothing to exchange for ever.
+/// Two nodes expire a lease at slightly different times, depending on its delay. In between, they differ, but must not
+/// exchange records for ever.
 #[test]
 fn two_that_end_a_lease_apart_exchange_nothing_but_summaries() {
     let (now, record) = (start(), lease(1, "web", 5, 60, b"x"));
@@ -109,11 +116,11 @@ fn two_that_end_a_lease_apart_exchange_nothing_but_summaries() {
     assert_eq!((early.end_leases(between).len(), late.end_leases(between).len()), (1, 0));
     assert_ne!(early.digest(), late.digest());
     let wire::control::Message::Have { from, to, entries } =
-        late.summary(wire::Part::WHOLE, NEWEST).remove(0)
+        late.summary(wire::Shard::WHOLE, NEWEST).remove(0)
     else {
         panic!("few have one summary")
     };
-    assert_eq!(early.compare((from, to), &entries, NEWEST), crate::Difference::default());
+    assert_eq!(early.compare(from, to, &entries, NEWEST), crate::Difference::default());
     let _ = late.end_leases(now + 60 * SECOND);
     assert_eq!(early.digest(), late.digest());
 }
@@ -160,14 +167,14 @@ fn a_member_that_publishes_a_million_costs_its_own_quota() {
         let _ = registry.insert(record.clone(), Duration::ZERO, now);
     });
     let before = registry.len();
-    // Signing a million takes minutes: so many names, and ends of them in between, show the same.
+    // Signing a million records takes minutes. This number of names, with expiries in between, shows the same.
     let mut refused = 0;
     for n in 0..10 * OWNER_SERVICES_MAX {
         let at = now + SECOND * (n as u32 / 500);
         let _ = registry.end_leases(at);
         let merge = registry.insert(lease(1, &n.to_string(), 1, 5, b"x"), Duration::ZERO, at);
         refused += usize::from(merge == Merge::Refused(RefusalReason::OwnerQuota));
-        assert!(registry.places.len() <= before + OWNER_SERVICES_MAX);
+        assert!(registry.entries.len() <= before + OWNER_SERVICES_MAX);
     }
     assert!(refused > 5 * OWNER_SERVICES_MAX);
     assert!(
@@ -176,7 +183,57 @@ fn a_member_that_publishes_a_million_costs_its_own_quota() {
     );
     let owner = |n: u8| NodeId(SigningKey::from_bytes(&[n; 32]).verifying_key().to_bytes());
     assert!(!registry.has_room(Kind::Service, owner(1)) && registry.has_room(Kind::Service, owner(2)));
-    // What it may not have is remembered no longer than what it may.
+    // In the end, neither accepted nor rejected records leave anything behind.
     let _ = registry.end_leases(now + 3 * SEQUENCE_LIFE);
-    assert_eq!((registry.len(), registry.places.len(), registry.agenda.len()), (0, 0, 0));
+    assert_eq!((registry.len(), registry.entries.len(), registry.agenda.len()), (0, 0, 0));
+}
+
+#[test]
+fn an_application_lease_of_a_day_does_not_return_after_a_shorter_one() {
+    let (now, day) = (start(), SECOND * APP_LEASE_TTL_S_MAX);
+    let of_app = |sequence, ttl_s| of_kind(Kind::AppLease, 1, "hub/x", sequence, ttl_s, b"x");
+    let (long, short) = (of_app(1, APP_LEASE_TTL_S_MAX), of_app(2, TTL_S_MIN));
+    let mut registry = Registry::new();
+    let _ = registry.insert(long.clone(), Duration::ZERO, now);
+    let _ = registry.insert(short, Duration::ZERO, now);
+    let end = now + SECOND * TTL_S_MIN;
+    assert_eq!(registry.end_leases(end).len(), 1);
+    // A node that was cut off still has the long one.
+    let late = now + day - SECOND;
+    let _ = registry.end_leases(late);
+    assert_eq!(registry.insert(long, late - now, late), Merge::Old);
+    assert_eq!(registry.end_leases(end + day), [], "it ended before");
+    assert_eq!((registry.entries.len(), registry.deadline()), (0, None));
+}
+
+#[test]
+fn a_deleted_application_record_stays_deleted_for_400_days() {
+    let (now, memory) = (start(), SECOND * APP_RECORD_MEMORY_S);
+    let put = of_kind(Kind::AppRecord, 1, "hub/x", 1, 0, b"x");
+    let deleted = of_kind(Kind::AppRecord, 1, "hub/x", 2, APP_RECORD_MEMORY_S, b"");
+    let mut registry = Registry::new();
+    assert_eq!(registry.insert(put.clone(), Duration::ZERO, now), Merge::New);
+    assert_eq!((registry.deadline(), registry.age(&put, now)), (None, None), "it has no end");
+    assert_eq!(registry.insert(deleted, Duration::ZERO, now), Merge::Replaced);
+    let late = now + memory - SECOND;
+    let _ = registry.end_leases(late);
+    assert_eq!(registry.insert(put, Duration::ZERO, late), Merge::Old);
+    let _ = (registry.end_leases(now + memory), registry.end_leases(now + memory + SEQUENCE_LIFE));
+    assert_eq!(registry.entries.len(), 0);
+}
+
+#[test]
+fn application_records_have_a_quota_of_their_own() {
+    let now = start();
+    let mut registry = Registry::new();
+    let _ = registry.insert(lease(1, "web", 1, 60, b"x"), Duration::ZERO, now);
+    let put = |n: usize| of_kind(Kind::AppRecord, 1, &format!("hub/{n:05}"), 1, 0, b"x");
+    for n in 0..OWNER_APP_RECORDS_MAX {
+        assert_eq!(registry.insert(put(n), Duration::ZERO, now), Merge::New);
+    }
+    let more = registry.insert(put(OWNER_APP_RECORDS_MAX), Duration::ZERO, now);
+    assert_eq!(more, Merge::Refused(RefusalReason::OwnerQuota));
+    assert_eq!(registry.of_kind(Kind::Service).count(), 1);
+    let other = of_kind(Kind::AppRecord, 2, "hub/x", 1, 0, b"x");
+    assert_eq!(registry.insert(other, Duration::ZERO, now), Merge::New, "of another owner");
 }

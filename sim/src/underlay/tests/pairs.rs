@@ -1,25 +1,25 @@
-//! Which pairs of NATs meet by which strategy: the table that was measured with real ones in network namespaces, but for
-//! the strategies that guess ports.
+//! Checks which strategy connects which pair of NATs. The expected table was measured with real NATs in network
+//! namespaces. It omits the strategies that guess ports.
 
 use super::{MAIN, Place};
 use crate::nat::Kind;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// How two machines try to meet, each stronger than those before.
+/// How two machines try to connect. Each strategy includes the previous ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Strategy {
-    /// Both send to the address that others see of the other.
+    /// Both send to the other's reflexive address.
     Plain,
-    /// And to wherever something came from.
+    /// Both also send to the source address of any datagram that they received.
     Triggered,
-    /// And first with a low TTL.
+    /// Both first send a datagram with a low TTL, which opens only their own NAT.
     Opener,
 }
 
 const ROUNDS: usize = 5;
 
-/// Two machines of some kinds that have learnt each other's outer addresses from a third.
+/// Two machines that have learnt each other's reflexive addresses from a third.
 struct Pair {
     place: Place,
     machines: [usize; 2],
@@ -35,7 +35,7 @@ impl Pair {
         Self { place, machines, seen }
     }
 
-    /// Whether both hear each other, when nothing needs any time and `first` always sends before the other.
+    /// Whether both sides receive a datagram if there is no delay and `first` always sends first.
     fn meets(&mut self, strategy: Strategy, first: usize) -> bool {
         let order = [first, 1 - first];
         if strategy >= Strategy::Opener {
@@ -60,7 +60,7 @@ impl Pair {
     }
 }
 
-/// The first strategy that works in whichever order.
+/// The first strategy that works regardless of the order, as a letter.
 fn letter(kinds: [Kind; 2]) -> char {
     let works = |strategy| [0, 1].iter().all(|first| Pair::new(kinds).meets(strategy, *first));
     match [Strategy::Plain, Strategy::Triggered, Strategy::Opener].into_iter().find(|s| works(*s)) {
@@ -84,7 +84,7 @@ const KINDS: [Kind; 10] = [
     Kind::SymBlock512,
 ];
 
-/// Row and column as in [`KINDS`]. A dash needs guessed ports, or nothing helps.
+/// Rows and columns have the order of [`KINDS`]. A dash means that the pair needs port guessing, or has no direct path.
 const MEASURED: [&str; 10] = [
     "PPPPPPRRRR",
     " PPPPPT---",

@@ -1,4 +1,4 @@
-//! What the wire does that no Node asks for yet, or that a Node could not tell from outside.
+//! Behaviour of the simulated network that no Node uses, or that cannot be observed through a Node.
 
 use crate::nat::Kind;
 use crate::world::World;
@@ -9,7 +9,7 @@ fn group() -> Remote {
     Remote::udp(([224, 0, 0, 251], 41640).into())
 }
 
-/// Who got something in the trace, in order.
+/// The machines that received a datagram according to the trace, in order.
 fn receivers(world: &World) -> Vec<String> {
     let gets = world.trace.lines().filter(|line| line.contains("gets"));
     gets.filter_map(|line| line.split_whitespace().nth(1)).map(str::to_owned).collect()

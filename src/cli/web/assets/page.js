@@ -1,5 +1,4 @@
-// Asks for the state again and again and writes it into the page. What comes from the network is only ever text: nothing
-// here makes markup of it.
+// Requests the state repeatedly and updates the page. Data from the network is always inserted as text, never as markup.
 "use strict";
 
 const INTERVAL_MS = 2000;
@@ -45,8 +44,8 @@ function pathWords(path) {
   }
 }
 
-// Rows are [key, cells]; a cell is a text or [text, class]. What has not changed is left alone, so that nobody loses the place
-// where they read.
+// Rows are [key, cells]; a cell is a text or [text, class]. An unchanged table is not rewritten, so that readers do not lose
+// their place.
 function writeTable(id, rows, none) {
   const body = byId(id).tBodies[0];
   const columns = byId(id).tHead.rows[0].cells.length;
@@ -95,22 +94,22 @@ function writeTables(state) {
   ]]), "No peers yet: `hopmesh invite` prints an invite for the next machine.");
   writeTable("reach", state.reach.map((reach) => [`${reach.from_id} ${reach.to_id}`, [
     reach.from, reach.to, [reach.way, `path ${reach.kind}`], [milliseconds(reach.rtt_ms), "figure"], reach.why,
-  ]]), "There is nobody else.");
+  ]]), "There are no other nodes.");
   const instances = state.services.flatMap((service) => service.instances.map((instance) => {
     const [address] = instance.addresses;
     const where = `${address.includes(":") ? `[${address}]` : address}:${instance.port} ${instance.protocol}`
-      + (instance.to ? `, passed on to ${instance.to}` : "");
+      + (instance.to ? `, proxied to ${instance.to}` : "");
     const health = instance.healthy ? "healthy" : "unhealthy";
     return [`${service.name} ${instance.id} ${instance.version}`, [
-      service.name, service.owner ?? "no member", instance.node, where, instance.version ?? "–", [health, health],
+      service.name, service.owner ?? "former member", instance.node, where, instance.version ?? "–", [health, health],
       [milliseconds(instance.rtt_ms), "figure"],
     ]];
   }));
-  writeTable("services", instances, "No services yet: `hopmesh publish NAME --port P` makes one.");
+  writeTable("services", instances, "No services yet: `hopmesh publish NAME --port P` publishes one.");
   leaveOut("map-left-out", state.left_out, "more nodes are not on the map: see `hopmesh peers`.");
   leaveOut("reach-left-out", state.pairs_left_out, "more pairs of other nodes are not in the table.");
   byId("services-part").hidden = state.service_parts === 1;
-  byId("services-part").textContent = "This node does not know all services: `hopmesh resolve NAME` asks others for one.";
+  byId("services-part").textContent = "This node does not know all services; `hopmesh resolve NAME` also queries other nodes.";
 }
 
 function leaveOut(id, count, words) {
@@ -124,7 +123,7 @@ function drawn(name, attributes) {
   return made;
 }
 
-// This node in the middle, the others around it, in two rings when there are many.
+// Places this node in the middle and the others around it, in two rings if there are many.
 function places(nodes) {
   const places = new Map();
   const others = nodes.filter((node) => !node.is_own);
@@ -144,7 +143,7 @@ function drawMap(state) {
   const layers = { others: drawn("g", { class: "others" }), ours: drawn("g", {}), nodes: drawn("g", {}) };
   for (const reach of state.reach) {
     const isOurs = reach.from_id === own;
-    // What others have over hops is told by the lines to and from these.
+    // For relayed paths between other nodes, the lines to and from the hops are enough.
     if (["none", "unknown"].includes(reach.kind) || (reach.kind === "via" && !isOurs)) continue;
     const stops = [reach.from_id, ...reach.hops.map((hop) => byName.get(hop)), reach.to_id];
     const points = stops.map((id) => at.get(id)).filter(Boolean).map((point) => point.join(",")).join(" ");
@@ -159,14 +158,14 @@ function drawMap(state) {
     const marks = [kind === "none" && !node.is_own ? node.state : "", node.is_anchor ? "anchor" : ""].filter(Boolean);
     label.textContent = marks.length ? `${node.name} (${marks.join(", ")})` : node.name;
     const title = drawn("title", {});
-    title.textContent = node.nat ? `Before it: ${node.nat}` : "It has not told what is before it.";
+    title.textContent = node.nat ? `NAT: ${node.nat}` : "Its NAT is not known yet.";
     group.append(label, title);
     layers.nodes.append(group);
   }
   byId("map").replaceChildren(layers.others, layers.ours, layers.nodes);
 }
 
-// What somebody who cannot see the map wants to be told: peers that come, go or are reached in another way, and new problems.
+// Changes to announce to screen readers: new, changed and removed peers, changed paths, and new problems.
 function news(before, now) {
   const peersBefore = new Map(before.status.peers.map((peer) => [peer.id, peer]));
   const told = [];
@@ -175,9 +174,9 @@ function news(before, now) {
     peersBefore.delete(peer.id);
     if (!old) told.push(`${peer.name} is new.`);
     else if (old.state !== peer.state) told.push(`${peer.name} is ${peer.state}.`);
-    else if (old.path.kind !== peer.path.kind) told.push(`${peer.name} is reached ${pathWords(peer.path)}.`);
+    else if (old.path.kind !== peer.path.kind) told.push(`New path to ${peer.name}: ${pathWords(peer.path)}.`);
   }
-  for (const gone of peersBefore.values()) told.push(`${gone.name} has gone.`);
+  for (const gone of peersBefore.values()) told.push(`${gone.name} is gone.`);
   const problemsBefore = new Set(before.status.problems);
   told.push(...now.status.problems.filter((problem) => !problemsBefore.has(problem)));
   return told;
@@ -211,7 +210,7 @@ async function update() {
     show(answer);
     showAge("");
   } catch (error) {
-    showAge("Not up to date: `hopmesh web` does not run any more. Start it again and open the address that it prints.");
+    showAge("Not up to date: `hopmesh web` has stopped. Run it again and open the URL that it prints.");
   }
 }
 

@@ -1,4 +1,4 @@
-//! The page in a real browser, where there is one. `cargo xtask test` installs it.
+//! Tests of the page in a real browser, which `cargo xtask test` installs. Skipped if there is none.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -7,14 +7,14 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use super::{FakeDaemon, Site, script};
+use super::{Site, daemon};
 
-/// Debian's names, the smaller one first.
+/// Names of the browser in Debian, the smaller package first.
 const BROWSERS: [&str; 2] = ["chromium-headless-shell", "chromium"];
-/// The page as it is after some updates.
+/// Virtual time to run the page, in milliseconds. It allows for several updates.
 const BUDGET_MS: u32 = 6000;
 
-/// A browser on PATH, by its name. Without one, everybody is told that nothing was tried.
+/// The name of an installed browser. Prints a notice if there is none.
 fn browser() -> Option<&'static str> {
     let runs = |name: &&str| {
         let version =
@@ -23,18 +23,19 @@ fn browser() -> Option<&'static str> {
     };
     let found = BROWSERS.into_iter().find(runs);
     if found.is_none() {
-        // Past the test harness, which keeps what a test prints.
-        let said = "\nSKIPPED: the page was tried in no browser: `apt-get install chromium-headless-shell`\n";
+        assert!(std::env::var_os("CI").is_none(), "no browser is installed to test the page");
+        // Write to standard error directly, because the test harness captures the output of tests.
+        let said = "\nSKIPPED: no browser to test the page: `apt-get install chromium-headless-shell`\n";
         let _nobody_listens = std::io::stderr().write_all(said.as_bytes());
     }
     found
 }
 
-/// Opens an address in a browser of its own, and gives the document that came of it.
+/// Opens a URL in a new browser profile and returns the resulting document.
 fn browse(browser: &str, home: &Path, url: &str) -> String {
     let net_log = home.join("net.json");
     let done = Command::new(browser)
-        // Root has no other way, and the page is ours.
+        // As root, Chromium only runs without its sandbox. The page is our own.
         .args(["--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--dump-dom"])
         .args([
             "--no-first-run",
@@ -42,7 +43,7 @@ fn browse(browser: &str, home: &Path, url: &str) -> String {
             "--disable-component-update",
             "--disable-sync",
         ])
-        // Its maker's servers are not for a test to find.
+        // Prevent connections to the servers of the browser's vendor.
         .arg("--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")
         .arg(format!("--virtual-time-budget={BUDGET_MS}"))
         .arg(format!("--user-data-dir={}", home.join("profile").display()))
@@ -56,8 +57,8 @@ fn browse(browser: &str, home: &Path, url: &str) -> String {
     String::from_utf8(done.stdout).unwrap()
 }
 
-/// Every address that a page of `origin` asked for, as the browser's log tells. What the browser asks for itself has another
-/// origin, or none.
+/// The URLs that a page of `origin` requested, according to the browser's log. The browser's own requests have another
+/// origin or none.
 fn asked_by(origin: &str, home: &Path) -> BTreeSet<String> {
     let log: Value = serde_json::from_slice(&std::fs::read(home.join("net.json")).unwrap()).unwrap();
     let events = log["events"].as_array().unwrap().iter().map(|event| &event["params"]);
@@ -68,7 +69,7 @@ fn asked_by(origin: &str, home: &Path) -> BTreeSet<String> {
 #[test]
 fn a_browser_shows_everything_and_asks_nobody_else() {
     let Some(browser) = browser() else { return };
-    let daemon = FakeDaemon::new(script);
+    let daemon = daemon();
     let site = Site::new(daemon.directory());
     let home = tempfile::tempdir().unwrap();
     let page = browse(browser, home.path(), &format!("http://127.0.0.1:{}{}", site.port, site.token));
@@ -96,5 +97,5 @@ fn a_browser_shows_everything_and_asks_nobody_else() {
     assert!(elsewhere.is_empty(), "{elsewhere:?}");
     let again = tempfile::tempdir().unwrap();
     let page = browse(browser, again.path(), &format!("{here}{}", site.token));
-    assert!(page.contains("it was used") && !page.contains("203.0.113.5"), "{page}");
+    assert!(page.contains("was already used") && !page.contains("203.0.113.5"), "{page}");
 }

@@ -1,4 +1,4 @@
-//! What the state says of who reaches whom.
+//! Tests of the connections between nodes in the page's state.
 
 use serde_json::{Value, json};
 
@@ -6,11 +6,11 @@ use super::super::picture::{NODES_MAX, PAIRS_MAX, Picture};
 use super::{house, mesh, why};
 
 fn state(status: &api::StatusReply, mesh: &api::MeshReply, whys: &[api::WhyReply]) -> Value {
-    let services = api::ServicesReply { parts: 1, ..<_>::default() };
+    let services = api::ListServicesReply { parts: 1, ..<_>::default() };
     serde_json::to_value(Picture::new(status, mesh, &services, whys)).unwrap()
 }
 
-/// `[from, to, kind, way, why]` of each pair.
+/// `[from, to, kind, way, why]` for each pair.
 fn reach(state: &Value) -> Vec<Value> {
     let pair = |pair: &Value| json!([pair["from"], pair["to"], pair["kind"], pair["way"], pair["why"]]);
     state["reach"].as_array().unwrap().iter().map(pair).collect()
@@ -29,8 +29,8 @@ fn each_pair_says_how_and_why_not_directly() {
             json!(["a", "b", "direct", "direct 203.0.113.5:41641", ""]),
             json!(["a", "e", "none", "none", "see `hopmesh why e`"]),
             json!(["b", "c", "direct", "direct", ""]),
-            json!(["b", "e", "unknown", "not known", "e has not told of its links"]),
-            json!(["c", "e", "unknown", "not known", "e has not told of its links"]),
+            json!(["b", "e", "unknown", "not known", "e has not advertised its links yet"]),
+            json!(["c", "e", "unknown", "not known", "e has not advertised its links yet"]),
         ]
     );
     assert_eq!(state["nodes"][1]["is_anchor"], true);
@@ -50,20 +50,20 @@ fn others_reach_each_other_over_hops_that_carry_and_not_over_others() {
     let to_e = api::MeshLink { node: "e".to_owned(), id: "e0".to_owned(), rtt_ms: 1.0 };
     mesh.nodes[0].links.push(to_e);
     mesh.nodes.push(e);
-    let before = "before c: a NAT of c; before e: not known";
+    let before = "NAT of c: a NAT of c; NAT of e: not known";
     let last = |mesh: &api::MeshReply| reach(&state(&house(), mesh, &[])).pop().unwrap();
-    assert_eq!(last(&mesh), json!(["c", "e", "via", "via b, a, as their links tell", before]));
+    assert_eq!(last(&mesh), json!(["c", "e", "via", "via b, a, according to their links", before]));
     mesh.nodes[0].is_hop = false;
-    let none = format!("no link leads from one to the other; {before}");
+    let none = format!("no links connect them; {before}");
     assert_eq!(last(&mesh), json!(["c", "e", "none", "none", none]));
 }
 
 #[test]
 fn who_rests_is_not_out_of_reach() {
     let mut house = house();
-    house.peers[3].set_state(api::PeerState::Resting);
+    house.peers[3].set_state(api::PeerState::Idle);
     let said = reach(&state(&house, &mesh(), &[])).into_iter().find(|pair| pair[0] == "a" && pair[1] == "e");
-    assert_eq!(said.unwrap()[4], "nobody needs a session now: the next packet makes one");
+    assert_eq!(said.unwrap()[4], "no session is needed now: the next packet starts one");
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn a_large_network_is_cut_to_what_can_be_looked_at_and_says_so() {
     assert_eq!(state["reach"].as_array().unwrap().len(), NODES_MAX - 1 + PAIRS_MAX);
     let names = |at: usize| state["nodes"][at]["name"].clone();
     assert_eq!([names(0), names(1), names(2)], ["a", "b", "c"], "whom one is connected with comes first");
-    // Two that tell of no link may well reach each other there.
+    // In a large network, two nodes without an advertised link may still be able to reach each other.
     let unknown = reach(&state).into_iter().find(|pair| pair[0] == "b" && pair[1] == "e").unwrap();
     assert_eq!(unknown[2], "unknown");
 }

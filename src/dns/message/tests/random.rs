@@ -1,4 +1,4 @@
-//! Any bytes: random ones, and questions that were damaged at random. The seed is fixed, so a failure comes again.
+//! Random bytes, and queries with random damage. The seed is fixed, so a failure is reproducible.
 
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::RecordType;
@@ -6,7 +6,7 @@ use hickory_proto::rr::RecordType;
 use super::{authority, question};
 use crate::dns::message::{Transport, respond};
 
-/// Messages that are tried.
+/// Number of messages.
 const ROUNDS: u32 = 100_000;
 
 /// Xorshift (Marsaglia 2003): good enough to damage bytes.
@@ -65,6 +65,6 @@ fn any_bytes_get_an_answer_that_can_be_read_or_none() {
             }
         }
     }
-    // Both sides are really tried.
+    // Both outcomes occur.
     assert!(accepted > ROUNDS / 20 && refused > ROUNDS / 20, "{accepted} {refused}");
 }

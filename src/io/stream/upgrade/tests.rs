@@ -1,8 +1,8 @@
-//! What is ours, what is not, and that nothing is kept waiting or kept in memory for what is not.
+//! Valid and invalid upgrades. Invalid ones must not cost time or memory.
 
 use super::*;
 
-/// The one of RFC 6455 section 1.3.
+/// The example in RFC 6455 section 1.3.
 const KEY: &str = "dGhlIHNhbXBsZSBub25jZQ==";
 const PROOF: &str = "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=";
 
@@ -84,7 +84,7 @@ fn an_answer_that_is_not_a_nodes_is_none() {
     assert!(!is_our_answer(response(&Verdict::NotFound).as_bytes(), KEY));
 }
 
-/// What `answer` makes of `bytes`, and what it says, when they come in pieces.
+/// The result of `answer` for `bytes` that arrive in pieces, and its response.
 async fn answered(bytes: &[u8], piece: usize) -> (Result<Vec<u8>, UpgradeError>, String) {
     let (mut ours, theirs) = tokio::io::duplex(1 << 20);
     let (mut incoming, mut outgoing) = tokio::io::split(theirs);
@@ -127,7 +127,7 @@ async fn refusals_are_said_at_once_and_briefly() {
         (wrong_path.as_bytes(), "404"),
         (wrong_protocol.as_bytes(), "426"),
         (long.as_bytes(), "404"),
-        // A TLS client's greeting, without an empty line: nothing more is waited for.
+        // The start of a TLS handshake, without an empty line. The server must not wait for more.
         (b"\x16\x03\x01\x02\x00\x01", "404"),
         (b"SSH-2.0-x", "404"),
     ] {

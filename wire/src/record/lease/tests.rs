@@ -29,8 +29,8 @@ fn claim(sharing: Sharing) -> Content {
     Content::Claim { node: owner(), name: "web".parse().unwrap(), sharing }
 }
 
-fn confirmation() -> Content {
-    Content::Confirmation { by: owner(), node: NodeId([8; 32]), name: "web".parse().unwrap() }
+fn attestation() -> Content {
+    Content::Attestation { by: owner(), node: NodeId([8; 32]), name: "web".parse().unwrap() }
 }
 
 fn lease(ttl_s: u32) -> Lease {
@@ -70,8 +70,8 @@ fn services_and_claims_read_back_and_fit() {
 #[test]
 fn an_empty_payload_withdraws() {
     let web = "web".parse().unwrap();
-    let (claim, confirmation) = (key_of_claim(owner(), &web), key_of_confirmation(owner(), &web));
-    for gone in [key_of_service(owner(), &web, None), claim, confirmation] {
+    let (claim, attestation) = (key_of_claim(owner(), &web), key_of_attestation(owner(), &web));
+    for gone in [key_of_service(owner(), &web, None), claim, attestation] {
         let content = Content::Withdrawn { key: gone.clone() };
         let whole = Lease { labels: BTreeMap::new(), ..lease(TTL_S_MAX) };
         let record = content.sign_lease(whole.clone(), &key()).unwrap();
@@ -98,6 +98,7 @@ fn lives_are_bounded_and_other_kinds_have_none() {
         profile: crate::NatProfile::default(),
         stream_port: None,
         links: vec![],
+        is_ipv4_only: false,
     });
     let plain = Body { ttl_s: 0, ..body(Kind::LinkState, "", payload) };
     assert!(judge(plain.clone()).is_ok());
@@ -105,14 +106,14 @@ fn lives_are_bounded_and_other_kinds_have_none() {
 }
 
 #[test]
-fn a_confirmation_stands_until_it_is_replaced() {
+fn an_attestation_stands_until_it_is_replaced() {
     let whole = Lease { labels: BTreeMap::new(), ..lease(0) };
-    let record = confirmation().sign_lease(whole.clone(), &key()).unwrap();
-    assert_eq!((record.ttl(), record.content(&NETWORK)), (None, Ok(confirmation())));
-    assert!(record.body().kind.is_lease() && !record.is_tombstone());
-    let ends = confirmation().sign_lease(Lease { ttl_s: 60, ..whole }, &key()).unwrap();
+    let record = attestation().sign_lease(whole.clone(), &key()).unwrap();
+    assert_eq!((record.ttl(), record.content(&NETWORK)), (None, Ok(attestation())));
+    assert!(record.body().kind.can_be_withdrawn() && !record.is_tombstone());
+    let ends = attestation().sign_lease(Lease { ttl_s: 60, ..whole }, &key()).unwrap();
     assert_eq!(ends.content(&NETWORK), Err(RecordError::Malformed), "a pause of the admin frees no name");
-    let labelled = confirmation().sign_lease(lease(0), &key()).unwrap();
+    let labelled = attestation().sign_lease(lease(0), &key()).unwrap();
     assert_eq!(labelled.content(&NETWORK), Err(RecordError::Malformed));
 }
 
@@ -156,9 +157,9 @@ fn names_of_leases_have_one_spelling() {
     let payload = crate::cbor::encode(&ClaimPayload::of(&Sharing::Owner));
     assert!(judge(body(Kind::Claim, "web", payload.clone())).is_ok());
     assert!(judge(body(Kind::Claim, "web/2", payload)).is_err(), "a name is claimed for all versions");
-    let payload = crate::cbor::encode(&ConfirmationPayload { node: owner() });
+    let payload = crate::cbor::encode(&AttestationPayload { node: owner() });
     for (name, fits) in [("web", true), ("web/2", false), ("Web", false), ("", false)] {
-        let body = Body { ttl_s: 0, ..body(Kind::Confirmation, name, payload.clone()) };
+        let body = Body { ttl_s: 0, ..body(Kind::Attestation, name, payload.clone()) };
         assert_eq!(judge(body).is_ok(), fits, "{name:?}");
     }
 }

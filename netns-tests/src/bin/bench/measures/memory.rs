@@ -1,16 +1,16 @@
-//! Memory of the larger of the two daemons.
+//! Memory usage of the larger daemon.
 
 use netns_tests::{peak_rss_kib, rss_kib};
 
 use super::Subject;
 use crate::figure::{Figure, Figures};
 
-/// As it comes up.
+/// Resident memory after the start.
 pub(super) fn idle(subject: &Subject<'_>) -> Figures {
     largest(subject, Figure::RssIdle, rss_kib)
 }
 
-/// The most there ever was.
+/// Highest resident memory so far.
 pub(super) fn peak(subject: &Subject<'_>) -> Figures {
     largest(subject, Figure::RssPeak, peak_rss_kib)
 }

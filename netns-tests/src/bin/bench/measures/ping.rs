@@ -1,11 +1,11 @@
-//! Round trips of lone packets.
+//! Round-trip time of single packets.
 
 use netns_tests::{Ping, quantile};
 
 use super::Subject;
 use crate::figure::{Figure, Figures};
 
-/// Requests, 5 ms apart: 500 are the fewest with a 99th in a hundred to speak of.
+/// Number of requests, 5 ms apart. A meaningful 99th percentile needs at least 500.
 const COUNT: &str = "500";
 const COUNT_QUICK: &str = "200";
 

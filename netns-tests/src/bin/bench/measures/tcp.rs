@@ -1,13 +1,13 @@
-//! Streams of TCP, and what they cost.
+//! Throughput of TCP streams, and their CPU usage.
 
 use super::Subject;
 use crate::figure::{Figure, Figures};
 use crate::iperf::{Iperf, Stream};
 
-/// The same congestion control whatever the kernel's default is.
+/// Use the same congestion control on every kernel.
 const ALWAYS: [&str; 2] = ["-C", "cubic"];
 
-/// One stream, and the CPU that it takes.
+/// One stream, and the CPU time per gigabyte.
 pub(super) fn forward(subject: &Subject<'_>) -> Figures {
     let before = subject.cpu_s();
     let stream = run(subject, &[]);
@@ -19,7 +19,7 @@ pub(super) fn forward(subject: &Subject<'_>) -> Figures {
     figures
 }
 
-/// One stream the other way.
+/// One stream in the opposite direction.
 pub(super) fn reverse(subject: &Subject<'_>) -> Figures {
     vec![(Figure::TcpReverse, run(subject, &["-R"]).gbit_s)]
 }

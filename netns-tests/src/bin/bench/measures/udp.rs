@@ -1,28 +1,28 @@
-//! The highest rate of datagrams that still arrive, and what arrives when the sender sends all he can.
+//! The highest rate at which datagrams still arrive, and the rate that arrives when the sender does not limit itself.
 
 use super::Subject;
 use crate::figure::{Figure, Figures};
 use crate::iperf::{Datagrams, Iperf};
 
-/// What counts as still arriving.
+/// Maximum share of lost datagrams in a successful attempt.
 const LOSS_MAX: f64 = 0.01;
-/// A stall of the machine can lose as much: such an attempt is made again once.
+/// A short stall of the machine can cause losses up to this share, so such an attempt is repeated once.
 const LOSS_DOUBTFUL: f64 = 0.06;
-/// Attempts at most: together they divide whatever lies between the two ends by more than is needed.
+/// Maximum number of attempts, which is more than the search needs.
 const STEPS: usize = 8;
 const STEPS_QUICK: usize = 4;
-/// The search ends when what is known to arrive and what is known not to are so near.
+/// The search ends when the ratio between the lowest failed and the highest successful rate is below this.
 const NEAR: f64 = 1.05;
-/// Seconds of an attempt.
+/// Duration of an attempt in seconds.
 const SECONDS: u32 = 2;
 const SECONDS_QUICK: u32 = 1;
 
-/// Datagrams of 64 bytes of payload.
+/// Datagrams with 64 bytes of payload.
 pub(super) fn small(subject: &Subject<'_>) -> Figures {
     measure(subject, 64, 1e-3, [Figure::Udp64, Figure::Flood64])
 }
 
-/// Datagrams of 1200 bytes of payload.
+/// Datagrams with 1200 bytes of payload.
 pub(super) fn large(subject: &Subject<'_>) -> Figures {
     measure(subject, 1200, 1200.0 * 8.0 / 1e6, [Figure::Udp1200, Figure::Flood1200])
 }
@@ -32,7 +32,7 @@ fn measure(subject: &Subject<'_>, size: u32, unit: f64, [best, flood]: [Figure; 
     let steps = if subject.is_quick { STEPS_QUICK } else { STEPS };
     let send = |pps: Option<f64>| {
         let [a, b] = subject.machines;
-        // To iperf3 a rate of 0 is as fast as it can.
+        // iperf3 interprets a rate of 0 as unlimited.
         let rate = pps.map_or(0, |pps| (pps * f64::from(size) * 8.0) as u64).to_string();
         let args = ["-u", "-l", &size.to_string(), "-b", &rate];
         let end = Iperf::start(a, b, subject.tunnel.targets[1], seconds, &args).end();
@@ -44,8 +44,8 @@ fn measure(subject: &Subject<'_>, size: u32, unit: f64, [best, flood]: [Figure; 
     figures
 }
 
-/// The most packets a second that arrive with less than [`LOSS_MAX`], by halving the ratio between a rate that should arrive and
-/// that of a flood; none when no attempt arrived.
+/// The highest rate in packets per second with a loss of at most [`LOSS_MAX`]. Searches by bisection on a logarithmic
+/// scale, between a rate that should arrive and the rate of a flood. Returns `None` if no attempt succeeded.
 fn search(flood: Datagrams, steps: usize, mut send: impl FnMut(f64) -> Datagrams) -> Option<f64> {
     if flood.loss <= LOSS_MAX {
         return Some(flood.delivered_pps);
@@ -63,7 +63,7 @@ fn search(flood: Datagrams, steps: usize, mut send: impl FnMut(f64) -> Datagrams
             low = pps;
         } else {
             high = pps;
-            // Nothing below is known to arrive yet: look further down.
+            // No rate has succeeded yet, so continue at lower rates.
             if best.is_none() && high / low < NEAR {
                 low /= 4.0;
             }
@@ -83,7 +83,7 @@ mod tests {
         Datagrams { offered_pps: offered, delivered_pps: delivered, loss: 1.0 - delivered / offered }
     }
 
-    /// What is found of a tunnel that carries so much, and so much when more is offered.
+    /// The search result for a tunnel that delivers up to `capacity`, and only `overloaded` if more is sent.
     fn found(capacity: f64, overloaded: f64) -> Option<f64> {
         let send = |pps: f64| arrived(pps, if pps <= capacity { pps } else { overloaded });
         search(send(200_000.0), STEPS, send)

@@ -1,4 +1,4 @@
-//! Cloudflare's WireGuard in Rust.
+//! Cloudflare's WireGuard implementation in Rust.
 
 use netns_tests::Machine;
 

@@ -12,11 +12,11 @@ pub(crate) const PEER: Peer = Peer {
     up,
 };
 
-/// What its manual recommends over a path of 1500 bytes.
+/// The MTU that the manual recommends for a path MTU of 1500 bytes.
 const MTU: u16 = 1406;
 const DEVICE: &str = "fastd0";
 
-/// A pair of keys.
+/// A key pair.
 struct Keys {
     secret: String,
     public: String,

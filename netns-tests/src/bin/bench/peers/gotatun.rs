@@ -1,4 +1,4 @@
-//! Mullvad's WireGuard in Rust.
+//! Mullvad's WireGuard implementation in Rust.
 
 use netns_tests::Machine;
 

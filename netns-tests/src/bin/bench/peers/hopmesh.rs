@@ -1,4 +1,5 @@
-//! Hopmesh by its own command line. It asks nobody outside: there is no router and no DHT on the cable.
+//! Hopmesh, started with its command line. Port mapping and the DHT are disabled, because there is no router and no
+//! internet.
 
 use netns_tests::{Machine, Up};
 
@@ -18,7 +19,7 @@ fn up(machines: &[Machine; 2], mtu: Option<u16>) -> Tunnel {
     }
 }
 
-/// Starts a node with these words, which asks nobody outside and has this `besides` in its configuration.
+/// Starts a node with the given arguments and the additional configuration `besides`, without port mapping and DHT.
 pub(crate) fn node(machine: &Machine, besides: &str, words: &[&str]) -> Up {
     machine.configure(&format!("[dht]\nenabled = false\n[port_mapping]\nenabled = false\n{besides}"));
     let words = [words, &["--node-name", machine.name()]].concat();

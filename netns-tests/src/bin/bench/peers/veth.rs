@@ -1,4 +1,4 @@
-//! No tunnel: what the cable alone carries.
+//! No tunnel: the plain cable.
 
 use netns_tests::Machine;
 

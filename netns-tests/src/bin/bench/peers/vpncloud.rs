@@ -1,4 +1,4 @@
-//! vpncloud between TUN devices, with the cipher that it finds the fastest.
+//! vpncloud with TUN devices and the cipher that it selects as the fastest.
 
 use netns_tests::Machine;
 
@@ -19,7 +19,7 @@ fn up(machines: &[Machine; 2], mtu: Option<u16>) -> Tunnel {
     let running = vec![start_end(a, 0, &[]), start_end(b, 1, &["-c", &first])];
     let tunnel = Tunnel::of(running);
     for (i, machine) in machines.iter().enumerate() {
-        // Its own `--ip` sets a wrong address when it was built by a present compiler.
+        // Its own option `--ip` sets a wrong address if vpncloud was built with a current compiler.
         address(machine, DEVICE, i, mtu);
     }
     tunnel

@@ -1,4 +1,4 @@
-//! What all programs of WireGuard's family have in common: keys, and `wg set` through their socket.
+//! The common part of all WireGuard implementations: keys, and `wg set` through their control socket.
 
 use std::path::Path;
 
@@ -6,13 +6,13 @@ use netns_tests::{Machine, wait_until};
 
 use super::{INSIDE, PATIENCE, Tunnel, address, start, underlay};
 
-/// What wg-quick gives an interface over a path of 1500 bytes.
+/// The MTU that wg-quick sets for a path MTU of 1500 bytes.
 const MTU: u16 = 1420;
 const PORT: &str = "51820";
 
-/// Two ends of a program that is started with the words that `words` makes of an interface's name.
+/// Starts both ends of an implementation. `words` returns its command line for an interface name.
 pub(super) fn up(machines: &[Machine; 2], mtu: Option<u16>, words: fn(&str) -> Vec<&str>) -> Tunnel {
-    // The interface's name is also that of a socket in /run/wireguard, which all namespaces share.
+    // The control socket in /run/wireguard has the name of the interface, and all namespaces share that directory.
     let devices = ["a", "b"].map(|side| format!("hw{}{side}", std::process::id()));
     let keys = machines.each_ref().map(|machine| {
         let path = machine.folder().join("key").display().to_string();

@@ -1,4 +1,4 @@
-//! The first of WireGuard's family in userspace; Debian's is older than its offload.
+//! The reference implementation in userspace. Debian's version does not support segmentation offload yet.
 
 use netns_tests::Machine;
 

@@ -47,7 +47,16 @@ fn direct() -> PathView {
 fn said(path: &PathView, ours: Side, theirs: Side) -> (String, Vec<String>) {
     let peer = name();
     let state = if *path == PathView::None { PeerState::Offline } else { PeerState::Connected };
-    let situation = Situation { peer: &peer, path, state, ours, theirs, has_anchor: true, addresses: 2 };
+    let situation = Situation {
+        peer: &peer,
+        path,
+        state,
+        ours,
+        theirs,
+        has_anchor: true,
+        has_web_port: true,
+        addresses: 2,
+    };
     (reason(&situation), advise(&situation))
 }
 
@@ -96,13 +105,13 @@ fn a_port_mapping_or_ipv6_on_both_sides_ends_the_search() {
 #[test]
 fn every_kind_has_words_that_say_how_hard_it_is() {
     for (kind, part) in [
-        ("open", "everybody can dial"),
+        ("open", "any node can connect"),
         ("firewall", "a firewall without NAT"),
-        ("full_cone", "lets everybody in"),
-        ("port_restricted", "direct paths come easily"),
-        ("sym_seq", "take a guess"),
+        ("full_cone", "accepts packets from any sender"),
+        ("port_restricted", "direct paths are easy"),
+        ("sym_seq", "some guessing"),
         ("sym_block512", "long search"),
-        ("sym_random", "at random"),
+        ("sym_random", "different random port"),
         ("unknown", "not known yet"),
     ] {
         let words = side(kind).profile.map(|profile| nat_words(&profile)).unwrap();
@@ -110,21 +119,21 @@ fn every_kind_has_words_that_say_how_hard_it_is() {
     }
     assert_eq!(nat_words(&NatProfile::default()), "not known yet", "silence is not the absence of a NAT");
     let half = NatProfile { mapping: EIM, ..NatProfile::default() };
-    assert!(nat_words(&half).contains("whether there is a firewall is not known"));
+    assert!(nat_words(&half).contains("a firewall is possible"));
 }
 
 #[test]
 fn two_hard_nats_are_told_what_would_help() {
     let (reason, advice) = said(&via(), side("sym_random"), side("sym_random"));
-    assert!(reason.contains("neither side can foretell"), "{reason}");
+    assert!(reason.contains("neither side can predict"), "{reason}");
     assert_eq!(advice.len(), 2, "{advice:?}");
     assert!(advice[0].contains("UPnP") && advice[0].contains("`addresses.advertise`"));
-    assert_eq!(advice[1], "Give both machines IPv6.");
+    assert_eq!(advice[1], "Enable IPv6 on both machines.");
     let ipv6 = |side| Side { has_ipv6: true, ..side };
     let (_, advice) = said(&via(), ipv6(side("sym_random")), side("sym_random"));
-    assert_eq!(advice[1], "Give b IPv6, which this machine has.");
+    assert_eq!(advice[1], "Enable IPv6 on b; this machine already has it.");
     let (_, advice) = said(&via(), side("sym_random"), ipv6(side("sym_random")));
-    assert_eq!(advice[1], "Give this machine IPv6, which b has.");
+    assert_eq!(advice[1], "Enable IPv6 on this machine; b already has it.");
     let mapped = Side { has_port_mapping: true, ..side("sym_random") };
     assert_eq!(said(&via(), side("sym_random"), mapped).1, Vec::<String>::new(), "it comes by itself");
 }
@@ -145,22 +154,22 @@ fn blocked_udp_comes_before_all_else() {
     let blocked = Side { udp: Reach::Blocked, ..side("sym_random") };
     let (reason, advice) = said(&via(), blocked, side("sym_random"));
     assert!(reason.contains("this machine"), "{reason}");
-    assert_eq!(advice, ["Allow outgoing UDP on the network that this machine is on."]);
+    assert_eq!(advice, ["Allow outgoing UDP on this machine's network."]);
     let (reason, advice) = said(&via(), side("open"), blocked);
-    assert!(reason.contains("that b is on"), "{reason}");
-    assert_eq!(advice, ["Allow outgoing UDP on the network that b is on."]);
+    assert!(reason.contains("b's network"), "{reason}");
+    assert_eq!(advice, ["Allow outgoing UDP on b's network."]);
     let stream = PathView::Direct { remote: Remote::Stream(1) };
     let (reason, advice) = said(&stream, side("open"), blocked);
     assert!(reason.contains("TCP"), "{reason}");
-    assert_eq!(advice, ["Allow outgoing UDP on the network that b is on."]);
+    assert_eq!(advice, ["Allow outgoing UDP on b's network."]);
     assert!(said(&stream, side("open"), side("open")).1[0].starts_with("Allow UDP between"));
 }
 
 #[test]
 fn a_silent_peer_is_looked_for_first() {
     let (reason, advice) = said(&PathView::None, side("firewall"), Side::default());
-    assert_eq!(reason, "b answers at none of the 2 addresses that are known of it");
-    assert_eq!(advice, ["Check that b is up and on a network: `hopmesh status` there."]);
+    assert_eq!(reason, "b does not answer at any of its 2 known addresses");
+    assert_eq!(advice, ["Check that b is up and connected to a network: run `hopmesh status` there."]);
     let peer = name();
     let alone = Situation {
         peer: &peer,
@@ -169,6 +178,7 @@ fn a_silent_peer_is_looked_for_first() {
         ours: side("unknown"),
         theirs: Side::default(),
         has_anchor: false,
+        has_web_port: true,
         addresses: 0,
     };
     assert_eq!(super::reason(&alone), "no address of b is known yet");
@@ -186,6 +196,7 @@ fn who_was_removed_is_not_looked_for() {
         ours: side("sym_random"),
         theirs: side("sym_random"),
         has_anchor: false,
+        has_web_port: true,
         addresses: 0,
     };
     assert_eq!(reason(&removed), "b was removed from the network");

@@ -36,7 +36,7 @@ pub(crate) fn ping_answer(ping: &Flight, seen: SocketAddrV4) -> Flight {
     let rest = [b"1:rd2:id20:abcdefghij0123456789e1:t4:", transaction, b"1:y1:re"].concat();
     let bytes = [ip, rest].concat();
     assert!(PingAnswer::parse(&bytes).is_some());
-    Flight { from: ping.to, to: ping.from, bytes }
+    Flight { from: ping.to, to: ping.from, bytes, ttl: None }
 }
 
 /// What was put, and who has looked.

@@ -4,31 +4,39 @@ use super::{Flight, Lab};
 use crate::fastpath::{self, Inbound, Outbound, SlowInput};
 use crate::joiner::JoinOutput;
 use crate::node::Output;
+use crate::tables::Port;
 use nat::Remote;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 use wire::offload::Offload;
+use wire::packet::Packet;
 
 /// The group of the LAN that all machines are on.
 pub(crate) const GROUP: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(239, 255, 104, 109)), 41_819);
+/// Added to the latency of each datagram from and to a machine that is far away.
+const FAR: Duration = Duration::from_millis(30);
 
 impl Lab {
-    /// What a worker does with a packet from the TUN.
+    /// What a worker does with a packet from the port behind which its source is.
     pub(crate) fn outbound(&mut self, at: usize, packet: &[u8]) -> Outbound {
         let now = self.now;
         let machine = &mut self.machines[at];
         let mut bytes = packet.to_vec();
+        let source = Packet::parse(packet).map(|parsed| parsed.source);
+        let from = source.ok().and_then(|source| machine.tables.port(source)).unwrap_or(Port::Host);
+        let trains = &mut self.trains;
         let outcome =
-            fastpath::outbound(&machine.tables, Offload::NONE, &mut bytes, &mut self.trains, &mut |_| {});
+            fastpath::outbound(&machine.tables, from, Offload::NONE, &mut bytes, trains, &mut |_| {});
         match &outcome {
             Outbound::Sealed => {
                 let from = machine.remote;
                 for (to, bytes) in self.trains.take() {
-                    self.fly(Flight { from, to, bytes });
+                    self.fly(Flight { from, to, bytes, ttl: None });
                 }
             }
             Outbound::Stage(position) => machine.node.handle_packet(*position, packet.to_vec(), now),
-            Outbound::Guest(guest) => machine.for_guests.push((*guest, packet.to_vec())),
+            Outbound::Deliver(Port::Guest(guest)) => machine.for_guests.push((*guest, packet.to_vec())),
+            Outbound::Deliver(Port::Host) => machine.tun.push(packet.to_vec()),
             Outbound::Unreachable(reason, drop) => {
                 machine.node.drops().count(*drop);
                 machine.unreachable.push((packet.to_vec(), *reason));
@@ -42,7 +50,9 @@ impl Lab {
     /// Puts a datagram on the wire.
     pub(crate) fn fly(&mut self, flight: Flight) {
         if !(self.lose)(&flight) {
-            self.flights.insert((self.now + self.latency, self.sent.len()), flight.clone());
+            let is_far = [flight.from, flight.to].iter().any(|end| self.far == Some(*end));
+            let latency = if is_far { self.latency + FAR } else { self.latency };
+            self.flights.insert((self.now + latency, self.sent.len()), flight.clone());
         }
         self.sent.push(flight);
     }
@@ -50,7 +60,7 @@ impl Lab {
     /// Sends a datagram to the group of the machine's LAN, where all hear it.
     fn beacon(&mut self, at: usize, bytes: &[u8]) {
         let from = self.machines[at].remote;
-        self.fly(Flight { from, to: Remote::udp(GROUP), bytes: bytes.to_vec() });
+        self.fly(Flight { from, to: Remote::udp(GROUP), bytes: bytes.to_vec(), ttl: None });
     }
 
     /// What the others' programs do with a datagram to the group.
@@ -74,13 +84,13 @@ impl Lab {
             match fastpath::inbound(&machine.tables, &mut bytes, flight.from) {
                 Inbound::Packet(opened, news) => {
                     let packet = bytes[opened.range].to_vec();
-                    match opened.guest {
-                        Some(guest) => machine.for_guests.push((guest, packet)),
-                        None => machine.tun.push(packet),
+                    match opened.port {
+                        Port::Guest(guest) => machine.for_guests.push((guest, packet)),
+                        Port::Host => machine.tun.push(packet),
                     }
                     news.into_iter().for_each(|(news, from)| machine.node.handle_slow(news, from, self.now));
                 }
-                Inbound::Half(packet, news) => {
+                Inbound::Fragment(packet, news) => {
                     machine.tun.extend(packet.map(|(opened, bytes)| bytes[opened.range].to_vec()));
                     news.into_iter().for_each(|(news, from)| machine.node.handle_slow(news, from, self.now));
                 }
@@ -88,10 +98,14 @@ impl Lab {
                 Inbound::Forward(to, notice) => {
                     let from = machine.remote;
                     notice.into_iter().for_each(|input| machine.node.handle_slow(input, from, self.now));
-                    self.fly(Flight { from, to, bytes });
+                    self.fly(Flight { from, to, bytes, ttl: None });
+                }
+                Inbound::Answer(bytes) => {
+                    let from = machine.remote;
+                    self.fly(Flight { from, to: flight.from, bytes, ttl: None });
                 }
                 Inbound::WireGuard => panic!("nobody in this lab speaks it"),
-                Inbound::Drop(reason) => machine.node.drops().count(reason),
+                Inbound::Drop(reason) => return machine.node.drops().count(reason),
             }
             self.poll(at);
         } else if let Some(at) = self.applicants.iter().position(|a| a.remote == flight.to) {
@@ -120,12 +134,12 @@ impl Lab {
                 Output::CloseStream(number) => machine.closed_streams.push(number),
                 Output::Beacon(bytes) => self.beacon(at, &bytes),
                 Output::Dht(request) => machine.dht.push(request),
-                Output::Transmit { remote, bytes, .. } => self.fly(Flight { from, to: remote, bytes }),
-                Output::TransmitWhole { remote, bytes, probe } => {
+                Output::Transmit { remote, bytes, ttl } => self.fly(Flight { from, to: remote, bytes, ttl }),
+                Output::TransmitWhole { remote, bytes, node, token } => {
                     if bytes.len() > self.datagram_max {
-                        machine.node.handle_refused(probe, now);
+                        machine.node.handle_refused(node, token, now);
                     } else {
-                        self.fly(Flight { from, to: remote, bytes });
+                        self.fly(Flight { from, to: remote, bytes, ttl: None });
                     }
                 }
                 Output::Guests(hosted) => machine.hosted = hosted,
@@ -149,6 +163,7 @@ impl Lab {
                 Output::Routes(routes) => machine.host_routes = routes,
                 // The Node gives it to whoever asks.
                 Output::Zone(zone) => assert!(zone.serial == machine.node.zone().serial),
+                Output::AppRecords(records) => assert_eq!(records, machine.node.app_records()),
                 Output::Found { name, zone } => machine.found.push((name, zone)),
                 Output::Event(event) => machine.events.push(event),
                 Output::Wait(deadline, reason) => {
@@ -167,10 +182,10 @@ impl Lab {
             let from = applicant.remote;
             match applicant.joiner.poll_output(self.now) {
                 JoinOutput::Transmit { remote, bytes } | JoinOutput::Ping { remote, bytes } => {
-                    self.fly(Flight { from, to: remote, bytes });
+                    self.fly(Flight { from, to: remote, bytes, ttl: None });
                 }
                 JoinOutput::Group(bytes) if self.is_lan => {
-                    self.fly(Flight { from, to: Remote::udp(GROUP), bytes });
+                    self.fly(Flight { from, to: Remote::udp(GROUP), bytes, ttl: None });
                 }
                 JoinOutput::Group(_) => {}
                 JoinOutput::Dht(request) => applicant.dht.push(request),

@@ -2,8 +2,8 @@
 
 use crate::joiner::{JoinError, Joiner};
 use crate::state::{
-    Contact, Leases, Network, StateFile, decode_contacts, decode_guests, decode_invites, decode_leases,
-    decode_records, decode_services,
+    Contact, Leases, Network, StateFile, decode_app_records, decode_contacts, decode_guests, decode_invites,
+    decode_leases, decode_records, decode_services,
 };
 use crate::tables::Tables;
 use crate::{Event, Identity, Node, Params};
@@ -22,6 +22,7 @@ pub(crate) struct Flight {
     pub(crate) from: Remote,
     pub(crate) to: Remote,
     pub(crate) bytes: Vec<u8>,
+    pub(crate) ttl: Option<u8>,
 }
 
 /// A machine with a node on it, and everything that the node has told it.
@@ -94,17 +95,17 @@ impl Applicant {
     }
 }
 
-pub(super) fn start(
+/// The parameters of a node with the usual settings, which starts from these files.
+pub(crate) fn params_of(
     identity: &Identity,
     network: &Network,
     files: &BTreeMap<StateFile, Vec<u8>>,
-    (rekey_after, suites, full_replication_max, revisions): (Duration, &[Suite], usize, Revisions),
-    (now, unix_s): (Instant, u64),
-) -> Node {
+    unix_s: u64,
+) -> Params {
     let file = |file| files.get(&file).map(Vec::as_slice);
     let mut seed = identity.node().0;
     seed[0] ^= identity.starts as u8;
-    let params = Params {
+    Params {
         identity: identity.clone(),
         network: network.clone(),
         invites: file(StateFile::Invites).map_or(vec![], |bytes| decode_invites(bytes).unwrap()),
@@ -112,17 +113,18 @@ pub(super) fn start(
         contacts: file(StateFile::Contacts).map_or(vec![], |bytes| decode_contacts(bytes).unwrap()),
         publications: file(StateFile::Services).map_or(vec![], |bytes| decode_services(bytes).unwrap()),
         guests: file(StateFile::Guests).map_or(vec![], |bytes| decode_guests(bytes).unwrap()),
+        app_records: file(StateFile::AppRecords).map_or(vec![], |bytes| decode_app_records(bytes).unwrap()),
         leases: file(StateFile::Leases).map_or_else(Leases::default, |bytes| decode_leases(bytes).unwrap()),
-        rekey_after,
-        full_replication_max,
+        rekey_after: crate::limits::REKEY_AFTER,
+        full_replication_max: registry::limits::FULL_REPLICATION_MAX,
         hop: crate::HopParams::default(),
         exit: crate::ExitParams::default(),
         streams: crate::DialStreams::Never,
         mtu_max: crate::MTU_MAX,
-        suites: suites.to_vec(),
-        revisions,
+        test_port: 1,
+        suites: vec![Suite::Aes256Gcm, Suite::ChaCha20Poly1305],
+        revisions: Revisions::OURS,
         seed,
         unix_s,
-    };
-    Node::new(params, now)
+    }
 }

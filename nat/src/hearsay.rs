@@ -1,0 +1,120 @@
+//! Limits the datagrams sent to addresses that a peer has only announced.
+//!
+//! A malicious member could announce a victim's addresses and leave; all other members would then look for it there. A
+//! network that has never answered therefore receives a few datagrams at once, then ever fewer, and finally none.
+//! Addresses at which the peer was reached are not limited.
+
+use crate::limits::{
+    HEARSAY_ALONE, HEARSAY_AT_ONCE, HEARSAY_NETWORKS_MAX, HEARSAY_PAUSE, HEARSAY_RENEW_AFTER,
+    HEARSAY_TRIES_MAX,
+};
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::time::Instant;
+
+/// Datagrams sent to the networks that a peer has announced.
+#[derive(Debug, Default)]
+pub(crate) struct Hearsay {
+    asked: VecDeque<Asked>,
+    renewed: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Asked {
+    network: Network,
+    datagrams: u32,
+    last: Instant,
+}
+
+impl Hearsay {
+    /// Returns whether this number of datagrams may be sent to an address now, and counts them. A node without other
+    /// peers has a higher limit, because no other node can help it find the peer.
+    pub(crate) fn take(&mut self, ip: IpAddr, datagrams: u32, is_alone: bool, now: Instant) -> bool {
+        let network = Network::of(ip);
+        let at_once = if is_alone { HEARSAY_ALONE } else { HEARSAY_AT_ONCE };
+        let Some(asked) = self.asked.iter_mut().find(|asked| asked.network == network) else {
+            self.asked.truncate(HEARSAY_NETWORKS_MAX - 1);
+            self.asked.push_front(Asked { network, datagrams, last: now });
+            return true;
+        };
+        if asked.datagrams >= at_once {
+            let tries = asked.datagrams - at_once;
+            if tries >= HEARSAY_TRIES_MAX || now < asked.last + HEARSAY_PAUSE * (1 << tries) {
+                return false;
+            }
+        }
+        asked.datagrams += datagrams;
+        asked.last = now;
+        true
+    }
+
+    /// The peer has just published a new address record. This resets the counters, at most once per
+    /// [`HEARSAY_RENEW_AFTER`].
+    pub(crate) fn renew(&mut self, now: Instant) {
+        if self.renewed.is_none_or(|renewed| now >= renewed + HEARSAY_RENEW_AFTER) {
+            self.renewed = Some(now);
+            self.asked.clear();
+        }
+    }
+
+    /// We have moved to another network, where addresses may answer that did not answer before.
+    pub(crate) fn forget(&mut self) {
+        self.asked.clear();
+    }
+}
+
+/// The /24 or /56 prefix of an address. Limits apply to a prefix because a victim may have several addresses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Network(u128);
+
+impl Network {
+    pub(crate) fn of(ip: IpAddr) -> Self {
+        Self(match ip.to_canonical() {
+            IpAddr::V4(ip) => u128::from(ip.to_bits() >> 8),
+            IpAddr::V6(ip) => ip.to_bits() >> 72 << 72,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    /// Number of datagrams permitted to one network in each minute, with two requests a second.
+    fn minutes(hearsay: &mut Hearsay, is_alone: bool, count: u64) -> Vec<usize> {
+        #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+        let start = Instant::now();
+        let mut minute = |minute: u64| {
+            let at = |half: u64| start + Duration::from_secs(minute * 60) + Duration::from_millis(half * 500);
+            let ip = |half: u64| IpAddr::from([192, 0, 2, half as u8]);
+            (0..120).filter(|half| hearsay.take(ip(*half), 1, is_alone, at(*half))).count()
+        };
+        (0..count).map(&mut minute).collect()
+    }
+
+    #[test]
+    fn a_network_that_never_answers_is_asked_five_times_in_a_minute_and_at_last_no_more() {
+        let all = minutes(&mut Hearsay::default(), false, 24 * 60);
+        assert_eq!(all[0], 5);
+        assert!(all[1..].iter().all(|count| *count <= 1));
+        assert_eq!(all.iter().sum::<usize>() as u32, HEARSAY_AT_ONCE + HEARSAY_TRIES_MAX);
+        assert_eq!(all[12 * 60..].iter().sum::<usize>(), 0);
+        assert!(minutes(&mut Hearsay::default(), true, 1)[0] <= 40);
+    }
+
+    #[test]
+    fn what_a_peer_says_of_itself_counts_once_a_minute() {
+        let mut hearsay = Hearsay::default();
+        #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+        let start = Instant::now();
+        let ip = IpAddr::from([192, 0, 2, 1]);
+        let mut sent = 0;
+        for second in 0..60 {
+            let now = start + Duration::from_secs(second);
+            hearsay.renew(now);
+            sent += (0..10).filter(|_| hearsay.take(ip, 1, false, now)).count();
+        }
+        assert_eq!(sent, 5);
+    }
+}

@@ -1,0 +1,104 @@
+//! `bench idle`: measures what the nodes on one segment send while they are idle, starting when the last node has
+//! joined.
+
+use std::time::{Duration, Instant};
+
+use netns_tests::{Lab, Machine};
+
+use crate::arguments::Arguments;
+use crate::{host, page};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// Bytes per second that each machine has sent during one minute, including Ethernet headers and all other traffic on
+/// its interface.
+type Minute = Vec<f64>;
+
+/// Measures for the requested number of minutes and prints the table.
+///
+/// # Errors
+/// Returns an error message if the page cannot be written.
+pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
+    let lab = Lab::new();
+    let machines = network(&lab, arguments.nodes);
+    let mut minutes: Vec<Minute> = vec![];
+    let mut before = sent(&machines);
+    let mut begun = Instant::now();
+    for number in 1..=arguments.minutes {
+        std::thread::sleep(MINUTE.saturating_sub(begun.elapsed()));
+        let (now, seconds) = (sent(&machines), begun.elapsed().as_secs_f64());
+        begun = Instant::now();
+        let minute: Minute =
+            now.iter().zip(&before).map(|(now, before)| (now - before) as f64 / seconds).collect();
+        eprintln!("minute {number}: {:.0} B/s", mean(&minute));
+        minutes.push(minute);
+        before = now;
+    }
+    let text = format!("{}\n{}\n", table(&minutes), host::machine());
+    println!("{text}");
+    if arguments.writes { page::write("idle", &text) } else { Ok(()) }
+}
+
+fn network(lab: &Lab, nodes: usize) -> Vec<Machine> {
+    let machines: Vec<Machine> = (1..=nodes).map(|number| lab.machine(&format!("n{number}"))).collect();
+    for (place, machine) in machines.iter().enumerate() {
+        // Neither is needed here, and both would send DNS queries.
+        machine.configure("[dht]\nenabled = false\n[port_mapping]\nenabled = false\n");
+        if place == 0 {
+            machine.up()
+        } else {
+            machine.join(&machines[0].invite(&[]))
+        };
+    }
+    machines
+}
+
+/// Number of bytes that each machine has sent.
+fn sent(machines: &[Machine]) -> Vec<u64> {
+    let of = |machine: &Machine| {
+        let read = || std::fs::read_to_string("/proc/thread-self/net/dev").unwrap_or_default();
+        sent_by(&machine.enter(read), "eth0").expect("the kernel counts what an interface sends")
+    };
+    machines.iter().map(of).collect()
+}
+
+/// Number of bytes that an interface has sent, according to the text of `/proc/net/dev`.
+fn sent_by(text: &str, interface: &str) -> Option<u64> {
+    let counts = text.lines().find_map(|line| line.trim().strip_prefix(interface)?.strip_prefix(':'))?;
+    counts.split_whitespace().nth(8)?.parse().ok()
+}
+
+fn mean(values: &[f64]) -> f64 {
+    values.iter().sum::<f64>() / values.len() as f64
+}
+
+fn table(minutes: &[Minute]) -> String {
+    let means: Vec<f64> = minutes.iter().map(|minute| mean(minute)).collect();
+    let of_node = |node: usize| mean(&minutes.iter().map(|minute| minute[node]).collect::<Vec<_>>());
+    let busiest_node = (0..minutes[0].len()).map(of_node).fold(0.0, f64::max);
+    let busiest_minute = means.iter().copied().fold(0.0, f64::max);
+    format!(
+        "| nodes | minutes | mean, B/s per node | busiest node | busiest minute |\n|---|---|---|---|---|\n| {} | {} | {:.0} | {busiest_node:.0} | {busiest_minute:.0} |\n",
+        minutes[0].len(),
+        minutes.len(),
+        mean(&means),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_ninth_figure_of_an_interface_is_what_it_sent() {
+        let text = "Inter-|   Receive\n    lo: 1 2 3 4 5 6 7 8 9 10\n  eth0:11 12 13 14 15 16 17 18 19 20\n";
+        assert_eq!(sent_by(text, "eth0"), Some(19));
+        assert_eq!(sent_by(text, "eth1"), None);
+    }
+
+    #[test]
+    fn the_busiest_node_and_minute_are_told() {
+        let text = table(&[vec![100.0, 300.0], vec![0.0, 200.0]]);
+        assert!(text.contains("| 2 | 2 | 150 | 250 | 200 |"), "{text}");
+    }
+}

@@ -1,0 +1,41 @@
+//! A Python with gRPC, for tests that use the daemon's API from another language.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Mutex, PoisonError};
+
+/// The packages that docs/api.md installs, in fixed versions.
+const PACKAGES: &str = "grpcio==1.86.1 grpcio-tools==1.86.0";
+/// The folder of the virtual environment, relative to this crate.
+const FOLDER: &str = "../target/python";
+
+/// Returns a Python interpreter that has the packages. They are installed once per checkout, which takes half a minute.
+///
+/// # Errors
+/// Returns the reason if this machine cannot install them.
+pub fn python() -> Result<PathBuf, String> {
+    static MAKING: Mutex<()> = Mutex::new(());
+    let _alone = MAKING.lock().unwrap_or_else(PoisonError::into_inner);
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(FOLDER);
+    let python = folder.join("bin/python");
+    // This list is written last. If it is missing or different, everything is installed again.
+    let content = folder.join("packages");
+    if fs::read_to_string(&content).is_ok_and(|packages| packages == PACKAGES) {
+        return Ok(python);
+    }
+    // Use Debian's Python, for which the package python3-venv is installed. PATH may contain another one.
+    run(Command::new("/usr/bin/python3").args(["-m", "venv", "--clear"]).arg(&folder))?;
+    run(Command::new(&python).args(["-m", "pip", "install"]).args(PACKAGES.split(' ')))?;
+    fs::write(&content, PACKAGES).map_err(|error| format!("cannot write {}: {error}", content.display()))?;
+    Ok(python)
+}
+
+fn run(command: &mut Command) -> Result<(), String> {
+    let done = command.output().map_err(|error| format!("cannot run {command:?}: {error}"))?;
+    if done.status.success() {
+        return Ok(());
+    }
+    let said = [done.stdout, done.stderr].concat();
+    Err(format!("{command:?} failed: {}", String::from_utf8_lossy(&said).trim_end()))
+}

@@ -1,0 +1,267 @@
+//! The joiner's rendezvous record in the DHT, which tells the issuer where the joiner is, and the issuer's reply.
+//!
+//! DHT nodes report the reflexive address of the joiner's socket, so a machine without peers can learn it. The joiner
+//! publishes that address in the slot for the issuer. From the slot for the joiner, it only accepts replies to its own
+//! records: by then, the issuer has opened its own NAT for this joiner.
+
+use crate::identity::Identity;
+use crate::limits::{
+    DHT_LOOKUP_TIME, DHT_PING_INTERVAL, DHT_PINGED_MAX, JOINER_LOOK_INTERVAL, JOINER_PUT_AGAIN,
+    JOINER_WORDS_KEPT, RENDEZVOUS_PUT_PAUSE,
+};
+use crate::node::{DhtEvent, DhtRequest, DhtState};
+use crate::random::Random;
+use nat::{Remote, SocketId};
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+use wire::address_record::{ADDRESS_RECORD_CANDIDATES_MAX, AddressRecord, AddressRecordBody, SealKey};
+use wire::bep5::{NODE_ID_LENGTH, PingAnswer, TRANSACTION_LENGTH, write_ping};
+use wire::rendezvous::Slot;
+use wire::{Candidate, Invite};
+
+/// A joiner waits this long for its reflexive address before it publishes a record without one. If the first DHT node
+/// does not reply, another one does by then.
+const SEEN_PATIENCE: Duration = Duration::from_secs(3);
+
+/// Information about the joiner's machine.
+#[derive(Debug, Clone)]
+pub struct RendezvousParams {
+    /// The socket on which to meet the issuer. It must not have been used before: a NAT in front of the issuer may
+    /// block a sender whose datagrams arrived too early.
+    pub socket: SocketId,
+    /// The machine's own addresses of that socket.
+    pub local: Vec<Candidate>,
+    /// The wall clock, in seconds since 1970.
+    pub unix_s: u64,
+}
+
+/// State of a joiner's DHT exchange.
+pub(super) struct Rendezvous {
+    params: RendezvousParams,
+    began: Instant,
+    entered: Instant,
+    to_issuer: Slot,
+    to_joiner: Slot,
+    state: DhtState,
+    pings: BTreeMap<[u8; TRANSACTION_LENGTH], SocketAddr>,
+    next_ping: Instant,
+    /// Our reflexive address, as reported by each DHT node.
+    seen: BTreeMap<SocketAddr, Candidate>,
+    word: Option<RendezvousRecord>,
+    /// Whether any of our records was stored.
+    has_left_word: bool,
+    /// Keys of the replies to our latest records, the most recent last.
+    answers: VecDeque<SealKey>,
+    /// When to look for a reply again.
+    next_look: Instant,
+    /// The issuer's reply: when it was created, and the issuer's addresses.
+    answer: Option<(u64, Vec<Candidate>)>,
+}
+
+/// The record that we published last.
+struct RendezvousRecord {
+    candidates: Vec<Candidate>,
+    at: Instant,
+    sequence: u64,
+    /// Whether no DHT node has stored it.
+    is_refused: bool,
+}
+
+impl Rendezvous {
+    pub(super) fn new(invite: &Invite, params: RendezvousParams, now: Instant) -> Self {
+        Self {
+            params,
+            began: now,
+            entered: now,
+            to_issuer: Slot::to_issuer(&invite.secret),
+            to_joiner: Slot::to_joiner(&invite.secret),
+            state: DhtState::default(),
+            pings: BTreeMap::new(),
+            next_ping: now,
+            seen: BTreeMap::new(),
+            word: None,
+            has_left_word: false,
+            answers: VecDeque::new(),
+            next_look: now,
+            answer: None,
+        }
+    }
+
+    /// Whether the issuer may have received our record.
+    pub(super) fn has_left_word(&self) -> bool {
+        self.has_left_word
+    }
+
+    /// The issuer's addresses, from its reply.
+    pub(super) fn remotes(&self) -> impl Iterator<Item = Remote> + '_ {
+        let socket = self.params.socket;
+        let candidates = self.answer.iter().flat_map(|(_, candidates)| candidates);
+        candidates.map(move |candidate| Remote::Udp { socket, address: candidate.socket_address() })
+    }
+
+    /// Processes an event from the DHT. Returns whether there are new addresses of the issuer.
+    pub(super) fn handle_dht(&mut self, event: DhtEvent, invite: &Invite, now: Instant) -> bool {
+        match event {
+            DhtEvent::State(state) => {
+                if state.is_entered && !self.state.is_entered {
+                    self.next_ping = now;
+                    self.entered = now;
+                }
+                self.state = state;
+            }
+            DhtEvent::Put { seed, nodes } if seed == *self.to_issuer.seed() => {
+                if let Some(word) = &mut self.word {
+                    word.is_refused = nodes == 0;
+                    self.has_left_word |= nodes > 0;
+                }
+            }
+            DhtEvent::Got { seed } if seed == *self.to_joiner.seed() => {
+                self.next_look = now + JOINER_LOOK_INTERVAL;
+            }
+            DhtEvent::Value { seed, bytes } if seed == *self.to_joiner.seed() => {
+                return self.take_answer(&bytes, invite);
+            }
+            DhtEvent::Put { .. } | DhtEvent::Got { .. } | DhtEvent::Value { .. } | DhtEvent::Peers(_) => {}
+        }
+        false
+    }
+
+    fn take_answer(&mut self, bytes: &[u8], invite: &Invite) -> bool {
+        let opened =
+            self.answers.iter().find_map(|key| AddressRecord::open(key, &invite.network, bytes).ok());
+        let Some(address_record) =
+            opened.filter(|address_record| address_record.body().node == invite.issuer)
+        else {
+            return false;
+        };
+        let body = address_record.body();
+        if self.answer.as_ref().is_some_and(|(unix_s, _)| *unix_s >= body.unix_s) {
+            return false;
+        }
+        self.answer = Some((body.unix_s, body.candidates.clone()));
+        true
+    }
+
+    /// Processes a datagram that may be the reply of a DHT node to our ping.
+    pub(super) fn handle_datagram(&mut self, bytes: &[u8], remote: Remote) {
+        let Some(answer) = PingAnswer::parse(bytes) else { return };
+        let asked = self.pings.get(&answer.transaction).copied();
+        let Some(server) = asked.filter(|server| remote == self.remote(*server)) else { return };
+        self.pings.remove(&answer.transaction);
+        self.seen.insert(server, answer.observed);
+    }
+
+    fn remote(&self, address: SocketAddr) -> Remote {
+        Remote::Udp { socket: self.params.socket, address }
+    }
+
+    /// Our addresses: first the reflexive ones, starting with the one that most DHT nodes report, then the machine's own.
+    fn candidates(&self) -> Vec<Candidate> {
+        let mut counted: BTreeMap<Candidate, usize> = BTreeMap::new();
+        self.seen.values().for_each(|seen| *counted.entry(*seen).or_default() += 1);
+        let mut seen: Vec<(usize, Candidate)> =
+            counted.into_iter().map(|(candidate, count)| (count, candidate)).collect();
+        seen.sort_by_key(|(count, candidate)| (std::cmp::Reverse(*count), *candidate));
+        let mut candidates: Vec<Candidate> = seen.into_iter().map(|(_, candidate)| candidate).collect();
+        for local in &self.params.local {
+            if !candidates.contains(local) {
+                candidates.push(*local);
+            }
+        }
+        candidates.truncate(ADDRESS_RECORD_CANDIDATES_MAX);
+        candidates
+    }
+
+    /// The pings to send now, from the socket on which to meet the issuer.
+    pub(super) fn pings(&mut self, random: &mut Random, now: Instant) -> Vec<(Remote, Vec<u8>)> {
+        if self.ping_due().is_none_or(|at| now < at) {
+            return vec![];
+        }
+        self.next_ping = now + DHT_PING_INTERVAL;
+        let contacts = self.state.contacts.iter().take(DHT_PINGED_MAX);
+        let servers: Vec<SocketAddr> = contacts.map(|contact| SocketAddr::V4(*contact)).collect();
+        self.seen.retain(|server, _| servers.contains(server));
+        self.pings.clear();
+        let mut pings = vec![];
+        for server in servers {
+            let (transaction, id) = (random.bytes(), random.bytes::<NODE_ID_LENGTH>());
+            self.pings.insert(transaction, server);
+            pings.push((self.remote(server), write_ping(transaction, &id)));
+        }
+        pings
+    }
+
+    /// The DHT request that is due now, if any.
+    pub(super) fn request(
+        &mut self,
+        invite: &Invite,
+        identity: &Identity,
+        random: &mut Random,
+        now: Instant,
+    ) -> Option<DhtRequest> {
+        if self.word_due().is_some_and(|at| now >= at) {
+            return Some(self.publish_rendezvous(invite, identity, random, now));
+        }
+        if self.look_due().is_some_and(|at| now >= at) {
+            // Until the end of this lookup is reported, or overdue.
+            self.next_look = now + DHT_LOOKUP_TIME;
+            return Some(DhtRequest::Get { seed: *self.to_joiner.seed() });
+        }
+        None
+    }
+
+    fn publish_rendezvous(
+        &mut self,
+        invite: &Invite,
+        identity: &Identity,
+        random: &mut Random,
+        now: Instant,
+    ) -> DhtRequest {
+        let candidates = self.candidates();
+        let unix_s = self.params.unix_s + now.saturating_duration_since(self.began).as_secs();
+        let sequence = self.word.as_ref().map_or(unix_s, |last| unix_s.max(last.sequence + 1));
+        let body = AddressRecordBody {
+            node: identity.node(),
+            noise_key: identity.noise_key(),
+            candidates: candidates.clone(),
+            unix_s: sequence,
+            stream: None,
+        };
+        let address_record = AddressRecord::sign(&body, &invite.network, &identity.signing)
+            .expect("candidates are bounded, and the node is the key's");
+        let nonce = random.bytes();
+        if self.answers.len() >= JOINER_WORDS_KEPT {
+            self.answers.pop_front();
+        }
+        self.answers.push_back(self.to_joiner.seal_key().answer_to(&nonce));
+        self.word = Some(RendezvousRecord { candidates, at: now, sequence, is_refused: false });
+        let value = address_record.seal(self.to_issuer.seal_key(), nonce);
+        DhtRequest::Put { seed: *self.to_issuer.seed(), value, sequence }
+    }
+
+    fn ping_due(&self) -> Option<Instant> {
+        (!self.state.contacts.is_empty()).then_some(self.next_ping)
+    }
+
+    /// When to publish our record: as soon as we know our addresses, again soon after they change, and at a regular interval.
+    fn word_due(&self) -> Option<Instant> {
+        let candidates = self.candidates();
+        if !self.state.is_entered || candidates.is_empty() {
+            return None;
+        }
+        let Some(last) = &self.word else {
+            return Some(if self.seen.is_empty() { self.entered + SEEN_PATIENCE } else { self.entered });
+        };
+        let is_news = last.candidates != candidates || last.is_refused;
+        Some(last.at + if is_news { RENDEZVOUS_PUT_PAUSE } else { JOINER_PUT_AGAIN })
+    }
+
+    fn look_due(&self) -> Option<Instant> {
+        (self.state.is_entered && self.has_left_word()).then_some(self.next_look)
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        [self.ping_due(), self.word_due(), self.look_due()].into_iter().flatten().min()
+    }
+}

@@ -1,0 +1,213 @@
+//! The public functions for members, invites, keys and policies.
+
+use super::{CommandError, InviteRequest, Node, Selected};
+use crate::identity::Identity;
+use crate::state::{Network, StateFile};
+use ipnet::IpNet;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Instant;
+use wire::record::Policy;
+use wire::recovery::SHARES;
+use wire::{Claims, Invite, InviteId, Name, RecoveryKey};
+
+/// This machine.
+impl Node {
+    /// The claims in this node's credential.
+    #[must_use]
+    pub fn claims(&self) -> &Claims {
+        self.membership.members().own().claims()
+    }
+
+    /// The name of this machine.
+    #[must_use]
+    pub fn name(&self) -> &Name {
+        &self.claims().name
+    }
+
+    /// Whether this machine is waiting for a new name.
+    #[must_use]
+    pub fn wants_name(&self) -> bool {
+        self.membership.wants_name()
+    }
+
+    /// The number of the epoch whose secret this node uses.
+    #[must_use]
+    pub fn epoch(&self) -> u32 {
+        self.membership.members().network.secrets.current().epoch()
+    }
+
+    /// Leaves the network by publishing our own revocation. All peers refuse us afterwards.
+    ///
+    /// # Errors
+    /// [`CommandError::LastRoot`] if we hold the root key and there are other members, unless `force` is set.
+    pub fn leave(&mut self, force: bool, now: Instant) -> Result<(), CommandError> {
+        self.with_membership(|membership, _| membership.leave(force), now)
+    }
+
+    /// New keys for this machine. Its guests continue to use the key in their configuration.
+    #[must_use]
+    pub fn next_identity(&self, seed: [u8; 32]) -> Identity {
+        Identity { kept_guest_key: Some(self.identity.guest_key().into()), ..Identity::generate(seed) }
+    }
+
+    /// This machine's membership under its new keys, signed with the root key that it holds. The node that starts with
+    /// it revokes this one.
+    ///
+    /// # Errors
+    /// [`CommandError`]. Without the root key, an admin has to agree by creating an invite that replaces this node.
+    pub fn successor(&mut self, next: &Identity, now: Instant) -> Result<Network, CommandError> {
+        self.with_membership(|membership, context| membership.successor(next, context), now)
+    }
+}
+
+/// Other members.
+impl Node {
+    /// Finds a node by its name, also in DNS form, its mesh address, or the beginning of its id.
+    ///
+    /// # Errors
+    /// [`CommandError::NoSuchNode`] and [`CommandError::Ambiguous`].
+    pub fn select(&self, selector: &str) -> Result<Selected, CommandError> {
+        self.membership.select(selector, &self.naming)
+    }
+
+    /// Renames a node, or this one if `selector` is `None`. If this requires another admin, the new name takes effect
+    /// within [`crate::limits::RENAME_PATIENCE`] or not at all: see [`Node::name`].
+    ///
+    /// # Errors
+    /// [`CommandError`]; nothing has changed then.
+    pub fn rename(
+        &mut self,
+        selector: Option<&str>,
+        name: Name,
+        now: Instant,
+    ) -> Result<Selected, CommandError> {
+        self.with_membership(|membership, context| membership.rename(selector, name, context, now), now)
+    }
+
+    /// Assigns an IPv4 mesh address to a node.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the state is unchanged.
+    pub fn assign(
+        &mut self,
+        selector: &str,
+        address: IpAddr,
+        now: Instant,
+    ) -> Result<Selected, CommandError> {
+        self.with_membership(|membership, context| membership.assign(selector, address, context), now)
+    }
+
+    /// Replaces the service names that are delegated to a node. No other node can own a delegated name.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the state is unchanged.
+    pub fn delegate(
+        &mut self,
+        selector: &str,
+        services: Vec<Name>,
+        now: Instant,
+    ) -> Result<Selected, CommandError> {
+        self.with_membership(|membership, context| membership.delegate(selector, services, context), now)
+    }
+
+    /// Approves a node as a router for a prefix. The route becomes active when the node also advertises it.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the state is unchanged.
+    pub fn approve_route(
+        &mut self,
+        selector: &str,
+        prefix: IpNet,
+        now: Instant,
+    ) -> Result<Selected, CommandError> {
+        self.with_membership(|membership, context| membership.approve_route(selector, prefix, context), now)
+    }
+
+    /// Revokes the approval of [`Node::approve_route`].
+    ///
+    /// # Errors
+    /// [`CommandError`]; the state is unchanged.
+    pub fn reject_route(
+        &mut self,
+        selector: &str,
+        prefix: IpNet,
+        now: Instant,
+    ) -> Result<Selected, CommandError> {
+        self.with_membership(|membership, context| membership.reject_route(selector, prefix, context), now)
+    }
+
+    /// Checks that nodes may route this prefix.
+    ///
+    /// # Errors
+    /// [`CommandError::Prefix`] and [`CommandError::PrefixOfNetwork`].
+    pub fn check_prefix(&self, prefix: IpNet) -> Result<(), CommandError> {
+        self.membership.check_prefix(prefix)
+    }
+
+    /// Removes a node from the network permanently.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the state is unchanged.
+    pub fn revoke(&mut self, selector: &str, now: Instant) -> Result<Selected, CommandError> {
+        self.with_membership(|membership, context| membership.revoke(selector, context), now)
+    }
+}
+
+/// The network.
+impl Node {
+    /// Creates an invite. The state file is queued as [`crate::Output::Persist`]; show the invite only after that write has
+    /// succeeded.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the state is unchanged.
+    pub fn invite(&mut self, request: &InviteRequest, now: Instant) -> Result<Invite, CommandError> {
+        self.with_membership(|membership, context| membership.invite(request, context), now)
+    }
+
+    /// Removes an invite whose state file could not be written.
+    pub fn forget_invite(&mut self, id: &InviteId) {
+        self.membership.forget_invite(id);
+        self.tables.outdate();
+    }
+
+    /// The network's policies by name. The one with the highest sequence applies, whichever admin signed it; of two
+    /// with the same sequence, the one whose record is higher byte by byte. Withdrawn policies are omitted.
+    #[must_use]
+    pub fn policies(&self) -> BTreeMap<Name, Policy> {
+        self.membership.policies(self.directory.registry())
+    }
+
+    /// Signs a policy and replaces the one with the same name. An empty document withdraws it.
+    ///
+    /// # Errors
+    /// [`CommandError::NotAdmin`], [`CommandError::Revoked`], and [`CommandError::Policy`] if the policy is too long
+    /// for a record, its media type is invalid, or the network has no room for more policies.
+    pub fn publish_policy(&mut self, policy: Policy, now: Instant) -> Result<(), CommandError> {
+        self.with_membership(|membership, context| membership.publish_policy(policy, context), now)
+    }
+
+    /// Copies of the root key for printing: one complete key, or one share for each of three holders.
+    ///
+    /// # Errors
+    /// [`CommandError::NotRoot`].
+    pub fn recovery_keys(
+        &mut self,
+        holders: Option<[Name; SHARES]>,
+    ) -> Result<Vec<RecoveryKey>, CommandError> {
+        let keys = self.membership.recovery_keys(holders, &mut self.random)?;
+        self.persist(StateFile::Network, self.membership.encoded_network());
+        Ok(keys)
+    }
+
+    /// Restores the root key from its copies. This node then becomes an admin and can do everything that requires the
+    /// root key.
+    ///
+    /// The clock does not matter: a network whose credentials have all expired can be recovered too.
+    ///
+    /// # Errors
+    /// [`CommandError`]; nothing has changed in that case.
+    pub fn recover(&mut self, keys: &[RecoveryKey], now: Instant) -> Result<Selected, CommandError> {
+        self.with_membership(|membership, context| membership.recover(keys, context), now)
+    }
+}

@@ -1,0 +1,210 @@
+//! Routes new records to the components that they concern.
+
+use super::directory::ChangedLease;
+use super::{Event, Node, Output};
+use crate::drops::DropReason;
+use crate::limits::LEASES_DELAY;
+use crate::peers::Peers;
+use crate::state::StateFile;
+use registry::Registry;
+use std::collections::BTreeSet;
+use std::time::Instant;
+use wire::record::{Content, Key};
+use wire::{Candidate, Chain, Kind, NetworkId, NodeId};
+
+impl Node {
+    /// Applies the content of a record that is not a lease.
+    pub(super) fn apply(&mut self, content: Content, now: Instant) {
+        match content {
+            Content::Member { chain, candidates } => {
+                let node = chain.claims().node;
+                self.learn_chain(chain);
+                self.take_in(node, &candidates, now);
+            }
+            Content::Revocation { node, by, by_root } => {
+                let by = by.claims().node;
+                self.with_membership(|membership, _| membership.handle_revocation(node, by, by_root), now);
+                if by_root {
+                    self.reapply_credentials_signed_by(node, now);
+                    self.reinstate_revoked_by(&node, now);
+                }
+                self.expel_revoked(now);
+                self.membership.handle_exclusion(node, now);
+            }
+            Content::Epoch { by, .. } => {
+                self.learn_chain(*by);
+                self.handle_epoch_records(now);
+            }
+            // Keep the admin's credentials, so that its policies can be attributed when it is no longer an admin.
+            Content::Policy { by, .. } => self.learn_chain(*by),
+            Content::LinkState { node, state } => self.take_link_state(node, state, now),
+            Content::Routes { node, offers } => {
+                self.naming.handle_advertised_routes(node, offers, self.membership.members());
+            }
+            // Leases do not affect membership: see `apply_lease`.
+            Content::Service { .. }
+            | Content::Claim { .. }
+            | Content::Attestation { .. }
+            | Content::Guest { .. }
+            | Content::AppRecord { .. }
+            | Content::Withdrawn { .. } => {}
+            Content::Reissue { chain } => {
+                let node = chain.claims().node;
+                if !chain.is_of_root()
+                    && self.membership.members().chain(&node).is_some_and(Chain::is_of_root)
+                {
+                    return self.drops.count(DropReason::Authority);
+                }
+                if node != self.identity.node() {
+                    self.learn_chain(chain);
+                    // If the node was revoked together with the admin that had signed it, it is a member again.
+                    let candidates = self.announced_candidates(node);
+                    self.take_in(node, &candidates, now);
+                } else if self.membership.members().outranks(&chain, self.membership.members().own()) {
+                    self.with_membership(|membership, context| membership.adopt(chain, context, now), now);
+                }
+            }
+        }
+    }
+
+    /// Applies a lease that has become the latest for its key.
+    pub(super) fn apply_lease(&mut self, lease: &ChangedLease, now: Instant) {
+        let ChangedLease { record, content, must_be_written } = lease;
+        let names_changed =
+            self.enter_naming(|naming, around| naming.handle_record(record, content, around, now), now);
+        if names_changed || *must_be_written {
+            // Write our own attestations at once. After a crash, the first node that we meet may claim the same name.
+            let body = record.body();
+            let is_our_word = body.kind == Kind::Attestation && body.owner == self.identity.node();
+            let write_at = if is_our_word { now } else { now + LEASES_DELAY };
+            self.files.write_by(StateFile::Leases, write_at);
+        }
+    }
+
+    /// Publishes the current state of one of our records again, because a peer has sent an outdated one.
+    pub(super) fn publish_again(&mut self, key: &Key, now: Instant) {
+        if matches!(key.kind, Kind::Member | Kind::Routes) {
+            self.announce(now);
+            self.enter_naming(|naming, around| naming.announce_offers(around), now);
+        } else {
+            self.enter_naming(|naming, around| naming.handle_own_lease(key, around, now), now);
+        }
+    }
+
+    /// Drops the leases and advertised routes of a node that is no longer a member.
+    fn forget_offers(&mut self, node: NodeId, now: Instant) {
+        self.directory.forget(&Key { kind: Kind::Routes, owner: node, name: String::new() });
+        for kind in Kind::all().filter(|kind| kind.can_be_withdrawn()) {
+            self.directory.forget_owner(kind, node);
+        }
+        self.enter_naming(|naming, around| naming.handle_removal(node, around, now), now);
+    }
+
+    /// Applies reissued credentials again for all nodes whose credentials a revoked admin has signed, because its
+    /// signatures now rank lowest. We may have accepted some that it signed after its revocation, before we received
+    /// that.
+    fn reapply_credentials_signed_by(&mut self, admin: NodeId, now: Instant) {
+        let signed: BTreeSet<String> = self
+            .membership
+            .members()
+            .chains_signed_by(admin)
+            .iter()
+            .map(|chain| chain.claims().node.to_string())
+            .collect();
+        let of_others = |key: &Key| key.owner != admin && signed.contains(&key.name);
+        let held = self.directory.registry().of_kind(Kind::Reissue).filter(|record| of_others(&record.key()));
+        let contents: Vec<_> =
+            held.filter_map(|record| record.content(&self.membership.members().id()).ok()).collect();
+        contents.into_iter().for_each(|content| self.apply(content, now));
+    }
+
+    /// Reinstates the nodes that only this admin had revoked, because it was revoked itself.
+    fn reinstate_revoked_by(&mut self, admin: &NodeId, now: Instant) {
+        if self.membership.members().has_revoked_others(admin) {
+            self.take_in_members(now);
+        }
+    }
+
+    pub(super) fn take_in_members(&mut self, now: Instant) {
+        let members: Vec<NodeId> = self.membership.members().iter().map(|claims| claims.node).collect();
+        for node in members {
+            let candidates = self.announced_candidates(node);
+            self.take_in(node, &candidates, now);
+        }
+    }
+
+    /// Adds a node to the peers, or removes it if it was revoked.
+    fn take_in(&mut self, node: NodeId, candidates: &[Candidate], now: Instant) {
+        let Some(chain) = self.membership.members().chain(&node) else { return };
+        let noise_key = chain.claims().noise_key;
+        if self.membership.members().is_revoked(chain) {
+            self.expel(node, now);
+            return;
+        }
+        self.with_peering(
+            |peering, context| peering.handle_member(node, noise_key, candidates, context, now),
+            now,
+        );
+    }
+
+    fn announced_candidates(&self, node: NodeId) -> Vec<Candidate> {
+        let network = self.membership.members().id();
+        announced_candidates(&node, self.peering.peers(), self.directory.registry(), &network)
+    }
+
+    /// Deletes the policies and epochs that a node has signed as an admin.
+    fn forget_decrees(&mut self, node: NodeId, now: Instant) {
+        self.directory.forget_owner(Kind::Policy, node);
+        if self.directory.registry().of_owner(Kind::Epoch, node).next().is_some() {
+            self.directory.forget_owner(Kind::Epoch, node);
+            self.handle_epoch_records(now);
+        }
+    }
+
+    fn handle_epoch_records(&mut self, now: Instant) {
+        self.with_membership(|membership, context| membership.handle_epoch_records(context, now), now);
+    }
+
+    fn expel_revoked(&mut self, now: Instant) {
+        let revoked: Vec<NodeId> = self.membership.members().revoked().map(|claims| claims.node).collect();
+        for node in revoked {
+            self.expel(node, now);
+        }
+    }
+
+    /// Drops all state of a node that is no longer a member.
+    fn expel(&mut self, node: NodeId, now: Instant) {
+        if node == self.identity.node() {
+            return;
+        }
+        // Its link state is no longer accepted, so drop it too. Nodes that received the revocation first never had it,
+        // and records would differ forever.
+        self.directory.forget(&Key { kind: Kind::LinkState, owner: node, name: String::new() });
+        self.peering.forget_links_of(node);
+        self.forget_offers(node, now);
+        self.forget_decrees(node, now);
+        if self.peering.peers().contains_key(&node) {
+            self.with_peering(|peering, _| peering.forget_peer(&node, now), now);
+            let name = self.name_of(&node);
+            self.outputs.push_back(Output::Event(Event::Revoked(node, name)));
+            self.publish_tables();
+        }
+    }
+}
+
+/// The addresses that a node advertises in its member record.
+pub(super) fn announced_candidates(
+    node: &NodeId,
+    peers: &Peers,
+    registry: &Registry,
+    network: &NetworkId,
+) -> Vec<Candidate> {
+    if let Some(peer) = peers.get(node) {
+        return peer.paths.candidates.announced().to_vec();
+    }
+    let key = Key { kind: Kind::Member, owner: *node, name: String::new() };
+    match registry.get(&key).map(|record| record.content(network)) {
+        Some(Ok(Content::Member { candidates, .. })) => candidates,
+        _ => vec![],
+    }
+}

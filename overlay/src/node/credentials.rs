@@ -1,0 +1,183 @@
+//! Connects membership with the other components: gives it what it reads, and carries out its outputs.
+
+use super::membership::{Context, Membership, MembershipOutput};
+use super::timers::Timer;
+use super::{Event, Node, Output};
+use crate::drops::DropReason;
+use crate::limits::ENROLMENT_LIFE;
+use crate::state::StateFile;
+use nat::Remote;
+use std::time::Instant;
+use wire::datagram::Enrolment;
+use wire::{Candidate, Chain, Claims, Name, NodeId, NoisePublicKey};
+
+/// The timer of membership.
+pub(super) const TIMERS: &[Timer] = &[Timer {
+    next: |node, _| node.membership.deadline(),
+    run: |node, now| {
+        node.with_membership(|membership, context| membership.handle_timeout(context, now), now);
+    },
+}];
+
+impl Node {
+    /// Passes an input to membership, and carries out its outputs.
+    pub(super) fn with_membership<T>(
+        &mut self,
+        input: impl FnOnce(&mut Membership, &mut Context<'_>) -> T,
+        now: Instant,
+    ) -> T {
+        let mut context = Context {
+            identity: &self.identity,
+            registry: self.directory.registry(),
+            naming: &self.naming,
+            peers: self.peering.peers(),
+            topology: self.peering.topology(),
+            candidates: self.peering.candidates(),
+            limiter: self.peering.handshake_limiter(),
+            unix_s: self.clock.unix_s(now),
+            random: &mut self.random,
+        };
+        let result = input(&mut self.membership, &mut context);
+        // An output can lead to another input. Its outputs come before the remaining ones.
+        let outputs: Vec<_> = std::iter::from_fn(|| self.membership.poll_output()).collect();
+        for output in outputs {
+            self.route_membership(output, now);
+        }
+        result
+    }
+
+    fn route_membership(&mut self, output: MembershipOutput, now: Instant) {
+        match output {
+            MembershipOutput::Send { to, message } => self.send(&to, &message, now),
+            MembershipOutput::SendSecret { to, message } => {
+                self.with_peering(|peering, _| peering.send_secret(&to, &message), now);
+            }
+            MembershipOutput::Transmit { remote, bytes } => {
+                self.with_peering(|peering, _| peering.transmit(remote, bytes), now);
+            }
+            MembershipOutput::NeedSession(node) => {
+                self.with_peering(|peering, _| peering.need_session(&node, now), now);
+            }
+            MembershipOutput::Publish { content, key, with_root } => {
+                let root = self.membership.members().network.root.clone().filter(|_| with_root);
+                self.publish_record(&content, &key, root.as_ref(), now);
+            }
+            MembershipOutput::Put { record, content } => {
+                self.with_directory(|directory, context| directory.put(*record, *content, context, now), now);
+            }
+            MembershipOutput::Tell { to, record } => {
+                self.with_directory(|directory, _| directory.tell(&to, &record, None), now);
+            }
+            MembershipOutput::Write(file) => self.write_file(file, now),
+            MembershipOutput::WriteFirst { file, bytes } => {
+                let ticket = self.persist(file, bytes);
+                self.membership.handle_ticket(file, ticket);
+            }
+            MembershipOutput::Admitted { node, noise_key, candidate } => {
+                self.welcome(node, noise_key, candidate, now);
+            }
+            MembershipOutput::InvitesChanged => self.tables.outdate(),
+            MembershipOutput::RoutesChanged => self.tables.outdate_routes(),
+            MembershipOutput::SecretsChanged => {
+                self.with_peering(|peering, context| peering.handle_secrets(context), now);
+            }
+            MembershipOutput::StandingChanged => self.handle_standing(now),
+            MembershipOutput::Addresses(addresses) => self.outputs.push_back(Output::Addresses(addresses)),
+            MembershipOutput::CredentialChanged => {
+                self.enter_naming(|naming, around| naming.handle_own_credential(around), now);
+            }
+            MembershipOutput::Reviewed { is_admin } => {
+                self.naming.look_for_used_up(now);
+                if is_admin {
+                    self.enter_naming(|naming, around| naming.look_at_hosts(around, now), now);
+                }
+            }
+            MembershipOutput::Continue(step) => {
+                self.with_membership(|membership, context| membership.handle_step(step, context, now), now);
+            }
+            MembershipOutput::Event(event) => self.outputs.push_back(Output::Event(event)),
+            MembershipOutput::Dropped(reason) => self.drops.count(reason),
+        }
+    }
+
+    /// Adds a machine that was admitted to the peers.
+    fn welcome(
+        &mut self,
+        node: NodeId,
+        noise_key: NoisePublicKey,
+        candidate: Option<Candidate>,
+        now: Instant,
+    ) {
+        let is_dialled = self.with_peering(
+            |peering, context| peering.handle_admitted(node, noise_key, candidate, context, now),
+            now,
+        );
+        if is_dialled {
+            // Write this now, so that we can dial the new node even after a crash.
+            self.files.write_by(StateFile::Contacts, now);
+        }
+    }
+
+    /// Drops our peers after we were revoked, or connects again after we were reinstated.
+    fn handle_standing(&mut self, now: Instant) {
+        if self.membership.is_revoked() {
+            let peers = self.peering.peers().keys().copied();
+            let lost: Vec<NodeId> = peers.filter(|node| !self.membership.may_be_peer(node)).collect();
+            for node in lost {
+                self.with_peering(|peering, _| peering.forget_peer(&node, now), now);
+            }
+            self.outputs.push_back(Output::Event(Event::SelfRevoked));
+        } else {
+            self.outputs.push_back(Output::Event(Event::SelfReinstated));
+            self.announce(now);
+            self.take_in_members(now);
+        }
+        self.tables.outdate_routes();
+        self.outputs.push_back(Output::Guests(self.hosted_guests()));
+        self.write_file(StateFile::Records, now);
+    }
+
+    /// Publishes credentials and revocations again that belong to used invites, if they were lost in a restart.
+    pub(super) fn restore_issued(&mut self, now: Instant) {
+        for chain in self.membership.issued_chains() {
+            self.with_membership(|membership, _| membership.restore_issued(chain), now);
+        }
+        for node in self.membership.replaced_nodes() {
+            self.with_membership(|membership, context| membership.revoke_replaced(node, context), now);
+        }
+    }
+
+    /// Handles an enrolment datagram that a worker has admitted.
+    pub(super) fn consume_enrolment(&mut self, message: &Enrolment<'_>, remote: Remote, now: Instant) {
+        let outcome = self.with_membership(
+            |membership, context| membership.handle_enrolment(message, remote, context, now),
+            now,
+        );
+        match outcome {
+            Some(()) => self.peering.keep_stream(remote, now + ENROLMENT_LIFE),
+            None => self.drops.count(DropReason::Enrolment),
+        }
+    }
+
+    /// Signs and broadcasts our member record if its content has changed.
+    pub(super) fn announce(&mut self, now: Instant) {
+        self.with_membership(|membership, context| membership.announce(context, now), now);
+    }
+
+    /// Stores a verified credential from a handshake or a record.
+    pub(super) fn learn_chain(&mut self, chain: Chain) {
+        if self.membership.handle_credential(chain) {
+            self.tables.outdate_routes();
+        }
+    }
+
+    /// The claims in a node's credential; `None` if it is not a member.
+    pub(super) fn credentials(&self, node: &NodeId) -> Option<&Claims> {
+        self.membership.members().credentials(node)
+    }
+
+    /// A node's name, or its short id if we do not have its credential.
+    pub(super) fn name_of(&self, node: &NodeId) -> Name {
+        self.membership.members().name_of(node)
+    }
+}

@@ -1,0 +1,225 @@
+//! The directory: all records that this node holds, how they spread, and how missing ones are found.
+//!
+//! ```text
+//! sessions, messages of peers, records to publish, lookups ─▶ handle_*
+//! poll_output ─▶ messages to send, changed and expired records, files to write, results
+//! ```
+//!
+//! * `records` verifies, merges and publishes records, and `leases` ends those that expire.
+//! * `gossip` forwards new records to the neighbours that `neighbours` chooses.
+//! * `sync` compares records with peers and finds those that got lost.
+//! * `share` decides which shard this node holds, and `lookup` queries the nodes of other shards.
+//! * `app_records` publishes records of other programs.
+//! * `peers` stores the state of each peer, and `output` lists the directory's effects.
+//!
+//! The directory reads the content of a record only to decide how to store and forward it. The other components apply
+//! it. It must not call them: [`Context`] contains everything that it reads from them.
+
+mod app_records;
+mod gossip;
+mod leases;
+mod lookup;
+mod neighbours;
+mod output;
+mod peers;
+mod records;
+mod share;
+mod sync;
+
+pub use app_records::AppRecordError;
+pub(super) use lookup::Answer;
+pub(super) use output::{ChangedLease, DirectoryOutput};
+
+use super::WaitReason;
+use crate::app_record::OwnAppRecord;
+use crate::identity::Identity;
+use crate::members::Members;
+use crate::peer::Connection;
+use crate::random::Random;
+use app_records::Applications;
+use ed25519_dalek::SigningKey;
+use gossip::Gossip;
+use lookup::Lookups;
+use neighbours::Neighbours;
+use peers::DirectoryPeers;
+use registry::Registry;
+use share::Shares;
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Instant;
+use sync::Sync;
+use wire::control::Message;
+use wire::record::Key;
+use wire::{Kind, Name, NodeId, Record, Revision};
+
+/// The state of the other components, as far as the directory reads it.
+pub(super) struct Context<'a> {
+    /// Credentials and revocations.
+    pub(super) members: &'a Members,
+    /// Whether this node was revoked.
+    pub(super) is_revoked: bool,
+    /// Number of the latest epoch that has a record; 0 if there is none.
+    pub(super) epoch: u32,
+    /// Returns the service names that this node publishes under or claims.
+    pub(super) own_services: &'a dyn Fn() -> BTreeSet<Name>,
+    /// Wall clock, in seconds since 1970.
+    pub(super) unix_s: u64,
+}
+
+/// The state of the directory.
+pub(super) struct Directory {
+    own: NodeId,
+    signing: SigningKey,
+    /// Number of this node's starts.
+    starts: u64,
+    started: Instant,
+    /// The highest protocol revision that this node speaks.
+    revision: Revision,
+    peers: DirectoryPeers,
+    registry: Registry,
+    sync: Sync,
+    shares: Shares,
+    lookups: Lookups,
+    gossip: Gossip,
+    neighbours: Neighbours,
+    applications: Applications,
+    outputs: VecDeque<DirectoryOutput>,
+}
+
+impl Directory {
+    /// An empty directory of a node whose highest protocol revision is `revision`. Up to `full_replication_max` sharded
+    /// records, the node holds all of them.
+    pub(super) fn new(
+        identity: &Identity,
+        revision: Revision,
+        full_replication_max: usize,
+        app_records: Vec<OwnAppRecord>,
+        random: &mut Random,
+        now: Instant,
+    ) -> Self {
+        let own = identity.node();
+        Self {
+            own,
+            signing: identity.signing.clone(),
+            starts: identity.starts,
+            started: now,
+            revision,
+            peers: DirectoryPeers::default(),
+            registry: Registry::of_node(own, full_replication_max),
+            sync: Sync::new(now),
+            shares: Shares::new(now),
+            lookups: Lookups::new(random.u64()),
+            gossip: Gossip::default(),
+            neighbours: Neighbours::new(own, random.u64(), now),
+            applications: Applications::new(app_records, now),
+            outputs: VecDeque::new(),
+        }
+    }
+
+    /// All records.
+    pub(super) fn registry(&self) -> &Registry {
+        &self.registry
+    }
+
+    /// The neighbours that exchange gossip with us.
+    pub(super) fn neighbours(&self) -> &Neighbours {
+        &self.neighbours
+    }
+
+    /// Deletes a record here, without telling other nodes.
+    pub(super) fn forget(&mut self, key: &Key) {
+        self.registry.forget(key);
+    }
+
+    /// Deletes all records of one kind that a node owns, without telling other nodes.
+    pub(super) fn forget_owner(&mut self, kind: Kind, owner: NodeId) {
+        self.registry.forget_owner(kind, owner);
+    }
+
+    /// Schedules a new snapshot of the application records.
+    pub(super) fn app_records_changed(&mut self, now: Instant) {
+        self.applications.handle_change(now);
+    }
+
+    /// The connection to a peer may have changed.
+    pub(super) fn handle_connection(&mut self, node: &NodeId, connection: Connection) {
+        self.peers.handle_connection(node, connection);
+    }
+
+    /// There is a new session with a peer. It may have restarted and have other records now.
+    pub(super) fn handle_session(&mut self, node: &NodeId, now: Instant) {
+        self.forget_report(node);
+        self.sync.handle_doubt(now);
+    }
+
+    /// The session with a peer was closed.
+    pub(super) fn handle_disconnected(&mut self, node: &NodeId, now: Instant) {
+        self.forget_report(node);
+        self.handle_unreachable(node, now);
+    }
+
+    fn forget_report(&mut self, node: &NodeId) {
+        if let Some(peer) = self.peers.get_mut(node) {
+            peer.told = None;
+        }
+    }
+
+    /// Whether a peer's budget allows us to reply to its requests now.
+    pub(super) fn may_ask(&self, node: &NodeId, now: Instant) -> bool {
+        self.peers.get(node).is_some_and(|peer| peer.may_ask(now))
+    }
+
+    /// Charges a peer for bytes that we sent in reply to its requests.
+    pub(super) fn handle_answered(&mut self, node: &NodeId, bytes: u64, now: Instant) {
+        if let Some(peer) = self.peers.get_mut(node) {
+            peer.note_answered(bytes, now);
+        }
+    }
+
+    /// Does what is due. It may be called at any time.
+    pub(super) fn handle_timeout(&mut self, context: &Context<'_>, random: &mut Random, now: Instant) {
+        self.run_sync(random, now);
+        self.run_neighbours(random, now);
+        self.run_shares(context, now);
+        self.run_gossip(now);
+        self.run_leases(now);
+        self.run_lookups(context, now);
+        self.run_app_records(context, now);
+    }
+
+    /// When to call [`Directory::handle_timeout`], and why.
+    pub(super) fn deadline(&self) -> Option<(Instant, WaitReason)> {
+        let deadlines = [
+            (self.sync.deadline(), WaitReason::Sync),
+            (self.neighbours_deadline(), WaitReason::Neighbours),
+            (self.shares.deadline(), WaitReason::Share),
+            (self.gossip.deadline(), WaitReason::Gossip),
+            (self.lease_deadline(), WaitReason::Lease),
+            (self.lookups.deadline(), WaitReason::Find),
+            (self.applications.deadline(), WaitReason::AppRecords),
+        ];
+        deadlines.into_iter().filter_map(|(at, reason)| Some((at?, reason))).min_by_key(|(at, _)| *at)
+    }
+
+    /// Returns the next action. Call it after each input, until there is none.
+    pub(super) fn poll_output(&mut self) -> Option<DirectoryOutput> {
+        self.outputs.pop_front()
+    }
+
+    fn push(&mut self, output: DirectoryOutput) {
+        self.outputs.push_back(output);
+    }
+
+    fn send(&mut self, to: &NodeId, message: Message) {
+        self.push(DirectoryOutput::Send { to: *to, message });
+    }
+
+    /// Sends a record to a peer if its revision includes records of this kind.
+    pub(super) fn tell(&mut self, to: &NodeId, record: &Record, age_s: Option<u32>) {
+        if record.body().kind.revision() <= self.peers.revision_with(to) {
+            self.send(to, Message::Record { bytes: record.bytes().to_vec().into(), age_s });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

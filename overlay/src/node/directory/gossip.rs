@@ -1,0 +1,214 @@
+//! Gossip: the directory's side of Plumtree ([`registry::Plumtree`]), which forwards new records from neighbour to
+//! neighbour.
+//!
+//! In a full mesh, all connected peers are neighbours, and any of their links can be part of the tree.
+
+use super::Directory;
+use crate::limits::{PASSED_ON_KNOWN_MAX, PASSED_ON_MAX};
+use registry::{Plumtree, PlumtreeOutput, RateLimiter};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::{Duration, Instant};
+use wire::control::{HaveEntry, Message};
+use wire::gossip::GossipMessage;
+use wire::record::LookupName;
+use wire::{Kind, NodeId, Record};
+
+/// The state of the broadcast tree.
+#[derive(Default)]
+pub(in crate::node) struct Gossip {
+    broadcast: Plumtree,
+    /// Limits how often new records of other owners are forwarded.
+    rate_limiter: RateLimiter,
+    neighbours: BTreeSet<NodeId>,
+    /// Whether `neighbours` may be out of date.
+    neighbours_are_old: bool,
+    next: Option<Instant>,
+    passed_on: PassedOn,
+}
+
+/// New records that we forward but do not hold, because other nodes hold them.
+#[derive(Default)]
+struct PassedOn {
+    /// Sequence numbers by key hash.
+    known: BTreeMap<u64, u64>,
+    /// Key hashes in order of arrival.
+    order: VecDeque<u64>,
+    /// The latest records, with their age on arrival and the time of arrival.
+    records: BTreeMap<u64, (Record, Duration, Instant)>,
+    latest: VecDeque<u64>,
+}
+
+impl Gossip {
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.next
+    }
+}
+
+impl PassedOn {
+    fn note(&mut self, news: HaveEntry, record: Record, age: Duration, now: Instant) {
+        if self.known.insert(news.key, news.sequence).is_none() {
+            self.order.push_back(news.key);
+        }
+        if self.records.insert(news.key, (record, age, now)).is_none() {
+            self.latest.push_back(news.key);
+        }
+        if self.order.len() > PASSED_ON_KNOWN_MAX
+            && let Some(oldest) = self.order.pop_front()
+        {
+            self.known.remove(&oldest);
+        }
+        if self.latest.len() > PASSED_ON_MAX
+            && let Some(oldest) = self.latest.pop_front()
+        {
+            self.records.remove(&oldest);
+        }
+    }
+
+    fn knows(&self, news: &HaveEntry) -> bool {
+        self.known.get(&news.key).is_some_and(|sequence| *sequence >= news.sequence)
+    }
+}
+
+impl Directory {
+    /// Updates the neighbours later, because sessions or neighbours have changed.
+    pub(super) fn gossip_neighbours_changed(&mut self, now: Instant) {
+        self.gossip.neighbours_are_old = true;
+        self.gossip.next = Some(now);
+    }
+
+    /// Whether to forward a new record of an owner. Our own records are always forwarded.
+    pub(super) fn may_forward(&mut self, owner: NodeId, from: Option<NodeId>, now: Instant) -> bool {
+        from.is_none() || self.gossip.rate_limiter.take(owner, now)
+    }
+
+    /// Notes a new record that is not forwarded.
+    pub(super) fn keep(&mut self, news: &HaveEntry, now: Instant) {
+        self.gossip.broadcast.handle_kept(news);
+        self.gossip.next = Some(now);
+    }
+
+    /// Forwards a new record.
+    pub(super) fn broadcast(&mut self, news: HaveEntry, from: Option<NodeId>, now: Instant) {
+        self.take_news_neighbours();
+        self.gossip.broadcast.handle_news(news, from, now);
+        self.gossip.next = Some(now);
+    }
+
+    /// Sends all further records to every neighbour directly. Called before a shutdown, when neighbours can no longer
+    /// request them.
+    pub(in crate::node) fn spread_to_all(&mut self) {
+        self.take_news_neighbours();
+        self.gossip.broadcast.send_to_all();
+    }
+
+    /// Notes a record that we already had.
+    pub(super) fn note_duplicate(&mut self, news: &HaveEntry, from: NodeId, now: Instant) {
+        self.gossip.broadcast.handle_duplicate(news, from);
+        self.gossip.next = Some(now);
+    }
+
+    /// Handles a message about new records.
+    pub(in crate::node) fn handle_gossip(&mut self, node: NodeId, message: &GossipMessage, now: Instant) {
+        self.take_news_neighbours();
+        let (registry, passed_on) = (&self.registry, &self.gossip.passed_on);
+        // If we hold a record, only its latest version counts, even if we have forwarded others.
+        let is_others = |news: &HaveEntry| registry.by_hashes(&[news.key]).is_empty();
+        let holds = |news: &HaveEntry| registry.holds(news) || (is_others(news) && passed_on.knows(news));
+        self.gossip.broadcast.handle_message(node, message, holds, now);
+        self.gossip.next = Some(now);
+    }
+
+    /// Sends what is due.
+    pub(in crate::node) fn run_gossip(&mut self, now: Instant) {
+        if self.gossip.next.is_none_or(|at| now < at) {
+            return;
+        }
+        self.take_news_neighbours();
+        loop {
+            match self.gossip.broadcast.poll_output(now) {
+                PlumtreeOutput::SendRecord(node, news) => {
+                    let Some((record, age_s)) = self.news_of(news.key, now) else {
+                        // The record has expired or was evicted.
+                        continue;
+                    };
+                    self.tell(&node, &record, age_s);
+                }
+                PlumtreeOutput::Send(node, message) => {
+                    if let Some(message) = self.known_news(&node, message) {
+                        self.send(&node, Message::Gossip(message));
+                    }
+                }
+                PlumtreeOutput::Wait(until) => {
+                    self.gossip.next = until;
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Removes records that the peer's revision does not include from a gossip message; `None` if nothing is left.
+    pub(in crate::node) fn known_news(&self, node: &NodeId, message: GossipMessage) -> Option<GossipMessage> {
+        let GossipMessage::IHave { mut news } = message else { return Some(message) };
+        let revision = self.peers.revision_with(node);
+        news.retain(|news| self.kind_of_news(news.key).is_some_and(|kind| kind.revision() <= revision));
+        (!news.is_empty()).then_some(GossipMessage::IHave { news })
+    }
+
+    /// Forwards a new record that other nodes hold, and remembers it to recognize duplicates.
+    pub(super) fn forward_record(
+        &mut self,
+        record: Record,
+        age: Duration,
+        news: HaveEntry,
+        from: Option<NodeId>,
+        now: Instant,
+    ) {
+        self.gossip.passed_on.note(news, record, age, now);
+        self.broadcast(news, from, now);
+    }
+
+    /// Whether we have already forwarded this record without holding it.
+    pub(super) fn was_passed_on(&self, news: &HaveEntry) -> bool {
+        self.gossip.passed_on.knows(news)
+    }
+
+    /// Records about a name that we have recently forwarded, with their ages.
+    pub(super) fn passed_on_about(&self, name: &LookupName, now: Instant) -> Vec<(Record, Duration)> {
+        let records = self.gossip.passed_on.records.values();
+        let about = records.filter(|(record, ..)| record.key().lookup_name() == name.as_str());
+        about.map(|(record, age, at)| (record.clone(), *age + now.saturating_duration_since(*at))).collect()
+    }
+
+    /// The kind of a record that we hold or have recently forwarded.
+    fn kind_of_news(&self, key: u64) -> Option<Kind> {
+        let passed_on = || self.gossip.passed_on.records.get(&key).map(|(record, ..)| record.body().kind);
+        self.registry.kind_of(key).or_else(passed_on)
+    }
+
+    fn news_of(&self, key: u64, now: Instant) -> Option<(Record, Option<u32>)> {
+        if let Some(record) = self.registry.by_hashes(&[key]).first() {
+            return Some(((*record).clone(), self.age_s(record, now)));
+        }
+        let (record, age, since) = self.gossip.passed_on.records.get(&key)?;
+        let age = *age + now.saturating_duration_since(*since);
+        Some((record.clone(), Some(u32::try_from(age.as_secs()).unwrap_or(u32::MAX))))
+    }
+
+    fn take_news_neighbours(&mut self) {
+        if !std::mem::take(&mut self.gossip.neighbours_are_old) {
+            return;
+        }
+        let neighbours: BTreeSet<NodeId> = if self.peers.is_full_mesh() {
+            self.peers.connected().map(|peer| peer.node).collect()
+        } else {
+            self.neighbours.active().collect()
+        };
+        for node in self.gossip.neighbours.difference(&neighbours) {
+            self.gossip.broadcast.handle_neighbour_left(node);
+        }
+        for node in neighbours.difference(&self.gossip.neighbours) {
+            self.gossip.broadcast.handle_neighbour_joined(*node);
+        }
+        self.gossip.neighbours = neighbours;
+    }
+}

@@ -1,0 +1,170 @@
+//! Leases of all nodes: which nodes may publish them, how old they are, when they expire, and which are written to
+//! disk.
+
+use super::{ChangedLease, Context, Directory, DirectoryOutput};
+use crate::drops::DropReason;
+use crate::limits::{AGE_SLACK, APP_RECORDS_STORED_MAX, LEASE_SLACK, LEASES_DELAY};
+use crate::state::{Leases, StateFile, encode_leases};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+use wire::credential::CLOCK_SKEW_S;
+use wire::record::{APP_RECORD_MEMORY_S, Authority, Content, Key, Lease};
+use wire::{Kind, Record};
+use zeroize::Zeroizing;
+
+impl Directory {
+    /// Signs a lease of ours with the next sequence number and broadcasts it. Does nothing if the kind is newer than
+    /// the protocol revisions that we speak.
+    pub(in crate::node) fn publish_lease(
+        &mut self,
+        content: &Content,
+        key: &Key,
+        ttl_s: u32,
+        labels: BTreeMap<String, String>,
+        context: &Context<'_>,
+        now: Instant,
+    ) {
+        if !self.speaks_of(key.kind) {
+            return;
+        }
+        let lease =
+            Lease { sequence: self.next_sequence(key, now), not_before_s: context.unix_s, ttl_s, labels };
+        match content.sign_lease(lease, &self.signing) {
+            Ok(record) => {
+                let said = |record: &Record| (record.body().payload.clone(), record.body().labels.clone());
+                let says_the_same = self.registry.get(key).map(said) == Some(said(&record));
+                self.merge(record, Duration::ZERO, content.clone(), None, context, now);
+                if !says_the_same {
+                    self.check_later(key.lookup_name(), context, now);
+                }
+            }
+            Err(_) => self.push(DirectoryOutput::Dropped(DropReason::Record)),
+        }
+    }
+
+    /// Withdraws a lease of ours on all nodes.
+    pub(in crate::node) fn withdraw(&mut self, key: &Key, context: &Context<'_>, now: Instant) {
+        let content = Content::Withdrawn { key: key.clone() };
+        let ttl_s = key.kind.tombstone_s().unwrap_or_default();
+        self.publish_lease(&content, key, ttl_s, BTreeMap::new(), context, now);
+    }
+
+    /// Age of a record in whole seconds, rounded, to send along with it; `None` if it is not a lease.
+    pub(in crate::node) fn age_s(&self, record: &Record, now: Instant) -> Option<u32> {
+        let age = self.registry.age(record, now)?;
+        Some(u32::try_from((age.as_millis() + 500) / 1000).unwrap_or(u32::MAX))
+    }
+
+    /// Announces a lease that has become the latest for its key.
+    pub(super) fn lease_changed(&mut self, record: Record, content: Content, was_there: bool, now: Instant) {
+        let must_be_written = self.applications.handle_record(&record, now) || !was_there;
+        let lease = ChangedLease { record, content, must_be_written };
+        self.push(DirectoryOutput::LeaseChanged(Box::new(lease)));
+    }
+
+    /// Handles leases that have expired, or that now belong to the shards of other nodes.
+    pub(super) fn leases_gone(&mut self, keys: Vec<Key>, now: Instant) {
+        if keys.iter().any(|key| key.kind.is_of_application()) {
+            self.applications.handle_change(now);
+        }
+        if !keys.is_empty() {
+            self.push(DirectoryOutput::LeasesEnded(keys));
+        }
+    }
+
+    /// Ends the leases that have expired.
+    pub(super) fn run_leases(&mut self, now: Instant) {
+        if self.lease_deadline().is_some_and(|at| now >= at) {
+            let ended = self.registry.end_leases(now);
+            if !ended.is_empty() {
+                self.push(DirectoryOutput::Write { file: StateFile::Leases, at: now + LEASES_DELAY });
+            }
+            self.leases_gone(ended, now);
+        }
+    }
+
+    /// The next expiry, delayed by [`LEASE_SLACK`] so that leases with similar expiry times expire together.
+    pub(super) fn lease_deadline(&self) -> Option<Instant> {
+        self.registry.deadline().map(|at| at + LEASE_SLACK)
+    }
+
+    /// The stored leases and the sequences of all leases, for the state file. `unix_s` is the wall clock, in seconds since
+    /// 1970.
+    pub(in crate::node) fn encoded_leases(&self, unix_s: u64, now: Instant) -> Zeroizing<Vec<u8>> {
+        let lease = |record: &Record| (record.clone(), self.registry.age(record, now).unwrap_or_default());
+        let kinds = Kind::all().filter(|kind| kind.can_be_withdrawn() && kind.rules().is_stored);
+        // Other nodes hold the application records that do not fit. Tombstones are short, and must not be lost.
+        let mut app_bytes = 0;
+        let fits = |record: &&Record| {
+            let is_limited = record.body().kind == Kind::AppRecord && !record.is_tombstone();
+            app_bytes += if is_limited { record.bytes().len() } else { 0 };
+            !is_limited || app_bytes <= APP_RECORDS_STORED_MAX
+        };
+        let kept = kinds.flat_map(|kind| self.registry.of_kind(kind)).filter(fits);
+        let leases = Leases {
+            written_s: unix_s,
+            claims: kept.map(lease).collect(),
+            sequences: self.registry.sequences().collect(),
+        };
+        encode_leases(&leases)
+    }
+
+    /// Restores leases from before the restart. They have aged by the time that the wall clock shows since they were
+    /// written, even if the clock was set in between.
+    pub(in crate::node) fn restore_leases(&mut self, leases: Leases, context: &Context<'_>, now: Instant) {
+        let off = Duration::from_secs(context.unix_s.saturating_sub(leases.written_s));
+        for (record, age) in leases.claims {
+            let Ok(content) = record.content(&context.members.id()) else { continue };
+            let kind = record.body().kind;
+            let is_stored = kind.can_be_withdrawn() && kind.rules().is_stored;
+            // We may have missed its deletion, and other nodes no longer remember that.
+            let is_stale = kind == Kind::AppRecord && off.as_secs() >= APP_RECORD_MEMORY_S.into();
+            if !is_stored || is_stale || !self.speaks_of(kind) {
+                continue;
+            }
+            if may_sign(&record, context)
+                && !has_expired(&record, context)
+                && self.registry.insert(record.clone(), age + off, now).is_news()
+            {
+                self.lease_changed(record, content, true, now);
+            }
+        }
+        for sequence in leases.sequences {
+            // Do not raise the floor for our own leases: if a peer still has one, we want to receive it and withdraw
+            // it, because our last withdrawal before a crash may have reached no peer. The sequence numbers of this run
+            // are higher than those of all earlier runs anyway.
+            let is_of_others = sequence.key.kind.can_be_withdrawn() && sequence.key.owner != self.own;
+            let is_known = self.speaks_of(sequence.key.kind);
+            if is_of_others && is_known && context.members.credentials(&sequence.key.owner).is_some() {
+                self.registry.remember(sequence, now);
+            }
+        }
+    }
+}
+
+/// Whether the owner of a record may publish records of this kind.
+pub(super) fn may_sign(record: &Record, context: &Context<'_>) -> bool {
+    let body = record.body();
+    match body.kind.rules().authority {
+        Authority::Proven => true,
+        // The owner's member record may not have arrived yet. Peers will send this record again.
+        Authority::AnyMember => context.members.credentials(&body.owner).is_some(),
+        Authority::AnyAdmin => {
+            context.members.credentials(&body.owner).is_some_and(|claims| claims.roles.admin)
+        }
+    }
+}
+
+/// Whether a record is a lease that expired long ago by the wall clock. A peer has replayed it.
+pub(super) fn has_expired(record: &Record, context: &Context<'_>) -> bool {
+    let body = record.body();
+    let end = body.not_before_s.saturating_add(body.ttl_s.into());
+    record.ttl().is_some() && context.unix_s > end.saturating_add(CLOCK_SKEW_S)
+}
+
+/// Age of a lease: the age that the peer reports, but at most the time since the signed date plus [`AGE_SLACK`]. If our
+/// clock is behind the owner's, the lease lives slightly longer.
+pub(super) fn believed_age(record: &Record, told_s: Option<u32>, unix_s: u64) -> Duration {
+    let signed = Duration::from_secs(unix_s.saturating_sub(record.body().not_before_s));
+    Duration::from_secs(told_s.unwrap_or(0).into()).min(signed + AGE_SLACK)
+}

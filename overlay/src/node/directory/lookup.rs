@@ -1,0 +1,435 @@
+//! Looks up names of services and application records in shards that other nodes hold, and caches the result for a
+//! while.
+//!
+//! ```text
+//! find ─▶ known here?  ─▶ Found at once
+//!           └▶ Find ─▶ the two nearest members, then others if those do not answer ─▶ Found with their records
+//! ```
+//!
+//! Records in an answer are verified like any other record. The cached name is then treated as if it were in our own
+//! shard, so gossip keeps it up to date. We believe that a name has no records if two members that hold its shard say
+//! so, or one if no other answers in time.
+
+mod answers;
+
+use super::peers::DirectoryPeer;
+use super::{Context, Directory, DirectoryOutput};
+use crate::limits::{
+    ASK_TIME, ASKED_AT_ONCE, ASKED_PER_NAME_MAX, ASKS_MAX, CHECK_DELAY, CLAIM_PATIENCE, FIND_TIME, FIND_WAIT,
+    FOUND_FRESH, FOUND_KEPT, FOUND_NAMES_MAX, NOT_FOUND_FRESH, OWN_NAMES_INTERVAL, OWN_NAMES_PAUSE,
+};
+use crate::peer::PeerState;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+use wire::control::{FOUND_MAX, HaveEntry, Message};
+use wire::record::{AppRecordName, Content, LookupName};
+use wire::{Name, NodeId, Record, ShardKey};
+
+/// Names that are being looked up, and cached ones.
+pub(in crate::node) struct Lookups {
+    names: BTreeMap<LookupName, Lookup>,
+    nonce: u16,
+    next: Option<Instant>,
+    /// When to check next whether other nodes have our records of our own names, and the last name that was checked.
+    own_names: Option<Instant>,
+    last_own: Option<LookupName>,
+}
+
+/// The lookup of one name.
+struct Lookup {
+    ask: Option<Query>,
+    /// When the last query ended with a complete answer, and whether that contained any records.
+    answered: Option<(Instant, bool)>,
+    /// When the name was first looked up.
+    began: Instant,
+    /// When the cached name expires.
+    until: Instant,
+    /// Whether a caller is waiting for [`DirectoryOutput::Found`].
+    is_wanted: bool,
+    /// When to check whether our records of this name have reached the members that hold its shard.
+    check: Option<Instant>,
+}
+
+/// A query in progress.
+struct Query {
+    began: Instant,
+    asked: Vec<Queried>,
+    /// When the first complete answer arrived.
+    complete: Option<Instant>,
+}
+
+struct Queried {
+    node: NodeId,
+    nonce: u16,
+    since: Instant,
+    is_sent: bool,
+    state: State,
+}
+
+enum State {
+    /// Some of its records have arrived, or none yet.
+    Answering(Vec<(Record, Content, Duration)>),
+    /// All of its records have arrived and were merged.
+    Complete(Vec<HaveEntry>),
+    /// It does not hold the name's shard, or sent an invalid answer.
+    Ignorant,
+}
+
+impl Queried {
+    fn is_under_way(&self, now: Instant) -> bool {
+        matches!(self.state, State::Answering(_)) && now < self.since + ASK_TIME
+    }
+}
+
+impl Query {
+    fn complete(&self) -> impl Iterator<Item = (NodeId, &Vec<HaveEntry>)> {
+        self.asked.iter().filter_map(|asked| match &asked.state {
+            State::Complete(entries) => Some((asked.node, entries)),
+            State::Answering(_) | State::Ignorant => None,
+        })
+    }
+}
+
+/// A message that answers a query ([`Message::Found`]).
+pub(in crate::node) struct Answer<'a> {
+    pub(in crate::node) nonce: u16,
+    /// Number of records in the whole answer; `None` if the peer does not hold the name's shard.
+    pub(in crate::node) count: Option<u8>,
+    /// One of these records.
+    pub(in crate::node) record: Option<&'a [u8]>,
+    /// Its age in seconds, as reported by the peer.
+    pub(in crate::node) age_s: Option<u32>,
+}
+
+impl Lookups {
+    pub(in crate::node) fn new(seed: u64) -> Self {
+        Self { names: BTreeMap::new(), nonce: seed as u16, next: None, own_names: None, last_own: None }
+    }
+
+    /// A new peer is connected, which may be able to answer.
+    pub(super) fn handle_connections(&mut self, now: Instant) {
+        if !self.names.is_empty() {
+            self.next = Some(now);
+        }
+        // The peer may lack our records, and we may lack its records.
+        self.own_names = self.own_names.map(|at| at.min(now + OWN_NAMES_PAUSE));
+    }
+
+    /// Some of our own names may be outside our shard, because it has shrunk or because they are new.
+    pub(super) fn check_own_names(&mut self, now: Instant) {
+        self.own_names.get_or_insert(now + OWN_NAMES_PAUSE);
+    }
+
+    pub(in crate::node) fn deadline(&self) -> Option<Instant> {
+        self.next.into_iter().chain(self.own_names).min()
+    }
+
+    /// Names of application records that a member has answered for. Gossip keeps them up to date.
+    pub(super) fn found_app_records(&self) -> impl Iterator<Item = &AppRecordName> {
+        self.names.iter().filter(|(_, sought)| sought.answered.is_some()).filter_map(|(name, _)| match name {
+            LookupName::AppRecord(name) => Some(name),
+            LookupName::Service(_) => None,
+        })
+    }
+}
+
+impl Directory {
+    /// Looks up a service name, here or at members that hold its shard. The result is [`DirectoryOutput::Found`], after at
+    /// most two seconds. Returns false if too many lookups are in progress; there is no result then.
+    pub(in crate::node) fn find(&mut self, name: &Name, context: &Context<'_>, now: Instant) -> bool {
+        let key = LookupName::from(name);
+        if self.knows(name) || self.is_fresh(&key, now) {
+            if let Some(sought) = self.lookups.names.get_mut(&key) {
+                sought.until = sought.until.max(now + FOUND_KEPT);
+            }
+            self.push(DirectoryOutput::Found { name: name.clone(), is_answered: true });
+            return true;
+        }
+        let is_asked = self.seek_name(&key, context, now);
+        if let (true, Some(sought)) = (is_asked, self.lookups.names.get_mut(&key)) {
+            sought.is_wanted = true;
+        }
+        is_asked
+    }
+
+    /// Whether the last answer is still fresh.
+    pub(super) fn is_fresh(&self, name: &LookupName, now: Instant) -> bool {
+        self.lookups.names.get(name).and_then(|sought| sought.answered).is_some_and(|(at, is_something)| {
+            now < at + if is_something { FOUND_FRESH } else { NOT_FOUND_FRESH }
+        })
+    }
+
+    /// Whether a member has answered a lookup of this name, or none has answered for [`CLAIM_PATIENCE`].
+    pub(in crate::node) fn was_asked(&self, name: &Name, now: Instant) -> bool {
+        let was_asked = |sought: &Lookup| sought.answered.is_some() || now >= sought.began + CLAIM_PATIENCE;
+        self.lookups.names.get(&name.into()).is_some_and(was_asked)
+    }
+
+    /// Starts a query for a name. Returns whether one is in progress.
+    pub(super) fn seek_name(&mut self, name: &LookupName, context: &Context<'_>, now: Instant) -> bool {
+        let names = &mut self.lookups.names;
+        let under_way = names.values().filter(|sought| sought.ask.is_some()).count();
+        let is_known = names.contains_key(name);
+        if !is_known && names.len() >= FOUND_NAMES_MAX && !self.forget_a_name(context, now) {
+            return false;
+        }
+        if !self.registry.keep(name) {
+            return false;
+        }
+        let until = now + FOUND_KEPT;
+        let sought = self.lookups.names.entry(name.clone()).or_insert(Lookup {
+            ask: None,
+            answered: None,
+            began: now,
+            until,
+            is_wanted: false,
+            check: None,
+        });
+        sought.until = sought.until.max(until);
+        if sought.ask.is_none() {
+            if under_way >= ASKS_MAX {
+                return false;
+            }
+            sought.ask = Some(Query { began: now, asked: vec![], complete: None });
+        }
+        if !is_known {
+            // Gossip that we have forwarded may not have reached the members that we query.
+            for (record, age) in self.passed_on_about(name, now) {
+                if let Ok(content) = record.content(&context.members.id()) {
+                    self.take_found(record, content, age, context, now);
+                }
+            }
+        }
+        self.lookups.next = Some(now);
+        true
+    }
+
+    /// Makes room by dropping the cached name that would expire first, unless all have queries in progress.
+    fn forget_a_name(&mut self, context: &Context<'_>, now: Instant) -> bool {
+        let idle = self.lookups.names.iter().filter(|(_, sought)| sought.ask.is_none());
+        let Some(name) = idle.min_by_key(|(_, sought)| sought.until).map(|(name, _)| name.clone()) else {
+            return false;
+        };
+        self.forget_name(&name, context, now);
+        true
+    }
+
+    fn forget_name(&mut self, name: &LookupName, context: &Context<'_>, now: Instant) {
+        self.lookups.names.remove(name);
+        if !self.own_names(context).contains(name) {
+            let given_up = self.registry.release(name);
+            self.given_up(given_up, now);
+        }
+        if matches!(name, LookupName::AppRecord(_)) {
+            self.applications.handle_change(now);
+        }
+    }
+
+    /// Names of services that we publish or claim, and of our permanent application records.
+    pub(super) fn own_names(&self, context: &Context<'_>) -> BTreeSet<LookupName> {
+        let services = (context.own_services)().into_iter().map(LookupName::Service);
+        services.chain(self.applications.own_names().cloned().map(LookupName::AppRecord)).collect()
+    }
+
+    pub(super) fn run_lookups(&mut self, context: &Context<'_>, now: Instant) {
+        if self.lookups.own_names.is_some_and(|at| now >= at) {
+            self.seek_own_names(context, now);
+        }
+        if self.lookups.next.is_none_or(|at| now < at) {
+            return;
+        }
+        let names: Vec<LookupName> = self.lookups.names.keys().cloned().collect();
+        let is_due = |sought: &Lookup| sought.ask.is_none() && sought.check.is_some_and(|at| now >= at);
+        for name in &names {
+            if self.lookups.names.get(name).is_some_and(is_due)
+                && self.seek_name(name, context, now)
+                && let Some(sought) = self.lookups.names.get_mut(name)
+            {
+                sought.check = None;
+            }
+            self.go_on_asking(name, context, now);
+        }
+        let own = self.own_names(context);
+        let over = |(name, sought): &(&LookupName, &Lookup)| {
+            sought.ask.is_none() && now >= sought.until && !own.contains(*name)
+        };
+        let old: Vec<LookupName> =
+            self.lookups.names.iter().filter(over).map(|(name, _)| name.clone()).collect();
+        old.iter().for_each(|name| self.forget_name(name, context, now));
+        let end = |sought: &Lookup| match sought.ask {
+            Some(_) => now + FIND_WAIT,
+            None if sought.until > now => sought.until,
+            // One of our own names, which does not expire.
+            None => now + FOUND_KEPT,
+        };
+        let check = |sought: &Lookup| sought.check.map_or(now + FOUND_KEPT, |at| at.max(now + FIND_WAIT));
+        self.lookups.next = self.lookups.names.values().map(|sought| check(sought).min(end(sought))).min();
+    }
+
+    /// Schedules a check after we have published a record of a name in another shard. The members that hold the shard
+    /// must have received it, and gossip can get lost where no nodes compare records.
+    pub(super) fn check_later(&mut self, name: &str, context: &Context<'_>, now: Instant) {
+        let Ok(name) = name.parse::<LookupName>() else { return };
+        if self.knows(&name)
+            || (!self.lookups.names.contains_key(&name) && !self.seek_name(&name, context, now))
+        {
+            return;
+        }
+        if let Some(sought) = self.lookups.names.get_mut(&name) {
+            let at = now + CHECK_DELAY;
+            sought.check = Some(at);
+            sought.until = sought.until.max(at + FOUND_KEPT);
+            self.lookups.next = Some(self.lookups.next.map_or(at, |next| next.min(at)));
+        }
+    }
+
+    /// Looks up our own names that are in other shards, to learn the records of other nodes and to send ours to the
+    /// members that lack them.
+    fn seek_own_names(&mut self, context: &Context<'_>, now: Instant) {
+        let own: Vec<LookupName> =
+            self.own_names(context).into_iter().filter(|name| !self.knows(name)).collect();
+        self.lookups.own_names = (!own.is_empty()).then_some(now + OWN_NAMES_INTERVAL);
+        let last = self.lookups.last_own.take();
+        for name in own.iter().filter(|name| last.as_ref().is_none_or(|last| *name > last)) {
+            if !self.seek_name(name, context, now) {
+                // Too many lookups are in progress. Continue with the remaining names later.
+                self.lookups.own_names = Some(now + OWN_NAMES_PAUSE);
+                return;
+            }
+            self.lookups.last_own = Some(name.clone());
+        }
+        self.lookups.last_own = None;
+    }
+
+    /// Looks up one of our own names, if it is in another shard and has not been looked up yet.
+    pub(in crate::node) fn seek_own_name(&mut self, name: &Name, context: &Context<'_>, now: Instant) {
+        let name = &LookupName::from(name);
+        if !self.knows(name)
+            && self.lookups.names.get(name).is_none_or(|s| s.answered.is_none() && s.ask.is_none())
+        {
+            self.lookups.own_names.get_or_insert(now + OWN_NAMES_INTERVAL);
+            self.seek_name(name, context, now);
+        }
+    }
+
+    fn go_on_asking(&mut self, name: &LookupName, context: &Context<'_>, now: Instant) {
+        let Some(ask) = self.lookups.names.get(name).and_then(|sought| sought.ask.as_ref()) else {
+            return;
+        };
+        let complete = ask.complete().count();
+        let under_way = ask.asked.iter().filter(|asked| asked.is_under_way(now)).count();
+        let has_something = ask.complete().any(|(_, entries)| !entries.is_empty());
+        let is_late = now >= ask.began + FIND_TIME;
+        // One answer with records is enough if the second member is slow.
+        let is_enough = has_something && ask.complete.is_some_and(|at| now >= at + FIND_WAIT);
+        if complete >= ASKED_AT_ONCE || is_enough || is_late || self.knows(name) {
+            return self.end_ask(name, context, now);
+        }
+        let wanted = ASKED_AT_ONCE - complete;
+        let mut begun = vec![];
+        if under_way < wanted && ask.asked.len() < ASKED_PER_NAME_MAX {
+            let asked: BTreeSet<NodeId> = ask.asked.iter().map(|asked| asked.node).collect();
+            begun = self.nearest_to(name, &asked, now, wanted - under_way);
+        }
+        if begun.is_empty() && under_way == 0 && complete > 0 {
+            return self.end_ask(name, context, now);
+        }
+        for node in &begun {
+            self.lookups.nonce = self.lookups.nonce.wrapping_add(1);
+            let nonce = self.lookups.nonce;
+            let state = State::Answering(vec![]);
+            let asked = Queried { node: *node, nonce, since: now, is_sent: false, state };
+            if let Some(ask) = self.lookups.names.get_mut(name).and_then(|sought| sought.ask.as_mut()) {
+                ask.asked.push(asked);
+            }
+            self.push(DirectoryOutput::NeedSession(*node));
+        }
+        self.send_finds(name);
+    }
+
+    /// Sends the query to the chosen members that we have a session with by now.
+    fn send_finds(&mut self, name: &LookupName) {
+        let Some(ask) = self.lookups.names.get_mut(name).and_then(|sought| sought.ask.as_mut()) else {
+            return;
+        };
+        let peers = &self.peers;
+        let may_answer =
+            |peer: &DirectoryPeer| peer.is_connected() && peer.revision() >= Some(name.revision());
+        let is_connected = |node: &NodeId| peers.get(node).is_some_and(may_answer);
+        let unsent = ask.asked.iter_mut().filter(|asked| !asked.is_sent && is_connected(&asked.node));
+        let finds: Vec<(NodeId, u16)> = unsent
+            .map(|asked| {
+                asked.is_sent = true;
+                (asked.node, asked.nonce)
+            })
+            .collect();
+        for (node, nonce) in finds {
+            self.send(&node, Message::Find { nonce, name: name.clone() });
+        }
+    }
+
+    /// Members to query for a name. Members that are known not to hold its shard, or not to know such names, come last,
+    /// after those that are offline. Of the others, those that have reported their shard come first, and then the
+    /// nearest in key space.
+    fn nearest_to(
+        &self,
+        name: &LookupName,
+        but: &BTreeSet<NodeId>,
+        now: Instant,
+        count: usize,
+    ) -> Vec<NodeId> {
+        let position = ShardKey::of_name(name.as_str());
+        let place = |peer: &DirectoryPeer| {
+            let told = peer.told.filter(|_| peer.is_connected()).map(|(_, share)| share.known);
+            let is_outdated = peer.revision().is_some_and(|revision| revision < name.revision());
+            let is_ignorant = is_outdated || told.is_some_and(|known| !known.covers(position));
+            let is_offline = peer.connection.state(now) == PeerState::Offline;
+            let distance = self.position_of(&peer.node).distance(position);
+            (is_ignorant, is_offline, told.is_none(), distance)
+        };
+        let others = self.peers.values().filter(|peer| !but.contains(&peer.node));
+        let mut others: Vec<_> = others.map(|peer| (place(peer), peer.node)).collect();
+        others.sort_unstable();
+        others.into_iter().take(count).map(|(_, node)| node).collect()
+    }
+
+    /// Ends a query: answers the waiting caller, and sends our records to queried members that lack them.
+    fn end_ask(&mut self, name: &LookupName, context: &Context<'_>, now: Instant) {
+        let Some(sought) = self.lookups.names.get_mut(name) else { return };
+        let Some(ask) = sought.ask.take() else { return };
+        let has_something = ask.complete().any(|(_, entries)| !entries.is_empty());
+        if ask.complete.is_some() {
+            sought.answered = Some((now, has_something));
+        }
+        let is_wanted = std::mem::take(&mut sought.is_wanted);
+        self.tell_own_leases(name, &ask, context, now);
+        let LookupName::Service(name) = name else { return self.applications.handle_change(now) };
+        if is_wanted {
+            let is_answered = ask.complete.is_some() || self.knows(name);
+            self.push(DirectoryOutput::Found { name: name.clone(), is_answered });
+        }
+        self.push(DirectoryOutput::LookedUp(name.clone()));
+    }
+
+    fn tell_own_leases(&mut self, name: &LookupName, ask: &Query, context: &Context<'_>, now: Instant) {
+        let own: Vec<Record> =
+            self.registry.of_name(name).filter(|r| r.body().owner == self.own).cloned().collect();
+        let mut is_told = false;
+        for (node, entries) in ask.complete() {
+            for record in &own {
+                let knows = |entry: &HaveEntry| {
+                    entry.key == record.key_hash() && entry.sequence >= record.body().sequence
+                };
+                // An answer has room for only so many records, so a missing one may be there.
+                if !entries.iter().any(knows) && entries.len() < usize::from(FOUND_MAX) {
+                    let age_s = self.age_s(record, now);
+                    self.tell(&node, record, age_s);
+                    is_told = true;
+                }
+            }
+        }
+        if is_told {
+            self.check_later(name.as_str(), context, now);
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! The directory's side of HyParView ([`registry::HyParView`]): requests the sessions that it needs and carries its
+//! messages.
+//!
+//! A small network keeps sessions with all peers, so there it looks for no neighbours and only answers. In a larger
+//! network the neighbours keep the network connected.
+
+use super::{Directory, DirectoryOutput};
+use crate::limits::{NEIGHBOUR_TRIES, RECALLED_MAX};
+use crate::peer::{ConnectState, Connection};
+use crate::random::Random;
+use registry::{HyParView, HyParViewOutput};
+use std::collections::BTreeSet;
+use std::time::Instant;
+use wire::control::Message;
+use wire::{NodeId, ViewMessage};
+
+/// Our neighbours, and nodes that may become neighbours.
+pub(in crate::node) struct Neighbours {
+    views: HyParView,
+    /// Nodes that we want a session with, to ask them to become neighbours.
+    tried: BTreeSet<NodeId>,
+    next: Instant,
+    /// Whether a message has arrived that may need an answer.
+    is_asked: bool,
+}
+
+impl Neighbours {
+    pub(in crate::node) fn new(own: NodeId, seed: u64, now: Instant) -> Self {
+        Self { views: HyParView::new(own, seed, now), tried: BTreeSet::new(), next: now, is_asked: false }
+    }
+
+    /// The neighbours.
+    pub(in crate::node) fn active(&self) -> impl Iterator<Item = NodeId> {
+        self.views.active()
+    }
+
+    /// Whether a node is a neighbour.
+    pub(in crate::node) fn is_active(&self, node: &NodeId) -> bool {
+        self.views.is_active(node)
+    }
+
+    /// Neighbours and candidates, which need sessions.
+    pub(in crate::node) fn wanted(&self) -> impl Iterator<Item = NodeId> {
+        self.views.active().chain(self.tried.iter().copied())
+    }
+}
+
+impl Directory {
+    /// Adds a peer. It may become a neighbour.
+    pub(in crate::node) fn handle_known(&mut self, node: NodeId, now: Instant) {
+        self.peers.handle_known(node);
+        self.neighbours.views.handle_known(node, now);
+        self.neighbours.next = now;
+    }
+
+    /// A peer that had no session is connected.
+    pub(in crate::node) fn handle_connected(&mut self, node: NodeId, now: Instant) {
+        self.neighbours.tried.remove(&node);
+        self.neighbours.views.handle_connected(node, now);
+        self.neighbours.next = now;
+        self.gossip_neighbours_changed(now);
+        self.peer_came_or_went(now);
+        self.lookups.handle_connections(now);
+    }
+
+    /// The session with a peer was lost, or could not be established.
+    pub(in crate::node) fn handle_unreachable(&mut self, node: &NodeId, now: Instant) {
+        self.neighbours.tried.remove(node);
+        self.neighbours.views.handle_unreachable(node, now);
+        self.neighbours.next = now;
+        self.gossip_neighbours_changed(now);
+        self.peer_came_or_went(now);
+    }
+
+    /// Removes a node that is no longer a peer.
+    pub(in crate::node) fn handle_removed(&mut self, node: &NodeId, now: Instant) {
+        self.peers.handle_removed(node);
+        self.neighbours.tried.remove(node);
+        self.neighbours.views.handle_gone(node, now);
+        self.neighbours.next = now;
+        self.gossip_neighbours_changed(now);
+    }
+
+    /// Handles a message about the active and passive views.
+    pub(in crate::node) fn handle_view(&mut self, node: NodeId, message: &ViewMessage, now: Instant) {
+        self.neighbours.views.handle_message(node, message, now);
+        self.neighbours.next = now;
+        self.neighbours.is_asked = true;
+    }
+
+    /// The next deadline; `None` in a small network without messages to answer.
+    pub(super) fn neighbours_deadline(&self) -> Option<Instant> {
+        (self.neighbours.is_asked || !self.peers.is_full_mesh()).then_some(self.neighbours.next)
+    }
+
+    pub(super) fn run_neighbours(&mut self, random: &mut Random, now: Instant) {
+        self.give_up_neighbours(now);
+        if self.neighbours_deadline().is_none_or(|at| now < at) {
+            return;
+        }
+        self.neighbours.is_asked = false;
+        loop {
+            match self.neighbours.views.poll_output(now) {
+                HyParViewOutput::Connect(node) => self.try_neighbour(node, now),
+                HyParViewOutput::Send(node, message) => self.send(&node, Message::View(message)),
+                HyParViewOutput::Joined(_) | HyParViewOutput::Left(_) => {
+                    self.push(DirectoryOutput::ConnectionsChanged);
+                    self.gossip_neighbours_changed(now);
+                }
+                HyParViewOutput::NeedPeers => self.recall(random, now),
+                HyParViewOutput::Wait(until) => {
+                    self.neighbours.next = until;
+                    return;
+                }
+            }
+        }
+    }
+
+    fn try_neighbour(&mut self, node: NodeId, now: Instant) {
+        match self.peers.get(&node) {
+            None => self.neighbours.views.handle_unreachable(&node, now),
+            Some(peer) if peer.is_connected() => self.neighbours.views.handle_connected(node, now),
+            Some(_) => {
+                self.neighbours.tried.insert(node);
+                self.push(DirectoryOutput::NeedNeighbour(node));
+            }
+        }
+    }
+
+    /// Offers random known peers as candidates when HyParView has run out of them.
+    fn recall(&mut self, random: &mut Random, now: Instant) {
+        let known: Vec<NodeId> = self.peers.values().map(|peer| peer.node).collect();
+        for node in random.some_of(known, RECALLED_MAX) {
+            self.neighbours.views.handle_known(node, now);
+        }
+    }
+
+    /// Gives up candidates that have not answered several initiations.
+    fn give_up_neighbours(&mut self, now: Instant) {
+        let is_vain = |connection: Connection| matches!(connection.connect_state, ConnectState::Handshaking { attempts, .. } if attempts > NEIGHBOUR_TRIES);
+        let is_vain = |node: &&NodeId| self.peers.get(node).is_none_or(|peer| is_vain(peer.connection));
+        let vain: Vec<NodeId> = self.neighbours.tried.iter().filter(is_vain).copied().collect();
+        for node in vain {
+            self.handle_unreachable(&node, now);
+        }
+    }
+}

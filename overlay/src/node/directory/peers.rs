@@ -1,0 +1,129 @@
+//! The peers, as the directory sees them: their connections, what they have reported, and their budgets.
+
+use crate::limits::{ANSWERED_AT_ONCE, ANSWERED_PER_SECOND, FULL_MESH_MAX};
+use crate::peer::Connection;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+use wire::control::ShardReport;
+use wire::{NodeId, Revision};
+
+/// One peer.
+pub(super) struct DirectoryPeer {
+    pub(super) node: NodeId,
+    pub(super) connection: Connection,
+    /// Digest of its records and its shard, as last reported.
+    pub(super) told: Option<(u64, ShardReport)>,
+    /// When we last sent it a summary.
+    pub(super) last_summary: Option<Instant>,
+    /// Start of the current second, and the number of records sent since then in reply to its lookups.
+    answers: (Option<Instant>, u32),
+    /// When the bytes that we sent in reply to its requests are paid off, at a rate of [`ANSWERED_PER_SECOND`].
+    answered: Option<Instant>,
+}
+
+impl DirectoryPeer {
+    fn new(node: NodeId) -> Self {
+        Self {
+            node,
+            connection: Connection::default(),
+            told: None,
+            last_summary: None,
+            answers: (None, 0),
+            answered: None,
+        }
+    }
+
+    pub(super) fn is_connected(&self) -> bool {
+        self.connection.is_connected
+    }
+
+    /// The protocol revision of the current session.
+    pub(super) fn revision(&self) -> Option<Revision> {
+        self.connection.revision
+    }
+
+    /// Whether the peer's budget allows us to reply to its requests now.
+    pub(super) fn may_ask(&self, now: Instant) -> bool {
+        self.answered.is_none_or(|paid| paid <= now + ANSWERED_AT_ONCE)
+    }
+
+    /// Charges the peer for bytes that we sent in reply to its requests.
+    pub(super) fn note_answered(&mut self, bytes: u64, now: Instant) {
+        let paid = self.answered.map_or(now, |paid| paid.max(now));
+        self.answered = Some(paid + Duration::from_micros(bytes * 1_000_000 / ANSWERED_PER_SECOND));
+    }
+
+    /// Charges the peer for records that we send in reply to its lookups. Returns false, without charging, if they
+    /// would exceed `per_second`.
+    pub(super) fn may_be_told(&mut self, records: u32, per_second: u32, now: Instant) -> bool {
+        let (since, count) = &mut self.answers;
+        if since.is_none_or(|since| now >= since + Duration::from_secs(1)) {
+            (*since, *count) = (Some(now), 0);
+        }
+        let may = *count + records <= per_second;
+        *count += if may { records } else { 0 };
+        may
+    }
+}
+
+/// All peers.
+#[derive(Default)]
+pub(super) struct DirectoryPeers {
+    by_node: BTreeMap<NodeId, DirectoryPeer>,
+    /// Most peers of a large network are idle, so the connected ones are listed separately.
+    connected: BTreeSet<NodeId>,
+}
+
+impl DirectoryPeers {
+    pub(super) fn handle_known(&mut self, node: NodeId) {
+        self.by_node.entry(node).or_insert_with(|| DirectoryPeer::new(node));
+    }
+
+    pub(super) fn handle_removed(&mut self, node: &NodeId) {
+        self.by_node.remove(node);
+        self.connected.remove(node);
+    }
+
+    pub(super) fn handle_connection(&mut self, node: &NodeId, connection: Connection) {
+        let Some(peer) = self.by_node.get_mut(node) else { return };
+        peer.connection = connection;
+        if connection.is_connected {
+            self.connected.insert(*node);
+        } else {
+            self.connected.remove(node);
+        }
+    }
+
+    pub(super) fn get(&self, node: &NodeId) -> Option<&DirectoryPeer> {
+        self.by_node.get(node)
+    }
+
+    pub(super) fn get_mut(&mut self, node: &NodeId) -> Option<&mut DirectoryPeer> {
+        self.by_node.get_mut(node)
+    }
+
+    /// All peers, ordered by id.
+    pub(super) fn values(&self) -> impl Iterator<Item = &DirectoryPeer> {
+        self.by_node.values()
+    }
+
+    /// Peers with which we have a session and a path, ordered by id.
+    pub(super) fn connected(&self) -> impl Iterator<Item = &DirectoryPeer> {
+        self.connected.iter().filter_map(|node| self.by_node.get(node))
+    }
+
+    /// Whether no peer is connected.
+    pub(super) fn is_alone(&self) -> bool {
+        self.connected.is_empty()
+    }
+
+    /// Whether the network is small enough to keep sessions with all peers.
+    pub(super) fn is_full_mesh(&self) -> bool {
+        self.by_node.len() <= FULL_MESH_MAX
+    }
+
+    /// The revision of the session with a peer; the first one if there is no session.
+    pub(super) fn revision_with(&self, node: &NodeId) -> Revision {
+        self.get(node).and_then(DirectoryPeer::revision).unwrap_or(Revision::FIRST)
+    }
+}

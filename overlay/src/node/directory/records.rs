@@ -1,0 +1,256 @@
+//! Records: verifies, merges and forwards those of other nodes, and publishes our own.
+
+use super::leases::{believed_age, has_expired, may_sign};
+use super::{Context, Directory, DirectoryOutput};
+use crate::drops::DropReason;
+use crate::limits::PERSIST_DELAY;
+use crate::members::Members;
+use crate::state::{StateFile, encode_records};
+use ed25519_dalek::SigningKey;
+use registry::Merge;
+use std::time::{Duration, Instant};
+use wire::control::HaveEntry;
+use wire::record::{Content, Key, Spread};
+use wire::{Kind, NodeId, Record};
+use zeroize::Zeroizing;
+
+impl Directory {
+    /// Adds a record from the state file, and checks it again: the rules may be stricter since the restart.
+    pub(in crate::node) fn restore(&mut self, record: Record, context: &Context<'_>, now: Instant) {
+        if let Ok(content) = record.content(&context.members.id())
+            && !self.is_invalid(&record, &content, context)
+        {
+            self.registry.insert(record, Duration::ZERO, now);
+            self.push(DirectoryOutput::Changed(Box::new(content)));
+        }
+    }
+
+    /// Handles a record from a peer, or one of our own if `from` is `None`.
+    pub(in crate::node) fn handle_record(
+        &mut self,
+        bytes: &[u8],
+        age_s: Option<u32>,
+        from: Option<NodeId>,
+        context: &Context<'_>,
+        now: Instant,
+    ) {
+        if let Some(heard) = self.heard(bytes) {
+            if let Some(from) = from {
+                self.note_duplicate(&heard, from, now);
+            }
+            return;
+        }
+        let judged =
+            Record::verify(bytes).and_then(|record| Ok((record.content(&context.members.id())?, record)));
+        match judged {
+            Ok((content, record)) => {
+                let age = believed_age(&record, age_s, context.unix_s);
+                self.merge(record, age, content, from, context, now);
+            }
+            Err(_) => self.push(DirectoryOutput::Dropped(DropReason::Record)),
+        }
+    }
+
+    /// Key hash and sequence of a record that we hold, have forwarded or know a newer version of. Many records arrive
+    /// more than once, and verifying signatures is most of a node's work, so this comes first.
+    fn heard(&self, bytes: &[u8]) -> Option<HaveEntry> {
+        let (key, sequence) = Record::peek(bytes)?;
+        if self.registry.is_old(&key, sequence, bytes) {
+            return Some(HaveEntry { key: key.hash(), sequence });
+        }
+        let is_others = key.position().is_some_and(|position| !self.registry.part().covers(position));
+        let news = is_others.then(|| HaveEntry { key: key.hash(), sequence })?;
+        (self.registry.get(&key).is_none() && self.was_passed_on(&news)).then_some(news)
+    }
+
+    /// Adds and broadcasts a record that this node has signed.
+    pub(in crate::node) fn put(
+        &mut self,
+        record: Record,
+        content: Content,
+        context: &Context<'_>,
+        now: Instant,
+    ) {
+        self.merge(record, Duration::ZERO, content, None, context, now);
+    }
+
+    pub(super) fn merge(
+        &mut self,
+        record: Record,
+        age: Duration,
+        content: Content,
+        from: Option<NodeId>,
+        context: &Context<'_>,
+        now: Instant,
+    ) {
+        if !may_sign(&record, context)
+            || has_expired(&record, context)
+            || self.is_invalid(&record, &content, context)
+        {
+            return self.push(DirectoryOutput::Dropped(DropReason::Record));
+        }
+        let key = record.key();
+        let news = HaveEntry { key: record.key_hash(), sequence: record.body().sequence };
+        let told = record.clone();
+        let was_there = self.registry.get(&key).is_some();
+        match self.registry.insert(record, age, now) {
+            Merge::New | Merge::Replaced => {}
+            Merge::Same => return,
+            Merge::Old => return self.tell_who_has_another(&key, news.key, from, now),
+            Merge::Beyond => {
+                if told.ttl().is_none_or(|ttl| age < ttl) {
+                    self.forward_record(told, age, news, from, now);
+                }
+                return;
+            }
+            Merge::Over | Merge::Refused(_) => {
+                return self.push(DirectoryOutput::Dropped(DropReason::Record));
+            }
+        }
+        // The member record shows which node a revocation refers to, so write it as promptly as the revocation.
+        let is_explained = !was_there
+            && matches!(&content, Content::Member { chain, .. } if context.members.is_revoked(chain));
+        let write_at = if is_explained { Some(now) } else { write_at(key.kind, from, now) };
+        if let Some(at) = write_at {
+            self.push(DirectoryOutput::Write { file: StateFile::Records, at });
+        }
+        let is_flooded = key.kind.rules().spread == Spread::Flooding;
+        // Admins are trusted with revocations, so these skip the rate limit and are never delayed.
+        let is_trusted = !matches!(&content, Content::Revocation { by, .. } if !by.claims().roles.admin);
+        let is_limited = !is_flooded || !is_trusted;
+        if is_limited && !self.may_forward(key.owner, from, now) {
+            self.keep(&news, now);
+        } else if is_flooded {
+            self.tell_everybody(&told, from);
+        } else {
+            self.broadcast(news, from, now);
+        }
+        if !self.peers.is_alone() {
+            self.sync.handle_news(now);
+        }
+        let is_outdated = from.is_some() && key.owner == self.own;
+        if key.kind.can_be_withdrawn() {
+            self.lease_changed(told, content, was_there, now);
+            self.fit(context, now);
+        } else {
+            self.push(DirectoryOutput::Changed(Box::new(content)));
+        }
+        if is_outdated && (key.kind.can_be_withdrawn() || matches!(key.kind, Kind::Member | Kind::Routes)) {
+            self.handle_outdated(key, context, now);
+        }
+    }
+
+    /// Whether no node may publish this record: our revision does not include its kind, its signer is no longer an
+    /// admin, or it has a number that is too high or outdated.
+    fn is_invalid(&mut self, record: &Record, content: &Content, context: &Context<'_>) -> bool {
+        !self.speaks_of(record.body().kind)
+            || is_of_former_admin(content, context.members)
+            || context.members.is_ahead(record, content, context.unix_s)
+            || self.is_past_epoch(content, context.epoch)
+    }
+
+    /// Whether our revisions include records of this kind.
+    pub(super) fn speaks_of(&self, kind: Kind) -> bool {
+        kind.revision() <= self.revision
+    }
+
+    /// Whether a record belongs to an epoch before `latest`. If its epoch is newer, the records of all others are deleted.
+    fn is_past_epoch(&mut self, content: &Content, latest: u32) -> bool {
+        let Content::Epoch { epoch, .. } = content else { return false };
+        if epoch.number > latest {
+            let held: Vec<Key> = self.registry.of_kind(Kind::Epoch).map(Record::key).collect();
+            held.iter().for_each(|key| self.forget(key));
+        }
+        epoch.number < latest
+    }
+
+    /// Handles a record of ours that a peer sent back, from before our state was lost or rolled back: the current state
+    /// must be published again.
+    pub(super) fn handle_outdated(&mut self, key: Key, context: &Context<'_>, now: Instant) {
+        if key.kind.is_of_application() {
+            self.tell_app_records(context, now);
+        } else {
+            self.push(DirectoryOutput::Outdated(key));
+        }
+    }
+
+    /// Handles a hash collision: we hold a record whose key differs but has the same hash. Sends it to the peer,
+    /// because summaries contain only hashes and would never reveal the difference.
+    fn tell_who_has_another(&mut self, key: &Key, hash: u64, from: Option<NodeId>, now: Instant) {
+        let held = self.registry.by_hashes(&[hash]).first().copied().cloned();
+        if let (Some(from), Some(record)) = (from, held.filter(|record| record.key() != *key)) {
+            let age_s = self.age_s(&record, now);
+            self.tell(&from, &record, age_s);
+        }
+    }
+
+    /// Sends a revocation, reissued credentials or an epoch to all connected peers. This happens before the record is
+    /// applied, so that a revoked node receives its own revocation.
+    fn tell_everybody(&mut self, verdict: &Record, from: Option<NodeId>) {
+        let others: Vec<NodeId> =
+            self.peers.connected().map(|peer| peer.node).filter(|node| Some(*node) != from).collect();
+        for node in others {
+            self.tell(&node, verdict, None);
+        }
+    }
+
+    /// The sequence for our next record with this key: higher than any that an earlier run may have signed without
+    /// writing it.
+    pub(in crate::node) fn next_sequence(&self, key: &Key, now: Instant) -> u64 {
+        let first = self.starts << 32;
+        // An expired lease is forgotten at some point. If we reused its sequences, nodes that still remember them would
+        // reject our record, and an old record could become valid again.
+        let passed = if key.kind.can_be_withdrawn() {
+            now.saturating_duration_since(self.started).as_secs()
+        } else {
+            0
+        };
+        self.registry.next_sequence(key).max(first.saturating_add(passed))
+    }
+
+    /// Signs a record with the next sequence and broadcasts it. Uses the root key if that owns the record, and our own
+    /// key otherwise. Does nothing if the kind is newer than the protocol revisions that we speak.
+    pub(in crate::node) fn publish_record(
+        &mut self,
+        content: &Content,
+        key: &Key,
+        root: Option<&SigningKey>,
+        context: &Context<'_>,
+        now: Instant,
+    ) {
+        if !self.speaks_of(key.kind) {
+            return;
+        }
+        let sequence = self.next_sequence(key, now);
+        let key = match root {
+            Some(root) if root.verifying_key().to_bytes() == key.owner.0 => root,
+            Some(_) | None => &self.signing,
+        };
+        match content.sign(sequence, context.unix_s, key, root) {
+            Ok(record) => self.merge(record, Duration::ZERO, content.clone(), None, context, now),
+            Err(_) => self.push(DirectoryOutput::Dropped(DropReason::Record)),
+        }
+    }
+
+    /// The stored records, for the state file. Leases have their own file.
+    pub(in crate::node) fn encoded_records(&self) -> Zeroizing<Vec<u8>> {
+        let kinds = Kind::all().filter(|kind| kind.rules().is_stored && !kind.can_be_withdrawn());
+        encode_records(kinds.flat_map(|kind| self.registry.of_kind(kind)))
+    }
+}
+
+/// Whether a record was signed by an admin that has been revoked.
+fn is_of_former_admin(content: &Content, members: &Members) -> bool {
+    let (Content::Epoch { by, .. } | Content::Policy { by, .. }) = content else { return false };
+    members.is_revoked(by)
+}
+
+/// When a record must be on disk; `None` if it is not stored, or is a lease, which belongs to another file.
+fn write_at(kind: Kind, from: Option<NodeId>, now: Instant) -> Option<Instant> {
+    let rules = kind.rules();
+    // A revoked node must stay out, and a node that lacks the secret of an epoch must request it, even if we crash now.
+    // Reissued credentials must survive a crash if an admin here was told that they are issued.
+    let is_urgent = rules.spread == Spread::Flooding && (kind != Kind::Reissue || from.is_none());
+    let at = if is_urgent { now } else { now + PERSIST_DELAY };
+    (rules.is_stored && !kind.can_be_withdrawn()).then_some(at)
+}

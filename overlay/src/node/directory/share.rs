@@ -1,0 +1,319 @@
+//! Decides which shard of the published services this node holds ([`registry::Registry::part`]), and for which shard it
+//! knows that it holds all records.
+//!
+//! ```text
+//! more records than we may hold   give up half of the shard, if enough other members hold it
+//! much room for a while           add the other half again
+//! just started, or long alone     nothing is known; use the largest shard that a peer knows
+//! a peer knows the same records   our shard is known; without such a peer, assume that after a while
+//! ```
+//!
+//! For names outside the known shard, a missing record proves nothing, so the node asks others (`lookup`).
+
+use super::peers::DirectoryPeer;
+use super::{Context, Directory, DirectoryOutput};
+use crate::limits::{
+    HALF_PATIENCE, KNOWN_PATIENCE, LONG_ALONE, SHARE_COUNT_PAUSE, SHARE_INTERVAL, WIDEN_AFTER,
+};
+use registry::limits::{DEPTH_MAX, HOLDERS_MIN};
+use std::collections::BTreeMap;
+use std::time::Instant;
+use wire::control::{Message, ShardReport};
+use wire::record::Key;
+use wire::{Candidate, NodeId, Shard, ShardKey};
+
+/// What we know about our shard.
+pub(in crate::node) struct Shares {
+    /// The shard for which we hold all records.
+    known: Shard,
+    /// Whether we only assume that, because no peer could know better.
+    is_assumed: bool,
+    /// Since when `known` has been smaller than the shard that we hold.
+    doubted: Instant,
+    alone: Option<Instant>,
+    /// Since when there has been room for a larger shard.
+    roomy: Option<Instant>,
+    next: Option<Instant>,
+    /// Positions in key space of all counted members.
+    positions: BTreeMap<NodeId, ShardKey>,
+    counted: Option<Instant>,
+}
+
+impl Shares {
+    pub(in crate::node) fn new(now: Instant) -> Self {
+        Self {
+            known: Shard::NOTHING,
+            is_assumed: false,
+            doubted: now,
+            alone: Some(now),
+            roomy: None,
+            next: Some(now),
+            positions: BTreeMap::new(),
+            counted: None,
+        }
+    }
+
+    fn doubt(&mut self, now: Instant) {
+        self.doubted = now;
+        self.next = Some(now);
+    }
+
+    fn hasten(&mut self, now: Instant) {
+        self.next = Some(now);
+    }
+
+    pub(in crate::node) fn deadline(&self) -> Option<Instant> {
+        self.next
+    }
+}
+
+impl Directory {
+    /// The shard that we compare with other nodes. Nothing if more records exist than nodes can hold, because each node
+    /// then holds different ones.
+    pub(super) fn compared_part(&self) -> Shard {
+        if self.registry.overflows() { Shard::NOTHING } else { self.registry.part() }
+    }
+
+    /// The digest and the shard report that pings and pongs to a peer contain.
+    fn said_to(&self, node: &NodeId) -> (u64, Option<ShardReport>) {
+        let part = self.compared_part();
+        let theirs = self.peers.get(node).and_then(|peer| peer.told).map(|(_, share)| share.part);
+        let scope = theirs.map_or(part, |theirs| part.common(theirs));
+        let share = ShardReport { part, scope, known: self.shares.known };
+        (self.registry.digest_in(scope, self.peers.revision_with(node)), share.said())
+    }
+
+    /// Builds a ping to a peer.
+    pub(in crate::node) fn ping_to(&self, node: &NodeId, token: u64) -> Message {
+        let (digest, share) = self.said_to(node);
+        Message::Ping { token, digest, share }
+    }
+
+    /// Builds a pong to a peer.
+    pub(in crate::node) fn pong_to(&self, node: &NodeId, token: u64, observed: Option<Candidate>) -> Message {
+        let (digest, share) = self.said_to(node);
+        Message::Pong { token, digest, observed, share }
+    }
+
+    /// Whether a peer, by its latest report, has the same records as we have in the shard that both hold.
+    pub(super) fn agrees(&self, peer: &DirectoryPeer) -> bool {
+        peer.told.is_some_and(|(digest, share)| {
+            let common = self.compared_part().common(share.part);
+            let own = || self.registry.digest_in(common, self.peers.revision_with(&peer.node));
+            share.scope == common && digest == own()
+        })
+    }
+
+    /// Whether a connected peer has the same records as we have, by its latest report.
+    pub(in crate::node) fn has_agreement(&self) -> bool {
+        self.peers.connected().any(|peer| self.agrees(peer))
+    }
+
+    /// Whether the network is sharded, as far as we can see: we or a connected peer hold less than everything.
+    pub(super) fn is_shared_out(&self) -> bool {
+        let is_part = |peer: &DirectoryPeer| peer.told.is_some_and(|(_, share)| share.part.depth() > 0);
+        self.registry.part() != Shard::WHOLE || self.peers.connected().any(is_part)
+    }
+
+    /// The shard in which a missing record means that it does not exist. Everything if the network is not sharded or no
+    /// peer is connected that we could ask.
+    pub(in crate::node) fn known_part(&self) -> Shard {
+        if self.is_shared_out() && !self.peers.is_alone() { self.shares.known } else { Shard::WHOLE }
+    }
+
+    /// Whether all records of a name are here.
+    pub(super) fn knows(&self, name: &impl AsRef<str>) -> bool {
+        self.known_part().covers(ShardKey::of_name(name.as_ref()))
+    }
+
+    /// Whether we can answer other nodes' queries for a name.
+    pub(super) fn can_tell(&self, name: &impl AsRef<str>) -> bool {
+        self.shares.known.covers(ShardKey::of_name(name.as_ref()))
+    }
+
+    /// Position of a member in key space.
+    pub(in crate::node) fn position_of(&self, node: &NodeId) -> ShardKey {
+        self.shares.positions.get(node).copied().unwrap_or_else(|| ShardKey::of_node(node))
+    }
+
+    /// A peer was connected or lost.
+    pub(super) fn peer_came_or_went(&mut self, now: Instant) {
+        if self.peers.is_alone() {
+            self.shares.alone.get_or_insert(now);
+        } else if let Some(since) = self.shares.alone.take()
+            && now >= since + LONG_ALONE
+        {
+            self.shares.known = Shard::NOTHING;
+            self.shares.doubt(now);
+        }
+        self.push(DirectoryOutput::KnownShardChanged);
+        self.shares.hasten(now);
+    }
+
+    /// Handles a change in a peer's shard report.
+    pub(super) fn note_told(&mut self, before: Option<ShardReport>, share: ShardReport, now: Instant) {
+        if before != Some(share) && (before.is_some() || share != ShardReport::ALL) {
+            self.shares.hasten(now);
+            self.push(DirectoryOutput::KnownShardChanged);
+        }
+    }
+
+    /// A peer has the same records as we have in the shard that both hold.
+    pub(super) fn note_known(&mut self, share: ShardReport, now: Instant) {
+        let (part, before) = (self.registry.part(), self.shares.known);
+        let known = &mut self.shares.known;
+        if *known == part && !self.shares.is_assumed {
+            return;
+        }
+        if part.is_within(share.known) {
+            *known = part;
+        }
+        // One half of our shard was known before, and the peer knows the other half.
+        while *known != part && *known != Shard::NOTHING && known.sibling().is_within(share.known) {
+            *known = Shard::around(self.registry.position(), known.depth().saturating_sub(1));
+        }
+        self.shares.is_assumed &= !part.is_within(share.known);
+        if self.shares.known != before {
+            self.push(DirectoryOutput::KnownShardChanged);
+            self.shares.hasten(now);
+            self.push(DirectoryOutput::NamesLearnt);
+        }
+    }
+
+    /// Switches to a smaller shard if the current one is full.
+    pub(super) fn fit(&mut self, context: &Context<'_>, now: Instant) {
+        if !self.registry.is_full() && !self.registry.is_too_much() {
+            return;
+        }
+        if self.shares.counted.is_none_or(|at| now >= at + SHARE_COUNT_PAUSE) {
+            self.count_members(context, now);
+        }
+        self.keep_own_names(context);
+        let given_up = self.registry.split();
+        self.given_up(given_up, now);
+    }
+
+    /// Handles records that we no longer hold. They still exist on other nodes.
+    pub(super) fn given_up(&mut self, keys: Vec<Key>, now: Instant) {
+        self.shares.known = self.shares.known.common(self.registry.part());
+        self.shares.hasten(now);
+        if !keys.is_empty() {
+            self.lookups.check_own_names(now);
+        }
+        self.leases_gone(keys, now);
+    }
+
+    /// Determines how small our shard may be: every half that we give up must be held by enough other members.
+    fn count_members(&mut self, context: &Context<'_>, now: Instant) {
+        self.shares.counted = Some(now);
+        let members = context.members;
+        self.shares.positions.retain(|node, _| members.chain(node).is_some());
+        for claims in members.iter() {
+            self.shares.positions.entry(claims.node).or_insert_with(|| ShardKey::of_node(&claims.node));
+        }
+        let own = self.registry.position();
+        let is_left_to_enough = |depth: &u8| {
+            let half = Shard::around(own, *depth).sibling();
+            let holders = members.iter().filter(|claims| half.covers(self.position_of(&claims.node)));
+            holders.take(HOLDERS_MIN).count() == HOLDERS_MIN
+        };
+        let deepest = (1..=DEPTH_MAX).take_while(is_left_to_enough).count();
+        let before = self.registry.part();
+        self.registry.allow_depth(u8::try_from(deepest).unwrap_or(DEPTH_MAX));
+        if self.registry.part() != before {
+            self.shares.doubt(now);
+        }
+    }
+
+    pub(super) fn run_shares(&mut self, context: &Context<'_>, now: Instant) {
+        if self.shares.next.is_none_or(|at| now < at) {
+            return;
+        }
+        if context.members.iter().nth(1).is_none() {
+            self.shares.known = self.registry.part();
+        }
+        if self.is_shared_out() {
+            if self.shares.counted.is_none_or(|at| now >= at + SHARE_INTERVAL) {
+                self.count_members(context, now);
+            }
+            self.push(DirectoryOutput::ConnectionsChanged);
+            self.fit(context, now);
+            self.take_room(now);
+        }
+        self.learn_part(context, now);
+        let is_known = self.shares.known == self.registry.part();
+        let waits = !is_known && !self.peers.is_alone();
+        let looks = self.registry.part() != Shard::WHOLE || waits;
+        self.shares.next = looks.then_some(now + SHARE_INTERVAL);
+    }
+
+    /// Adds the other half to our shard after there has been room for it for a while.
+    fn take_room(&mut self, now: Instant) {
+        let part = self.registry.part();
+        if !self.registry.is_roomy() || self.shares.known != part {
+            self.shares.roomy = None;
+            return;
+        }
+        let since = *self.shares.roomy.get_or_insert(now);
+        if now >= since + WIDEN_AFTER {
+            self.shares.roomy = None;
+            self.registry.merge();
+            self.shares.doubt(now);
+            self.sync.handle_news(now);
+        }
+    }
+
+    /// Handles a shard of which records may be missing here.
+    fn learn_part(&mut self, context: &Context<'_>, now: Instant) {
+        let part = self.registry.part();
+        let told = || self.peers.connected().filter_map(|peer| peer.told).map(|(_, share)| share);
+        let somebody_knows = told().any(|share| part.is_within(share.known));
+        let depths = told().filter(|share| share.known != Shard::NOTHING).map(|share| share.known.depth());
+        let widest = depths.min();
+        let shares = &mut self.shares;
+        if shares.known == part {
+            // We were alone and assumed that our records were complete. Now there are peers with smaller shards, and
+            // none knows all of ours.
+            if shares.is_assumed && !somebody_knows && widest.is_some_and(|depth| depth > part.depth()) {
+                shares.known = Shard::NOTHING;
+                shares.is_assumed = false;
+                shares.doubt(now);
+                self.push(DirectoryOutput::KnownShardChanged);
+            } else {
+                return;
+            }
+        }
+        match widest {
+            _ if somebody_knows => {}
+            Some(depth) if self.shares.known == Shard::NOTHING && depth > part.depth() => {
+                self.count_members(context, now);
+                self.keep_own_names(context);
+                let given_up = self.registry.narrow_to(depth);
+                self.given_up(given_up, now);
+                self.sync.handle_doubt(now);
+            }
+            // No connected peer knows this shard: all nodes, or all that hold it, have just started and are waiting for
+            // each other.
+            _ if (widest.is_none() || self.shares.known == Shard::NOTHING)
+                && now >= self.shares.doubted + KNOWN_PATIENCE =>
+            {
+                self.shares.known = part;
+                self.shares.is_assumed = true;
+                self.push(DirectoryOutput::KnownShardChanged);
+            }
+            // No peer has sent the half that we wanted to add.
+            Some(_) if self.shares.known != Shard::NOTHING && now >= self.shares.doubted + HALF_PATIENCE => {
+                let given_up = self.registry.narrow_to(self.shares.known.depth());
+                self.given_up(given_up, now);
+            }
+            Some(_) | None => {}
+        }
+    }
+
+    /// Keeps the records of all names that we publish under or claim, whatever our shard is.
+    fn keep_own_names(&mut self, context: &Context<'_>) {
+        for name in (context.own_services)() {
+            self.registry.keep(&name);
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! Compares records with some peers after a change, until enough of them have the same records.
+//!
+//! Gossip forwards new records. The comparison finds those that got lost, and those that a node missed while it was
+//! offline. It does not need to include all peers, because a node forwards the records that it finds.
+
+use super::peers::DirectoryPeer;
+use super::{Directory, DirectoryOutput};
+use crate::limits::{SYNC_AGREED, SYNC_PEERS, SYNC_RETRY, SYNC_WAIT_MAX, SYNC_WHILE_NEWS};
+use crate::random::Random;
+use std::time::{Duration, Instant};
+use wire::control::{HaveEntry, Message, RangeDigest, ShardReport};
+use wire::{NodeId, Record, Shard};
+
+/// When to compare records.
+pub(in crate::node) struct Sync {
+    /// The next round; `None` while enough peers have the same records.
+    next: Option<Instant>,
+    wait: Duration,
+    /// When we last received a new record.
+    changed: Instant,
+    /// When we last sent a summary of our records.
+    last_summary: Instant,
+}
+
+impl Sync {
+    pub(in crate::node) fn new(now: Instant) -> Self {
+        Self { next: None, wait: SYNC_RETRY, changed: now, last_summary: now }
+    }
+
+    /// Starts comparing soon, because a new record has arrived. Peers may lack it, or have others that we lack.
+    pub(super) fn handle_news(&mut self, now: Instant) {
+        self.changed = now;
+        self.wait = SYNC_RETRY;
+        let at = now + SYNC_RETRY;
+        self.next = Some(self.next.map_or(at, |next| next.min(at)));
+    }
+
+    /// Schedules a comparison, because we do not know whether a peer has the same records.
+    pub(in crate::node) fn handle_doubt(&mut self, now: Instant) {
+        self.next.get_or_insert(now + SYNC_RETRY);
+    }
+
+    /// Whether it is too early to send summaries: while many new records arrive, all nodes differ anyway.
+    fn is_early(&self, now: Instant) -> bool {
+        now < self.changed + SYNC_RETRY / 2 && now < self.last_summary + SYNC_WHILE_NEWS
+    }
+
+    pub(in crate::node) fn deadline(&self) -> Option<Instant> {
+        self.next
+    }
+}
+
+impl Directory {
+    pub(super) fn run_sync(&mut self, random: &mut Random, now: Instant) {
+        if self.sync.next.is_none_or(|at| now < at) {
+            return;
+        }
+        let (agreeing, others): (Vec<&DirectoryPeer>, Vec<&DirectoryPeer>) =
+            self.peers.connected().partition(|peer| self.agrees(peer));
+        // In a sharded network, only peers whose shard overlaps with ours can help.
+        let part = self.compared_part();
+        let is_near = |peer: &&&DirectoryPeer| {
+            part.depth() > 0 && peer.told.is_none_or(|(_, share)| part.common(share.part) != Shard::NOTHING)
+        };
+        let near: Vec<NodeId> = others.iter().filter(is_near).map(|peer| peer.node).collect();
+        // Records of the latest kinds are held only by peers that use the latest revision.
+        let latest = self.peers.connected().filter_map(DirectoryPeer::revision).max();
+        let is_latest = |peer: &&&DirectoryPeer| peer.revision() == latest;
+        let to_ask: Vec<NodeId> = if !near.is_empty() {
+            near
+        } else if agreeing.len() < SYNC_AGREED {
+            others.iter().map(|peer| peer.node).collect()
+        } else if agreeing.iter().filter(is_latest).count() < SYNC_AGREED {
+            others.iter().filter(is_latest).map(|peer| peer.node).collect()
+        } else {
+            vec![]
+        };
+        if to_ask.is_empty() {
+            self.sync.next = None;
+            return;
+        }
+        for node in random.some_of(to_ask, SYNC_PEERS) {
+            let ping = self.ping_to(&node, random.u64());
+            self.send(&node, ping);
+        }
+        self.sync.wait = (self.sync.wait * 2).min(SYNC_WAIT_MAX);
+        self.sync.next = Some(now + self.sync.wait);
+    }
+
+    /// Stores a peer's digest and shard report.
+    pub(in crate::node) fn handle_report(
+        &mut self,
+        node: NodeId,
+        digest: u64,
+        share: ShardReport,
+        now: Instant,
+    ) {
+        let Some(peer) = self.peers.get_mut(&node) else { return };
+        let before = peer.told.replace((digest, share)).map(|(_, share)| share);
+        self.note_told(before, share, now);
+    }
+
+    /// Compares a peer's digest with ours for the shard that both hold. If they differ, sends a summary of our records.
+    pub(in crate::node) fn compare_digests(
+        &mut self,
+        node: NodeId,
+        digest: u64,
+        share: ShardReport,
+        now: Instant,
+    ) {
+        let common = self.compared_part().common(share.part);
+        if share.scope != common {
+            // The peer does not know our current shard yet. Our next ping or pong contains it.
+            return self.sync.handle_doubt(now);
+        }
+        let own = self.registry.digest_in(common, self.peers.revision_with(&node));
+        let Some(peer) = self.peers.get(&node) else { return };
+        let lately = peer.last_summary.is_some_and(|last| now.saturating_duration_since(last) < SYNC_RETRY);
+        if digest == own {
+            self.note_known(share, now);
+            self.push(DirectoryOutput::Agreed);
+            return;
+        }
+        self.sync.handle_doubt(now);
+        // With few peers, send the summary at once: a peer that could forward a record may be gone in a moment.
+        let are_many = self.peers.connected().nth(SYNC_AGREED).is_some();
+        if lately || (are_many && self.sync.is_early(now)) {
+            return;
+        }
+        if let Some(peer) = self.peers.get_mut(&node) {
+            peer.last_summary = Some(now);
+        }
+        self.sync.last_summary = now;
+        for message in self.registry.summary(common, self.peers.revision_with(&node)) {
+            self.send(&node, message);
+        }
+    }
+
+    /// Handles a peer's summary of a range of key hashes: sends the records that it lacks, and requests those that we
+    /// lack.
+    pub(in crate::node) fn handle_have(
+        &mut self,
+        node: NodeId,
+        from: u64,
+        to: u64,
+        entries: &[HaveEntry],
+        now: Instant,
+    ) {
+        let difference = self.registry.compare(from, to, entries, self.peers.revision_with(&node));
+        for record in difference.newer {
+            let age_s = self.age_s(&record, now);
+            self.tell(&node, &record, age_s);
+        }
+        if !difference.wanted.is_empty() {
+            self.send(&node, Message::Want { keys: difference.wanted });
+        }
+    }
+
+    /// Handles a peer's digests of ranges of key hashes.
+    pub(in crate::node) fn handle_digests(&mut self, node: NodeId, bits: u8, ranges: &[RangeDigest]) {
+        for answer in self.registry.compare_digests(bits, ranges, self.peers.revision_with(&node)) {
+            self.send(&node, answer);
+        }
+    }
+
+    /// Sends the records that a peer has requested.
+    pub(in crate::node) fn handle_want(&mut self, node: NodeId, keys: &[u64], now: Instant) {
+        let records: Vec<Record> = self.registry.by_hashes(keys).into_iter().cloned().collect();
+        for record in records {
+            let age_s = self.age_s(&record, now);
+            self.tell(&node, &record, age_s);
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! Enrolment relay: lets a machine join although it cannot reach the admin that has invited it.
+//!
+//! ```text
+//! admin   ── RelayEnrolment{invite, MAC key} ──▶ member            while the invite is open
+//! joiner  ── enrolment datagram ──▶ member ── Enrolment ──▶ admin  if its MAC is valid
+//! joiner  ◀── enrolment datagram ── member ◀── Enrolment ── admin  at most one for each received
+//! ```
+//!
+//! The member must never read messages or make decisions: the MAC key does not decrypt anything. It stores little, only
+//! for a short time, and only for joiners that have proved that they hold an invite. It sends a joiner nothing but
+//! answers to the joiner's own datagrams. This file contains the admin's side, `member` the member's side.
+
+mod member;
+
+use super::{Context, Membership};
+use crate::handshake_limiter::address_of;
+use crate::limits::{
+    ENROLMENT_LIFE, ENROLMENT_RELAY_INTERVAL, ENROLMENT_RELAYED_PER_ADMIN_MAX, ENROLMENT_RELAYING_MEMBERS_MAX,
+};
+use crate::node::changes::announced_candidates;
+use nat::Remote;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+use wire::control::Message;
+use wire::enrolment::{CONTACT_CANDIDATES_MAX, CONTACTS_MAX, Contact};
+use wire::invite::ADDRESSES_MAX;
+use wire::{Candidate, InviteId, NodeId};
+
+/// Addresses of an invite that are reserved for relaying members, if there are any.
+const MEMBER_ADDRESSES_MIN: usize = 2;
+
+/// The path between an admin and a joiner.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Way {
+    /// Direct.
+    Straight(Remote),
+    /// Through a member, which identifies the joiner by a number.
+    Through { member: NodeId, joiner: u64 },
+}
+
+impl Way {
+    /// The address that a joiner proves by using this path. It excludes the port: a joiner sends to the group of its
+    /// LAN from another socket than the one it continues with.
+    pub(super) fn bytes(&self) -> Vec<u8> {
+        match self {
+            Self::Straight(remote) => address_of(*remote).ip().to_string().into_bytes(),
+            Self::Through { member, joiner } => [&member.0[..], &joiner.to_be_bytes()].concat(),
+        }
+    }
+}
+
+/// When we announced an invite to a member, and when it expires there.
+struct Told {
+    at: Instant,
+    until: Instant,
+}
+
+/// An invite that an admin has announced to us.
+struct Vouched {
+    invite: InviteId,
+    mac_key: [u8; 32],
+    admin: NodeId,
+    until: Instant,
+}
+
+/// A joiner whose datagrams we relay.
+struct PutThrough {
+    number: u64,
+    invite: InviteId,
+    conversation: u32,
+    remote: Remote,
+    since: Instant,
+    /// Datagrams of the joiner without an answer. We never send it more datagrams than we received from it.
+    unanswered: u8,
+}
+
+/// The state of both sides: `told` is the admin's, the rest is the member's.
+#[derive(Default)]
+pub(super) struct EnrolmentRelay {
+    told: BTreeMap<(NodeId, InviteId), Told>,
+    vouched: Vec<Vouched>,
+    joiners: Vec<PutThrough>,
+    second: Option<Instant>,
+    in_second: u32,
+}
+
+impl EnrolmentRelay {
+    /// When to announce an invite again, or to remove expired state.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        let told = self.told.values().map(|told| told.until.min(told.at + ENROLMENT_RELAY_INTERVAL));
+        let vouched = self.vouched.iter().map(|vouched| vouched.until);
+        told.chain(vouched).chain(self.joiners.iter().map(|joiner| joiner.since + ENROLMENT_LIFE)).min()
+    }
+
+    /// Whether any member relays for this invite of ours.
+    fn is_told(&self, invite: &InviteId) -> bool {
+        self.told.keys().any(|(_, told)| told == invite)
+    }
+}
+
+impl Membership {
+    /// Announces invites to members, and removes expired state.
+    pub(super) fn run_enrolment_relay(&mut self, context: &Context<'_>, now: Instant) {
+        self.tell_vouching_members(context, now);
+        self.forget_vouched(now);
+    }
+
+    fn tell_vouching_members(&mut self, context: &Context<'_>, now: Instant) {
+        let open = self.open_invites(context.unix_s);
+        if open.is_empty() && self.relay.told.is_empty() {
+            return;
+        }
+        let members = self.vouching_members(context);
+        let is_over = |(node, invite): &(NodeId, InviteId)| {
+            !members.contains(node) || !open.iter().any(|(id, _)| id == invite)
+        };
+        let over: Vec<_> = self.relay.told.keys().filter(|key| is_over(key)).copied().collect();
+        for (node, invite) in over {
+            self.relay.told.remove(&(node, invite));
+            self.send(node, Message::RelayEnrolment { invite, mac_key: [0; 32].into(), open_s: 0 });
+        }
+        for node in members {
+            for (invite, open_s) in &open {
+                self.tell_of_invite(node, *invite, *open_s, context, now);
+            }
+        }
+    }
+
+    fn tell_of_invite(
+        &mut self,
+        node: NodeId,
+        invite: InviteId,
+        open_s: u64,
+        context: &Context<'_>,
+        now: Instant,
+    ) {
+        // After a new handshake, the member may have restarted and forgotten the invite.
+        let handshake = context.peers.get(&node).and_then(|peer| peer.last_handshake);
+        let is_due = |told: &Told| {
+            let is_old = now >= told.until.min(told.at + ENROLMENT_RELAY_INTERVAL);
+            is_old || handshake.is_some_and(|handshake| handshake > told.at)
+        };
+        if !self.relay.told.get(&(node, invite)).is_none_or(is_due) {
+            return;
+        }
+        let Some(issued) = self.invites.iter().find(|issued| issued.id == invite) else { return };
+        let mac_key = wire::invite::mac_key(&issued.secret).into();
+        self.send(node, Message::RelayEnrolment { invite, mac_key, open_s });
+        let until = now + Duration::from_secs(open_s);
+        self.relay.told.insert((node, invite), Told { at: now, until });
+    }
+
+    /// Our open invites with the seconds that they remain open: the latest ones, as many as a member accepts.
+    pub(in crate::node) fn open_invites(&self, unix_s: u64) -> Vec<(InviteId, u64)> {
+        if !self.is_admin() {
+            return vec![];
+        }
+        let open = self.invites.iter().rev().filter_map(|issued| {
+            // A joiner that has just used the invite may have to request its answer again, perhaps through a member.
+            let is_asked = self.relay.is_told(&issued.id)
+                && self.issuing.lately.iter().any(|enrolment| enrolment.is_of(&issued.id));
+            let left_s = if issued.used_by.is_none() { issued.expires_s.saturating_sub(unix_s) } else { 0 };
+            let open_s = if is_asked { left_s.max(ENROLMENT_LIFE.as_secs()) } else { left_s };
+            (open_s > 0).then_some((issued.id, open_s))
+        });
+        open.take(ENROLMENT_RELAYED_PER_ADMIN_MAX).collect()
+    }
+
+    /// Members that relay enrolments for us: anchors first, then those that already do. Members behind NATs are chosen
+    /// only if there are no others, because a joiner would probably not reach them.
+    fn vouching_members(&self, context: &Context<'_>) -> Vec<NodeId> {
+        let mut links = context.peers.links();
+        if links.iter().any(|(node, _)| can_be_dialled(node, context)) {
+            links.retain(|(node, _)| can_be_dialled(node, context));
+        }
+        let anchors = context.peers.anchors(context.topology);
+        let is_told = |node: &NodeId| self.relay.told.keys().any(|(told, _)| told == node);
+        links.sort_by_cached_key(|(node, ms)| (!anchors.contains(node), !is_told(node), *ms));
+        links.into_iter().map(|(node, _)| node).take(ENROLMENT_RELAYING_MEMBERS_MAX).collect()
+    }
+
+    /// The addresses for a new invite: ours and those of the members that relay for us, public ones first.
+    pub(super) fn invite_addresses(&self, context: &Context<'_>) -> Vec<Candidate> {
+        let own = public_first(context.candidates.to_vec());
+        let members: Vec<_> =
+            self.vouching_members(context).iter().map(|node| self.dialled_at(node, context)).collect();
+        let rounds = members.iter().map(Vec::len).max().unwrap_or(0);
+        let mut theirs: Vec<Candidate> = vec![];
+        for candidate in (0..rounds).flat_map(|i| members.iter().filter_map(move |list| list.get(i))) {
+            if !own.contains(candidate) && !theirs.contains(candidate) {
+                theirs.push(*candidate);
+            }
+        }
+        let kept = theirs.len().min(MEMBER_ADDRESSES_MIN);
+        let (first, rest) = own.split_at(own.len().min(ADDRESSES_MAX - kept));
+        let all = first.iter().chain(&theirs).chain(rest);
+        public_first(all.copied().take(ADDRESSES_MAX).collect())
+    }
+
+    /// The contacts for a new member: the member that relayed its enrolment, and other relays that can be dialled.
+    /// Members behind NATs are left out: datagrams that they did not ask for make hole punching harder, and the new
+    /// member meets them through the first contact.
+    pub(super) fn contacts_for(&self, way: &Way, context: &Context<'_>) -> Vec<Contact> {
+        let through = match way {
+            Way::Through { member, .. } => Some(*member),
+            Way::Straight(_) => None,
+        };
+        let others = self.vouching_members(context).into_iter();
+        let others = others.filter(|node| Some(*node) != through && can_be_dialled(node, context));
+        let contact = |node: NodeId| {
+            let mut candidates = self.dialled_at(&node, context);
+            candidates.truncate(CONTACT_CANDIDATES_MAX);
+            Some(Contact { node, noise_key: context.peers.get(&node)?.noise_key, candidates })
+        };
+        through.into_iter().chain(others).filter_map(contact).take(CONTACTS_MAX).collect()
+    }
+
+    /// The addresses that a member advertises, or else the one at which we reach it.
+    fn dialled_at(&self, node: &NodeId, context: &Context<'_>) -> Vec<Candidate> {
+        let mut candidates = announced_candidates(node, context.peers, context.registry, &self.members.id());
+        candidates.retain(|candidate| !context.naming.is_inside(candidate.socket_address(), &self.members));
+        if candidates.is_empty() {
+            let remote = context.peers.get(node).and_then(|peer| peer.paths.primary());
+            candidates.extend(remote.and_then(|remote| remote.candidate()));
+        }
+        public_first(candidates)
+    }
+
+    /// Number of invites that we relay for, and the numbers of their joiners.
+    #[cfg(test)]
+    pub(in crate::node) fn vouching_for(&self) -> (usize, Vec<u64>) {
+        (self.relay.vouched.len(), self.relay.joiners.iter().map(|joiner| joiner.number).collect())
+    }
+}
+
+/// Whether a member can be dialled from outside, according to its link state.
+fn can_be_dialled(node: &NodeId, context: &Context<'_>) -> bool {
+    context.topology.state(node).is_some_and(|state| state.is_anchor || !state.may_translate())
+}
+
+/// Sorts public addresses before private ones.
+fn public_first(mut candidates: Vec<Candidate>) -> Vec<Candidate> {
+    candidates.sort_by_key(|candidate| !is_public(candidate));
+    candidates
+}
+
+fn is_public(candidate: &Candidate) -> bool {
+    match candidate.socket_address().ip() {
+        IpAddr::V4(ip) => {
+            // Providers use 100.64.0.0/10 behind their NATs (RFC 6598).
+            let is_shared = ip.octets()[0] == 100 && ip.octets()[1] & 0xc0 == 64;
+            !(ip.is_private() || ip.is_loopback() || ip.is_link_local() || is_shared)
+        }
+        IpAddr::V6(ip) => !(ip.is_unique_local() || ip.is_loopback()),
+    }
+}

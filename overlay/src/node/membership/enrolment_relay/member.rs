@@ -1,0 +1,188 @@
+//! The member's side: accepts invites from admins, and relays their joiners' datagrams.
+
+use super::{EnrolmentRelay, PutThrough, Vouched, Way};
+use crate::drops::DropReason;
+use crate::limits::{
+    ENROLMENT_LIFE, ENROLMENT_RELAYED_MAX, ENROLMENT_RELAYED_PER_ADMIN_MAX, ENROLMENTS_PER_INVITE,
+    INVITE_LIFE_MAX, JOINERS_MAX, JOINERS_PER_INVITE_MAX, PUT_THROUGH_PER_SECOND,
+};
+use crate::members::Members;
+use crate::node::membership::{Context, Membership, MembershipOutput};
+use nat::Remote;
+use std::time::{Duration, Instant};
+use wire::control::Message;
+use wire::datagram::{Datagram, ENROLMENT_FIRST_LENGTH, Enrolment};
+use wire::enrolment::LENGTH_MAX;
+use wire::gate::MAC_LENGTH;
+use wire::{InviteId, NodeId};
+
+impl Membership {
+    /// Handles an admin's announcement of an invite. If `open_s` is 0, the invite is closed.
+    pub(in crate::node) fn handle_relay_enrolment(
+        &mut self,
+        admin: NodeId,
+        invite: InviteId,
+        mac_key: [u8; 32],
+        open_s: u64,
+        now: Instant,
+    ) {
+        let vouched = &mut self.relay.vouched;
+        let known = vouched.iter().position(|v| v.admin == admin && v.invite == invite);
+        if open_s == 0 {
+            if let Some(at) = known {
+                vouched.remove(at);
+                self.push(MembershipOutput::InvitesChanged);
+            }
+            return;
+        }
+        let until = now + Duration::from_secs(open_s).min(INVITE_LIFE_MAX);
+        let is_anothers = self.invites.iter().any(|issued| issued.id == invite)
+            || vouched.iter().any(|v| v.admin != admin && v.invite == invite);
+        let of_admin = vouched.iter().filter(|v| v.admin == admin).count();
+        let is_full = of_admin >= ENROLMENT_RELAYED_PER_ADMIN_MAX || vouched.len() >= ENROLMENT_RELAYED_MAX;
+        if !is_admin(&self.members, &admin) || is_anothers || (known.is_none() && is_full) {
+            return self.count_drop(DropReason::Control);
+        }
+        let new = Vouched { invite, mac_key, admin, until };
+        match known {
+            Some(at) => vouched[at] = new,
+            None => vouched.push(new),
+        }
+        self.push(MembershipOutput::InvitesChanged);
+    }
+
+    pub(super) fn forget_vouched(&mut self, now: Instant) {
+        let EnrolmentRelay { vouched, joiners, .. } = &mut self.relay;
+        if vouched.is_empty() && joiners.is_empty() {
+            return;
+        }
+        let before = vouched.len();
+        vouched.retain(|v| now < v.until && !self.is_revoked && is_admin(&self.members, &v.admin));
+        joiners.retain(|joiner| {
+            now < joiner.since + ENROLMENT_LIFE && vouched.iter().any(|v| v.invite == joiner.invite)
+        });
+        if vouched.len() != before {
+            self.push(MembershipOutput::InvitesChanged);
+        }
+    }
+
+    /// Invites that we relay for other admins, with their MAC keys.
+    pub(in crate::node::membership) fn vouched_invites(
+        &self,
+    ) -> impl Iterator<Item = (InviteId, [u8; 32])> + '_ {
+        let vouched = self.relay.vouched.iter().filter(|v| is_admin(&self.members, &v.admin));
+        vouched.map(|v| (v.invite, v.mac_key))
+    }
+
+    /// Relays a joiner's datagram to the admin that issued the invite. Its MAC has already been verified.
+    pub(in crate::node::membership) fn relay_enrolment(
+        &mut self,
+        message: &Enrolment<'_>,
+        remote: Remote,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) -> Option<()> {
+        self.forget_vouched(now);
+        let admin = self.relay.vouched.iter().find(|v| v.invite == message.invite)?.admin;
+        let is_connected = context.peers.get(&admin)?.is_connected();
+        let bytes = [message.covered, &message.mac].concat();
+        if !matches!(message.stage, 1 | 3) || !is_connected || bytes.len() > LENGTH_MAX {
+            return None;
+        }
+        let joiner = self.relay.joiner_of(message, remote, context.random.u64(), now)?;
+        self.send(admin, Message::Enrolment { joiner, bytes: bytes.into() });
+        Some(())
+    }
+
+    /// Handles an enrolment datagram from a session: a joiner's message to us, or an admin's answer to a joiner.
+    pub(in crate::node) fn handle_relayed_enrolment(
+        &mut self,
+        from: NodeId,
+        joiner: u64,
+        bytes: &[u8],
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
+        let outcome = match Datagram::parse(bytes) {
+            Some(Datagram::Enrolment(message)) if matches!(message.stage, 1 | 3) => {
+                let issued = self.invites.iter().find(|issued| issued.id == message.invite);
+                let key = issued.map(|issued| wire::invite::mac_key(&issued.secret));
+                // No worker has verified this MAC.
+                key.filter(|key| message.passes(key))
+                    .filter(|_| context.limiter.take_share(message.invite, ENROLMENTS_PER_INVITE))
+                    .and_then(|_| {
+                        self.take_enrolment(&message, Way::Through { member: from, joiner }, context, now)
+                    })
+            }
+            Some(Datagram::Enrolment(message)) => self.answer_joiner(from, joiner, &message),
+            Some(_) | None => None,
+        };
+        if outcome.is_none() {
+            self.count_drop(DropReason::Enrolment);
+        }
+    }
+
+    /// Sends an admin's answer to the joiner.
+    fn answer_joiner(&mut self, admin: NodeId, number: u64, message: &Enrolment<'_>) -> Option<()> {
+        let vouched = self.relay.vouched.iter().find(|v| v.invite == message.invite && v.admin == admin)?;
+        let is_for = |j: &&mut PutThrough| {
+            (j.number, j.invite, j.conversation) == (number, message.invite, message.conversation)
+        };
+        let joiner = self.relay.joiners.iter_mut().find(is_for)?;
+        let length = message.covered.len() + MAC_LENGTH;
+        // Until the joiner has proved its address, it gets less than it has sent.
+        let is_short = message.stage != 2 || length <= ENROLMENT_FIRST_LENGTH / 2;
+        if !is_short || length > LENGTH_MAX || !message.passes(&vouched.mac_key) {
+            return None;
+        }
+        joiner.unanswered = joiner.unanswered.checked_sub(1)?;
+        let (remote, bytes) = (joiner.remote, [message.covered, &message.mac].concat());
+        self.push(MembershipOutput::Transmit { remote, bytes });
+        Some(())
+    }
+}
+
+impl EnrolmentRelay {
+    /// The number of a joiner, if it may send now. A new joiner gets `number`.
+    fn joiner_of(
+        &mut self,
+        message: &Enrolment<'_>,
+        remote: Remote,
+        number: u64,
+        now: Instant,
+    ) -> Option<u64> {
+        let Self { joiners, second, in_second, .. } = self;
+        if second.is_none_or(|second| now >= second + Duration::from_secs(1)) {
+            (*second, *in_second) = (Some(now), 0);
+        }
+        if *in_second >= PUT_THROUGH_PER_SECOND {
+            return None;
+        }
+        let same = |j: &&mut PutThrough| {
+            (j.invite, j.conversation, j.remote) == (message.invite, message.conversation, remote)
+        };
+        if let Some(known) = joiners.iter_mut().find(same) {
+            *in_second += 1;
+            known.unanswered = known.unanswered.saturating_add(1);
+            return Some(known.number);
+        }
+        let of_invite = |j: &PutThrough| j.invite == message.invite;
+        if joiners.iter().filter(|j| of_invite(j)).count() >= JOINERS_PER_INVITE_MAX {
+            // The list is in order of arrival: remove the oldest joiner with this invite.
+            let oldest = joiners.iter().position(of_invite)?;
+            joiners.remove(oldest);
+        }
+        if joiners.len() >= JOINERS_MAX {
+            joiners.remove(0);
+        }
+        *in_second += 1;
+        let (invite, conversation) = (message.invite, message.conversation);
+        joiners.push(PutThrough { number, invite, conversation, remote, since: now, unanswered: 1 });
+        Some(number)
+    }
+}
+
+/// Whether a node is an admin.
+fn is_admin(members: &Members, node: &NodeId) -> bool {
+    members.credentials(node).is_some_and(|claims| claims.roles.admin)
+}

@@ -1,0 +1,372 @@
+//! Epochs: after a revocation the network gets a new secret, which revoked nodes must never receive.
+//!
+//! ```text
+//! an admin revokes ─▶ new secret, on disk ─▶ record of the epoch, to all nodes   records never contain the secret
+//!                                         ─▶ the secret, inside sessions          only to members in good standing
+//! a node has the record but not the secret ─▶ requests it from peers ─▶ checks it against the record
+//! a node returns with an earlier secret ─▶ is accepted, and gets the record and the secret
+//! ```
+//!
+//! The highest epoch number wins, and among equal numbers the lowest commitment. Admins that could not reach each other
+//! therefore agree on one epoch. Records of lower numbers are deleted. A secret without a record gives way to one of
+//! the same or a higher number that has a record.
+
+use super::{Context, Membership, MembershipOutput, Step};
+use crate::drops::DropReason;
+use crate::limits::{
+    EPOCH_PATIENCE, EPOCH_PAUSE, EPOCH_TURN, EPOCH_TURNS_MAX, PERSIST_RETRY, SECRET_ASK_DELAY,
+    SECRET_ASK_PAUSE_MAX, SECRET_ASKED, SECRET_LOST_AFTER, SECRET_MISSED_AFTER, SECRET_TELL_PAUSE,
+};
+use crate::node::Event;
+use crate::state::StateFile;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+use wire::control::Message;
+use wire::epoch::EpochMessage;
+use wire::record::{Content, EPOCH_NODES_MAX, Epoch};
+use wire::{Commitment, Kind, NetworkSecret, NodeId, Record};
+
+/// The state of the epochs.
+#[derive(Default)]
+pub(super) struct Epochs {
+    /// The epoch of the latest record.
+    latest: Option<Epoch>,
+    /// Revoked nodes that are not covered by a new secret yet: those with the lowest ids, up to [`EPOCH_NODES_MAX`].
+    named: BTreeSet<NodeId>,
+    /// When we create a new secret, if one is needed.
+    due: Option<Instant>,
+    /// A new secret that is being written to disk.
+    making: Option<PendingEpoch>,
+    /// Since when the current secret is in use.
+    begun: Option<Instant>,
+    /// The secret that we request from our peers.
+    wish: Option<SecretRequest>,
+    /// Since when the latest record counts more revocations than we know.
+    overstated: Option<Instant>,
+    /// When we last sent the secret to each peer, within [`SECRET_TELL_PAUSE`].
+    told: BTreeMap<NodeId, Instant>,
+}
+
+/// A new secret that is being written to disk.
+struct PendingEpoch {
+    /// The ticket of the write; `None` until it is queued.
+    ticket: Option<u64>,
+    secret: NetworkSecret,
+    epoch: Epoch,
+}
+
+/// A missing secret whose record we have.
+struct SecretRequest {
+    commitment: Commitment,
+    since: Instant,
+    next: Instant,
+    pause: Duration,
+}
+
+impl Epochs {
+    /// Number of the latest epoch; 0 if there is no record of any.
+    pub(super) fn latest(&self) -> u32 {
+        self.latest.as_ref().map_or(0, |epoch| epoch.number)
+    }
+
+    fn cover(&self) -> u32 {
+        self.latest.as_ref().map_or(0, |epoch| epoch.revocations)
+    }
+
+    /// When to create a new secret, or to request the latest one.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        let wish = self.wish.as_ref().map(|wish| wish.next);
+        [self.due, wish].into_iter().flatten().min()
+    }
+
+    /// Notes the ticket of the write that a new secret waits for.
+    pub(super) fn handle_ticket(&mut self, ticket: u64) {
+        if let Some(making) = &mut self.making {
+            making.ticket.get_or_insert(ticket);
+        }
+    }
+}
+
+impl Membership {
+    /// The latest epoch, if we have its record but not its secret.
+    fn missing_epoch(&self) -> Option<&Epoch> {
+        let current = self.members.network.secrets.current();
+        let own = || Commitment::of(&self.members.id(), current);
+        let latest = self.epochs.latest.as_ref().filter(|latest| latest.number >= current.epoch())?;
+        (latest.commitment != own()).then_some(latest)
+    }
+
+    /// The number of the missing epoch, if our peers should have sent us its secret by now.
+    pub(in crate::node) fn withheld_epoch(&self, now: Instant) -> Option<u32> {
+        let since = self.epochs.wish.as_ref().map(|wish| wish.since)?;
+        self.missing_epoch().filter(|_| now >= since + SECRET_MISSED_AFTER).map(|epoch| epoch.number)
+    }
+
+    /// Finds the latest epoch again after its records have changed.
+    pub(in crate::node) fn handle_epoch_records(&mut self, context: &Context<'_>, now: Instant) {
+        let network = self.members.id();
+        let epoch = |record: &Record| match record.content(&network) {
+            Ok(Content::Epoch { epoch, .. }) => Some(epoch),
+            _ => None,
+        };
+        let rank = |epoch: &Epoch| (epoch.number, std::cmp::Reverse(epoch.commitment));
+        self.epochs.latest = context.registry.of_kind(Kind::Epoch).filter_map(epoch).max_by_key(rank);
+        let commitment = self.missing_epoch().map(|epoch| epoch.commitment);
+        if self.epochs.wish.as_ref().map(|wish| wish.commitment) != commitment {
+            self.epochs.wish = commitment.map(|commitment| SecretRequest {
+                commitment,
+                since: now,
+                next: now + SECRET_ASK_DELAY,
+                pause: SECRET_ASK_DELAY,
+            });
+        }
+        // The old plan did not take the new records into account.
+        self.epochs.due = None;
+        self.review_epoch(now);
+    }
+
+    /// Notes that the next secret must exclude this node, because it was revoked.
+    pub(in crate::node) fn handle_exclusion(&mut self, node: NodeId, now: Instant) {
+        self.epochs.named.insert(node);
+        while self.epochs.named.len() > EPOCH_NODES_MAX {
+            self.epochs.named.pop_last();
+        }
+        self.review_epoch(now);
+    }
+
+    /// Schedules a new secret if one is needed: after revocations that no secret covers yet, or if no peer has the
+    /// latest secret.
+    pub(super) fn review_epoch(&mut self, now: Instant) {
+        let is_covered = self.members.revocation_count() <= self.epochs.cover();
+        if is_covered && self.missing_epoch().is_none() {
+            self.epochs.named.clear();
+        }
+        // If the latest record counts more revocations than there are, no member sends its secret, and further
+        // revocations do not cause a new one.
+        let is_overstated = self.members.revocation_count() < self.epochs.cover();
+        self.epochs.overstated = is_overstated.then(|| self.epochs.overstated.unwrap_or(now));
+        let since = [self.epochs.wish.as_ref().map(|wish| wish.since), self.epochs.overstated];
+        let lost = since.into_iter().flatten().min().map(|since| since + SECRET_LOST_AFTER);
+        let at = match (self.is_admin() && self.epochs.making.is_none(), is_covered) {
+            (false, _) => None,
+            (true, false) => Some(now + EPOCH_PATIENCE),
+            (true, true) => lost,
+        };
+        let earliest = self.epochs.begun.map_or(now, |begun| begun + EPOCH_PAUSE);
+        let at = at.map(|at| at.max(earliest) + EPOCH_TURN * self.stagger());
+        self.epochs.due = match (self.epochs.due, at) {
+            (Some(due), Some(at)) => Some(due.min(at)),
+            (_, at) => at,
+        };
+    }
+
+    /// Number of admins with a lower id, up to [`EPOCH_TURNS_MAX`].
+    fn stagger(&self) -> u32 {
+        let own = self.members.own().claims().node;
+        let before = self.members.iter().filter(|claims| claims.roles.admin && claims.node < own).count();
+        u32::try_from(before).unwrap_or(EPOCH_TURNS_MAX).min(EPOCH_TURNS_MAX)
+    }
+
+    /// Schedules a new secret after we have revoked a node: now, or together with other recent revocations.
+    pub(super) fn begin_epoch_soon(&mut self, now: Instant) {
+        let at = self.epochs.begun.map_or(now, |begun| begun + EPOCH_PAUSE).max(now);
+        if self.epochs.making.is_none() {
+            self.epochs.due = Some(self.epochs.due.map_or(at, |due| due.min(at)));
+        }
+    }
+
+    pub(super) fn run_epochs(&mut self, context: &mut Context<'_>, now: Instant) {
+        if self.epochs.due.is_some_and(|at| now >= at) {
+            self.epochs.due = None;
+            self.make_epoch(context, now);
+        }
+        if self.epochs.wish.as_ref().is_some_and(|wish| now >= wish.next) {
+            self.ask_for_secret(context, now);
+        }
+    }
+
+    /// Creates a new secret and queues the write. The secret is not used before it is on disk.
+    fn make_epoch(&mut self, context: &mut Context<'_>, now: Instant) {
+        let current = self.members.network.secrets.current().epoch();
+        let number = current.max(self.epochs.latest()).saturating_add(1);
+        if u64::from(number) > self.members.number_max(context.unix_s) {
+            // An admin has used the highest number that the clock allows. Another number becomes valid every second.
+            self.epochs.due = Some(now + PERSIST_RETRY);
+            return;
+        }
+        let secret = NetworkSecret::new(number, context.random.bytes());
+        let epoch = Epoch {
+            number,
+            commitment: Commitment::of(&self.members.id(), &secret),
+            nodes: self.epochs.named.iter().copied().filter(|node| self.is_out(node)).collect(),
+            revocations: self.members.revocation_count(),
+        };
+        let mut network = self.members.network.clone();
+        network.secrets.replace(secret.clone(), context.unix_s);
+        self.push(MembershipOutput::WriteFirst { file: StateFile::Network, bytes: network.encode() });
+        self.epochs.making = Some(PendingEpoch { ticket: None, secret, epoch });
+    }
+
+    /// Whether a node is really revoked. If an admin revokes another admin without the root key, that has no effect.
+    fn is_out(&self, node: &NodeId) -> bool {
+        self.members.chain(node).is_some_and(|chain| self.members.is_revoked(chain))
+    }
+
+    /// Handles the end of a write. If it contained a new secret, we use the secret and publish its epoch.
+    pub(super) fn handle_epoch_written(
+        &mut self,
+        ticket: u64,
+        written: bool,
+        is_last_write: bool,
+        context: &Context<'_>,
+        now: Instant,
+    ) {
+        let Some(making) = self.epochs.making.take_if(|making| making.ticket == Some(ticket)) else {
+            return;
+        };
+        let PendingEpoch { secret, epoch, .. } = making;
+        let is_latest = self.epochs.latest.as_ref().is_none_or(|latest| latest.number < epoch.number);
+        if !written || !is_latest || self.is_revoked {
+            // Another admin was faster, or the write has failed.
+            self.push(MembershipOutput::Write(StateFile::Network));
+            self.review_epoch(now);
+            let again = now + PERSIST_RETRY;
+            self.epochs.due = self.epochs.due.map(|due| due.max(again));
+            return;
+        }
+        self.use_secret(secret, context.unix_s, now);
+        if !is_last_write {
+            self.push(MembershipOutput::Write(StateFile::Network));
+        }
+        self.publish_epoch(epoch, context);
+        // The record of the epoch decides which peers may have the secret.
+        self.push(MembershipOutput::Continue(Step::TellSecret));
+    }
+
+    fn publish_epoch(&mut self, epoch: Epoch, context: &Context<'_>) {
+        let number = u64::from(epoch.number);
+        let content = Content::Epoch { epoch, by: Box::new(self.members.own().clone()) };
+        match content.sign(number, context.unix_s, &context.identity.signing, None) {
+            Ok(record) => {
+                let (record, content) = (Box::new(record), Box::new(content));
+                self.push(MembershipOutput::Put { record, content });
+            }
+            Err(_) => self.count_drop(DropReason::Record),
+        }
+    }
+
+    /// Starts to use a secret.
+    fn use_secret(&mut self, secret: NetworkSecret, unix_s: u64, now: Instant) {
+        let number = secret.epoch();
+        self.members.network.secrets.replace(secret, unix_s);
+        self.epochs.begun = Some(now);
+        self.push(MembershipOutput::SecretsChanged);
+        self.push(MembershipOutput::Event(Event::Epoch(number)));
+    }
+
+    /// Whether a peer may have the secret: only a member in good standing that is not named in the latest epoch. If
+    /// that epoch's author knew more revocations than we do, the peer may be one of the revoked nodes, so the answer is
+    /// no.
+    fn may_have_secret(&self, node: &NodeId, unix_s: u64) -> bool {
+        if self.members.revocation_count() < self.epochs.cover() {
+            return false;
+        }
+        // An admin cannot revoke another admin, so naming one has no effect.
+        let is_admin = self.members.credentials(node).is_some_and(|claims| claims.roles.admin);
+        let is_named =
+            !is_admin && self.epochs.latest.as_ref().is_some_and(|epoch| epoch.nodes.contains(node));
+        let is_member = self.members.chain(node).is_some_and(|chain| self.refusal(chain, unix_s).is_none());
+        is_member && !is_named
+    }
+
+    /// Sends the secret to all connected peers that may have it.
+    pub(super) fn tell_secret_to_all(&mut self, context: &Context<'_>, now: Instant) {
+        for peer in context.peers.connected() {
+            self.tell_secret(peer.node, context, now);
+        }
+    }
+
+    fn tell_secret(&mut self, node: NodeId, context: &Context<'_>, now: Instant) {
+        self.epochs.told.retain(|_, at| now < *at + SECRET_TELL_PAUSE);
+        let is_peer = context.peers.contains_key(&node);
+        if !is_peer || self.epochs.told.contains_key(&node) || !self.may_have_secret(&node, context.unix_s) {
+            return;
+        }
+        self.epochs.told.insert(node, now);
+        let current = self.members.network.secrets.current();
+        let (epoch, secret) = (current.epoch(), (*current.bytes()).into());
+        let message = Message::Epoch(EpochMessage::Secret { epoch, secret });
+        self.push(MembershipOutput::SendSecret { to: node, message });
+    }
+
+    /// Handles a new session. If the peer's handshake used an earlier secret, it gets the latest record and then the
+    /// secret.
+    pub(in crate::node) fn handle_session(&mut self, node: NodeId, context: &Context<'_>, now: Instant) {
+        if let Some(wish) = &mut self.epochs.wish {
+            wish.next = wish.next.min(now + SECRET_ASK_DELAY);
+        }
+        let current = self.members.network.secrets.current();
+        let shown = context.peers.get(&node).and_then(|peer| peer.epoch);
+        let is_behind = shown.is_some_and(|epoch| epoch < current.epoch());
+        if !is_behind || self.missing_epoch().is_some() || !self.may_have_secret(&node, context.unix_s) {
+            return;
+        }
+        let own = Commitment::of(&self.members.id(), current).to_string();
+        let record = context.registry.of_kind(Kind::Epoch).find(|record| record.body().name == own);
+        if let Some(record) = record {
+            self.push(MembershipOutput::Tell { to: node, record: Box::new(record.clone()) });
+            self.tell_secret(node, context, now);
+        }
+    }
+
+    fn ask_for_secret(&mut self, context: &mut Context<'_>, now: Instant) {
+        if self.is_revoked {
+            self.epochs.wish = None;
+            return;
+        }
+        let peers: Vec<NodeId> = context.peers.connected().map(|peer| peer.node).collect();
+        let asked = context.random.some_of(peers, SECRET_ASKED);
+        let Some(wish) = &mut self.epochs.wish else { return };
+        wish.next = now + wish.pause;
+        wish.pause = (wish.pause * 2).min(SECRET_ASK_PAUSE_MAX);
+        let message = Message::Epoch(EpochMessage::Ask { commitment: wish.commitment });
+        if asked.is_empty() {
+            // Without connected peers, no peer withholds the secret.
+            wish.since = now;
+        }
+        for node in asked {
+            self.send(node, message.clone());
+        }
+        self.review_epoch(now);
+    }
+
+    /// Handles a peer's request for the secret, or its answer to ours.
+    pub(in crate::node) fn handle_epoch(
+        &mut self,
+        node: NodeId,
+        message: EpochMessage,
+        context: &Context<'_>,
+        now: Instant,
+    ) {
+        match message {
+            EpochMessage::Ask { commitment } => {
+                let current = self.members.network.secrets.current();
+                if commitment == Commitment::of(&self.members.id(), current) {
+                    self.tell_secret(node, context, now);
+                }
+            }
+            EpochMessage::Secret { epoch, secret } => {
+                let secret = NetworkSecret::new(epoch, secret.into());
+                let commitment = Commitment::of(&self.members.id(), &secret);
+                if self.missing_epoch().is_some_and(|missing| missing.commitment == commitment) {
+                    self.use_secret(secret, context.unix_s, now);
+                    self.push(MembershipOutput::Write(StateFile::Network));
+                    self.handle_epoch_records(context, now);
+                } else if secret.bytes() != self.members.network.secrets.current().bytes() {
+                    // The secret is wrong, or its record has not arrived yet. In that case we request it again.
+                    self.count_drop(DropReason::Control);
+                }
+            }
+        }
+    }
+}

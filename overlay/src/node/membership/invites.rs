@@ -1,0 +1,144 @@
+//! Issues invites, and reserves the names and addresses that they promise.
+
+use super::{Context, Membership, MembershipOutput};
+use crate::limits::{DELEGATED_LENGTH_MAX, INVITE_LIFE_MAX, INVITE_MEMORY_S, INVITES_MAX};
+use crate::members::Members;
+use crate::node::{CommandError, InviteRequest};
+use crate::state::{IssuedInvite, StateFile};
+use routing::Taken;
+use routing::range::{AddressError, allocate_ipv4};
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+use wire::credential::SERVICES_MAX;
+use wire::invite::InviteRole;
+use wire::{Invite, InviteId, Name, NodeId};
+
+impl Membership {
+    /// Creates an invite, and writes the state file.
+    pub(in crate::node) fn invite(
+        &mut self,
+        request: &InviteRequest,
+        context: &mut Context<'_>,
+    ) -> Result<Invite, CommandError> {
+        self.must_be_admin()?;
+        self.must_know_the_time(context.unix_s)?;
+        let (replaces, role) = self.replaced(request, context)?;
+        if role == InviteRole::Admin && self.members.network.root.is_none() {
+            return Err(CommandError::NotRoot);
+        }
+        if request.life < Duration::from_secs(1) || request.life > INVITE_LIFE_MAX {
+            return Err(CommandError::Expiry);
+        }
+        if let Some(name) = &request.name {
+            self.must_be_free(name, context)?;
+        }
+        self.check_delegation(&request.services, context)?;
+        let wish = request.address.map(|address| self.ipv4_wish(address)).transpose()?;
+        let address = wish.map(|wish| self.free_address(Some(wish), None)).transpose()?;
+        let unix_s = context.unix_s;
+        self.invites.retain(|i| i.expires_s + INVITE_MEMORY_S > unix_s);
+        if self.invites.len() >= INVITES_MAX {
+            return Err(CommandError::TooManyInvites);
+        }
+        let issued = IssuedInvite {
+            id: InviteId(context.random.bytes()),
+            secret: context.random.bytes().into(),
+            expires_s: unix_s + request.life.as_secs(),
+            role,
+            name: request.name.clone(),
+            ipv4: address.map(u32::from),
+            used_by: None,
+            chain: None,
+            services: (!request.services.is_empty()).then(|| request.services.clone()),
+            replaces,
+        };
+        self.invites.push(issued.clone());
+        self.push(MembershipOutput::InvitesChanged);
+        self.push(MembershipOutput::Write(StateFile::Invites));
+        Ok(Invite {
+            network: self.members.id(),
+            network_name: self.members.network.name.clone(),
+            issuer: context.identity.node(),
+            id: issued.id,
+            secret: issued.secret,
+            expires_s: issued.expires_s,
+            role: issued.role,
+            addresses: self.invite_addresses(context),
+        })
+    }
+
+    /// Removes an invite whose state file could not be written.
+    pub(in crate::node) fn forget_invite(&mut self, id: &InviteId) {
+        self.invites.retain(|invite| invite.id != *id);
+    }
+
+    /// The node that an invite replaces, if any, and the role that the invite grants.
+    fn replaced(
+        &self,
+        request: &InviteRequest,
+        context: &Context<'_>,
+    ) -> Result<(Option<NodeId>, InviteRole), CommandError> {
+        let Some(selector) = &request.replaces else { return Ok((None, request.role)) };
+        // Accept a node that has left by itself: a thief with copied keys could have made it leave.
+        let selected = self.select_or_departed(selector, context.naming, |_| true)?;
+        if selected.node == context.identity.node() {
+            return Err(CommandError::Oneself(selected.name));
+        }
+        let is_admin = self.members.chain(&selected.node).is_some_and(|chain| chain.claims().roles.admin);
+        let role = if is_admin { InviteRole::Admin } else { InviteRole::Member };
+        Ok((Some(selected.node), role))
+    }
+
+    pub(super) fn check_delegation(
+        &self,
+        services: &[Name],
+        context: &Context<'_>,
+    ) -> Result<(), CommandError> {
+        let length: usize = services.iter().map(|name| name.as_str().len()).sum();
+        if services.len() > SERVICES_MAX || length > DELEGATED_LENGTH_MAX {
+            return Err(CommandError::TooManyServices);
+        }
+        // An admin may delegate a service name that another node uses, but not the name of a node or guest.
+        let is_taken = |name: &&Name| {
+            let holding = context.naming.holding(name, &self.members);
+            context.naming.named_node(name, &self.members).is_some()
+                || holding.is_some_and(|holding| holding.is_guest)
+        };
+        services.iter().find(is_taken).map_or(Ok(()), |name| Err(CommandError::NameTaken(name.clone())))
+    }
+
+    /// Fails if a name cannot be given to a node, because it is in use or reserved.
+    pub(super) fn must_be_free(&self, name: &Name, context: &Context<'_>) -> Result<(), CommandError> {
+        context.naming.must_be_free(name, &self.members, &self.invites)
+    }
+
+    pub(super) fn ipv4_wish(&self, address: IpAddr) -> Result<Ipv4Addr, CommandError> {
+        match address {
+            IpAddr::V4(address) => Ok(address),
+            IpAddr::V6(_) => Err(CommandError::Ipv6(address, self.members.range())),
+        }
+    }
+
+    /// A free address of the range: `wish` if given, else the lowest. `own` is the invite that may use the address it
+    /// reserves.
+    pub(super) fn free_address(
+        &self,
+        wish: Option<Ipv4Addr>,
+        own: Option<&InviteId>,
+    ) -> Result<Ipv4Addr, AddressError> {
+        allocate_ipv4(self.members.range(), &taken(&self.members, &self.invites, own), wish)
+    }
+}
+
+/// Addresses in use, and those reserved by open invites other than `own`.
+pub(in crate::node) fn taken(members: &Members, invites: &[IssuedInvite], own: Option<&InviteId>) -> Taken {
+    let mut taken = members.taken();
+    let open = invites.iter().filter(|invite| invite.used_by.is_none() && Some(&invite.id) != own);
+    taken.addresses.extend(open.filter_map(IssuedInvite::address));
+    taken
+}
+
+/// Whether an open invite reserves a name.
+pub(in crate::node) fn is_promised(name: &Name, invites: &[IssuedInvite]) -> bool {
+    invites.iter().any(|invite| invite.used_by.is_none() && invite.name.as_ref() == Some(name))
+}

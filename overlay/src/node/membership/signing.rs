@@ -1,0 +1,205 @@
+//! Signs credentials and revocations, as an admin.
+
+use super::renaming::former_name;
+use super::{Context, Membership, MembershipOutput, Step};
+use crate::limits::CREDENTIAL_LIFE_S;
+use crate::members::serial;
+use crate::node::{CommandError, Event, Selected};
+use ipnet::Ipv4Net;
+use std::net::{IpAddr, Ipv4Addr};
+use wire::credential::{CHAIN_LENGTH_MAX, Claims, Roles};
+use wire::record::{Content, Key};
+use wire::{Chain, KeyBinding, Kind, Name, NodeId, NoisePublicKey};
+
+impl Membership {
+    /// Assigns an IPv4 mesh address to a node.
+    pub(in crate::node) fn assign(
+        &mut self,
+        selector: &str,
+        address: IpAddr,
+        context: &mut Context<'_>,
+    ) -> Result<Selected, CommandError> {
+        self.must_be_admin()?;
+        self.must_know_the_time(context.unix_s)?;
+        let selected = self.select(selector, context.naming)?;
+        let wish = self.ipv4_wish(address)?;
+        let no_such = || CommandError::NoSuchNode(selector.to_owned());
+        let old = self.members.chain(&selected.node).ok_or_else(no_such)?.claims().clone();
+        if old.ipv4.addr() == wish {
+            return Ok(selected);
+        }
+        let address = self.free_address(Some(wish), None)?;
+        self.reissue(&old, old.name.clone(), address, context)?;
+        Ok(selected)
+    }
+
+    /// Replaces the service names that are delegated to a node. No other node can own a delegated name.
+    pub(in crate::node) fn delegate(
+        &mut self,
+        selector: &str,
+        services: Vec<Name>,
+        context: &mut Context<'_>,
+    ) -> Result<Selected, CommandError> {
+        self.must_be_admin()?;
+        self.must_know_the_time(context.unix_s)?;
+        self.check_delegation(&services, context)?;
+        let (selected, mut claims) = self.select_claims(selector, context.naming)?;
+        if claims.services != services {
+            claims.services = services;
+            self.reissue(&claims, claims.name.clone(), claims.ipv4.addr(), context)?;
+        }
+        Ok(selected)
+    }
+
+    pub(super) fn new_claims(
+        &self,
+        node: NodeId,
+        noise_key: NoisePublicKey,
+        name: Name,
+        address: Ipv4Addr,
+        admin: bool,
+        context: &mut Context<'_>,
+    ) -> Claims {
+        let unix_s = context.unix_s;
+        let length = self.members.range().prefix_len();
+        Claims {
+            network: self.members.id(),
+            node,
+            noise_key,
+            name,
+            ipv4: Ipv4Net::new(address, length).expect("the range's own length"),
+            kept_ipv6: None,
+            former_name: None,
+            prefixes: vec![],
+            tags: vec![],
+            services: vec![],
+            roles: Roles { admin, hop: false },
+            serial: serial(unix_s, context.random),
+            not_before_s: unix_s,
+            expires_s: unix_s + CREDENTIAL_LIFE_S,
+        }
+    }
+
+    /// A node's signature over its Noise key, which each new credential of the node includes.
+    pub(super) fn binding_of(&self, node: &NodeId) -> Result<KeyBinding, CommandError> {
+        let chain = self.members.chain(node).ok_or_else(|| CommandError::NoSuchNode(node.to_string()))?;
+        Ok(chain.binding())
+    }
+
+    /// Signs claims: for admins with the root key, for members with our own key.
+    pub(super) fn sign_claims(
+        &self,
+        claims: Claims,
+        binding: KeyBinding,
+        context: &Context<'_>,
+    ) -> Result<Chain, CommandError> {
+        self.must_be_admin()?;
+        let chain = if claims.roles.admin {
+            let root = self.members.network.root.as_ref().ok_or(CommandError::NotRoot)?;
+            Chain::of_root(claims, binding, root)
+        } else {
+            self.members.own().extend(claims, binding, &context.identity.signing)?
+        };
+        // An admin's credential is included in each one that the admin signs, so it may use only half of the length.
+        let length_max = if chain.claims().roles.admin { CHAIN_LENGTH_MAX / 2 } else { CHAIN_LENGTH_MAX };
+        if chain.encode().len() > length_max { Err(CommandError::TooLong) } else { Ok(chain) }
+    }
+
+    /// Issues a new credential for a member and publishes it.
+    pub(in crate::node) fn reissue(
+        &mut self,
+        old: &Claims,
+        name: Name,
+        address: Ipv4Addr,
+        context: &Context<'_>,
+    ) -> Result<(), CommandError> {
+        let unix_s = context.unix_s;
+        let claims = Claims {
+            former_name: former_name(old, &name, unix_s),
+            name,
+            ipv4: Ipv4Net::new(address, old.ipv4.prefix_len()).expect("the range's own length"),
+            // Do not use the time: neither a fast clock nor a malicious admin may push serials towards their maximum.
+            serial: old.serial.saturating_add(1),
+            // Keep the old date: with a fast clock, a new one would lock the node out once the clock is corrected.
+            not_before_s: old.not_before_s.min(unix_s),
+            // Keep a later old date: with a slow clock, the new one may already have passed.
+            expires_s: old.expires_s.max(unix_s + CREDENTIAL_LIFE_S),
+            ..old.clone()
+        };
+        let chain = self.sign_claims(claims, self.binding_of(&old.node)?, context)?;
+        let event = Event::Reissued(old.node, chain.claims().name.clone(), IpAddr::V4(address));
+        self.publish_chain(chain);
+        self.push(MembershipOutput::Event(event));
+        Ok(())
+    }
+
+    /// Publishes a credential that we have signed. Its node needs it, and all others must know the owner of the
+    /// address.
+    pub(super) fn publish_chain(&mut self, chain: Chain) {
+        let signer = chain.admin().map_or(NodeId(*chain.root()), |admin| admin.node);
+        let key = Key { kind: Kind::Reissue, owner: signer, name: chain.claims().node.to_string() };
+        self.publish(Content::Reissue { chain }, key, true);
+    }
+
+    /// Removes a node from the network permanently.
+    pub(in crate::node) fn revoke(
+        &mut self,
+        selector: &str,
+        context: &Context<'_>,
+    ) -> Result<Selected, CommandError> {
+        self.must_be_admin()?;
+        // Include admins that have left: their signatures stay valid until the root key revokes them.
+        let selected = self.select_or_departed(selector, context.naming, |claims| claims.roles.admin)?;
+        if selected.node == context.identity.node() {
+            return Err(CommandError::Oneself(selected.name));
+        }
+        let is_admin = self.members.chain(&selected.node).is_some_and(|chain| chain.claims().roles.admin);
+        self.revoke_node(selected.node, is_admin, context)?;
+        Ok(selected)
+    }
+
+    pub(super) fn revoke_node(
+        &mut self,
+        node: NodeId,
+        is_admin: bool,
+        context: &Context<'_>,
+    ) -> Result<(), CommandError> {
+        self.must_be_admin()?;
+        if is_admin && self.members.network.root.is_none() {
+            return Err(CommandError::NotRoot);
+        }
+        if is_admin {
+            // The revocation invalidates everything that the admin has signed. Sign it again first.
+            for revoked in self.members.revoked_only_by(&node) {
+                self.publish_revocation(revoked, false);
+            }
+            for chain in self.members.chains_signed_by(node) {
+                let claims = chain.claims().clone();
+                // A credential that no longer fits must not block the revocation. Its node has to join again.
+                let _too_long = self.reissue(&claims, claims.name.clone(), claims.ipv4.addr(), context);
+            }
+        }
+        self.publish_revocation(node, is_admin);
+        self.push(MembershipOutput::Continue(Step::BeginEpoch));
+        Ok(())
+    }
+
+    fn publish_revocation(&mut self, node: NodeId, by_root: bool) {
+        let by = self.members.own().clone();
+        let key = Key { kind: Kind::Revocation, owner: by.claims().node, name: node.to_string() };
+        let by_root = by_root && self.members.network.root.is_some();
+        self.publish(Content::Revocation { node, by: Box::new(by), by_root }, key, by_root);
+    }
+
+    /// Leaves the network by publishing our own revocation. All peers refuse us afterwards.
+    pub(in crate::node) fn leave(&mut self, force: bool) -> Result<(), CommandError> {
+        let others = self.members.iter().count() > 1;
+        if self.members.network.root.is_some() && others && !force {
+            return Err(CommandError::LastRoot);
+        }
+        if !self.is_revoked {
+            self.publish_revocation(self.members.own().claims().node, false);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,119 @@
+//! Which nodes are members, and whether this one still is.
+
+use super::{Context, Membership, MembershipOutput};
+use crate::limits::{CONTRADICTION_PAUSE, DUPLICATE_TOLD};
+use crate::node::CommandError;
+use crate::state::StateFile;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+use wire::credential::CredentialError;
+use wire::handshake::Refusal;
+use wire::record::{Content, Key};
+use wire::{Chain, Kind, NodeId, Record};
+
+impl Membership {
+    /// Whether this node is an admin.
+    pub(super) fn is_admin(&self) -> bool {
+        self.members.own().claims().roles.admin && !self.is_revoked
+    }
+
+    pub(super) fn must_be_admin(&self) -> Result<(), CommandError> {
+        if self.is_revoked {
+            return Err(CommandError::Revoked);
+        }
+        let is_admin = self.members.own().claims().roles.admin || self.members.network.root.is_some();
+        if is_admin { Ok(()) } else { Err(CommandError::NotAdmin) }
+    }
+
+    /// Fails if our own credential is not valid by our clock. Credentials signed with a wrong date would lock their
+    /// nodes out.
+    pub(in crate::node) fn must_know_the_time(&self, unix_s: u64) -> Result<(), CommandError> {
+        self.members.own().check_dates(unix_s).map_err(|_| CommandError::Clock)
+    }
+
+    /// Whether we want sessions with a member. Once we are revoked, only with members that may know that we were
+    /// reinstated.
+    pub(in crate::node) fn may_be_peer(&self, node: &NodeId) -> bool {
+        !self.is_revoked || self.members.may_know_better(node, &self.members.own().claims().node)
+    }
+
+    /// Why a node with this credential gets no session. We may know a newer credential of the node than it does.
+    pub(in crate::node) fn refusal(&self, shown: &Chain, unix_s: u64) -> Option<Refusal> {
+        if self.members.is_issued_ahead(shown, unix_s) {
+            return Some(Refusal::NotYetValid);
+        }
+        let chain = self.members.best(shown);
+        if !self.may_be_peer(&chain.claims().node) || self.members.is_revoked(chain) {
+            return Some(Refusal::Revoked);
+        }
+        match chain.check_dates(unix_s) {
+            Ok(()) => None,
+            Err(CredentialError::NotYetValid) => Some(Refusal::NotYetValid),
+            Err(_) => Some(Refusal::Expired),
+        }
+    }
+
+    /// Stores a verified credential from a handshake or a record. Returns true if it takes precedence over the known one.
+    pub(in crate::node) fn handle_credential(&mut self, chain: Chain) -> bool {
+        self.members.note_chain(chain)
+    }
+
+    /// Handles a revocation by an admin, the root key or the node itself.
+    ///
+    /// If we are revoked ourselves, our peers are dropped; if the admins that revoked us were revoked themselves, we
+    /// connect again. Nothing changes if only the admin that signed our credentials was revoked, because new credentials
+    /// may be on their way.
+    pub(in crate::node) fn handle_revocation(&mut self, node: NodeId, by: NodeId, by_root: bool) {
+        self.members.note_revocation(node, by, by_root);
+        self.push(MembershipOutput::RoutesChanged);
+        let is_revoked = self.members.is_revoked_itself(self.members.own().claims());
+        if std::mem::replace(&mut self.is_revoked, is_revoked) != is_revoked {
+            self.push(MembershipOutput::StandingChanged);
+        }
+    }
+
+    /// Signs and broadcasts our member record if its content has changed.
+    pub(in crate::node) fn announce(&mut self, context: &Context<'_>, now: Instant) {
+        if self.is_revoked {
+            return;
+        }
+        let chain = self.members.own().clone();
+        let key = Key { kind: Kind::Member, owner: chain.claims().node, name: String::new() };
+        let content = Content::Member { chain, candidates: context.candidates.to_vec() };
+        let says_the_same = |record: &Record| record.content(&self.members.id()).as_ref() == Ok(&content);
+        if context.registry.get(&key).is_some_and(says_the_same) {
+            return;
+        }
+        // Two machines with the same keys overwrite each other's record for as long as both run.
+        let pause = if self.has_duplicate(now) { CONTRADICTION_PAUSE } else { Duration::ZERO };
+        if self.announced.is_none_or(|at| now >= at + pause) {
+            self.announced = Some(now);
+            self.publish(content, key, false);
+        }
+    }
+
+    /// Another machine is running with our keys.
+    pub(in crate::node) fn handle_duplicate(&mut self, now: Instant) {
+        self.duplicate = Some(now);
+    }
+
+    /// Whether another machine has recently been running with our keys.
+    pub(in crate::node) fn has_duplicate(&self, now: Instant) -> bool {
+        self.duplicate.is_some_and(|at| now < at + DUPLICATE_TOLD)
+    }
+
+    /// Adopts new credentials for this node, with another address, name or expiry date.
+    pub(in crate::node) fn adopt(&mut self, chain: Chain, context: &Context<'_>, now: Instant) {
+        let moved = chain.claims().ipv4 != self.members.own().claims().ipv4;
+        self.members.adopt(chain);
+        self.push(MembershipOutput::RoutesChanged);
+        self.push(MembershipOutput::Write(StateFile::Network));
+        if moved {
+            let claims = self.members.own().claims();
+            let list = vec![IpAddr::V4(claims.ipv4.addr()), IpAddr::V6(claims.ipv6())];
+            self.push(MembershipOutput::Addresses(list));
+        }
+        self.announce(context, now);
+        self.push(MembershipOutput::CredentialChanged);
+    }
+}

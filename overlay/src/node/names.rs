@@ -1,0 +1,144 @@
+//! Connects naming with the other components: gives it what it reads, carries out what it asks for, and passes on their
+//! questions about names.
+
+use super::directory::Directory;
+use super::membership::Membership;
+use super::naming::{Facts, Naming, NamingOutput, Surroundings};
+use super::peering::Peering;
+use super::timers::Timer;
+use super::{Node, Output};
+use crate::random::Random;
+use registry::Ownership;
+use std::time::Instant;
+use wire::Name;
+
+/// The timer of naming.
+pub(super) const TIMERS: &[Timer] =
+    &[Timer { next: |node, _| node.naming.deadline(), run: Node::run_naming }];
+
+impl<'a> Surroundings<'a> {
+    pub(super) fn new(membership: &'a Membership, directory: &'a Directory, peering: &'a Peering) -> Self {
+        Self {
+            members: membership.members(),
+            is_revoked: membership.is_revoked(),
+            invites: membership.invites(),
+            registry: directory.registry(),
+            peers: peering.peers(),
+            topology: peering.topology(),
+            is_ipv4_only: peering.reachability().is_ipv4_only,
+        }
+    }
+}
+
+impl Node {
+    /// What naming reads from the other components.
+    pub(super) fn surroundings(&self) -> Surroundings<'_> {
+        Surroundings::new(&self.membership, &self.directory, &self.peering)
+    }
+
+    /// Calls naming, and carries out its outputs at once.
+    pub(super) fn enter_naming<T>(
+        &mut self,
+        call: impl FnOnce(&mut Naming, Surroundings<'_>) -> T,
+        now: Instant,
+    ) -> T {
+        let around = Surroundings::new(&self.membership, &self.directory, &self.peering);
+        let result = call(&mut self.naming, around);
+        self.route_naming(now);
+        result
+    }
+
+    /// Like [`Node::enter_naming`], with everything that naming needs for the work that is due.
+    fn enter_naming_with_facts<T>(
+        &mut self,
+        call: impl FnOnce(&mut Naming, Surroundings<'_>, Facts<'_>, &mut Random) -> T,
+        now: Instant,
+    ) -> T {
+        let facts = Facts {
+            unix_s: self.unix_s(now),
+            known: self.directory.known_part(),
+            was_asked: &|name| self.directory.was_asked(name, now),
+            has_agreement: &|| self.directory.has_agreement(),
+        };
+        let around = Surroundings::new(&self.membership, &self.directory, &self.peering);
+        let result = call(&mut self.naming, around, facts, &mut self.random);
+        self.route_naming(now);
+        result
+    }
+
+    fn run_naming(&mut self, now: Instant) {
+        if self.naming.deadline().is_none_or(|(at, _)| now < at) {
+            return;
+        }
+        while self.enter_naming_with_facts(
+            |naming, around, facts, random| naming.handle_timeout(around, facts, random, now),
+            now,
+        ) {}
+    }
+
+    /// Builds the zone for callers that read it before the first poll.
+    pub(super) fn make_first_zone(&mut self, now: Instant) {
+        self.enter_naming_with_facts(
+            |naming, around, facts, _| naming.make_first_zone(around, facts, now),
+            now,
+        );
+    }
+
+    /// Carries out what naming has asked for.
+    fn route_naming(&mut self, now: Instant) {
+        // An output can lead to other ones, which must be carried out before the rest of these.
+        let outputs: Vec<NamingOutput> = std::iter::from_fn(|| self.naming.poll_output()).collect();
+        for output in outputs {
+            match output {
+                NamingOutput::Publish { content, key, ttl_s, labels } if key.kind.can_be_withdrawn() => {
+                    self.publish_lease(&content, &key, ttl_s, labels, now);
+                }
+                NamingOutput::Publish { content, key, .. } => self.publish_record(&content, &key, None, now),
+                NamingOutput::Withdraw(key) => {
+                    self.with_directory(|directory, context| directory.withdraw(&key, context, now), now);
+                }
+                NamingOutput::LookUp(name) => {
+                    self.with_directory(
+                        |directory, context| directory.seek_own_name(&name, context, now),
+                        now,
+                    );
+                }
+                NamingOutput::Reissue(claims) => {
+                    // Only the root key can sign an admin's credential. Without it, we leave this to the founder.
+                    let (name, address) = (claims.name.clone(), claims.ipv4.addr());
+                    let _ = self.with_membership(
+                        |membership, context| membership.reissue(&claims, name, address, context),
+                        now,
+                    );
+                }
+                NamingOutput::Zone(zone) => {
+                    self.outputs.push_back(Output::Zone(zone));
+                    // Members, their names or our shard may have changed.
+                    self.directory.app_records_changed(now);
+                }
+                NamingOutput::Guests(guests) => self.outputs.push_back(Output::Guests(guests)),
+                NamingOutput::Write(file) => self.write_file(file, now),
+                NamingOutput::Event(event) => self.outputs.push_back(Output::Event(event)),
+            }
+        }
+    }
+
+    /// Withdraws all instances of our services at shutdown.
+    pub(super) fn withdraw_instances(&mut self, now: Instant) {
+        self.enter_naming(|naming, around| naming.withdraw_instances(around), now);
+        self.naming.cancel_review();
+    }
+
+    /// Handles a worker's notice: a budget of the peer at this position is used up, or the packet could not be sent for
+    /// another reason.
+    pub(super) fn refill_exit_budget(&mut self, position: usize, now: Instant) {
+        if let Some(node) = self.peering.peers().at(position) {
+            self.naming.handle_used_up(node, now);
+        }
+    }
+
+    /// The owner of a name among services and guests.
+    pub(super) fn holding(&self, name: &Name) -> Option<Ownership<'_>> {
+        self.naming.holding(name, self.membership.members())
+    }
+}

@@ -1,0 +1,216 @@
+//! Attestations of service and guest names: an admin signs which node claimed a name first, so that an older member
+//! cannot take it over.
+//!
+//! ```text
+//! a claim holds its name without an attestation ─▶ waits until it is this admin's turn ─▶ attested
+//! its claim is withdrawn ─▶ attestation withdrawn, or replaced by one for the next holder
+//! its claim has expired, or its owner is no longer a member ─▶ the same, after a grace period
+//! ```
+//!
+//! There are no requests for attestations. An admin must never attest a name before a peer has the same records: a
+//! claim that the admin does not know yet would lose its name. Attestations stay valid while their admin is offline,
+//! for months if necessary.
+
+use super::{Facts, Naming, NamingOutput, Step, Surroundings};
+use crate::limits::{
+    ATTEST_AFTER, ATTEST_AT_ONCE, ATTEST_PAUSE, ATTEST_STEP, ATTEST_STEPS_MAX, ATTESTATION_GRACE,
+    ATTESTATION_PATIENCE,
+};
+use registry::claim::OwnershipBasis;
+use registry::limits::ATTESTATIONS_PER_CLAIMANT;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+use wire::record::{Content, Key, key_of_attestation, key_of_claim, key_of_guest};
+use wire::{Claims, Kind, Name, NodeId, Record};
+
+/// An admin's state for attesting names.
+#[derive(Default)]
+pub(super) struct Attestations {
+    /// Whether a peer has had the same records since the start, or enough time to send us theirs.
+    has_met: bool,
+    /// Names without an attestation: the node that holds the name, and since when.
+    waiting: BTreeMap<Name, (NodeId, Instant)>,
+    /// Our attestations whose claim is gone, and since when.
+    lapsed: BTreeMap<Name, Instant>,
+    /// Our attestations that peers had to send to us.
+    told: BTreeSet<Name>,
+    next: Option<Instant>,
+}
+
+impl Attestations {
+    fn look_at(&mut self, at: Instant) {
+        self.next = Some(self.next.map_or(at, |next| next.min(at)));
+    }
+
+    /// Whether a peer has had the same records since the start, or enough time to send us theirs.
+    pub(super) fn has_met(&self) -> bool {
+        self.has_met
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.next
+    }
+}
+
+impl Naming {
+    /// Schedules a review, because claims, attestations or members have changed.
+    pub(super) fn names_changed(&mut self, around: Surroundings<'_>, now: Instant) {
+        if around.is_admin() {
+            self.attestations.look_at(now + ATTEST_PAUSE);
+        }
+    }
+
+    /// Notes that a peer has the same records as we have.
+    pub(in crate::node) fn handle_agreement(&mut self, around: Surroundings<'_>, now: Instant) {
+        if !std::mem::replace(&mut self.attestations.has_met, true) {
+            self.names_changed(around, now);
+        }
+    }
+
+    /// Handles an attestation of ours that a peer has sent. It is from before we lost our state, or we withdrew it long
+    /// ago.
+    pub(super) fn handle_own_attestation(&mut self, key: &Key, around: Surroundings<'_>, now: Instant) {
+        if let (true, Ok(name)) = (around.is_admin(), key.name.parse()) {
+            self.attestations.told.insert(name);
+            self.attestations.look_at(now);
+        }
+    }
+
+    /// If a review is due, withdraws the attestations that no longer apply. New ones follow in the next step.
+    pub(super) fn review_attestations(&mut self, around: Surroundings<'_>, facts: Facts<'_>, now: Instant) {
+        if self.attestations.next.is_none_or(|at| now < at) {
+            return;
+        }
+        self.attestations.next = None;
+        if !around.is_admin() {
+            return;
+        }
+        let patience = self.started + ATTESTATION_PATIENCE;
+        if !self.attestations.has_met && now < patience {
+            return self.attestations.look_at(patience);
+        }
+        // If records never stop changing, a connected peer is enough.
+        self.attestations.has_met |= !around.peers.is_alone();
+        if self.attestations.has_met {
+            self.withdraw_attestations(around, facts, now);
+            self.do_next([Step::Attest]);
+        }
+    }
+
+    fn withdraw_attestations(&mut self, around: Surroundings<'_>, facts: Facts<'_>, now: Instant) {
+        let own = around.own().node;
+        let mut lapsed = std::mem::take(&mut self.attestations.lapsed);
+        let told = std::mem::take(&mut self.attestations.told);
+        // Skip names whose records other nodes hold: we cannot tell whether those claims still exist.
+        for (name, node) in attestations(around).into_iter().filter(|(name, _)| facts.knows(name)) {
+            let is_claimed =
+                self.services.is_claimed_by(&name, &node) || self.services.has_guest(&name, &node);
+            let is_living = is_claimed && around.credentials(&node).is_some();
+            let is_over = if is_living {
+                told.contains(&name) && self.others_attest(&name, node, around)
+            } else if is_given_up(&name, node, around) {
+                true
+            } else {
+                let since = lapsed.remove(&name).unwrap_or(now);
+                let over = (since + ATTESTATION_GRACE).max(self.started + ATTESTATION_PATIENCE);
+                if now < over {
+                    self.attestations.lapsed.insert(name.clone(), since);
+                    self.attestations.look_at(over);
+                }
+                now >= over
+            };
+            if is_over {
+                self.outputs.push_back(NamingOutput::Withdraw(key_of_attestation(own, &name)));
+            }
+        }
+    }
+
+    /// Whether the attestations of other admins would give the name to another node.
+    fn others_attest(&self, name: &Name, node: NodeId, around: Surroundings<'_>) -> bool {
+        let own = around.own().node;
+        let others = |of: &NodeId| around.credentials(of).filter(|claims| claims.node != own);
+        let holder = self.services.holding(name, others).map(|holding| holding.holder);
+        holder.is_some_and(|holder| holder.node != node && holder.title() == OwnershipBasis::Attested)
+    }
+
+    /// Attests claims that have held their names for long enough.
+    pub(super) fn attest_claims(&mut self, around: Surroundings<'_>, facts: Facts<'_>, now: Instant) {
+        let before = std::mem::take(&mut self.attestations.waiting);
+        let patience = ATTEST_AFTER + ATTEST_STEP * admins_before_us(around);
+        let mut due = vec![];
+        for (name, node) in self.unattested(around, facts, now) {
+            let since =
+                before.get(&name).filter(|(holder, _)| *holder == node).map_or(now, |(_, since)| *since);
+            // Review again when the attestation is due. If it is due already but there was no room, review soon.
+            self.attestations.look_at((since + patience).max(now + ATTEST_PAUSE));
+            if now >= since + patience && due.len() < ATTEST_AT_ONCE {
+                due.push((name, node));
+            } else {
+                self.attestations.waiting.insert(name, (node, since));
+            }
+        }
+        let by = around.own().node;
+        for (name, node) in due {
+            let key = key_of_attestation(by, &name);
+            self.publish_record(Content::Attestation { by, node, name }, key, 0);
+        }
+    }
+
+    /// Claims that hold their name, lack an attestation and may get ours, as many as there is room for.
+    fn unattested(&self, around: Surroundings<'_>, facts: Facts<'_>, now: Instant) -> Vec<(Name, NodeId)> {
+        let own = around.own().node;
+        let said: BTreeMap<Name, NodeId> = attestations(around).into_iter().collect();
+        let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
+        said.values().for_each(|node| *counts.entry(*node).or_default() += 1);
+        let members = || around.members.iter();
+        let reserved: BTreeSet<&Name> = members().flat_map(|c| c.services.iter().chain([&c.name])).collect();
+        let mut unattested = vec![];
+        for name in self.services.claimed_names().filter(|name| !reserved.contains(name) && facts.knows(name))
+        {
+            let Some(holding) = self.holding(name, around.members) else { continue };
+            let node = holding.holder.node;
+            // After a restart, the node that we attested may still have a claim that we have not received yet.
+            let may_return = |before: &NodeId| {
+                now < self.started + ATTESTATION_PATIENCE
+                    && *before != node
+                    && !is_given_up(name, *before, around)
+            };
+            if holding.holder.title() != OwnershipBasis::Claimed || said.get(name).is_some_and(may_return) {
+                continue;
+            }
+            let key = key_of_attestation(own, name);
+            let has_room = around.registry.next_sequence(&key) > 1 || around.registry.has_room(key.kind, own);
+            let count = counts.entry(node).or_default();
+            if has_room && *count < ATTESTATIONS_PER_CLAIMANT {
+                *count += 1;
+                unattested.push((name.clone(), node));
+            }
+        }
+        unattested
+    }
+}
+
+/// The names that we have attested, each with the node whose claim it is.
+fn attestations(around: Surroundings<'_>) -> Vec<(Name, NodeId)> {
+    let own = around.registry.of_owner(Kind::Attestation, around.own().node);
+    let said = |record: &Record| match record.content(&around.members.id()) {
+        Ok(Content::Attestation { node, name, .. }) => Some((name, node)),
+        _ => None,
+    };
+    own.filter_map(said).collect()
+}
+
+/// Whether a node has withdrawn its claim to a name, or is no longer a member.
+fn is_given_up(name: &Name, node: NodeId, around: Surroundings<'_>) -> bool {
+    let is_out = |chain: &wire::Chain| around.members.is_revoked_itself(chain.claims());
+    let keys = [key_of_claim(node, name), key_of_guest(node, name)];
+    keys.iter().any(|key| around.registry.get(key).is_some_and(Record::is_tombstone))
+        || around.members.chain(&node).is_some_and(is_out)
+}
+
+fn admins_before_us(around: Surroundings<'_>) -> u32 {
+    let own = around.own();
+    let comes_before = |c: &&Claims| c.roles.admin && (c.not_before_s, c.node) < (own.not_before_s, own.node);
+    let admins = around.members.iter().filter(comes_before).count();
+    u32::try_from(admins).map_or(ATTEST_STEPS_MAX, |admins| admins.min(ATTEST_STEPS_MAX))
+}

@@ -1,0 +1,125 @@
+//! Exit budgets: divide the rate of this exit among its users, separately for each direction, in bytes of packets.
+//!
+//! ```text
+//! at rest  a small budget that is not refilled    ──a worker finds it used up──▶  shared
+//! shared   takes part in the refills (`budgets`)  ──unused for a second──▶        at rest
+//! ```
+//!
+//! Thus an unused exit needs no timer, and idle users take nothing from the others. The directions are independent of
+//! each other: for outgoing packets, the worker notifies the Node and forwards the packet; for incoming ones, it passes
+//! the packet to the Node as if there was no session. Without a rate limit, or while we are not an exit, there are no
+//! budgets.
+
+use crate::forwarding::{Budget, ExitShare};
+use crate::limits::{BUDGET_INTERVAL, EXIT_REST_PART};
+use crate::node::budgets::Budgets;
+use crate::peers::Peers;
+use crate::tables::Routes;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+use wire::NodeId;
+
+/// The settings of this node as an exit.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ExitParams {
+    /// Bytes per second for all users together, in each direction; `None` means unlimited.
+    pub rate_max: Option<u64>,
+}
+
+/// The budgets of all nodes that may use this exit.
+pub(super) struct ExitBudgets {
+    params: ExitParams,
+    users: BTreeMap<NodeId, ExitShare>,
+    sent: Budgets,
+    got: Budgets,
+    next_refill: Option<Instant>,
+}
+
+impl ExitBudgets {
+    pub(super) fn new(params: ExitParams) -> Self {
+        let [sent, got] = [(); 2].map(|()| Budgets::new(params.rate_max));
+        Self { params, users: BTreeMap::new(), sent, got, next_refill: None }
+    }
+
+    /// Applies new settings and returns whether workers need new budgets. A different rate replaces all budgets.
+    pub(super) fn set_params(&mut self, params: ExitParams) -> bool {
+        let is_other = params != self.params;
+        if is_other {
+            *self = Self::new(params);
+        }
+        is_other
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.next_refill
+    }
+
+    /// Adds the budgets of all users to the workers' routes, if we are an exit with a rate limit.
+    pub(super) fn share(&mut self, routes: &mut Routes, peers: &Peers) {
+        let is_exit = routes.is_exit.v4 || routes.is_exit.v6;
+        let is_shared = is_exit && self.params.rate_max.is_some();
+        self.retain(|node| is_shared && peers.contains_key(node));
+        if is_shared {
+            let share = |node: &Option<NodeId>| node.map(|node| self.of(node));
+            routes.shares = peers.positions().iter().map(share).collect();
+        }
+    }
+
+    /// The budgets of a node. New ones are at rest.
+    fn of(&mut self, node: NodeId) -> ExitShare {
+        let bytes = self.at_rest();
+        let new = || {
+            let share = ExitShare::default();
+            share.sent.refill(bytes);
+            share.got.refill(bytes);
+            share
+        };
+        self.users.entry(node).or_insert_with(new).clone()
+    }
+
+    fn retain(&mut self, is_user: impl Fn(&NodeId) -> bool) {
+        self.users.retain(|node, _| is_user(node));
+        self.sent.retain(&is_user);
+        self.got.retain(&is_user);
+    }
+
+    /// Includes those budgets of a node in the refills that are used up.
+    pub(super) fn wake(&mut self, node: NodeId, now: Instant) {
+        let Some(user) = self.users.get(&node) else { return };
+        for (budgets, budget) in [(&mut self.sent, &user.sent), (&mut self.got, &user.got)] {
+            if budget.left() <= 0 {
+                budgets.enter(node, budget);
+                self.next_refill.get_or_insert(now + BUDGET_INTERVAL);
+            }
+        }
+    }
+
+    /// Finds budgets that are used up although no notice arrived: a worker sends only one, and its channel may have been
+    /// full.
+    pub(super) fn wake_all(&mut self, now: Instant) {
+        let users: Vec<NodeId> = self.users.keys().copied().collect();
+        users.into_iter().for_each(|node| self.wake(node, now));
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Instant) {
+        if self.next_refill.is_some_and(|at| now >= at) {
+            self.refill(now);
+        }
+    }
+
+    fn refill(&mut self, now: Instant) {
+        let bytes = self.at_rest();
+        for budgets in [&mut self.sent, &mut self.got] {
+            budgets.refill(Budget::top_up);
+            budgets.take_quiet().for_each(|budget: Arc<Budget>| budget.refill(bytes));
+        }
+        let is_used = !(self.sent.is_empty() && self.got.is_empty());
+        self.next_refill = is_used.then_some(now + BUDGET_INTERVAL);
+    }
+
+    /// Size of a budget at rest, in bytes.
+    fn at_rest(&self) -> i64 {
+        self.sent.total() / EXIT_REST_PART
+    }
+}

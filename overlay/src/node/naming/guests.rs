@@ -1,0 +1,257 @@
+//! Guests: `WireGuard` clients that a member hosts. The host signs a record for each of them. It must never give a
+//! guest an IPv4 address outside the prefixes in its own credential. If its guests lack addresses, an admin adds
+//! prefixes.
+
+use super::{Naming, NamingOutput, Step, Surroundings};
+use crate::guest::{Guest, GuestRequest, GuestView, HostedGuest, HostedGuests};
+use crate::limits::GRANT_PAUSE;
+use crate::members::Members;
+use crate::node::CommandError;
+use crate::state::{StateFile, encode_guests};
+use ipnet::{IpNet, Ipv4Net};
+use routing::allocate_block;
+use routing::range::allocate_ipv4;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::{Duration, Instant};
+use wire::address::guest_ipv6_address;
+use wire::credential::{Claims, PREFIXES_MAX};
+use wire::record::{Content, GRANT_DELAY_S, GUESTS_MAX, key_of_guest};
+use wire::{Name, NodeId};
+use zeroize::Zeroizing;
+
+/// The guests that we host, and the hosts that need addresses for theirs.
+#[derive(Debug, Default)]
+pub(super) struct Hosting {
+    own: BTreeMap<u32, Guest>,
+    /// When we, as an admin, next check the guests of a host. The delay lets the responsible admin act first, and
+    /// limits retries.
+    looks: BTreeMap<NodeId, Instant>,
+}
+
+impl Hosting {
+    /// Starts with the guests from the state file.
+    pub(super) fn new(guests: Vec<Guest>) -> Self {
+        Self { own: (0..).zip(guests.into_iter().take(GUESTS_MAX)).collect(), looks: BTreeMap::new() }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.looks.values().min().copied()
+    }
+}
+
+impl Naming {
+    /// Adds a guest. It has no IPv4 address until an admin has granted us one for it.
+    pub(in crate::node) fn add_guest(
+        &mut self,
+        request: GuestRequest,
+        around: Surroundings<'_>,
+    ) -> Result<(), CommandError> {
+        let GuestRequest { name, key, address } = request;
+        if around.is_revoked {
+            return Err(CommandError::Revoked);
+        }
+        let position = (0..GUESTS_MAX as u32).find(|position| !self.hosting.own.contains_key(position));
+        let position = position.ok_or(CommandError::TooManyGuests)?;
+        self.must_be_free(&name, around.members, around.invites)?;
+        if let Some(guest) = self.hosting.own.values().find(|guest| guest.key == key) {
+            return Err(CommandError::GuestKeyTaken(guest.name.clone()));
+        }
+        let wish = address.map(|address| self.guest_wish(address, around)).transpose()?;
+        self.hosting.own.insert(position, Guest { name, key, ipv4: wish.map(u32::from) });
+        self.guests_changed(around);
+        Ok(())
+    }
+
+    /// Removes a guest. It loses access to the whole network at once.
+    pub(in crate::node) fn remove_guest(
+        &mut self,
+        name: &Name,
+        around: Surroundings<'_>,
+    ) -> Result<(), CommandError> {
+        let guest = self.hosting.own.iter().find(|(_, guest)| guest.name == *name);
+        let Some(position) = guest.map(|(position, _)| *position) else {
+            let host = self.guests.iter().find(|(_, known, _)| *known == name).map(|(host, ..)| host);
+            let host = host.map(|host| around.members.name_of(&host));
+            return Err(CommandError::NoSuchGuest(name.clone(), host));
+        };
+        self.hosting.own.remove(&position);
+        self.guests_changed(around);
+        Ok(())
+    }
+
+    /// The guests that we host.
+    pub(in crate::node) fn hosted_guests(&self, around: Surroundings<'_>) -> HostedGuests {
+        if around.is_revoked {
+            return HostedGuests::new();
+        }
+        let claims = around.own();
+        let hosted = |guest: &Guest| HostedGuest {
+            name: guest.name.clone(),
+            key: guest.key,
+            v4: guest.address().filter(|address| is_given(claims, address)),
+            v6: guest_ipv6_address(&claims.network, claims.ipv6(), &guest.key),
+        };
+        self.hosting.own.iter().map(|(position, guest)| (*position, hosted(guest))).collect()
+    }
+
+    /// The guests of all members, sorted by name.
+    pub(in crate::node) fn guests(&self, members: &Members) -> Vec<GuestView> {
+        let all = self.guests.by_name(|node| members.credentials(node));
+        let view = |guest: registry::ZoneGuest| GuestView {
+            addresses: guest.v4.map(IpAddr::V4).into_iter().chain([IpAddr::V6(guest.v6)]).collect(),
+            name: guest.name,
+            host: guest.host,
+            host_name: guest.host_name,
+            key: guest.key,
+        };
+        all.into_values().flatten().map(view).collect()
+    }
+
+    /// The content of [`StateFile::Guests`].
+    pub(in crate::node) fn encode_guests(&self) -> Zeroizing<Vec<u8>> {
+        encode_guests(&self.hosting.own.values().cloned().collect())
+    }
+
+    /// Stores and publishes our guests after a change.
+    fn guests_changed(&mut self, around: Surroundings<'_>) {
+        self.give_addresses(around.own());
+        self.outdate_routes();
+        self.outputs.push_back(NamingOutput::Write(StateFile::Guests));
+        self.outputs.push_back(NamingOutput::Guests(self.hosted_guests(around)));
+        self.tell_of_guests(around);
+    }
+
+    /// Publishes records for new and changed guests, and withdraws those of removed ones.
+    pub(in crate::node) fn tell_of_guests(&mut self, around: Surroundings<'_>) {
+        if around.is_revoked {
+            return;
+        }
+        let host = around.own().node;
+        let is_gone = |name: &Name| !self.hosting.own.values().any(|own| own.name == *name);
+        let gone = self.guests.of_host(&host).map(|(name, _)| name).filter(|name| is_gone(name));
+        self.outputs.extend(gone.map(|name| NamingOutput::Withdraw(key_of_guest(host, name))));
+        let own: Vec<Guest> = self.hosting.own.values().cloned().collect();
+        for Guest { name, key, ipv4 } in own {
+            let record = key_of_guest(host, &name);
+            let content = Content::Guest { host, name, key, ipv4: ipv4.map(Ipv4Addr::from) };
+            let said = around.registry.get(&record).and_then(|said| said.content(&around.members.id()).ok());
+            if said.as_ref() != Some(&content) {
+                self.publish_record(content, record, 0);
+            }
+        }
+    }
+
+    /// Assigns addresses to our guests again after a change of our credential.
+    pub(in crate::node) fn handle_own_credential(&mut self, around: Surroundings<'_>) {
+        if !self.hosting.own.is_empty() {
+            self.guests_changed(around);
+        }
+    }
+
+    fn give_addresses(&mut self, claims: &Claims) {
+        let mut free = free_in_blocks(claims, self.hosting.own.values().filter_map(Guest::address));
+        for guest in self.hosting.own.values_mut().filter(|guest| guest.ipv4.is_none()) {
+            guest.ipv4 = free.pop_first().map(u32::from);
+        }
+    }
+
+    /// Checks the address that is requested for a guest. An admin may still have to grant it.
+    fn guest_wish(&self, address: IpAddr, around: Surroundings<'_>) -> Result<Ipv4Addr, CommandError> {
+        let IpAddr::V4(wish) = address else {
+            return Err(CommandError::Ipv6(address, around.members.range()));
+        };
+        let claims = around.own();
+        let is_taken = self.hosting.own.values().any(|guest| guest.address() == Some(wish));
+        if is_given(claims, &wish) && !is_taken && routing::range::is_host(claims.ipv4, wish) {
+            return Ok(wish);
+        }
+        Ok(allocate_ipv4(around.members.range(), &around.taken(), Some(wish))?)
+    }
+
+    /// Finds hosts that need addresses, after a change of guests or credentials.
+    pub(in crate::node) fn look_at_hosts(&mut self, around: Surroundings<'_>, now: Instant) {
+        self.outdate_routes();
+        if !around.is_admin() {
+            self.hosting.looks.clear();
+            return;
+        }
+        let wanting: BTreeSet<NodeId> =
+            self.guests.hosts().filter(|host| self.wants_block(host, around)).collect();
+        self.hosting.looks.retain(|host, _| wanting.contains(host));
+        for host in wanting {
+            let is_ours = around.members.chain(&host).is_some_and(|chain| around.members.signs(chain));
+            let wait = Duration::from_secs(if is_ours { 0 } else { GRANT_DELAY_S });
+            self.hosting.looks.entry(host).or_insert(now + wait);
+        }
+    }
+
+    /// Begins to assign addresses to the hosts that are due.
+    pub(super) fn begin_grants(&mut self, now: Instant) {
+        let due = self.hosting.looks.iter().filter(|(_, at)| **at <= now).map(|(host, _)| *host);
+        let steps: Vec<Step> = due.flat_map(|host| [Step::Grant(host), Step::Hosts]).collect();
+        self.do_next(steps);
+    }
+
+    /// Grants a host addresses for its guests, if we may and there are any.
+    pub(super) fn grant(&mut self, host: NodeId, around: Surroundings<'_>, now: Instant) {
+        self.hosting.looks.insert(host, now + GRANT_PAUSE);
+        let Some(mut claims) = around.credentials(&host).cloned() else { return };
+        let mut taken = around.taken();
+        let wishes: Vec<Ipv4Addr> = self.wishes(&claims).collect();
+        let mut given: Vec<Ipv4Net> = vec![];
+        for wish in wishes {
+            if !taken.holds(&wish) && routing::range::is_host(claims.ipv4, wish) {
+                given.push(wish.into());
+                taken.blocks.push(wish.into());
+            }
+        }
+        let own: Vec<Ipv4Net> = claims.guest_blocks().chain(given.iter().copied()).collect();
+        if self.lacks_addresses(&claims) {
+            given.extend(allocate_block(around.members.range(), &own, &taken, GUESTS_MAX as u32));
+        }
+        given.truncate(PREFIXES_MAX - claims.prefixes.len().min(PREFIXES_MAX));
+        if !given.is_empty() {
+            claims.prefixes.extend(given.into_iter().map(IpNet::V4));
+            self.outputs.push_back(NamingOutput::Reissue(Box::new(claims)));
+        }
+    }
+
+    fn wants_block(&self, host: &NodeId, around: Surroundings<'_>) -> bool {
+        let Some(claims) = around.credentials(host) else { return false };
+        let taken = around.taken();
+        self.lacks_addresses(claims) || self.wishes(claims).any(|wish| !taken.holds(&wish))
+    }
+
+    /// Addresses that a host's guests request, but that the host may not give yet.
+    fn wishes<'a>(&'a self, claims: &'a Claims) -> impl Iterator<Item = Ipv4Addr> + 'a {
+        let wishes = self.guests.of_host(&claims.node).filter_map(|(_, guest)| guest.ipv4);
+        wishes.filter(|wish| claims.ipv4.contains(wish) && !is_given(claims, wish))
+    }
+
+    /// Whether a host has more guests without an address than free addresses.
+    fn lacks_addresses(&self, claims: &Claims) -> bool {
+        let guests = || self.guests.of_host(&claims.node);
+        let without = guests().filter(|(_, guest)| guest.ipv4.is_none()).count();
+        without > free_in_blocks(claims, guests().filter_map(|(_, guest)| guest.ipv4)).len()
+    }
+}
+
+/// Whether a node's credential permits it to give this address to a guest.
+fn is_given(claims: &Claims, address: &Ipv4Addr) -> bool {
+    claims.guest_blocks().any(|block| block.contains(address))
+}
+
+/// Addresses in a host's blocks that none of its guests uses.
+fn free_in_blocks(claims: &Claims, used: impl Iterator<Item = Ipv4Addr>) -> BTreeSet<Ipv4Addr> {
+    let all = claims
+        .guest_blocks()
+        .flat_map(|block| (u32::from(block.network())..=u32::from(block.broadcast())).map(Ipv4Addr::from));
+    let hosts = all.filter(|address| routing::range::is_host(claims.ipv4, *address));
+    // Admins never grant more. If a credential contains more anyway, this limits the memory for it.
+    let mut free: BTreeSet<Ipv4Addr> = hosts.take(GUESTS_MAX).collect();
+    for address in used {
+        free.remove(&address);
+    }
+    free
+}

@@ -1,0 +1,53 @@
+//! Ownership of names, whether of nodes, services or guests. A name in use never changes hands.
+//!
+//! Commands and enrolments refuse a name that is in use. If two nodes take the same name while they are disconnected
+//! from each other, all nodes resolve the conflict in the same way, through [`registry::Services::holding`] and
+//! [`registry::Services::outranks_node`]. An admin then renames a node that has lost its name.
+
+use super::Naming;
+use crate::members::Members;
+use crate::node::CommandError;
+use crate::node::membership::is_promised;
+use crate::state::IssuedInvite;
+use registry::Ownership;
+use wire::{Name, NodeId};
+
+impl Naming {
+    /// The node with this name, unless the name belongs to a service or a guest.
+    pub(in crate::node) fn named_node(&self, name: &Name, members: &Members) -> Option<NodeId> {
+        let node = members.holder_of_name(name)?;
+        let claims = members.credentials(&node)?;
+        (!self.services.outranks_node(claims, |node| members.credentials(node))).then_some(node)
+    }
+
+    /// The owner of a name among services and guests.
+    pub(in crate::node) fn holding<'a>(&'a self, name: &Name, members: &Members) -> Option<Ownership<'a>> {
+        self.services.holding(name, |node| members.credentials(node))
+    }
+
+    /// The node that uses a name: as its own name or its former name, for a service or a guest, or because the name is
+    /// delegated to it.
+    pub(in crate::node) fn user_of_name(&self, name: &Name, members: &Members) -> Option<NodeId> {
+        let delegated = || members.iter().find(|claims| claims.services.contains(name));
+        let former = || {
+            let current = self.zone.current.former_names.get(name)?;
+            self.named_node(current, members)
+        };
+        self.named_node(name, members)
+            .or_else(former)
+            .or_else(|| self.holding(name, members).map(|holding| holding.holder.node))
+            .or_else(|| delegated().map(|claims| claims.node))
+    }
+
+    /// Fails if a name cannot be given to a node or a guest, because it is in use or an open invite
+    /// reserves it.
+    pub(in crate::node) fn must_be_free(
+        &self,
+        name: &Name,
+        members: &Members,
+        invites: &[IssuedInvite],
+    ) -> Result<(), CommandError> {
+        let is_taken = self.user_of_name(name, members).is_some() || is_promised(name, invites);
+        if is_taken { Err(CommandError::NameTaken(name.clone())) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,349 @@
+//! Turns the services that are published here into records: claims their names, signs and renews leases, and withdraws
+//! them.
+//!
+//! ```text
+//! publish, unpublish, health, others' claims ─▶ review ─▶ for each name: who owns it?
+//!                     no node                      claim it, publish the instances
+//!                     this node                    renew the claim, publish the instances
+//!                     another, after a conflict    renew our claim: we get the name if the owner gives it up
+//!                     another, which shares it     publish the instances
+//!                     another, or it names a node  wait
+//! ```
+//!
+//! A node makes no new claim to a name that another node holds. After a start it therefore waits until a peer has the
+//! same records, or until it has waited long enough for a peer.
+
+use super::services::NameStatus;
+use super::{Facts, Naming, NamingOutput, Step, Surroundings};
+use crate::limits::{CLAIM_LOOK, CLAIM_PATIENCE};
+use crate::node::Event;
+use crate::random::Random;
+use crate::service::Publication;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+use wire::record::{Content, TTL_S_MAX, key_of_claim, key_of_service};
+use wire::service::{Sharing, Version};
+use wire::{Kind, Name, NodeId, Record};
+
+/// The services that this node publishes.
+pub(super) struct PublishedServices {
+    pub(super) offered: BTreeMap<(Name, Option<Version>), PublishedService>,
+    /// Names that we claim, with the claim's content and renewal time.
+    claimed: BTreeMap<Name, Claimed>,
+    standings: BTreeMap<Name, NameStatus>,
+    /// When to review all names again.
+    next: Option<Instant>,
+    has_looked_around: bool,
+}
+
+/// A service that this node publishes.
+pub(super) struct PublishedService {
+    pub(super) publication: Publication,
+    pub(super) is_healthy: bool,
+    /// Whether it was published at run time, and is therefore written and restored after a restart.
+    pub(super) is_written: bool,
+    /// When to renew its lease; `None` signs one at the next review.
+    pub(super) renewal: Option<Instant>,
+}
+
+struct Claimed {
+    sharing: Sharing,
+    renewal: Instant,
+}
+
+impl PublishedServices {
+    pub(super) fn new(publications: Vec<Publication>, now: Instant) -> Self {
+        let offered = |publication: Publication| {
+            let key = (publication.name.clone(), publication.version.clone());
+            (key, PublishedService { publication, is_healthy: true, is_written: true, renewal: None })
+        };
+        Self {
+            next: (!publications.is_empty()).then_some(now),
+            offered: publications.into_iter().map(offered).collect(),
+            claimed: BTreeMap::new(),
+            standings: BTreeMap::new(),
+            has_looked_around: false,
+        }
+    }
+
+    /// Schedules a review of all names.
+    pub(super) fn handle_change(&mut self, now: Instant) {
+        self.next = Some(now);
+    }
+
+    /// Schedules a review if we use this name, because a lookup of it has ended.
+    pub(super) fn handle_change_of(&mut self, name: &Name, now: Instant) {
+        if self.offers_under(name) || self.claimed.contains_key(name) {
+            self.handle_change(now);
+        }
+    }
+
+    /// Renews all records, because a peer still had an outdated one of ours.
+    pub(super) fn handle_own_word(&mut self, now: Instant) {
+        self.offered.values_mut().for_each(|offered| offered.renewal = None);
+        self.claimed.values_mut().for_each(|claimed| claimed.renewal = now);
+        self.handle_change(now);
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.next
+    }
+
+    /// Whether we publish an instance under a name.
+    fn offers_under(&self, name: &Name) -> bool {
+        self.offered.keys().any(|(offered, _)| offered == name)
+    }
+
+    /// Our instances under a name, by version.
+    fn instances_of(
+        &mut self,
+        name: &Name,
+    ) -> impl Iterator<Item = (Option<&Version>, &mut PublishedService)> {
+        let of_name = self.offered.iter_mut().filter(move |((offered, _), _)| offered == name);
+        of_name.map(|((_, version), offered)| (version.as_ref(), offered))
+    }
+
+    /// Names that we publish under or claim.
+    pub(super) fn names(&self) -> BTreeSet<Name> {
+        self.offered.keys().map(|(name, _)| name).chain(self.claimed.keys()).cloned().collect()
+    }
+}
+
+impl Naming {
+    /// Status of a service name that we publish under.
+    pub(in crate::node) fn standing(&self, name: &Name) -> NameStatus {
+        self.publishing.standings.get(name).copied().unwrap_or(NameStatus::Waiting)
+    }
+
+    /// Status of all service names that we publish under.
+    pub(in crate::node) fn standings(&self) -> impl Iterator<Item = (&Name, NameStatus)> {
+        self.publishing.standings.iter().map(|(name, standing)| (name, *standing))
+    }
+
+    /// Schedules reviews and a new zone, because claims, instances or members have changed, ours or others'.
+    pub(super) fn services_changed(&mut self, around: Surroundings<'_>, now: Instant) {
+        self.outdate_zone();
+        self.names_changed(around, now);
+        if !self.publishing.offered.is_empty() || !self.publishing.claimed.is_empty() {
+            self.publishing.handle_change(now);
+        }
+    }
+
+    /// Begins a review of all names that we publish under or claim, if it is due.
+    pub(super) fn review_services(&mut self, around: Surroundings<'_>, facts: Facts<'_>, now: Instant) {
+        if self.publishing.next.is_none_or(|at| now < at) {
+            return;
+        }
+        self.publishing.next = None;
+        if around.is_revoked {
+            return;
+        }
+        // Note whether we know enough by now to tell which names are taken.
+        self.publishing.has_looked_around = self.publishing.has_looked_around
+            || now >= self.started + CLAIM_PATIENCE
+            || around.members.iter().nth(1).is_none()
+            || (facts.has_agreement)();
+        let names = self.publishing.names().into_iter();
+        let mut steps: Vec<Step> =
+            names.flat_map(|name| [Step::LookUp(name.clone()), Step::Claim(name)]).collect();
+        steps.extend([Step::WithdrawUnwanted, Step::PlanReview]);
+        self.do_next(steps);
+    }
+
+    pub(super) fn look_up(&mut self, name: Name) {
+        self.outputs.push_back(NamingOutput::LookUp(name));
+    }
+
+    /// Who owns a name, from this node's point of view.
+    pub(super) fn standing_of(&self, name: &Name, around: Surroundings<'_>) -> NameStatus {
+        if let Some(node) = self.named_node(name, around.members) {
+            return NameStatus::NodeName(node);
+        }
+        let own = around.own();
+        let Some(holding) = self.holding(name, around.members) else { return NameStatus::Waiting };
+        let holder = holding.holder.node;
+        if holding.is_guest {
+            NameStatus::Taken(holder)
+        } else if holder == own.node {
+            NameStatus::Held
+        } else if own.services.contains(name) && !holding.holder.is_delegated {
+            // The name is delegated to us, so we claim it.
+            NameStatus::Waiting
+        } else if holding.admits(own, name) {
+            NameStatus::Shared(holder)
+        } else {
+            NameStatus::Taken(holder)
+        }
+    }
+
+    /// Claims a name or gives up our claim, depending on who owns the name.
+    pub(super) fn claim(
+        &mut self,
+        name: Name,
+        around: Surroundings<'_>,
+        facts: Facts<'_>,
+        random: &mut Random,
+        now: Instant,
+    ) {
+        let is_offered = self.publishing.offers_under(&name);
+        let status = self.standing_of(&name, around);
+        let claims = match status {
+            NameStatus::Waiting => is_offered && self.publishing.has_looked_around && facts.may_judge(&name),
+            NameStatus::Held => is_offered || self.others_publish_under(&name, around),
+            NameStatus::Taken(_) | NameStatus::Shared(_) => {
+                is_offered && self.services.is_claimed_by(&name, &around.own().node)
+            }
+            NameStatus::NodeName(_) => false,
+        };
+        if claims {
+            self.renew_claim(&name, around, random, now);
+        } else {
+            self.publishing.claimed.remove(&name);
+        }
+        // A new claim can change the status.
+        self.do_next([Step::Offer(name, (!claims).then_some(status))]);
+    }
+
+    fn others_publish_under(&self, name: &Name, around: Surroundings<'_>) -> bool {
+        let others = |holding| self.services.others_under(name, holding, |node| around.credentials(node));
+        self.holding(name, around.members).is_some_and(others)
+    }
+
+    /// Publishes our instances under a name if they count, and notes the status of the name. `status` is `None` if we
+    /// claim it.
+    pub(super) fn offer_instances(
+        &mut self,
+        name: &Name,
+        status: Option<NameStatus>,
+        around: Surroundings<'_>,
+        random: &mut Random,
+        now: Instant,
+    ) {
+        if !self.publishing.offers_under(name) {
+            self.publishing.standings.remove(name);
+            return;
+        }
+        let standing = status.unwrap_or_else(|| self.standing_of(name, around));
+        self.note_standing(name, standing, around);
+        if status.is_none_or(|status| matches!(status, NameStatus::Shared(_))) {
+            self.renew_instances(name, around, random, now);
+        } else {
+            self.publishing.instances_of(name).for_each(|(_, offered)| offered.renewal = None);
+        }
+    }
+
+    fn note_standing(&mut self, name: &Name, standing: NameStatus, around: Surroundings<'_>) {
+        let before = self.publishing.standings.insert(name.clone(), standing);
+        match (before, standing) {
+            (before, now) if before == Some(now) => {}
+            (Some(NameStatus::Taken(_) | NameStatus::NodeName(_)), NameStatus::Held) => {
+                self.outputs.push_back(NamingOutput::Event(Event::NameWon(name.clone())));
+            }
+            (_, NameStatus::Taken(holder) | NameStatus::NodeName(holder)) => {
+                let event = Event::NameLost(name.clone(), holder, around.members.name_of(&holder));
+                self.outputs.push_back(NamingOutput::Event(event));
+            }
+            _ => {}
+        }
+    }
+
+    /// Signs our claim to a name if there is none, its content has changed, or its renewal is due.
+    fn renew_claim(&mut self, name: &Name, around: Surroundings<'_>, random: &mut Random, now: Instant) {
+        let node = around.own().node;
+        let offered = self.publishing.offered.values().find(|o| o.publication.name == *name);
+        let sharing = match (offered, self.publishing.claimed.get(name)) {
+            (Some(offered), _) => offered.publication.sharing.clone(),
+            (None, Some(claimed)) => claimed.sharing.clone(),
+            // A claim from before a restart. Its publication is gone, and with it the sharing rules.
+            (None, None) => return,
+        };
+        let is_held = self.services.is_claimed_by(name, &node);
+        let says_it = |claimed: &Claimed| is_held && claimed.sharing == sharing && now < claimed.renewal;
+        if self.publishing.claimed.get(name).is_some_and(says_it) {
+            return;
+        }
+        let renewal = now + renewal_pause(TTL_S_MAX, random);
+        self.publishing.claimed.insert(name.clone(), Claimed { sharing: sharing.clone(), renewal });
+        let content = Content::Claim { node, name: name.clone(), sharing };
+        self.publish_record(content, key_of_claim(node, name), TTL_S_MAX);
+    }
+
+    /// Signs our instances under a name that are missing, have changed, or are due for renewal.
+    fn renew_instances(&mut self, name: &Name, around: Surroundings<'_>, random: &mut Random, now: Instant) {
+        let node = around.own().node;
+        for (version, offered) in self.publishing.instances_of(name) {
+            let (publication, ttl_s) = (&offered.publication, offered.publication.ttl_s);
+            let key = key_of_service(node, name, version);
+            let content = content_of(node, publication, offered.is_healthy);
+            let says_it = |record: &Record| {
+                let body = record.body();
+                record.content(&around.members.id()).as_ref() == Ok(&content)
+                    && (body.ttl_s, &body.labels) == (ttl_s, &publication.labels)
+            };
+            let is_current = offered.renewal.is_some_and(|at| now < at);
+            if is_current && around.registry.get(&key).is_some_and(says_it) {
+                continue;
+            }
+            let labels = publication.labels.clone();
+            offered.renewal = Some(now + renewal_pause(ttl_s, random));
+            let publish = NamingOutput::Publish { content: Box::new(content), key, ttl_s, labels };
+            self.outputs.push_back(publish);
+        }
+    }
+
+    /// Withdraws records of ours that no longer apply, including those from before a restart.
+    pub(super) fn withdraw_unwanted(&mut self, around: Surroundings<'_>) {
+        let own = around.own().node;
+        let wants = |record: &Record| match record.content(&around.members.id()) {
+            Ok(Content::Service { name, version, .. }) => {
+                let offered = self.publishing.offered.get(&(name, version));
+                offered.is_some_and(|offered| offered.renewal.is_some())
+            }
+            Ok(Content::Claim { name, .. }) => self.publishing.claimed.contains_key(&name),
+            _ => true,
+        };
+        let leases = [Kind::Service, Kind::Claim].map(|kind| around.registry.of_owner(kind, own));
+        let unwanted = leases.into_iter().flatten().filter(|record| !wants(record));
+        self.outputs.extend(unwanted.map(|record| NamingOutput::Withdraw(record.key())));
+    }
+
+    /// Decides when to review all names again.
+    pub(super) fn plan_review(&mut self, facts: Facts<'_>, now: Instant) {
+        let PublishedServices { offered, claimed, has_looked_around, .. } = &self.publishing;
+        let renewals = offered.values().filter_map(|offered| offered.renewal);
+        let renewals = renewals.chain(claimed.values().map(|claimed| claimed.renewal));
+        let waits = offered.keys().any(|(name, _)| !facts.may_judge(name))
+            || (!has_looked_around && !offered.is_empty());
+        self.publishing.next = renewals.chain(waits.then(|| now + CLAIM_LOOK)).min();
+    }
+
+    /// Withdraws all our instances at shutdown. We keep the names until the claims expire.
+    pub(in crate::node) fn withdraw_instances(&mut self, around: Surroundings<'_>) {
+        let own = around.registry.of_owner(Kind::Service, around.own().node);
+        let live = own.filter(|record| !record.is_tombstone());
+        self.outputs.extend(live.map(|record| NamingOutput::Withdraw(record.key())));
+    }
+
+    /// Cancels the next review, which would publish the instances again.
+    pub(in crate::node) fn cancel_review(&mut self) {
+        self.publishing.next = None;
+    }
+}
+
+/// When to renew a lease: after 40 to 50 % of its life, so that one renewal may get lost.
+fn renewal_pause(ttl_s: u32, random: &mut Random) -> Duration {
+    random.jitter(Duration::from_secs(ttl_s.into()).mul_f64(0.4))
+}
+
+/// The content of an instance's record.
+pub(super) fn content_of(node: NodeId, publication: &Publication, is_healthy: bool) -> Content {
+    let Publication { name, version, protocol, port, .. } = publication;
+    Content::Service {
+        node,
+        name: name.clone(),
+        version: version.clone(),
+        protocol: *protocol,
+        port: *port,
+        is_healthy,
+    }
+}

@@ -1,0 +1,335 @@
+//! Subnet routes: which nodes advertise them, which an admin has approved, which prefixes this machine accepts, and
+//! which of several routers it uses.
+//!
+//! ```text
+//! advertised, not approved ──an admin adds the prefix to the credential──▶ approved
+//! approved and advertised  ──no conflict on this machine──▶ active, through the nearest router that answers
+//! ```
+//!
+//! An exit is a router for everything else. It needs no approval, because only nodes that have chosen it send packets
+//! to it ([`exit`]).
+//!
+//! **Must never** accept a prefix only because a router advertises it, nor a prefix of the mesh or of this machine's
+//! own networks. Addresses that members advertise have no influence: packets to an approved subnet go to a router or
+//! are dropped.
+
+mod exit;
+mod host;
+mod view;
+
+pub use exit::{ExitState, ExitView};
+pub use host::HostRoutes;
+pub use view::{RouteView, RouterView};
+
+use super::{Naming, Surroundings};
+use crate::limits::ROUND_TRIP_INTERVAL;
+use crate::members::Members;
+use crate::node::Event;
+use crate::peer::{ConnectState, Peer};
+use crate::tables::Routes;
+use ipnet::IpNet;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+use wire::record::{AdvertisedRoute, Content, Key};
+use wire::{Kind, NodeId, Record};
+
+/// The state of a route to a prefix on this machine.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RouteState {
+    /// Packets go to this router.
+    Active(NodeId),
+    /// This machine itself is a router for the prefix.
+    Serving,
+    /// No node is both approved for the prefix and advertising it.
+    PendingApproval,
+    /// The route is not used.
+    Rejected(RouteRefusal),
+}
+
+/// Why an approved prefix is not used.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RouteRefusal {
+    /// The configuration excludes it.
+    #[error("`routes.accept` in the configuration excludes it")]
+    NotAccepted,
+    /// It overlaps with the mesh.
+    #[error("it overlaps with the network's own addresses")]
+    Network,
+    /// It overlaps with a network of this machine.
+    #[error(
+        "it overlaps with {0}, to which this machine is connected; packets to the rest of it are dropped"
+    )]
+    Local(IpNet),
+}
+
+/// Advertised routes, and what this node has decided about them.
+pub(super) struct Subnets {
+    /// Routes that all nodes advertise, including this one.
+    offers: BTreeMap<NodeId, Vec<AdvertisedRoute>>,
+    /// Routes that this node advertises.
+    own: Vec<AdvertisedRoute>,
+    /// The exit that was chosen for this machine, whether it is available or not.
+    exit: Option<NodeId>,
+    /// Prefixes of this machine's own networks, without the mesh.
+    attached: Vec<IpNet>,
+    /// Prefixes within which routes are accepted.
+    accept: Vec<IpNet>,
+    /// The state of all approved prefixes.
+    judged: BTreeMap<IpNet, RouteState>,
+    told: HostRoutes,
+    /// Whether any prefix has several routers.
+    has_choice: bool,
+    next_look: Instant,
+}
+
+/// The result of [`Naming::refresh_routes`] for the host and the log.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(in crate::node) struct RouteChanges {
+    /// One event for each prefix that has another router now.
+    pub(in crate::node) events: Vec<Event>,
+    /// The routes of the host, if they have changed.
+    pub(in crate::node) host: Option<HostRoutes>,
+}
+
+impl Subnets {
+    pub(super) fn new(now: Instant) -> Self {
+        let everything = ["0.0.0.0/0", "::/0"].map(|all| all.parse().expect("a prefix"));
+        Self {
+            offers: BTreeMap::new(),
+            own: vec![],
+            exit: None,
+            attached: vec![],
+            accept: everything.to_vec(),
+            judged: BTreeMap::new(),
+            told: HostRoutes::default(),
+            has_choice: false,
+            next_look: now,
+        }
+    }
+
+    /// When to look for nearer routers.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.has_choice.then_some(self.next_look)
+    }
+
+    /// Whether the configuration accepts routes within this prefix.
+    fn accepts(&self, prefix: &IpNet) -> bool {
+        self.accept.iter().any(|accept| accept.contains(prefix))
+    }
+
+    /// Prefixes that this machine reaches without the mesh: those of its own networks, and those that it is a router
+    /// for.
+    fn reached(&self) -> impl Iterator<Item = IpNet> {
+        let offered = self.own.iter().filter(|offer| !offer.is_exit()).map(AdvertisedRoute::subnet);
+        self.attached.iter().copied().chain(offered)
+    }
+
+    /// A node's advertised route to a prefix.
+    fn offer(&self, node: &NodeId, prefix: &IpNet) -> Option<AdvertisedRoute> {
+        self.offers.get(node)?.iter().find(|offer| offer.prefix == *prefix).copied()
+    }
+
+    /// Why this machine does not accept a prefix.
+    fn refusal_of(&self, prefix: &IpNet) -> Option<RouteRefusal> {
+        if !self.accepts(prefix) {
+            return Some(RouteRefusal::NotAccepted);
+        }
+        self.reached().find(|local| host::overlap(prefix, local).is_some()).map(RouteRefusal::Local)
+    }
+}
+
+impl Naming {
+    /// Whether the workers need new routes from [`Naming::refresh_routes`].
+    pub(in crate::node) fn has_new_routes(&self) -> bool {
+        self.routes_are_old
+    }
+
+    pub(super) fn outdate_routes(&mut self) {
+        self.routes_are_old = true;
+    }
+
+    /// Sets the routes that this machine advertises: at most [`wire::record::ROUTE_OFFERS_MAX`], all valid, and one for
+    /// each prefix.
+    pub(in crate::node) fn handle_offers(
+        &mut self,
+        mut offers: Vec<AdvertisedRoute>,
+        around: Surroundings<'_>,
+    ) {
+        offers.sort_unstable();
+        self.subnets.own = offers;
+        self.announce_offers(around);
+        // Some of them need no approval and take effect at once.
+        self.outdate_routes();
+    }
+
+    /// Sets the prefixes of this machine's other networks, and those within which it accepts routes.
+    pub(in crate::node) fn handle_host_prefixes(&mut self, attached: Vec<IpNet>, accept: Vec<IpNet>) {
+        if attached != self.subnets.attached || accept != self.subnets.accept {
+            self.subnets.attached = attached;
+            self.subnets.accept = accept;
+            self.outdate_routes();
+        }
+    }
+
+    /// Publishes our advertised routes if they have changed. A node that has never advertised any publishes no record.
+    pub(in crate::node) fn announce_offers(&mut self, around: Surroundings<'_>) {
+        let node = around.own().node;
+        let key = Key { kind: Kind::Routes, owner: node, name: String::new() };
+        let content = Content::Routes { node, offers: self.subnets.own.clone() };
+        let says_the_same = |record: &Record| record.content(&around.members.id()).as_ref() == Ok(&content);
+        let is_said = around.registry.get(&key).map_or(self.subnets.own.is_empty(), says_the_same);
+        if !is_said && !around.is_revoked {
+            self.publish_record(content, key, 0);
+        }
+    }
+
+    /// Stores a node's advertised routes. Without approval, they change nothing for the workers.
+    pub(in crate::node) fn handle_advertised_routes(
+        &mut self,
+        node: NodeId,
+        offers: Vec<AdvertisedRoute>,
+        members: &Members,
+    ) {
+        let claims = members.chain(&node).map(|chain| chain.claims());
+        let approved = |offers: &[AdvertisedRoute]| -> Vec<AdvertisedRoute> {
+            let is_approved =
+                |offer: &&AdvertisedRoute| claims.is_some_and(|c| c.prefixes.contains(&offer.prefix));
+            offers.iter().filter(is_approved).copied().collect()
+        };
+        let before = self.subnets.offers.get(&node).map_or(&[][..], Vec::as_slice);
+        let is_chosen = self.subnets.exit == Some(node);
+        self.routes_are_old |= is_chosen || approved(before) != approved(&offers);
+        self.subnets.offers.insert(node, offers);
+    }
+
+    /// Drops the routes of a node that is no longer a member.
+    pub(super) fn forget_offers(&mut self, node: &NodeId) {
+        self.subnets.offers.remove(node);
+        self.outdate_routes();
+    }
+
+    /// A node has become reachable or unreachable. If it is one of several routers, another one may now be the best.
+    pub(in crate::node) fn handle_reachability(&mut self, node: &NodeId) {
+        self.routes_are_old |= self.subnets.offers.get(node).is_some_and(|offers| !offers.is_empty());
+    }
+
+    /// Checks which router is nearest, for prefixes with several.
+    pub(super) fn review_routers(&mut self, around: Surroundings<'_>, now: Instant) {
+        if self.subnets.deadline().is_some_and(|at| now >= at) {
+            self.subnets.next_look = now + ROUND_TRIP_INTERVAL;
+            let choice = |(prefix, state): (&IpNet, &RouteState)| match state {
+                RouteState::Active(current) => self.nearest(prefix, Some(*current), around) != Some(*current),
+                RouteState::Serving | RouteState::PendingApproval | RouteState::Rejected(_) => false,
+            };
+            self.routes_are_old |= self.subnets.judged.iter().any(choice);
+        }
+    }
+
+    /// Sends all routes to the host again, whatever it has received before.
+    pub(in crate::node) fn resend_routes(&mut self) {
+        self.subnets.told = HostRoutes::default();
+        self.outdate_routes();
+    }
+
+    /// Decides what to do with every approved prefix, and adds subnets and exits to the workers' new routes.
+    pub(in crate::node) fn refresh_routes(
+        &mut self,
+        routes: &mut Routes,
+        around: Surroundings<'_>,
+    ) -> RouteChanges {
+        self.routes_are_old = false;
+        let mut changes = RouteChanges { events: self.judge_routes(around), host: None };
+        let host = self.host_routes(around);
+        if host != self.subnets.told {
+            self.subnets.told = host.clone();
+            changes.host = Some(host);
+        }
+        if !around.is_revoked {
+            self.add_subnets(routes, around);
+        }
+        self.subnets.has_choice = routes.routers.iter().any(|routers| routers.len() > 1);
+        self.exit_budgets.share(routes, around.peers);
+        changes
+    }
+
+    fn judge_routes(&mut self, around: Surroundings<'_>) -> Vec<Event> {
+        let routers = if around.is_revoked { BTreeMap::new() } else { around.members.routers() };
+        let before = std::mem::take(&mut self.subnets.judged);
+        let mut events = vec![];
+        for prefix in routers.into_keys() {
+            let current = match before.get(&prefix) {
+                Some(RouteState::Active(node)) => Some(*node),
+                _ => None,
+            };
+            let state = self.judge(&prefix, current, around);
+            if let RouteState::Active(node) = &state
+                && current != Some(*node)
+            {
+                events.push(Event::Routed(prefix, *node, around.members.name_of(node)));
+            }
+            self.subnets.judged.insert(prefix, state);
+        }
+        events
+    }
+
+    fn judge(&self, prefix: &IpNet, current: Option<NodeId>, around: Surroundings<'_>) -> RouteState {
+        let own = around.own();
+        let is_served = own.prefixes.contains(prefix) && self.subnets.offer(&own.node, prefix).is_some();
+        if around.members.network_met_by(prefix).is_some() {
+            return RouteState::Rejected(RouteRefusal::Network);
+        }
+        if is_served {
+            return RouteState::Serving;
+        }
+        let Some(nearest) = self.nearest(prefix, current, around) else { return RouteState::PendingApproval };
+        self.subnets.refusal_of(prefix).map_or(RouteState::Active(nearest), RouteState::Rejected)
+    }
+
+    /// The best router among those that are approved and advertise the prefix: first by how certain it is that a router
+    /// answers, then by round trip. The current one stays unless another is clearly nearer.
+    fn nearest(&self, prefix: &IpNet, current: Option<NodeId>, around: Surroundings<'_>) -> Option<NodeId> {
+        let usable = |node: &NodeId| {
+            let claims = around.members.chain(node)?.claims();
+            let is_approved = claims.prefixes.contains(prefix);
+            (is_approved && self.subnets.offer(node, prefix).is_some()).then(|| around.peers.get(node))?
+        };
+        let best =
+            self.subnets.offers.keys().filter_map(usable).min_by_key(|peer| (nearness(peer), peer.node))?;
+        match current.as_ref().and_then(usable) {
+            Some(current) if !is_clearly_nearer(nearness(best), nearness(current)) => Some(current.node),
+            Some(_) | None => Some(best.node),
+        }
+    }
+
+    fn add_subnets(&self, routes: &mut Routes, around: Surroundings<'_>) {
+        let position = |node: &NodeId| around.peers.get(node).map(|peer| peer.position);
+        let routers = around.members.routers();
+        let served = self.subnets.told.served.iter();
+        routes.served = served.filter(|offer| !offer.is_exit()).map(|offer| offer.prefix).collect();
+        self.add_exits(routes, around);
+        for (prefix, state) in &self.subnets.judged {
+            let RouteState::Active(node) = state else { continue };
+            let Some(nearest) = position(node) else { continue };
+            routes.table.insert(*prefix, nearest);
+            routes.subnets.insert(*prefix, routes.routers.len());
+            routes.routers.push(routers.get(prefix).into_iter().flatten().filter_map(position).collect());
+        }
+    }
+}
+
+/// Sort key of a router: how uncertain it is that the peer answers, and its round trip.
+fn nearness(peer: &Peer) -> (u8, Duration) {
+    let certainty = match peer.connect_state {
+        _ if peer.is_connected() && !peer.paths.is_overdue() => 0,
+        ConnectState::Idle => 1,
+        _ if peer.is_connected() => 2,
+        ConnectState::Established | ConnectState::Handshaking { .. } => 3,
+    };
+    (certainty, peer.paths.round_trip().unwrap_or(Duration::MAX))
+}
+
+/// Whether a router is nearer by more than the usual variation of round trips.
+fn is_clearly_nearer(other: (u8, Duration), current: (u8, Duration)) -> bool {
+    let nearer = || other.1.saturating_add(Duration::from_millis(2)) < current.1 - current.1 / 4;
+    other.0 < current.0 || (other.0 == current.0 && nearer())
+}

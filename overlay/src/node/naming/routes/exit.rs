@@ -1,0 +1,129 @@
+//! Exits: members that route other members' internet traffic, and the one that this machine has chosen.
+//!
+//! The choice remains valid while the exit is unavailable; packets to the internet are dropped then. The host decides
+//! which of this machine's packets enter the mesh at all (`src/exit`).
+
+use super::{Naming, Surroundings};
+use crate::tables::{ByFamily, Routes};
+use ipnet::IpNet;
+use wire::record::AdvertisedRoute;
+use wire::{Name, NodeId};
+
+/// The state of an exit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ExitState {
+    /// It is connected and forwards packets.
+    Reached,
+    /// It does not answer.
+    Silent,
+    /// It is a member, but does not advertise itself as an exit.
+    NotOffered,
+    /// It is no longer a member.
+    Gone,
+}
+
+/// An exit.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExitView {
+    /// The node.
+    pub node: NodeId,
+    /// Its name.
+    pub name: Name,
+    /// Whether packets can leave through it.
+    pub state: ExitState,
+    /// The address families that it supports.
+    pub families: ByFamily<bool>,
+    /// Whether this machine has chosen it.
+    pub is_chosen: bool,
+}
+
+impl Naming {
+    /// Sets the exit for this machine's internet traffic; `None` uses no exit.
+    pub(in crate::node) fn handle_exit(&mut self, exit: Option<NodeId>) {
+        self.subnets.exit = exit;
+        self.outdate_routes();
+    }
+
+    /// Whether a node advertises itself as an exit.
+    pub(in crate::node) fn is_exit(&self, node: &NodeId) -> bool {
+        self.families_of(node) != ByFamily::default()
+    }
+
+    /// The exit that this machine has chosen.
+    pub(in crate::node) fn exit(&self, around: Surroundings<'_>) -> Option<ExitView> {
+        self.subnets.exit.map(|node| self.exit_view(node, around))
+    }
+
+    /// All exits of other nodes, and the chosen one even if it is unavailable, ordered by name.
+    pub(in crate::node) fn exits(&self, around: Surroundings<'_>) -> Vec<ExitView> {
+        let own = around.own().node;
+        let others = self.subnets.offers.keys().filter(|node| **node != own && self.is_exit(node));
+        let mut nodes: Vec<NodeId> = others.copied().collect();
+        nodes.extend(self.subnets.exit.filter(|chosen| !nodes.contains(chosen)));
+        let mut views: Vec<ExitView> = nodes.into_iter().map(|node| self.exit_view(node, around)).collect();
+        views.sort_by(|one, other| (&one.name, one.node).cmp(&(&other.name, other.node)));
+        views
+    }
+
+    /// One sentence if packets to the internet are being dropped.
+    pub(in crate::node) fn exit_problem(&self, around: Surroundings<'_>) -> Option<String> {
+        let ExitView { name, state, .. } = self.exit(around)?;
+        let why = match state {
+            ExitState::Reached => return None,
+            ExitState::Silent => "does not answer",
+            ExitState::NotOffered => "is no longer an exit",
+            ExitState::Gone => "is no longer a member of the network",
+        };
+        Some(format!(
+            "This machine uses the exit {name}, which {why}, so all traffic to the internet is blocked. Choose another exit with `hopmesh exit use NODE`, or none with `hopmesh exit use none`."
+        ))
+    }
+
+    fn exit_view(&self, node: NodeId, around: Surroundings<'_>) -> ExitView {
+        let is_reached =
+            around.peers.get(&node).is_some_and(|peer| peer.is_connected() && !peer.paths.is_overdue());
+        let state = if around.credentials(&node).is_none() {
+            ExitState::Gone
+        } else if !self.is_exit(&node) {
+            ExitState::NotOffered
+        } else if is_reached {
+            ExitState::Reached
+        } else {
+            ExitState::Silent
+        };
+        ExitView {
+            node,
+            name: around.members.name_of(&node),
+            state,
+            families: self.families_of(&node),
+            is_chosen: self.subnets.exit == Some(node),
+        }
+    }
+
+    /// The address families for which a member advertises itself as an exit.
+    fn families_of(&self, node: &NodeId) -> ByFamily<bool> {
+        families(self.subnets.offers.get(node).into_iter().flatten())
+    }
+
+    /// Adds to the workers' routes the exit that we use, and the address families for which we are one.
+    pub(super) fn add_exits(&self, routes: &mut Routes, around: Surroundings<'_>) {
+        routes.network = around.own().network_prefixes().to_vec();
+        routes.is_exit = families(self.subnets.told.served.iter());
+        // If the node is no longer a member, it has no advertised routes.
+        let Some(exit) = self.subnets.exit else { return };
+        let Some(position) = around.peers.get(&exit).map(|peer| peer.position) else { return };
+        let ByFamily { v4, v6 } = self.families_of(&exit);
+        routes.exit = ByFamily { v4: v4.then_some(position), v6: v6.then_some(position) };
+    }
+}
+
+fn families<'a>(offers: impl Iterator<Item = &'a AdvertisedRoute>) -> ByFamily<bool> {
+    let mut families = ByFamily::default();
+    for offer in offers.filter(|offer| offer.is_exit()) {
+        match offer.prefix {
+            IpNet::V4(_) => families.v4 = true,
+            IpNet::V6(_) => families.v6 = true,
+        }
+    }
+    families
+}

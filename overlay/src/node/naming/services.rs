@@ -1,0 +1,225 @@
+//! Services: the commands that publish and withdraw them on this node.
+
+use super::publishing::{PublishedService, content_of};
+use super::{Naming, NamingOutput, Surroundings};
+use crate::service::Publication;
+use crate::state::{StateFile, encode_services};
+use ed25519_dalek::SigningKey;
+use std::time::Instant;
+use wire::record::{
+    Key, LabelError, Lease, SHARED_NODES_MAX, TTL_S_MAX, TTL_S_MIN, check_labels, key_of_claim,
+    key_of_service,
+};
+use wire::service::{Sharing, Version};
+use wire::{Name, NodeId};
+use zeroize::Zeroizing;
+
+/// Why a service cannot be published. The text contains the solution.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum PublishError {
+    /// This node was revoked.
+    #[error("this machine was revoked: run `hopmesh leave`, then join again with a new invite")]
+    Revoked,
+    /// The name belongs to a machine.
+    #[error("{0} is the name of a machine in this network: choose another name for the service")]
+    NodeName(Name),
+    /// The name belongs to another node, which does not share it with this one.
+    #[error(
+        "the service name {name} belongs to {holder}: choose another, or have it shared by {holder} or delegated to this machine by an admin"
+    )]
+    Taken {
+        /// The name.
+        name: Name,
+        /// The name of the node that owns it.
+        holder: Name,
+    },
+    /// The name belongs to a guest.
+    #[error("{0} is the name of a WireGuard guest in this network: choose another name for the service")]
+    GuestName(Name),
+    /// Port 0.
+    #[error("port 0 is not valid: use the port on which the service listens")]
+    Port,
+    /// The time to live is out of range.
+    #[error("the time to live must be between {TTL_S_MIN} and {TTL_S_MAX} seconds")]
+    Ttl,
+    /// The labels are invalid.
+    #[error(transparent)]
+    Label(#[from] LabelError),
+    /// The name is shared with more nodes than a claim can list.
+    #[error(
+        "a name can be shared with at most {SHARED_NODES_MAX} individual machines: share it with all members instead"
+    )]
+    TooManyShared,
+    /// The record would be too long.
+    #[error("the name, version and labels are too long in total: shorten the labels")]
+    TooLong,
+    /// The quota of this node or of the network is exhausted.
+    #[error("there are too many services: withdraw some; they still count for two hours")]
+    TooMany,
+    /// This node does not publish a service with this name and version.
+    #[error("this machine does not publish {0}: `hopmesh services` lists all services")]
+    NotPublished(String),
+}
+
+/// The status of a service name that this node publishes under.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NameStatus {
+    /// The service was just published, or we do not know yet whether another node owns the name.
+    Waiting,
+    /// We own the name.
+    Held,
+    /// Another node owns the name and shares it with us.
+    Shared(NodeId),
+    /// Another node owns the name, so our instances are ignored.
+    Taken(NodeId),
+    /// A machine has this name, so our instances are ignored.
+    NodeName(NodeId),
+}
+
+impl Naming {
+    /// Publishes an instance of a service, or changes it.
+    pub(in crate::node) fn publish(
+        &mut self,
+        publication: Publication,
+        around: Surroundings<'_>,
+        now: Instant,
+    ) -> Result<(), PublishError> {
+        self.check_publication(&publication, around)?;
+        self.offer(publication, true, now);
+        self.outputs.push_back(NamingOutput::Write(StateFile::Services));
+        Ok(())
+    }
+
+    /// Like [`Naming::publish`], for services from the configuration. They are not written to disk, and may wait for
+    /// their names.
+    pub(in crate::node) fn publish_configured(
+        &mut self,
+        publication: Publication,
+        around: Surroundings<'_>,
+        now: Instant,
+    ) -> Result<(), PublishError> {
+        match self.check_publication(&publication, around) {
+            Ok(())
+            | Err(PublishError::Taken { .. } | PublishError::NodeName(_) | PublishError::GuestName(_)) => {}
+            Err(error) => return Err(error),
+        }
+        self.offer(publication, false, now);
+        Ok(())
+    }
+
+    /// Withdraws an instance.
+    pub(in crate::node) fn unpublish(
+        &mut self,
+        name: &Name,
+        version: Option<&Version>,
+        around: Surroundings<'_>,
+        now: Instant,
+    ) -> Result<(), PublishError> {
+        if self.publishing.offered.remove(&(name.clone(), version.cloned())).is_none() {
+            return Err(PublishError::NotPublished(key_of_service(around.own().node, name, version).name));
+        }
+        self.publishing.handle_change(now);
+        self.outputs.push_back(NamingOutput::Write(StateFile::Services));
+        Ok(())
+    }
+
+    /// Sets whether an instance is healthy.
+    pub(in crate::node) fn handle_health(
+        &mut self,
+        name: &Name,
+        version: Option<&Version>,
+        is_healthy: bool,
+        now: Instant,
+    ) {
+        if let Some(offered) = self.publishing.offered.get_mut(&(name.clone(), version.cloned()))
+            && offered.is_healthy != is_healthy
+        {
+            offered.is_healthy = is_healthy;
+            self.publishing.handle_change(now);
+        }
+    }
+
+    /// The services that this node publishes.
+    pub(in crate::node) fn publications(&self) -> impl Iterator<Item = &Publication> {
+        self.publishing.offered.values().map(|offered| &offered.publication)
+    }
+
+    /// The content of [`StateFile::Services`].
+    pub(in crate::node) fn encode_services(&self) -> Zeroizing<Vec<u8>> {
+        let written = self.publishing.offered.values().filter(|offered| offered.is_written);
+        encode_services(&written.map(|offered| offered.publication.clone()).collect())
+    }
+
+    fn offer(&mut self, publication: Publication, is_written: bool, now: Instant) {
+        for other in self.publishing.offered.values_mut() {
+            if other.publication.name == publication.name {
+                other.publication.sharing.clone_from(&publication.sharing);
+            }
+        }
+        let key = (publication.name.clone(), publication.version.clone());
+        let is_healthy = self.publishing.offered.get(&key).is_none_or(|offered| offered.is_healthy);
+        let offered = PublishedService { publication, is_healthy, is_written, renewal: None };
+        self.publishing.offered.insert(key, offered);
+        self.publishing.handle_change(now);
+    }
+
+    fn check_publication(
+        &self,
+        publication: &Publication,
+        around: Surroundings<'_>,
+    ) -> Result<(), PublishError> {
+        let Publication { name, version, port, labels, ttl_s, sharing, .. } = publication;
+        let own = around.own().node;
+        if around.is_revoked {
+            return Err(PublishError::Revoked);
+        }
+        if *port == 0 {
+            return Err(PublishError::Port);
+        }
+        if !(TTL_S_MIN..=TTL_S_MAX).contains(ttl_s) {
+            return Err(PublishError::Ttl);
+        }
+        check_labels(labels)?;
+        if matches!(sharing, Sharing::Nodes(nodes) if nodes.len() > SHARED_NODES_MAX) {
+            return Err(PublishError::TooManyShared);
+        }
+        // Any key will do, because all signatures have the same length.
+        let key = SigningKey::from_bytes(&[1; 32]);
+        let lease = Lease { sequence: 0, not_before_s: 0, ttl_s: *ttl_s, labels: labels.clone() };
+        if content_of(own, publication, true).sign_lease(lease, &key).is_err() {
+            return Err(PublishError::TooLong);
+        }
+        self.check_room(name, version.as_ref(), around)?;
+        if self.holding(name, around.members).is_some_and(|holding| holding.is_guest) {
+            return Err(PublishError::GuestName(name.clone()));
+        }
+        match self.standing_of(name, around) {
+            NameStatus::Taken(holder) if !self.services.is_claimed_by(name, &own) => {
+                Err(PublishError::Taken { name: name.clone(), holder: around.members.name_of(&holder) })
+            }
+            NameStatus::NodeName(_) => Err(PublishError::NodeName(name.clone())),
+            NameStatus::Waiting | NameStatus::Held | NameStatus::Shared(_) | NameStatus::Taken(_) => Ok(()),
+        }
+    }
+
+    /// Fails if the quotas leave no room for another instance.
+    fn check_room(
+        &self,
+        name: &Name,
+        version: Option<&Version>,
+        around: Surroundings<'_>,
+    ) -> Result<(), PublishError> {
+        let own = around.own().node;
+        let offered = &self.publishing.offered;
+        if offered.contains_key(&(name.clone(), version.cloned())) {
+            return Ok(());
+        }
+        let lacks_room =
+            |key: &Key| around.registry.next_sequence(key) == 1 && !around.registry.has_room(key.kind, own);
+        let keys = [key_of_service(own, name, version), key_of_claim(own, name)];
+        if keys.iter().any(lacks_room) || offered.len() >= registry::limits::OWNER_SERVICES_MAX {
+            return Err(PublishError::TooMany);
+        }
+        Ok(())
+    }
+}

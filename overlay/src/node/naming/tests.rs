@@ -1,0 +1,366 @@
+//! Naming alone. Its outputs are carried out as by a Node without a connection.
+
+use super::*;
+use crate::identity::Identity;
+use crate::members::{Members, found};
+use crate::node::{CommandError, Event};
+use crate::peer::Peer;
+use crate::peers::Peers;
+use crate::random::Random;
+use crate::state::StateFile;
+use crate::tables::Routes;
+use crate::{GuestRequest, HealthCheck};
+use ipnet::IpNet;
+use nat::Topology;
+use registry::Registry;
+use std::time::Duration;
+use wire::record::{AdvertisedRoute, Lease, key_of_claim};
+use wire::service::{Protocol, Sharing};
+use wire::{Claims, GuestKey, Roles, Shard};
+
+const UNIX_S: u64 = 1_800_000_000;
+const SECOND: Duration = Duration::from_secs(1);
+const OFFICE: &str = "192.168.9.0/24";
+
+fn name(text: &str) -> Name {
+    text.parse().unwrap()
+}
+
+fn net(text: &str) -> IpNet {
+    text.parse().unwrap()
+}
+
+fn service(text: &str) -> Publication {
+    Publication {
+        name: name(text),
+        version: None,
+        protocol: Protocol::Tcp,
+        port: 80,
+        labels: BTreeMap::new(),
+        ttl_s: 60,
+        sharing: Sharing::Owner,
+        health: HealthCheck::None,
+        target: None,
+    }
+}
+
+fn phone() -> GuestRequest {
+    GuestRequest { name: name("phone"), key: GuestKey([5; 32]), address: None }
+}
+
+/// The state of the other components.
+struct Others {
+    members: Members,
+    is_revoked: bool,
+    registry: Registry,
+    peers: Peers,
+    topology: Topology,
+}
+
+impl Others {
+    fn around(&self) -> Surroundings<'_> {
+        let Self { members, is_revoked, registry, peers, topology } = self;
+        let is_revoked = *is_revoked;
+        Surroundings { members, is_revoked, invites: &[], registry, peers, topology, is_ipv4_only: false }
+    }
+}
+
+/// The naming of the founder `a`.
+struct World {
+    own: Identity,
+    others: Others,
+    known: Shard,
+    was_asked: bool,
+    has_agreement: bool,
+    random: Random,
+    now: Instant,
+    naming: Naming,
+    /// All outputs so far.
+    outputs: Vec<NamingOutput>,
+}
+
+impl World {
+    fn new() -> Self {
+        #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+        let now = Instant::now();
+        let own = Identity::generate([1; 32]);
+        let range = "10.7.0.0/24".parse().unwrap();
+        let network = found(name("home"), name("a"), range, &own, UNIX_S, [2; 32]);
+        let zone = Zone::empty(network.name.clone(), own.node());
+        let others = Others {
+            members: Members::new(network),
+            is_revoked: false,
+            registry: Registry::of_node(own.node(), registry::limits::FULL_REPLICATION_MAX),
+            peers: Peers::default(),
+            topology: Topology::default(),
+        };
+        Self {
+            own,
+            others,
+            known: Shard::WHOLE,
+            was_asked: false,
+            has_agreement: false,
+            random: Random::new([3; 32]),
+            now,
+            naming: Naming::new(zone, vec![], vec![], ExitParams::default(), now),
+            outputs: vec![],
+        }
+    }
+
+    /// Adds a member that is a peer without a session.
+    fn add_member(&mut self, seed: u8, text: &str, change: impl FnOnce(&mut Claims)) -> Identity {
+        let identity = Identity::generate([seed; 32]);
+        let own = self.others.members.own().clone();
+        let mut claims = Claims {
+            node: identity.node(),
+            noise_key: identity.noise_key(),
+            name: name(text),
+            ipv4: format!("10.7.0.{seed}/24").parse().unwrap(),
+            roles: Roles::default(),
+            ..own.claims().clone()
+        };
+        change(&mut claims);
+        let binding = identity.binding(&own.claims().network);
+        let chain = own.extend(claims, binding, &self.own.signing).unwrap();
+        assert!(self.others.members.note_chain(chain));
+        let position = self.others.peers.free_position();
+        let peer = Peer::new(identity.node(), position, identity.noise_key(), 7, 1420, self.now);
+        self.others.peers.insert(identity.node(), peer);
+        identity
+    }
+
+    fn enter<T>(&mut self, call: impl FnOnce(&mut Naming, Surroundings<'_>, Instant) -> T) -> T {
+        let result = call(&mut self.naming, self.others.around(), self.now);
+        self.carry_out();
+        result
+    }
+
+    fn carry_out(&mut self) {
+        let outputs: Vec<NamingOutput> = std::iter::from_fn(|| self.naming.poll_output()).collect();
+        for output in outputs {
+            match &output {
+                NamingOutput::Publish { content, key, ttl_s, labels } => {
+                    self.apply(&self.own.clone(), content, key, *ttl_s, labels.clone());
+                }
+                NamingOutput::Withdraw(key) => {
+                    let content = Content::Withdrawn { key: key.clone() };
+                    let ttl_s = key.kind.tombstone_s().unwrap();
+                    self.apply(&self.own.clone(), &content, key, ttl_s, BTreeMap::new());
+                }
+                NamingOutput::LookUp(_)
+                | NamingOutput::Reissue(_)
+                | NamingOutput::Zone(_)
+                | NamingOutput::Guests(_)
+                | NamingOutput::Write(_)
+                | NamingOutput::Event(_) => {}
+            }
+            self.outputs.push(output);
+        }
+    }
+
+    /// Stores a lease, and passes it to naming.
+    fn apply(
+        &mut self,
+        owner: &Identity,
+        content: &Content,
+        key: &Key,
+        ttl_s: u32,
+        labels: BTreeMap<String, String>,
+    ) {
+        let sequence = self.others.registry.next_sequence(key);
+        let lease = Lease { sequence, not_before_s: UNIX_S, ttl_s, labels };
+        let record = content.sign_lease(lease, &owner.signing).unwrap();
+        assert!(self.others.registry.insert(record.clone(), Duration::ZERO, self.now).is_news());
+        self.enter(|naming, around, now| naming.handle_record(&record, content, around, now));
+    }
+
+    /// Applies another member's claim to a name.
+    fn claim(&mut self, owner: &Identity, text: &str) {
+        let (node, name) = (owner.node(), name(text));
+        let key = key_of_claim(node, &name);
+        let content = Content::Claim { node, name, sharing: Sharing::Owner };
+        self.apply(owner, &content, &key, 3600, BTreeMap::new());
+    }
+
+    /// Does everything that is due within this time.
+    fn run(&mut self, time: Duration) {
+        let end = self.now + time;
+        while let Some((at, _)) = self.naming.deadline().filter(|(at, _)| *at <= end) {
+            self.now = self.now.max(at);
+            while self.run_step() {}
+        }
+        self.now = end;
+    }
+
+    fn run_step(&mut self) -> bool {
+        let (was_asked, has_agreement) = (self.was_asked, self.has_agreement);
+        let facts = Facts {
+            unix_s: UNIX_S,
+            known: self.known,
+            was_asked: &|_| was_asked,
+            has_agreement: &|| has_agreement,
+        };
+        let is_more = self.naming.handle_timeout(self.others.around(), facts, &mut self.random, self.now);
+        self.carry_out();
+        is_more
+    }
+
+    fn refresh_routes(&mut self) -> (Routes, RouteChanges) {
+        let mut routes = Routes::default();
+        let changes = self.naming.refresh_routes(&mut routes, self.others.around());
+        (routes, changes)
+    }
+
+    /// The kinds of the records that were published, in order.
+    fn published(&self) -> Vec<Kind> {
+        let kind = |output: &NamingOutput| {
+            let NamingOutput::Publish { key, .. } = output else { return None };
+            Some(key.kind)
+        };
+        self.outputs.iter().filter_map(kind).collect()
+    }
+
+    fn has_reported(&self, wanted: &Event) -> bool {
+        self.outputs.iter().any(|output| matches!(output, NamingOutput::Event(event) if event == wanted))
+    }
+}
+
+#[test]
+fn a_node_claims_a_name_and_then_publishes_its_instance() {
+    let mut world = World::new();
+    world.enter(|naming, around, now| naming.publish(service("web"), around, now)).unwrap();
+    assert!(matches!(world.outputs[..], [NamingOutput::Write(StateFile::Services)]));
+    world.run(SECOND);
+    assert!(matches!(&world.outputs[1], NamingOutput::LookUp(web) if *web == name("web")));
+    assert_eq!(world.published(), [Kind::Claim, Kind::Service]);
+    assert_eq!(world.naming.standing(&name("web")), NameStatus::Held);
+    let web = &world.naming.zone().services[&name("web")];
+    assert_eq!((web.owner, web.instances.len()), (world.own.node(), 1));
+    world.enter(|naming, around, now| naming.unpublish(&name("web"), None, around, now)).unwrap();
+    world.run(SECOND);
+    assert!(!world.naming.zone().services.contains_key(&name("web")));
+    assert!(world.naming.own_names().is_empty());
+}
+
+#[test]
+fn a_node_claims_no_name_before_it_knows_the_records_of_others() {
+    let mut world = World::new();
+    world.add_member(2, "b", |_| ());
+    world.enter(|naming, around, now| naming.publish(service("web"), around, now)).unwrap();
+    world.run(SECOND);
+    assert_eq!(world.published(), []);
+    // A peer has the same records, but the name belongs to another shard.
+    world.has_agreement = true;
+    world.known = Shard::NOTHING;
+    world.run(SECOND);
+    assert_eq!(world.published(), []);
+    world.was_asked = true;
+    world.run(SECOND);
+    assert_eq!(world.published(), [Kind::Claim, Kind::Service]);
+}
+
+#[test]
+fn a_name_is_lost_to_the_node_that_it_is_delegated_to_and_comes_back() {
+    let mut world = World::new();
+    world.enter(|naming, around, now| naming.publish(service("web"), around, now)).unwrap();
+    world.run(SECOND);
+    let b = world.add_member(2, "b", |claims| claims.services = vec![name("web")]);
+    world.claim(&b, "web");
+    world.run(SECOND);
+    assert_eq!(world.naming.standing(&name("web")), NameStatus::Taken(b.node()));
+    assert!(world.has_reported(&Event::NameLost(name("web"), b.node(), name("b"))));
+    let ended = [key_of_claim(b.node(), &name("web"))];
+    world.enter(|naming, around, now| naming.handle_ends(&ended, around, now));
+    world.run(SECOND);
+    assert!(world.has_reported(&Event::NameWon(name("web"))));
+}
+
+#[test]
+fn an_admin_attests_a_claim_after_a_peer_has_had_the_same_records() {
+    let mut world = World::new();
+    let b = world.add_member(2, "b", |_| ());
+    world.claim(&b, "web");
+    world.run(10 * SECOND);
+    assert_eq!(world.published(), []);
+    world.enter(|naming, around, now| naming.handle_agreement(around, now));
+    world.run(10 * SECOND);
+    assert_eq!(world.published(), [Kind::Attestation]);
+    let holding = world.naming.holding(&name("web"), &world.others.members).unwrap();
+    let basis = registry::claim::OwnershipBasis::Attested;
+    assert_eq!((holding.holder.node, holding.holder.title()), (b.node(), basis));
+}
+
+#[test]
+fn a_new_guest_is_published_and_an_admin_grants_its_host_addresses() {
+    let mut world = World::new();
+    world.enter(|naming, around, _| naming.add_guest(phone(), around)).unwrap();
+    let [NamingOutput::Write(StateFile::Guests), NamingOutput::Guests(hosted), ..] = &world.outputs[..]
+    else {
+        panic!("{:?}", world.outputs);
+    };
+    assert_eq!((hosted[&0].name.clone(), hosted[&0].v4), (name("phone"), None));
+    assert_eq!(world.published(), [Kind::Guest]);
+    let refused = world.enter(|naming, around, now| naming.publish(service("phone"), around, now));
+    assert_eq!(refused, Err(PublishError::GuestName(name("phone"))));
+    world.run(SECOND);
+    let reissued = |output: &NamingOutput| {
+        let NamingOutput::Reissue(claims) = output else { return None };
+        Some(claims.clone())
+    };
+    let granted = world.outputs.iter().find_map(reissued).expect("the founder grants itself a block");
+    assert_eq!((granted.node, granted.guest_blocks().count()), (world.own.node(), 1));
+}
+
+#[test]
+fn an_approved_subnet_goes_to_its_router_unless_it_is_here() {
+    let mut world = World::new();
+    let b = world.add_member(2, "b", |claims| claims.prefixes = vec![net(OFFICE)]);
+    world.refresh_routes();
+    let offer = AdvertisedRoute { prefix: net(OFFICE), behind: None, is_masqueraded: false };
+    world.naming.handle_advertised_routes(b.node(), vec![offer], &world.others.members);
+    assert!(world.naming.has_new_routes());
+    let (routes, changes) = world.refresh_routes();
+    assert_eq!(changes.events, [Event::Routed(net(OFFICE), b.node(), name("b"))]);
+    assert_eq!(changes.host.unwrap().taken, [net(OFFICE)]);
+    let printer = "192.168.9.10".parse().unwrap();
+    assert_eq!(routes.next(printer), Some(0));
+    assert!(!world.naming.has_new_routes());
+    assert_eq!(world.refresh_routes().1, RouteChanges::default());
+
+    let everything = vec![net("0.0.0.0/0"), net("::/0")];
+    world.naming.handle_host_prefixes(vec![net("192.168.0.0/16")], everything);
+    let (routes, changes) = world.refresh_routes();
+    assert_eq!((routes.next(printer), changes.host.unwrap().blocked), (None, vec![net(OFFICE)]));
+    let refusal = RouteRefusal::Local(net("192.168.0.0/16"));
+    assert_eq!(world.naming.routes(&world.others.members)[0].state, RouteState::Rejected(refusal));
+}
+
+#[test]
+fn the_chosen_exit_stays_chosen_whatever_its_state() {
+    let mut world = World::new();
+    let b = world.add_member(2, "b", |_| ());
+    world.naming.handle_exit(Some(b.node()));
+    let state = |world: &World| world.naming.exit(world.others.around()).map(|exit| exit.state);
+    assert_eq!(state(&world), Some(ExitState::NotOffered));
+    let offer = AdvertisedRoute::exit(net("0.0.0.0/0"));
+    world.naming.handle_advertised_routes(b.node(), vec![offer], &world.others.members);
+    assert_eq!(state(&world), Some(ExitState::Silent));
+    assert_eq!(world.refresh_routes().0.exit.v4, Some(0));
+    world.others.members.note_revocation(b.node(), world.own.node(), false);
+    world.enter(|naming, around, now| naming.handle_removal(b.node(), around, now));
+    assert_eq!(state(&world), Some(ExitState::Gone));
+}
+
+#[test]
+fn a_revoked_node_publishes_nothing() {
+    let mut world = World::new();
+    world.enter(|naming, around, now| naming.publish(service("web"), around, now)).unwrap();
+    world.others.is_revoked = true;
+    let refused = world.enter(|naming, around, now| naming.publish(service("db"), around, now));
+    assert_eq!(refused, Err(PublishError::Revoked));
+    let refused = world.enter(|naming, around, _| naming.add_guest(phone(), around));
+    assert_eq!(refused, Err(CommandError::Revoked));
+    world.run(SECOND);
+    assert_eq!(world.published(), []);
+    assert!(world.naming.zone().nodes.is_empty());
+}

@@ -1,0 +1,160 @@
+//! Rebuilds the DNS zone when names have changed, or the order of instances because round trips have changed.
+
+use super::{Facts, Naming, NamingOutput, Surroundings};
+use crate::limits::{ROUND_TRIP_INTERVAL, ZONE_PAUSE, ZONE_PAUSE_PER_SERVICE};
+use crate::members::Members;
+use crate::peer::PeerState;
+use crate::peers::Peers;
+use registry::{Zone, ZoneInputs};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use wire::credential::Claims;
+use wire::{Name, NodeId};
+
+/// The current zone, and when to rebuild it.
+pub(super) struct ZoneState {
+    pub(super) current: Arc<Zone>,
+    /// Whether the zone may be outdated.
+    pub(super) is_old: bool,
+    /// When it was last built. The next build waits for a while after that.
+    made: Option<Instant>,
+    /// The round trips that the zone uses. Small changes do not update them.
+    round_trips: BTreeMap<NodeId, Duration>,
+    next_round_trips: Instant,
+}
+
+impl ZoneState {
+    pub(super) fn new(current: Zone, now: Instant) -> Self {
+        Self {
+            current: Arc::new(current),
+            is_old: true,
+            made: None,
+            round_trips: BTreeMap::new(),
+            next_round_trips: now,
+        }
+    }
+
+    /// Updates the round trips to peers. Keeps the last value while a session is idle, and removes it when a peer is
+    /// offline. Returns whether any has changed.
+    fn measure_round_trips(&mut self, peers: &Peers, now: Instant) -> bool {
+        let before = self.round_trips.clone();
+        let answers =
+            |node: &NodeId| peers.get(node).is_some_and(|peer| peer.state(now) != PeerState::Offline);
+        self.round_trips.retain(|node, _| answers(node));
+        for peer in peers.values().filter(|peer| peer.is_connected()) {
+            let Some(measured) = peer.paths.round_trip() else { continue };
+            if self.round_trips.get(&peer.node).is_none_or(|shown| differs(*shown, measured)) {
+                self.round_trips.insert(peer.node, measured);
+            }
+        }
+        self.round_trips != before
+    }
+}
+
+impl Naming {
+    /// Measures round trips and rebuilds the zone, if either is due.
+    pub(super) fn review_zone(&mut self, around: Surroundings<'_>, facts: Facts<'_>, now: Instant) {
+        if self.zone_deadline().is_none_or(|at| now < at) {
+            return;
+        }
+        if now >= self.zone.next_round_trips {
+            self.zone.next_round_trips = now + ROUND_TRIP_INTERVAL;
+            let have_changed = self.zone.measure_round_trips(around.peers, now);
+            self.outdate_zone_if(have_changed);
+        }
+        if self.zone.is_old && self.zone_pause_ends().is_none_or(|at| now >= at) {
+            self.make_zone(around, facts, now);
+        }
+    }
+
+    pub(super) fn zone_deadline(&self) -> Option<Instant> {
+        let look = (!self.services.is_empty()).then_some(self.zone.next_round_trips);
+        let made = self.zone.is_old.then(|| self.zone_pause_ends().unwrap_or(self.started));
+        look.into_iter().chain(made).min()
+    }
+
+    fn zone_pause_ends(&self) -> Option<Instant> {
+        let services = u32::try_from(self.services.len()).unwrap_or(u32::MAX);
+        Some(self.zone.made? + ZONE_PAUSE + ZONE_PAUSE_PER_SERVICE * services)
+    }
+
+    /// Builds the zone for callers that read it before the first poll. The next one is due without a pause.
+    pub(in crate::node) fn make_first_zone(
+        &mut self,
+        around: Surroundings<'_>,
+        facts: Facts<'_>,
+        now: Instant,
+    ) {
+        self.make_zone(around, facts, now);
+        self.zone.made = None;
+    }
+
+    /// Builds the zone, and publishes it if it has changed.
+    fn make_zone(&mut self, around: Surroundings<'_>, facts: Facts<'_>, now: Instant) {
+        self.zone.is_old = false;
+        self.zone.made = Some(now);
+        let members = around.members.iter().filter(|_| !around.is_revoked);
+        let members: BTreeMap<NodeId, &Claims> = members.map(|claims| (claims.node, claims)).collect();
+        let mut zone = self.services.zone(ZoneInputs {
+            network: &around.members.network.name,
+            own: around.own().node,
+            members: &members,
+            guests: &self.guests,
+            round_trips: &self.zone.round_trips,
+        });
+        zone.known = facts.known;
+        zone.ipv4_only = ipv4_only(around);
+        zone.former_names = former_names(around.members, facts.unix_s);
+        zone.serial = self.zone.current.serial;
+        if zone != *self.zone.current {
+            zone.serial = zone.serial.wrapping_add(1);
+            self.zone.current = Arc::new(zone);
+            self.outputs.push_back(NamingOutput::Zone(self.zone.current.clone()));
+        }
+    }
+
+    /// A zone that contains only this service name.
+    pub(in crate::node) fn zone_of(&mut self, name: &Name, around: Surroundings<'_>) -> Arc<Zone> {
+        // Include our own node, which serves the zone.
+        let own = around.own().node;
+        let nodes = self.services.nodes_of(name).chain([own]);
+        let members: BTreeMap<NodeId, &Claims> =
+            nodes.filter_map(|node| Some((node, around.credentials(&node)?))).collect();
+        let is_of_node = self.named_node(name, around.members).is_some();
+        let mut zone = self.services.zone_of(
+            (!is_of_node).then_some(name),
+            ZoneInputs {
+                network: &around.members.network.name,
+                own,
+                members: &members,
+                guests: &self.guests,
+                round_trips: &self.zone.round_trips,
+            },
+        );
+        zone.serial = self.zone.current.serial;
+        zone.ipv4_only = ipv4_only(around);
+        Arc::new(zone)
+    }
+}
+
+/// Members without IPv6, possibly including this node.
+fn ipv4_only(around: Surroundings<'_>) -> BTreeSet<NodeId> {
+    let own = around.is_ipv4_only.then(|| around.own().node);
+    let others = around.topology.states().filter(|(_, state)| state.is_ipv4_only).map(|(node, _)| *node);
+    others.chain(own).collect()
+}
+
+/// Former names of members, with their current names.
+fn former_names(members: &Members, unix_s: u64) -> BTreeMap<Name, Name> {
+    let former = |claims: &Claims| {
+        let former = claims.former_name.as_ref().filter(|former| unix_s < former.until_s)?;
+        Some((former.name.clone(), claims.name.clone()))
+    };
+    members.iter().filter_map(former).collect()
+}
+
+/// Whether a round trip has changed by more than its usual variation.
+fn differs(shown: Duration, measured: Duration) -> bool {
+    shown.abs_diff(measured) > Duration::from_millis(2) + shown / 4
+}

@@ -1,0 +1,235 @@
+//! Link state: advertises our links, takes in other nodes' links, and computes routes over all of them.
+
+use super::{Context, Peering, PeeringOutput};
+use crate::limits::{
+    CIRCUIT_RETRY, LINK_DETAILS_PAUSE, LINK_STATE_DELAY, LINK_STATE_INTERVAL, LINK_STATE_INTERVAL_ALONE,
+    LINK_STATE_PAUSE, LINK_STATE_PAUSE_MAX, LINK_STATE_REST, LINKS_TOLD_MAX, ROUTES_LIFE,
+};
+use crate::peer::Peer;
+use nat::{Route, Topology, prefix_of};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+use wire::record::{Content, Key, Link, LinkState};
+use wire::{Kind, NodeId};
+
+/// The links of all nodes, and when to advertise ours.
+pub(super) struct LinkStates {
+    pub(super) topology: Topology,
+    /// `None` after a change of links.
+    pub(super) routes: Option<Routes>,
+    /// When to advertise our links again.
+    pub(super) next: Instant,
+    last: Instant,
+    /// Pause after the last record. It grows while our links keep changing.
+    pause: Duration,
+}
+
+impl LinkStates {
+    pub(super) fn new(now: Instant) -> Self {
+        Self {
+            topology: Topology::default(),
+            routes: None,
+            next: now + LINK_STATE_DELAY,
+            last: now,
+            pause: LINK_STATE_PAUSE,
+        }
+    }
+}
+
+/// Computed routes, and when they were computed.
+pub(super) struct Routes {
+    routes: BTreeMap<NodeId, Route>,
+    found: Instant,
+}
+
+impl Peering {
+    /// Handles a node's link state.
+    pub(in crate::node) fn handle_link_state(&mut self, node: NodeId, state: LinkState, now: Instant) {
+        let lacks_a_way = |peer: &&Peer| peer.circuit_failures == 0;
+        let lost: Vec<NodeId> = self.peers.missing().filter(lacks_a_way).map(|peer| peer.node).collect();
+        for lost in lost {
+            let leads_there = lost == node || state.links.iter().any(|link| link.node == prefix_of(&lost));
+            let Some(peer) = self.peers.get_mut(&lost) else { continue };
+            // There may be a route now, over the advertised links or through this node.
+            let at = if leads_there { now } else { now + CIRCUIT_RETRY };
+            peer.next_circuit = peer.next_circuit.min(at);
+            if leads_there {
+                self.links.routes = None;
+            }
+        }
+        if let Some(peer) = self.peers.get_mut(&node) {
+            // The node is up, and may be in a different place.
+            peer.circuit_failures = 0;
+            peer.tried_hops.clear();
+            if !peer.is_connected() && !state.may_translate() {
+                // The node is not behind a NAT, so we can dial it directly.
+                peer.retry_now(now);
+            }
+        }
+        if node != self.own {
+            let was_ipv4_only = self.links.topology.state(&node).is_some_and(|known| known.is_ipv4_only);
+            if state.is_ipv4_only != was_ipv4_only {
+                self.push(PeeringOutput::Ipv6Changed);
+            }
+            self.links.topology.handle_state(node, Some(state));
+        }
+    }
+
+    /// The best route to a peer over hops.
+    pub(super) fn route_to(&mut self, node: &NodeId, now: Instant) -> Option<Route> {
+        let mut own = self.peers.links();
+        if let Some(peer) = self.peers.get(node).filter(|peer| !peer.tried_hops.is_empty()) {
+            own.retain(|(hop, _)| !peer.tried_hops.contains(hop));
+            return self.links.topology.route_around(&own, node, now);
+        }
+        if own.iter().any(|(link, _)| link == node) {
+            return self.links.topology.route_around(&own, node, now);
+        }
+        let is_old = |routes: &Routes| now >= routes.found + ROUTES_LIFE;
+        if self.links.routes.as_ref().is_none_or(is_old) {
+            let routes = self.links.topology.routes(&own, now);
+            self.links.routes = Some(Routes { routes, found: now });
+        }
+        self.links.routes.as_ref()?.routes.get(node).cloned()
+    }
+
+    /// Schedules a new link state record, because our links may have changed.
+    pub(super) fn links_changed(&mut self, now: Instant) {
+        self.links.routes = None;
+        let lacks_a_way = |peer: &&Peer| peer.circuit_failures == 0;
+        let lost: Vec<NodeId> = self.peers.missing().filter(lacks_a_way).map(|peer| peer.node).collect();
+        for lost in lost {
+            if let Some(peer) = self.peers.get_mut(&lost) {
+                peer.next_circuit = peer.next_circuit.min(now + CIRCUIT_RETRY);
+            }
+        }
+        let at = now + LINK_STATE_DELAY;
+        self.links.next = self.links.next.min(at.max(self.links.last + self.links.pause));
+    }
+
+    pub(super) fn run_link_state_timer(&mut self, context: &Context<'_>, now: Instant) {
+        if now >= self.links.next {
+            let is_alone = self.peers.is_alone();
+            self.links.next = now + if is_alone { LINK_STATE_INTERVAL_ALONE } else { LINK_STATE_INTERVAL };
+            self.tell_links(context, now);
+        }
+    }
+
+    fn tell_links(&mut self, context: &Context<'_>, now: Instant) {
+        if context.membership.is_revoked() {
+            return;
+        }
+        let key = Key { kind: Kind::LinkState, owner: self.own, name: String::new() };
+        let told = context
+            .directory
+            .registry()
+            .get(&key)
+            .and_then(|record| record.content(&context.members().id()).ok());
+        let told = match &told {
+            Some(Content::LinkState { state, .. }) => Some(state),
+            _ => None,
+        };
+        let state = self.own_link_state(told, context);
+        let is_recent = now < self.links.last + LINK_DETAILS_PAUSE;
+        let is_no_news = |told: &LinkState| {
+            if differs_only_in_time(told, &state) {
+                is_recent || says_the_same(told, &state)
+            } else {
+                is_recent && !self.is_full_mesh() && leads_there_still(told, &state)
+            }
+        };
+        if told.is_some_and(is_no_news) {
+            return;
+        }
+        let is_restless = now < self.links.last + LINK_STATE_REST;
+        self.links.pause =
+            if is_restless { (self.links.pause * 2).min(LINK_STATE_PAUSE_MAX) } else { LINK_STATE_PAUSE };
+        self.links.last = now;
+        self.push(PeeringOutput::LinkState(state));
+    }
+
+    fn own_link_state(&self, told: Option<&LinkState>, context: &Context<'_>) -> LinkState {
+        let mut links = self.peers.links();
+        links.retain(|(node, _)| self.is_lasting(node, context));
+        // Anchors first, because they lead to the other nodes.
+        let is_anchor = |node: &NodeId| self.links.topology.state(node).is_some_and(|state| state.is_anchor);
+        let is_told = |node: &NodeId| {
+            told.is_some_and(|told| told.links.iter().any(|link| link.node == prefix_of(node)))
+        };
+        links.sort_by_cached_key(|(node, ms)| (!is_anchor(node), !is_told(node), *ms));
+        let link = |(node, ms): &(NodeId, u32)| Link {
+            node: prefix_of(node),
+            round_trip_ms: u16::try_from(*ms).unwrap_or(u16::MAX),
+        };
+        let mut links: Vec<Link> = links.iter().take(LINKS_TOLD_MAX).map(link).collect();
+        links.sort_unstable();
+        LinkState {
+            is_hop: self.hop.params.enabled,
+            is_anchor: self.reachability.is_anchor,
+            profile: self.reachability.profile,
+            stream_port: self.reachability.stream_port,
+            links,
+            is_ipv4_only: self.reachability.is_ipv4_only,
+        }
+    }
+}
+
+/// Whether at most the round trips differ.
+fn differs_only_in_time(told: &LinkState, now: &LinkState) -> bool {
+    differs_only_in_links(told, now)
+        && told.links.iter().map(|link| link.node).eq(now.links.iter().map(|link| link.node))
+}
+
+fn differs_only_in_links(told: &LinkState, now: &LinkState) -> bool {
+    let rest = |state: &LinkState| LinkState { links: vec![], ..state.clone() };
+    rest(told) == rest(now)
+}
+
+/// Whether at least half of the advertised links still exist, and at least half of the current links are advertised. In
+/// a large network links change all the time, and each record goes to every node. A node that looks for a route tries
+/// the links in turn, so a few outdated ones do no harm.
+fn leads_there_still(told: &LinkState, now: &LinkState) -> bool {
+    let is_there = |link: &&Link| now.links.iter().any(|other| other.node == link.node);
+    let there = told.links.iter().filter(is_there).count();
+    differs_only_in_links(told, now) && there > 0 && 2 * there >= told.links.len().max(now.links.len())
+}
+
+/// Whether the round trips of the same links are roughly unchanged.
+fn says_the_same(told: &LinkState, now: &LinkState) -> bool {
+    let near = |(a, b): (&Link, &Link)| {
+        let difference = a.round_trip_ms.abs_diff(b.round_trip_ms);
+        difference <= 10 || difference <= a.round_trip_ms / 2
+    };
+    told.links.iter().zip(&now.links).all(near)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn state(links: impl IntoIterator<Item = u8>) -> LinkState {
+        let link = |n| Link { node: prefix_of(&NodeId([n; 32])), round_trip_ms: 1 };
+        LinkState {
+            is_hop: true,
+            is_anchor: false,
+            profile: wire::NatProfile::default(),
+            stream_port: None,
+            links: links.into_iter().map(link).collect(),
+            is_ipv4_only: false,
+        }
+    }
+
+    #[test]
+    fn links_are_told_anew_when_half_of_them_are_others() {
+        let told = state(1..=4);
+        assert!(leads_there_still(&told, &state(3..=6)));
+        assert!(!leads_there_still(&told, &state(4..=7)), "too few are left");
+        assert!(
+            leads_there_still(&told, &state(1..=8)) && !leads_there_still(&told, &state(1..=9)),
+            "too many are new"
+        );
+        assert!(!leads_there_still(&state([]), &state([])) && !leads_there_still(&told, &state([])));
+        let anchor = LinkState { is_anchor: true, ..told.clone() };
+        assert!(!leads_there_still(&told, &anchor), "more than links differs");
+    }
+}

@@ -1,0 +1,317 @@
+//! Machines that consist of peering only, and the network between them. The outputs are carried out as by a Node whose
+//! records reach all others at once.
+
+use super::super::{Context, Peering, PeeringOutput};
+use crate::fastpath::{self, Inbound, SlowInput};
+use crate::identity::Identity;
+use crate::members::found;
+use crate::node::Output;
+use crate::node::directory::Directory;
+use crate::node::membership::Membership;
+use crate::node::naming::{ExitParams, Naming};
+use crate::node::tests::lab::params_of;
+use crate::peer::Peer;
+use crate::random::Random;
+use crate::state::Network;
+use crate::tables::Tables;
+use nat::{Remote, SocketId};
+use registry::Zone;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::time::{Duration, Instant};
+use wire::control::Message;
+use wire::datagram::Datagram;
+use wire::{Candidate, Claims, NodeId, Revision, Roles, cbor};
+
+const UNIX_S: u64 = 1_800_000_000;
+const LATENCY: Duration = Duration::from_millis(10);
+/// Port of the main socket. The other sockets have the next ones.
+const PORT: u16 = 7000;
+/// Each machine is in another network.
+const ADDRESSES: [[u8; 4]; 3] = [[198, 51, 100, 1], [203, 0, 113, 1], [192, 0, 2, 1]];
+
+pub(super) struct Machine {
+    pub(super) id: NodeId,
+    pub(super) peering: Peering,
+    /// Outputs that are not carried out here, since the last look.
+    pub(super) outputs: Vec<PeeringOutput>,
+    pub(super) membership: Membership,
+    identity: Identity,
+    directory: Directory,
+    naming: Naming,
+    random: Random,
+    tables: Tables,
+    ip: IpAddr,
+}
+
+struct Flight {
+    from: SocketAddr,
+    to: SocketAddr,
+    bytes: Vec<u8>,
+}
+
+pub(super) struct World {
+    pub(super) now: Instant,
+    pub(super) machines: Vec<Machine>,
+    /// Pairs of machines whose datagrams to each other are lost.
+    pub(super) apart: Vec<[usize; 2]>,
+    /// Every datagram that was sent.
+    pub(super) sent: Vec<Vec<u8>>,
+    flights: BTreeMap<(Instant, usize), Flight>,
+}
+
+/// The membership of a machine that the founder has admitted.
+fn network_of(founder: &Network, admin: &Identity, identity: &Identity, number: u8) -> Network {
+    let claims = Claims {
+        node: identity.node(),
+        noise_key: identity.noise_key(),
+        name: format!("m{number}").parse().unwrap(),
+        ipv4: format!("10.7.0.{number}/24").parse().unwrap(),
+        roles: Roles::default(),
+        ..founder.chain.claims().clone()
+    };
+    let chain = founder.chain.extend(claims, identity.binding(&founder.id()), &admin.signing).unwrap();
+    Network { chain, root: None, ..founder.clone() }
+}
+
+impl Machine {
+    fn new(identity: Identity, network: &Network, ip: IpAddr, now: Instant) -> Self {
+        let mut random = Random::new([identity.node().0[0]; 32]);
+        let params = params_of(&identity, network, &BTreeMap::new(), UNIX_S);
+        let mut peering = Peering::new(&params, &mut random, now);
+        let membership = Membership::new(network.clone(), vec![], now);
+        let zone = Zone::empty(network.name.clone(), identity.node());
+        Self {
+            id: identity.node(),
+            tables: peering.tables(Default::default(), &membership),
+            peering,
+            outputs: vec![],
+            membership,
+            directory: Directory::new(&identity, Revision::CURRENT, 100, vec![], &mut random, now),
+            naming: Naming::new(zone, vec![], vec![], ExitParams::default(), now),
+            identity,
+            random,
+            ip,
+        }
+    }
+}
+
+impl World {
+    /// So many machines that know each other and have not sent anything yet.
+    pub(super) fn new(count: usize) -> Self {
+        #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+        let now = Instant::now();
+        let identities = [1, 2, 3].map(|seed| Identity::generate([seed; 32]));
+        let (name, range) = ("home".parse().unwrap(), "10.7.0.0/24".parse().unwrap());
+        let founder = found(name, "m1".parse().unwrap(), range, &identities[0], UNIX_S, [9; 32]);
+        let mut world = Self { now, machines: vec![], apart: vec![], sent: vec![], flights: BTreeMap::new() };
+        for (at, identity) in identities.iter().take(count).enumerate() {
+            let network = match at {
+                0 => founder.clone(),
+                _ => network_of(&founder, &identities[0], identity, at as u8 + 1),
+            };
+            world.machines.push(Machine::new(identity.clone(), &network, ADDRESSES[at].into(), now));
+        }
+        for at in 0..count {
+            let own = Candidate::new((world.machines[at].ip, PORT).into()).unwrap();
+            world.enter(at, |peering, context, now| peering.handle_candidates(vec![own], context, now));
+            for other in (0..count).filter(|other| *other != at) {
+                world.introduce(at, other);
+            }
+            world.machines[at].outputs.clear();
+        }
+        world
+    }
+
+    /// Gives a machine the member record of another.
+    fn introduce(&mut self, at: usize, other: usize) {
+        let other = &self.machines[other];
+        let (chain, ip) = (other.membership.members().own().clone(), other.ip);
+        let (node, noise_key) = (chain.claims().node, chain.claims().noise_key);
+        self.machines[at].membership.handle_credential(chain);
+        let candidates = [Candidate::new((ip, PORT).into()).unwrap()];
+        self.enter(at, |peering, context, now| {
+            peering.handle_member(node, noise_key, &candidates, context, now);
+        });
+    }
+
+    /// Passes an input to a machine, and carries out the outputs.
+    pub(super) fn enter<T>(
+        &mut self,
+        at: usize,
+        input: impl FnOnce(&mut Peering, &mut Context<'_>, Instant) -> T,
+    ) -> T {
+        let machine = &mut self.machines[at];
+        let mut context = Context {
+            identity: &machine.identity,
+            membership: &machine.membership,
+            directory: &machine.directory,
+            naming: &machine.naming,
+            unix_s: UNIX_S,
+            random: &mut machine.random,
+        };
+        let result = input(&mut machine.peering, &mut context, self.now);
+        let outputs: Vec<_> = std::iter::from_fn(|| machine.peering.poll_output()).collect();
+        machine.tables = machine.peering.tables(Default::default(), &machine.membership);
+        for output in outputs {
+            self.carry_out(at, output);
+        }
+        result
+    }
+
+    fn carry_out(&mut self, at: usize, output: PeeringOutput) {
+        match output {
+            PeeringOutput::External(
+                Output::Transmit { remote, bytes, .. } | Output::TransmitWhole { remote, bytes, .. },
+            ) => self.fly(at, remote, bytes),
+            PeeringOutput::Credential(chain) => _ = self.machines[at].membership.handle_credential(*chain),
+            PeeringOutput::LinkState(state) => {
+                let node = self.machines[at].id;
+                for other in 0..self.machines.len() {
+                    let state = state.clone();
+                    self.enter(other, |peering, _, now| peering.handle_link_state(node, state, now));
+                }
+            }
+            PeeringOutput::TablesChanged | PeeringOutput::RoutesChanged | PeeringOutput::PublishTables => {}
+            PeeringOutput::External(_)
+            | PeeringOutput::Dropped(_)
+            | PeeringOutput::Retry { .. }
+            | PeeringOutput::Added(_)
+            | PeeringOutput::Removed(_)
+            | PeeringOutput::Established { .. }
+            | PeeringOutput::Ready(_)
+            | PeeringOutput::Moved(..)
+            | PeeringOutput::Suspect(_)
+            | PeeringOutput::Lost(_)
+            | PeeringOutput::Disconnected(_)
+            | PeeringOutput::RefusedBy(..)
+            | PeeringOutput::Duplicate
+            | PeeringOutput::AddressesChanged
+            | PeeringOutput::Ipv6Changed => self.machines[at].outputs.push(output),
+        }
+    }
+
+    fn fly(&mut self, at: usize, remote: Remote, bytes: Vec<u8>) {
+        let Remote::Udp { socket, address: to } = remote else { panic!("not sent by a host: {remote:?}") };
+        let from = SocketAddr::new(self.machines[at].ip, PORT + socket.0);
+        self.sent.push(bytes.clone());
+        self.flights.insert((self.now + LATENCY, self.sent.len()), Flight { from, to, bytes });
+    }
+
+    fn arrive(&mut self, flight: Flight) {
+        let machine = |address: SocketAddr| self.machines.iter().position(|m| m.ip == address.ip());
+        let (Some(from), Some(at)) = (machine(flight.from), machine(flight.to)) else { return };
+        if self.apart.iter().any(|pair| pair.contains(&from) && pair.contains(&at)) {
+            return;
+        }
+        let remote = Remote::Udp { socket: SocketId(flight.to.port() - PORT), address: flight.from };
+        let mut bytes = flight.bytes;
+        match fastpath::inbound(&self.machines[at].tables, &mut bytes, remote) {
+            Inbound::Slow(input, remote) => self.handle(at, input, remote),
+            Inbound::Forward(to, _) => self.fly(at, to, bytes),
+            Inbound::Answer(bytes) => self.fly(at, remote, bytes),
+            Inbound::Drop(_) => {}
+            Inbound::Packet(..) | Inbound::Fragment(..) | Inbound::WireGuard => {
+                panic!("nobody sends packets")
+            }
+        }
+    }
+
+    fn handle(&mut self, at: usize, input: SlowInput, remote: Remote) {
+        match input {
+            SlowInput::Datagram(bytes) => self.handle_datagram(at, &bytes, remote),
+            SlowInput::Control { session, message } => {
+                let node = self
+                    .enter(at, |peering, context, now| peering.session_used(session, remote, context, now));
+                if let Some(node) = node {
+                    self.handle_message(at, node, cbor::decode(&message).unwrap(), remote);
+                }
+            }
+            SlowInput::Notice { session } => {
+                self.enter(at, |peering, context, now| peering.session_used(session, remote, context, now));
+            }
+            SlowInput::Answer(bytes) => self.enter(at, |peering, _, _| peering.transmit(remote, bytes)),
+            SlowInput::HopBudgetExhausted => {
+                self.enter(at, |peering, _, now| peering.refill_hop_budgets(now))
+            }
+            SlowInput::ExitBudgetExhausted { .. } => panic!("nobody is an exit"),
+        }
+    }
+
+    /// Passes a datagram that a worker has admitted to a machine.
+    pub(super) fn handle_datagram(&mut self, at: usize, bytes: &[u8], remote: Remote) {
+        match Datagram::parse(bytes) {
+            Some(Datagram::Initiation(initiation)) => self.enter(at, |peering, context, now| {
+                peering.handle_initiation(&initiation, remote, context, now);
+            }),
+            Some(Datagram::Response(response)) => {
+                let answered = self.enter(at, |peering, context, now| {
+                    peering.handle_response(&response, remote, context, now)
+                });
+                if let Some(answered) = answered {
+                    self.enter(at, |peering, context, now| peering.finish_handshake(answered, context, now));
+                }
+            }
+            Some(Datagram::CookieReply(reply)) => {
+                self.enter(at, |peering, _, now| peering.handle_cookie_reply(&reply, remote, now));
+            }
+            _ => panic!("nobody sends that"),
+        }
+    }
+
+    fn handle_message(&mut self, at: usize, node: NodeId, message: Message, remote: Remote) {
+        self.enter(at, |peering, context, now| {
+            if let Message::Ping { token, .. } = message {
+                peering.handle_ping(node, token, remote, context, now);
+            } else if let Message::Pong { token, observed, .. } = message {
+                if peering.handle_pong(node, token, remote, observed, context, now) {
+                    peering.handle_answer_on_path(node, token, remote, context, now);
+                }
+            } else {
+                peering.handle_message(node, message, remote, context, now);
+            }
+        });
+    }
+
+    /// Lets time pass, and everything happen that is due in it.
+    pub(super) fn run(&mut self, duration: Duration) {
+        let end = self.now + duration;
+        loop {
+            let deadline = (0..self.machines.len()).map(|at| self.poll(at)).min().unwrap();
+            let arrival = self.flights.keys().next().map_or(end, |(at, _)| *at);
+            let next = deadline.min(arrival);
+            if next >= end {
+                break;
+            }
+            self.now = next;
+            while let Some(entry) = self.flights.first_entry().filter(|entry| entry.key().0 <= next) {
+                let flight = entry.remove();
+                self.arrive(flight);
+            }
+        }
+        self.now = end;
+    }
+
+    /// Does what is due on a machine, and returns its next deadline.
+    fn poll(&mut self, at: usize) -> Instant {
+        for _ in 0..100 {
+            while self.enter(at, |peering, context, now| peering.handle_timeout(context, now)) {}
+            let deadline = self.enter(at, |peering, context, now| peering.deadline(context, now));
+            let (deadline, _) = deadline.expect("links are advertised again at some time");
+            if deadline > self.now {
+                return deadline;
+            }
+        }
+        panic!("machine {at} is always busy");
+    }
+
+    /// How machine `at` sees machine `other`.
+    pub(super) fn peer(&self, at: usize, other: usize) -> &Peer {
+        self.machines[at].peering.peer(&self.machines[other].id).unwrap()
+    }
+
+    /// Whether a machine had such an output since the last look. Forgets all outputs.
+    pub(super) fn had(&mut self, at: usize, is_it: impl Fn(&PeeringOutput) -> bool) -> bool {
+        std::mem::take(&mut self.machines[at].outputs).iter().any(is_it)
+    }
+}

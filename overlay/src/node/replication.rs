@@ -1,0 +1,148 @@
+//! Connects the directory with the other components: passes inputs to it, and carries out its outputs.
+
+use super::directory::{Context, Directory, DirectoryOutput};
+use super::timers::Timer;
+use super::{Node, Output};
+use crate::random::Random;
+use crate::state::StateFile;
+use ed25519_dalek::SigningKey;
+use std::collections::BTreeMap;
+use std::time::Instant;
+use wire::NodeId;
+use wire::record::{Content, Key};
+
+/// The timer of the directory.
+pub(super) const TIMERS: &[Timer] = &[Timer {
+    next: |node, _| node.directory.deadline(),
+    run: |node, now| {
+        node.call_directory(|directory, context, random| directory.handle_timeout(context, random, now), now);
+    },
+}];
+
+impl Node {
+    /// Passes an input to the directory, and carries out its outputs.
+    pub(super) fn with_directory<T>(
+        &mut self,
+        input: impl FnOnce(&mut Directory, &Context<'_>) -> T,
+        now: Instant,
+    ) -> T {
+        self.call_directory(|directory, context, _| input(directory, context), now)
+    }
+
+    fn call_directory<T>(
+        &mut self,
+        input: impl FnOnce(&mut Directory, &Context<'_>, &mut Random) -> T,
+        now: Instant,
+    ) -> T {
+        self.report_connections();
+        let unix_s = self.unix_s(now);
+        let own_services = || self.naming.own_names();
+        let context = Context {
+            members: self.membership.members(),
+            is_revoked: self.membership.is_revoked(),
+            epoch: self.membership.latest_epoch(),
+            own_services: &own_services,
+            unix_s,
+        };
+        let result = input(&mut self.directory, &context, &mut self.random);
+        // An output can lead to another input. Its outputs come before the remaining ones.
+        let outputs: Vec<_> = std::iter::from_fn(|| self.directory.poll_output()).collect();
+        for output in outputs {
+            self.carry_out(output, now);
+        }
+        result
+    }
+
+    /// Reports connections that may have changed to the directory.
+    pub(super) fn report_connections(&mut self) {
+        for (node, connection) in self.peering.take_connections() {
+            self.directory.handle_connection(&node, connection);
+        }
+    }
+
+    fn carry_out(&mut self, output: DirectoryOutput, now: Instant) {
+        match output {
+            DirectoryOutput::Send { to, message } => self.send(&to, &message, now),
+            DirectoryOutput::Changed(content) => self.apply(*content, now),
+            DirectoryOutput::LeaseChanged(lease) => self.apply_lease(&lease, now),
+            DirectoryOutput::LeasesEnded(keys) => {
+                self.enter_naming(|naming, around| naming.handle_ends(&keys, around, now), now);
+            }
+            DirectoryOutput::Outdated(key) => self.publish_again(&key, now),
+            DirectoryOutput::Write { file, at } => self.files.write_by(file, at),
+            DirectoryOutput::WriteAppRecords { is_changed } => {
+                // After a failed write, the caller must not be told that an unchanged record is safe.
+                if is_changed || self.files.is_due(StateFile::AppRecords) {
+                    self.write_file(StateFile::AppRecords, now);
+                }
+            }
+            DirectoryOutput::NeedSession(node) => {
+                self.with_peering(|peering, _| peering.need_connection(&node, now), now);
+            }
+            DirectoryOutput::NeedNeighbour(node) => {
+                self.with_peering(|peering, _| peering.need_neighbour(&node, now), now);
+            }
+            DirectoryOutput::ConnectionsChanged => {
+                self.with_peering(|peering, _| peering.connections_changed(now), now);
+            }
+            DirectoryOutput::KnownShardChanged => self.naming.outdate_zone(),
+            DirectoryOutput::NamesLearnt => self.naming.handle_known_names(now),
+            DirectoryOutput::Agreed => {
+                self.enter_naming(|naming, around| naming.handle_agreement(around, now), now);
+            }
+            DirectoryOutput::LookedUp(name) => self.naming.handle_looked_up(&name, now),
+            DirectoryOutput::Found { name, is_answered } => {
+                let zone = is_answered
+                    .then(|| self.enter_naming(|naming, around| naming.zone_of(&name, around), now));
+                self.outputs.push_back(Output::Found { name, zone });
+            }
+            DirectoryOutput::AppRecords(records) => self.outputs.push_back(Output::AppRecords(records)),
+            DirectoryOutput::Dropped(reason) => self.drops.count(reason),
+        }
+    }
+
+    /// Signs a record with the next sequence and broadcasts it. Uses the root key if that owns the record, and our own
+    /// key otherwise. Does nothing if the kind is newer than the protocol revisions that we speak.
+    pub(super) fn publish_record(
+        &mut self,
+        content: &Content,
+        key: &Key,
+        root: Option<&SigningKey>,
+        now: Instant,
+    ) {
+        self.with_directory(
+            |directory, context| directory.publish_record(content, key, root, context, now),
+            now,
+        );
+    }
+
+    /// Signs a lease of ours with the next sequence and broadcasts it. Does nothing if the kind is newer than the
+    /// protocol revisions that we speak.
+    pub(super) fn publish_lease(
+        &mut self,
+        content: &Content,
+        key: &Key,
+        ttl_s: u32,
+        labels: BTreeMap<String, String>,
+        now: Instant,
+    ) {
+        self.with_directory(
+            |directory, context| directory.publish_lease(content, key, ttl_s, labels, context, now),
+            now,
+        );
+    }
+
+    /// Handles a record from a peer, or one of our own if `from` is `None`.
+    pub(super) fn consume_record(
+        &mut self,
+        bytes: &[u8],
+        age_s: Option<u32>,
+        from: Option<NodeId>,
+        now: Instant,
+    ) {
+        self.with_directory(
+            |directory, context| directory.handle_record(bytes, age_s, from, context, now),
+            now,
+        );
+    }
+}

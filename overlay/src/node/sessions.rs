@@ -1,0 +1,186 @@
+//! Connects peering with the other components: gives it what it reads, and carries out its outputs.
+
+use super::peering::{Context, Peering, PeeringOutput};
+use super::timers::Timer;
+use super::{Event, Node, Output};
+use crate::drops::DropReason;
+use crate::limits::PERSIST_DELAY;
+use crate::state::StateFile;
+use nat::Remote;
+use std::time::Instant;
+use wire::control::Message;
+use wire::datagram::{Datagram, Response};
+use wire::record::{Content, Key, LinkState};
+use wire::{Kind, NodeId};
+
+/// The timer of peering.
+pub(super) const TIMERS: &[Timer] = &[Timer {
+    next: |node, now| node.with_peering(|peering, context| peering.deadline(context, now), now),
+    run: Node::run_peering,
+}];
+
+impl Node {
+    /// Passes an input to peering, and carries out its outputs.
+    pub(super) fn with_peering<T>(
+        &mut self,
+        input: impl FnOnce(&mut Peering, &mut Context<'_>) -> T,
+        now: Instant,
+    ) -> T {
+        let mut context = Context {
+            identity: &self.identity,
+            membership: &self.membership,
+            directory: &self.directory,
+            naming: &self.naming,
+            unix_s: self.clock.unix_s(now),
+            random: &mut self.random,
+        };
+        let result = input(&mut self.peering, &mut context);
+        // An output can lead to another input. Its outputs come before the remaining ones.
+        let outputs: Vec<_> = std::iter::from_fn(|| self.peering.poll_output()).collect();
+        for output in outputs {
+            self.route_peering(output, now);
+        }
+        result
+    }
+
+    fn route_peering(&mut self, output: PeeringOutput, now: Instant) {
+        match output {
+            PeeringOutput::External(output) => self.outputs.push_back(output),
+            PeeringOutput::Dropped(reason) => self.drops.count(reason),
+            PeeringOutput::TablesChanged => self.tables.outdate(),
+            PeeringOutput::RoutesChanged => self.tables.outdate_routes(),
+            PeeringOutput::PublishTables => self.publish_tables(),
+            PeeringOutput::Retry { node, packet } => self.retry_packet(node, packet, now),
+            PeeringOutput::Added(node) => self.directory.handle_known(node, now),
+            PeeringOutput::Removed(node) => self.directory.handle_removed(&node, now),
+            PeeringOutput::Established { node, path, is_new } => {
+                self.handle_established(node, path, is_new, now);
+            }
+            PeeringOutput::Ready(node) => {
+                self.with_membership(
+                    |membership, context| membership.handle_session(node, context, now),
+                    now,
+                );
+            }
+            PeeringOutput::Moved(node, remote) => {
+                self.files.write_by(StateFile::Contacts, now + PERSIST_DELAY);
+                self.report(Event::Moved(node, self.name_of(&node), remote));
+            }
+            PeeringOutput::Suspect(node) => self.naming.handle_reachability(&node),
+            PeeringOutput::Lost(node) => {
+                self.with_directory(|directory, _| directory.handle_unreachable(&node, now), now);
+                self.naming.handle_reachability(&node);
+                self.report(Event::Lost(node, self.name_of(&node)));
+            }
+            PeeringOutput::Disconnected(node) => {
+                self.with_directory(|directory, _| directory.handle_disconnected(&node, now), now);
+                self.naming.handle_reachability(&node);
+            }
+            PeeringOutput::RefusedBy(node, refusal) => {
+                self.report(Event::RefusedBy(self.name_of(&node), refusal));
+            }
+            PeeringOutput::Credential(chain) => self.learn_chain(*chain),
+            PeeringOutput::Duplicate => self.membership.handle_duplicate(now),
+            PeeringOutput::AddressesChanged => self.announce(now),
+            PeeringOutput::LinkState(state) => {
+                let node = self.identity.node();
+                let key = Key { kind: Kind::LinkState, owner: node, name: String::new() };
+                self.publish_record(&Content::LinkState { node, state }, &key, None, now);
+            }
+            PeeringOutput::Ipv6Changed => self.naming.outdate_zone(),
+        }
+    }
+
+    fn report(&mut self, event: Event) {
+        self.outputs.push_back(Output::Event(event));
+    }
+
+    /// Refills the exit budget of a peer and publishes the tables, before a worker tries the packet again.
+    fn retry_packet(&mut self, node: NodeId, packet: Vec<u8>, now: Instant) {
+        self.naming.handle_used_up(node, now);
+        if self.tables_are_old() {
+            self.publish_tables();
+        }
+        self.outputs.push_back(Output::Release(vec![packet]));
+    }
+
+    /// Tells the other components about a new session.
+    fn handle_established(&mut self, node: NodeId, path: Option<Remote>, is_new: bool, now: Instant) {
+        self.directory.handle_session(&node, now);
+        self.files.write_by(StateFile::Contacts, now + PERSIST_DELAY);
+        if let Some(remote) = path {
+            self.report(Event::Connected(node, self.name_of(&node), remote));
+        }
+        if is_new {
+            self.naming.handle_reachability(&node);
+            self.with_directory(|directory, _| directory.handle_connected(node, now), now);
+        }
+    }
+
+    /// Does everything that is due.
+    fn run_peering(&mut self, now: Instant) {
+        while self.with_peering(|peering, context| peering.handle_timeout(context, now), now) {}
+        // Naming, whose timer runs after this one, asks the directory which shard is known.
+        self.report_connections();
+    }
+
+    /// Sends a message to a peer, if there is a session.
+    pub(super) fn send(&mut self, to: &NodeId, message: &Message, now: Instant) {
+        self.with_peering(|peering, _| peering.send(to, message, None), now);
+    }
+
+    /// Handles a datagram outside sessions that a worker has admitted.
+    pub(super) fn consume_datagram(&mut self, bytes: &[u8], remote: Remote, now: Instant) {
+        match Datagram::parse(bytes) {
+            Some(Datagram::Initiation(initiation)) => self.with_peering(
+                |peering, context| peering.handle_initiation(&initiation, remote, context, now),
+                now,
+            ),
+            Some(Datagram::Response(response)) => self.consume_response(&response, remote, now),
+            Some(Datagram::CookieReply(reply)) => {
+                self.with_peering(|peering, _| peering.handle_cookie_reply(&reply, remote, now), now);
+            }
+            Some(Datagram::Enrolment(message)) => self.consume_enrolment(&message, remote, now),
+            Some(Datagram::AddressRecord(message)) => self.with_peering(
+                |peering, context| peering.handle_address_record(&message, remote, context, now),
+                now,
+            ),
+            Some(
+                Datagram::Data(_)
+                | Datagram::Unsummed(_)
+                | Datagram::Fragment(..)
+                | Datagram::Control(_)
+                | Datagram::Labelled(_)
+                | Datagram::WireGuard,
+            ) => self.drops.count(DropReason::Unknown),
+            None => self.with_peering(
+                |peering, context| peering.handle_server_answer(bytes, remote, context, now),
+                now,
+            ),
+        }
+    }
+
+    /// Handles a response to an initiation of ours.
+    fn consume_response(&mut self, response: &Response<'_>, remote: Remote, now: Instant) {
+        let answered = self
+            .with_peering(|peering, context| peering.handle_response(response, remote, context, now), now);
+        if let Some(answered) = answered {
+            self.with_peering(|peering, context| peering.finish_handshake(answered, context, now), now);
+        }
+    }
+
+    /// Handles an authenticated datagram of a session. Returns the peer that the session belongs to.
+    pub(super) fn session_used(&mut self, index: u32, remote: Remote, now: Instant) -> Option<NodeId> {
+        self.with_peering(|peering, context| peering.session_used(index, remote, context, now), now)
+    }
+
+    /// Handles a node's link state.
+    pub(super) fn take_link_state(&mut self, node: NodeId, state: LinkState, now: Instant) {
+        self.with_peering(|peering, _| peering.handle_link_state(node, state, now), now);
+    }
+
+    /// Ends all sessions with a peer. If one is still wanted, starts a new handshake.
+    pub(super) fn disconnect(&mut self, node: NodeId, now: Instant) {
+        self.with_peering(|peering, _| peering.disconnect(node, now), now);
+    }
+}

@@ -1,0 +1,344 @@
+//! Application records: put, replaced, deleted, expired, and seen by others, also after machines were off.
+
+use super::lab::{Lab, UNIX_S};
+use super::{revision, share};
+use crate::node::Node;
+use crate::state::StateFile;
+use crate::{AppRecordError, DropReason};
+use ed25519_dalek::Signer;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use wire::record::{
+    APP_LEASE_TTL_S_MAX, APP_RECORD_LENGTH_MAX, AppRecordName, Body, OWNER_APP_LEASES_MAX, key_of_app_record,
+};
+use wire::{Kind, NodeId, cbor};
+
+const SECOND: Duration = Duration::from_secs(1);
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+fn name(text: &str) -> AppRecordName {
+    text.parse().unwrap()
+}
+
+/// Puts a record; without a time to live it is permanent.
+fn put(lab: &mut Lab, at: usize, text: &str, value: &str, ttl_s: Option<u64>) -> Result<(), AppRecordError> {
+    let ttl = ttl_s.map(Duration::from_secs);
+    lab.command(at, |node, now| node.put_record(&name(text), value.as_bytes(), ttl, now))
+}
+
+fn delete(lab: &mut Lab, at: usize, text: &str) -> Result<(), AppRecordError> {
+    lab.command(at, |node, now| node.delete_record(&name(text), now))
+}
+
+/// The records under a name that a machine knows: the owners' names and the values.
+fn seen(lab: &Lab, at: usize, text: &str) -> Vec<(String, String)> {
+    let records = lab.machines[at].node.app_records();
+    let value = |value: &[u8]| String::from_utf8(value.to_vec()).unwrap();
+    let records = records.with_name(&name(text)).iter();
+    records.map(|record| (record.owner_name.to_string(), value(record.value()))).collect()
+}
+
+fn of(owner: &str, value: &str) -> Vec<(String, String)> {
+    vec![(owner.to_owned(), value.to_owned())]
+}
+
+#[test]
+fn what_is_put_is_seen_by_all_until_it_is_deleted() {
+    let mut lab = Lab::with(&["b", "c"]);
+    for value in ["open", "closed", ""] {
+        put(&mut lab, 1, "hub/door", value, None).unwrap();
+        lab.run(SECOND);
+        (0..3).for_each(|at| assert_eq!(seen(&lab, at, "hub/door"), of("b", value), "{at}"));
+    }
+    // A lease replaces a permanent record, and the other way round.
+    for (value, ttl_s) in [("lease", Some(60)), ("permanent", None)] {
+        put(&mut lab, 1, "hub/door", value, ttl_s).unwrap();
+        lab.run(SECOND);
+        for at in 0..3 {
+            assert_eq!(seen(&lab, at, "hub/door"), of("b", value), "{at}");
+            let records = lab.machines[at].node.app_records();
+            assert_eq!(records.with_prefix("")[0].expires.is_some(), ttl_s.is_some());
+            assert!(records.is_complete() && records.is_complete_for(&name("hub/window")));
+        }
+    }
+    put(&mut lab, 2, "hub/door", "mine", Some(60)).unwrap();
+    lab.run(SECOND);
+    let mut owners = [(lab.id(1), "permanent".to_owned()), (lab.id(2), "mine".to_owned())];
+    owners.sort();
+    for at in 0..3 {
+        let values: Vec<String> = seen(&lab, at, "hub/door").into_iter().map(|(_, value)| value).collect();
+        assert!(values.iter().eq(owners.iter().map(|(_, value)| value)), "in the order of the owners' ids");
+    }
+    delete(&mut lab, 1, "hub/door").unwrap();
+    lab.run(SECOND);
+    (0..3).for_each(|at| assert_eq!(seen(&lab, at, "hub/door"), of("c", "mine"), "{at}"));
+    let refused = Err(AppRecordError::NotFound(name("hub/door")));
+    assert_eq!(delete(&mut lab, 1, "hub/door"), refused, "it is gone");
+    assert_eq!(delete(&mut lab, 0, "hub/door"), refused, "it is another machine's");
+    delete(&mut lab, 2, "hub/door").unwrap();
+    lab.run(SECOND);
+    (0..3).for_each(|at| assert_eq!(seen(&lab, at, "hub/door"), [], "{at}"));
+}
+
+#[test]
+fn a_reader_learns_whether_a_newer_snapshot_follows() {
+    let mut lab = Lab::new();
+    lab.run(SECOND);
+    let is_current = |lab: &Lab| lab.machines[0].node.has_current_app_records();
+    put(&mut lab, 0, "hub/a", "x", None).unwrap();
+    assert!(is_current(&lab) && seen(&lab, 0, "hub/a") == of("a", "x"));
+    put(&mut lab, 0, "hub/b", "x", None).unwrap();
+    assert!(!is_current(&lab) && seen(&lab, 0, "hub/b").is_empty(), "there is a pause between snapshots");
+    lab.run(SECOND);
+    assert!(is_current(&lab) && seen(&lab, 0, "hub/b") == of("a", "x"));
+}
+
+#[test]
+fn a_lease_ends_when_its_program_or_its_node_dies() {
+    let mut lab = Lab::with(&["b", "c"]);
+    for _ in 0..4 {
+        put(&mut lab, 1, "work/slot", "running", Some(10)).unwrap();
+        lab.run(8 * SECOND);
+        (0..3).for_each(|at| assert_eq!(seen(&lab, at, "work/slot"), of("b", "running"), "{at}"));
+    }
+    lab.run(4 * SECOND);
+    (0..3).for_each(|at| assert_eq!(seen(&lab, at, "work/slot"), [], "nobody renews it: {at}"));
+    put(&mut lab, 1, "work/slot", "running", Some(10)).unwrap();
+    lab.run(SECOND);
+    lab.machines[1].is_up = false;
+    lab.run(7 * SECOND);
+    assert_eq!(seen(&lab, 0, "work/slot"), of("b", "running"));
+    lab.run(4 * SECOND);
+    assert!([0, 2].into_iter().all(|at| seen(&lab, at, "work/slot").is_empty()));
+}
+
+#[test]
+fn permanent_records_survive_restarts_and_the_absence_of_their_owner() {
+    let mut lab = Lab::with(&["b", "c"]);
+    put(&mut lab, 1, "work/web", "one", None).unwrap();
+    // Long enough for other nodes to write it.
+    lab.run(40 * SECOND);
+    (0..3).for_each(|at| lab.machines[at].is_up = false);
+    lab.run(DAY);
+    lab.restart(0);
+    lab.restart(2);
+    lab.run(5 * SECOND);
+    assert!([0, 2].into_iter().all(|at| seen(&lab, at, "work/web") == of("b", "one")));
+    // The owner has only its own list left.
+    lab.machines[1].files.remove(&StateFile::Leases);
+    lab.restart(1);
+    assert_eq!(seen(&lab, 1, "work/web"), of("b", "one"));
+    lab.run(5 * SECOND);
+    put(&mut lab, 1, "work/web", "two", None).unwrap();
+    lab.run(SECOND);
+    (0..3).for_each(|at| assert_eq!(seen(&lab, at, "work/web"), of("b", "two"), "{at}"));
+    // A record that its owner does not know any more is an old one.
+    lab.machines[1].files.remove(&StateFile::Leases);
+    lab.machines[1].files.remove(&StateFile::AppRecords);
+    lab.restart(1);
+    lab.run(10 * SECOND);
+    (0..3).for_each(|at| assert_eq!(seen(&lab, at, "work/web"), [], "{at}"));
+}
+
+/// Switches all machines off for some time, after they have written their state.
+fn rest(lab: &mut Lab, days: u32) {
+    lab.run(60 * SECOND);
+    lab.machines.iter_mut().for_each(|machine| machine.is_up = false);
+    lab.run(DAY * days);
+}
+
+#[test]
+fn a_deleted_record_does_not_come_back_with_a_machine_that_was_away() {
+    let mut lab = Lab::with(&["b", "c"]);
+    put(&mut lab, 1, "work/old", "x", None).unwrap();
+    put(&mut lab, 1, "work/kept", "y", None).unwrap();
+    lab.run(40 * SECOND);
+    lab.machines[2].is_up = false;
+    delete(&mut lab, 1, "work/old").unwrap();
+    rest(&mut lab, 30);
+    // The owner stays away, and the machine that has missed the deletion returns.
+    lab.restart(2);
+    assert_eq!(seen(&lab, 2, "work/old"), of("b", "x"), "it has not heard of it");
+    lab.restart(0);
+    lab.run(20 * SECOND);
+    for at in [0, 2] {
+        assert_eq!(seen(&lab, at, "work/old"), [], "{at}");
+        assert_eq!(seen(&lab, at, "work/kept"), of("b", "y"), "{at}");
+    }
+    // After more than 400 days nobody remembers the deletion, and nobody trusts its copies.
+    rest(&mut lab, 401);
+    lab.restart(0);
+    lab.restart(2);
+    lab.run(20 * SECOND);
+    assert!([0, 2].into_iter().all(|at| seen(&lab, at, "work/kept").is_empty()));
+    lab.restart(1);
+    lab.run(20 * SECOND);
+    (0..3).for_each(|at| {
+        assert_eq!((seen(&lab, at, "work/kept"), seen(&lab, at, "work/old")), (of("b", "y"), vec![]), "{at}");
+    });
+}
+
+#[test]
+fn a_revoked_node_loses_its_records() {
+    let mut lab = Lab::with(&["b", "c"]);
+    put(&mut lab, 1, "hub/a", "x", None).unwrap();
+    put(&mut lab, 1, "hub/b", "x", Some(600)).unwrap();
+    lab.run(SECOND);
+    assert_eq!(seen(&lab, 2, "hub/b"), of("b", "x"));
+    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.run(SECOND);
+    for at in [0, 2] {
+        assert_eq!(lab.machines[at].node.app_records().with_prefix(""), [], "{at}");
+        let held = |node: &mut Node, _| {
+            node.directory.registry().iter().filter(|r| r.body().kind.can_be_withdrawn()).count()
+        };
+        assert_eq!(lab.command(at, held), 0, "nothing of it is kept");
+    }
+    assert_eq!(put(&mut lab, 1, "hub/a", "y", None), Err(AppRecordError::Revoked));
+    assert_eq!(delete(&mut lab, 1, "hub/a"), Err(AppRecordError::Revoked));
+}
+
+#[test]
+fn what_finds_no_room_is_refused_with_a_way_out() {
+    let mut lab = Lab::new();
+    let long = "x".repeat(APP_RECORD_LENGTH_MAX - "hub/x".len());
+    assert_eq!(put(&mut lab, 0, "hub/x", &long, None), Ok(()));
+    assert_eq!(put(&mut lab, 0, "hub/xy", &long, None), Err(AppRecordError::TooLong));
+    for ttl_s in [0, 4, u64::from(APP_LEASE_TTL_S_MAX) + 1, u64::MAX] {
+        assert_eq!(put(&mut lab, 0, "hub/x", "", Some(ttl_s)), Err(AppRecordError::Ttl), "{ttl_s}");
+    }
+    delete(&mut lab, 0, "hub/x").unwrap();
+    let each = crate::limits::NAMESPACE_RECORDS_MAX;
+    for (namespace, n) in (0..OWNER_APP_LEASES_MAX / each).flat_map(|s| (0..each).map(move |n| (s, n))) {
+        assert_eq!(put(&mut lab, 0, &format!("n{namespace}/{n}"), "", Some(600)), Ok(()));
+    }
+    let full = AppRecordError::NamespaceFull("n0".to_owned());
+    assert_eq!(put(&mut lab, 0, "n0/more", "", Some(600)), Err(full.clone()));
+    assert_eq!(put(&mut lab, 0, "n0/more", "", None), Err(full), "permanent ones count too");
+    assert_eq!(put(&mut lab, 0, "n0/7", "changed", Some(600)), Ok(()), "it is there already");
+    assert_eq!(put(&mut lab, 0, "other/x", "", Some(600)), Err(AppRecordError::TooManyNames));
+    assert_eq!(put(&mut lab, 0, "other/x", "", None), Ok(()), "permanent ones have their own quota");
+    delete(&mut lab, 0, "n0/7").unwrap();
+    assert_eq!(put(&mut lab, 0, "n0/more", "", Some(600)), Err(AppRecordError::TooManyNames));
+    assert_eq!(put(&mut lab, 0, "n0/7", "", Some(600)), Ok(()));
+}
+
+/// A record in the name of another node.
+fn forged(owner: NodeId, payload: Vec<u8>, ttl_s: u32, key: &ed25519_dalek::SigningKey) -> Vec<u8> {
+    let body = cbor::encode(&Body {
+        kind: Kind::AppRecord,
+        owner,
+        name: "hub/door".to_owned(),
+        sequence: u64::MAX,
+        not_before_s: UNIX_S,
+        ttl_s,
+        labels: BTreeMap::new(),
+        payload: payload.into(),
+    });
+    let signature = key.sign(&[b"hopmesh record 1 ", &body[..]].concat()).to_bytes();
+    let length = u8::try_from(body.len()).unwrap();
+    [&[0x82, 0x58, length][..], &body, &[0x58, 64], &signature].concat()
+}
+
+#[test]
+fn nobody_changes_or_deletes_the_records_of_others() {
+    let mut lab = Lab::with(&["b", "c"]);
+    put(&mut lab, 1, "hub/door", "open", None).unwrap();
+    lab.run(SECOND);
+    let (b, c) = (lab.id(1), lab.id(2));
+    let [of_b, of_c] = [1, 2].map(|at| lab.machines[at].identity().signing.clone());
+    let tombstone_s = Kind::AppRecord.tombstone_s().unwrap();
+    for (payload, ttl_s) in [(vec![0x41, b'x'], 0), (vec![], tombstone_s)] {
+        let bytes = forged(b, payload.clone(), ttl_s, &of_c);
+        let before = lab.drops(0, DropReason::Record);
+        lab.command(0, |node, now| node.consume_record(&bytes, None, Some(c), now));
+        lab.run(SECOND);
+        assert_eq!(lab.drops(0, DropReason::Record), before + 1);
+        assert_eq!(seen(&lab, 0, "hub/door"), of("b", "open"));
+    }
+    // The same with the right key is believed, so only the signature was wrong.
+    let bytes = forged(b, vec![0x41, b'x'], 0, &of_b);
+    lab.command(0, |node, now| node.consume_record(&bytes, None, Some(c), now));
+    let key = key_of_app_record(b, &name("hub/door"), false);
+    assert_eq!(lab.machines[0].node.directory.registry().get(&key).unwrap().app_value(), b"x");
+}
+
+#[test]
+fn a_permanent_record_is_on_disk_when_it_is_acknowledged() {
+    let mut lab = Lab::new();
+    let is_written = |lab: &Lab| lab.machines[0].files.contains_key(&StateFile::AppRecords);
+    put(&mut lab, 0, "hub/lease", "x", Some(60)).unwrap();
+    assert!(!is_written(&lab), "a lease would not outlive its program");
+    lab.machines[0].disk = Some(false);
+    put(&mut lab, 0, "hub/x", "x", None).unwrap();
+    assert!(!is_written(&lab));
+    lab.machines[0].disk = Some(true);
+    put(&mut lab, 0, "hub/x", "x", None).unwrap();
+    assert!(is_written(&lab), "what has not changed is written too, if it was not yet");
+    lab.machines[0].disk = Some(false);
+    delete(&mut lab, 0, "hub/x").unwrap();
+    lab.machines[0].disk = Some(true);
+    lab.run(10 * SECOND);
+    lab.restart(0);
+    assert_eq!(seen(&lab, 0, "hub/x"), [], "a failed write is repeated");
+}
+
+#[test]
+fn earlier_versions_are_spared_and_miss_nothing() {
+    let mut lab = Lab::with(&["b", "c"]);
+    lab.machines[1].revisions = revision::range(1, 2);
+    lab.restart(1);
+    lab.run(3 * SECOND);
+    put(&mut lab, 0, "hub/x", "x", None).unwrap();
+    put(&mut lab, 2, "hub/x", "y", Some(600)).unwrap();
+    lab.run(5 * SECOND);
+    assert!([0, 2].into_iter().all(|at| seen(&lab, at, "hub/x").len() == 2));
+    let before = revision::compared(&lab, 1);
+    lab.run(60 * SECOND);
+    assert_eq!(revision::compared(&lab, 1), before, "comparison is at rest");
+    assert_eq!(lab.machines[1].node.app_records().with_prefix(""), []);
+    assert_eq!(lab.drops(1, DropReason::Record), 0);
+}
+
+/// Waits until a machine has all records with a name; their values.
+fn find(lab: &mut Lab, at: usize, text: &str) -> Vec<(String, String)> {
+    assert!(lab.command(at, |node, now| node.find_record(&name(text), now)));
+    for _ in 0..30 {
+        if lab.machines[at].node.app_records().is_complete_for(&name(text)) {
+            return seen(lab, at, text);
+        }
+        lab.run(SECOND / 10);
+    }
+    panic!("{at} finds nothing out about {text} within 3 s");
+}
+
+#[test]
+fn in_a_large_network_each_node_holds_a_part_and_finds_the_rest() {
+    let mut lab = share::machines();
+    let (machines, each) = (share::MACHINES, 10);
+    for (at, n) in (0..machines).flat_map(|at| (0..each).map(move |n| (at, n))) {
+        let ttl_s = (n % 2 == 0).then_some(3600);
+        put(&mut lab, at, &format!("hub/{at}/{n}"), "x", ttl_s).unwrap();
+        lab.run(SECOND / 20);
+    }
+    lab.run(20 * SECOND);
+    for at in [0, 5, 11] {
+        let records = lab.machines[at].node.app_records();
+        assert!(!records.is_complete() && records.with_prefix("").len() < machines * each, "{at}");
+        assert_eq!(records.with_prefix(&format!("hub/{at}/")).len(), each, "its own are there");
+        for (of_machine, n) in (0..machines).flat_map(|of| (0..each).map(move |n| (of, n))) {
+            let found = find(&mut lab, at, &format!("hub/{of_machine}/{n}"));
+            assert_eq!(found, of(lab.view(of_machine).own.name.as_str(), "x"), "{at} {of_machine} {n}");
+        }
+        assert_eq!(find(&mut lab, at, "hub/nobody"), []);
+    }
+    // What was found is kept up to date for a while.
+    for text in ["hub/3/1", "hub/3/2"] {
+        assert_eq!(find(&mut lab, 11, text), of("m3", "x"));
+    }
+    delete(&mut lab, 3, "hub/3/1").unwrap();
+    put(&mut lab, 3, "hub/3/2", "changed", Some(3600)).unwrap();
+    lab.run(SECOND);
+    assert_eq!((seen(&lab, 11, "hub/3/1"), seen(&lab, 11, "hub/3/2")), (vec![], of("m3", "changed")));
+    assert_eq!(find(&mut lab, 0, "hub/3/1"), []);
+}

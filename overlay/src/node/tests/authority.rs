@@ -1,0 +1,293 @@
+//! A second admin that signs what it may not, with its real keys. All other nodes are as they are.
+
+use super::lab::{Lab, UNIX_S};
+use super::policy::{document, policy, publish};
+use crate::limits::{EPOCH_PAUSE, SECRET_LOST_AFTER};
+use crate::{CommandError, DropReason, GuestRequest, Identity};
+use std::time::Duration;
+use wire::control::Message;
+use wire::credential::{CHAIN_LENGTH_MAX, CLOCK_SKEW_S, Claims};
+use wire::epoch::EpochMessage;
+use wire::record::{Content, Epoch};
+use wire::{Chain, Commitment, GuestKey, KeyBinding, Name, NetworkSecret, NodeId, Roles};
+
+const SECOND: Duration = Duration::from_secs(1);
+/// The founder, the admin that misbehaves, and a member.
+const FOUNDER: usize = 0;
+const ADMIN: usize = 1;
+const MEMBER: usize = 2;
+
+fn own_chain(lab: &Lab, at: usize) -> Chain {
+    lab.machines[at].node.membership.members().own().clone()
+}
+
+/// Signs other credentials for a node with the admin's keys.
+fn reissue(lab: &Lab, of: usize, change: impl FnOnce(&mut Claims)) -> Content {
+    let subject = own_chain(lab, of);
+    let mut claims = subject.claims().clone();
+    change(&mut claims);
+    let signing = lab.machines[ADMIN].identity().signing;
+    Content::Reissue { chain: own_chain(lab, ADMIN).extend(claims, subject.binding(), &signing).unwrap() }
+}
+
+/// Gives the founder and the member a record that the admin has signed.
+fn spread(lab: &mut Lab, content: &Content, sequence: u64) {
+    let record = content.sign(sequence, UNIX_S, &lab.machines[ADMIN].identity().signing, None).unwrap();
+    let from = lab.id(ADMIN);
+    for at in [FOUNDER, MEMBER] {
+        lab.command(at, |node, now| node.consume_record(record.bytes(), None, Some(from), now));
+    }
+    lab.run(2 * SECOND);
+}
+
+fn epoch_record(lab: &Lab, secret: &NetworkSecret, nodes: Vec<NodeId>, revocations: u32) -> Content {
+    let by = own_chain(lab, ADMIN);
+    let commitment = Commitment::of(&by.claims().network, secret);
+    Content::Epoch {
+        epoch: Epoch { number: secret.epoch(), commitment, nodes, revocations },
+        by: Box::new(by),
+    }
+}
+
+/// Has the founder revoke a new member, and lets the new secret spread; whether all have it.
+fn rotates(lab: &mut Lab, name: &str) -> bool {
+    lab.enrol(name);
+    let before = lab.view(FOUNDER).epoch;
+    lab.command(FOUNDER, |node, now| node.revoke(name, now)).unwrap();
+    lab.run(2 * EPOCH_PAUSE);
+    let epochs = [FOUNDER, ADMIN, MEMBER].map(|at| lab.view(at).epoch);
+    epochs.iter().all(|epoch| *epoch > before && *epoch == epochs[0])
+}
+
+#[test]
+fn only_the_root_key_replaces_what_it_has_signed() {
+    let mut lab = Lab::with_two_admins();
+    let before = lab.view(FOUNDER).own;
+    let demoted = reissue(&lab, FOUNDER, |claims| {
+        claims.roles = Roles::default();
+        claims.serial += 1;
+        claims.name = "fool".parse().unwrap();
+        claims.ipv4 = "10.7.0.99/24".parse().unwrap();
+    });
+    spread(&mut lab, &demoted, 1);
+    assert_eq!(lab.view(FOUNDER).own, before);
+    for at in [FOUNDER, MEMBER] {
+        let known = lab.machines[at]
+            .node
+            .membership
+            .members()
+            .chain(&before.node)
+            .map(|chain| chain.claims().clone());
+        assert_eq!(known.as_ref(), Some(&before), "{at}");
+        assert_eq!(lab.drops(at, DropReason::Authority), 1);
+    }
+    let refused = lab.command(ADMIN, |node, now| node.assign("a", "10.7.0.99".parse().unwrap(), now));
+    assert_eq!(refused, Err(CommandError::NotRoot));
+    let refused = lab.command(ADMIN, |node, now| node.revoke("a", now));
+    assert_eq!(refused, Err(CommandError::NotRoot));
+}
+
+#[test]
+fn no_admin_gives_away_the_name_or_address_of_another() {
+    let mut lab = Lab::with_two_admins();
+    let (founder, own) = (lab.view(FOUNDER).own, own_chain(&lab, ADMIN));
+    let eve = Identity::generate([66; 32]);
+    let claims = Claims {
+        node: eve.node(),
+        noise_key: eve.noise_key(),
+        roles: Roles::default(),
+        serial: 0,
+        not_before_s: 1,
+        ..founder.clone()
+    };
+    let chain = own.extend(claims, eve.binding(&founder.network), &lab.machines[ADMIN].identity().signing);
+    spread(&mut lab, &Content::Reissue { chain: chain.unwrap() }, 1);
+    for at in [FOUNDER, MEMBER] {
+        let node = &lab.machines[at].node;
+        assert_eq!(node.zone().nodes[&founder.name].node, founder.node, "{at}");
+        let owner =
+            node.membership.members().owners().find(|(prefix, _)| prefix.addr() == founder.ipv4.addr());
+        assert_eq!(owner.map(|(_, owner)| owner), Some(founder.node), "{at}");
+    }
+    lab.send(MEMBER, FOUNDER, b"to the founder");
+    lab.run(SECOND);
+    assert_eq!(lab.received(FOUNDER), [b"to the founder"]);
+}
+
+#[test]
+fn an_admin_that_was_revoked_revokes_nobody() {
+    let mut lab = Lab::with_two_admins();
+    let d = lab.enrol("d");
+    lab.run(3 * SECOND);
+    lab.command(ADMIN, |node, now| node.revoke("d", now)).unwrap();
+    lab.run(2 * SECOND);
+    lab.command(FOUNDER, |node, now| node.revoke("b", now)).unwrap();
+    lab.run(2 * SECOND);
+    let (member, by) = (lab.id(MEMBER), Box::new(own_chain(&lab, ADMIN)));
+    spread(&mut lab, &Content::Revocation { node: member, by, by_root: false }, 1);
+    assert!(lab.connected(FOUNDER, MEMBER) && lab.connected(MEMBER, FOUNDER));
+    assert!(!lab.view(MEMBER).is_revoked);
+    let d = own_chain(&lab, d);
+    for at in [FOUNDER, MEMBER] {
+        assert!(
+            lab.machines[at].node.membership.members().is_revoked(&d),
+            "what it did as an admin stands, {at}"
+        );
+    }
+}
+
+#[test]
+fn who_was_away_while_an_admin_was_revoked_is_not_expelled_for_good_by_it() {
+    let mut lab = Lab::with_two_admins();
+    let d = lab.enrol("d");
+    lab.run(3 * SECOND);
+    // The member and another one hear of nothing but what the former admin tells them.
+    let away = [lab.machines[MEMBER].remote, lab.machines[d].remote];
+    lab.lose = Box::new(move |flight| away.contains(&flight.from) || away.contains(&flight.to));
+    lab.command(FOUNDER, |node, now| node.revoke("b", now)).unwrap();
+    lab.run(2 * SECOND);
+    let (node, by) = (lab.id(MEMBER), Box::new(own_chain(&lab, ADMIN)));
+    let lie = Content::Revocation { node, by, by_root: false };
+    let record = lie.sign(1, UNIX_S, &lab.machines[ADMIN].identity().signing, None).unwrap();
+    for at in [MEMBER, d] {
+        lab.command(at, |node, now| node.consume_record(record.bytes(), None, None, now));
+    }
+    lab.run(60 * SECOND);
+    assert!(lab.view(MEMBER).is_revoked, "it cannot know better");
+    lab.restart(MEMBER);
+    assert!(lab.view(MEMBER).is_revoked);
+    lab.lose = Box::new(|_| false);
+    lab.run(300 * SECOND);
+    assert!(!lab.view(MEMBER).is_revoked);
+    assert!(lab.connected(FOUNDER, MEMBER) && lab.connected(MEMBER, d) && lab.connected(d, MEMBER));
+}
+
+#[test]
+fn an_admin_that_has_left_can_still_be_revoked() {
+    let mut lab = Lab::with_two_admins();
+    lab.command(ADMIN, |node, now| node.leave(false, now)).unwrap();
+    lab.run(2 * SECOND);
+    // It goes on signing: a member of its own invention.
+    let stranger = invented(&lab, vec![]);
+    spread(&mut lab, &Content::Reissue { chain: stranger.clone() }, 1);
+    lab.command(FOUNDER, |node, now| node.revoke("b", now)).unwrap();
+    lab.run(2 * SECOND);
+    for at in [FOUNDER, MEMBER] {
+        assert!(lab.machines[at].node.membership.members().is_revoked(&stranger), "{at}");
+    }
+    let again = lab.command(FOUNDER, |node, now| node.revoke("b", now)).unwrap_err();
+    assert_eq!(again, CommandError::NoSuchNode("b".to_owned()));
+}
+
+/// A member that only exists because the admin has signed it.
+fn invented(lab: &Lab, tags: Vec<Name>) -> Chain {
+    let identity = Identity::generate([77; 32]);
+    let admin = own_chain(lab, ADMIN);
+    let mut claims = own_chain(lab, MEMBER).claims().clone();
+    (claims.node, claims.noise_key) = (identity.node(), identity.noise_key());
+    (claims.name, claims.tags) = ("s".parse().unwrap(), tags);
+    claims.ipv4 = "10.7.0.99/24".parse().unwrap();
+    let binding = KeyBinding::sign(&claims.network, &claims.noise_key, &identity.signing);
+    admin.extend(claims, binding, &lab.machines[ADMIN].identity().signing).unwrap()
+}
+
+#[test]
+fn no_admin_is_saved_from_its_revocation_by_the_length_of_what_it_has_signed() {
+    let mut lab = Lab::with_two_admins();
+    // The founder's own credential, which stands in those that it signs, becomes longer than the admin's.
+    let guest = GuestRequest { name: "phone".parse().unwrap(), key: GuestKey([5; 32]), address: None };
+    lab.command(FOUNDER, |node, now| node.add_guest(guest, now)).unwrap();
+    lab.run(5 * SECOND);
+    assert!(own_chain(&lab, FOUNDER).encode().len() > own_chain(&lab, ADMIN).encode().len());
+    let tags = |length: usize| -> Vec<Name> {
+        let lengths = (0..length).step_by(60).map(|begin| (length - begin).min(60));
+        lengths.enumerate().map(|(n, length)| format!("{n}{}", "x".repeat(length)).parse().unwrap()).collect()
+    };
+    let fits = |chain: &Chain| chain.encode().len() <= CHAIN_LENGTH_MAX;
+    let longest = (1..=480).rev().map(|length| invented(&lab, tags(length))).find(fits).unwrap();
+    assert!(longest.encode().len() > CHAIN_LENGTH_MAX - 5);
+    spread(&mut lab, &Content::Reissue { chain: longest.clone() }, 1);
+    lab.command(FOUNDER, |node, now| node.revoke("b", now)).unwrap();
+    lab.run(2 * SECOND);
+    assert!(lab.machines[MEMBER].node.membership.members().is_revoked(&own_chain(&lab, ADMIN)));
+    assert!(lab.machines[MEMBER].node.membership.members().is_revoked(&longest));
+}
+
+#[test]
+fn no_number_of_an_epoch_is_the_last() {
+    let mut lab = Lab::with_two_admins();
+    let last = NetworkSecret::new(u32::MAX, [9; 32]);
+    let record = epoch_record(&lab, &last, vec![], 0);
+    spread(&mut lab, &record, u32::MAX.into());
+    assert_eq!((lab.drops(FOUNDER, DropReason::Record), lab.drops(MEMBER, DropReason::Record)), (1, 1));
+    assert!(rotates(&mut lab, "d"));
+    // As far as others let it go.
+    let number = u32::try_from(UNIX_S + CLOCK_SKEW_S).unwrap();
+    let record = epoch_record(&lab, &NetworkSecret::new(number, [9; 32]), vec![], 1);
+    spread(&mut lab, &record, number.into());
+    lab.run(2 * SECRET_LOST_AFTER);
+    assert!(rotates(&mut lab, "e") && rotates(&mut lab, "f"));
+    assert!(lab.view(MEMBER).epoch > number);
+    // Away since before all that.
+    assert!(lab.connected(FOUNDER, MEMBER));
+}
+
+#[test]
+fn a_member_that_was_away_for_several_epochs_catches_up() {
+    let mut lab = Lab::with_two_admins();
+    lab.machines[MEMBER].is_up = false;
+    for name in ["d", "e", "f"] {
+        lab.enrol(name);
+        lab.command(FOUNDER, |node, now| node.revoke(name, now)).unwrap();
+        lab.run(2 * EPOCH_PAUSE);
+    }
+    lab.restart(MEMBER);
+    lab.run(10 * SECOND);
+    assert_eq!((lab.view(FOUNDER).epoch, lab.view(MEMBER).epoch), (4, 4));
+}
+
+#[test]
+fn an_epoch_that_overstates_revocations_or_names_the_founder_gives_way() {
+    let mut lab = Lab::with_two_admins();
+    let (secret, founder) = (NetworkSecret::new(2, [9; 32]), lab.id(FOUNDER));
+    let record = epoch_record(&lab, &secret, vec![founder], u32::MAX);
+    spread(&mut lab, &record, 2);
+    for at in [FOUNDER, MEMBER] {
+        let to = lab.id(at);
+        let message = EpochMessage::Secret { epoch: 2, secret: (*secret.bytes()).into() };
+        lab.command(ADMIN, |node, now| node.send(&to, &Message::Epoch(message), now));
+    }
+    lab.run(SECOND);
+    assert_eq!((lab.view(FOUNDER).epoch, lab.view(MEMBER).epoch), (2, 2));
+    lab.machines[ADMIN].is_up = false;
+    lab.run(SECRET_LOST_AFTER + EPOCH_PAUSE + 10 * SECOND);
+    let epochs = (lab.view(FOUNDER).epoch, lab.view(MEMBER).epoch);
+    assert_eq!(epochs, (3, 3), "an honest one follows by itself");
+    lab.run(2 * SECRET_LOST_AFTER);
+    assert_eq!(lab.view(MEMBER).epoch, 3, "and that is all");
+}
+
+#[test]
+fn no_serial_is_the_last() {
+    let mut lab = Lab::with_two_admins();
+    let address = lab.mesh(MEMBER)[0];
+    let stuck = reissue(&lab, MEMBER, |claims| {
+        claims.serial = u64::MAX;
+        claims.ipv4 = "10.7.0.99/24".parse().unwrap();
+    });
+    spread(&mut lab, &stuck, 1);
+    assert_eq!(lab.mesh(MEMBER)[0], address);
+    assert_eq!(lab.drops(FOUNDER, DropReason::Record), 1);
+    lab.command(FOUNDER, |node, now| node.assign("c", "10.7.0.77".parse().unwrap(), now)).unwrap();
+    lab.run(SECOND);
+    assert_eq!(lab.mesh(MEMBER)[0].to_string(), "10.7.0.77");
+}
+
+#[test]
+fn no_policy_is_the_last() {
+    let mut lab = Lab::with_two_admins();
+    let by = Box::new(own_chain(&lab, ADMIN));
+    spread(&mut lab, &Content::Policy { policy: policy("access", "for ever"), by }, u64::MAX);
+    publish(&mut lab, FOUNDER, policy("access", "one")).unwrap();
+    assert_eq!(document(&mut lab, MEMBER, "access").as_deref(), Some("one"));
+}

@@ -1,0 +1,181 @@
+//! Machines that are restored from a backup, cloned, or renamed.
+
+use super::lab::Lab;
+use super::service::{publish, web};
+use crate::{CommandError, PeerState};
+use nat::{Remote, SocketId};
+use std::time::Duration;
+use wire::record::key_of_service;
+use wire::{Dependence, NodeId};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[test]
+fn a_machine_with_an_old_count_of_starts_is_in_at_once() {
+    let mut lab = Lab::with(&["b"]);
+    lab.restart_as_start(1, 300);
+    lab.run(3 * SECOND);
+    assert!(lab.connected(0, 1) && lab.connected(1, 0));
+    // From a backup: the founder has forgotten where it is, as behind a NAT that was restarted.
+    lab.machines[1].is_up = false;
+    lab.run(300 * SECOND);
+    lab.restart_as_start(1, 7);
+    lab.run(SECOND / 2);
+    assert!(lab.connected(1, 0), "the founder says which timestamp to exceed");
+    lab.send(1, 0, b"back");
+    lab.run(SECOND / 2);
+    assert_eq!(lab.received(0), [b"back"]);
+}
+
+#[test]
+fn of_two_machines_with_the_same_keys_one_has_sessions_and_all_know() {
+    let mut lab = Lab::with(&["b", "c"]);
+    let clone = lab.clone_machine(1);
+    lab.run(200 * SECOND);
+    let tells =
+        |lab: &Lab, at: usize| lab.view(at).problems.iter().any(|problem| problem.contains("same keys"));
+    for at in [0, 1, 2, clone] {
+        assert!(tells(&lab, at), "{at}: {:?}", lab.view(at).problems);
+    }
+    let sent = lab.sent.len();
+    lab.run(60 * SECOND);
+    assert!(lab.sent.len() - sent < 600, "{} datagrams in a minute", lab.sent.len() - sent);
+    // The clone goes, and it is over.
+    lab.machines[clone].is_up = false;
+    lab.run(700 * SECOND);
+    assert!([0, 1, 2].iter().all(|at| !tells(&lab, *at)));
+    assert!(lab.connected(0, 1) && lab.connected(1, 2));
+}
+
+#[test]
+fn a_restart_is_no_clone() {
+    let mut lab = Lab::with(&["b"]);
+    for _ in 0..20 {
+        lab.restart(1);
+        lab.run(2 * SECOND);
+        assert_eq!(lab.peer(0, 1).unwrap().state, PeerState::Connected);
+    }
+    assert!(lab.view(0).problems.is_empty() && lab.view(1).problems.is_empty());
+}
+
+#[test]
+fn a_member_is_renamed_by_an_admin_and_its_old_name_means_it_still() {
+    let mut lab = Lab::with(&["b", "c"]);
+    let taken = lab.command(1, |node, now| node.rename(None, "c".parse().unwrap(), now)).unwrap_err();
+    assert!(matches!(taken, CommandError::NameTaken(_)));
+    lab.command(1, |node, now| node.rename(None, "desk".parse().unwrap(), now)).unwrap();
+    lab.run(2 * SECOND);
+    assert_eq!(lab.machines[1].node.name().as_str(), "desk");
+    assert!(!lab.machines[1].node.wants_name());
+    for selector in ["desk", "b", "desk.home.internal", "B.home"] {
+        let selected = lab.command(2, |node, _| node.select(selector)).unwrap();
+        assert_eq!(selected.node, lab.id(1), "{selector}");
+    }
+    let refused = lab.command(0, |node, now| node.rename(Some("c"), "b".parse().unwrap(), now)).unwrap_err();
+    assert!(matches!(refused, CommandError::NameTaken(_)), "a name in use never changes hands");
+    lab.run(100 * SECOND);
+    lab.command(1, |node, now| node.rename(None, "b".parse().unwrap(), now)).unwrap();
+    lab.run(2 * SECOND);
+    assert_eq!(lab.machines[1].node.name().as_str(), "b", "it may have its own back");
+    lab.restart(1);
+    lab.run(2 * SECOND);
+    assert_eq!(lab.machines[1].node.name().as_str(), "b");
+}
+
+#[test]
+fn without_an_admin_a_member_keeps_its_name() {
+    let mut lab = Lab::with(&["b"]);
+    lab.machines[0].is_up = false;
+    lab.command(1, |node, now| node.rename(None, "desk".parse().unwrap(), now)).unwrap();
+    assert!(lab.machines[1].node.wants_name());
+    lab.run(30 * SECOND);
+    assert!(!lab.machines[1].node.wants_name());
+    assert_eq!(lab.machines[1].node.name().as_str(), "b");
+}
+
+/// Runs in small steps until something holds.
+fn run_until(lab: &mut Lab, holds: impl Fn(&Lab) -> bool) {
+    let soon = (0..500).any(|_| {
+        lab.run(SECOND / 100);
+        holds(lab)
+    });
+    assert!(soon, "not within five seconds");
+}
+
+#[test]
+fn what_a_node_heard_just_before_it_went_down_is_known_after_that() {
+    let mut lab = Lab::with(&["b"]);
+    let newcomer = lab.enrol_within("c", SECOND / 10);
+    run_until(&mut lab, |lab| lab.peer(1, newcomer).is_some());
+    lab.command(1, |node, now| node.close(now));
+    lab.restart(1);
+    assert!(lab.peer(1, newcomer).is_some());
+}
+
+#[test]
+fn a_node_killed_right_after_it_heard_of_a_revocation_knows_who_was_revoked() {
+    let mut lab = Lab::with(&["b", "c"]);
+    lab.machines[2].is_up = false;
+    lab.machines[2].files.remove(&crate::state::StateFile::Records);
+    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.run(SECOND);
+    lab.restart(2);
+    let sees_it = |lab: &Lab| lab.peer(2, 1).is_some_and(|peer| peer.state == PeerState::Revoked);
+    run_until(&mut lab, sees_it);
+    lab.restart(2);
+    assert!(sees_it(&lab));
+}
+
+#[test]
+fn no_circuit_is_asked_for_to_a_peer_that_answers_when_it_is_dialled() {
+    let mut lab = Lab::with(&["b", "c"]);
+    let circuits = |lab: &Lab| {
+        lab.machines[1]
+            .node
+            .sent()
+            .iter()
+            .find(|(kind, _)| *kind == "circuit")
+            .map_or(0, |(_, tally)| tally.bytes)
+    };
+    let before = circuits(&lab);
+    let other = lab.id(2);
+    lab.command(1, |node, now| node.disconnect(other, now));
+    run_until(&mut lab, |lab| lab.connected(1, 2));
+    assert_eq!(circuits(&lab), before);
+    // It is when nothing answers.
+    let ends = [1, 2].map(|at| lab.machines[at].remote);
+    lab.lose = Box::new(move |flight| ends.contains(&flight.from) && ends.contains(&flight.to));
+    lab.command(1, |node, now| node.disconnect(other, now));
+    run_until(&mut lab, |lab| lab.connected(1, 2));
+    assert!(circuits(&lab) > before);
+}
+
+#[test]
+fn a_machine_seen_as_it_is_has_no_nat_by_whichever_of_its_sockets() {
+    let mut lab = Lab::new();
+    let own = lab.machines[0].remote.candidate();
+    let remote = Remote::Udp { socket: SocketId(0xff00), address: "198.51.100.7:7000".parse().unwrap() };
+    lab.command(0, |node, now| {
+        node.with_peering(
+            |peering, context| peering.take_observation(NodeId([7; 32]), remote, own, context, now),
+            now,
+        )
+    });
+    assert_eq!(lab.machines[0].node.peering.reachability().profile.mapping, Dependence::EndpointIndependent);
+}
+
+#[test]
+fn a_machine_that_was_suspended_replaces_its_sessions_and_renews_its_services() {
+    let mut lab = Lab::with(&["b"]);
+    publish(&mut lab, 0, web()).unwrap();
+    lab.run(3 * SECOND);
+    let key = key_of_service(lab.id(0), &web().name, None);
+    let sequence = |lab: &Lab| lab.machines[1].node.directory.registry().get(&key).unwrap().body().sequence;
+    let before = (lab.session(0, 1).unwrap().local_index, sequence(&lab));
+    lab.command(0, |node, now| node.handle_resume(now));
+    assert!(lab.session(0, 1).is_none(), "the old keys are gone");
+    lab.run(3 * SECOND);
+    assert!(lab.connected(0, 1) && lab.connected(1, 0));
+    let after = (lab.session(0, 1).unwrap().local_index, sequence(&lab));
+    assert!(after.0 != before.0 && after.1 > before.1);
+}

@@ -1,0 +1,102 @@
+//! The root key outlives the machine that held it.
+
+use super::lab::{Lab, any_member};
+use crate::{CommandError, InviteRequest};
+use std::time::Duration;
+use wire::invite::InviteRole;
+use wire::recovery::RecoveryError;
+use wire::{Name, RecoveryKey};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn names() -> [Name; 3] {
+    ["anna", "ben", "cleo"].map(|name| name.parse().unwrap())
+}
+
+fn copies(lab: &mut Lab, holders: Option<[Name; 3]>) -> Vec<RecoveryKey> {
+    lab.command(0, |node, _| node.recovery_keys(holders)).unwrap()
+}
+
+#[test]
+fn a_member_takes_the_place_of_a_founder_that_is_lost() {
+    let mut lab = Lab::with_two_admins();
+    let key = copies(&mut lab, None);
+    lab.machines[0].is_up = false;
+    let refused = lab.command(1, |node, now| node.revoke("a", now)).unwrap_err();
+    assert_eq!(refused, CommandError::NotRoot, "the admin that is left cannot help");
+    let recovered = lab.command(2, |node, now| node.recover(&key, now)).unwrap();
+    assert_eq!(recovered.node, lab.id(2));
+    lab.run(SECOND);
+    assert!(lab.view(2).own.roles.admin && lab.view(2).has_root_key);
+    assert!(lab.peer(1, 2).is_some() && lab.connected(1, 2));
+    for lost in ["a", "b"] {
+        lab.command(2, |node, now| node.revoke(lost, now)).unwrap();
+    }
+    lab.run(SECOND);
+    assert!(lab.view(1).is_revoked, "the root key revokes admins");
+    lab.restart(2);
+    let invite = lab.invite(2, &InviteRequest { role: InviteRole::Admin, ..any_member() });
+    let d = lab.apply(&invite, "d");
+    lab.run(SECOND);
+    let d = lab.move_in(d);
+    lab.run(2 * SECOND);
+    assert!(lab.connected(2, d) && lab.view(d).own.roles.admin);
+    // The founder comes back from repair, with the same root key and no idea of all that.
+    lab.restart(0);
+    lab.run(30 * SECOND);
+    assert!(!lab.connected(0, 2) && !lab.connected(2, 0) && !lab.connected(d, 0));
+    assert!(lab.view(0).problems.iter().any(|problem| problem.contains("revoked")));
+    assert!(lab.connected(2, d) && lab.view(2).own.roles.admin);
+}
+
+#[test]
+fn two_machines_may_hold_the_root_key() {
+    let mut lab = Lab::with(&["b", "c"]);
+    let shares = copies(&mut lab, Some(names()));
+    lab.command(1, |node, now| node.recover(&shares[1..], now)).unwrap();
+    lab.run(SECOND);
+    for (at, name) in [(0, "d"), (1, "e")] {
+        let invite = lab.invite(at, &InviteRequest { role: InviteRole::Admin, ..any_member() });
+        let applicant = lab.apply(&invite, name);
+        lab.run(SECOND);
+        let admin = lab.move_in(applicant);
+        lab.run(2 * SECOND);
+        assert!((0..admin).all(|other| lab.connected(admin, other)), "{name}");
+    }
+    lab.command(0, |node, now| node.revoke("e", now)).unwrap();
+    lab.command(1, |node, now| node.revoke("d", now)).unwrap();
+    lab.run(SECOND);
+    assert!(lab.view(3).is_revoked && lab.view(4).is_revoked);
+    assert!(lab.connected(0, 1) && lab.connected(1, 2) && lab.connected(0, 2));
+}
+
+#[test]
+fn what_is_no_key_of_this_network_changes_nothing() {
+    let mut lab = Lab::with(&["b"]);
+    let (first, second) = (copies(&mut lab, Some(names())), copies(&mut lab, Some(names())));
+    let stranger = RecoveryKey::whole(&crate::Identity::generate([77; 32]).signing);
+    let [anna, ben, _] = names();
+    for (keys, error) in [
+        (vec![first[0].clone()], RecoveryError::OneShare(anna.clone())),
+        (vec![first[0].clone(), first[0].clone()], RecoveryError::SameShare(anna.clone())),
+        (vec![first[0].clone(), second[1].clone()], RecoveryError::OtherSet(anna, ben)),
+        (vec![stranger], RecoveryError::OtherNetwork),
+    ] {
+        let refused = lab.command(1, |node, now| node.recover(&keys, now)).unwrap_err();
+        assert_eq!(refused, CommandError::Recovery(error));
+    }
+    assert!(!lab.view(1).has_root_key && !lab.view(1).own.roles.admin);
+    let refused = lab.command(1, |node, _| node.recovery_keys(None)).unwrap_err();
+    assert_eq!(refused, CommandError::NotRoot);
+}
+
+#[test]
+fn a_root_key_without_a_copy_is_noted_once_others_depend_on_it() {
+    let mut lab = Lab::new();
+    assert!(!lab.view(0).is_root_key_only_here, "nobody depends on it yet");
+    lab.enrol("b");
+    assert!(lab.view(0).is_root_key_only_here && !lab.view(1).is_root_key_only_here);
+    copies(&mut lab, None);
+    lab.restart(0);
+    assert!(!lab.view(0).is_root_key_only_here);
+}

@@ -1,0 +1,174 @@
+//! The public functions for everything below the mesh: addresses of this machine, packets without a session, TCP streams,
+//! and the ways to find peers.
+
+use super::peering::{AddressRecordSource, Carriers, DhtEvent};
+use super::{CommandError, Node, Selected};
+use crate::drops::DropReason;
+use crate::state::Contact;
+use nat::{Remote, Source};
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+use wire::address_record::AddressRecord;
+use wire::datagram::{AddressRecordStage, Datagram};
+use wire::{Candidate, NodeId};
+
+/// The addresses of this machine.
+impl Node {
+    /// Updates the addresses of this machine's interfaces. Call it whenever they may have changed.
+    pub fn handle_candidates(&mut self, candidates: Vec<Candidate>, now: Instant) {
+        self.with_peering(|peering, context| peering.handle_candidates(candidates, context, now), now);
+    }
+
+    /// Handles a report of our address from a STUN server or a DHT node.
+    pub fn handle_observation(&mut self, server: SocketAddr, observed: SocketAddr, now: Instant) {
+        self.with_peering(|peering, context| peering.handle_observation(server, observed, context, now), now);
+    }
+
+    /// Sets the external addresses that a router forwards to us.
+    pub fn handle_port_mapping(&mut self, external: Vec<Candidate>, now: Instant) {
+        self.with_peering(|peering, context| peering.handle_port_mapping(external, context, now), now);
+    }
+
+    /// Sets whether IPv6 is switched off on this host. Other nodes then do not use our IPv6 mesh address.
+    pub fn handle_ipv4_only(&mut self, is_ipv4_only: bool, now: Instant) {
+        self.with_peering(|peering, _| peering.handle_ipv4_only(is_ipv4_only, now), now);
+    }
+
+    /// Sets the TCP port on which this host accepts datagrams in WebSockets.
+    pub fn handle_stream_port(&mut self, port: Option<u16>, now: Instant) {
+        self.with_peering(|peering, _| peering.handle_stream_port(port, now), now);
+    }
+
+    /// Replaces all sessions and renews the services of this node after the machine was suspended. The time of `now` stood
+    /// still meanwhile, but for other nodes our sessions and leases have expired.
+    pub fn handle_resume(&mut self, now: Instant) {
+        let connected: Vec<NodeId> = self.peering.peers().connected().map(|peer| peer.node).collect();
+        connected.into_iter().for_each(|node| self.disconnect(node, now));
+        self.naming.renew_services(now);
+    }
+}
+
+/// Packets and paths.
+impl Node {
+    /// Handles a packet that a worker could not send: the peer at this position of the tables had no session, or its
+    /// budget was used up.
+    pub fn handle_packet(&mut self, position: usize, packet: Vec<u8>, now: Instant) {
+        self.with_peering(|peering, _| peering.handle_packet(position, packet, now), now);
+    }
+
+    /// A stream was opened, and `remote` is its other end. If we opened it, starts handshakes with the peers that may
+    /// be there.
+    pub fn handle_stream_opened(&mut self, number: u32, remote: SocketAddr, dialled: bool, now: Instant) {
+        self.with_peering(|peering, _| peering.handle_stream_opened(number, remote, dialled, now), now);
+    }
+
+    /// A stream was closed.
+    pub fn handle_stream_closed(&mut self, number: u32, now: Instant) {
+        self.with_peering(|peering, _| peering.handle_stream_closed(number, now), now);
+    }
+
+    /// The host cannot send this probe unfragmented ([`super::Output::TransmitWhole`]).
+    pub fn handle_refused(&mut self, node: NodeId, token: u64, now: Instant) {
+        self.with_peering(|peering, _| peering.handle_refused(node, token, now), now);
+    }
+
+    /// The host had to fragment packets to this remote although it should not have.
+    pub fn handle_too_long(&mut self, remote: Remote, now: Instant) {
+        self.with_peering(|peering, _| peering.handle_too_long(remote, now), now);
+    }
+
+    /// Number of circuits through us.
+    #[must_use]
+    pub fn carried_circuits(&self) -> usize {
+        self.peering.carried_circuits()
+    }
+
+    /// Sends an overlay ping. [`super::Output::PingDone`] reports the result under the returned ticket, after `timeout` at
+    /// the latest.
+    ///
+    /// # Errors
+    /// [`CommandError`].
+    pub fn ping(
+        &mut self,
+        selector: &str,
+        timeout: Duration,
+        now: Instant,
+    ) -> Result<(u64, Selected), CommandError> {
+        if self.membership.is_revoked() {
+            return Err(CommandError::Revoked);
+        }
+        let selected = self.select(selector)?;
+        if selected.node == self.identity.node() {
+            return Err(CommandError::Oneself(selected.name));
+        }
+        let ticket = self
+            .with_peering(|peering, context| peering.ping(selected.node, timeout, context, now), now)
+            .ok_or(CommandError::TooManyPings)?;
+        Ok((ticket, selected))
+    }
+}
+
+/// Ways to find peers.
+impl Node {
+    /// Adds a peer whose keys are known without a record, such as a stored contact. Ignores revoked nodes.
+    pub fn learn_contact(&mut self, contact: &Contact, source: Source, now: Instant) {
+        self.with_peering(|peering, context| peering.handle_contact(contact, source, context, now), now);
+    }
+
+    /// Sets the carriers for address records. Without any, this node sends no records but still answers asks.
+    pub fn handle_carriers(&mut self, carriers: Carriers, now: Instant) {
+        self.with_peering(|peering, context| peering.handle_carriers(carriers, context, now), now);
+    }
+
+    /// Adds addresses where members may be. We ask them until we have a session with any member.
+    pub fn handle_seed(&mut self, addresses: &[SocketAddr], now: Instant) {
+        self.with_peering(|peering, _| peering.handle_seed(addresses, now), now);
+    }
+
+    /// Handles a datagram sent to the LAN's group. Its source address is unverified.
+    pub fn handle_group(&mut self, bytes: &[u8], from: SocketAddr, now: Instant) {
+        match Datagram::parse(bytes) {
+            Some(Datagram::AddressRecord(message)) if message.stage == AddressRecordStage::Beacon => {
+                self.with_peering(
+                    |peering, context| peering.handle_beacon(&message, from, context, now),
+                    now,
+                );
+            }
+            // A joiner that reaches none of the addresses in its invite.
+            Some(Datagram::Enrolment(message)) => {
+                let passes = |(id, key)| id == message.invite && message.passes(&key);
+                if !self.membership.invite_keys().any(passes) {
+                    return self.drops.count(DropReason::BadMac1);
+                }
+                self.consume_enrolment(&message, Remote::udp(from), now);
+            }
+            Some(_) | None => self.drops.count(DropReason::Unknown),
+        }
+    }
+
+    /// Handles an address record that has been opened. If its node is not connected, we try its addresses. `from` is
+    /// the sender's address, if the node may be reached there.
+    pub fn take_hint(
+        &mut self,
+        address_record: &AddressRecord,
+        source: AddressRecordSource,
+        from: Option<SocketAddr>,
+        now: Instant,
+    ) {
+        self.with_peering(
+            |peering, context| peering.take_hint(address_record, source, from, context, now),
+            now,
+        );
+    }
+
+    /// Handles an event from the DHT.
+    pub fn handle_dht(&mut self, event: DhtEvent, now: Instant) {
+        self.with_peering(|peering, context| peering.handle_dht(event, context, now), now);
+    }
+
+    /// When we last published our address record.
+    #[must_use]
+    pub fn last_published(&self) -> Option<Instant> {
+        self.peering.last_published()
+    }
+}

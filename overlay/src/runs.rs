@@ -1,0 +1,77 @@
+//! Detects two machines with the same keys, for example after a virtual machine was cloned. Each start of a node
+//! chooses a random run number, which its initiations contain. A restarted machine has a new number; if a previous
+//! number returns, two machines are running.
+
+use crate::limits::{DUPLICATE_TOLD, RUNS_REMEMBERED};
+use std::collections::VecDeque;
+use std::time::Instant;
+
+/// The runs of one peer.
+#[derive(Debug, Default)]
+pub(crate) struct Runs {
+    current: Option<u32>,
+    /// Previous runs, the latest first.
+    earlier: VecDeque<u32>,
+    /// When a previous run last returned.
+    duplicate: Option<Instant>,
+}
+
+/// The result for the run number of an initiation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Run {
+    /// The current run.
+    Same,
+    /// Another run, which replaces the current one.
+    New,
+    /// A previous run, while the current one has a session.
+    Duplicate,
+}
+
+impl Runs {
+    /// Processes the run number of an initiation.
+    pub(crate) fn take(&mut self, run: u32, has_session: bool, now: Instant) -> Run {
+        if *self.current.get_or_insert(run) == run {
+            return Run::Same;
+        }
+        if self.earlier.contains(&run) {
+            self.duplicate = Some(now);
+            if has_session {
+                return Run::Duplicate;
+            }
+        }
+        self.earlier.retain(|earlier| *earlier != run);
+        if let Some(before) = self.current.replace(run) {
+            self.earlier.push_front(before);
+        }
+        self.earlier.truncate(RUNS_REMEMBERED);
+        Run::New
+    }
+
+    /// Whether two machines were running at the same time recently.
+    pub(crate) fn has_duplicate(&self, now: Instant) -> bool {
+        self.duplicate.is_some_and(|at| now < at + DUPLICATE_TOLD)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[test]
+    fn a_run_that_comes_back_is_another_machine() {
+        #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
+        let now = Instant::now();
+        let mut runs = Runs::default();
+        assert_eq!(runs.take(0, true, now), Run::Same, "nobody knows of another");
+        for run in 1..20 {
+            assert_eq!([runs.take(run, true, now), runs.take(run, true, now)], [Run::New, Run::Same]);
+        }
+        assert!(!runs.has_duplicate(now));
+        assert_eq!(runs.take(18, true, now), Run::Duplicate);
+        assert!(runs.has_duplicate(now));
+        assert_eq!(runs.take(19, true, now), Run::Same, "who has the session keeps it");
+        assert_eq!(runs.take(18, false, now), Run::New, "until it is gone");
+        assert!(!runs.has_duplicate(now + DUPLICATE_TOLD + Duration::from_secs(1)));
+    }
+}

@@ -1,0 +1,127 @@
+//! The entry of a key: a record, or the remembered sequence of an ended lease.
+
+use crate::limits::sequence_life;
+use std::time::{Duration, Instant};
+use wire::record::Key;
+use wire::{Kind, NodeId, Record, Revision};
+
+/// The entry of a key.
+#[derive(Debug, Clone)]
+pub(crate) enum Entry {
+    /// A record, and its expiry if it is a lease.
+    Held { record: Record, ends: Option<Instant> },
+    /// An ended lease. Until `forgotten`, records up to this sequence are rejected.
+    Ended { key: Key, sequence: u64, forgotten: Instant },
+}
+
+impl Entry {
+    /// The entry of a lease that ends now.
+    pub(crate) fn ended(key: Key, sequence: u64, now: Instant) -> Self {
+        let forgotten = now + sequence_life(key.kind);
+        Self::Ended { key, sequence, forgotten }
+    }
+
+    pub(crate) fn record(&self) -> Option<&Record> {
+        match self {
+            Self::Held { record, .. } => Some(record),
+            Self::Ended { .. } => None,
+        }
+    }
+
+    pub(crate) fn key(&self) -> Key {
+        match self {
+            Self::Held { record, .. } => record.key(),
+            Self::Ended { key, .. } => key.clone(),
+        }
+    }
+
+    pub(crate) fn kind(&self) -> Kind {
+        match self {
+            Self::Held { record, .. } => record.body().kind,
+            Self::Ended { key, .. } => key.kind,
+        }
+    }
+
+    /// The highest known sequence.
+    pub(crate) fn sequence(&self) -> u64 {
+        match self {
+            Self::Held { record, .. } => record.body().sequence,
+            Self::Ended { sequence, .. } => *sequence,
+        }
+    }
+
+    /// When the lease expires or is forgotten.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        match self {
+            Self::Held { ends, .. } => *ends,
+            Self::Ended { forgotten, .. } => Some(*forgotten),
+        }
+    }
+
+    /// Whether this entry takes precedence over a new one. An ended lease takes precedence over its own record.
+    ///
+    /// If two keys have the same hash, the one with the shorter name wins, whatever the sequences. Otherwise, an
+    /// attacker could try versions of its own service until the hash collides with another owner's record, and replace
+    /// that record. The protocol revision of the kind takes precedence over the name, with earlier ones first: the
+    /// records that a node holds must not depend on kinds that it does not know.
+    pub(crate) fn outranks(&self, other: &Self) -> bool {
+        if self.rank() != other.rank() {
+            return self.rank() < other.rank();
+        }
+        match (self, other) {
+            (Self::Held { record, .. }, Self::Held { record: other, .. }) => version(record) > version(other),
+            (Self::Held { .. }, Self::Ended { .. }) | (Self::Ended { .. }, _) => {
+                self.sequence() >= other.sequence()
+            }
+        }
+    }
+
+    /// Sort key for two keys with the same hash; the lower one wins.
+    fn rank(&self) -> (Revision, usize, Kind, NodeId, &str) {
+        let (kind, owner, name) = match self {
+            Self::Held { record, .. } => (record.body().kind, record.body().owner, &record.body().name),
+            Self::Ended { key, .. } => (key.kind, key.owner, &key.name),
+        };
+        (kind.revision(), name.len(), kind, owner, name)
+    }
+
+    /// Time since the lease was signed.
+    pub(crate) fn age(&self, now: Instant) -> Option<Duration> {
+        let Self::Held { record, ends: Some(ends) } = self else { return None };
+        Some(record.ttl()?.saturating_sub(ends.saturating_duration_since(now)))
+    }
+}
+
+/// Sort key for two records of one key. If an owner has used a sequence twice, the bytes decide, so that all nodes
+/// agree.
+pub(crate) fn version(record: &Record) -> (u64, &[u8]) {
+    (record.body().sequence, record.bytes())
+}
+
+#[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "any moment will do")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_two_keys_with_one_hash_the_earlier_revision_stays_then_the_shorter_name() {
+        let now = Instant::now();
+        let of_kind = |kind, owner: u8, name: &str, sequence| {
+            let key = Key { kind, owner: NodeId([owner; 32]), name: name.to_owned() };
+            Entry::ended(key, sequence, now)
+        };
+        let place = |owner, name: &str, sequence| of_kind(Kind::Service, owner, name, sequence);
+        let (first, second) = (place(9, "web", 1), place(1, "web/x7", u64::MAX));
+        assert!(first.outranks(&second) && !second.outranks(&first));
+        let later = of_kind(Kind::Guest, 1, "a", u64::MAX);
+        assert!(
+            second.outranks(&later) && !later.outranks(&second),
+            "who knows no guests would hold another"
+        );
+        assert!(place(1, "web", 1).outranks(&place(2, "web", 9)));
+        assert!(
+            place(1, "web", 9).outranks(&place(1, "web", 1))
+                && !place(1, "web", 1).outranks(&place(1, "web", 9))
+        );
+    }
+}

@@ -1,0 +1,260 @@
+//! Determines which sharded records a node holds.
+//!
+//! ```text
+//! up to `max` sharded records   all
+//! more                          those whose shard keys begin with the same bit as the node's own, then the same two bits, …
+//! always                        its own, and those about names that it keeps
+//! ```
+//!
+//! Records that leave the shard have not ended, so their sequences are not remembered; other nodes hold them.
+
+use super::{Entry, RefusalReason, Registry};
+use crate::limits::{BESIDE_MAX, DEPTH_MAX, NAMES_KEPT_MAX, WIDEN_EIGHTHS, tenths};
+use crate::range::Range;
+use std::collections::{BTreeMap, BTreeSet};
+use wire::record::Key;
+use wire::{Kind, NodeId, Record, Shard, ShardKey};
+
+/// The shard of a node, and its size.
+#[derive(Debug, Clone)]
+pub(crate) struct ShardState {
+    own: NodeId,
+    position: ShardKey,
+    part: Shard,
+    /// Maximum number of records in the shard.
+    max: usize,
+    /// Maximum depth of the shard, in bits.
+    deepest: u8,
+    /// Names whose records are kept outside the shard.
+    kept: BTreeSet<String>,
+    /// Number of entries in the shard by kind, including ended leases.
+    counts: BTreeMap<Kind, usize>,
+    /// Whether records were rejected or removed for lack of room in the shard.
+    pub(super) overflows: bool,
+}
+
+impl ShardState {
+    pub(crate) fn new(own: NodeId, max: usize) -> Self {
+        Self {
+            own,
+            position: ShardKey::of_node(&own),
+            part: Shard::WHOLE,
+            max,
+            deepest: 0,
+            kept: BTreeSet::new(),
+            counts: BTreeMap::new(),
+            overflows: false,
+        }
+    }
+
+    /// Whether a record is kept even if it is outside the shard.
+    pub(crate) fn keeps(&self, key: &Key) -> bool {
+        key.owner == self.own || self.kept.contains(key.lookup_name())
+    }
+
+    /// Whether there is room for a new record outside the shard. `of_these_kinds` is the number of all entries of
+    /// sharded kinds.
+    pub(crate) fn has_room_beside(&self, key: &Key, of_these_kinds: usize) -> bool {
+        key.owner == self.own || of_these_kinds - self.total() < BESIDE_MAX
+    }
+
+    pub(crate) fn count(&mut self, kind: Kind, hash: u64) {
+        if self.part.covers_hash(hash) {
+            *self.counts.entry(kind).or_default() += 1;
+        }
+    }
+
+    pub(crate) fn discount(&mut self, kind: Kind, hash: u64) {
+        if self.part.covers_hash(hash)
+            && let Some(count) = self.counts.get_mut(&kind)
+        {
+            *count -= 1;
+        }
+        self.overflows &= self.total() >= self.max - self.max / 8;
+    }
+
+    fn total(&self) -> usize {
+        self.counts.values().sum()
+    }
+}
+
+impl Registry {
+    /// The shard that this node holds.
+    #[must_use]
+    pub fn part(&self) -> Shard {
+        self.shard_state.part
+    }
+
+    /// The node's position in the key space.
+    #[must_use]
+    pub fn position(&self) -> ShardKey {
+        self.shard_state.position
+    }
+
+    /// Number of entries in the shard, including remembered ended leases.
+    #[must_use]
+    pub fn in_part(&self) -> usize {
+        self.shard_state.total()
+    }
+
+    /// Whether the shard is full and may not be made smaller.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.shard_state.part.depth() >= self.shard_state.deepest
+            && self.shard_state.total() >= self.shard_state.max
+    }
+
+    /// Whether the shard exceeds its maximum size.
+    #[must_use]
+    pub fn is_too_much(&self) -> bool {
+        self.shard_state.total() > self.shard_state.max
+    }
+
+    /// Maximum number of records in the shard.
+    #[must_use]
+    pub fn full_replication_max(&self) -> usize {
+        self.shard_state.max
+    }
+
+    /// All records about a name ([`wire::record::LookupName`]).
+    pub fn of_name<'a>(&'a self, name: &'a impl AsRef<str>) -> impl Iterator<Item = &'a Record> {
+        let range = Range::of_part(Shard::around(ShardKey::of_name(name.as_ref()), u8::MAX));
+        let records = self.in_range(range.first(), range.last()).map(|(_, record)| record);
+        records.filter(move |record| record.key().lookup_name() == name.as_ref())
+    }
+
+    /// Whether the shard lacks room for some of its records, so that other replicas may hold different ones.
+    #[must_use]
+    pub fn overflows(&self) -> bool {
+        self.shard_state.overflows
+    }
+
+    /// Whether the shard contains all records about a name.
+    #[must_use]
+    pub fn covers(&self, name: &impl AsRef<str>) -> bool {
+        self.part() == Shard::WHOLE || self.part().covers(ShardKey::of_name(name.as_ref()))
+    }
+
+    /// Whether received records about a name are stored, inside or outside the shard.
+    #[must_use]
+    pub fn takes(&self, name: &impl AsRef<str>) -> bool {
+        self.shard_state.kept.contains(name.as_ref()) || self.covers(name)
+    }
+
+    /// Keeps records about a name from now on. Returns `false` if there are too many such names.
+    pub fn keep(&mut self, name: &impl AsRef<str>) -> bool {
+        let (kept, name) = (&mut self.shard_state.kept, name.as_ref());
+        kept.contains(name) || (kept.len() < NAMES_KEPT_MAX && kept.insert(name.to_owned()))
+    }
+
+    /// No longer keeps records about a name that is outside the shard. Returns the removed keys.
+    pub fn release(&mut self, name: &impl AsRef<str>) -> Vec<Key> {
+        if !self.shard_state.kept.remove(name.as_ref()) || self.covers(name) {
+            return vec![];
+        }
+        let part = Shard::around(ShardKey::of_name(name.as_ref()), u8::MAX);
+        self.give_up(Range::of_part(part))
+    }
+
+    /// Sets the maximum depth, which must leave enough replicas of every half. A deeper shard is extended at once.
+    pub fn allow_depth(&mut self, deepest: u8) {
+        self.shard_state.deepest = deepest.min(DEPTH_MAX);
+        if self.shard_state.part.depth() > self.shard_state.deepest {
+            self.widen_to(self.shard_state.deepest);
+        }
+    }
+
+    /// Halves the shard until it fits. Returns the removed keys.
+    pub fn split(&mut self) -> Vec<Key> {
+        let mut given_up = vec![];
+        while self.shard_state.total() > self.shard_state.max
+            && self.part().depth() < self.shard_state.deepest
+        {
+            given_up.extend(self.narrow_to(self.part().depth() + 1));
+        }
+        given_up
+    }
+
+    /// Reduces the shard to this depth, as far as permitted. Returns the removed keys.
+    pub fn narrow_to(&mut self, depth: u8) -> Vec<Key> {
+        let mut given_up = vec![];
+        while self.part().depth() < depth.min(self.shard_state.deepest) {
+            self.shard_state.part = Shard::around(self.shard_state.position, self.part().depth() + 1);
+            given_up.extend(self.give_up(Range::of_part(self.part().sibling())));
+            self.count_anew();
+        }
+        given_up
+    }
+
+    /// Whether the shard is small enough to add its other half.
+    #[must_use]
+    pub fn is_roomy(&self) -> bool {
+        self.part().depth() > 0 && self.shard_state.total() < self.shard_state.max / 8 * WIDEN_EIGHTHS
+    }
+
+    /// Adds the other half of the shard. The caller must request its records.
+    pub fn merge(&mut self) {
+        self.widen_to(self.part().depth().saturating_sub(1));
+    }
+
+    fn widen_to(&mut self, depth: u8) {
+        self.shard_state.part = Shard::around(self.shard_state.position, depth);
+        self.count_anew();
+    }
+
+    fn count_anew(&mut self) {
+        self.shard_state.overflows = false;
+        self.shard_state.counts.clear();
+        let range = Range::of_part(self.part());
+        for (hash, place) in self.entries.range(range.first()..=range.last()) {
+            self.shard_state.count(place.kind(), *hash);
+        }
+    }
+
+    /// Removes the records of a range, except those that are kept for another reason.
+    fn give_up(&mut self, range: Range) -> Vec<Key> {
+        let places = self.entries.range(range.first()..=range.last());
+        let keys = places.map(|(hash, place): (&u64, &Entry)| (*hash, place.key()));
+        let unkept: Vec<_> = keys.filter(|(_, key)| !self.shard_state.keeps(key)).collect();
+        unkept.iter().for_each(|(hash, _)| self.remove(*hash));
+        unkept.into_iter().map(|(_, key)| key).collect()
+    }
+
+    /// Whether the record with this key hash is replicated globally or belongs to our shard.
+    pub(crate) fn is_in_part(&self, hash: u64) -> bool {
+        hash >> 63 == 0 || self.part().covers_hash(hash)
+    }
+
+    /// As [`Registry::room_for`], for a shard that cannot be made smaller. Each kind has a guaranteed share.
+    pub(super) fn room_in_part(&self, key: &Key, hash: u64) -> Result<Option<u64>, RefusalReason> {
+        if !self.part().covers_hash(hash) || !self.is_full() || self.shard_state.keeps(key) {
+            return Ok(None);
+        }
+        let is_beyond_share = |kind: &Kind| {
+            let count = self.shard_state.counts.get(kind).copied().unwrap_or(0);
+            count > 0 && count >= self.shard_state.max * tenths(*kind) / 10
+        };
+        let others = self.shard_state.counts.keys().copied().find(is_beyond_share);
+        let kind = if is_beyond_share(&key.kind) { key.kind } else { others.unwrap_or(key.kind) };
+        let highest = self.highest_in_part(kind).ok_or(RefusalReason::TotalQuota)?;
+        if kind != key.kind || *key < highest.0 {
+            Ok(Some(highest.1))
+        } else {
+            Err(RefusalReason::TotalQuota)
+        }
+    }
+
+    fn highest_in_part(&self, kind: Kind) -> Option<(Key, u64)> {
+        let owners = self.owners.range(super::all_owners(kind)).rev();
+        let mut all = owners.flat_map(|((_, owner), names)| {
+            names
+                .iter()
+                .rev()
+                .map(move |(name, hash)| (Key { kind, owner: *owner, name: name.clone() }, *hash))
+        });
+        all.find(|(key, hash)| self.part().covers_hash(*hash) && !self.shard_state.keeps(key))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,74 @@
+//! Commands of other programs: like git and cargo, `hopmesh NAME` runs `hopmesh-NAME` if there is no built-in command
+//! with that name.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::Global;
+use super::failure::Failure;
+
+/// Packages install programs here that should not be on the PATH.
+const LIBEXEC: &str = "/usr/libexec/hopmesh";
+/// The prefix of these programs' names.
+const PREFIX: &str = "hopmesh-";
+
+/// The directories to search, in order.
+pub(super) fn folders() -> Vec<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&path).chain([LIBEXEC.into()]).collect()
+}
+
+/// The program that provides the command `name`, if it is installed.
+pub(super) fn find(name: &str, folders: &[PathBuf]) -> Option<PathBuf> {
+    // A name with a slash could refer to a file outside these directories.
+    let file = (!name.contains('/')).then(|| format!("{PREFIX}{name}"))?;
+    folders.iter().map(|folder| folder.join(&file)).find(|path| is_program(path))
+}
+
+/// The names of all commands that installed programs provide.
+pub(super) fn installed(folders: &[PathBuf]) -> BTreeSet<String> {
+    let entries = folders.iter().filter_map(|folder| folder.read_dir().ok()).flatten().flatten();
+    let name = |path: PathBuf| path.file_name()?.to_str()?.strip_prefix(PREFIX).map(str::to_owned);
+    entries.map(|entry| entry.path()).filter(|path| is_program(path)).filter_map(name).collect()
+}
+
+/// Replaces this process with `program`. Passes the global options first, then the program's own arguments unchanged.
+/// Returns only if the program cannot be run.
+pub(super) fn run(program: &Path, global: &Global, arguments: &[OsString]) -> Failure {
+    let error = Command::new(program).args(global.arguments()).args(arguments).exec();
+    Failure::Failed(format!("{} cannot be run: {error}", program.display()))
+}
+
+fn is_program(path: &Path) -> bool {
+    path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs::{self, Permissions};
+
+    #[test]
+    fn programs_of_the_right_name_are_commands() {
+        let [first, second] = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+        for (folder, name, mode) in [
+            (&first, "hopmesh-notes", 0o644),
+            (&second, "hopmesh-notes", 0o755),
+            (&second, "hopmesh-work", 0o755),
+            (&second, "notes", 0o755),
+        ] {
+            let path = folder.path().join(name);
+            fs::write(&path, "").unwrap();
+            fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap();
+        }
+        let folders = [first.path().into(), "/nonexistent".into(), second.path().into()];
+        assert_eq!(find("notes", &folders), Some(second.path().join("hopmesh-notes")));
+        assert_eq!(installed(&folders).into_iter().collect::<Vec<_>>(), ["notes", "work"]);
+        assert_eq!(find("nothing", &folders), None);
+        assert_eq!(find("x/../hopmesh-notes", &folders), None);
+    }
+}

@@ -1,0 +1,76 @@
+//! Tests of `whois`: arguments, JSON and text output.
+
+use serde_json::json;
+use tonic::Status;
+
+use super::{FakeDaemon, assert_sends};
+
+/// A daemon that knows itself, a node with tags and services, and a guest.
+fn daemon() -> FakeDaemon {
+    let texts = |texts: &[&str]| texts.iter().map(ToString::to_string).collect::<Vec<_>>();
+    FakeDaemon::new().on(move |request: api::WhoIsRequest| match request.address.as_str() {
+        "10.7.0.1" => Ok(api::WhoIsReply {
+            node: "a".to_owned(),
+            id: "a0a1".to_owned(),
+            roles: texts(&["admin"]),
+            is_self: true,
+            ..api::WhoIsReply::default()
+        }),
+        "10.7.0.2" => Ok(api::WhoIsReply {
+            node: "b".to_owned(),
+            id: "b0b1".to_owned(),
+            roles: texts(&["member", "hop"]),
+            tags: texts(&["web"]),
+            services: texts(&["db", "mail"]),
+            ..api::WhoIsReply::default()
+        }),
+        "10.7.0.3" => Ok(api::WhoIsReply {
+            guest: Some("phone".to_owned()),
+            host: "b".to_owned(),
+            host_id: "b0b1".to_owned(),
+            ..api::WhoIsReply::default()
+        }),
+        _ => Err(Status::not_found("no machine of this network has the address")),
+    })
+}
+
+#[test]
+fn whois_shows_what_is_known_of_a_machine() {
+    let daemon = daemon();
+    for (address, golden) in [
+        ("10.7.0.1", "node   a (this machine)\nid     a0a1\nroles  admin\n"),
+        (
+            "10.7.0.2:51724",
+            "node      b\nid        b0b1\nroles     member hop\ntags      web\nservices  db mail\n",
+        ),
+        ("10.7.0.3", "guest    phone\nhost     b\nhost id  b0b1\n"),
+    ] {
+        let done = daemon.run(&["whois", address]);
+        assert_eq!((done.code, done.out.as_str(), done.err.as_str()), (0, golden, ""), "{address}");
+    }
+    let done = daemon.run(&["whois", "192.0.2.1"]);
+    let sentence = "hopmesh: no machine of this network has the address\n";
+    assert_eq!((done.code, done.out.as_str(), done.err.as_str()), (1, "", sentence));
+}
+
+#[test]
+fn programs_can_tell_a_guest_from_its_host() {
+    let daemon = daemon();
+    let node = json!({
+        "node": "b", "id": "b0b1", "roles": ["member", "hop"], "tags": ["web"], "services": ["db", "mail"],
+        "is_self": false,
+    });
+    assert_eq!(daemon.run(&["whois", "10.7.0.2", "--json"]).json(), node);
+    let guest = json!({ "guest": "phone", "host": "b", "host_id": "b0b1" });
+    assert_eq!(daemon.run(&["whois", "10.7.0.3", "--json"]).json(), guest);
+}
+
+#[test]
+fn the_port_of_an_address_is_not_sent() {
+    for (word, address) in
+        [("fd12::9", "fd12::9"), ("[fd12::9]:443", "fd12::9"), ("[::ffff:10.7.0.2]:1", "::ffff:10.7.0.2")]
+    {
+        let request = api::WhoIsRequest { address: address.to_owned() };
+        assert_sends::<_, api::WhoIsReply>(&["whois", word], request);
+    }
+}

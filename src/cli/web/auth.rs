@@ -1,0 +1,176 @@
+//! Authorizes requests for the page. The first browser that presents the token receives a session cookie.
+//!
+//! Other programs on this machine can connect to a loopback port. So can any web site in a local browser, with a form
+//! or a script, or with a name that resolves to 127.0.0.1 (DNS rebinding). Therefore a request must contain our host
+//! name, must not come from another site, and must carry a secret that only one browser has.
+
+use std::net::SocketAddr;
+
+use data_encoding::HEXLOWER;
+use hyper::header::{COOKIE, HeaderName, ORIGIN};
+use hyper::http::request::Parts;
+use hyper::{Method, StatusCode};
+use subtle::ConstantTimeEq;
+
+use crate::io::entropy;
+use crate::io::loopback::{hosts, is_meant};
+
+const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+/// Length of a secret in bytes, far beyond what can be guessed.
+const SECRET_LENGTH: usize = 32;
+
+/// A secret as hexadecimal digits.
+struct Secret(String);
+
+impl Secret {
+    fn new() -> Self {
+        let mut bytes = [0; SECRET_LENGTH];
+        entropy::fill(&mut bytes);
+        Self(HEXLOWER.encode(&bytes))
+    }
+
+    /// Compares in constant time, so that the timing does not reveal the position of a difference.
+    fn is(&self, other: &str) -> bool {
+        self.0.as_bytes().ct_eq(other.as_bytes()).into()
+    }
+}
+
+/// The resource that a valid request is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wish {
+    /// Exchange the token for the cookie.
+    Cookie,
+    Page,
+    Style,
+    Script,
+    State,
+}
+
+/// Why a request is rejected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Refusal {
+    /// The `Host` header is missing or contains another name.
+    Host,
+    /// Another site sent the request.
+    Origin,
+    /// The method is not GET.
+    Method,
+    /// The token is wrong.
+    Token,
+    /// The token was already used.
+    Used,
+    /// The cookie is missing or wrong.
+    Cookie,
+    /// The path does not exist.
+    Path,
+}
+
+impl Refusal {
+    pub(super) fn status(self) -> StatusCode {
+        match self {
+            Self::Host => StatusCode::MISDIRECTED_REQUEST,
+            Self::Origin | Self::Token | Self::Used | Self::Cookie => StatusCode::FORBIDDEN,
+            Self::Method => StatusCode::METHOD_NOT_ALLOWED,
+            Self::Path => StatusCode::NOT_FOUND,
+        }
+    }
+
+    pub(super) fn sentence(self) -> &'static str {
+        match self {
+            Self::Host => "Wrong host name: open the URL that `hopmesh web` printed.",
+            Self::Origin => {
+                "This request came from another page: open the URL that `hopmesh web` printed directly."
+            }
+            Self::Method => "This page is read-only: use GET.",
+            Self::Token => "Wrong token: open the URL that `hopmesh web` printed.",
+            Self::Used => {
+                "This URL works only once and was already used: run `hopmesh web` again for a new one."
+            }
+            Self::Cookie => "This browser is not authorized: open the URL that `hopmesh web` printed.",
+            Self::Path => "Not found.",
+        }
+    }
+}
+
+/// The secrets of the page, and its host names.
+pub(super) struct Auth {
+    hosts: [String; 2],
+    cookie_name: String,
+    /// `None` after it was used.
+    token: Option<Secret>,
+    session: Secret,
+}
+
+impl Auth {
+    /// Creates the secrets for the page at `address`. Also returns the URL that opens the page once.
+    pub(super) fn new(address: SocketAddr) -> (Self, String) {
+        let token = Secret::new();
+        let url = format!("http://{address}/?token={}", token.0);
+        let auth = Self {
+            hosts: hosts(address),
+            // Browsers share cookies between all ports of a host, so the name contains the port.
+            cookie_name: format!("hopmesh-{}", address.port()),
+            token: Some(token),
+            session: Secret::new(),
+        };
+        (auth, url)
+    }
+
+    /// The cookie that replaces the token.
+    pub(super) fn cookie(&self) -> String {
+        format!("{}={}; Path=/; HttpOnly; SameSite=Strict", self.cookie_name, self.session.0)
+    }
+
+    /// Authorizes a request. A valid token can be used only once.
+    pub(super) fn judge(&mut self, request: &Parts) -> Result<Wish, Refusal> {
+        if !is_meant(request, &self.hosts) {
+            return Err(Refusal::Host);
+        }
+        self.check_origin(request)?;
+        if request.method != Method::GET {
+            return Err(Refusal::Method);
+        }
+        let query = request.uri.query().unwrap_or_default();
+        if let ("/", Some(token)) = (request.uri.path(), query.strip_prefix("token=")) {
+            return self.use_up(token);
+        }
+        if !self.has_cookie(request) {
+            return Err(Refusal::Cookie);
+        }
+        match request.uri.path() {
+            "/" => Ok(Wish::Page),
+            "/page.css" => Ok(Wish::Style),
+            "/page.js" => Ok(Wish::Script),
+            "/state.json" => Ok(Wish::State),
+            _ => Err(Refusal::Path),
+        }
+    }
+
+    /// Browsers report the origin of scripts and forms. A URL that the user opens has no origin.
+    fn check_origin(&self, request: &Parts) -> Result<(), Refusal> {
+        let is_ours = |origin: &str| {
+            origin.strip_prefix("http://").is_some_and(|host| self.hosts.iter().any(|ours| ours == host))
+        };
+        let all = |name, is_fine: &dyn Fn(&str) -> bool| {
+            request.headers.get_all(name).iter().all(|value| value.to_str().is_ok_and(is_fine))
+        };
+        let is_here = |site: &str| ["same-origin", "none"].contains(&site);
+        if all(&ORIGIN, &is_ours) && all(&FETCH_SITE, &is_here) { Ok(()) } else { Err(Refusal::Origin) }
+    }
+
+    fn use_up(&mut self, token: &str) -> Result<Wish, Refusal> {
+        let Some(ours) = &self.token else { return Err(Refusal::Used) };
+        if !ours.is(token) {
+            return Err(Refusal::Token);
+        }
+        self.token = None;
+        Ok(Wish::Cookie)
+    }
+
+    fn has_cookie(&self, request: &Parts) -> bool {
+        let lines = request.headers.get_all(COOKIE).iter().filter_map(|line| line.to_str().ok());
+        let mut cookies =
+            lines.flat_map(|line| line.split(';')).filter_map(|cookie| cookie.trim().split_once('='));
+        cookies.any(|(name, value)| name == self.cookie_name && self.session.is(value))
+    }
+}

@@ -1,0 +1,215 @@
+//! Decides what each caller may do.
+//!
+//! Every user can connect to the socket. The kernel identifies the user of each connection, and each method is
+//! authorized before its request is parsed.
+
+use config::Permission;
+use tokio::net::UnixStream;
+use tonic::Status;
+
+use super::GROUP;
+use super::accounts::Accounts;
+use super::programs::{FOLDERS, Permissions, permissions_of};
+
+/// Who may call a method.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    /// Only root and the daemon's own user, who can read the daemon's keys from the state directory. Members of the
+    /// group can control the daemon, but that right can be revoked; a copied key cannot.
+    Owner,
+    /// Also members of the group [`GROUP`].
+    Operator,
+    /// Also the users of programs with this permission.
+    Program(Permission),
+}
+
+/// The user of a connection, according to the kernel.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Caller {
+    /// Effective user ID, if the kernel provides it.
+    pub(super) uid: Option<u32>,
+    rights: Rights,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Rights {
+    Owner,
+    Operator,
+    /// The user of a program, or any other user.
+    Program(Permissions),
+}
+
+impl Caller {
+    /// Identifies the process at the other end of `stream`. The account files are read again for each connection, so
+    /// that new members of the group need not wait for a restart. Root and the daemon's own user do not need them.
+    pub(super) fn of(stream: &UnixStream, daemon_uid: u32) -> Self {
+        let Ok(credentials) = stream.peer_cred() else {
+            return Self { uid: None, rights: Rights::Program(Permissions::default()) };
+        };
+        let (uid, gid) = (credentials.uid(), credentials.gid());
+        let rights = rights(uid, &[], daemon_uid, None).unwrap_or_else(|| {
+            let accounts = Accounts::read();
+            let groups = [accounts.groups_of(uid), vec![gid]].concat();
+            let program = || Rights::Program(permissions_of(&accounts.names_of(uid), &FOLDERS));
+            rights(uid, &groups, daemon_uid, accounts.group_id(GROUP)).unwrap_or_else(program)
+        });
+        Self { uid: Some(uid), rights }
+    }
+
+    /// Whether the caller is root.
+    #[must_use]
+    pub fn is_root(&self) -> bool {
+        self.uid == Some(0)
+    }
+
+    /// Returns `PERMISSION_DENIED` with an explanation, unless the caller may call a method with this access.
+    pub(super) fn check(&self, access: Access) -> Result<(), Status> {
+        let refusal = match (&self.rights, access) {
+            (Rights::Owner, _) | (Rights::Operator, Access::Operator | Access::Program(_)) => return Ok(()),
+            (Rights::Program(Permissions { allow, .. }), Access::Program(needed))
+                if allow.contains(&needed) =>
+            {
+                return Ok(());
+            }
+            (_, Access::Owner) => {
+                "only root may do this, because it returns a key: run it with sudo".to_owned()
+            }
+            (Rights::Program(Permissions { allow, .. }), Access::Program(needed)) if !allow.is_empty() => {
+                let [folder, _] = FOLDERS;
+                format!(
+                    "{} may not do this: add \"{needed}\" to `allow` in its file in {folder}",
+                    self.name()
+                )
+            }
+            (Rights::Program(_), Access::Operator | Access::Program(_)) => {
+                let advice = format!("run as root or join the group {GROUP}");
+                format!("{} may not control this daemon: {advice}", self.name())
+            }
+        };
+        Err(Status::permission_denied(refusal))
+    }
+
+    /// Returns `PERMISSION_DENIED` with an explanation, unless the caller may write application records in this
+    /// namespace.
+    pub fn check_namespace(&self, namespace: &str) -> Result<(), Status> {
+        match &self.rights {
+            Rights::Program(Permissions { namespaces, .. }) if !namespaces.contains(namespace) => {
+                let [folder, _] = FOLDERS;
+                Err(Status::permission_denied(format!(
+                    "{} may not write records in the namespace {namespace}: add \"{namespace}\" to `namespaces` in its file in {folder}",
+                    self.name()
+                )))
+            }
+            Rights::Owner | Rights::Operator | Rights::Program(_) => Ok(()),
+        }
+    }
+
+    /// The user in messages.
+    fn name(&self) -> String {
+        self.uid.map_or_else(|| "an unknown user".to_owned(), |uid| format!("user {uid}"))
+    }
+}
+
+/// The rights of a user in these groups, or `None` if the user is neither the owner nor an operator. `group` is the ID
+/// of [`GROUP`], if that exists.
+fn rights(uid: u32, groups: &[u32], daemon_uid: u32, group: Option<u32>) -> Option<Rights> {
+    if [0, daemon_uid].contains(&uid) {
+        Some(Rights::Owner)
+    } else {
+        group.filter(|group| groups.contains(group)).map(|_| Rights::Operator)
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    pub(in crate::control) fn owner() -> Caller {
+        Caller { uid: Some(0), rights: Rights::Owner }
+    }
+
+    /// A user of no program, or of one with these permissions.
+    pub(in crate::control) fn user(uid: u32, permissions: &[Permission]) -> Caller {
+        let allow = permissions.iter().copied().collect();
+        Caller { uid: Some(uid), rights: Rights::Program(Permissions { allow, ..Permissions::default() }) }
+    }
+
+    #[test]
+    fn only_root_the_daemons_user_and_the_group_pass() {
+        let (daemon, hopmesh) = (500, Some(990));
+        for (uid, groups, expected) in [
+            (0, &[0][..], Some(Rights::Owner)),
+            (500, &[500], Some(Rights::Owner)),
+            (1000, &[990], Some(Rights::Operator)),
+            (1000, &[27, 990, 1000], Some(Rights::Operator)),
+            (1000, &[27, 1000], None),
+            (1000, &[500, 500], None),
+            (990, &[1000], None),
+            (u32::MAX, &[0, 0], None),
+        ] {
+            assert_eq!(rights(uid, groups, daemon, hopmesh), expected, "{uid} {groups:?}");
+        }
+        assert_eq!(rights(1000, &[0, 0], daemon, None), None, "no group, no members");
+    }
+
+    #[test]
+    fn a_denial_says_who_and_what_to_do() {
+        let status = user(1000, &[]).check(Access::Operator).unwrap_err();
+        assert_eq!(status.code(), tonic::Code::PermissionDenied);
+        assert_eq!(
+            status.message(),
+            "user 1000 may not control this daemon: run as root or join the group hopmesh"
+        );
+        let unknown = Caller { uid: None, ..user(0, &[]) };
+        assert!(unknown.check(Access::Operator).is_err());
+        assert!(!unknown.is_root());
+    }
+
+    #[test]
+    fn each_access_admits_its_callers() {
+        let [owner, operator] =
+            [Rights::Owner, Rights::Operator].map(|rights| Caller { uid: Some(1000), rights });
+        let hub = user(990, &[Permission::WhoIs]);
+        let [whois, watch] = [Permission::WhoIs, Permission::Watch].map(Access::Program);
+        for (access, admitted) in [
+            (Access::Owner, [true, false, false]),
+            (Access::Operator, [true, true, false]),
+            (whois, [true, true, true]),
+            (watch, [true, true, false]),
+        ] {
+            let callers = [&owner, &operator, &hub];
+            assert_eq!(callers.map(|caller| caller.check(access).is_ok()), admitted, "{access:?}");
+        }
+        let refusal = hub.check(watch).unwrap_err();
+        assert_eq!(
+            refusal.message(),
+            "user 990 may not do this: add \"watch\" to `allow` in its file in /etc/hopmesh/callers"
+        );
+        assert!(operator.check(Access::Owner).unwrap_err().message().ends_with("run it with sudo"));
+    }
+
+    #[test]
+    fn a_program_writes_records_only_in_its_namespaces() {
+        let permissions =
+            Permissions { allow: [Permission::Records].into(), namespaces: ["hub".to_owned()].into() };
+        let hub = Caller { uid: Some(990), rights: Rights::Program(permissions) };
+        assert!(hub.check_namespace("hub").is_ok());
+        let refusal = hub.check_namespace("work").unwrap_err();
+        assert_eq!(refusal.code(), tonic::Code::PermissionDenied);
+        assert_eq!(
+            refusal.message(),
+            "user 990 may not write records in the namespace work: add \"work\" to `namespaces` in its file in /etc/hopmesh/callers"
+        );
+        assert!(user(990, &[Permission::Records]).check_namespace("hub").is_err());
+        for rights in [Rights::Owner, Rights::Operator] {
+            assert!(Caller { uid: Some(1000), rights }.check_namespace("work").is_ok());
+        }
+    }
+
+    #[tokio::test]
+    async fn our_own_process_is_the_daemons_user() {
+        let (ours, _theirs) = UnixStream::pair().unwrap();
+        let uid = rustix::process::geteuid().as_raw();
+        assert_eq!(Caller::of(&ours, uid), Caller { uid: Some(uid), rights: Rights::Owner });
+    }
+}

@@ -1,0 +1,112 @@
+//! The files in which packages declare what their programs may do. They are read again for each connection of a user
+//! who may not do everything, so that an installed package need not restart the daemon.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use config::{Permission, Program};
+
+/// The folder for the administrator's files, and the one for those of packages. A file in the first replaces the file
+/// with the same name in the second.
+pub(super) const FOLDERS: [&str; 2] = ["/etc/hopmesh/callers", "/usr/lib/hopmesh/callers"];
+
+/// What the user of a program may do. Other users have no permissions.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Permissions {
+    /// What the user may call.
+    pub(super) allow: BTreeSet<Permission>,
+    /// Namespaces in which the user may write application records.
+    pub(super) namespaces: BTreeSet<String>,
+}
+
+/// What a user with these names may do.
+pub(super) fn permissions_of(names: &[&str], folders: &[impl AsRef<Path>]) -> Permissions {
+    let mut permissions = Permissions::default();
+    for program in read(folders).into_values().filter_map(|(_, program)| program.ok()) {
+        if names.contains(&program.user.as_str()) {
+            permissions.allow.extend(program.allow);
+            permissions.namespaces.extend(program.namespaces);
+        }
+    }
+    permissions
+}
+
+/// One sentence for each file with an error. Such a file permits nothing.
+#[must_use]
+pub fn problems() -> Vec<String> {
+    problems_in(&FOLDERS)
+}
+
+fn problems_in(folders: &[impl AsRef<Path>]) -> Vec<String> {
+    let problem = |(path, program): (PathBuf, Result<Program, String>)| {
+        Some(format!("{} permits nothing until it is corrected: {}.", path.display(), program.err()?))
+    };
+    read(folders).into_values().filter_map(problem).collect()
+}
+
+/// All files by name, each with its content or the reason why that is invalid.
+fn read(folders: &[impl AsRef<Path>]) -> BTreeMap<OsString, (PathBuf, Result<Program, String>)> {
+    let mut files = BTreeMap::new();
+    // A folder that does not exist is empty.
+    for entry in folders.iter().filter_map(|folder| folder.as_ref().read_dir().ok()).flatten().flatten() {
+        let path = entry.path();
+        if path.extension().is_some_and(|extension| extension == "toml") {
+            files.entry(entry.file_name()).or_insert_with(|| {
+                let text = fs::read_to_string(&path).map_err(|error| error.to_string());
+                let program = text.and_then(|text| Program::parse(&text).map_err(|error| error.to_string()));
+                (path, program)
+            });
+        }
+    }
+    files
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Two folders with these files.
+    fn folders(files: [&[(&str, &str)]; 2]) -> [tempfile::TempDir; 2] {
+        files.map(|files| {
+            let folder = tempfile::tempdir().unwrap();
+            for (name, text) in files {
+                fs::write(folder.path().join(name), text).unwrap();
+            }
+            folder
+        })
+    }
+
+    #[test]
+    fn a_user_may_do_what_the_files_for_its_names_say() {
+        let hub = "user = \"hub\"\nallow = [\"whois\", \"watch\"]\n";
+        let more = "user = \"hub\"\nallow = [\"services\"]\nnamespaces = [\"hub\"]\n";
+        let folders = folders([&[], &[("hub.toml", hub), ("more.toml", more), ("hub.toml.orig", "user")]]);
+        let of = |names: &[&str]| permissions_of(names, &folders);
+        let expected = Permissions {
+            allow: [Permission::WhoIs, Permission::Services, Permission::Watch].into(),
+            namespaces: ["hub".to_owned()].into(),
+        };
+        assert_eq!(of(&["hub"]), expected);
+        assert_eq!(of(&["alias", "hub"]), expected);
+        assert_eq!([of(&["work"]), of(&[])], [Permissions::default(), Permissions::default()]);
+        assert!(problems_in(&folders).is_empty());
+        assert_eq!(permissions_of(&["hub"], &["/nonexistent"]), Permissions::default());
+    }
+
+    #[test]
+    fn the_administrators_file_replaces_the_packages_even_with_an_error() {
+        let hub = ("hub.toml", "user = \"hub\"\nallow = [\"whois\", \"publish\"]\n");
+        let fewer = ("hub.toml", "user = \"hub\"\nallow = [\"whois\"]\n");
+        let wrong = ("hub.toml", "user = \"hub\"\nallow = [\"fly\"]\n");
+        let fewer = folders([&[fewer], &[hub]]);
+        assert_eq!(permissions_of(&["hub"], &fewer).allow, BTreeSet::from([Permission::WhoIs]));
+        let wrong = folders([&[wrong], &[hub]]);
+        assert_eq!(permissions_of(&["hub"], &wrong), Permissions::default());
+        let path = wrong[0].path().join("hub.toml").display().to_string();
+        let problems = problems_in(&wrong);
+        assert!(problems.len() == 1 && problems[0].starts_with(&path), "{problems:?}");
+        assert!(problems[0].contains("line 2") && problems[0].contains("fly"), "{problems:?}");
+    }
+}

@@ -1,0 +1,250 @@
+//! DNS for this machine's programs: the DNS server, and the settings of the host's resolver that point to it.
+//!
+//! A failure here never stops the node from starting. It becomes a problem in `status`.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use config::DnsHost;
+use tokio::sync::mpsc;
+use wire::address::ipv6_prefix;
+use wire::credential::Claims;
+
+use crate::dns::{Ask, Counted, Dns, Domain, Forwarding, PortRedirect, loopback_address};
+use crate::resolver::{Host, Kind, Plan, Resolver, Zone, restore};
+use crate::store::StateDirectory;
+
+/// The port that resolvers query. Most cannot use another one.
+const PORT: u16 = 53;
+
+/// The DNS server and the host's resolver, if they are enabled.
+#[derive(Default)]
+pub(super) struct HostDns {
+    server: Option<Server>,
+    resolver: Option<Resolver>,
+    /// Whether the host sends us queries for all names, not only for mesh names.
+    is_everything: bool,
+    /// Why the server is not running, or why the host does not use it.
+    problem: Option<String>,
+}
+
+/// The running server and its settings.
+struct Server {
+    dns: Dns,
+    domain: String,
+    forwarding: Forwarding,
+    /// The addresses from the configuration, if it sets any.
+    listen: Option<Vec<SocketAddr>>,
+    /// Whether nftables rules redirect queries to the server, so that another program may use port 53.
+    is_led: bool,
+    interface: String,
+    index: u32,
+}
+
+/// Where the server gets its answers.
+pub(super) struct Sources {
+    /// The network's names.
+    pub(super) zone: Arc<ArcSwap<overlay::Zone>>,
+    /// Lookups that other members must answer.
+    pub(super) asks: mpsc::Sender<Ask>,
+    /// Rules for names outside the mesh.
+    pub(super) forwarding: Forwarding,
+}
+
+/// DNS for this machine's programs.
+#[derive(Default)]
+pub(super) struct NameService {
+    /// The server, and the host's resolver configuration that refers to it.
+    pub(super) server: HostDns,
+    /// Rules for forwarding queries for names outside the mesh. They outlive the server, which restarts when its settings
+    /// change.
+    pub(super) forwarding: Forwarding,
+}
+
+impl HostDns {
+    /// Starts the server and configures the host's resolver. The interface must have its addresses.
+    pub(super) async fn start(
+        settings: &config::Dns,
+        sources: Sources,
+        own: &Claims,
+        interface: &str,
+        index: u32,
+        state: &StateDirectory,
+        is_everything: bool,
+    ) -> Self {
+        if !settings.enabled {
+            return Self { is_everything, ..Self::default() };
+        }
+        let Sources { zone, asks, forwarding } = sources;
+        let listen = settings.listen.clone();
+        let network = zone.load().network.clone();
+        let v6 = ipv6_prefix(&own.network);
+        let started = Domain::new(&network, &settings.suffix, own.ipv4.trunc(), v6)
+            .map_err(|error| error.to_string())
+            .and_then(|domain| {
+                let name = domain.name();
+                let dns = Dns::start_asking(zone, domain, [], asks, forwarding.clone())
+                    .map_err(|error| error.to_string())?;
+                Ok((dns, name))
+            });
+        let (mut dns, domain) = match started {
+            Ok(started) => started,
+            Err(error) => {
+                let problem = format!("The DNS server is not running: {error}.");
+                tracing::warn!("{problem}");
+                return Self { problem: Some(problem), is_everything, ..Self::default() };
+            }
+        };
+        // Configured addresses are bound with exactly their ports, so other programs must leave these free.
+        let is_led = listen.is_none();
+        dns.rebind(addresses(listen.as_deref(), own), is_led);
+        tracing::info!(%domain, addresses = ?dns.addresses(), "the DNS server is running");
+        let interface = interface.to_owned();
+        let server = Server { dns, domain, forwarding, listen, is_led, interface, index };
+        let resolver = match settings.host {
+            DnsHost::Auto => Some(Resolver::detect(Host::default()).await),
+            DnsHost::Off => None,
+        };
+        let mut names = Self { server: Some(server), resolver, is_everything, problem: None };
+        names.tell_host(own, state).await;
+        names
+    }
+
+    /// Moves the server to this machine's new mesh addresses.
+    pub(super) async fn readdress(&mut self, own: &Claims, state: &StateDirectory) {
+        if let Some(Server { dns, listen, is_led, .. }) = &mut self.server {
+            dns.rebind(addresses(listen.as_deref(), own), *is_led);
+            self.tell_host(own, state).await;
+        }
+    }
+
+    /// The redirects that the server needs for queries to port 53.
+    pub(super) fn port_redirects(&self) -> Vec<PortRedirect> {
+        self.server.as_ref().map(|server| server.dns.port_redirects()).unwrap_or_default()
+    }
+
+    /// Binds port 53 itself, because the machine has no nftables and cannot redirect queries.
+    pub(super) async fn answer_at_own_ports(&mut self, own: &Claims, state: &StateDirectory) {
+        if self.server.as_mut().is_some_and(|server| std::mem::take(&mut server.is_led)) {
+            self.readdress(own, state).await;
+        }
+    }
+
+    /// Restores the host's resolver settings if another program has overwritten them. Returns whether it had.
+    pub(super) async fn hold(&mut self, own: &Claims, state: &StateDirectory) -> bool {
+        let Some(resolver) = &self.resolver else { return false };
+        let is_lost = resolver.is_lost();
+        if is_lost || self.problem.is_some() || matches!(resolver.kind(), Kind::Nothing(_)) {
+            // A different program may manage the host's resolver by now.
+            let found = Resolver::detect(Host::default()).await;
+            if found.kind() != resolver.kind() {
+                self.resolver = Some(found);
+            }
+            self.tell_host(own, state).await;
+        }
+        is_lost
+    }
+
+    /// Makes the host send us queries for all names, or only for mesh names again.
+    pub(super) async fn ask_everything(&mut self, is_everything: bool, own: &Claims, state: &StateDirectory) {
+        if std::mem::replace(&mut self.is_everything, is_everything) != is_everything {
+            self.tell_host(own, state).await;
+        }
+    }
+
+    /// Restores the host's resolver while the server still answers, then stops the server.
+    pub(super) async fn close(self, state: &StateDirectory) {
+        if let Some(mut resolver) = self.resolver
+            && let Err(error) = resolver.revert(state).await
+        {
+            tracing::warn!("{error}");
+        }
+        if let Some(server) = self.server {
+            server.dns.shutdown();
+        }
+    }
+
+    /// The server's query counters, or `None` if it is not running.
+    pub(super) fn counted(&self) -> Option<Counted> {
+        self.server.as_ref().map(|server| server.dns.counted())
+    }
+
+    /// The DNS section of `status`.
+    pub(super) fn view(&self) -> Option<api::Names> {
+        let server = self.server.as_ref()?;
+        let listen: Vec<String> = server.dns.addresses().iter().map(ToString::to_string).collect();
+        let host = match &self.resolver {
+            Some(resolver) => resolver.describe(),
+            None => format!(
+                "names under {} are available at {}; this machine's resolver is not changed",
+                server.domain,
+                listen.join(" ")
+            ),
+        };
+        Some(api::Names { domain: server.domain.clone(), listen, host })
+    }
+
+    /// One sentence per problem.
+    pub(super) fn problems(&self) -> impl Iterator<Item = String> {
+        let unheard = self.server.iter().flat_map(|server| server.dns.problems());
+        unheard.map(|problem| format!("{problem}.")).chain(self.problem.clone())
+    }
+
+    async fn tell_host(&mut self, own: &Claims, state: &StateDirectory) {
+        let (Some(server), Some(resolver)) = (&self.server, &mut self.resolver) else { return };
+        if matches!(resolver.kind(), Kind::Nothing(_)) {
+            return;
+        }
+        let plan = server.plan(own, self.is_everything);
+        self.problem = None;
+        // Programs that query only the first server must get every answer from it.
+        server.forwarding.serve_host(resolver.kind().asks_everything());
+        if plan.servers.is_empty() {
+            self.problem =
+                Some("This machine cannot resolve names of the mesh, because its resolver only queries port 53: add an address with port 53 to `dns.listen`.".to_owned());
+        } else if let Err(error) = resolver.apply(&plan, state).await {
+            self.problem = Some(format!("This machine does not resolve names of the mesh: {error}."));
+        }
+        if let Some(problem) = &self.problem {
+            tracing::warn!("{problem}");
+        }
+    }
+}
+
+impl Server {
+    /// The host's resolver settings. The mesh addresses come first, because every resolver can reach them through the
+    /// interface.
+    fn plan(&self, own: &Claims, is_everything: bool) -> Plan {
+        let mut servers: Vec<IpAddr> = self
+            .dns
+            .addresses()
+            .into_iter()
+            .filter(|address| address.port() == PORT)
+            .map(|address| address.ip())
+            .collect();
+        servers.sort_by_key(|address| (address.is_loopback(), address.is_ipv6()));
+        let ranges = own.network_prefixes().into_iter();
+        let zones = Zone::new(&self.domain).into_iter().chain(ranges.flat_map(Zone::reverse));
+        let (interface, index) = (self.interface.clone(), self.index);
+        Plan { interface, index, servers, zones: zones.collect(), is_everything }
+    }
+}
+
+/// Undoes changes to the host's resolver that a killed node left behind.
+pub(super) async fn restore_host(state: &StateDirectory) {
+    match restore(&Host::default(), state).await {
+        Ok(true) => tracing::info!("restored the host's resolver configuration after the last run"),
+        Ok(false) => {}
+        Err(error) => tracing::warn!("{error}"),
+    }
+}
+
+fn addresses(configured: Option<&[SocketAddr]>, own: &Claims) -> Vec<SocketAddr> {
+    if let Some(configured) = configured {
+        return configured.to_vec();
+    }
+    let loopback = IpAddr::V4(loopback_address(&own.network));
+    let mesh = [IpAddr::V4(own.ipv4.addr()), IpAddr::V6(own.ipv6())];
+    mesh.into_iter().chain([loopback]).map(|address| SocketAddr::new(address, PORT)).collect()
+}

@@ -1,0 +1,98 @@
+//! The gRPC services on the control socket, and who may call them. Each subject implements its service in its own file.
+
+use std::future::ready;
+
+use api::daemon_server::{self, DaemonServer};
+use api::diagnosis_server::{self, DiagnosisServer};
+use api::exits_server::{self, ExitsServer};
+use api::guests_server::{self, GuestsServer};
+use api::identity_server::{self, IdentityServer};
+use api::membership_server::{self, MembershipServer};
+use api::records_server::{self, RecordsServer};
+use api::routes_server::{self, RoutesServer};
+use api::services_server::{self, ServicesServer};
+use config::Permission;
+use hyper::Request;
+use tokio::sync::mpsc;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::Service as _;
+
+use super::control_thread::{ControlThread, Job};
+use super::records::Records;
+use crate::control::{Access, Answer, Caller};
+
+/// Who may call the method at `path`. Programs can get permissions only for the methods that are named here.
+pub(super) fn access(path: &str) -> Access {
+    let permission = match path {
+        "/hopmesh.v1.Membership/CreateRecoveryKey" => return Access::Owner,
+        "/hopmesh.v1.Identity/WhoIs" => Permission::WhoIs,
+        "/hopmesh.v1.Services/List" | "/hopmesh.v1.Services/Resolve" => Permission::Services,
+        "/hopmesh.v1.Services/Watch" => Permission::Watch,
+        "/hopmesh.v1.Services/Publish" | "/hopmesh.v1.Services/Unpublish" => Permission::Publish,
+        "/hopmesh.v1.Records/Put"
+        | "/hopmesh.v1.Records/Delete"
+        | "/hopmesh.v1.Records/Get"
+        | "/hopmesh.v1.Records/List"
+        | "/hopmesh.v1.Records/Watch" => Permission::Records,
+        "/hopmesh.v1.Diagnosis/Status" => Permission::Status,
+        "/hopmesh.v1.Diagnosis/Metrics" => Permission::Metrics,
+        _ => return Access::Operator,
+    };
+    Access::Program(permission)
+}
+
+/// The services for [`control::serve`](crate::control::serve), which send `jobs` to the control thread.
+pub(super) fn services(
+    jobs: mpsc::Sender<Job>,
+) -> impl Fn(&Caller, Request<Body>) -> Answer + Clone + Send + 'static {
+    move |caller, request| answer(ControlThread::new(jobs.clone(), caller.is_root()), caller, request)
+}
+
+/// Passes a request to the service that its path names.
+fn answer(thread: ControlThread, caller: &Caller, request: Request<Body>) -> Answer {
+    match request.uri().path().split('/').nth(1).unwrap_or_default() {
+        daemon_server::SERVICE_NAME => DaemonServer::new(thread).call(request),
+        diagnosis_server::SERVICE_NAME => DiagnosisServer::new(thread).call(request),
+        exits_server::SERVICE_NAME => ExitsServer::new(thread).call(request),
+        guests_server::SERVICE_NAME => GuestsServer::new(thread).call(request),
+        identity_server::SERVICE_NAME => IdentityServer::new(thread).call(request),
+        membership_server::SERVICE_NAME => MembershipServer::new(thread).call(request),
+        records_server::SERVICE_NAME => {
+            RecordsServer::new(Records::new(thread, caller.clone())).call(request)
+        }
+        routes_server::SERVICE_NAME => RoutesServer::new(thread).call(request),
+        services_server::SERVICE_NAME => ServicesServer::new(thread).call(request),
+        _ => Box::pin(ready(Ok(Status::unimplemented("this daemon has no such service").into_http()))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_method_that_is_named_here_exists() {
+        let generated = include_str!("../../api/src/generated/hopmesh.v1.rs");
+        let is_path = |text: &&str| text.starts_with("/hopmesh.v1.");
+        let paths: std::collections::BTreeSet<&str> = generated.split('"').filter(is_path).collect();
+        let of = |wanted: Access| -> Vec<&str> {
+            paths.iter().copied().filter(|path| access(path) == wanted).collect()
+        };
+        assert_eq!(of(Access::Owner), ["/hopmesh.v1.Membership/CreateRecoveryKey"]);
+        let programs = |permission| of(Access::Program(permission)).len();
+        let counts = [
+            (Permission::WhoIs, 1),
+            (Permission::Services, 2),
+            (Permission::Watch, 1),
+            (Permission::Publish, 2),
+            (Permission::Records, 5),
+            (Permission::Status, 1),
+            (Permission::Metrics, 1),
+        ];
+        for (permission, count) in counts {
+            assert_eq!(programs(permission), count, "{permission}");
+        }
+        assert_eq!(access("/hopmesh.v1.Membership/Invite"), Access::Operator);
+    }
+}

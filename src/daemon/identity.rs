@@ -1,0 +1,99 @@
+//! Identifies the machine behind a mesh address.
+
+use std::net::IpAddr;
+
+use overlay::WhoIs;
+use tonic::{Request, Response, Status};
+use wire::NodeId;
+
+use super::control_thread::ControlThread;
+use super::diagnosis::roles;
+use super::driver::Driver;
+use super::parse::parse_address;
+use super::refusal::{Refusal, RefusalKind};
+
+#[tonic::async_trait]
+impl api::identity_server::Identity for ControlThread {
+    async fn who_is(&self, call: Request<api::WhoIsRequest>) -> Result<Response<api::WhoIsReply>, Status> {
+        let address = parse_address(&call.into_inner().address)?;
+        self.run(move |driver| driver.who_is(address)).await.map(Response::new)
+    }
+}
+
+impl Driver {
+    fn who_is(&self, address: IpAddr) -> Result<api::WhoIsReply, Refusal> {
+        let found = self.node.who_is(address).ok_or_else(|| {
+            let [v4, v6] = self.own().network_prefixes();
+            let message = format!(
+                "no machine of this network has the address {address}: mesh addresses are in {v4} and {v6}, and `hopmesh peers` lists them"
+            );
+            Refusal::new(RefusalKind::NotFound, message)
+        })?;
+        Ok(reply(found, self.own().node))
+    }
+}
+
+/// The machine, as a message of the API. `own` is this node.
+fn reply(found: WhoIs, own: NodeId) -> api::WhoIsReply {
+    let texts = |names: &[wire::Name]| names.iter().map(ToString::to_string).collect();
+    match found {
+        WhoIs::Node(claims) => api::WhoIsReply {
+            node: claims.name.to_string(),
+            id: claims.node.to_string(),
+            roles: roles(&claims),
+            tags: texts(&claims.tags),
+            services: texts(&claims.services),
+            is_self: claims.node == own,
+            ..api::WhoIsReply::default()
+        },
+        WhoIs::Guest(guest) => api::WhoIsReply {
+            guest: Some(guest.name.to_string()),
+            host: guest.host_name.to_string(),
+            host_id: guest.host.to_string(),
+            ..api::WhoIsReply::default()
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use overlay::{GuestView, Identity, found};
+
+    #[test]
+    fn a_node_has_its_claims_and_a_guest_only_its_host() {
+        let identity = Identity::generate([1; 32]);
+        let range = "10.7.0.0/16".parse().unwrap();
+        let network = found("home".parse().unwrap(), "a".parse().unwrap(), range, &identity, 1, [2; 32]);
+        let mut claims = network.chain.claims().clone();
+        claims.tags = vec!["web".parse().unwrap()];
+        claims.services = vec!["db".parse().unwrap(), "mail".parse().unwrap()];
+        let node = reply(WhoIs::Node(Box::new(claims.clone())), identity.node());
+        let expected = api::WhoIsReply {
+            node: "a".to_owned(),
+            id: identity.node().to_string(),
+            roles: vec!["admin".to_owned()],
+            tags: vec!["web".to_owned()],
+            services: vec!["db".to_owned(), "mail".to_owned()],
+            is_self: true,
+            ..api::WhoIsReply::default()
+        };
+        assert_eq!(node, expected);
+        assert!(!reply(WhoIs::Node(Box::new(claims)), NodeId([9; 32])).is_self);
+
+        let guest = GuestView {
+            name: "phone".parse().unwrap(),
+            host: identity.node(),
+            host_name: "a".parse().unwrap(),
+            addresses: vec![],
+            key: wire::GuestKey([5; 32]),
+        };
+        let expected = api::WhoIsReply {
+            guest: Some("phone".to_owned()),
+            host: "a".to_owned(),
+            host_id: identity.node().to_string(),
+            ..api::WhoIsReply::default()
+        };
+        assert_eq!(reply(WhoIs::Guest(guest), identity.node()), expected);
+    }
+}

@@ -1,0 +1,98 @@
+//! Carries out the Node's outputs. State is written before the next output is taken, so later outputs may rely on it.
+
+use overlay::{Output, SocketId};
+
+use super::driver::Driver;
+use super::events;
+use super::state;
+use super::worker::ToWorker;
+use crate::io::clock;
+
+impl Driver {
+    /// Carries out the Node's outputs until it waits.
+    pub(super) fn drain_outputs(&mut self) {
+        let mut woken = false;
+        loop {
+            match self.node.poll_output(clock::now()) {
+                Output::Transmit { remote, bytes, ttl } => self.shared.send_with_ttl(remote, &bytes, ttl),
+                Output::TransmitWhole { remote, bytes, node, token } => {
+                    if !self.shared.send_whole(remote, &bytes) {
+                        self.node.handle_refused(node, token, clock::now());
+                    }
+                }
+                Output::InterfaceMtu(mtu) => self.host.wanted_mtu = Some(mtu.into()),
+                Output::Beacon(bytes) => self.discovery.beacon(&bytes),
+                Output::Dht(request) => self.discovery.ask_dht(request),
+                Output::Dial(address) => self.reach.dials.push(address),
+                Output::CloseStream(number) => self.reach.closed_streams.push(number),
+                Output::OpenSockets { first, count } => self.open_sockets(first, count),
+                Output::CloseSockets { first, count } => {
+                    (first.0..first.0.saturating_add(count))
+                        .for_each(|id| self.shared.udp.close_spare(SocketId(id)));
+                }
+                Output::Publish(tables) => self.shared.tables.store(tables),
+                Output::Release(packets) => {
+                    packets.into_iter().for_each(|packet| self.tell_worker(ToWorker::Released(packet)));
+                    woken = true;
+                }
+                Output::Unreachable { packet, reason } => {
+                    self.tell_worker(ToWorker::Unreachable(packet, reason));
+                    woken = true;
+                }
+                Output::Persist { file, bytes, ticket } => {
+                    let written = state::write(&self.files.directory, file, &bytes);
+                    self.node.handle_persisted(ticket, written.is_ok(), clock::now());
+                    match written {
+                        Ok(()) => drop(self.files.unwritten.remove(&file)),
+                        Err(error) => {
+                            tracing::error!("{error}");
+                            self.files.failure = Some(error.to_string());
+                            self.files.unwritten.insert(file, error.to_string());
+                        }
+                    }
+                }
+                Output::PingDone { ticket, outcome } => self.ping_done(ticket, outcome),
+                Output::Addresses(addresses) => {
+                    tracing::info!(?addresses, "an admin has changed this machine's mesh addresses");
+                    self.host.has_new_addresses = true;
+                }
+                Output::Guests(hosted) => self.set_guests(&hosted),
+                Output::Routes(routes) => self.routes.wanted = Some(routes),
+                Output::Zone(zone) => {
+                    self.services.handle_zone(zone.clone());
+                    self.snapshots.zone.store(zone);
+                }
+                Output::AppRecords(records) => drop(self.snapshots.app_records.send_replace(records)),
+                Output::Found { name, zone } => self.pending.found.push((name, zone)),
+                Output::Event(event) => {
+                    self.telemetry.tally.note(&event);
+                    events::log(&event);
+                }
+                Output::Wait(deadline, _) => {
+                    self.lifecycle.deadline = deadline;
+                    break;
+                }
+            }
+        }
+        if woken {
+            self.shared.wake_first();
+        }
+        self.tell_found();
+        self.tell_guests();
+        self.tell_renamed();
+    }
+
+    fn open_sockets(&self, first: SocketId, count: u16) {
+        for id in first.0..first.0.saturating_add(count) {
+            if let Err(error) = self.shared.udp.open_spare(SocketId(id)) {
+                tracing::debug!(id, %error, "a spare socket could not be opened");
+            }
+        }
+    }
+
+    pub(super) fn tell_worker(&self, message: ToWorker) {
+        if self.to_worker.try_send(message).is_err() {
+            self.shared.drops.count(overlay::DropReason::StagedFull);
+        }
+    }
+}

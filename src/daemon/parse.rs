@@ -1,0 +1,39 @@
+//! Parses values that occur in the requests of several subjects.
+
+use std::net::IpAddr;
+
+use wire::Name;
+
+use super::refusal::{Refusal, invalid};
+
+/// Maximum length of a text that identifies a node, in bytes: that of a DNS name.
+const NODE_TEXT_MAX: usize = 255;
+
+/// A name, a mesh address or a prefix of a node ID, without control characters. The Node looks it up.
+pub(super) fn parse_node(text: String) -> Result<String, Refusal> {
+    if text.is_empty() || text.len() > NODE_TEXT_MAX || text.contains(char::is_control) {
+        return Err(invalid("expected a node's name, mesh address or ID prefix"));
+    }
+    Ok(text)
+}
+
+pub(super) fn parse_names(texts: &[String]) -> Result<Vec<Name>, Refusal> {
+    texts.iter().map(|text| text.parse().map_err(invalid)).collect()
+}
+
+pub(super) fn parse_address(text: &str) -> Result<IpAddr, Refusal> {
+    text.parse().map_err(|_| invalid(format!("{text:?} is not an IP address")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_is_a_short_text_without_control_characters() {
+        assert_eq!(parse_node("b".to_owned()).unwrap(), "b");
+        for text in ["", "a\x1b[2J", &"x".repeat(256)] {
+            assert!(parse_node(text.to_owned()).is_err(), "{text:?}");
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Packets between the ports of this machine and the mesh: the host's TUN and the tunnels of `WireGuard` guests.
+
+use std::ops::Range;
+use std::sync::PoisonError;
+
+use overlay::fastpath::{Coalescer, Opened, Outbound, SegmentBatch, for_guest, outbound, sum, whole_packets};
+use overlay::{DropReason, Port, Remote, Tables};
+use wire::icmp::{self, Unreachable};
+use wire::offload::Offload;
+use wire::packet::Packet;
+
+use super::{Buffers, Sending, ToNode, Worker};
+use crate::io::clock;
+
+impl Worker {
+    /// Sends a packet that entered through a port to its peer, or to another port.
+    pub(super) fn send_packet(
+        &self,
+        tables: &Tables,
+        from: Port,
+        offload: Offload,
+        packet: &mut [u8],
+        sending: &mut Sending,
+    ) {
+        let mut send = |train: &SegmentBatch| self.send_train(train);
+        let outcome = outbound(tables, from, offload, packet, &mut sending.trains, &mut send);
+        self.conclude(tables, outcome, offload, packet, sending);
+    }
+
+    /// Sends a packet from the port behind which its source is.
+    pub(super) fn send_own(&self, tables: &Tables, packet: &mut [u8], sending: &mut Sending) {
+        let Ok(Packet { source, .. }) = Packet::parse(packet) else { return };
+        let from = tables.port(source).unwrap_or(Port::Host);
+        self.send_packet(tables, from, Offload::NONE, packet, sending);
+    }
+
+    /// Does what remains to be done for a packet after [`outbound`].
+    fn conclude(
+        &self,
+        tables: &Tables,
+        outcome: Outbound,
+        offload: Offload,
+        packet: &mut [u8],
+        sending: &mut Sending,
+    ) {
+        match outcome {
+            Outbound::Sealed => {}
+            Outbound::Deliver(port) => self.deliver(tables, port, offload, packet, sending),
+            Outbound::Stage(position) => whole_packets(offload, packet, |packet| {
+                self.tell_node(ToNode::Packet(position, packet.to_vec()));
+            }),
+            Outbound::Unreachable(reason, drop) => {
+                self.shared.drops.count(drop);
+                self.refuse(tables, packet, reason, sending);
+            }
+            Outbound::TooBig(mtu) => {
+                self.shared.drops.count(DropReason::TooBig);
+                let report =
+                    Packet::parse(packet).ok().and_then(|p| icmp::too_big(packet, p.destination, mtu));
+                self.report(tables, report, sending);
+            }
+            Outbound::Drop(reason) => self.shared.drops.count(reason),
+        }
+    }
+
+    /// Delivers a packet through a port.
+    fn deliver(
+        &self,
+        tables: &Tables,
+        port: Port,
+        offload: Offload,
+        packet: &mut [u8],
+        sending: &mut Sending,
+    ) {
+        let guest = match port {
+            Port::Host => return self.write(offload, std::iter::once(&*packet)),
+            Port::Guest(guest) => guest,
+        };
+        let Sending { trains, guest: scratch } = sending;
+        let mut send = |remote: Remote, bytes: &[u8]| {
+            trains.carry(remote, bytes, &mut |train: &SegmentBatch| self.send_train(train));
+        };
+        let sealed = for_guest(offload, packet, |packet| {
+            self.shared.guests.send(guest, packet, scratch, &mut send);
+        });
+        if let Err(outcome) = sealed {
+            self.conclude(tables, outcome, offload, packet, sending);
+        }
+    }
+
+    /// Delivers a decrypted packet of a peer. Packets for the host are joined first, so the caller must write them
+    /// before it reuses the buffer.
+    pub(super) fn deliver_opened(
+        &self,
+        tables: &Tables,
+        opened: &Opened,
+        buffer: &mut [u8],
+        merger: &mut Coalescer,
+        sending: &mut Sending,
+    ) {
+        if opened.port == Port::Host {
+            return merger.push(opened, buffer);
+        }
+        let packet = &mut buffer[opened.range.clone()];
+        if opened.is_unsummed {
+            sum(packet);
+        }
+        self.deliver(tables, opened.port, Offload::NONE, packet, sending);
+    }
+
+    /// Handles a `WireGuard` message at this range of the received batch.
+    pub(super) fn take_wireguard(
+        &self,
+        tables: &Tables,
+        range: Range<usize>,
+        remote: Remote,
+        buffers: &mut Buffers,
+    ) {
+        let Buffers { received, merger, sending, .. } = buffers;
+        let Sending { trains, guest: scratch } = sending;
+        let bytes = received.bytes();
+        let mut send_train = |train: &SegmentBatch| self.send_train(train);
+        let mut send = |remote: Remote, bytes: &[u8]| trains.carry(remote, bytes, &mut send_train);
+        let taken = self.shared.guests.take(&bytes[range.clone()], remote, scratch, &mut send);
+        let Some((guest, length)) = taken else { return };
+        // The packet is shorter than its datagram, and takes its place in the batch.
+        let range = range.start..range.start + length;
+        let packet = &mut bytes[range.clone()];
+        packet.copy_from_slice(scratch.opened(length));
+        match outbound(tables, Port::Guest(guest), Offload::NONE, packet, trains, &mut send_train) {
+            Outbound::Deliver(Port::Host) => {
+                if let Some(opened) = Opened::at(range, bytes, Port::Host) {
+                    merger.push(&opened, bytes);
+                }
+            }
+            outcome @ (Outbound::Sealed
+            | Outbound::Deliver(Port::Guest(_))
+            | Outbound::Stage(_)
+            | Outbound::Unreachable(..)
+            | Outbound::TooBig(_)
+            | Outbound::Drop(_)) => self.conclude(tables, outcome, Offload::NONE, packet, sending),
+        }
+    }
+
+    /// Reports to the sender of a packet that it cannot be delivered. The report has the packet's destination as its
+    /// source: Linux ignores an ICMP error that arrives from outside with one of the machine's own addresses as its
+    /// source.
+    pub(super) fn refuse(&self, tables: &Tables, packet: &[u8], reason: Unreachable, sending: &mut Sending) {
+        let report =
+            Packet::parse(packet).ok().and_then(|p| icmp::unreachable(packet, p.destination, reason));
+        self.report(tables, report, sending);
+    }
+
+    /// Sends an ICMP report to a sender behind one of our ports, or to another member. There are no reports about
+    /// reports, so this does not repeat.
+    fn report(&self, tables: &Tables, report: Option<Vec<u8>>, sending: &mut Sending) {
+        let Some(mut report) = report else { return };
+        let Ok(Packet { destination, .. }) = Packet::parse(&report) else { return };
+        let port = tables.port(destination);
+        if port == Some(Port::Host) && !tables.own_addresses().contains(&destination) {
+            let mut budget = self.shared.report_budget.lock().unwrap_or_else(PoisonError::into_inner);
+            if !budget.take(destination, clock::now()) {
+                return;
+            }
+        }
+        match port {
+            Some(port) => self.deliver(tables, port, Offload::NONE, &mut report, sending),
+            None => self.send_own(tables, &mut report, sending),
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Decides which handshake messages are processed. Workers call it, so it takes no lock and stores nothing per sender.
+
+use std::sync::Arc;
+use std::sync::mpsc::SyncSender;
+
+use boringtun::noise::TunnResult;
+use boringtun::noise::rate_limiter::RateLimiter;
+use boringtun::x25519::{PublicKey, StaticSecret};
+use overlay::Remote;
+
+use super::budgets::Budgets;
+use super::limits::WITHOUT_COOKIE_PER_SECOND;
+
+/// Length of `WireGuard`'s cookie reply, in bytes.
+const COOKIE_REPLY_LENGTH: usize = 64;
+
+/// A message to the [`super::GuestThread`].
+pub(crate) enum Attempt {
+    /// A handshake message that passed the limiter, and its source.
+    Message(Vec<u8>, Remote),
+    /// The set of guests has changed.
+    Changed,
+    /// The node is shutting down.
+    Stop,
+}
+
+/// The host's key pair, and the limits for handshake messages.
+pub(super) struct HandshakeLimiter {
+    secret: StaticSecret,
+    public: PublicKey,
+    limiter: Arc<RateLimiter>,
+    budgets: Budgets,
+    queue: SyncSender<Attempt>,
+}
+
+impl HandshakeLimiter {
+    pub(super) fn new(secret: StaticSecret, queue: SyncSender<Attempt>) -> Self {
+        let public = PublicKey::from(&secret);
+        let limiter = Arc::new(RateLimiter::new(&public, WITHOUT_COOKIE_PER_SECOND));
+        Self { secret, public, limiter, budgets: Budgets::default(), queue }
+    }
+
+    pub(super) fn secret(&self) -> &StaticSecret {
+        &self.secret
+    }
+
+    pub(super) fn public(&self) -> &PublicKey {
+        &self.public
+    }
+
+    /// The rate limiter that the tunnels share.
+    pub(super) fn limiter(&self) -> &Arc<RateLimiter> {
+        &self.limiter
+    }
+
+    /// Resets the limits. Called once per second.
+    pub(super) fn renew(&self) {
+        self.limiter.reset_count();
+        self.budgets.renew();
+    }
+
+    /// Notifies the thread that the set of guests has changed. If the queue is full, the thread will notice soon
+    /// anyway.
+    pub(super) fn wake(&self) {
+        let _full = self.queue.try_send(Attempt::Changed);
+    }
+
+    /// Stops the thread.
+    pub(super) fn stop(&self) {
+        let _has_ended = self.queue.send(Attempt::Stop);
+    }
+
+    /// Checks a handshake message and queues it if it is valid. Its prefix must have budget left. The first MAC proves
+    /// that the sender knows our public key. Under load, the second one must prove that the sender receives packets at
+    /// its address; if it is missing, we send a cookie reply. Returns `false` if the message was dropped.
+    pub(super) fn knock(&self, message: &[u8], remote: Remote, send: &mut dyn FnMut(Remote, &[u8])) -> bool {
+        let address = remote.address().map(|address| address.ip());
+        if address.is_some_and(|ip| !self.budgets.permits(ip)) {
+            return false;
+        }
+        let mut cookie = [0; COOKIE_REPLY_LENGTH];
+        match self.limiter.verify_packet(address, message, &mut cookie) {
+            Ok(_) => self.queue.try_send(Attempt::Message(message.to_vec(), remote)).is_ok(),
+            Err(TunnResult::WriteToNetwork(reply)) => {
+                send(remote, reply);
+                true
+            }
+            Err(_) => false,
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! Sockets that accept traffic from only one interface: TCP or UDP at an address that the machine may not have yet.
+//!
+//! Linux accepts a packet for any of its addresses on any interface (the weak host model, RFC 1122 section 3.3.4.2),
+//! so binding to an address alone does not restrict the senders.
+
+use std::io;
+use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::os::fd::AsFd;
+use std::time::Duration;
+
+use rustix::io::Errno;
+use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
+
+/// Connections that the kernel queues until we accept them. Further clients have to retry.
+const BACKLOG: i32 = 128;
+/// After this time without traffic, the kernel checks whether the other end still exists...
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
+/// ...at this interval...
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
+/// ...with this many probes. A connection to a vanished host therefore ends after two minutes.
+const KEEPALIVE_RETRIES: u32 = 4;
+
+/// Listens for connections at `address` that arrive on `interface`, or on any interface if `None`.
+///
+/// # Errors
+/// Any system error.
+pub fn listen(address: SocketAddr, interface: Option<&str>) -> io::Result<TcpListener> {
+    let socket = open(address, interface, Type::STREAM, Protocol::TCP)?;
+    // Remaining connections of an earlier run must not block the port.
+    socket.set_reuse_address(true)?;
+    socket.bind(&address.into())?;
+    socket.listen(BACKLOG)?;
+    Ok(socket.into())
+}
+
+/// Receives datagrams at `address` that arrive on `interface`, or on any interface if `None`.
+///
+/// # Errors
+/// Any system error.
+pub fn receive(address: SocketAddr, interface: Option<&str>) -> io::Result<UdpSocket> {
+    let socket = open(address, interface, Type::DGRAM, Protocol::UDP)?;
+    socket.bind(&address.into())?;
+    Ok(socket.into())
+}
+
+fn open(address: SocketAddr, interface: Option<&str>, kind: Type, protocol: Protocol) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::for_address(address), kind, Some(protocol))?;
+    socket.set_nonblocking(true)?;
+    // Do this before binding the address: two sockets at the same address do not conflict if their interfaces differ.
+    if let Some(interface) = interface {
+        socket.bind_device(Some(interface.as_bytes()))?;
+    }
+    if address.is_ipv6() {
+        socket.set_only_v6(true)?;
+        socket.set_freebind_v6(true)?;
+    } else {
+        socket.set_freebind_v4(true)?;
+    }
+    Ok(socket)
+}
+
+/// Makes a connection send data without delay, and end if the other end has vanished.
+///
+/// # Errors
+/// Any system error.
+pub fn prepare(stream: &impl AsFd) -> io::Result<()> {
+    let socket = SockRef::from(stream);
+    let keepalive = TcpKeepalive::new()
+        .with_time(KEEPALIVE_IDLE)
+        .with_interval(KEEPALIVE_INTERVAL)
+        .with_retries(KEEPALIVE_RETRIES);
+    socket.set_tcp_nodelay(true)?;
+    socket.set_tcp_keepalive(&keepalive)
+}
+
+/// Makes a connection end with a reset when it is closed, even if data is still queued, so that the other end notices
+/// at once.
+pub fn reset_when_closed(stream: &impl AsFd) {
+    // If this fails, the connection ends normally.
+    let _refused = SockRef::from(stream).set_linger(Some(Duration::ZERO));
+}
+
+/// The reason for a failure to listen, as far as the system error reveals it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Obstacle {
+    /// Another socket uses the port.
+    InUse,
+    /// The port is privileged.
+    NotPermitted,
+    /// The machine has no addresses of this family.
+    NoFamily,
+    /// Any other error.
+    Other,
+}
+
+/// The obstacle that an error of [`listen`] or [`receive`] means.
+#[must_use]
+pub fn obstacle(error: &io::Error) -> Obstacle {
+    match error.raw_os_error().map(Errno::from_raw_os_error) {
+        Some(Errno::ADDRINUSE) => Obstacle::InUse,
+        Some(Errno::ACCESS) => Obstacle::NotPermitted,
+        Some(Errno::AFNOSUPPORT) => Obstacle::NoFamily,
+        _ => Obstacle::Other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+    use std::net::TcpStream;
+
+    use super::*;
+
+    fn pair() -> (TcpStream, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let near = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        (near, listener.accept().unwrap().0)
+    }
+
+    #[test]
+    fn an_address_may_come_later_and_a_port_is_taken_once() {
+        // TEST-NET-1: no machine has this address.
+        let address = listen("192.0.2.1:0".parse().unwrap(), None).unwrap().local_addr().unwrap();
+        assert_ne!(address.port(), 0);
+        let first = receive("127.0.0.1:0".parse().unwrap(), None).unwrap();
+        let second = receive(first.local_addr().unwrap(), None).unwrap_err();
+        assert_eq!(obstacle(&second), Obstacle::InUse);
+        let first = listen("[::1]:0".parse().unwrap(), None).unwrap();
+        let second = listen(first.local_addr().unwrap(), None).unwrap_err();
+        assert_eq!(obstacle(&second), Obstacle::InUse);
+    }
+
+    #[test]
+    fn who_is_reset_knows_it() {
+        let (near, mut far) = pair();
+        prepare(&near).unwrap();
+        assert!(near.nodelay().unwrap());
+        reset_when_closed(&near);
+        drop(near);
+        assert_eq!(far.read(&mut [0]).unwrap_err().kind(), io::ErrorKind::ConnectionReset);
+    }
+}

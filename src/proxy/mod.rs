@@ -1,0 +1,256 @@
+//! Proxied services: publishes services of hosts that do not run Hopmesh, such as a printer on the local network.
+//!
+//! ```text
+//!   member ──mesh──▶ socket at our mesh address and the service's port ──▶ socket of our own ──office──▶ target
+//! ```
+//!
+//! Traffic is proxied in user space: a member that only has IPv6 can reach a printer that only has IPv4, the target
+//! sees a connection from its own network, and the kernel forwards nothing. This runs on a separate thread, so that
+//! bulk data does not slow down the control thread. The control thread opens the sockets and never waits for a target
+//! or a resolver.
+//!
+//! A proxied service listens on the mesh addresses, and accepts traffic only from the mesh interface and from this
+//! machine. Binding to the address is not enough: Linux accepts packets for any of its addresses on any interface, so
+//! the local network could connect too. Traffic from the mesh comes from a member or a member's guest, which was
+//! verified when the packet was decrypted.
+//!
+//! Must never listen on other addresses, connect to a node of the network (see [`UpstreamDialer`]), or exceed the
+//! limits in `limits`.
+
+mod connection_limit;
+mod counters;
+mod limits;
+mod listening;
+mod tcp;
+#[cfg(test)]
+mod tests;
+mod udp;
+mod upstream;
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use overlay::{Publication, Target};
+use tokio::sync::Semaphore;
+use wire::Name;
+use wire::service::{Protocol, Version};
+
+use connection_limit::TotalLimit;
+use counters::Counters;
+use limits::{
+    ASSOCIATION_IDLE, ASSOCIATIONS_MAX, ASSOCIATIONS_PER_SOURCE_MAX, CONNECTIONS_MAX,
+    CONNECTIONS_PER_SOURCE_MAX, FRONTS_MAX, WAITING_LENGTH_MAX,
+};
+use listening::{ProxiedService, Thread};
+
+pub use counters::Counted;
+pub use upstream::{DialError, UpstreamDialer};
+
+/// Identifies a publication: its name and version are unique on a node.
+type Identity = (Name, Option<Version>);
+
+/// Dropped when a socket is closed and its port is free again.
+type Presence = mpsc::Sender<Infallible>;
+
+/// Why a proxied service does not listen, with a solution.
+#[derive(Debug, thiserror::Error)]
+pub enum ProxyError {
+    /// Another program uses the port.
+    #[error(
+        "port {port} of this machine's mesh address {ip} is in use: find the program with `ss -lnp sport = :{port}` and stop it, \
+         or choose another --port, which can differ from the target's",
+        port = address.port(), ip = address.ip()
+    )]
+    InUse {
+        /// The address that could not be bound.
+        address: SocketAddr,
+    },
+    /// The port is privileged.
+    #[error("port {port} needs root or CAP_NET_BIND_SERVICE: choose another --port, which can differ from the target's", port = address.port())]
+    NotPermitted {
+        /// The address that could not be bound.
+        address: SocketAddr,
+    },
+    /// The target is not allowed.
+    #[error("{0}")]
+    UpstreamDialer(#[from] DialError),
+    /// The limit for proxied services is reached.
+    #[error("a machine can proxy at most {FRONTS_MAX} services: withdraw one first")]
+    TooMany,
+    /// Any other I/O error.
+    #[error("cannot listen at {address}: {error}")]
+    Os {
+        /// The address that could not be bound.
+        address: SocketAddr,
+        /// The I/O error.
+        error: io::Error,
+    },
+    /// The thread cannot be created.
+    #[error("cannot start the thread for proxied services: {0}")]
+    Thread(io::Error),
+}
+
+/// Status information about a proxied service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProxiedServiceView {
+    /// Name of the service.
+    pub name: Name,
+    /// Version of the service.
+    pub version: Option<Version>,
+    /// TCP or UDP.
+    pub protocol: Protocol,
+    /// The port at the mesh addresses.
+    pub port: u16,
+    /// The host and port that it forwards to.
+    pub target: Target,
+    /// Current number of connections or UDP clients.
+    pub connections: usize,
+    /// The counters of this service.
+    pub counted: Counted,
+    /// Why it does not listen on all addresses.
+    pub problem: Option<String>,
+}
+
+/// State that all proxied services share.
+#[derive(Debug)]
+struct Common {
+    reach: UpstreamDialer,
+    connections: TotalLimit,
+    associations: TotalLimit,
+    /// Limits the bytes of all datagrams that wait for a name to be resolved.
+    waiting: Arc<Semaphore>,
+    counters: Counters,
+    idle: Duration,
+}
+
+/// All proxied services of a node. Dropping this closes them.
+#[derive(Debug)]
+pub struct ServiceProxy {
+    running: BTreeMap<Identity, ProxiedService>,
+    /// The interfaces to accept traffic from. `None` stands for any interface.
+    interfaces: Vec<Option<String>>,
+    common: Arc<Common>,
+    /// Started with the first proxied service.
+    thread: Option<Thread>,
+}
+
+impl ServiceProxy {
+    /// Creates an empty proxy. Its services will accept traffic from `interface`, the mesh's, and from this machine.
+    #[must_use]
+    pub fn new(interface: &str, reach: UpstreamDialer) -> Self {
+        Self::by(vec![Some(interface.to_owned()), Some("lo".to_owned())], reach, ASSOCIATION_IDLE)
+    }
+
+    /// For tests, which have no mesh interface and need a shorter timeout.
+    fn by(interfaces: Vec<Option<String>>, reach: UpstreamDialer, idle: Duration) -> Self {
+        let common = Common {
+            reach,
+            connections: TotalLimit::new(CONNECTIONS_MAX, CONNECTIONS_PER_SOURCE_MAX),
+            associations: TotalLimit::new(ASSOCIATIONS_MAX, ASSOCIATIONS_PER_SOURCE_MAX),
+            waiting: Arc::new(Semaphore::new(WAITING_LENGTH_MAX)),
+            counters: Counters::default(),
+            idle,
+        };
+        Self { running: BTreeMap::new(), interfaces, common: Arc::new(common), thread: None }
+    }
+
+    /// The dialer, which knows which targets are allowed.
+    #[must_use]
+    pub fn reach(&self) -> &UpstreamDialer {
+        &self.common.reach
+    }
+
+    /// Proxies a publication at these addresses, replacing an earlier one with the same name and version. Does nothing
+    /// for a publication without a target, except for closing the earlier one.
+    ///
+    /// # Errors
+    /// [`ProxyError`]. The service may then listen on some of the addresses, or the earlier one may be closed, so the
+    /// caller must call [`ServiceProxy::keep`].
+    pub fn open(&mut self, publication: &Publication, addresses: &[IpAddr]) -> Result<(), ProxyError> {
+        let identity = identity(publication);
+        let Some(target) = &publication.target else {
+            self.running.remove(&identity);
+            return Ok(());
+        };
+        self.common.reach.set_own(addresses);
+        self.common.reach.check(target)?;
+        let (protocol, port) = (publication.protocol, publication.port);
+        if !self.running.get(&identity).is_some_and(|front| front.is_for(protocol, port, target)) {
+            self.running.remove(&identity);
+            if self.running.len() >= FRONTS_MAX {
+                return Err(ProxyError::TooMany);
+            }
+            let front = ProxiedService::new(protocol, port, target.clone(), self.common.clone());
+            self.running.insert(identity.clone(), front);
+        }
+        let thread = match &mut self.thread {
+            Some(thread) => thread,
+            none => none.insert(Thread::start().map_err(ProxyError::Thread)?),
+        };
+        let front = self.running.get_mut(&identity).expect("it was there, or was made just now");
+        front.listen(thread, addresses, &self.interfaces)
+    }
+
+    /// Proxies exactly these publications at these addresses, and closes all others. Retries those that could not
+    /// listen; the reason is in [`ProxiedServiceView::problem`].
+    pub fn keep<'a>(&mut self, publications: impl Iterator<Item = &'a Publication>, addresses: &[IpAddr]) {
+        let wanted: BTreeMap<Identity, &Publication> = publications
+            .filter(|publication| publication.target.is_some())
+            .map(|publication| (identity(publication), publication))
+            .collect();
+        self.running.retain(|identity, front| {
+            wanted.get(identity).is_some_and(|wanted| {
+                wanted.target.as_ref().is_some_and(|to| front.is_for(wanted.protocol, wanted.port, to))
+            })
+        });
+        for (identity, publication) in wanted {
+            let problem = self.open(publication, addresses).err().map(|error| error.to_string());
+            let Some(front) = self.running.get_mut(&identity) else { continue };
+            if let Some(problem) = problem.as_ref().filter(|problem| front.problem.as_ref() != Some(problem))
+            {
+                tracing::warn!(service = %identity.0, "the service is not proxied: {problem}");
+            }
+            front.problem = problem;
+        }
+    }
+
+    /// Whether a publication is proxied at all of its addresses.
+    #[must_use]
+    pub fn is_open(&self, identity: &Identity) -> bool {
+        self.running.get(identity).is_some_and(|front| front.problem.is_none())
+    }
+
+    /// The status of each proxied service, ordered by name.
+    pub fn views(&self) -> impl Iterator<Item = ProxiedServiceView> {
+        self.running.iter().map(|((name, version), front)| ProxiedServiceView {
+            name: name.clone(),
+            version: version.clone(),
+            protocol: front.protocol,
+            port: front.port,
+            target: front.target.clone(),
+            connections: front.taken(),
+            counted: front.counters.counted(),
+            problem: front.problem.clone(),
+        })
+    }
+
+    /// The counters since the start, including those of closed services.
+    #[must_use]
+    pub fn counted(&self) -> Counted {
+        self.common.counters.counted()
+    }
+
+    /// Current numbers of connections and of UDP clients.
+    #[must_use]
+    pub fn taken(&self) -> (usize, usize) {
+        (self.common.connections.taken(), self.common.associations.taken())
+    }
+}
+
+fn identity(publication: &Publication) -> Identity {
+    (publication.name.clone(), publication.version.clone())
+}

@@ -1,0 +1,146 @@
+//! Connects to targets: resolves their names, checks the addresses and uses the first one that responds.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use overlay::{Host, Target, Zone, machine_address};
+use tokio::net::{TcpStream, UdpSocket, lookup_host};
+use tokio::time::timeout;
+
+use super::limits::{ADDRESSES_MAX, CONNECT_TIMEOUT, RESOLVE_TIMEOUT};
+
+/// Why a target cannot be reached.
+#[derive(Debug, thiserror::Error)]
+pub enum DialError {
+    /// The target is a node, which can publish the service itself.
+    #[error(
+        "{0} is a machine of the network, and proxying to it could create a loop: publish the service there, \
+         or omit --to if it is this machine"
+    )]
+    Node(IpAddr),
+    /// The name has no usable address.
+    #[error("the name {0} has no reachable address")]
+    NoAddress(String),
+    /// The name was not resolved in time.
+    #[error("the name {0} was not resolved within {limit} s", limit = RESOLVE_TIMEOUT.as_secs())]
+    NotResolved(String),
+    /// The target did not respond in time.
+    #[error("{0} did not respond within {limit} s", limit = CONNECT_TIMEOUT.as_secs())]
+    Timeout(SocketAddr),
+    /// Any other I/O error.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+/// Connects to targets, which may be any host except the network's nodes. If two nodes proxied to each other, each
+/// connection would create another one, in an endless loop. A guest proxies nothing, so it may be a target.
+#[derive(Debug, Clone)]
+pub struct UpstreamDialer {
+    zone: Arc<ArcSwap<Zone>>,
+    /// Our own mesh addresses, which may not be in the zone yet.
+    own: Arc<ArcSwap<Vec<IpAddr>>>,
+}
+
+impl UpstreamDialer {
+    /// Uses the latest `zone` to recognize nodes.
+    #[must_use]
+    pub fn new(zone: Arc<ArcSwap<Zone>>) -> Self {
+        Self { zone, own: Arc::default() }
+    }
+
+    /// Sets our own mesh addresses.
+    pub(super) fn set_own(&self, addresses: &[IpAddr]) {
+        self.own.store(Arc::new(addresses.to_vec()));
+    }
+
+    /// Checks a target as far as possible without resolving its name.
+    ///
+    /// # Errors
+    /// [`DialError::Node`].
+    pub fn check(&self, target: &Target) -> Result<(), DialError> {
+        match target.host() {
+            Host::Address(address) => self.check_address(*address).map(drop),
+            Host::Name(_) => Ok(()),
+        }
+    }
+
+    /// The allowed addresses of a target, at least one. A name is resolved with the host's resolver on every call.
+    ///
+    /// # Errors
+    /// [`DialError`].
+    pub async fn addresses(&self, target: &Target) -> Result<Vec<SocketAddr>, DialError> {
+        let name = match target.host() {
+            Host::Address(address) => {
+                return Ok(vec![SocketAddr::new(self.check_address(*address)?, target.port())]);
+            }
+            Host::Name(name) => name,
+        };
+        let found = timeout(RESOLVE_TIMEOUT, lookup_host((name.as_str(), target.port()))).await;
+        let found = found.map_err(|_| DialError::NotResolved(name.clone()))??;
+        let mut refused = DialError::NoAddress(name.clone());
+        let mut addresses = Vec::new();
+        for address in found {
+            let Ok(ip) = machine_address(address.ip()) else { continue };
+            match self.check_address(ip) {
+                Ok(ip) => addresses.push(SocketAddr::new(ip, address.port())),
+                Err(error) => refused = error,
+            }
+        }
+        addresses.dedup();
+        addresses.truncate(ADDRESSES_MAX);
+        if addresses.is_empty() { Err(refused) } else { Ok(addresses) }
+    }
+
+    /// Connects to the first address of a target that accepts the connection.
+    ///
+    /// # Errors
+    /// [`DialError`] of the last address.
+    pub async fn connect(&self, target: &Target) -> Result<TcpStream, DialError> {
+        let mut last = None;
+        for address in self.addresses(target).await? {
+            last = Some(match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+                Ok(Ok(stream)) => return Ok(stream),
+                Ok(Err(error)) => error.into(),
+                Err(_) => DialError::Timeout(address),
+            });
+        }
+        Err(last.expect("there is at least one address"))
+    }
+
+    /// A socket connected to the first address of a target that the machine has a route to. It only receives datagrams
+    /// from there.
+    ///
+    /// # Errors
+    /// [`DialError`] of the last address.
+    pub(super) async fn associate(&self, target: &Target) -> Result<UdpSocket, DialError> {
+        let mut last = None;
+        for address in self.addresses(target).await? {
+            let any = match address {
+                SocketAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+                SocketAddr::V6(_) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
+            };
+            let connected = async {
+                let socket = UdpSocket::bind((any, 0)).await?;
+                socket.connect(address).await?;
+                Ok(socket)
+            };
+            match connected.await {
+                Ok(socket) => return Ok(socket),
+                Err(error) => last = Some(DialError::Io(error)),
+            }
+        }
+        Err(last.expect("there is at least one address"))
+    }
+
+    fn check_address(&self, address: IpAddr) -> Result<IpAddr, DialError> {
+        let zone = self.zone.load();
+        let known = zone.addresses.get(&address).and_then(|name| zone.nodes.get(name));
+        let is_node = known.is_some_and(|node| address == node.v4 || address == node.v6);
+        if is_node || self.own.load().contains(&address) {
+            return Err(DialError::Node(address));
+        }
+        Ok(address)
+    }
+}

@@ -1,0 +1,88 @@
+//! Lines of text that people copy, print and type: a prefix with a format version, then the content and its checksum in
+//! base32.
+
+use crate::id::{base32, unbase32};
+use zeroize::Zeroizing;
+
+/// Number of SHA-256 bytes after the content. They detect truncated or mistyped lines.
+const CHECKSUM_LENGTH: usize = 4;
+/// Maximum number of letters and digits that are read. A line has a few hundred, and may be surrounded by other text.
+const TEXT_LENGTH_MAX: usize = 2048;
+/// Maximum number of words that a line may be broken into.
+const WORDS_MAX: usize = 256;
+
+/// The format of a line.
+pub(crate) struct Format {
+    /// The part of the prefix that all versions share.
+    pub(crate) family: &'static str,
+    /// The digit after it.
+    pub(crate) version: char,
+}
+
+/// Why a text contains no valid line of this format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LineError {
+    /// The prefix is missing.
+    Other,
+    /// The checksum does not match.
+    Damaged,
+    /// The line has another format version.
+    Version,
+}
+
+impl Format {
+    /// Encodes content as a line. The content may be secret, and so is the line then.
+    pub(crate) fn write(&self, content: &[u8]) -> Zeroizing<String> {
+        let bytes = Zeroizing::new([content, &checksum(content)].concat());
+        let body = Zeroizing::new(base32(&bytes));
+        let mut line = Zeroizing::new(String::with_capacity(self.family.len() + 1 + body.len()));
+        line.push_str(self.family);
+        line.push(self.version);
+        line.push_str(&body);
+        line
+    }
+
+    /// Finds the line in a text and decodes its content. Accepts upper and lower case, and the changes that mail and
+    /// chat programs make: line breaks, quotes, invisible characters and surrounding text.
+    pub(crate) fn read(&self, text: &str) -> Result<Zeroizing<Vec<u8>>, LineError> {
+        let mut letters = Zeroizing::new(String::with_capacity(TEXT_LENGTH_MAX));
+        let mut ends_of_words = vec![];
+        for word in text.split_whitespace() {
+            let word =
+                word.chars().filter(char::is_ascii_alphanumeric).map(|letter| letter.to_ascii_lowercase());
+            let room = TEXT_LENGTH_MAX - letters.len();
+            letters.extend(word.take(room));
+            ends_of_words.push(letters.len());
+        }
+        let version = |(at, family): (usize, &str)| {
+            let begin = at + family.len();
+            letters[begin..].chars().next().filter(char::is_ascii_digit).map(|version| (begin + 1, version))
+        };
+        let (begin, version) =
+            letters.match_indices(self.family).find_map(version).ok_or(LineError::Other)?;
+        if version != self.version {
+            return Err(LineError::Version);
+        }
+        // Other text, such as a mail signature, may follow the line. The line ends with the word that completes it to a
+        // valid checksum.
+        let bodies = ends_of_words.into_iter().filter(|end| *end > begin).map(|end| &letters[begin..end]);
+        bodies.take(WORDS_MAX).find_map(content).ok_or(LineError::Damaged)
+    }
+}
+
+/// Decodes the part after the prefix. Returns `None` if the checksum does not match.
+fn content(body: &str) -> Option<Zeroizing<Vec<u8>>> {
+    let mut bytes = Zeroizing::new(unbase32(body)?);
+    let (content, sum) = bytes.split_last_chunk::<CHECKSUM_LENGTH>()?;
+    if checksum(content) != *sum {
+        return None;
+    }
+    let length = content.len();
+    bytes.truncate(length);
+    Some(bytes)
+}
+
+fn checksum(content: &[u8]) -> [u8; CHECKSUM_LENGTH] {
+    let digest = ring::digest::digest(&ring::digest::SHA256, content);
+    digest.as_ref()[..CHECKSUM_LENGTH].try_into().expect("SHA-256 has 32 bytes")
+}

@@ -1,0 +1,276 @@
+//! The kinds of records. The table `KINDS` describes each kind once, and all other code looks its rules up there.
+//!
+//! A new kind needs a variant of [`Kind`], a row of the table, and the format of its payload in `content.rs` and in
+//! `PROTOCOL.md`, which contains the same table. `overlay/src/node/changes.rs` passes it to the component that applies
+//! it.
+//!
+//! Only the owner can replace or withdraw a record of any kind, because the owner is part of the record's key.
+
+use super::app::{APP_LEASE_TTL_S_MAX, APP_RECORD_MEMORY_S};
+use super::guest::GUESTS_MAX;
+use super::lease::TTL_S_MAX;
+use crate::Revision;
+use minicbor::{Decode, Encode};
+
+use Authority::{AnyAdmin, AnyMember, Proven};
+use Component::{Applications, Membership, Naming, Peering};
+use Holders::{Everyone, Shard};
+use Life::{Leased, Replaced, Withdrawn};
+use Spread::{Flooding, Gossip};
+
+/// Maximum number of member records per owner. It needs one.
+pub const OWNER_RECORDS_MAX: usize = 64;
+/// Maximum number of revocations, and of reissued credentials, per owner: an admin may need one for every member.
+/// [`crate::Record::content`] limits nodes without the admin role to one.
+pub const OWNER_VERDICTS_MAX: usize = 4096;
+/// Maximum number of epoch records per owner. Only records of the latest epoch are kept, so an admin normally has one.
+/// It may have more if its state was restored from a backup and it has started an epoch twice.
+pub const OWNER_EPOCHS_MAX: usize = 4;
+/// Maximum number of records for the latest epoch, from admins that started it independently.
+pub const EPOCHS_MAX: usize = 64;
+/// Maximum number of policies that one admin may sign.
+pub const OWNER_POLICIES_MAX: usize = 64;
+/// Maximum number of policies of all admins. Every node holds all of them.
+pub const POLICIES_MAX: usize = 1024;
+/// Maximum number of service instances per owner, including those that ended within the last hour: enough for a machine
+/// full of containers. A withdrawn instance counts for two hours, first as a tombstone and then as a remembered
+/// sequence.
+pub const OWNER_SERVICES_MAX: usize = 256;
+/// Maximum number of claims to names per owner: each of its services may have its own name.
+pub const OWNER_CLAIMS_MAX: usize = OWNER_SERVICES_MAX;
+/// Maximum number of attestations per admin: enough for all claims of 16 members.
+pub const OWNER_ATTESTATIONS_MAX: usize = 4096;
+/// Maximum number of leased application records per owner: four namespaces that are full. An ended one counts for up to
+/// two days.
+pub const OWNER_APP_LEASES_MAX: usize = 1024;
+/// Maximum number of permanent application records per owner. Deleted ones count for 400 days, so this allows for five
+/// new names a day.
+pub const OWNER_APP_RECORDS_MAX: usize = 2048;
+/// Maximum number of records of a kind from all owners, if every node holds them: more than twice the maximum number of
+/// members that a node communicates with.
+pub const KIND_RECORDS_MAX: usize = 10_000;
+
+/// The type of a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[cbor(index_only)]
+pub enum Kind {
+    /// A member's credentials and candidates, published by the member itself.
+    #[n(1)]
+    Member = 1,
+    /// The revocation of a node.
+    #[n(2)]
+    Revocation = 2,
+    /// New credentials for a node, published until the node has them.
+    #[n(3)]
+    Reissue = 3,
+    /// A node's links to other nodes, and its functions for them.
+    #[n(4)]
+    LinkState = 4,
+    /// An instance of a service, published by the node that runs it or proxies it.
+    #[n(5)]
+    Service = 5,
+    /// A node's claim to own a service name.
+    #[n(6)]
+    Claim = 6,
+    /// A new network secret exists.
+    #[n(7)]
+    Epoch = 7,
+    /// A document for all members.
+    #[n(8)]
+    Policy = 8,
+    /// An admin attests that a node was the first to claim a service name.
+    #[n(9)]
+    Attestation = 9,
+    /// A WireGuard client behind a member.
+    #[n(10)]
+    Guest = 10,
+    /// The subnets that a node can route to.
+    #[n(11)]
+    Routes = 11,
+    /// A fact of a program that is true while the program renews it.
+    #[n(12)]
+    AppLease = 12,
+    /// A fact of a program that is true until the program deletes it.
+    #[n(13)]
+    AppRecord = 13,
+}
+
+/// The rules for the records of one kind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Rules {
+    /// The protocol revision that introduced the kind. Nodes with an earlier revision neither receive such records nor
+    /// include them in digests.
+    ///
+    /// When you add a kind, enter the current revision. If that revision has already been released, increment
+    /// [`Revision::CURRENT`].
+    pub revision: Revision,
+    /// Who may sign the records.
+    pub authority: Authority,
+    /// How long a record is valid.
+    pub life: Life,
+    /// Which nodes hold the records.
+    pub holders: Holders,
+    /// Maximum number of records per owner, including ended ones that are still remembered. With 1, the record has a
+    /// fixed name.
+    pub per_owner: usize,
+    /// Whether nodes write the records to disk, their own and those of others.
+    pub is_stored: bool,
+    /// How new records reach other nodes.
+    pub spread: Spread,
+    /// The part of a node that applies the records.
+    pub component: Component,
+}
+
+/// Who may sign records of a kind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Authority {
+    /// A node that proves its right with credentials in the record. [`crate::Record::content`] checks them.
+    Proven,
+    /// Any member. The reader must check that the owner is one.
+    AnyMember,
+    /// Any admin. The reader must check that the owner is one.
+    AnyAdmin,
+}
+
+/// How long records of a kind are valid.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Life {
+    /// Until the owner replaces them.
+    Replaced,
+    /// Until the owner replaces or withdraws them. A tombstone lives this many seconds.
+    Withdrawn(u32),
+    /// At most this many seconds, unless the owner renews them. A tombstone lives as long.
+    Leased(u32),
+}
+
+/// Which nodes hold the records of a kind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Holders {
+    /// Every node, because it needs them to validate other records or to reach members. There are at most this many of
+    /// all owners.
+    Everyone(usize),
+    /// In large networks, the nodes of a shard. These are the kinds whose number grows with the use of the network. If
+    /// a shard is full and cannot be made smaller, this many tenths of it are guaranteed to the kind. A publisher that
+    /// floods the network then displaces application records first, then instances, but not the ownership of names.
+    Shard(usize),
+}
+
+/// How new records of a kind reach other nodes. Anti-entropy replicates those that got lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Spread {
+    /// Along the broadcast tree.
+    Gossip,
+    /// At once to every node with a session, because revoked nodes must be kept out everywhere.
+    Flooding,
+}
+
+/// The parts of a node that apply records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Component {
+    /// Credentials, revocations, network secrets and policies.
+    Membership,
+    /// Paths to other nodes.
+    Peering,
+    /// Names, services, guests and subnets.
+    Naming,
+    /// Facts of other programs, which the node only passes on.
+    Applications,
+}
+
+type Row = (Kind, Revision, Authority, Life, Holders, usize, bool, Spread, Component);
+
+const FIRST: Revision = Revision::FIRST;
+const SECOND: Revision = Revision::SECOND;
+const THIRD: Revision = Revision::THIRD;
+/// The usual [`Holders`].
+const ALL_NODES: Holders = Everyone(KIND_RECORDS_MAX);
+
+/// One row for each kind, in the order of their numbers.
+#[rustfmt::skip]
+static KINDS: [Row; 13] = [
+    // kind             revision authority  life                            holders                 per owner                stored spread    component
+    (Kind::Member,      FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_RECORDS_MAX,       true,  Gossip,   Membership),
+    (Kind::Revocation,  FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
+    (Kind::Reissue,     FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
+    (Kind::LinkState,   FIRST,   AnyMember, Replaced,                       ALL_NODES,              1,                       false, Gossip,   Peering),
+    (Kind::Service,     FIRST,   AnyMember, Leased(TTL_S_MAX),              Shard(7),               OWNER_SERVICES_MAX,      false, Gossip,   Naming),
+    (Kind::Claim,       FIRST,   AnyMember, Leased(TTL_S_MAX),              Shard(2),               OWNER_CLAIMS_MAX,        true,  Gossip,   Naming),
+    (Kind::Epoch,       FIRST,   Proven,    Replaced,                       Everyone(EPOCHS_MAX),   OWNER_EPOCHS_MAX,        true,  Flooding, Membership),
+    (Kind::Policy,      FIRST,   Proven,    Replaced,                       Everyone(POLICIES_MAX), OWNER_POLICIES_MAX,      true,  Gossip,   Membership),
+    (Kind::Attestation, FIRST,   AnyAdmin,  Withdrawn(TTL_S_MAX),           Shard(1),               OWNER_ATTESTATIONS_MAX,  true,  Gossip,   Naming),
+    (Kind::Guest,       SECOND,  AnyMember, Withdrawn(TTL_S_MAX),           ALL_NODES,              GUESTS_MAX,              true,  Gossip,   Naming),
+    (Kind::Routes,      SECOND,  AnyMember, Replaced,                       ALL_NODES,              1,                       true,  Gossip,   Naming),
+    (Kind::AppLease,    THIRD,   AnyMember, Leased(APP_LEASE_TTL_S_MAX),    Shard(0),               OWNER_APP_LEASES_MAX,    false, Gossip,   Applications),
+    (Kind::AppRecord,   THIRD,   AnyMember, Withdrawn(APP_RECORD_MEMORY_S), Shard(0),               OWNER_APP_RECORDS_MAX,   true,  Gossip,   Applications),
+];
+
+impl Kind {
+    /// All kinds, in the order of their numbers.
+    pub fn all() -> impl Iterator<Item = Self> {
+        KINDS.iter().map(|row| row.0)
+    }
+
+    /// The rules for records of this kind.
+    #[must_use]
+    pub fn rules(self) -> Rules {
+        let (_, revision, authority, life, holders, per_owner, is_stored, spread, component) =
+            KINDS[self as usize - 1];
+        Rules { revision, authority, life, holders, per_owner, is_stored, spread, component }
+    }
+
+    /// The protocol revision that introduced this kind.
+    #[must_use]
+    pub fn revision(self) -> Revision {
+        self.rules().revision
+    }
+
+    /// Lifetime of this kind's tombstones in seconds; `None` if its records cannot be withdrawn.
+    #[must_use]
+    pub fn tombstone_s(self) -> Option<u32> {
+        match self.rules().life {
+            Replaced => None,
+            Withdrawn(tombstone_s) | Leased(tombstone_s) => Some(tombstone_s),
+        }
+    }
+
+    /// Whether records of this kind can be withdrawn. Their sequences are remembered after they have ended.
+    #[must_use]
+    pub fn can_be_withdrawn(self) -> bool {
+        self.tombstone_s().is_some()
+    }
+
+    /// Whether records of this kind expire unless their owner renews them.
+    #[must_use]
+    pub fn ends(self) -> bool {
+        matches!(self.rules().life, Leased(_))
+    }
+
+    /// Whether records of this kind are sharded in large networks.
+    #[must_use]
+    pub fn is_shared_out(self) -> bool {
+        matches!(self.rules().holders, Shard(_))
+    }
+
+    /// Whether this is one of the two kinds of application records.
+    #[must_use]
+    pub fn is_of_application(self) -> bool {
+        self.rules().component == Applications
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_is_in_the_order_of_the_numbers() {
+        assert!(Kind::all().map(|kind| kind as usize).eq(1..=KINDS.len()));
+        let shares: usize = Kind::all()
+            .map(|kind| match kind.rules().holders {
+                Shard(tenths) => tenths,
+                Everyone(_) => 0,
+            })
+            .sum();
+        assert_eq!(shares, 10, "more than that cannot be guaranteed");
+    }
+}
