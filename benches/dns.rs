@@ -90,7 +90,7 @@ fn zone() -> overlay::Zone {
     zone
 }
 
-/// What is asked, a line each.
+/// The queries, one per line.
 fn questions() -> [(&'static str, String); 4] {
     let nodes: String = (0..NODES).map(|at| format!("node-{at}.home.internal A\n")).collect();
     let services: String = (0..SERVICES).map(|at| format!("service-{at}.home.internal SRV\n")).collect();

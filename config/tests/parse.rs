@@ -1,4 +1,4 @@
-//! What is accepted, and the sentence for everything that is not.
+//! Valid configurations, and the error message for each invalid one.
 
 use std::num::NonZeroUsize;
 

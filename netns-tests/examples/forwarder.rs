@@ -1,6 +1,6 @@
 //! The plain forwarder beside which a hop is measured (`netns-tests/bench hop`): `forwarder PORT ADDRESS` passes on whatever comes
-//! from ADDRESS to whoever else sent last, and everything else to ADDRESS. The sockets, the batches and the loop are the daemon's;
-//! what a hop does besides is missing.
+//! from ADDRESS to the last other sender, and everything else to ADDRESS. The sockets, the batches and the loop are the daemon's;
+//! a hop's other work is missing.
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -43,7 +43,7 @@ fn drain(udp: &Udp, founder: SocketAddr, other: &mut Option<SocketAddr>, buffers
             }
             if let Some(to) = to {
                 let bytes = &buffers.bytes()[train.range.clone()];
-                // What a full network does not take is lost, as at a hop.
+                // Datagrams that do not fit into the socket's buffer are dropped, as at a hop.
                 let _lost = udp.send_segments(SocketId::MAIN, to, bytes, train.stride);
             }
         }

@@ -22,7 +22,7 @@ use wire::handshake::Refusal;
 use wire::{NetworkSecret, NodeId, NoisePublicKey, Revision, Revisions};
 use zeroize::Zeroizing;
 
-/// What a handshake negotiated besides the keys.
+/// The results of a handshake besides the keys.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Terms {
     /// The protocol revision that both ends use.
@@ -228,7 +228,7 @@ impl Attempt {
     }
 }
 
-/// What we are doing to have a session with a peer.
+/// Our progress towards a session with a peer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum ConnectState {
     /// Nothing: the session does not need a rekey yet.

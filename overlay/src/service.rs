@@ -28,7 +28,7 @@ pub struct Publication {
     /// Seconds after which other nodes delete it unless it is renewed.
     #[n(5)]
     pub ttl_s: u32,
-    /// Who else may publish instances under this name, if we own it. This is a property of the name: the latest
+    /// The other nodes that may publish under this name, if we own it. This is a property of the name: the latest
     /// publication decides for all versions.
     #[n(6)]
     pub sharing: Sharing,

@@ -1,4 +1,4 @@
-//! What the registry costs when it is full: 80,000 instances of services.
+//! The cost of a full registry: 80,000 service instances.
 
 use divan::Bencher;
 use divan::counter::ItemsCount;

@@ -11,7 +11,7 @@ use super::GROUP;
 use super::accounts::Accounts;
 use super::programs::{FOLDERS, Permissions, permissions_of};
 
-/// Who may call a method.
+/// The callers that a method accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
     /// Only root and the daemon's own user, who can read the daemon's keys from the state directory. Members of the

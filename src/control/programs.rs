@@ -12,16 +12,16 @@ use config::{Permission, Program};
 /// with the same name in the second.
 pub(super) const FOLDERS: [&str; 2] = ["/etc/hopmesh/callers", "/usr/lib/hopmesh/callers"];
 
-/// What the user of a program may do. Other users have no permissions.
+/// The permissions of a program's user. Other users have none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Permissions {
-    /// What the user may call.
+    /// The permitted calls.
     pub(super) allow: BTreeSet<Permission>,
     /// Namespaces in which the user may write application records.
     pub(super) namespaces: BTreeSet<String>,
 }
 
-/// What a user with these names may do.
+/// The permissions of a user with these names.
 pub(super) fn permissions_of(names: &[&str], folders: &[impl AsRef<Path>]) -> Permissions {
     let mut permissions = Permissions::default();
     for program in read(folders).into_values().filter_map(|(_, program)| program.ok()) {

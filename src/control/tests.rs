@@ -46,7 +46,7 @@ impl Service {
     }
 }
 
-/// Who may call the service above, and any other.
+/// The access rules for the service above, and for any other.
 fn access(path: &str) -> Access {
     match path {
         "/hopmesh.v1.Identity/WhoIs" => Access::Program(Permission::WhoIs),

@@ -22,7 +22,7 @@ use super::control_thread::{ControlThread, Job};
 use super::records::Records;
 use crate::control::{Access, Answer, Caller};
 
-/// Who may call the method at `path`. Programs can get permissions only for the methods that are named here.
+/// The access rule for the method at `path`. Programs can get permissions only for the methods that are named here.
 pub(super) fn access(path: &str) -> Access {
     let permission = match path {
         "/hopmesh.v1.Membership/CreateRecoveryKey" => return Access::Owner,

@@ -36,7 +36,7 @@ pub(super) struct Reachability {
     remotes: BTreeMap<u32, SocketAddr>,
 }
 
-/// What the control thread knows about our reachability, and wants to change.
+/// The control thread's reachability state and its pending changes.
 pub(super) struct Reach {
     /// Reachability information that the Node does not track, for reports.
     pub(super) view: diagnosis::Reachability,

@@ -193,7 +193,7 @@ struct Buffers {
     sending: Sending,
 }
 
-/// What a worker needs to send packets to peers and guests.
+/// A worker's resources for sending packets to peers and guests.
 struct Sending {
     trains: Trains,
     guest: Scratch,

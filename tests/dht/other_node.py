@@ -33,7 +33,7 @@ session = libtorrent.session({
 })
 
 
-# Whoever waits for an answer that does not come is to see the end of this instead.
+# Exit, so that the test does not wait forever for an answer.
 patience = threading.Timer(120, os._exit, (1,))
 patience.daemon = True
 patience.start()

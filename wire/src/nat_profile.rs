@@ -2,7 +2,7 @@
 
 use minicbor::{Decode, Encode};
 
-/// What a NAT mapping or filter depends on (RFC 4787, sections 4.1 and 5).
+/// The parts of the remote address that a NAT mapping or filter depends on (RFC 4787, sections 4.1 and 5).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Dependence {
@@ -56,16 +56,16 @@ pub enum Ports {
     Random,
 }
 
-/// What a node knows about the NAT or firewall in front of it.
+/// The observed behaviour of the NAT or firewall in front of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode)]
 pub struct NatProfile {
     /// Whether the node's public address differs from its own addresses.
     #[n(0)]
     pub translates: bool,
-    /// What a mapping depends on.
+    /// The mapping behaviour.
     #[n(1)]
     pub mapping: Dependence,
-    /// What the filter for inbound packets depends on.
+    /// The filtering behaviour for inbound packets.
     #[n(2)]
     pub filtering: Dependence,
     /// How external ports are allocated.

@@ -99,13 +99,13 @@ fn table(heading: &str) -> BTreeMap<&'static str, Vec<&'static str>> {
     rows
 }
 
-/// What stands between back-ticks, spaces and all, or the trimmed cell.
+/// The text between backticks, including spaces, or else the trimmed cell.
 fn cell(text: &'static str) -> &'static str {
     let text = text.trim();
     text.strip_prefix('`').and_then(|text| text.strip_suffix('`')).unwrap_or(text)
 }
 
-/// What is carried is told by its first byte; whether it is whole is for the end of the circuit to see.
+/// The first byte identifies the relayed datagram. Only the end of the circuit checks that it is complete.
 fn labelled(label: u64) -> Vec<u8> {
     let mut header = [0; datagram::LABEL_LENGTH];
     datagram::write_label(&mut header, label);
@@ -270,7 +270,7 @@ fn labels_are_those_of_the_code() {
     let host = address::ipv6_address(&network(), &node);
     let guest = sha256(&concat(label("guest ipv6 address"), &[&network().0, &host.octets(), &[6; 32]]));
     assert_eq!(guest[..10], address::guest_ipv6_address(&network(), host, &GuestKey([6; 32])).octets()[6..]);
-    assert_eq!(derived(&SECRET, label("guest door key")), secret::guest_door_key(&SECRET)[..]);
+    assert_eq!(derived(&SECRET, label("guest tunnel key")), secret::guest_door_key(&SECRET)[..]);
     let address = sha256(&concat(label("ipv6 address"), &[&network().0, &node.0]));
     assert_eq!(address[..10], address::ipv6_address(&network(), &node).octets()[6..]);
     let key_hash = sha256(&[&[1], &node.0[..]].concat());
@@ -502,9 +502,9 @@ fn example_messages_about_spread() -> Vec<(&'static str, Vec<u8>)> {
         ("view: disconnect", Message::View(ViewMessage::Disconnect)),
         ("view: shuffle", Message::View(ViewMessage::Shuffle { origin, ttl: 6, sample: sample.clone() })),
         ("view: shuffle answer", Message::View(ViewMessage::ShuffleAnswer { origin, sample })),
-        ("news: offer", Message::Gossip(GossipMessage::IHave { news: news.clone() })),
-        ("news: graft", Message::Gossip(GossipMessage::Graft { news })),
-        ("news: prune", Message::Gossip(GossipMessage::Prune)),
+        ("gossip: offer", Message::Gossip(GossipMessage::IHave { news: news.clone() })),
+        ("gossip: graft", Message::Gossip(GossipMessage::Graft { news })),
+        ("gossip: prune", Message::Gossip(GossipMessage::Prune)),
         ("digests", Message::Digests { bits: 4, ranges }),
         ("epoch: ask", Message::Epoch(EpochMessage::Ask { commitment: Commitment([6; 32]) })),
         ("epoch: secret", Message::Epoch(EpochMessage::Secret { epoch: 2, secret: SECRET.into() })),
@@ -637,7 +637,7 @@ fn rules_of_records_are_those_of_the_code() {
         };
         let stored = if rules.is_stored { "yes" } else { "no" };
         let sent = match rules.spread {
-            Spread::Gossip => "news",
+            Spread::Gossip => "gossip",
             Spread::Flooding => "at once",
         };
         vec![valid, holders, rules.per_owner.to_string(), stored.to_owned(), sent.to_owned()]

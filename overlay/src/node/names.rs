@@ -31,7 +31,7 @@ impl<'a> Surroundings<'a> {
 }
 
 impl Node {
-    /// What naming reads from the other components.
+    /// Naming's view of the other components.
     pub(super) fn surroundings(&self) -> Surroundings<'_> {
         Surroundings::new(&self.membership, &self.directory, &self.peering)
     }

@@ -1,4 +1,4 @@
-//! What a Node asks its environment to do, and the events that it reports.
+//! A Node's requests to its environment, and the events that it reports.
 
 use crate::app_record::AppRecords;
 use crate::guest::HostedGuests;

@@ -177,7 +177,7 @@ fn ended() -> ControlThread {
     ControlThread::new(mpsc::channel(1).0, false)
 }
 
-/// What a watcher is told, one line for each message.
+/// The messages that a watcher receives, one per line.
 async fn told(watching: Watching, name: Option<Name>) -> Vec<String> {
     let line = |change: Result<api::WatchReply, Status>| match change {
         Ok(change) => {

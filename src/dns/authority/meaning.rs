@@ -11,11 +11,11 @@ use crate::dns::reverse::Reverse;
 pub(super) struct Place<'a> {
     /// The apex of the zone that contains the name.
     pub(super) apex: Name,
-    /// What the name stands for.
+    /// The meaning of the name.
     pub(super) meaning: Meaning<'a>,
 }
 
-/// What a name stands for.
+/// The meaning of a name.
 pub(super) enum Meaning<'a> {
     /// The name does not exist, and nor does any name below it (RFC 8020).
     Nothing,
@@ -88,7 +88,7 @@ impl Authority {
         Place { apex: self.domain.apex().clone(), meaning }
     }
 
-    /// What the labels below the domain stand for.
+    /// The meaning of the labels below the domain.
     fn meaning(&self, labels: &[&str]) -> Meaning<'_> {
         match labels {
             [] => Meaning::Apex,

@@ -104,7 +104,7 @@ pub struct Rules {
     /// When you add a kind, enter the current revision. If that revision has already been released, increment
     /// [`Revision::CURRENT`].
     pub revision: Revision,
-    /// Who may sign the records.
+    /// The nodes that may sign the records.
     pub authority: Authority,
     /// How long a record is valid.
     pub life: Life,
@@ -121,7 +121,7 @@ pub struct Rules {
     pub component: Component,
 }
 
-/// Who may sign records of a kind.
+/// The nodes that may sign records of a kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Authority {
     /// A node that proves its right with credentials in the record. [`crate::Record::content`] checks them.

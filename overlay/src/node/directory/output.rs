@@ -1,4 +1,4 @@
-//! What the directory asks the other components to do.
+//! Requests from the directory to the other components.
 
 use crate::app_record::AppRecords;
 use crate::drops::DropReason;

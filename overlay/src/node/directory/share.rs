@@ -22,7 +22,7 @@ use wire::control::{Message, ShardReport};
 use wire::record::Key;
 use wire::{Candidate, NodeId, Shard, ShardKey};
 
-/// What we know about our shard.
+/// The state of our shard.
 pub(in crate::node) struct Shares {
     /// The shard for which we hold all records.
     known: Shard,

@@ -1,4 +1,4 @@
-//! What membership reads from the other components.
+//! Membership's view of the other components.
 
 use crate::handshake_limiter::HandshakeLimiter;
 use crate::identity::Identity;

@@ -97,7 +97,7 @@ impl Seeds {
     }
 }
 
-/// The verified identity and wishes of a joiner.
+/// The verified identity and request of a joiner.
 struct Joiner {
     node: NodeId,
     noise_key: NoisePublicKey,

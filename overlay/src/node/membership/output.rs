@@ -1,4 +1,4 @@
-//! What membership asks the other components to do.
+//! Requests from membership to the other components.
 
 use crate::drops::DropReason;
 use crate::node::Event;

@@ -1,4 +1,4 @@
-//! What naming asks the Node to do.
+//! Requests from naming to the Node.
 
 use crate::guest::HostedGuests;
 use crate::node::Event;

@@ -154,7 +154,7 @@ impl Naming {
         self.outputs.push_back(NamingOutput::LookUp(name));
     }
 
-    /// Who owns a name, from this node's point of view.
+    /// The ownership of a name, from this node's point of view.
     pub(super) fn standing_of(&self, name: &Name, around: Surroundings<'_>) -> NameStatus {
         if let Some(node) = self.named_node(name, around.members) {
             return NameStatus::NodeName(node);

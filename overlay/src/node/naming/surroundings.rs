@@ -1,4 +1,4 @@
-//! What naming reads from the other components.
+//! Naming's view of the other components.
 
 use crate::members::Members;
 use crate::node::membership::taken;
@@ -50,7 +50,7 @@ impl<'a> Surroundings<'a> {
     }
 }
 
-/// What else naming has to know when it does the work that is due.
+/// Further inputs that naming needs for the work that is due.
 #[derive(Clone, Copy)]
 pub(in crate::node) struct Facts<'a> {
     /// The wall clock, in seconds since 1970.

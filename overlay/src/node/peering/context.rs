@@ -1,4 +1,4 @@
-//! What peering reads from the other components.
+//! Peering's view of the other components.
 
 use crate::identity::Identity;
 use crate::members::Members;

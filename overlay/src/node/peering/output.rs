@@ -1,4 +1,4 @@
-//! What peering asks the Node to do.
+//! Requests from peering to the Node.
 
 use crate::drops::DropReason;
 use crate::node::Output;

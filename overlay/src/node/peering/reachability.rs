@@ -17,7 +17,7 @@ use std::time::Instant;
 use wire::control::Message;
 use wire::{Candidate, Dependence, NatProfile, NodeId, Ports, Revision};
 
-/// What we know about our own reachability.
+/// Observations of our own reachability.
 #[derive(Debug, Default)]
 pub(in crate::node) struct Reachability {
     /// Our external addresses, as other nodes report them.

@@ -21,7 +21,7 @@ pub(super) struct RelayedCircuit {
     pub(super) from: NodeId,
     /// The neighbour that we forward to.
     pub(super) next: NodeId,
-    /// The label under which `next` knows the circuit; `None` until it has told us.
+    /// The label under which `next` knows the circuit; `None` until we have received it.
     pub(super) forward: Option<u64>,
     /// The label of the other direction.
     twin: u64,
@@ -29,7 +29,7 @@ pub(super) struct RelayedCircuit {
     position: usize,
     /// Whether `from` is the end of the circuit. We are then the hop that sees its address.
     is_from_end: bool,
-    /// What `from` may still send.
+    /// The remaining budget of `from`.
     budget: Arc<Budget>,
     carried: Arc<Relayed>,
     seen_bytes: u64,

@@ -132,7 +132,7 @@ fn permanent_records_survive_restarts_and_the_absence_of_their_owner() {
     put(&mut lab, 1, "work/web", "two", None).unwrap();
     lab.run(SECOND);
     (0..3).for_each(|at| assert_eq!(seen(&lab, at, "work/web"), of("b", "two"), "{at}"));
-    // A record that its owner does not know any more is an old one.
+    // A record that its owner no longer knows is outdated.
     lab.machines[1].files.remove(&StateFile::Leases);
     lab.machines[1].files.remove(&StateFile::AppRecords);
     lab.restart(1);
@@ -332,7 +332,7 @@ fn in_a_large_network_each_node_holds_a_part_and_finds_the_rest() {
         }
         assert_eq!(find(&mut lab, at, "hub/nobody"), []);
     }
-    // What was found is kept up to date for a while.
+    // The result of a lookup is kept up to date for a while.
     for text in ["hub/3/1", "hub/3/2"] {
         assert_eq!(find(&mut lab, 11, text), of("m3", "x"));
     }

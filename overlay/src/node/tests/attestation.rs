@@ -1,4 +1,4 @@
-//! Attestations: no older member takes a name over, whoever is away, and names come free all the same.
+//! Attestations: an older member cannot take over a name, even while nodes are offline. Unused names become free.
 
 use super::lab::Lab;
 use super::service::{name, publish, seen, web};
@@ -38,7 +38,7 @@ fn unpublish(lab: &mut Lab, at: usize) {
     lab.command(at, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
 }
 
-/// Who holds `web`, and why, as a machine sees it.
+/// The owner of `web` and the basis of its claim, as a machine sees them.
 fn held(lab: &Lab, at: usize) -> Option<(NodeId, OwnershipBasis)> {
     lab.machines[at].node.zone().services.get(&name("web")).map(|service| (service.owner, service.title))
 }

@@ -141,7 +141,7 @@ fn who_was_away_while_an_admin_was_revoked_is_not_expelled_for_good_by_it() {
     let mut lab = Lab::with_two_admins();
     let d = lab.enrol("d");
     lab.run(3 * SECOND);
-    // The member and another one hear of nothing but what the former admin tells them.
+    // The member and another one receive records only from the former admin.
     let away = [lab.machines[MEMBER].remote, lab.machines[d].remote];
     lab.lose = Box::new(move |flight| away.contains(&flight.from) || away.contains(&flight.to));
     lab.command(FOUNDER, |node, now| node.revoke("b", now)).unwrap();

@@ -1,4 +1,4 @@
-//! Wall clocks that are wrong: who is told, and what is not done meanwhile.
+//! Wrong wall clocks: the warnings, and the operations that are suspended.
 
 use super::lab::{Lab, UNIX_S, any_member};
 use crate::joiner::JoinError;
@@ -36,7 +36,7 @@ fn a_wrong_clock_is_named_on_the_machine_that_is_refused() {
 
 #[test]
 fn clocks_that_are_apart_are_told_before_anybody_is_refused() {
-    // Who is ahead, who begins the handshakes, and what the first then says.
+    // The node that is ahead, the initiator of the handshakes, and the first node's report.
     for (ahead, begin, words) in [
         (&[0][..], &[1, 2][..], "2 hours behind this machine's"),
         (&[1, 2], &[0], "2 hours ahead of this machine's"),

@@ -1,4 +1,4 @@
-//! What people want of a node, and what they are refused.
+//! Operators' commands, and the reasons for rejecting them.
 
 use super::lab::{Lab, any_member};
 use crate::limits::PINGS_MAX;

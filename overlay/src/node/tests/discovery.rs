@@ -1,4 +1,4 @@
-//! Discovery: who finds whom by hints alone, and what hints must not do.
+//! Discovery by address records alone, and the limits of their effect.
 
 use super::lab::{Flight, GROUP, Lab, Store, enter_dht, entered, ping_answer, tell};
 use crate::limits::{
@@ -67,7 +67,7 @@ fn body(lab: &Lab, of: usize, addresses: &[&str], unix_s: u64) -> AddressRecordB
     }
 }
 
-/// A hint that machine `of` signs.
+/// An address record signed by machine `of`.
 fn address_record(lab: &Lab, of: usize, addresses: &[&str], unix_s: u64) -> AddressRecord {
     signed(lab, &body(lab, of, addresses, unix_s), &lab.machines[of].identity())
 }
@@ -80,7 +80,7 @@ fn take(lab: &mut Lab, at: usize, address_record: &AddressRecord, source: Addres
     lab.command(at, |node, now| node.take_hint(address_record, source, None, now));
 }
 
-/// Lets a machine take a hint of another one with this address, made at this time.
+/// Delivers another machine's address record with this address and creation time.
 fn told(lab: &mut Lab, at: usize, of: usize, address: &str, unix_s: u64, source: AddressRecordSource) {
     let address_record = address_record(lab, of, &[address], unix_s);
     take(lab, at, &address_record, source);
@@ -286,7 +286,7 @@ fn asks_are_answered_within_an_allowance_and_not_to_the_revoked() {
     let ask = lab.sent.iter().find(|flight| stage(flight) == Some(AddressRecordStage::Ask)).unwrap().clone();
     lab.lose = Box::new(|_| true);
     lab.sent.clear();
-    // A stranger has caught it, and lets it come from elsewhere.
+    // An attacker has captured it, and replays it from another address.
     let copy = Flight { from: Remote::udp("198.51.100.7:9".parse().unwrap()), ..ask };
     for _ in 0..1000 {
         lab.arrive(&copy);
@@ -412,7 +412,7 @@ fn what_others_write_into_a_slot_is_not_believed() {
     lab.run(8 * SECOND);
     let secret = lab.machines[0].network().secrets.current();
     let slot = Slot::of_hint(secret, rendezvous::day(super::lab::UNIX_S), &lab.id(1));
-    // Any member could write there: its own hint, or nonsense.
+    // Any member could write there: its own address record, or garbage.
     let foreign = address_record(&lab, 2, &["192.0.2.50:7000"], 1).seal(slot.seal_key(), [1; 12]);
     for bytes in [foreign, vec![], vec![7; 352]] {
         tell(&mut lab, 0, DhtEvent::Value { seed: *slot.seed(), bytes });

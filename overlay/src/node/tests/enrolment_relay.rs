@@ -47,7 +47,7 @@ fn numbers(lab: &Lab, at: usize) -> Vec<u64> {
     lab.machines[at].node.membership.vouching_for().1
 }
 
-/// A first enrolment datagram of somebody at 198.51.100.`n`, who holds an invite with this MAC key.
+/// The first enrolment datagram of a joiner at 198.51.100.`n`, whose invite has this MAC key.
 fn first(lab: &Lab, at: usize, n: u8, (invite, key): (InviteId, [u8; 32])) -> Flight {
     let bytes = write_enrolment(1, &invite, u32::from(n), &[7; 32], &key);
     Flight { from: Remote::udp(([198, 51, 100, n], 9).into()), to: lab.machines[at].remote, bytes, ttl: None }
@@ -316,7 +316,7 @@ fn when_the_first_to_answer_falls_silent_all_are_asked_again() {
     let invite = lab.invite(0, &any_member());
     lab.run(SECOND);
     let [issuer, member] = [0, 1].map(|at| lab.machines[at].remote);
-    // The member answers first, and hears no more from then on.
+    // The member answers first, and then receives nothing.
     let mut has_answered = false;
     lab.lose = Box::new(move |flight| match Datagram::parse(&flight.bytes) {
         Some(Datagram::Enrolment(message)) => {

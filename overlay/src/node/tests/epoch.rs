@@ -201,7 +201,7 @@ fn who_was_away_is_found_by_whom_it_cannot_find_itself() {
         let mut lab = Lab::with(&["b", "c"]);
         lab.machines[2].is_up = false;
         (0..rolls).for_each(|n| roll(&mut lab, &format!("x{n}")));
-        // They have been started anew meanwhile, and know nothing of what it has shown last.
+        // They have restarted, and do not know which secret it used last.
         lab.restart(0);
         lab.restart(1);
         let c = lab.machines[2].remote;
@@ -350,7 +350,7 @@ fn nobody_gives_the_secret_to_who_is_revoked_or_named() {
     lab.restart(2);
     lab.run(5 * SECOND);
     assert_eq!(epoch(&lab, 2), 1);
-    // The founder has the record, too, and not the secret: it is told by `b` when it asks.
+    // The founder also has the record but not the secret, which it requests from `b`.
     lab.run(10 * SECOND);
     assert_eq!(epoch(&lab, 0), 2);
 }
@@ -374,7 +374,7 @@ fn nobody_gives_the_secret_before_it_has_heard_of_all_revocations_that_it_was_ma
     hear(&mut lab, 1, &record);
     tell(&mut lab, 0, 1, EpochMessage::Secret { epoch: 2, secret: [8; 32].into() });
     assert_eq!(epoch(&lab, 1), 2);
-    // Whoever asks may be the one that was revoked.
+    // The request may come from the revoked node.
     for _ in 0..5 {
         tell(&mut lab, 2, 1, EpochMessage::Ask { commitment });
         lab.run(SECOND);
@@ -494,7 +494,7 @@ fn epochs_of_an_admin_that_was_revoked_end_with_it() {
         assert!(!lab.command(at, owners).contains(&b));
         assert_eq!(records_of_epochs(&mut lab, at), [3]);
     }
-    // What it says now is not listened to.
+    // Its messages are now ignored.
     let word = lab.command(1, |node, _| {
         let epoch = Epoch { number: 9, commitment: Commitment([1; 32]), nodes: vec![], revocations: 0 };
         let content = Content::Epoch { epoch, by: Box::new(node.membership.members().own().clone()) };

@@ -1,4 +1,4 @@
-//! Exits: offered by whoever wants to be one, chosen by whoever trusts it, and nothing goes or comes by another.
+//! Exits: any member may offer to be one, each user selects one, and no traffic passes through another.
 
 use super::lab::{Lab, packet};
 use crate::fastpath::Outbound;
@@ -35,7 +35,7 @@ fn came_by(lab: &mut Lab, from: usize, site: &str) -> Option<usize> {
     (0..lab.machines.len()).find(|at| lab.received(*at) == [b"hello"])
 }
 
-/// Whether a packet to a site goes to nobody, and whoever sent it is told so.
+/// Whether a packet to a site is dropped, and its sender receives an error.
 fn stays(lab: &mut Lab, from: usize, site: &str) -> bool {
     let own = lab.mesh(from).into_iter().find(|own| own.is_ipv4() == ip(site).is_ipv4()).unwrap();
     matches!(lab.outbound(from, &packet(own, ip(site), b"hello")), Outbound::Unreachable(..))
@@ -83,7 +83,7 @@ fn nothing_near_and_nothing_of_the_mesh_goes_by_an_exit() {
         assert_eq!(came_by(&mut lab, 2, near), None, "{near}");
         assert!(!is_answered(&mut lab, 1, 2, near), "{near}");
     }
-    // Who sends them nevertheless gets nowhere: the exit drops them.
+    // If a node sends them anyway, the exit drops them.
     let (own, near) = (lab.mesh(2)[0], ip("192.168.1.1"));
     let liar = lab.machines[2].tables.lying(own, near, lab.mesh(1)[0]);
     lab.machines[2].tables = liar.into();

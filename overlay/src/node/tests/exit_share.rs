@@ -56,7 +56,7 @@ fn send(lab: &mut Lab, way: Way, user: usize) {
     lab.command(at, |_, _| ());
 }
 
-/// Bytes that came through of each user, or to it, since somebody looked.
+/// Bytes delivered from or to each user since the last reading.
 fn take_arrived(lab: &mut Lab, way: Way) -> Vec<u64> {
     let users = 2..lab.machines.len();
     let to_all = |packets: Vec<Vec<u8>>| packets.iter().map(|packet| packet.len() as u64).sum();

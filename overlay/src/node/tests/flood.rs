@@ -34,7 +34,7 @@ fn others_pass_on_a_part_of_what_is_signed_without_a_pause_and_end_with_the_late
     let mut sequence = 1 << 40;
     for _ in 0..TURNS {
         lab.command(1, |node, now| {
-            // Above what its own Node says, which is honest and withdraws what it hears.
+            // Above the sequence of its own Node, which is honest and withdraws these records when it receives them.
             sequence += 1000;
             let lease = Lease { sequence, not_before_s: UNIX_S, ttl_s: TTL_S_MAX, labels: BTreeMap::new() };
             let bytes = content.sign_lease(lease, &signing).unwrap().bytes().to_vec();
@@ -51,7 +51,7 @@ fn others_pass_on_a_part_of_what_is_signed_without_a_pause_and_end_with_the_late
     assert!(others < 2 * passed_on as usize, "{others} of others, {evils} of the evil one");
     lab.run(10 * SECOND);
     let held = |at: usize| lab.machines[at].node.directory.registry().get(&key).unwrap().body().sequence;
-    // Told what it has said, its Node withdraws it: the very last word.
+    // Its Node receives the record and withdraws it, so the withdrawal is the latest version.
     assert!(held(0) >= sequence && (1..4).all(|at| held(at) == held(0)));
     assert_eq!(
         lab.machines[0].node.directory.registry().digest(),

@@ -41,7 +41,7 @@ impl Lab {
     }
 }
 
-/// `b` has the guest `phone`, and all have heard of it.
+/// `b` has the guest `phone`, and all nodes have its record.
 fn with_a_phone() -> Lab {
     let mut lab = Lab::with(&["b", "c"]);
     lab.add_guest(1, request("phone", 5, None)).unwrap();
@@ -123,7 +123,7 @@ fn a_wish_is_granted_if_it_is_free() {
     assert!(matches!(assigned, Err(CommandError::Address(AddressError::Taken { .. }))));
     assert!(lab.add_guest(1, request("tablet", 6, Some("10.8.0.1"))).is_err());
     assert!(lab.add_guest(1, request("tablet", 6, Some("fd00::1"))).is_err());
-    // The block that it gets now is not the wish's neighbourhood, and what is left of it is given next.
+    // The new block is not next to the requested address, and its remaining addresses are assigned next.
     lab.add_guest(1, request("tablet", 6, None)).unwrap();
     lab.run(2 * SECOND);
     let tablet = lab.guest_address(0, "tablet");

@@ -119,7 +119,7 @@ fn a_tampered_response_leaves_the_attempt_alive() {
         bytes[at] ^= 1;
         let tampered = Flight { bytes, ..truth.clone() };
         lab.arrive(&tampered);
-        // The mark of the epoch and the sender's index are no part of the Noise message: only the gate covers them.
+        // The epoch mark and the sender index are outside the Noise message: only the MACs cover them.
         if !(3..8).contains(&at) {
             lab.arrive_past_the_gate(&tampered);
         }

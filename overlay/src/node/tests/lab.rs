@@ -329,7 +329,7 @@ impl Lab {
         }
     }
 
-    /// Lets somebody want something of a node, and the node do it.
+    /// Runs a command on a node.
     pub(crate) fn command<R>(&mut self, at: usize, wish: impl FnOnce(&mut Node, Instant) -> R) -> R {
         let result = wish(&mut self.machines[at].node, self.now);
         self.poll(at);

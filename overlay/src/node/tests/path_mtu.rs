@@ -14,7 +14,7 @@ fn measured(length: u16) -> Mtu {
 }
 
 impl Lab {
-    /// What the workers of machine `at` know of the path to `other`.
+    /// The path to `other` in the tables of machine `at`.
     fn mtu(&self, at: usize, other: usize) -> Mtu {
         let tables = &self.machines[at].tables;
         let position = tables.routes.table.lookup(self.mesh(other)[1]).unwrap();

@@ -16,7 +16,7 @@ fn is_control(flight: &Flight) -> bool {
     matches!(Datagram::parse(&flight.bytes), Some(Datagram::Control(_)))
 }
 
-/// What a node knows of all members: name and IPv4 address, itself included.
+/// Names and IPv4 addresses of all members that a node knows, including itself.
 fn known(lab: &Lab, at: usize) -> Vec<(String, String)> {
     let view = lab.view(at);
     let own = (view.own.name.to_string(), view.own.ipv4.addr().to_string());
@@ -218,7 +218,7 @@ fn who_is_no_member_any_more_leaves_no_links_behind() {
     assert!((0..2).all(|at| lab.command(at, tells)));
     lab.command(0, |node, now| node.revoke("c", now)).unwrap();
     lab.run(SECOND);
-    // Else whoever has heard of the revocation first has other records for ever than who has heard of the links first.
+    // Otherwise a node's records would depend on whether the revocation or the links arrived first.
     assert!((0..2).all(|at| !lab.command(at, tells)));
     assert!((0..2).all(|at| lab.command(at, |node, _| node.peering.topology().state(&c).is_none())));
 }

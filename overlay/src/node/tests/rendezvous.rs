@@ -17,7 +17,7 @@ use wire::{Candidate, Invite};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A founder where the addresses of its invite do not lead any more, in a DHT.
+/// A founder that is in a DHT, and is no longer at the addresses in its invite.
 fn moved() -> (Lab, Invite) {
     let mut lab = Lab::new();
     enter_dht(&mut lab);
@@ -26,7 +26,7 @@ fn moved() -> (Lab, Invite) {
     (lab, invite)
 }
 
-/// Each machine hears only addresses to which it has sent something itself.
+/// Each machine receives only from addresses to which it has sent something.
 fn behind_nats(lab: &mut Lab) {
     let mut open: BTreeSet<(Remote, Remote)> = BTreeSet::new();
     lab.lose = Box::new(move |flight| {
@@ -68,7 +68,7 @@ fn opened(lab: &mut Lab) -> Vec<String> {
     openers.map(|flight| flight.to.address().unwrap().to_string()).collect()
 }
 
-/// What was put into a slot.
+/// The content of a slot.
 fn put(requests: &[DhtRequest], slot: &Slot) -> Vec<Vec<u8>> {
     let values = requests.iter().filter_map(|request| {
         let DhtRequest::Put { seed, value, .. } = request else { return None };

@@ -80,7 +80,7 @@ fn talk(lab: &mut Lab) {
     (0..count).for_each(|at| assert_eq!(lab.received(at).len(), count - 1, "at {at}"));
 }
 
-/// Nobody misses anything, and nobody asks for anything any more.
+/// No node lacks or still requests a record.
 fn rest(lab: &mut Lab) {
     lab.run(5 * SECOND);
     let count = |lab: &Lab| (0..lab.machines.len()).map(|at| compared(lab, at)).collect::<Vec<_>>();
@@ -98,7 +98,7 @@ fn earlier_and_later_versions_are_one_network() {
     let versions = [BOTH, FIRST, BOTH, FIRST, BOTH];
     let mut lab = lab_of(&versions);
     publish(&mut lab);
-    // What both know is told to all, whoever is in between.
+    // Records that both revisions know reach all nodes, via nodes of either revision.
     lab.restart(3);
     rest(&mut lab);
     talk(&mut lab);
@@ -184,7 +184,7 @@ fn who_is_upgraded_gets_what_it_missed_and_who_is_downgraded_forgets_it() {
     rest(&mut lab);
     talk(&mut lab);
     assert_eq!((held(&lab, 1, Kind::Guest), held(&lab, 1, Kind::Routes)), (0, 0));
-    // What the others have of it stands until it is there again.
+    // The other nodes keep its records until it returns.
     assert_eq!((held(&lab, 0, Kind::Guest), held(&lab, 2, Kind::Routes)), (3, 3));
     start_as(&mut lab, 1, BOTH);
     rest(&mut lab);
@@ -204,7 +204,7 @@ fn a_later_version_that_still_speaks_ours_is_talked_to() {
 
 #[test]
 fn with_whom_there_is_no_revision_people_see_who_is_to_be_upgraded() {
-    // Whoever asks, both machines know of it.
+    // Both machines detect it, regardless of the initiator.
     for asks in [0, 1] {
         let mut lab = Lab::with(&["b"]);
         lab.machines[0].is_up = false;

@@ -1,4 +1,4 @@
-//! New keys for a machine: it stays what it was, and whoever has the old ones is out.
+//! Key rotation: the machine keeps its name and addresses, and the old keys become invalid.
 
 use super::lab::{Lab, any_member};
 use crate::joiner::JoinError;

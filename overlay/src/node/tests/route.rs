@@ -31,7 +31,7 @@ fn approve(lab: &mut Lab, router: &str, prefix: &str) {
     lab.run(SECOND);
 }
 
-/// What a machine does with packets to a prefix.
+/// How a machine routes packets to a prefix.
 fn state(lab: &Lab, at: usize, prefix: &str) -> Option<RouteState> {
     let views = lab.machines[at].node.routes();
     views.into_iter().find(|view| view.prefix == net(prefix)).map(|view| view.state)

@@ -36,7 +36,7 @@ pub(super) fn publish(lab: &mut Lab, at: usize, publication: Publication) -> Res
     lab.command(at, |node, now| node.publish(publication, now))
 }
 
-/// Who holds the name `web` as a machine sees it, and whose instances count there, the first one first.
+/// The owner of `web` as a machine sees it, and the nodes with valid instances, in order.
 pub(super) fn seen(lab: &Lab, at: usize) -> Option<(NodeId, Vec<NodeId>)> {
     let zone = lab.machines[at].node.zone();
     let service = zone.services.get(&name("web"))?;

@@ -142,7 +142,7 @@ fn a_session_ends_at_its_age_when_nobody_replaces_it() {
 #[test]
 fn a_session_that_carries_nothing_is_kept_until_it_does() {
     let mut lab = Lab::with(&["b"]);
-    // What was sent while the two met was sent before these keys.
+    // Datagrams from the time of the handshake predate these keys.
     lab.restart(1);
     lab.run(SECOND);
     let before = lab.session(0, 1).unwrap().local_index;

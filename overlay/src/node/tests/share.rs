@@ -63,7 +63,7 @@ fn publish_all(lab: &mut Lab, at: usize) {
     }
 }
 
-/// What a machine finds out of a name.
+/// The result of a machine's lookup of a name.
 fn find(lab: &mut Lab, at: usize, name: &Name) -> Option<Arc<Zone>> {
     assert!(lab.command(at, |node, now| node.find(name, now)));
     for _ in 0..25 {
@@ -128,7 +128,7 @@ fn a_name_in_the_part_of_others_is_not_claimed_by_two() {
     let mut lab = crowded();
     let taken = name(5, 0);
     let other = (0..MACHINES).find(|at| !lab.machines[*at].node.zone().knows(&taken)).unwrap();
-    // It does not know, and is not told no; but it asks before it claims.
+    // It does not know the owner, so the command succeeds; but it looks the name up before claiming it.
     lab.command(other, |node, now| node.publish(service(taken.clone(), 9), now)).unwrap();
     lab.run(5 * SECOND);
     assert_eq!(lab.machines[other].node.standing(&taken), NameStatus::Taken(lab.id(5)));

@@ -1,4 +1,4 @@
-//! What a node of a later version may say to this one.
+//! Messages from a node with a later version.
 
 use super::lab::{Flight, Lab};
 use super::revision::range;

@@ -23,7 +23,7 @@ fn lease(ttl_s: u32) -> Lease {
     Lease { sequence: u64::MAX, not_before_s: u64::MAX, ttl_s, labels: BTreeMap::new() }
 }
 
-/// What a reader makes of a record that any member could sign.
+/// The result of reading a record that any member could sign.
 fn judge(kind: Kind, name: &str, payload: &[u8], ttl_s: u32) -> Result<Content, RecordError> {
     let (name, labels, payload) = (name.to_owned(), BTreeMap::new(), payload.to_vec().into());
     let body = Body { kind, owner: owner(), name, sequence: 1, not_before_s: 1, ttl_s, labels, payload };

@@ -43,7 +43,7 @@ fn direct() -> PathView {
     PathView::Direct { remote: Remote::udp("203.0.113.5:41641".parse().unwrap()) }
 }
 
-/// What is said of two ends with an anchor and a path.
+/// The advice for two ends with an anchor and a path.
 fn said(path: &PathView, ours: Side, theirs: Side) -> (String, Vec<String>) {
     let peer = name();
     let state = if *path == PathView::None { PeerState::Offline } else { PeerState::Connected };

@@ -1,4 +1,4 @@
-//! A DHT in memory: what was put is there for whoever looks, and its nodes say where they see somebody.
+//! A DHT in memory. It stores values, and reports the address at which it sees a client.
 
 use super::{Flight, Lab};
 use crate::{Carriers, DhtEvent, DhtRequest, DhtState};
@@ -39,7 +39,7 @@ pub(crate) fn ping_answer(ping: &Flight, seen: SocketAddrV4) -> Flight {
     Flight { from: ping.to, to: ping.from, bytes, ttl: None }
 }
 
-/// What was put, and who has looked.
+/// The stored values and the lookups.
 #[derive(Default)]
 pub(crate) struct Store {
     pub(crate) values: BTreeMap<[u8; 32], Vec<u8>>,

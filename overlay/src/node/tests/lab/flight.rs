@@ -17,7 +17,7 @@ pub(crate) const GROUP: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(23
 const FAR: Duration = Duration::from_millis(30);
 
 impl Lab {
-    /// What a worker does with a packet from the port behind which its source is.
+    /// Handles an outbound packet like a worker. The packet's source determines the port.
     pub(crate) fn outbound(&mut self, at: usize, packet: &[u8]) -> Outbound {
         let now = self.now;
         let machine = &mut self.machines[at];
@@ -57,13 +57,13 @@ impl Lab {
         self.sent.push(flight);
     }
 
-    /// Sends a datagram to the group of the machine's LAN, where all hear it.
+    /// Sends a datagram to the multicast group of the machine's LAN.
     fn beacon(&mut self, at: usize, bytes: &[u8]) {
         let from = self.machines[at].remote;
         self.fly(Flight { from, to: Remote::udp(GROUP), bytes: bytes.to_vec(), ttl: None });
     }
 
-    /// What the others' programs do with a datagram to the group.
+    /// Delivers a multicast datagram to the other machines.
     fn arrive_at_all(&mut self, flight: &Flight) {
         let from = flight.from.address().expect("machines have addresses");
         for at in 0..self.machines.len() {
@@ -74,7 +74,7 @@ impl Lab {
         }
     }
 
-    /// What a worker does with a datagram; it arrives at once, whatever the wire loses.
+    /// Handles a datagram like a worker. It arrives at once and is never lost.
     pub(crate) fn arrive(&mut self, flight: &Flight) {
         if flight.to == Remote::udp(GROUP) {
             self.arrive_at_all(flight);
@@ -114,7 +114,7 @@ impl Lab {
         }
     }
 
-    /// Gives a node a datagram past the gate, as a member that knows its keys could.
+    /// Gives a node a datagram without checking its MACs, which any member could compute.
     pub(crate) fn arrive_past_the_gate(&mut self, flight: &Flight) {
         let at = self.machines.iter().position(|m| m.remote == flight.to).expect("a machine's address");
         let input = SlowInput::Datagram(flight.bytes.clone());
@@ -161,7 +161,7 @@ impl Lab {
                 Output::PingDone { ticket, outcome } => machine.pings.push((ticket, outcome)),
                 Output::Addresses(list) => machine.addresses.push(list),
                 Output::Routes(routes) => machine.host_routes = routes,
-                // The Node gives it to whoever asks.
+                // The Node sends it on request.
                 Output::Zone(zone) => assert!(zone.serial == machine.node.zone().serial),
                 Output::AppRecords(records) => assert_eq!(records, machine.node.app_records()),
                 Output::Found { name, zone } => machine.found.push((name, zone)),

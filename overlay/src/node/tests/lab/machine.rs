@@ -25,30 +25,30 @@ pub(crate) struct Flight {
     pub(crate) ttl: Option<u8>,
 }
 
-/// A machine with a node on it, and everything that the node has told it.
+/// A machine with a node, and all outputs of that node.
 pub(crate) struct Machine {
     pub(crate) node: Node,
     pub(crate) remote: Remote,
     pub(crate) tables: Arc<Tables>,
     pub(crate) is_up: bool,
-    /// What a write ends with; `None` holds writes back.
+    /// The result of each write; `None` delays writes.
     pub(crate) disk: Option<bool>,
     pub(crate) held_writes: Vec<u64>,
     pub(crate) files: BTreeMap<StateFile, Vec<u8>>,
     pub(crate) tun: Vec<Vec<u8>>,
-    /// What came for its guests, by their positions.
+    /// Packets received for its guests, by their positions.
     pub(crate) for_guests: Vec<(u32, Vec<u8>)>,
     pub(crate) hosted: crate::HostedGuests,
     pub(crate) unreachable: Vec<(Vec<u8>, Unreachable)>,
     pub(crate) too_big: Vec<(Vec<u8>, u16)>,
-    /// What the interface was to take.
+    /// Requested changes of the interface.
     pub(crate) mtus: Vec<u16>,
     pub(crate) events: Vec<Event>,
     pub(crate) pings: Vec<(u64, Option<(Duration, Remote)>)>,
     pub(crate) addresses: Vec<Vec<IpAddr>>,
-    /// What the host was to do for subnets.
+    /// Requested changes of the host for subnets.
     pub(crate) host_routes: crate::HostRoutes,
-    /// What was asked of the DHT.
+    /// Requests to the DHT.
     pub(crate) dht: Vec<crate::DhtRequest>,
     pub(crate) closed_streams: Vec<u32>,
     pub(crate) wake_ups: usize,
@@ -83,7 +83,7 @@ pub(crate) struct Applicant {
     pub(crate) outcome: Option<Result<(Network, Vec<Contact>), JoinError>>,
     pub(crate) remote: Remote,
     pub(crate) joiner: Joiner,
-    /// What was asked of the DHT.
+    /// Requests to the DHT.
     pub(crate) dht: Vec<crate::DhtRequest>,
     pub(super) identity: Identity,
     pub(super) deadline: Instant,
