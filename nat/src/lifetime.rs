@@ -31,7 +31,7 @@ pub enum LifetimeOutput {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
+enum LifetimeState {
     /// There is no spare socket.
     Resting { until: Instant },
     /// Pings are sent from the spare socket; `answered` counts the answers.
@@ -47,7 +47,7 @@ enum State {
 /// The keepalive interval and its measurement.
 #[derive(Debug)]
 pub struct Lifetime {
-    state: State,
+    state: LifetimeState,
     /// Index of the interval in use.
     held: usize,
     /// Whether a measurement has confirmed it.
@@ -61,7 +61,7 @@ impl Lifetime {
     #[must_use]
     pub fn new(now: Instant) -> Self {
         Self {
-            state: State::Resting { until: now },
+            state: LifetimeState::Resting { until: now },
             held: KEEPALIVE_FIRST,
             is_proved: false,
             tested: KEEPALIVE_FIRST + 1,
@@ -85,28 +85,29 @@ impl Lifetime {
     /// that network.
     pub fn handle_local_change(&mut self, now: Instant) {
         let state = match self.state {
-            State::Resting { .. } => State::Resting { until: now },
-            State::Priming { .. } | State::Silent { .. } | State::Asking { .. } | State::Closing { .. } => {
-                State::Closing { until: now }
-            }
+            LifetimeState::Resting { .. } => LifetimeState::Resting { until: now },
+            LifetimeState::Priming { .. }
+            | LifetimeState::Silent { .. }
+            | LifetimeState::Asking { .. }
+            | LifetimeState::Closing { .. } => LifetimeState::Closing { until: now },
         };
         *self = Self { state, ..Self::new(now) };
     }
 
     /// The anchor answered a ping from the spare socket.
     pub fn handle_primed(&mut self, now: Instant) {
-        if let State::Priming { answered, .. } = self.state {
+        if let LifetimeState::Priming { answered, .. } = self.state {
             self.state = if answered == 0 {
-                State::Priming { answered: 1, tries: 0, next: now + PRIME_GAP }
+                LifetimeState::Priming { answered: 1, tries: 0, next: now + PRIME_GAP }
             } else {
-                State::Silent { until: now + silence(self.tested) }
+                LifetimeState::Silent { until: now + silence(self.tested) }
             };
         }
     }
 
     /// The dial-back reached the spare socket (`arrived`), or the anchor reported that it cannot dial back.
     pub fn handle_dial_back(&mut self, arrived: bool, now: Instant) {
-        if let State::Asking { .. } = self.state {
+        if let LifetimeState::Asking { .. } = self.state {
             if arrived {
                 self.handle_alive(now);
             } else {
@@ -118,37 +119,38 @@ impl Lifetime {
     /// Returns the next action.
     pub fn poll_output(&mut self, now: Instant) -> LifetimeOutput {
         match self.state {
-            State::Resting { until } if now < until => LifetimeOutput::Wait(until),
-            State::Resting { .. } => {
-                self.state = State::Priming { answered: 0, tries: 0, next: now };
+            LifetimeState::Resting { until } if now < until => LifetimeOutput::Wait(until),
+            LifetimeState::Resting { .. } => {
+                self.state = LifetimeState::Priming { answered: 0, tries: 0, next: now };
                 LifetimeOutput::OpenSocket
             }
-            State::Priming { next, .. } if now < next => LifetimeOutput::Wait(next),
-            State::Priming { tries: MEASURE_TRIES, .. } => {
+            LifetimeState::Priming { next, .. } if now < next => LifetimeOutput::Wait(next),
+            LifetimeState::Priming { tries: MEASURE_TRIES, .. } => {
                 self.give_up(now);
                 self.poll_output(now)
             }
-            State::Priming { answered, tries, .. } => {
-                self.state = State::Priming { answered, tries: tries + 1, next: now + MEASURE_TIMEOUT };
+            LifetimeState::Priming { answered, tries, .. } => {
+                self.state =
+                    LifetimeState::Priming { answered, tries: tries + 1, next: now + MEASURE_TIMEOUT };
                 LifetimeOutput::Prime
             }
-            State::Silent { until } if now < until => LifetimeOutput::Wait(until),
-            State::Silent { .. } => self.ask(1, now),
-            State::Asking { next, .. } if now < next => LifetimeOutput::Wait(next),
-            State::Asking { tries: MEASURE_TRIES, .. } => {
+            LifetimeState::Silent { until } if now < until => LifetimeOutput::Wait(until),
+            LifetimeState::Silent { .. } => self.ask(1, now),
+            LifetimeState::Asking { next, .. } if now < next => LifetimeOutput::Wait(next),
+            LifetimeState::Asking { tries: MEASURE_TRIES, .. } => {
                 self.handle_dead(now);
                 self.poll_output(now)
             }
-            State::Asking { tries, .. } => self.ask(tries + 1, now),
-            State::Closing { until } => {
-                self.state = State::Resting { until };
+            LifetimeState::Asking { tries, .. } => self.ask(tries + 1, now),
+            LifetimeState::Closing { until } => {
+                self.state = LifetimeState::Resting { until };
                 LifetimeOutput::CloseSocket
             }
         }
     }
 
     fn ask(&mut self, tries: u32, now: Instant) -> LifetimeOutput {
-        self.state = State::Asking { tries, next: now + MEASURE_TIMEOUT };
+        self.state = LifetimeState::Asking { tries, next: now + MEASURE_TIMEOUT };
         LifetimeOutput::AskDialBack
     }
 
@@ -178,19 +180,19 @@ impl Lifetime {
 
     fn measure(&mut self, position: usize, now: Instant) {
         self.tested = position;
-        self.state = State::Closing { until: now };
+        self.state = LifetimeState::Closing { until: now };
     }
 
     /// The measurement failed and is repeated later.
     fn give_up(&mut self, now: Instant) {
-        self.state = State::Closing { until: now + MEASURE_RETRY };
+        self.state = LifetimeState::Closing { until: now + MEASURE_RETRY };
     }
 
     /// The measurement is complete. The next one starts by verifying the interval in use.
     fn rest(&mut self, now: Instant) {
         self.tested = self.held;
         self.is_proved = false;
-        self.state = State::Closing { until: now + MEASURE_PAUSE };
+        self.state = LifetimeState::Closing { until: now + MEASURE_PAUSE };
     }
 }
 

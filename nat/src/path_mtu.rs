@@ -95,7 +95,7 @@ struct Trial {
 }
 
 #[derive(Debug, Clone, Copy)]
-enum State {
+enum MtuState {
     Unknown,
     Searching {
         range: Range,
@@ -117,7 +117,7 @@ enum State {
 /// Path MTU discovery for one peer.
 #[derive(Debug)]
 pub struct PathMtu {
-    state: State,
+    state: MtuState,
     path: Option<Measured>,
     ceiling: u16,
     traffic: Traffic,
@@ -132,18 +132,18 @@ impl PathMtu {
     pub fn new(ceiling: u16, seed: u64) -> Self {
         let ceiling = ceiling.clamp(MTU_MIN, MTU_MAX);
         let traffic = Traffic::default();
-        Self { state: State::Unknown, path: None, ceiling, traffic, heard: None, tokens: seed }
+        Self { state: MtuState::Unknown, path: None, ceiling, traffic, heard: None, tokens: seed }
     }
 
     /// The MTU that currently applies.
     #[must_use]
     pub fn mtu(&self) -> Mtu {
         match self.state {
-            State::Unknown => {
+            MtuState::Unknown => {
                 Mtu { length: MTU_ASSUMED.min(self.ceiling), is_measured: false, is_narrow: false }
             }
-            State::Searching { meanwhile, .. } => meanwhile,
-            State::Settled { mtu, .. } => mtu,
+            MtuState::Searching { meanwhile, .. } => meanwhile,
+            MtuState::Settled { mtu, .. } => mtu,
         }
     }
 
@@ -151,9 +151,9 @@ impl PathMtu {
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         match self.state {
-            State::Unknown => None,
-            State::Searching { trial, .. } => Some(trial.next),
-            State::Settled { trial, .. } => trial.map(|trial| trial.next),
+            MtuState::Unknown => None,
+            MtuState::Searching { trial, .. } => Some(trial.next),
+            MtuState::Settled { trial, .. } => trial.map(|trial| trial.next),
         }
     }
 
@@ -162,22 +162,24 @@ impl PathMtu {
         if look.path != self.path {
             // Measurements of the previous path do not apply to this one.
             self.path = look.path;
-            self.state = State::Unknown;
+            self.state = MtuState::Unknown;
         }
         let path = self.path?;
         let (sends, is_silent) = self.note_traffic(look.traffic, now);
         match self.state {
-            State::Unknown if sends => self.go_on(Range::new(path.overhead, self.ceiling), self.mtu(), now),
-            State::Unknown => return None,
-            State::Searching { .. } => {}
-            State::Settled { trial: Some(_), .. } => {}
-            State::Settled { mtu, raise, .. } if sends && now >= raise => {
+            MtuState::Unknown if sends => {
+                self.go_on(Range::new(path.overhead, self.ceiling), self.mtu(), now)
+            }
+            MtuState::Unknown => return None,
+            MtuState::Searching { .. } => {}
+            MtuState::Settled { trial: Some(_), .. } => {}
+            MtuState::Settled { mtu, raise, .. } if sends && now >= raise => {
                 self.go_on(Range::above(mtu, path.overhead, self.ceiling), mtu, now);
             }
-            State::Settled { trial: None, .. } if sends => {
+            MtuState::Settled { trial: None, .. } if sends => {
                 self.confirm(if is_silent { MTU_CONFIRM_SILENT } else { MTU_CONFIRM_INTERVAL }, now);
             }
-            State::Settled { trial: None, .. } => return None,
+            MtuState::Settled { trial: None, .. } => return None,
         }
         self.try_on(look, now)
     }
@@ -185,25 +187,25 @@ impl PathMtu {
     /// The peer answered a probe.
     pub fn handle_answer(&mut self, token: u64, now: Instant) {
         match self.state {
-            State::Searching { range, trial, meanwhile } if trial.probe.token == token => {
+            MtuState::Searching { range, trial, meanwhile } if trial.probe.token == token => {
                 self.go_on(range.fits(trial.probe.length), meanwhile, now);
             }
-            State::Settled { mtu, raise, trial: Some(trial), .. } if trial.probe.token == token => {
-                self.state = State::Settled { mtu, confirmed: now, raise, trial: None };
+            MtuState::Settled { mtu, raise, trial: Some(trial), .. } if trial.probe.token == token => {
+                self.state = MtuState::Settled { mtu, confirmed: now, raise, trial: None };
             }
-            State::Unknown | State::Searching { .. } | State::Settled { .. } => {}
+            MtuState::Unknown | MtuState::Searching { .. } | MtuState::Settled { .. } => {}
         }
     }
 
     /// The local kernel rejected this probe as too long to send unfragmented.
     pub fn handle_refused(&mut self, token: u64, now: Instant) {
         match self.state {
-            State::Searching { trial, .. } | State::Settled { trial: Some(trial), .. }
+            MtuState::Searching { trial, .. } | MtuState::Settled { trial: Some(trial), .. }
                 if trial.probe.token == token =>
             {
                 self.give_up(trial.probe.length, now);
             }
-            State::Unknown | State::Searching { .. } | State::Settled { .. } => {}
+            MtuState::Unknown | MtuState::Searching { .. } | MtuState::Settled { .. } => {}
         }
     }
 
@@ -214,19 +216,19 @@ impl PathMtu {
 
     /// Our own network interfaces have changed, so a larger MTU may be possible now.
     pub fn handle_local_change(&mut self, now: Instant) {
-        if let State::Settled { raise, .. } = &mut self.state {
+        if let MtuState::Settled { raise, .. } = &mut self.state {
             *raise = now;
         }
     }
 
     /// Verifies that full-length packets still arrive, if the last confirmation is older than `interval`.
     fn confirm(&mut self, interval: Duration, now: Instant) {
-        if let State::Settled { mtu, confirmed, raise, trial: None } = self.state
+        if let MtuState::Settled { mtu, confirmed, raise, trial: None } = self.state
             && !mtu.is_narrow
             && now >= confirmed + interval
         {
             let trial = Some(self.trial(mtu.length, now));
-            self.state = State::Settled { mtu, confirmed, raise, trial };
+            self.state = MtuState::Settled { mtu, confirmed, raise, trial };
         }
     }
 
@@ -244,7 +246,7 @@ impl PathMtu {
     fn try_on(&mut self, look: &Look, now: Instant) -> Option<SizeProbe> {
         let timeout = look.round_trip.map_or(MTU_PROBE_TIMEOUT_MAX, |usual| usual * 2 + MTU_PROBE_MARGIN);
         loop {
-            let (State::Searching { trial, .. } | State::Settled { trial: Some(trial), .. }) =
+            let (MtuState::Searching { trial, .. } | MtuState::Settled { trial: Some(trial), .. }) =
                 &mut self.state
             else {
                 return None;
@@ -271,16 +273,16 @@ impl PathMtu {
         // Split packets that may be too long until the search is complete, so that none is lost meanwhile.
         let shortest = Mtu { length: MTU_MIN, is_measured: false, is_narrow: true };
         match self.state {
-            State::Searching { range, meanwhile, .. } => {
+            MtuState::Searching { range, meanwhile, .. } => {
                 let is_above = meanwhile.is_measured || range.has_fitting();
                 self.go_on(range.too_long(length), if is_above { meanwhile } else { shortest }, now);
             }
-            State::Settled { .. } => {
+            MtuState::Settled { .. } => {
                 let Some(path) = self.path else { return };
                 let range = Range::new(path.overhead, self.ceiling).too_long(length);
                 self.go_on(range, shortest, now);
             }
-            State::Unknown => {}
+            MtuState::Unknown => {}
         }
     }
 
@@ -288,7 +290,7 @@ impl PathMtu {
         match range.next() {
             Step::Try(length) => {
                 let trial = self.trial(length, now);
-                self.state = State::Searching { range, trial, meanwhile };
+                self.state = MtuState::Searching { range, trial, meanwhile };
             }
             Step::Found(length) => {
                 let mtu = match length {
@@ -296,7 +298,7 @@ impl PathMtu {
                     None => Mtu { length: MTU_MIN, is_measured: true, is_narrow: true },
                 };
                 let raise = now + MTU_RAISE_INTERVAL;
-                self.state = State::Settled { mtu, confirmed: now, raise, trial: None };
+                self.state = MtuState::Settled { mtu, confirmed: now, raise, trial: None };
             }
         }
     }

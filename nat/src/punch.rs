@@ -104,7 +104,7 @@ struct Answered {
 }
 
 #[derive(Debug)]
-enum State {
+enum PunchPhase {
     /// Sockets have not been opened yet.
     Begun,
     Probing,
@@ -114,7 +114,7 @@ enum State {
 /// One attempt at a direct path.
 #[derive(Debug)]
 pub struct Punch {
-    state: State,
+    state: PunchPhase,
     sequences: Vec<ProbeSequence>,
     answered: Vec<Answered>,
     first_socket: SocketId,
@@ -131,13 +131,13 @@ impl Punch {
         let plan = Plan::new(params);
         Self {
             state: match params.strategy {
-                Strategy::Hopeless(_) => State::Over(PunchResult::Failed),
+                Strategy::Hopeless(_) => PunchPhase::Over(PunchResult::Failed),
                 Strategy::Plain
                 | Strategy::LowTtl
                 | Strategy::Sequential(_)
                 | Strategy::BothSequential
                 | Strategy::Birthday { .. }
-                | Strategy::BlockBirthday { .. } => State::Begun,
+                | Strategy::BlockBirthday { .. } => PunchPhase::Begun,
             },
             end: params.start + plan.lasts + LINGER,
             sequences: plan.sequences,
@@ -159,7 +159,7 @@ impl Punch {
     /// probes in return, because the peer's NAT may let ours through now.
     pub fn handle_probe(&mut self, socket: SocketId, address: SocketAddr, now: Instant) {
         let is_known = |known: &Answered| known.socket == socket && known.address == address;
-        let is_over = matches!(self.state, State::Over(_));
+        let is_over = matches!(self.state, PunchPhase::Over(_));
         if !is_over && self.answered.len() < ANSWERED_MAX && !self.answered.iter().any(is_known) {
             self.answered.push(Answered { socket, address, sent: 0, due: now });
         }
@@ -168,7 +168,7 @@ impl Punch {
     /// The peer answered a probe from this socket to this address. The attempt has succeeded, and the other sockets are
     /// closed.
     pub fn handle_success(&mut self, socket: SocketId, address: SocketAddr, _now: Instant) {
-        if !matches!(self.state, State::Over(_)) {
+        if !matches!(self.state, PunchPhase::Over(_)) {
             self.finish(PunchResult::Won { socket, address });
         }
     }
@@ -179,14 +179,14 @@ impl Punch {
             return PunchOutput::CloseSockets { first, count };
         }
         match self.state {
-            State::Over(result) => return PunchOutput::Over(result),
-            State::Begun => {
-                self.state = State::Probing;
+            PunchPhase::Over(result) => return PunchOutput::Over(result),
+            PunchPhase::Begun => {
+                self.state = PunchPhase::Probing;
                 if self.sockets > 0 {
                     return PunchOutput::OpenSockets { first: self.first_socket, count: self.sockets };
                 }
             }
-            State::Probing => {}
+            PunchPhase::Probing => {}
         }
         if now >= self.end {
             self.finish(PunchResult::Failed);
@@ -222,8 +222,8 @@ impl Punch {
     }
 
     fn finish(&mut self, result: PunchResult) {
-        let was_begun = matches!(self.state, State::Begun);
-        self.state = State::Over(result);
+        let was_begun = matches!(self.state, PunchPhase::Begun);
+        self.state = PunchPhase::Over(result);
         if was_begun || self.sockets == 0 {
             return;
         }

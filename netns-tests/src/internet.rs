@@ -14,7 +14,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::preconditions::{Ground, Namespace};
+use crate::preconditions::{LabFolder, Namespace};
 use crate::segment::{Segment, Subnet4, Subnet6};
 use crate::{LinkConditions, Machine, Plan, Router, Underlay};
 
@@ -39,7 +39,7 @@ impl Internet {
     /// If not run as root, or if the kernel rejects the setup.
     #[must_use]
     pub fn new() -> Self {
-        let core = Arc::new(Namespace::new(&Ground::new(), "-core"));
+        let core = Arc::new(Namespace::new(&LabFolder::new(), "-core"));
         core.forward();
         // The kernel has already decremented the TTL in this hook.
         core.nft(&format!(

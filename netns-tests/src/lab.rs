@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::Machine;
-use crate::preconditions::{Ground, Namespace};
+use crate::preconditions::{LabFolder, Namespace};
 use crate::segment::{Segment, Subnet4, Subnet6};
 
 /// The IP versions of a machine's underlay addresses.
@@ -35,7 +35,7 @@ impl Lab {
     /// If not run as root, or if the kernel rejects the setup.
     #[must_use]
     pub fn new() -> Self {
-        let switch = Arc::new(Namespace::new(&Ground::new(), "switch"));
+        let switch = Arc::new(Namespace::new(&LabFolder::new(), "switch"));
         switch.forward();
         let subnet = |net: [u8; 3], third| {
             let v4 = Subnet4 { router: Ipv4Addr::new(net[0], net[1], net[2], 254), bits: 24 };
@@ -65,7 +65,7 @@ impl Lab {
         Machine::crossover(names, &self.subnets[0], || self.number())
     }
 
-    pub(crate) fn ground(&self) -> &Arc<Ground> {
+    pub(crate) fn ground(&self) -> &Arc<LabFolder> {
         self.subnets[0].namespace.ground()
     }
 

@@ -75,7 +75,7 @@ pub use resolver::RESOLVER;
 pub use rng::Rng;
 pub use router::{Ipv6, Plan, Router};
 pub use traffic::{hashed_transfer, iperf_server, iperf_tcp, iperf_udp, receives};
-pub use wire::{Fault, LinkConditions, Tally, Wire};
+pub use wire::{Fault, LinkConditions, Wire, WireCounters};
 
 /// Polling interval for conditions outside this process.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);

@@ -20,12 +20,12 @@ static LABS: AtomicU32 = AtomicU32::new(0);
 const COMMAND: Duration = Duration::from_secs(20);
 
 /// The folder of a lab. It exists as long as any part of the lab.
-pub(crate) struct Ground {
+pub(crate) struct LabFolder {
     prefix: String,
     pub(crate) folder: PathBuf,
 }
 
-impl Ground {
+impl LabFolder {
     /// Creates the empty folder of a new lab.
     ///
     /// # Panics
@@ -43,7 +43,7 @@ impl Ground {
     }
 }
 
-impl Drop for Ground {
+impl Drop for LabFolder {
     fn drop(&mut self) {
         let _already_gone = fs::remove_dir_all(&self.folder);
     }
@@ -54,11 +54,11 @@ pub(crate) struct Namespace {
     name: String,
     cables: AtomicU32,
     // This field is last, because the namespace must be removed before the folder.
-    ground: Arc<Ground>,
+    ground: Arc<LabFolder>,
 }
 
 impl Namespace {
-    pub(crate) fn new(ground: &Arc<Ground>, name: &str) -> Self {
+    pub(crate) fn new(ground: &Arc<LabFolder>, name: &str) -> Self {
         let name = format!("{}{name}", ground.prefix);
         run(&["ip", "netns", "add", &name], None);
         let namespace = Self { name, cables: AtomicU32::new(0), ground: Arc::clone(ground) };
@@ -70,7 +70,7 @@ impl Namespace {
         &self.name
     }
 
-    pub(crate) fn ground(&self) -> &Arc<Ground> {
+    pub(crate) fn ground(&self) -> &Arc<LabFolder> {
         &self.ground
     }
 

@@ -73,7 +73,7 @@ impl Fault {
 
 /// Counters of a wire.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct WireCounters {
     /// Number of frames that arrived, including duplicates.
     pub carried: u64,
     /// Number of frames that were lost, dropped, or exceeded the queue.
@@ -98,7 +98,7 @@ pub struct Wire {
 #[derive(Default)]
 struct Shared {
     conduct: Mutex<LinkConditions>,
-    tally: Mutex<Tally>,
+    tally: Mutex<WireCounters>,
 }
 
 impl Wire {
@@ -126,7 +126,7 @@ impl Wire {
 
     /// The current counters.
     #[must_use]
-    pub fn tally(&self) -> Tally {
+    pub fn tally(&self) -> WireCounters {
         *self.shared.tally.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -201,7 +201,7 @@ impl Carrier {
     }
 
     /// Applies the link conditions to a frame.
-    fn send(&mut self, to: usize, mut bytes: Vec<u8>, conduct: &LinkConditions, tally: &mut Tally) {
+    fn send(&mut self, to: usize, mut bytes: Vec<u8>, conduct: &LinkConditions, tally: &mut WireCounters) {
         let now = Instant::now();
         let jitter = conduct.jitter.mul_f64(self.fraction());
         // Jitter must not reorder frames.

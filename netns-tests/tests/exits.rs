@@ -90,7 +90,7 @@ fn sees(from: &Machine, site: SocketAddr, listener: &TcpListener) -> Option<IpAd
 
 /// The exits `e` and `f`, a user `u` behind a home NAT whose router is its resolver, and a DNS server that only the
 /// exits use.
-struct Ground {
+struct Fixture {
     internet: Internet,
     home: Router,
     exits: [Machine; 2],
@@ -103,7 +103,7 @@ struct Ground {
     found: [String; 2],
 }
 
-fn ground() -> Ground {
+fn ground() -> Fixture {
     let internet = Internet::new();
     let public = |name: &str| internet.public_on(name, Underlay::Dual, None);
     let [resolver, site] = ["resolver", "site"].map(public);
@@ -131,10 +131,10 @@ fn ground() -> Ground {
         }
     }
     let etc = OwnEtc::new(&user, &format!("nameserver {}\n", user.router()));
-    Ground { internet, home, exits, user, etc, site, resolver, asked, found }
+    Fixture { internet, home, exits, user, etc, site, resolver, asked, found }
 }
 
-impl Ground {
+impl Fixture {
     fn start(&self) {
         let node = self.user.launch(&self.etc.wrap(), &["up", "--node-name", "u"], None);
         self.user.adopt(node);
@@ -238,11 +238,11 @@ fn no_traffic_bypasses_the_exit_whatever_happens() {
     let servers: Vec<String> = resolver.iter().map(ToString::to_string).chain(own).collect();
     let sites: Vec<String> = ground.site.underlay().iter().map(ToString::to_string).collect();
     let mut flood = user.start(&["python3", "-u", "-c", FLOOD, &servers.join(","), &sites.join(",")]);
-    ground.await_way(&site, &Ground::by(first));
+    ground.await_way(&site, &Fixture::by(first));
     assert!(ground.resolves("www.example.org"), "names are resolved by the exit");
     assert_eq!(exit_of(&user.status()), ("e", "reached"));
     others_throw_rules_away(user, first);
-    ground.await_way(&site, &Ground::by(first));
+    ground.await_way(&site, &Fixture::by(first));
 
     user.kill();
     assert_eq!(site.sees(user), [None, None], "the node is dead");
@@ -250,7 +250,7 @@ fn no_traffic_bypasses_the_exit_whatever_happens() {
     user.json(&["restore-host"]);
     assert_eq!(site.sees(user), [None, None], "the host is as it was, but for the guard");
     ground.start();
-    ground.await_way(&site, &Ground::by(first));
+    ground.await_way(&site, &Fixture::by(first));
 
     first.unplug();
     wait_until("the exit is lost", DEADLINE, || (exit_of(&user.status()).1 == "silent").then_some(()));
@@ -258,7 +258,7 @@ fn no_traffic_bypasses_the_exit_whatever_happens() {
     let problems = user.status()["problems"].to_string();
     assert!(problems.contains("uses the exit e, which does not answer"), "{problems}");
     user.json(&["exit", "use", "f"]);
-    ground.await_way(&site, &Ground::by(second));
+    ground.await_way(&site, &Fixture::by(second));
     assert!(ground.resolves("again.example.org"));
     second.json(&["exit", "withdraw"]);
     wait_until("the exit is withdrawn", DEADLINE, || {
@@ -310,7 +310,7 @@ fn a_guest_uses_its_host_or_the_hosts_exit_for_all_traffic() {
         let capture = phone.capture("tcp or port 53");
         let guest = Guest::up(&phone, configuration);
         wait_until("the site sees the exit", DEADLINE, || {
-            (site.sees(&phone) == Ground::by(first)).then_some(())
+            (site.sees(&phone) == Fixture::by(first)).then_some(())
         });
         let asked = phone.run(&[
             "dig",
@@ -371,7 +371,7 @@ fn an_exit_shares_its_rate_between_users_and_not_connections() {
 
 /// Simulates a reboot, after which the kernel has no kill switch. The node must restore it before anything else.
 /// Discovery traffic, such as the DHT and beacons, does not use the exit.
-fn after_a_reboot(ground: &Ground) {
+fn after_a_reboot(ground: &Fixture) {
     let user = &ground.user;
     user.kill();
     assert_eq!(user.run(&["nft", "flush", "ruleset"]).code, Some(0));
@@ -401,12 +401,12 @@ fn allowed_local_networks_stay_reachable_except_their_name_servers() {
         (exits == Some(1)).then_some(())
     });
     user.json(&["exit", "use", "e"]);
-    ground.await_way(&site, &Ground::by(exit));
+    ground.await_way(&site, &Fixture::by(exit));
     assert_eq!(page.sees(user)[0], None);
     after_a_reboot(&ground);
-    ground.await_way(&site, &Ground::by(exit));
+    ground.await_way(&site, &Fixture::by(exit));
     user.json(&["exit", "use", "e", "--allow-lan"]);
-    ground.await_way(&site, &Ground::by(exit));
+    ground.await_way(&site, &Fixture::by(exit));
     assert_eq!(page.sees(user)[0], user.underlay4().map(IpAddr::V4));
     let capture = user.capture("port 53");
     let dig = format!("@{}", user.router());

@@ -37,7 +37,7 @@ fn serve(founder: &Machine, router: &Machine, prefixes: &[(&str, &[&str])]) {
 }
 
 /// A network with a founder, an office router and a member, and the office with its printer.
-struct Ground {
+struct Fixture {
     founder: Machine,
     router: Machine,
     member: Machine,
@@ -47,7 +47,7 @@ struct Ground {
     up: Up,
 }
 
-fn ground() -> Ground {
+fn ground() -> Fixture {
     let lab = Lab::new();
     let [founder, router, member] = ["a", "r", "m"].map(|name| lab.machine(name));
     let office = lab.office("office", [192, 168, 9]);
@@ -56,7 +56,7 @@ fn ground() -> Ground {
     founder.up();
     router.join(&founder.invite(&[]));
     let up = member.join(&founder.invite(&[]));
-    Ground { founder, router, member, printer, office, lab, up }
+    Fixture { founder, router, member, printer, office, lab, up }
 }
 
 fn addresses(printer: &Machine) -> [IpAddr; 2] {
@@ -195,7 +195,7 @@ fn difference(before: &str, after: &str) -> String {
 
 #[test]
 fn conflicting_subnets_are_refused_and_shown_and_never_misroute_packets() {
-    let Ground { founder, router, member, printer, office, lab, up } = ground();
+    let Fixture { founder, router, member, printer, office, lab, up } = ground();
     let [address, _] = addresses(&printer);
     serve(&founder, &router, &[(OFFICE, &[OFFICE])]);
     await_state(&member, OFFICE, "active");
@@ -245,7 +245,7 @@ fn conflicting_subnets_are_refused_and_shown_and_never_misroute_packets() {
 
 #[test]
 fn a_download_continues_when_its_router_is_killed() {
-    let Ground { founder, router, member, printer, office, lab, up } = ground();
+    let Fixture { founder, router, member, printer, office, lab, up } = ground();
     let second = lab.machine("s");
     let ways = [office.plug(&second).0, router_address(&router)];
     second.join(&founder.invite(&[]));

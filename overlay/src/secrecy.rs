@@ -20,7 +20,7 @@ struct Agreed {
 }
 
 /// Our reply to an encapsulation key, stored in case it must be sent again.
-struct Answer {
+struct Encapsulation {
     to: Vec<u8>,
     id: u32,
     ciphertext: Vec<u8>,
@@ -33,7 +33,7 @@ pub(crate) struct Secrecy {
     agreed: Vec<Agreed>,
     /// Seed of our key pair, until the peer replies to its public key.
     seed: Option<Zeroizing<[u8; 64]>>,
-    answer: Option<Answer>,
+    answer: Option<Encapsulation>,
     /// Counters of the current session: how often we sent our key, when we last did, and the number of keys to which we
     /// replied.
     asks: u32,
@@ -71,7 +71,7 @@ impl Secrecy {
             self.answers += 1;
             let (ciphertext, secret) = encapsulation_key.encapsulate_with_rng(&mut random.generator());
             let id = self.learn(Zeroizing::new(secret.into()), false);
-            self.answer = Some(Answer { to: key.to_vec(), id, ciphertext: ciphertext.to_vec() });
+            self.answer = Some(Encapsulation { to: key.to_vec(), id, ciphertext: ciphertext.to_vec() });
         }
         self.answer.as_ref().map(|answer| (answer.id, answer.ciphertext.clone()))
     }

@@ -4,7 +4,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "sizes come from the command line, memory from the kernel")]
 
-use sim::large_network::{Crowd, Surroundings};
+use sim::large_network::{Crowd, LinkConditions};
 use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -39,7 +39,7 @@ fn main() {
 }
 
 fn crowd(count: u32) -> Crowd {
-    let mut crowd = Crowd::new(Surroundings::default(), 1);
+    let mut crowd = Crowd::new(LinkConditions::default(), 1);
     crowd.join(count, Duration::from_secs(count.div_ceil(JOINS_PER_S).into()));
     crowd.run(SETTLING);
     crowd

@@ -16,7 +16,7 @@ use registry::{HyParView, HyParViewOutput, Plumtree, PlumtreeOutput};
 use sessions::Sessions;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
-pub use surroundings::{Surroundings, Traffic};
+pub use surroundings::{LinkConditions, Traffic};
 use wire::control::{HaveEntry, Message};
 use wire::{NodeId, cbor, datagram};
 
@@ -44,7 +44,7 @@ struct Member {
 pub struct Crowd {
     now: Instant,
     random: Random,
-    surroundings: Surroundings,
+    surroundings: LinkConditions,
     /// Members by number; `None` before a member joins and after it dies.
     members: Vec<Option<Box<Member>>>,
     sessions: Sessions,
@@ -75,7 +75,7 @@ fn number(id: &NodeId) -> u32 {
 impl Crowd {
     /// Creates an empty network.
     #[must_use]
-    pub fn new(surroundings: Surroundings, seed: u64) -> Self {
+    pub fn new(surroundings: LinkConditions, seed: u64) -> Self {
         let now = beginning();
         let mut events = Events::default();
         events.push(now + SESSIONS_INTERVAL, What::EndIdleSessions);

@@ -19,7 +19,7 @@ mod underlay;
 mod world;
 
 pub use ledger::{Ledger, Sent};
-pub use machine::{Activity, Disk, Joining, Machine, State, Up};
+pub use machine::{Activity, Disk, Joining, Machine, MachineState, Up};
 pub use network::{Conditions, Network};
 pub use random::Random;
 pub use trace::Trace;

@@ -17,7 +17,7 @@ use wire::handshake::Suite;
 use wire::{Candidate, Invite, Name, NodeId, Revisions};
 
 /// The state of a machine.
-pub enum State {
+pub enum MachineState {
     /// The machine is off, or its daemon does not run.
     Off,
     /// The machine is enrolling.
@@ -100,7 +100,7 @@ pub struct Machine {
     /// Ports of its spare sockets.
     pub(crate) sockets: BTreeMap<SocketId, u16>,
     /// Its current state.
-    pub state: State,
+    pub state: MachineState,
     /// Result of the latest enrolment.
     pub joined: Option<Result<NodeId, JoinError>>,
     /// Results of name lookups since its Node started.
@@ -147,7 +147,7 @@ impl Machine {
             addresses,
             realm,
             sockets: BTreeMap::new(),
-            state: State::Off,
+            state: MachineState::Off,
             joined: None,
             found: BTreeMap::new(),
             full_replication_max: FULL_REPLICATION_MAX,
@@ -171,7 +171,7 @@ impl Machine {
     /// Whether its Node runs.
     #[must_use]
     pub fn is_up(&self) -> bool {
-        matches!(self.state, State::Up(_))
+        matches!(self.state, MachineState::Up(_))
     }
 
     /// Whether it has credentials.
@@ -184,15 +184,15 @@ impl Machine {
     #[must_use]
     pub fn node(&self) -> Option<&Node> {
         match &self.state {
-            State::Up(up) => Some(&up.node),
-            State::Off | State::Joining(_) => None,
+            MachineState::Up(up) => Some(&up.node),
+            MachineState::Off | MachineState::Joining(_) => None,
         }
     }
 
     pub(crate) fn up(&mut self) -> Option<&mut Up> {
         match &mut self.state {
-            State::Up(up) => Some(up),
-            State::Off | State::Joining(_) => None,
+            MachineState::Up(up) => Some(up),
+            MachineState::Off | MachineState::Joining(_) => None,
         }
     }
 

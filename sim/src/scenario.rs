@@ -3,7 +3,7 @@
 mod actions;
 mod together;
 
-use crate::machine::{Activity, State};
+use crate::machine::{Activity, MachineState};
 use crate::network::Conditions;
 use crate::random::Random;
 use crate::world::{Family, Violation, World, any_member};
@@ -187,7 +187,9 @@ impl Scenario {
         for machine in 0..self.world.machines().len() {
             let disk = &mut self.world.machine_mut(machine).disk;
             (disk.failure, disk.slowness) = (0, None);
-            if !self.left.contains(&machine) && matches!(self.world.machines()[machine].state, State::Off) {
+            if !self.left.contains(&machine)
+                && matches!(self.world.machines()[machine].state, MachineState::Off)
+            {
                 self.world.start(machine);
             }
         }

@@ -18,7 +18,7 @@ pub use homes::Home;
 pub use operator_actions::{Family, any_member};
 
 use crate::ledger::Ledger;
-use crate::machine::{Machine, State};
+use crate::machine::{Machine, MachineState};
 use crate::network::Network;
 use crate::random::Random;
 use crate::secrets::Secrets;
@@ -241,7 +241,7 @@ impl World {
     /// Whether the Node of a machine is running.
     #[must_use]
     pub fn is_up(&self, machine: usize) -> bool {
-        matches!(self.machines[machine].state, State::Up(_))
+        matches!(self.machines[machine].state, MachineState::Up(_))
     }
 }
 

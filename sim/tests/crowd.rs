@@ -1,6 +1,6 @@
 //! Many nodes with only their HyParView and Plumtree state machines: the network stays connected when nodes die.
 
-use sim::large_network::{Crowd, Surroundings};
+use sim::large_network::{Crowd, LinkConditions};
 use std::time::Duration;
 
 const fn s(seconds: u64) -> Duration {
@@ -12,7 +12,7 @@ fn is_whole(crowd: &Crowd) -> bool {
 }
 
 /// A network of `count` nodes that has settled.
-fn crowd(count: u32, surroundings: Surroundings, seed: u64) -> Crowd {
+fn crowd(count: u32, surroundings: LinkConditions, seed: u64) -> Crowd {
     let mut crowd = Crowd::new(surroundings, seed);
     crowd.join(count, s(60));
     crowd.run(s(300));
@@ -28,7 +28,7 @@ fn assert_news_reaches_all(crowd: &mut Crowd) {
 
 #[test]
 fn a_thousand_are_one_whole_and_hear_everything() {
-    let mut crowd = crowd(1000, Surroundings::default(), 1);
+    let mut crowd = crowd(1000, LinkConditions::default(), 1);
     for _ in 0..20 {
         assert_news_reaches_all(&mut crowd);
     }
@@ -42,7 +42,7 @@ fn a_thousand_are_one_whole_and_hear_everything() {
 #[test]
 fn whoever_survives_is_one_whole() {
     for (killed_per_mille, seed) in [(500, 1), (800, 2), (800, 3)] {
-        let mut crowd = crowd(1000, Surroundings::default(), seed);
+        let mut crowd = crowd(1000, LinkConditions::default(), seed);
         crowd.kill(killed_per_mille);
         let took = crowd.run_until(s(300), is_whole);
         assert!(took.is_some(), "{} of {}", crowd.largest_component(), crowd.alive());
@@ -54,7 +54,8 @@ fn whoever_survives_is_one_whole() {
 
 #[test]
 fn pairs_that_cannot_reach_each_other_do_not_matter() {
-    let surroundings = Surroundings { blocked_per_mille: 300, loss_per_mille: 50, ..Surroundings::default() };
+    let surroundings =
+        LinkConditions { blocked_per_mille: 300, loss_per_mille: 50, ..LinkConditions::default() };
     let mut crowd = crowd(500, surroundings, 4);
     for _ in 0..5 {
         assert_news_reaches_all(&mut crowd);
@@ -63,7 +64,7 @@ fn pairs_that_cannot_reach_each_other_do_not_matter() {
 
 #[test]
 fn halves_that_were_apart_for_long_grow_together() {
-    let mut crowd = crowd(200, Surroundings::default(), 5);
+    let mut crowd = crowd(200, LinkConditions::default(), 5);
     crowd.cut(true);
     crowd.run(s(3600));
     assert!(crowd.largest_component() <= 100, "each half is on its own");
@@ -74,7 +75,7 @@ fn halves_that_were_apart_for_long_grow_together() {
 
 #[test]
 fn newcomers_are_taken_in_and_the_old_are_known() {
-    let mut crowd = crowd(300, Surroundings::default(), 6);
+    let mut crowd = crowd(300, LinkConditions::default(), 6);
     crowd.run(s(3600));
     crowd.join(300, s(30));
     crowd.run(s(600));
@@ -91,7 +92,7 @@ fn newcomers_are_taken_in_and_the_old_are_known() {
 #[test]
 fn the_same_seed_does_the_same() {
     let run = |seed| {
-        let mut crowd = crowd(100, Surroundings::default(), seed);
+        let mut crowd = crowd(100, LinkConditions::default(), seed);
         crowd.publish();
         crowd.run(s(100));
         (crowd.take_traffic().bytes(), crowd.known_by(), crowd.sessions())

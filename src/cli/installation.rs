@@ -22,13 +22,13 @@ pub(super) struct Service {
 #[derive(Debug, Subcommand)]
 enum Action {
     /// Install the units, their user and the files that they need
-    Install(Place),
+    Install(InstallLocation),
     /// Stop all nodes that run as services, and remove the installed files
-    Uninstall(Place),
+    Uninstall(InstallLocation),
 }
 
 #[derive(Debug, Args)]
-struct Place {
+struct InstallLocation {
     /// Directory to use as the root of the file system
     #[arg(long, value_name = "DIR", default_value = "/", hide = true)]
     root: PathBuf,

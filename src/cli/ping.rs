@@ -39,7 +39,7 @@ pub(super) struct Ping {
 
 /// The responses so far. Their number is limited by the count that the user specified.
 #[derive(Debug, Default)]
-struct Tally {
+struct PingStats {
     sent: u32,
     replies: Vec<(u32, PingReply)>,
 }
@@ -47,7 +47,7 @@ struct Tally {
 impl Ping {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let mut daemon = Daemon::reach(context)?;
-        let mut tally = Tally::default();
+        let mut tally = PingStats::default();
         for sequence in 1..=self.count {
             if sequence > 1 {
                 daemon.pause(Duration::from_millis(self.interval_ms));
@@ -96,7 +96,7 @@ fn reply_line(sequence: u32, reply: &PingReply) -> String {
     format!("from {node} {address}: sequence {sequence}, {path}, {time}")
 }
 
-impl Tally {
+impl PingStats {
     fn summary(&self) -> String {
         let (sent, received) = (self.sent, self.replies.len());
         let counts = format!("{sent} sent, {received} received");

@@ -20,7 +20,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};
 
-use self::model::{Model, Wish};
+use self::model::{KeyAction, Model};
 use super::client::{Daemon, Line};
 use super::context::Context;
 use super::failure::Failure;
@@ -67,7 +67,7 @@ fn watch(runtime: &Runtime, line: Line, every: Duration) -> Result<(), Failure> 
                 () = interruption.come() => return Ok(()),
                 event = keys.next() => match event {
                     Some(Ok(Event::Key(key))) => {
-                        if model.handle_key(key) == Wish::Quit {
+                        if model.handle_key(key) == KeyAction::Quit {
                             return Ok(());
                         }
                     }

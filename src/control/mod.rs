@@ -18,7 +18,7 @@ mod tests;
 
 pub use authorization::{Access, Caller};
 pub use programs::problems;
-pub use server::{Answer, serve};
+pub use server::{GrpcFuture, serve};
 pub use socket::{Socket, SocketError};
 
 /// Members of this group may control daemons without being root.

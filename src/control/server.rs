@@ -27,7 +27,7 @@ use super::socket::Socket;
 use crate::io::connections::{Calls, Connections};
 
 /// The response to one request, as the servers that tonic generates return it.
-pub type Answer = BoxFuture<Response<Body>, Infallible>;
+pub type GrpcFuture = BoxFuture<Response<Body>, Infallible>;
 
 /// Maximum number of connections per user. A further connection closes an idle one of the same user. Most clients need
 /// a connection only for a moment, a monitor for longer.
@@ -51,7 +51,7 @@ const DRAIN: Duration = Duration::from_secs(2);
 pub async fn serve(
     socket: Socket,
     access: fn(&str) -> Access,
-    answer: impl Fn(&Caller, Request<Body>) -> Answer + Clone + Send + 'static,
+    answer: impl Fn(&Caller, Request<Body>) -> GrpcFuture + Clone + Send + 'static,
     shutdown: impl Future<Output = ()>,
 ) {
     let daemon_uid = rustix::process::geteuid().as_raw();
@@ -99,13 +99,13 @@ pub(super) async fn converse(
     stream: UnixStream,
     caller: Caller,
     access: fn(&str) -> Access,
-    answer: impl Fn(&Caller, Request<Body>) -> Answer,
+    answer: impl Fn(&Caller, Request<Body>) -> GrpcFuture,
     mut closed: watch::Receiver<()>,
     calls: Calls,
 ) {
     let counted = service_fn(move |request: Request<Incoming>| {
         let call = calls.begin();
-        let answer: Answer = match caller.check(access(request.uri().path())) {
+        let answer: GrpcFuture = match caller.check(access(request.uri().path())) {
             Ok(()) => answer(&caller, request.map(limited)),
             Err(refusal) => Box::pin(ready(Ok(refusal.into_http()))),
         };

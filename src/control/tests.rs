@@ -41,7 +41,7 @@ impl Service {
         (Self(sender), calls)
     }
 
-    fn answer(&self, request: Request<Body>) -> Answer {
+    fn answer(&self, request: Request<Body>) -> GrpcFuture {
         api::identity_server::IdentityServer::new(self.clone()).call(request)
     }
 }
@@ -147,7 +147,7 @@ async fn idle_connections_never_keep_a_new_one_waiting() {
 /// Serves one connection of this caller, and returns its client.
 async fn connected(
     caller: Caller,
-    answer: impl Fn(&Caller, Request<Body>) -> Answer + Send + 'static,
+    answer: impl Fn(&Caller, Request<Body>) -> GrpcFuture + Send + 'static,
 ) -> (api::Client, watch::Sender<()>) {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("control.sock");
@@ -188,7 +188,7 @@ async fn a_program_may_call_what_its_file_permits_and_nothing_else() {
 async fn a_stream_whose_reader_goes_leaves_nothing_behind() {
     let alive = Arc::new(());
     let held = alive.clone();
-    let answer = move |_: &Caller, _: Request<Body>| -> Answer {
+    let answer = move |_: &Caller, _: Request<Body>| -> GrpcFuture {
         // An empty message, and then silence.
         let first = stream::iter([Ok::<_, Status>(Frame::data(Bytes::from_static(&[0; 5])))]);
         let held = held.clone();

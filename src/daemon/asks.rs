@@ -5,9 +5,9 @@ use std::sync::Arc;
 use overlay::{Publication, Zone};
 use wire::Name;
 
-use super::control_thread::Answer;
+use super::control_thread::ReplySender;
 use super::driver::Driver;
-use super::refusal::{Refusal, RefusalKind};
+use super::refusal::{CallError, CallErrorKind};
 use crate::dns::{ASKS_MAX, Ask};
 use crate::io::clock;
 
@@ -20,9 +20,13 @@ pub(super) struct PendingLookup {
 /// The purpose of a lookup.
 enum Wants {
     /// The user wants to know what the name means.
-    Place(Answer<Arc<Zone>>),
+    Resolve(ReplySender<Arc<Zone>>),
     /// The user wants to publish under the name.
-    Publish { publication: Box<Publication>, sharing_nodes: Vec<String>, reply: Answer<api::PublishReply> },
+    Publish {
+        publication: Box<Publication>,
+        sharing_nodes: Vec<String>,
+        reply: ReplySender<api::PublishReply>,
+    },
     /// A program queried the DNS server.
     Name(Ask),
 }
@@ -34,8 +38,8 @@ impl Driver {
     }
 
     /// Looks up a name for the user.
-    pub(super) fn find_place(&mut self, name: Name, reply: Answer<Arc<Zone>>) {
-        self.find(name, Wants::Place(reply));
+    pub(super) fn find_place(&mut self, name: Name, reply: ReplySender<Arc<Zone>>) {
+        self.find(name, Wants::Resolve(reply));
     }
 
     /// Publishes a service for the user after its name has been looked up, because another node may own it.
@@ -43,7 +47,7 @@ impl Driver {
         &mut self,
         publication: Box<Publication>,
         sharing_nodes: Vec<String>,
-        reply: Answer<api::PublishReply>,
+        reply: ReplySender<api::PublishReply>,
     ) {
         let name = publication.name.clone();
         self.find(name, Wants::Publish { publication, sharing_nodes, reply });
@@ -75,12 +79,12 @@ impl Driver {
     fn tell(&mut self, name: &Name, wants: Wants, zone: Option<Arc<Zone>>, why: &str) {
         let unknown = || {
             let message = format!("{name} is stored on other machines, and {why}: try again in a moment");
-            Refusal::new(RefusalKind::Timeout, message)
+            CallError::new(CallErrorKind::Timeout, message)
         };
         // The caller may have disconnected, so a failed send is ignored.
         match wants {
             Wants::Name(ask) => drop(ask.reply.send(zone)),
-            Wants::Place(reply) => drop(reply.send(zone.ok_or_else(unknown))),
+            Wants::Resolve(reply) => drop(reply.send(zone.ok_or_else(unknown))),
             Wants::Publish { publication, sharing_nodes, reply } => {
                 let published = match zone {
                     Some(_) => self.publish(*publication, &sharing_nodes),

@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
 use super::driver::Driver;
-use super::refusal::Refusal;
+use super::refusal::CallError;
 
 /// Jobs that can wait for the control thread. Further ones are rejected immediately, so that callers cannot exhaust the
 /// daemon's memory.
@@ -21,7 +21,7 @@ pub(super) type Job = Box<dyn FnOnce(&mut Driver) + Send>;
 
 /// Receives the result of a call, at any later time. If it is dropped, the caller is told that the daemon is shutting
 /// down.
-pub(super) type Answer<T> = oneshot::Sender<Result<T, Refusal>>;
+pub(super) type ReplySender<T> = oneshot::Sender<Result<T, CallError>>;
 
 /// The control thread, for the calls of one user.
 #[derive(Clone)]
@@ -41,7 +41,7 @@ impl ControlThread {
     /// Runs `work` on the control thread and returns its result.
     pub(super) async fn run<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut Driver) -> Result<T, Refusal> + Send + 'static,
+        work: impl FnOnce(&mut Driver) -> Result<T, CallError> + Send + 'static,
     ) -> Result<T, Status> {
         // The caller may have disconnected, so a failed send is ignored.
         self.ask(|driver, answer| drop(answer.send(work(driver)))).await
@@ -50,7 +50,7 @@ impl ControlThread {
     /// Runs `work` on the control thread and waits for the result, which may be sent after `work` has returned.
     pub(super) async fn ask<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut Driver, Answer<T>) + Send + 'static,
+        work: impl FnOnce(&mut Driver, ReplySender<T>) + Send + 'static,
     ) -> Result<T, Status> {
         let busy = || Status::resource_exhausted("the daemon is busy: try again in a moment");
         if !self.jobs.is_closed() && self.jobs.capacity() <= self.kept_free {

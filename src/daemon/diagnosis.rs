@@ -10,10 +10,10 @@ use tonic::{Request, Response, Status};
 
 use self::status::Inputs;
 pub(super) use self::status::{Reachability, addresses, roles};
-use super::control_thread::{Answer, ControlThread};
+use super::control_thread::{ControlThread, ReplySender};
 use super::driver::Driver;
 use super::parse::parse_node;
-use super::refusal::{Refusal, RefusalKind, invalid, refusal};
+use super::refusal::{CallError, CallErrorKind, invalid, refusal};
 use crate::control;
 use crate::io::clock;
 
@@ -24,7 +24,7 @@ const PING_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 pub(super) struct WaitingPing {
     ticket: u64,
     selected: Selected,
-    reply: Answer<api::PingReply>,
+    reply: ReplySender<api::PingReply>,
 }
 
 #[tonic::async_trait]
@@ -61,7 +61,7 @@ impl api::diagnosis_server::Diagnosis for ControlThread {
     }
 }
 
-fn parse_ping(request: api::PingRequest) -> Result<(String, Duration), Refusal> {
+fn parse_ping(request: api::PingRequest) -> Result<(String, Duration), CallError> {
     let timeout = Duration::from_millis(request.timeout_ms.into());
     if timeout.is_zero() || timeout > PING_TIMEOUT_MAX {
         return Err(invalid("the timeout must be between 1 ms and 60 s"));
@@ -112,7 +112,7 @@ impl Driver {
         netcheck::netcheck(&self.node.netcheck(clock::now()), &self.reachability())
     }
 
-    fn ping(&mut self, node: &str, timeout: Duration, reply: Answer<api::PingReply>) {
+    fn ping(&mut self, node: &str, timeout: Duration, reply: ReplySender<api::PingReply>) {
         match self.node.ping(node, timeout, clock::now()) {
             Ok((ticket, selected)) => self.pending.pings.push(WaitingPing { ticket, selected, reply }),
             // The caller may have disconnected, so a failed send is ignored.
@@ -135,7 +135,7 @@ impl Driver {
                     path: Some(status::path(&path, Some(round_trip), None, None, &self.reachability())),
                 })
             }
-            None => Err(Refusal::new(RefusalKind::Timeout, format!("{} does not answer", selected.name))),
+            None => Err(CallError::new(CallErrorKind::Timeout, format!("{} does not answer", selected.name))),
         };
         let _gone = reply.send(answer);
     }
@@ -180,7 +180,7 @@ mod tests {
         let ping = |timeout_ms| parse_ping(api::PingRequest { node: "b".to_owned(), timeout_ms });
         assert_eq!(ping(1500).unwrap(), ("b".to_owned(), Duration::from_millis(1500)));
         for timeout_ms in [0, 60_001] {
-            assert_eq!(ping(timeout_ms).unwrap_err().kind, RefusalKind::InvalidArgument, "{timeout_ms}");
+            assert_eq!(ping(timeout_ms).unwrap_err().kind, CallErrorKind::InvalidArgument, "{timeout_ms}");
         }
     }
 }

@@ -18,7 +18,7 @@ use tokio::time::Interval;
 use wire::credential::Claims;
 
 use super::Ready;
-use super::control_thread::{Answer, Job, REQUESTS_MAX};
+use super::control_thread::{Job, REQUESTS_MAX, ReplySender};
 use super::discovery::Discovery;
 use super::dns::NameService;
 use super::exit::Exit;
@@ -28,7 +28,7 @@ use super::host_interface::HostInterface;
 use super::lifecycle::{Lifecycle, Shutdown};
 use super::metrics::Telemetry;
 use super::pending::Pending;
-use super::reachability::{Reach, Reachability};
+use super::reachability::{Reachability, ReachabilityState};
 use super::reload::Reload;
 use super::rotation::answered;
 use super::routes::Routes;
@@ -86,7 +86,7 @@ pub(super) struct Driver {
     /// The mesh interface, and this node's settings on the machine.
     pub(super) host: HostInterface,
     /// How this machine is reached from outside.
-    pub(super) reach: Reach,
+    pub(super) reach: ReachabilityState,
     /// LAN multicast, seed names and the DHT.
     pub(super) discovery: Discovery,
     /// Health checks, proxies and configured services.
@@ -296,7 +296,7 @@ impl Driver {
             to_worker,
             snapshots: Snapshots { zone: zone.clone(), app_records: watch::Sender::new(node.app_records()) },
             host: HostInterface::new(interface, settings),
-            reach: Reach::new(settings),
+            reach: ReachabilityState::new(settings),
             discovery,
             services: Services::new(interface, zone),
             dns: NameService::default(),
@@ -454,7 +454,7 @@ impl Driver {
     }
 
     /// Ends the main loop. `reply` is sent after the node has shut down.
-    pub(super) fn end(&mut self, ending: Shutdown, reply: Option<Answer<()>>) {
+    pub(super) fn end(&mut self, ending: Shutdown, reply: Option<ReplySender<()>>) {
         self.drain_outputs();
         self.node.close(clock::now());
         self.drain_outputs();

@@ -9,10 +9,10 @@ use tonic::{Request, Response, Status};
 use wire::NodeId;
 use wire::record::AdvertisedRoute;
 
-use super::control_thread::{Answer, ControlThread};
+use super::control_thread::{ControlThread, ReplySender};
 use super::driver::Driver;
 use super::parse::parse_node;
-use super::refusal::{Refusal, RefusalKind, refusal};
+use super::refusal::{CallError, CallErrorKind, refusal};
 use super::routes::everything;
 use crate::exit::{Choice, ExitError, Guard, Plan};
 use crate::forwarding;
@@ -64,7 +64,7 @@ pub(super) struct Exit {
     /// Prefixes of local networks.
     lan: Vec<IpNet>,
     /// The change that the user requested, and where to send the answer.
-    wish: Option<(Wish, Answer<api::SelectExitReply>)>,
+    wish: Option<(ExitChange, ReplySender<api::SelectExitReply>)>,
     /// Whether the local networks have changed and the kill switch must be updated.
     is_old: bool,
     /// One sentence, if something is wrong.
@@ -72,7 +72,7 @@ pub(super) struct Exit {
 }
 
 /// A requested change of exit.
-enum Wish {
+enum ExitChange {
     Use(Selected, bool),
     None,
 }
@@ -140,8 +140,8 @@ fn lan(prefixes: &[IpNet]) -> Vec<IpNet> {
 
 impl Driver {
     /// Starts or stops advertising this machine as an exit.
-    fn offer_exit(&mut self, is_offered: bool) -> Result<(), Refusal> {
-        let refuse = |message: &str| Err(Refusal::new(RefusalKind::Precondition, message.to_owned()));
+    fn offer_exit(&mut self, is_offered: bool) -> Result<(), CallError> {
+        let refuse = |message: &str| Err(CallError::new(CallErrorKind::Precondition, message.to_owned()));
         if is_offered && self.exit.choice().is_some() {
             return refuse("this machine uses an exit itself: run `hopmesh exit use none` first");
         }
@@ -163,15 +163,15 @@ impl Driver {
     }
 
     /// Requests a change of exit. The caller gets its answer after the change.
-    fn use_exit(&mut self, node: Option<&str>, allow_lan: bool, reply: Answer<api::SelectExitReply>) {
+    fn use_exit(&mut self, node: Option<&str>, allow_lan: bool, reply: ReplySender<api::SelectExitReply>) {
         let wish = match node {
-            None => Ok(Wish::None),
-            Some(_) if self.routes.is_exit() => Err(Refusal::new(
-                RefusalKind::Precondition,
+            None => Ok(ExitChange::None),
+            Some(_) if self.routes.is_exit() => Err(CallError::new(
+                CallErrorKind::Precondition,
                 "this machine is an exit itself: run `hopmesh exit withdraw` first".to_owned(),
             )),
             Some(node) => match self.node.select_exit(node) {
-                Ok(selected) => Ok(Wish::Use(selected, allow_lan)),
+                Ok(selected) => Ok(ExitChange::Use(selected, allow_lan)),
                 Err(error) => Err(refusal(&error)),
             },
         };
@@ -186,14 +186,14 @@ impl Driver {
     pub(super) async fn apply_exit(&mut self, netlink: &Netlink) {
         if let Some((wish, reply)) = self.exit.wish.take() {
             let outcome = match &wish {
-                Wish::Use(selected, allow_lan) => {
+                ExitChange::Use(selected, allow_lan) => {
                     self.close_guard(Choice { node: selected.node, allow_lan: *allow_lan }, netlink).await
                 }
-                Wish::None => self.open_guard(netlink).await,
+                ExitChange::None => self.open_guard(netlink).await,
             };
             let answer = match outcome {
                 Ok(()) => Ok(used(&wish)),
-                Err(error) => Err(Refusal::new(RefusalKind::Internal, error.to_string())),
+                Err(error) => Err(CallError::new(CallErrorKind::Internal, error.to_string())),
             };
             let _gone = reply.send(answer);
         }
@@ -284,14 +284,14 @@ impl Driver {
     }
 }
 
-fn used(wish: &Wish) -> api::SelectExitReply {
+fn used(wish: &ExitChange) -> api::SelectExitReply {
     match wish {
-        Wish::Use(selected, allow_lan) => api::SelectExitReply {
+        ExitChange::Use(selected, allow_lan) => api::SelectExitReply {
             node: selected.name.to_string(),
             id: selected.node.to_string(),
             allow_lan: *allow_lan,
         },
-        Wish::None => api::SelectExitReply::default(),
+        ExitChange::None => api::SelectExitReply::default(),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::state::{self, Place};
+use super::state::{self, GuestEndpoint};
 use crate::store::StateDirectory;
 
 /// The state directory while the node runs.
@@ -13,7 +13,7 @@ pub(super) struct StateFiles {
     /// State files whose last write failed, with the error.
     pub(super) unwritten: BTreeMap<overlay::state::StateFile, String>,
     /// The guests' last known addresses, as last saved.
-    pub(super) guest_places: Vec<Place>,
+    pub(super) guest_places: Vec<GuestEndpoint>,
 }
 
 impl StateFiles {

@@ -20,7 +20,7 @@ use tonic::codegen::Service as _;
 
 use super::control_thread::{ControlThread, Job};
 use super::records::Records;
-use crate::control::{Access, Answer, Caller};
+use crate::control::{Access, Caller, GrpcFuture};
 
 /// The access rule for the method at `path`. Programs can get permissions only for the methods that are named here.
 pub(super) fn access(path: &str) -> Access {
@@ -45,12 +45,12 @@ pub(super) fn access(path: &str) -> Access {
 /// The services for [`control::serve`](crate::control::serve), which send `jobs` to the control thread.
 pub(super) fn services(
     jobs: mpsc::Sender<Job>,
-) -> impl Fn(&Caller, Request<Body>) -> Answer + Clone + Send + 'static {
+) -> impl Fn(&Caller, Request<Body>) -> GrpcFuture + Clone + Send + 'static {
     move |caller, request| answer(ControlThread::new(jobs.clone(), caller.is_root()), caller, request)
 }
 
 /// Passes a request to the service that its path names.
-fn answer(thread: ControlThread, caller: &Caller, request: Request<Body>) -> Answer {
+fn answer(thread: ControlThread, caller: &Caller, request: Request<Body>) -> GrpcFuture {
     match request.uri().path().split('/').nth(1).unwrap_or_default() {
         daemon_server::SERVICE_NAME => DaemonServer::new(thread).call(request),
         diagnosis_server::SERVICE_NAME => DiagnosisServer::new(thread).call(request),

@@ -10,11 +10,11 @@ use overlay::{
 use tonic::{Request, Response, Status};
 use wire::Name;
 
-use super::control_thread::{Answer, ControlThread};
+use super::control_thread::{ControlThread, ReplySender};
 use super::diagnosis;
 use super::driver::Driver;
 use super::parse::parse_address;
-use super::refusal::{Refusal, RefusalKind, invalid, refusal};
+use super::refusal::{CallError, CallErrorKind, invalid, refusal};
 use super::routes::everything;
 use super::state;
 use crate::io::clock;
@@ -31,7 +31,7 @@ pub(super) struct NewGuest {
     /// Whether the guest sends all its traffic through the tunnel.
     is_full: bool,
     until: Instant,
-    reply: Answer<api::AddGuestReply>,
+    reply: ReplySender<api::AddGuestReply>,
 }
 
 #[tonic::async_trait]
@@ -59,7 +59,7 @@ impl api::guests_server::Guests for ControlThread {
     }
 }
 
-fn parse_guest(request: &api::AddGuestRequest) -> Result<GuestRequest, Refusal> {
+fn parse_guest(request: &api::AddGuestRequest) -> Result<GuestRequest, CallError> {
     let key: [u8; 32] = request
         .public_key
         .as_slice()
@@ -77,11 +77,11 @@ fn parse_guest(request: &api::AddGuestRequest) -> Result<GuestRequest, Refusal> 
 
 impl Driver {
     /// Adds a guest. The caller gets its answer when the guest has an address.
-    fn add_guest(&mut self, request: GuestRequest, is_full: bool, reply: Answer<api::AddGuestReply>) {
+    fn add_guest(&mut self, request: GuestRequest, is_full: bool, reply: ReplySender<api::AddGuestReply>) {
         if is_full && !self.leads_out() {
             let message = "this machine cannot route a guest's internet traffic: run `hopmesh exit offer` to make it an exit, or \
                 `hopmesh exit use NODE` to use one; then add the guest again";
-            let _gone = reply.send(Err(Refusal::new(RefusalKind::Precondition, message.to_owned())));
+            let _gone = reply.send(Err(CallError::new(CallErrorKind::Precondition, message.to_owned())));
             return;
         }
         let name = request.name.clone();
@@ -106,7 +106,7 @@ impl Driver {
         self.permit_names();
     }
 
-    fn remove_guest(&mut self, name: &Name) -> Result<api::RemoveGuestReply, Refusal> {
+    fn remove_guest(&mut self, name: &Name) -> Result<api::RemoveGuestReply, CallError> {
         self.files.failure = None;
         self.node.remove_guest(name, clock::now()).map_err(|error| refusal(&error))?;
         self.drain_outputs();
@@ -137,7 +137,8 @@ impl Driver {
                     let message = "no admin has assigned an IPv4 address to the guest: start an admin's machine \
                         (`hopmesh status` there shows the role), then add the guest again. If one is running, the address range may be full: \
                         remove guests, or revoke machines that are gone";
-                    let _gone = new.reply.send(Err(Refusal::new(RefusalKind::Timeout, message.to_owned())));
+                    let _gone =
+                        new.reply.send(Err(CallError::new(CallErrorKind::Timeout, message.to_owned())));
                     // Close the tunnel now, not at the next event. `drain_outputs` calls this function again, but not
                     // for this guest.
                     self.drain_outputs();
@@ -157,7 +158,7 @@ impl Driver {
             .guest_places
             .iter()
             .filter(|(key, _)| !is_known(key) && hosted.values().any(|guest| guest.key == *key));
-        let places: Vec<state::Place> = before.copied().chain(places.iter().copied()).collect();
+        let places: Vec<state::GuestEndpoint> = before.copied().chain(places.iter().copied()).collect();
         if places != self.files.guest_places {
             self.files.guest_places = places;
             if let Err(error) = state::save_places(&self.files.directory, &self.files.guest_places) {
@@ -287,7 +288,11 @@ mod tests {
             api::AddGuestRequest { public_key: vec![0; 32], ..good.clone() },
             api::AddGuestRequest { address: Some("b".to_owned()), ..good.clone() },
         ] {
-            assert_eq!(parse_guest(&request).unwrap_err().kind, RefusalKind::InvalidArgument, "{request:?}");
+            assert_eq!(
+                parse_guest(&request).unwrap_err().kind,
+                CallErrorKind::InvalidArgument,
+                "{request:?}"
+            );
         }
     }
 }

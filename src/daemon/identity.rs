@@ -10,7 +10,7 @@ use super::control_thread::ControlThread;
 use super::diagnosis::roles;
 use super::driver::Driver;
 use super::parse::parse_address;
-use super::refusal::{Refusal, RefusalKind};
+use super::refusal::{CallError, CallErrorKind};
 
 #[tonic::async_trait]
 impl api::identity_server::Identity for ControlThread {
@@ -21,13 +21,13 @@ impl api::identity_server::Identity for ControlThread {
 }
 
 impl Driver {
-    fn who_is(&self, address: IpAddr) -> Result<api::WhoIsReply, Refusal> {
+    fn who_is(&self, address: IpAddr) -> Result<api::WhoIsReply, CallError> {
         let found = self.node.who_is(address).ok_or_else(|| {
             let [v4, v6] = self.own().network_prefixes();
             let message = format!(
                 "no machine of this network has the address {address}: mesh addresses are in {v4} and {v6}, and `hopmesh peers` lists them"
             );
-            Refusal::new(RefusalKind::NotFound, message)
+            CallError::new(CallErrorKind::NotFound, message)
         })?;
         Ok(reply(found, self.own().node))
     }

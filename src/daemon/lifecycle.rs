@@ -8,7 +8,7 @@ use overlay::{InviteRequest, Node};
 use tonic::{Request, Response, Status};
 use wire::invite::InviteRole;
 
-use super::control_thread::{Answer, ControlThread};
+use super::control_thread::{ControlThread, ReplySender};
 use super::diagnosis;
 use super::driver::Driver;
 use super::refusal::refusal;
@@ -44,7 +44,7 @@ pub(super) struct Lifecycle {
     /// How long the machine had been suspended when we last checked.
     pub(super) suspended: Duration,
     /// Set when the node shuts down, with the caller that waits for the end.
-    pub(super) ending: Option<(Shutdown, Option<Answer<()>>)>,
+    pub(super) ending: Option<(Shutdown, Option<ReplySender<()>>)>,
     /// The path of the control socket.
     pub(super) socket: PathBuf,
 }
@@ -97,7 +97,7 @@ impl api::daemon_server::Daemon for ControlThread {
 }
 
 impl Driver {
-    fn leave(&mut self, force: bool, reply: Answer<()>) {
+    fn leave(&mut self, force: bool, reply: ReplySender<()>) {
         match self.node.leave(force, clock::now()) {
             Ok(()) => self.end(Shutdown::Leave, Some(reply)),
             // The caller may have disconnected, so a failed send is ignored.

@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 use super::control_thread::ControlThread;
 use super::driver::Driver;
 use super::parse::{parse_address, parse_names, parse_node};
-use super::refusal::{Refusal, RefusalKind, invalid, refusal};
+use super::refusal::{CallError, CallErrorKind, invalid, refusal};
 use crate::io::clock;
 
 /// Maximum lifetime of an invite. An invite is a secret that people send in emails.
@@ -91,7 +91,7 @@ impl api::membership_server::Membership for ControlThread {
     }
 }
 
-fn parse_invite(request: api::InviteRequest) -> Result<InviteRequest, Refusal> {
+fn parse_invite(request: api::InviteRequest) -> Result<InviteRequest, CallError> {
     let role = match request.role() {
         api::Role::Unspecified | api::Role::Member => InviteRole::Member,
         api::Role::Admin => InviteRole::Admin,
@@ -112,7 +112,7 @@ fn parse_invite(request: api::InviteRequest) -> Result<InviteRequest, Refusal> {
     Ok(InviteRequest { name, address, role, life, services, replaces })
 }
 
-fn parse_holders(texts: &[String]) -> Result<Option<[Name; SHARES]>, Refusal> {
+fn parse_holders(texts: &[String]) -> Result<Option<[Name; SHARES]>, CallError> {
     let holders = parse_names(texts)?;
     if holders.is_empty() {
         return Ok(None);
@@ -128,7 +128,7 @@ fn parse_holders(texts: &[String]) -> Result<Option<[Name; SHARES]>, Refusal> {
 
 impl Driver {
     /// Creates an invite. The caller receives it only after it has been saved.
-    pub(super) fn invite(&mut self, request: &InviteRequest) -> Result<Invite, Refusal> {
+    pub(super) fn invite(&mut self, request: &InviteRequest) -> Result<Invite, CallError> {
         let invite = self.node.invite(request, clock::now()).map_err(|error| refusal(&error))?;
         self.files.failure = None;
         self.drain_outputs();
@@ -137,12 +137,12 @@ impl Driver {
             Some(failure) => {
                 self.node.forget_invite(&invite.id);
                 self.drain_outputs();
-                Err(Refusal::new(RefusalKind::Internal, format!("cannot save the invite: {failure}")))
+                Err(CallError::new(CallErrorKind::Internal, format!("cannot save the invite: {failure}")))
             }
         }
     }
 
-    fn assign(&mut self, node: &str, address: IpAddr) -> Result<api::AssignReply, Refusal> {
+    fn assign(&mut self, node: &str, address: IpAddr) -> Result<api::AssignReply, CallError> {
         let assigned = self.node.assign(node, address, clock::now());
         self.answer_written(assigned, |Selected { node, name }| {
             let (node, id, address) = (name.to_string(), node.to_string(), address.to_string());
@@ -150,7 +150,7 @@ impl Driver {
         })
     }
 
-    fn delegate(&mut self, node: &str, services: Vec<Name>) -> Result<api::DelegateReply, Refusal> {
+    fn delegate(&mut self, node: &str, services: Vec<Name>) -> Result<api::DelegateReply, CallError> {
         let names = services.iter().map(ToString::to_string).collect();
         let delegated = self.node.delegate(node, services, clock::now());
         self.answer_written(delegated, |Selected { node, name }| api::DelegateReply {
@@ -160,7 +160,7 @@ impl Driver {
         })
     }
 
-    fn revoke(&mut self, node: &str) -> Result<api::RevokeReply, Refusal> {
+    fn revoke(&mut self, node: &str) -> Result<api::RevokeReply, CallError> {
         let revoked = self.node.revoke(node, clock::now());
         self.answer_written(revoked, |Selected { node, name }| api::RevokeReply {
             node: name.to_string(),
@@ -168,7 +168,7 @@ impl Driver {
         })
     }
 
-    fn recover(&mut self, keys: &[RecoveryKey]) -> Result<api::UseRecoveryKeyReply, Refusal> {
+    fn recover(&mut self, keys: &[RecoveryKey]) -> Result<api::UseRecoveryKeyReply, CallError> {
         let recovered = self.node.recover(keys, clock::now());
         let reply = self.answer_written(recovered, |Selected { node, name }| api::UseRecoveryKeyReply {
             node: name.to_string(),
@@ -182,14 +182,14 @@ impl Driver {
         &mut self,
         outcome: Result<Selected, CommandError>,
         reply: impl FnOnce(Selected) -> T,
-    ) -> Result<T, Refusal> {
+    ) -> Result<T, CallError> {
         self.files.failure = None;
         self.drain_outputs();
         let selected = outcome.map_err(|error| refusal(&error))?;
         match self.files.failure.take() {
             None => Ok(reply(selected)),
-            Some(failure) => Err(Refusal::new(
-                RefusalKind::Internal,
+            Some(failure) => Err(CallError::new(
+                CallErrorKind::Internal,
                 format!(
                     "done, but not saved yet, so a crash would undo it: {failure}; the node retries every few seconds"
                 ),
@@ -244,7 +244,7 @@ mod tests {
         ] {
             assert_eq!(
                 parse_invite(request.clone()).unwrap_err().kind,
-                RefusalKind::InvalidArgument,
+                CallErrorKind::InvalidArgument,
                 "{request:?}"
             );
         }

@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::control_thread::{ControlThread, Job};
 use super::driver::Driver;
 use crate::io::clock;
-use crate::metrics::{self, Listener, Observed, Tally};
+use crate::metrics::{self, EventCounters, Listener, Observed};
 
 /// The metrics endpoint, if it is enabled.
 #[derive(Default)]
@@ -59,7 +59,7 @@ impl Exporter {
 /// Event counters, and the endpoint that publishes them.
 pub(super) struct Telemetry {
     /// Counts events for the metrics.
-    pub(super) tally: Tally,
+    pub(super) tally: EventCounters,
     /// The metrics endpoint.
     pub(super) exporter: Exporter,
     /// When the node was started.
@@ -68,7 +68,7 @@ pub(super) struct Telemetry {
 
 impl Telemetry {
     pub(super) fn new(now: Instant) -> Self {
-        Self { tally: Tally::default(), exporter: Exporter::default(), started: now }
+        Self { tally: EventCounters::default(), exporter: Exporter::default(), started: now }
     }
 }
 

@@ -37,7 +37,7 @@ pub(super) struct Reachability {
 }
 
 /// The control thread's reachability state and its pending changes.
-pub(super) struct Reach {
+pub(super) struct ReachabilityState {
     /// Reachability information that the Node does not track, for reports.
     pub(super) view: diagnosis::Reachability,
     /// Addresses from the configuration that others may dial.
@@ -48,7 +48,7 @@ pub(super) struct Reach {
     pub(super) closed_streams: Vec<u32>,
 }
 
-impl Reach {
+impl ReachabilityState {
     pub(super) fn new(settings: &config::Settings) -> Self {
         Self {
             view: diagnosis::Reachability::default(),

@@ -24,7 +24,7 @@ use wire::record::AppRecordName;
 
 use super::control_thread::{ControlThread, going_down};
 use super::driver::Driver;
-use super::refusal::{Refusal, RefusalKind, invalid};
+use super::refusal::{CallError, CallErrorKind, invalid};
 use crate::control::Caller;
 use crate::io::clock;
 
@@ -125,7 +125,7 @@ impl Records {
     }
 }
 
-fn parse_name(text: &str) -> Result<AppRecordName, Refusal> {
+fn parse_name(text: &str) -> Result<AppRecordName, CallError> {
     text.parse().map_err(invalid)
 }
 
@@ -152,7 +152,7 @@ impl ControlThread {
                 let message = format!(
                     "other machines hold the records called {name}, and none of them answers: try again in a moment"
                 );
-                return Err(Refusal::new(RefusalKind::Timeout, message).into());
+                return Err(CallError::new(CallErrorKind::Timeout, message).into());
             }
         }
         Ok(snapshots)
@@ -165,14 +165,14 @@ impl Driver {
         name: &AppRecordName,
         value: &[u8],
         ttl: Option<Duration>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CallError> {
         self.files.failure = None;
         self.node.put_record(name, value, ttl, clock::now()).map_err(|error| no(&error))?;
         self.drain_outputs();
         self.kept()
     }
 
-    fn delete_record(&mut self, name: &AppRecordName) -> Result<(), Refusal> {
+    fn delete_record(&mut self, name: &AppRecordName) -> Result<(), CallError> {
         self.files.failure = None;
         self.node.delete_record(name, clock::now()).map_err(|error| no(&error))?;
         self.drain_outputs();
@@ -180,32 +180,35 @@ impl Driver {
     }
 
     /// Starts to look up a name on other nodes if this one does not hold it. The result is in a later snapshot.
-    fn find_record(&mut self, name: &AppRecordName) -> Result<(), Refusal> {
+    fn find_record(&mut self, name: &AppRecordName) -> Result<(), CallError> {
         if self.node.find_record(name, clock::now()) {
             return Ok(());
         }
-        Err(Refusal::new(RefusalKind::Exhausted, "too many names are looked up now: try again in a moment"))
+        Err(CallError::new(
+            CallErrorKind::Exhausted,
+            "too many names are looked up now: try again in a moment",
+        ))
     }
 
     /// The snapshots, and whether the latest one has all changes until now.
-    fn read_records(&self) -> Result<(Snapshots, bool), Refusal> {
+    fn read_records(&self) -> Result<(Snapshots, bool), CallError> {
         if self.snapshots.app_records.receiver_count() >= READERS_MAX {
             let message = format!("{READERS_MAX} programs read records already: end a watch first");
-            return Err(Refusal::new(RefusalKind::Exhausted, message));
+            return Err(CallError::new(CallErrorKind::Exhausted, message));
         }
         Ok((self.snapshots.app_records.subscribe(), self.node.has_current_app_records()))
     }
 }
 
-fn no(error: &AppRecordError) -> Refusal {
+fn no(error: &AppRecordError) -> CallError {
     let kind = match error {
-        AppRecordError::TooLong | AppRecordError::Ttl => RefusalKind::InvalidArgument,
-        AppRecordError::NotFound(_) => RefusalKind::NotFound,
+        AppRecordError::TooLong | AppRecordError::Ttl => CallErrorKind::InvalidArgument,
+        AppRecordError::NotFound(_) => CallErrorKind::NotFound,
         AppRecordError::Revoked | AppRecordError::NamespaceFull(_) | AppRecordError::TooManyNames => {
-            RefusalKind::Precondition
+            CallErrorKind::Precondition
         }
     };
-    Refusal::new(kind, error.to_string())
+    CallError::new(kind, error.to_string())
 }
 
 /// A record as a message of the API.
@@ -225,14 +228,14 @@ fn messages(records: &[AppRecord]) -> Vec<api::Record> {
     records.iter().map(|record| message(record, now)).collect()
 }
 
-fn with_name(snapshot: &AppRecords, name: &AppRecordName) -> Result<api::GetRecordReply, Refusal> {
+fn with_name(snapshot: &AppRecords, name: &AppRecordName) -> Result<api::GetRecordReply, CallError> {
     let records = messages(snapshot.with_name(name));
     if records.is_empty() {
         let message = format!(
             "no machine has a record {name}: `hopmesh record list {}` lists those there are",
             name.namespace()
         );
-        return Err(Refusal::new(RefusalKind::NotFound, message));
+        return Err(CallError::new(CallErrorKind::NotFound, message));
     }
     Ok(api::GetRecordReply { records })
 }
@@ -259,7 +262,7 @@ enum Selection {
 }
 
 impl Selection {
-    fn parse(request: api::WatchRecordsRequest) -> Result<Self, Refusal> {
+    fn parse(request: api::WatchRecordsRequest) -> Result<Self, CallError> {
         match request.name {
             None => Ok(Self::Prefix(request.prefix)),
             Some(name) if request.prefix.is_empty() => parse_name(&name).map(Self::Name),

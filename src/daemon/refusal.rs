@@ -4,16 +4,16 @@ use overlay::CommandError;
 
 /// Why a call was rejected or failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Refusal {
+pub(super) struct CallError {
     /// The category of the error.
-    pub(super) kind: RefusalKind,
+    pub(super) kind: CallErrorKind,
     /// One sentence with the problem and its solution, without a full stop.
     pub(super) message: String,
 }
 
 /// Categories of errors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum RefusalKind {
+pub(super) enum CallErrorKind {
     /// The request is invalid in any state. The command line exits with status 2, and with 1 for all other kinds.
     InvalidArgument,
     /// The node or service does not exist.
@@ -28,43 +28,43 @@ pub(super) enum RefusalKind {
     Internal,
 }
 
-impl Refusal {
+impl CallError {
     /// Creates a refusal of `kind` with `message`.
-    pub(super) fn new(kind: RefusalKind, message: impl Into<String>) -> Self {
+    pub(super) fn new(kind: CallErrorKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into() }
     }
 }
 
-impl From<Refusal> for tonic::Status {
-    fn from(refusal: Refusal) -> Self {
+impl From<CallError> for tonic::Status {
+    fn from(refusal: CallError) -> Self {
         let code = match refusal.kind {
-            RefusalKind::InvalidArgument => tonic::Code::InvalidArgument,
-            RefusalKind::NotFound => tonic::Code::NotFound,
-            RefusalKind::Precondition => tonic::Code::FailedPrecondition,
-            RefusalKind::Timeout => tonic::Code::DeadlineExceeded,
-            RefusalKind::Exhausted => tonic::Code::ResourceExhausted,
-            RefusalKind::Internal => tonic::Code::Internal,
+            CallErrorKind::InvalidArgument => tonic::Code::InvalidArgument,
+            CallErrorKind::NotFound => tonic::Code::NotFound,
+            CallErrorKind::Precondition => tonic::Code::FailedPrecondition,
+            CallErrorKind::Timeout => tonic::Code::DeadlineExceeded,
+            CallErrorKind::Exhausted => tonic::Code::ResourceExhausted,
+            CallErrorKind::Internal => tonic::Code::Internal,
         };
         Self::new(code, refusal.message)
     }
 }
 
 /// The refusal for a request that would fail in any state.
-pub(super) fn invalid(message: impl ToString) -> Refusal {
-    Refusal::new(RefusalKind::InvalidArgument, message.to_string())
+pub(super) fn invalid(message: impl ToString) -> CallError {
+    CallError::new(CallErrorKind::InvalidArgument, message.to_string())
 }
 
 /// The refusal for an error of the Node.
-pub(super) fn refusal(error: &CommandError) -> Refusal {
+pub(super) fn refusal(error: &CommandError) -> CallError {
     let kind = match error {
         CommandError::NoSuchNode(_)
         | CommandError::Ambiguous(_)
         | CommandError::NoSuchGuest(..)
-        | CommandError::NoSuchRoute(..) => RefusalKind::NotFound,
+        | CommandError::NoSuchRoute(..) => CallErrorKind::NotFound,
         CommandError::Expiry
         | CommandError::TooManyServices
         | CommandError::Policy
-        | CommandError::Prefix(_) => RefusalKind::InvalidArgument,
+        | CommandError::Prefix(_) => CallErrorKind::InvalidArgument,
         CommandError::NotAdmin
         | CommandError::NotRoot
         | CommandError::Revoked
@@ -82,10 +82,10 @@ pub(super) fn refusal(error: &CommandError) -> Refusal {
         | CommandError::Oneself(_)
         | CommandError::LastRoot
         | CommandError::Recovery(_)
-        | CommandError::TooManyPings => RefusalKind::Precondition,
-        CommandError::Credential(_) => RefusalKind::Internal,
+        | CommandError::TooManyPings => CallErrorKind::Precondition,
+        CommandError::Credential(_) => CallErrorKind::Internal,
     };
-    Refusal::new(kind, error.to_string())
+    CallError::new(kind, error.to_string())
 }
 
 #[cfg(test)]
@@ -96,14 +96,14 @@ mod tests {
     #[test]
     fn refusals_keep_kind_and_words() {
         for (kind, code) in [
-            (RefusalKind::InvalidArgument, Code::InvalidArgument),
-            (RefusalKind::NotFound, Code::NotFound),
-            (RefusalKind::Precondition, Code::FailedPrecondition),
-            (RefusalKind::Timeout, Code::DeadlineExceeded),
-            (RefusalKind::Exhausted, Code::ResourceExhausted),
-            (RefusalKind::Internal, Code::Internal),
+            (CallErrorKind::InvalidArgument, Code::InvalidArgument),
+            (CallErrorKind::NotFound, Code::NotFound),
+            (CallErrorKind::Precondition, Code::FailedPrecondition),
+            (CallErrorKind::Timeout, Code::DeadlineExceeded),
+            (CallErrorKind::Exhausted, Code::ResourceExhausted),
+            (CallErrorKind::Internal, Code::Internal),
         ] {
-            let status = tonic::Status::from(Refusal::new(kind, "no node is called b"));
+            let status = tonic::Status::from(CallError::new(kind, "no node is called b"));
             assert_eq!((status.code(), status.message()), (code, "no node is called b"));
         }
     }

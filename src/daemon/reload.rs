@@ -5,10 +5,10 @@ use config::{Effect, Key, Settings, changes};
 use tokio::sync::mpsc;
 
 use super::Source;
-use super::control_thread::{Answer, Job};
+use super::control_thread::{Job, ReplySender};
 use super::dns::{HostDns, Sources};
 use super::driver::{Driver, exit_params, hop_params};
-use super::refusal::{Refusal, RefusalKind};
+use super::refusal::{CallError, CallErrorKind};
 use super::start::advertised;
 use crate::dns::Ask;
 use crate::io::clock;
@@ -26,7 +26,7 @@ pub(super) struct Reload {
     /// Index of the mesh interface.
     link: u32,
     /// `Some` if a reload was requested, with the callers that wait for it.
-    asked: Option<Vec<Answer<api::ReloadReply>>>,
+    asked: Option<Vec<ReplySender<api::ReloadReply>>>,
 }
 
 impl Reload {
@@ -56,7 +56,7 @@ impl Reload {
 
 impl Driver {
     /// Requests a reload, which the main loop carries out.
-    pub(super) fn ask_reload(&mut self, reply: Option<Answer<api::ReloadReply>>) {
+    pub(super) fn ask_reload(&mut self, reply: Option<ReplySender<api::ReloadReply>>) {
         self.reload.asked.get_or_insert_default().extend(reply);
     }
 
@@ -68,7 +68,7 @@ impl Driver {
             Err(error) => {
                 let message = format!("the node keeps its current configuration: {error}");
                 tracing::warn!("{message}");
-                Err(Refusal::new(RefusalKind::Precondition, message))
+                Err(CallError::new(CallErrorKind::Precondition, message))
             }
         };
         for reply in asked {

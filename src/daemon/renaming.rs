@@ -3,26 +3,26 @@
 use overlay::Selected;
 use wire::Name;
 
-use super::control_thread::Answer;
+use super::control_thread::ReplySender;
 use super::driver::Driver;
-use super::refusal::{Refusal, RefusalKind};
+use super::refusal::{CallError, CallErrorKind};
 use crate::io::clock;
 
 /// A command that waits for this machine's new name.
 pub(super) struct Renaming {
     selected: Selected,
     name: Name,
-    reply: Answer<api::RenameReply>,
+    reply: ReplySender<api::RenameReply>,
 }
 
 impl Driver {
-    pub(super) fn rename(&mut self, node: Option<&str>, name: Name, reply: Answer<api::RenameReply>) {
+    pub(super) fn rename(&mut self, node: Option<&str>, name: Name, reply: ReplySender<api::RenameReply>) {
         let renamed = self.node.rename(node, name.clone(), clock::now());
         if let (Ok(selected), true) = (&renamed, self.node.wants_name()) {
             let selected = selected.clone();
             if let Some(earlier) = self.pending.renaming.replace(Renaming { selected, name, reply }) {
                 let message = "a later request to rename this machine has replaced this one".to_owned();
-                let _gone = earlier.reply.send(Err(Refusal::new(RefusalKind::Precondition, message)));
+                let _gone = earlier.reply.send(Err(CallError::new(CallErrorKind::Precondition, message)));
             }
             return self.drain_outputs();
         }
@@ -41,7 +41,7 @@ impl Driver {
         } else {
             let message = "an admin must sign the new name, but none has answered: start an admin's machine, or the founder's if this machine \
                 is an admin, and try again";
-            Err(Refusal::new(RefusalKind::Timeout, message.to_owned()))
+            Err(CallError::new(CallErrorKind::Timeout, message.to_owned()))
         };
         let _gone = reply.send(answer);
     }

@@ -13,11 +13,11 @@ use overlay::{Identity, JoinError};
 use tokio::sync::oneshot;
 use wire::{Invite, Name};
 
-use super::control_thread::Answer;
+use super::control_thread::ReplySender;
 use super::driver::Driver;
 use super::enrol::{self, Joined, Ways};
 use super::lifecycle::Shutdown;
-use super::refusal::{Refusal, RefusalKind, refusal};
+use super::refusal::{CallError, CallErrorKind, refusal};
 use super::state::{self, Rotation};
 use crate::io::multicast::Asker;
 use crate::io::udp::Udp;
@@ -28,7 +28,7 @@ pub(super) struct Asking {
     next: Identity,
     outcome: oneshot::Receiver<Result<Joined>>,
     /// `None` if the request was resumed after a restart.
-    reply: Option<Answer<api::RotateKeyReply>>,
+    reply: Option<ReplySender<api::RotateKeyReply>>,
 }
 
 /// Waits for the admin's answer, or forever if there is no request.
@@ -43,10 +43,10 @@ pub(super) async fn answered(asking: &mut Option<Asking>) -> Result<Joined> {
 
 impl Driver {
     /// Replaces this machine's keys: at once if it holds the root key, otherwise after the invite's admin has agreed.
-    pub(super) fn rotate_key(&mut self, invite: Option<Invite>, reply: Answer<api::RotateKeyReply>) {
+    pub(super) fn rotate_key(&mut self, invite: Option<Invite>, reply: ReplySender<api::RotateKeyReply>) {
         if self.pending.rotation.is_some() {
             let message = "new keys were already requested from an admin: wait for the answer";
-            return drop(reply.send(Err(Refusal::new(RefusalKind::Precondition, message))));
+            return drop(reply.send(Err(CallError::new(CallErrorKind::Precondition, message))));
         }
         let next = self.node.next_identity(entropy::seed());
         let outcome = match invite {
@@ -66,21 +66,21 @@ impl Driver {
         }
     }
 
-    fn succeed(&mut self, next: &Identity) -> Result<api::RotateKeyReply, Refusal> {
+    fn succeed(&mut self, next: &Identity) -> Result<api::RotateKeyReply, CallError> {
         let network = self.node.successor(next, clock::now()).map_err(|error| refusal(&error))?;
         state::save_rotation(&self.files.directory, &Rotation::agreed(next, &network)).map_err(unwritten)?;
         Ok(rotated(next, true))
     }
 
-    fn check_replacement(&self, invite: &Invite) -> Result<(), Refusal> {
+    fn check_replacement(&self, invite: &Invite) -> Result<(), CallError> {
         if invite.network == self.own().network {
             return Ok(());
         }
         let message = format!("this invite is for another network, {}", invite.network_name);
-        Err(Refusal::new(RefusalKind::Precondition, message))
+        Err(CallError::new(CallErrorKind::Precondition, message))
     }
 
-    fn note_asked(&self, next: &Identity, invite: &Invite) -> Result<(), Refusal> {
+    fn note_asked(&self, next: &Identity, invite: &Invite) -> Result<(), CallError> {
         state::save_rotation(&self.files.directory, &Rotation::asked(next, invite)).map_err(unwritten)
     }
 
@@ -91,7 +91,7 @@ impl Driver {
         }
     }
 
-    fn ask_admin(&mut self, invite: Invite, next: Identity, reply: Option<Answer<api::RotateKeyReply>>) {
+    fn ask_admin(&mut self, invite: Invite, next: Identity, reply: Option<ReplySender<api::RotateKeyReply>>) {
         let (sender, outcome) = oneshot::channel();
         let (identity, name, tcp) = (next.clone(), self.own().name, self.reload.may_stream());
         // The sockets of a joiner block the thread, which must not be the control thread.
@@ -127,7 +127,7 @@ impl Driver {
             Ok(()) => Ok(rotated(&next, false)),
             Err(message) => {
                 tracing::warn!("{message}");
-                Err(Refusal::new(RefusalKind::Precondition, message.clone()))
+                Err(CallError::new(CallErrorKind::Precondition, message.clone()))
             }
         };
         if let Some(reply) = reply {
@@ -156,6 +156,6 @@ fn rotated(next: &Identity, has_root_key: bool) -> api::RotateKeyReply {
     api::RotateKeyReply { id: next.node().to_string(), has_root_key, needs_invite: false }
 }
 
-fn unwritten(error: impl std::fmt::Display) -> Refusal {
-    Refusal::new(RefusalKind::Internal, format!("the keys were not replaced: {error}"))
+fn unwritten(error: impl std::fmt::Display) -> CallError {
+    CallError::new(CallErrorKind::Internal, format!("the keys were not replaced: {error}"))
 }

@@ -16,7 +16,7 @@ use wire::record::AdvertisedRoute;
 use super::control_thread::ControlThread;
 use super::driver::Driver;
 use super::parse::parse_node;
-use super::refusal::{Refusal, RefusalKind, invalid, refusal};
+use super::refusal::{CallError, CallErrorKind, invalid, refusal};
 use super::state;
 use crate::dns::PortRedirect;
 use crate::forwarding::{self, Forwarding, ForwardingError, Plan};
@@ -74,7 +74,7 @@ impl api::routes_server::Routes for ControlThread {
     }
 }
 
-fn parse_offer(request: &api::AdvertiseRouteRequest) -> Result<AdvertisedRoute, Refusal> {
+fn parse_offer(request: &api::AdvertiseRouteRequest) -> Result<AdvertisedRoute, CallError> {
     let prefix = parse_prefix(&request.prefix)?;
     let behind = request.behind.as_deref().map(parse_prefix).transpose()?;
     let offer = AdvertisedRoute { prefix, behind, is_masqueraded: !request.no_snat };
@@ -86,7 +86,7 @@ fn parse_offer(request: &api::AdvertiseRouteRequest) -> Result<AdvertisedRoute, 
     Ok(offer)
 }
 
-fn parse_prefix(text: &str) -> Result<IpNet, Refusal> {
+fn parse_prefix(text: &str) -> Result<IpNet, CallError> {
     text.parse().map_err(|_| invalid(format!("{text:?} is not a prefix: expected one like 192.168.1.0/24")))
 }
 
@@ -284,19 +284,19 @@ impl Driver {
         });
     }
 
-    fn advertise_route(&mut self, offer: AdvertisedRoute) -> Result<api::AdvertiseRouteReply, Refusal> {
+    fn advertise_route(&mut self, offer: AdvertisedRoute) -> Result<api::AdvertiseRouteReply, CallError> {
         self.node.check_prefix(offer.prefix).map_err(|error| refusal(&error))?;
         let mut offers = self.routes.offers.clone();
         offers.retain(|other| other.prefix != offer.prefix);
         if offers.iter().filter(|offer| !offer.is_exit()).count() >= PREFIXES_MAX {
             let message =
                 format!("this machine already advertises {PREFIXES_MAX} subnets: withdraw one first");
-            return Err(Refusal::new(RefusalKind::Precondition, message));
+            return Err(CallError::new(CallErrorKind::Precondition, message));
         }
         if let Some(other) = offers.iter().find(|other| other.subnet() == offer.subnet()) {
             let message =
                 format!("{} is already advertised as {}: withdraw that first", offer.subnet(), other.prefix);
-            return Err(Refusal::new(RefusalKind::Precondition, message));
+            return Err(CallError::new(CallErrorKind::Precondition, message));
         }
         offers.push(offer);
         self.offer_routes(offers)?;
@@ -306,18 +306,18 @@ impl Driver {
         Ok(api::AdvertiseRouteReply { node, prefix, is_approved })
     }
 
-    fn withdraw_route(&mut self, prefix: IpNet) -> Result<(), Refusal> {
+    fn withdraw_route(&mut self, prefix: IpNet) -> Result<(), CallError> {
         let mut offers = self.routes.offers.clone();
         offers.retain(|offer| offer.prefix != prefix || offer.is_exit());
         if offers.len() == self.routes.offers.len() {
             let message =
                 format!("this machine does not advertise {prefix}: `hopmesh route list` shows its routes");
-            return Err(Refusal::new(RefusalKind::NotFound, message));
+            return Err(CallError::new(CallErrorKind::NotFound, message));
         }
         self.offer_routes(offers)
     }
 
-    fn approve_route(&mut self, node: &str, prefix: IpNet, is_approved: bool) -> Result<Selected, Refusal> {
+    fn approve_route(&mut self, node: &str, prefix: IpNet, is_approved: bool) -> Result<Selected, CallError> {
         let now = clock::now();
         let outcome = match is_approved {
             true => self.node.approve_route(node, prefix, now),
@@ -327,9 +327,9 @@ impl Driver {
     }
 
     /// Saves the routes that this machine advertises before the Node advertises them.
-    pub(super) fn offer_routes(&mut self, offers: Vec<AdvertisedRoute>) -> Result<(), Refusal> {
+    pub(super) fn offer_routes(&mut self, offers: Vec<AdvertisedRoute>) -> Result<(), CallError> {
         state::save_offers(&self.files.directory, &offers)
-            .map_err(|error| Refusal::new(RefusalKind::Internal, error.to_string()))?;
+            .map_err(|error| CallError::new(CallErrorKind::Internal, error.to_string()))?;
         self.routes.offers.clone_from(&offers);
         self.node.handle_offers(offers, clock::now());
         Ok(())
@@ -355,7 +355,7 @@ mod tests {
         assert_eq!(offer(prefix, Some(behind)).unwrap(), expected);
         for (prefix, behind) in [("nonsense", None), (prefix, Some("10.0.0.0/8")), (prefix, Some(prefix))] {
             let refused = offer(prefix, behind).unwrap_err();
-            assert_eq!(refused.kind, RefusalKind::InvalidArgument, "{prefix} {behind:?}");
+            assert_eq!(refused.kind, CallErrorKind::InvalidArgument, "{prefix} {behind:?}");
         }
     }
 

@@ -27,7 +27,7 @@ use self::watch::{Changes, Watching};
 use self::zone::Query;
 use super::control_thread::ControlThread;
 use super::driver::Driver;
-use super::refusal::{Refusal, RefusalKind, invalid, refusal};
+use super::refusal::{CallError, CallErrorKind, invalid, refusal};
 use crate::health::{Checker, Identity, Verdict};
 use crate::io::clock;
 use crate::metrics::ProxyCounts;
@@ -159,7 +159,7 @@ impl Driver {
         &mut self,
         publication: Publication,
         sharing_nodes: &[String],
-    ) -> Result<api::PublishReply, Refusal> {
+    ) -> Result<api::PublishReply, CallError> {
         self.files.failure = None;
         let (identity, port) = (identity(&publication), publication.port);
         let to = publication.target.as_ref().map(ToString::to_string);
@@ -178,7 +178,11 @@ impl Driver {
     }
 
     /// Withdraws one version of a service, or all versions that this machine publishes.
-    fn unpublish(&mut self, name: &Name, version: Option<&Version>) -> Result<api::UnpublishReply, Refusal> {
+    fn unpublish(
+        &mut self,
+        name: &Name,
+        version: Option<&Version>,
+    ) -> Result<api::UnpublishReply, CallError> {
         let is_meant = |ours: &Identity| {
             ours.0 == *name && version.is_none_or(|version| ours.1.as_ref() == Some(version))
         };
@@ -187,7 +191,7 @@ impl Driver {
             let what = version.map_or_else(String::new, |version| format!(" version {version}"));
             let message =
                 format!("this machine does not publish {name}{what}: `hopmesh services` lists all services");
-            return Err(Refusal::new(RefusalKind::NotFound, message));
+            return Err(CallError::new(CallErrorKind::NotFound, message));
         }
         self.files.failure = None;
         let mut is_declared = false;
@@ -205,10 +209,10 @@ impl Driver {
     }
 
     /// Starts to watch the zone for a client.
-    fn watch(&self) -> Result<Watching, Refusal> {
+    fn watch(&self) -> Result<Watching, CallError> {
         if self.services.zones.receiver_count() >= WATCHERS_MAX {
             let message = format!("{WATCHERS_MAX} watches are already open: close one of them first");
-            return Err(Refusal::new(RefusalKind::Exhausted, message));
+            return Err(CallError::new(CallErrorKind::Exhausted, message));
         }
         Ok(Watching { zone: self.node.zone(), zones: self.services.zones.subscribe() })
     }
@@ -231,7 +235,7 @@ impl Driver {
         mut publication: Publication,
         sharing_nodes: &[String],
         is_declared: bool,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CallError> {
         if let Sharing::Nodes(ids) = &mut publication.sharing {
             for node in sharing_nodes {
                 ids.push(self.node.select(node).map_err(|error| refusal(&error))?.node);
@@ -322,11 +326,11 @@ impl Driver {
     }
 
     /// Returns an error if the last change could not be saved and would be lost in a restart.
-    pub(super) fn kept(&mut self) -> Result<(), Refusal> {
+    pub(super) fn kept(&mut self) -> Result<(), CallError> {
         match self.files.failure.take() {
             None => Ok(()),
-            Some(failure) => Err(Refusal::new(
-                RefusalKind::Internal,
+            Some(failure) => Err(CallError::new(
+                CallErrorKind::Internal,
                 format!("done, but not saved, so a restart would undo it: {failure}"),
             )),
         }
@@ -337,31 +341,31 @@ fn identity(publication: &Publication) -> Identity {
     (publication.name.clone(), publication.version.clone())
 }
 
-fn cannot_pass_on(error: &ProxyError) -> Refusal {
+fn cannot_pass_on(error: &ProxyError) -> CallError {
     let kind = match error {
-        ProxyError::UpstreamDialer(DialError::Node(_)) => RefusalKind::InvalidArgument,
-        ProxyError::Thread(_) => RefusalKind::Internal,
+        ProxyError::UpstreamDialer(DialError::Node(_)) => CallErrorKind::InvalidArgument,
+        ProxyError::Thread(_) => CallErrorKind::Internal,
         ProxyError::UpstreamDialer(_)
         | ProxyError::InUse { .. }
         | ProxyError::NotPermitted { .. }
         | ProxyError::TooMany
-        | ProxyError::Os { .. } => RefusalKind::Precondition,
+        | ProxyError::Os { .. } => CallErrorKind::Precondition,
     };
-    Refusal::new(kind, error.to_string())
+    CallError::new(kind, error.to_string())
 }
 
-fn no(error: &PublishError) -> Refusal {
+fn no(error: &PublishError) -> CallError {
     let kind = match error {
         PublishError::Port | PublishError::Ttl | PublishError::Label(_) | PublishError::TooLong => {
-            RefusalKind::InvalidArgument
+            CallErrorKind::InvalidArgument
         }
-        PublishError::NotPublished(_) => RefusalKind::NotFound,
+        PublishError::NotPublished(_) => CallErrorKind::NotFound,
         PublishError::Revoked
         | PublishError::NodeName(_)
         | PublishError::GuestName(_)
         | PublishError::Taken { .. }
         | PublishError::TooManyShared
-        | PublishError::TooMany => RefusalKind::Precondition,
+        | PublishError::TooMany => CallErrorKind::Precondition,
     };
-    Refusal::new(kind, error.to_string())
+    CallError::new(kind, error.to_string())
 }

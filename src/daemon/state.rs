@@ -100,7 +100,7 @@ fn take_new_keys(directory: &StateDirectory) -> Result<()> {
 }
 
 /// A guest and its last known address.
-pub(super) type Place = (GuestKey, Candidate);
+pub(super) type GuestEndpoint = (GuestKey, Candidate);
 
 /// Everything that survives a restart.
 pub(super) struct Loaded {
@@ -272,13 +272,13 @@ pub(super) fn save_port(directory: &StateDirectory, port: u16) -> Result<(), Sto
 }
 
 /// The guests' addresses before the restart. Empty if the file is missing or damaged.
-pub(super) fn load_places(directory: &StateDirectory) -> Vec<Place> {
+pub(super) fn load_places(directory: &StateDirectory) -> Vec<GuestEndpoint> {
     let bytes = directory.read(PLACES).ok().flatten();
     bytes.and_then(|bytes| wire::cbor::decode(&bytes).ok()).unwrap_or_default()
 }
 
 /// Saves the guests' addresses.
-pub(super) fn save_places(directory: &StateDirectory, places: &Vec<Place>) -> Result<(), StoreError> {
+pub(super) fn save_places(directory: &StateDirectory, places: &Vec<GuestEndpoint>) -> Result<(), StoreError> {
     directory.write(PLACES, &wire::cbor::encode(places))
 }
 

@@ -47,14 +47,14 @@ pub async fn lookup(host: &HostPort) -> io::Result<Vec<SocketAddr>> {
     Ok(resolved.take(ADDRESSES_MAX).collect())
 }
 
-type Answer = (usize, io::Result<Vec<SocketAddr>>);
+type SeedResult = (usize, io::Result<Vec<SocketAddr>>);
 type Lookup = fn(HostPort) -> Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
 
 /// All configured seeds.
 pub struct Seeds {
     seeds: Vec<HostPort>,
     schedule: Schedule,
-    running: JoinSet<Answer>,
+    running: JoinSet<SeedResult>,
     lookup: Lookup,
 }
 
@@ -96,7 +96,7 @@ impl Seeds {
         }
     }
 
-    fn take(&mut self, (index, answer): Answer) -> Option<Resolved> {
+    fn take(&mut self, (index, answer): SeedResult) -> Option<Resolved> {
         let addresses = match answer {
             Ok(addresses) if !addresses.is_empty() => addresses,
             failed => {

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use crate::proxy::{DialError, UpstreamDialer};
 
-use super::Place;
+use super::CheckTarget;
 use super::limits::{CHECK_TIMEOUT, HEAD_LENGTH_MAX, REST_LENGTH_MAX, REST_TIMEOUT};
 
 /// HTTP status codes of a healthy service. A redirection also shows that the service is alive.
@@ -38,7 +38,7 @@ pub(super) enum CheckFailure {
 /// Runs one check.
 pub(super) async fn check(
     health: &HealthCheck,
-    at: &Place,
+    at: &CheckTarget,
     reach: &UpstreamDialer,
 ) -> Result<(), CheckFailure> {
     let path = match health {
@@ -48,8 +48,8 @@ pub(super) async fn check(
     };
     let checked = async {
         let (stream, host) = match at {
-            Place::Own(addresses) => (TcpStream::connect(&addresses[..]).await?, None),
-            Place::Target(target) => (reach.connect(target).await?, Some(target.to_string())),
+            CheckTarget::Own(addresses) => (TcpStream::connect(&addresses[..]).await?, None),
+            CheckTarget::Target(target) => (reach.connect(target).await?, Some(target.to_string())),
         };
         match path {
             None => Ok(None),

@@ -60,14 +60,14 @@ pub struct Checker {
 #[derive(Debug)]
 struct Running {
     health: HealthCheck,
-    at: Place,
+    at: CheckTarget,
     number: u32,
     task: AbortHandle,
 }
 
 /// The address that a check connects to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Place {
+enum CheckTarget {
     /// This machine, at the first of these addresses that accepts a connection.
     Own(Vec<SocketAddr>),
     /// Another host.
@@ -106,8 +106,8 @@ impl Checker {
             let identity = (publication.name.clone(), publication.version.clone());
             let own = |address: &IpAddr| SocketAddr::new(*address, publication.port);
             let at = match &publication.target {
-                Some(target) => Place::Target(target.clone()),
-                None => Place::Own(addresses.iter().map(own).collect()),
+                Some(target) => CheckTarget::Target(target.clone()),
+                None => CheckTarget::Own(addresses.iter().map(own).collect()),
             };
             let running = match before.remove(&identity) {
                 Some(same) if (&same.health, &same.at) == (&publication.health, &at) => same,
@@ -139,7 +139,7 @@ impl Checker {
         }
     }
 
-    fn start(&mut self, identity: &Identity, health: HealthCheck, at: Place) -> Running {
+    fn start(&mut self, identity: &Identity, health: HealthCheck, at: CheckTarget) -> Running {
         let number = self.started;
         self.started = number.wrapping_add(1);
         let course = Course {
@@ -157,7 +157,7 @@ impl Checker {
     }
 }
 
-impl Place {
+impl CheckTarget {
     /// A hint for the operator when a check fails.
     fn question(&self) -> String {
         match self {
@@ -171,7 +171,7 @@ impl Place {
 struct Course {
     identity: Identity,
     health: HealthCheck,
-    at: Place,
+    at: CheckTarget,
     reach: UpstreamDialer,
     number: u32,
     interval: Duration,

@@ -42,7 +42,7 @@ fn reach() -> UpstreamDialer {
 }
 
 async fn at(health: &HealthCheck, addresses: &[SocketAddr]) -> Result<(), CheckFailure> {
-    check(health, &Place::Own(addresses.to_vec()), &reach()).await
+    check(health, &CheckTarget::Own(addresses.to_vec()), &reach()).await
 }
 
 async fn listener() -> (TcpListener, SocketAddr) {
@@ -206,7 +206,7 @@ async fn of_what_is_passed_on_the_target_is_checked() {
 async fn a_target_is_asked_by_its_own_name() {
     let (address, mut requests) = serve(b"HTTP/1.1 200 OK\r\n\r\n").await;
     let target = format!("localhost:{}", address.port());
-    let place = Place::Target(target.parse().unwrap());
+    let place = CheckTarget::Target(target.parse().unwrap());
     check(&"http:/".parse().unwrap(), &place, &reach()).await.unwrap();
     let request = requests.recv().await.unwrap();
     assert!(request.contains(&format!("\r\nHost: {target}\r\n")), "{request}");

@@ -36,7 +36,7 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The response to a request.
-pub type Answer = Response<Full<Bytes>>;
+pub type HttpResponse = Response<Full<Bytes>>;
 
 /// Answers requests until `end`, then closes all connections. Never reads the body of a request.
 pub async fn serve<F>(
@@ -44,7 +44,7 @@ pub async fn serve<F>(
     answer: impl Fn(Parts) -> F + Clone + Send + 'static,
     end: impl Future<Output = ()>,
 ) where
-    F: Future<Output = Answer> + Send + 'static,
+    F: Future<Output = HttpResponse> + Send + 'static,
 {
     // TCP does not identify the user at the other end, so all connections count as one caller.
     let mut connections = Connections::new(CONNECTIONS_MAX, CONNECTIONS_MAX);
@@ -66,7 +66,11 @@ pub async fn serve<F>(
     }
 }
 
-async fn converse<F: Future<Output = Answer>>(stream: TcpStream, answer: impl Fn(Parts) -> F, calls: Calls) {
+async fn converse<F: Future<Output = HttpResponse>>(
+    stream: TcpStream,
+    answer: impl Fn(Parts) -> F,
+    calls: Calls,
+) {
     let service = service_fn(move |request: Request<Incoming>| {
         let call = calls.begin();
         let (parts, _never_read) = request.into_parts();
@@ -106,7 +110,7 @@ pub fn is_meant(request: &Parts, hosts: &[String]) -> bool {
 
 /// A response with this content type and body.
 #[must_use]
-pub fn text(kind: &'static str, body: Bytes) -> Answer {
+pub fn text(kind: &'static str, body: Bytes) -> HttpResponse {
     let mut answer = Response::new(Full::new(body));
     answer.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
     answer
@@ -114,7 +118,7 @@ pub fn text(kind: &'static str, body: Bytes) -> Answer {
 
 /// The response with another status.
 #[must_use]
-pub fn with_status(status: StatusCode, mut answer: Answer) -> Answer {
+pub fn with_status(status: StatusCode, mut answer: HttpResponse) -> HttpResponse {
     *answer.status_mut() = status;
     answer
 }

@@ -14,7 +14,7 @@ use hyper::{Method, StatusCode};
 use tokio::net::TcpListener;
 
 use super::exposition::CONTENT_TYPE;
-use crate::io::loopback::{self, Answer, hosts, is_meant, text, with_status};
+use crate::io::loopback::{self, HttpResponse, hosts, is_meant, text, with_status};
 
 const PLAIN: &str = "text/plain; charset=utf-8";
 
@@ -78,7 +78,7 @@ pub async fn serve<F>(
 }
 
 /// The error response for an invalid request; `None` if the request is valid.
-fn refusal(request: &Parts, hosts: &[String]) -> Option<Answer> {
+fn refusal(request: &Parts, hosts: &[String]) -> Option<HttpResponse> {
     let refused = |status, sentence: &'static str| Some(with_status(status, text(PLAIN, sentence.into())));
     if !is_meant(request, hosts) {
         return refused(StatusCode::MISDIRECTED_REQUEST, "This server does not accept this host name.\n");
@@ -95,7 +95,7 @@ fn refusal(request: &Parts, hosts: &[String]) -> Option<Answer> {
     None
 }
 
-fn scraped(metrics: Option<String>) -> Answer {
+fn scraped(metrics: Option<String>) -> HttpResponse {
     let busy = "The daemon is busy or shutting down.\n";
     match metrics {
         Some(metrics) => text(CONTENT_TYPE, metrics.into()),

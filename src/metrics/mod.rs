@@ -15,4 +15,4 @@ mod tests;
 
 pub use listener::{Listener, ListenerError, serve};
 pub use node::{Observed, PEERS_MAX, ProxyCounts, render};
-pub use tally::Tally;
+pub use tally::EventCounters;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use overlay::{Drops, Handshakes, PathView, PeerState, PeerView, Remote, TrafficStats, View};
 
 use super::exposition::{Exposition, Kind};
-use super::tally::Tally;
+use super::tally::EventCounters;
 use crate::dns::Counted;
 use crate::proxy;
 
@@ -37,7 +37,7 @@ pub struct Observed<'a> {
     /// Completed handshakes.
     pub handshakes: Handshakes,
     /// Counted events.
-    pub tally: &'a Tally,
+    pub tally: &'a EventCounters,
     /// Counters of the DNS server; `None` if it is disabled.
     pub dns: Option<Counted>,
     /// Counters of proxied services.

@@ -27,7 +27,7 @@ impl ByPath {
 
 /// Events since the node started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct EventCounters {
     /// Peers that became connected, by kind of their first path.
     pub(super) connected: ByPath,
     /// Changes of a primary path, by kind of the new path.
@@ -44,7 +44,7 @@ pub struct Tally {
     pub(super) refused: u64,
 }
 
-impl Tally {
+impl EventCounters {
     /// Counts an event.
     pub fn note(&mut self, event: &Event) {
         match event {

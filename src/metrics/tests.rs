@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use wire::Name;
 
-use super::{Listener, Observed, PEERS_MAX, ProxyCounts, Tally, render, serve};
+use super::{EventCounters, Listener, Observed, PEERS_MAX, ProxyCounts, render, serve};
 use crate::dns::Counted;
 use crate::io::clock;
 
@@ -74,7 +74,7 @@ fn peer(view: &View, number: u64) -> PeerView {
 
 /// The metrics of a node with this number of peers.
 fn text(peers: u64) -> String {
-    let (node, drops, mut tally) = (node(), Drops::default(), Tally::default());
+    let (node, drops, mut tally) = (node(), Drops::default(), EventCounters::default());
     let mut view = node.view(clock::now());
     view.peers = (0..peers).map(|number| peer(&view, number)).collect();
     drops.count(DropReason::BadMac1);

@@ -92,7 +92,7 @@ impl Drop for Running {
 }
 
 /// Identifies a socket: its address, and the interface that it accepts traffic from.
-type Place = (IpAddr, Option<String>);
+type ListenAddress = (IpAddr, Option<String>);
 
 /// A service that is forwarded to a target.
 #[derive(Debug)]
@@ -104,7 +104,7 @@ pub(super) struct ProxiedService {
     /// Why it does not listen on all addresses.
     pub(super) problem: Option<String>,
     served: Served,
-    sockets: BTreeMap<Place, Running>,
+    sockets: BTreeMap<ListenAddress, Running>,
 }
 
 /// The state of the connections or UDP clients.

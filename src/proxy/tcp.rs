@@ -52,12 +52,12 @@ impl Connections {
 }
 
 async fn pass_on(client: TcpStream, _seat: Seat, front: Arc<Connections>) {
-    let client = Ending { stream: client, is_over: false };
+    let client = ResetOnDrop { stream: client, is_over: false };
     match front.common.reach.connect(&front.target).await {
         Ok(target) => {
             front.counters.passed();
             front.common.counters.passed();
-            copy(client, Ending { stream: target, is_over: false }).await;
+            copy(client, ResetOnDrop { stream: target, is_over: false }).await;
         }
         Err(error) => {
             tracing::debug!(target = %front.target, %error, "cannot proxy a connection");
@@ -68,7 +68,7 @@ async fn pass_on(client: TcpStream, _seat: Seat, front: Arc<Connections>) {
 }
 
 /// Copies until both sides have closed. After one side has closed, the other can still send.
-async fn copy(mut client: Ending, mut target: Ending) {
+async fn copy(mut client: ResetOnDrop, mut target: ResetOnDrop) {
     for stream in [&client.stream, &target.stream] {
         // These options are only optimizations.
         let _refused = prepare(stream);
@@ -80,12 +80,12 @@ async fn copy(mut client: Ending, mut target: Ending) {
 }
 
 /// A connection that is reset when dropped, unless all data was copied: an interrupted transfer must not look complete.
-struct Ending {
+struct ResetOnDrop {
     stream: TcpStream,
     is_over: bool,
 }
 
-impl Drop for Ending {
+impl Drop for ResetOnDrop {
     fn drop(&mut self) {
         if !self.is_over {
             reset_when_closed(&self.stream);

@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
-pub use report::{Answer, Outcome, Report};
+pub use report::{Outcome, Report, RouterResponse};
 
 use super::limits::{CLOSE_WAIT, EVENTS_MAX, LEASE};
 

@@ -58,11 +58,11 @@ struct Server {
     addresses: Vec<SocketAddr>,
     /// How long `addresses` may be used before the name is resolved again.
     fresh_until: Instant,
-    state: State,
+    state: ServerState,
 }
 
 #[derive(Debug)]
-enum State {
+enum ServerState {
     /// Waits for the next interval, which starts at this time.
     Resting(Instant),
     /// The name is being looked up.
@@ -88,7 +88,7 @@ impl StunClient {
             name: name.clone(),
             addresses: Vec::new(),
             fresh_until: now,
-            state: State::Resting(now),
+            state: ServerState::Resting(now),
         };
         Self { servers: servers.iter().map(server).collect(), outputs: VecDeque::new() }
     }
@@ -96,14 +96,14 @@ impl StunClient {
     /// Takes the addresses of a server's name.
     pub fn handle_resolved(&mut self, name: &str, addresses: &[SocketAddr], now: Instant) {
         let resolving =
-            |server: &&mut Server| server.name == name && matches!(server.state, State::Resolving);
+            |server: &&mut Server| server.name == name && matches!(server.state, ServerState::Resolving);
         for server in self.servers.iter_mut().filter(resolving) {
             if !addresses.is_empty() {
                 server.addresses = one_of_each_family(addresses);
             }
             if server.addresses.is_empty() {
                 self.outputs.push_back(Output::Silent { server: server.name.clone(), unresolved: true });
-                server.state = State::Resting(now + STUN_INTERVAL);
+                server.state = ServerState::Resting(now + STUN_INTERVAL);
             } else {
                 // If the resolver failed, keep using the old addresses.
                 server.fresh_until = now + STUN_NAME_LIFE;
@@ -117,7 +117,7 @@ impl StunClient {
         let Some(transaction) = stun::response_transaction(datagram) else { return false };
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
         for server in &mut self.servers {
-            let State::Asking { questions, answered, .. } = &mut server.state else { continue };
+            let ServerState::Asking { questions, answered, .. } = &mut server.state else { continue };
             let ours = |question: &Question| question.to == from && question.transaction == transaction;
             let Some(at) = questions.iter().position(ours) else { continue };
             // Ignore error responses. The request stays open, and the server finally counts as silent.
@@ -132,8 +132,9 @@ impl StunClient {
 
     /// Queries all servers immediately, after the machine's addresses or routes have changed.
     pub fn handle_network_change(&mut self, now: Instant) {
-        for server in self.servers.iter_mut().filter(|server| !matches!(server.state, State::Resolving)) {
-            server.state = State::Resting(now);
+        for server in self.servers.iter_mut().filter(|server| !matches!(server.state, ServerState::Resolving))
+        {
+            server.state = ServerState::Resting(now);
         }
     }
 
@@ -152,14 +153,14 @@ impl StunClient {
 impl Server {
     fn advance(&mut self, outputs: &mut VecDeque<Output>, now: Instant) {
         match &mut self.state {
-            State::Resting(until) if *until > now => {}
-            State::Resting(_) if self.fresh_until > now => self.ask(outputs, now),
-            State::Resting(_) => {
+            ServerState::Resting(until) if *until > now => {}
+            ServerState::Resting(_) if self.fresh_until > now => self.ask(outputs, now),
+            ServerState::Resting(_) => {
                 outputs.push_back(Output::Resolve(self.name.clone()));
-                self.state = State::Resolving;
+                self.state = ServerState::Resolving;
             }
-            State::Resolving => {}
-            State::Asking { questions, answered, next_round } => {
+            ServerState::Resolving => {}
+            ServerState::Asking { questions, answered, next_round } => {
                 questions.retain_mut(|question| question.advance(outputs, now));
                 if questions.is_empty() {
                     let (answered, next_round) = (*answered, *next_round);
@@ -168,7 +169,7 @@ impl Server {
                         // Its address may have changed.
                         self.fresh_until = now;
                     }
-                    self.state = State::Resting(next_round);
+                    self.state = ServerState::Resting(next_round);
                 }
             }
         }
@@ -182,14 +183,14 @@ impl Server {
             Question { to: *to, transaction, repeated: 0, deadline: now + STUN_RETRANSMIT }
         };
         let questions = self.addresses.iter().map(ask).collect();
-        self.state = State::Asking { questions, answered: false, next_round: now + STUN_INTERVAL };
+        self.state = ServerState::Asking { questions, answered: false, next_round: now + STUN_INTERVAL };
     }
 
     fn deadline(&self) -> Option<Instant> {
         match &self.state {
-            State::Resting(until) => Some(*until),
-            State::Resolving => None,
-            State::Asking { questions, next_round, .. } => {
+            ServerState::Resting(until) => Some(*until),
+            ServerState::Resolving => None,
+            ServerState::Asking { questions, next_round, .. } => {
                 questions.iter().map(|question| question.deadline).min().or(Some(*next_round))
             }
         }

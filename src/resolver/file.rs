@@ -17,7 +17,7 @@ use super::host::Host;
 use super::journal::{self, Lines, Undo};
 use super::limits::{EDITS_MAX, FILE_SIZE_MAX};
 use super::plan::Plan;
-use super::text::{self, Refusal};
+use super::text::{self, InsertError};
 use crate::store::StateDirectory;
 
 /// The content and metadata of the file.
@@ -63,12 +63,12 @@ pub(super) fn remove_marked(host: &Host, interface: &str) -> Result<(), Resolver
     edit(&host.resolv_conf(), interface, |found| Ok(text::remove(found, interface)))
 }
 
-fn refused(refusal: Refusal, path: &Path) -> ResolverError {
+fn refused(refusal: InsertError, path: &Path) -> ResolverError {
     let path = path.to_owned();
     match refusal {
-        Refusal::NoOtherServer => ResolverError::NoOtherServer { path },
-        Refusal::Rotates => ResolverError::Rotates { path },
-        Refusal::TooManyNetworks => ResolverError::TooManyNetworks { path },
+        InsertError::NoOtherServer => ResolverError::NoOtherServer { path },
+        InsertError::Rotates => ResolverError::Rotates { path },
+        InsertError::TooManyNetworks => ResolverError::TooManyNetworks { path },
     }
 }
 

@@ -15,7 +15,7 @@ const REASON: &str = ": the next server resolves names of the mesh and forwards 
 
 /// Why our server cannot be the first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum InsertError {
     /// There is no other server to resolve names outside the mesh.
     NoOtherServer,
     /// The servers are used in rotation, so other servers would receive queries for mesh names.
@@ -25,7 +25,7 @@ pub(super) enum Refusal {
 }
 
 /// Adds our server at the top of `text`.
-pub(super) fn insert(text: &[u8], interface: &str, server: IpAddr) -> Result<Vec<u8>, Refusal> {
+pub(super) fn insert(text: &[u8], interface: &str, server: IpAddr) -> Result<Vec<u8>, InsertError> {
     let mut ours = 0;
     let mut others = 0;
     let mut after_mark = false;
@@ -36,14 +36,14 @@ pub(super) fn insert(text: &[u8], interface: &str, server: IpAddr) -> Result<Vec
         after_mark = line.starts_with(MARK.as_bytes());
     }
     if others == 0 {
-        return Err(Refusal::NoOtherServer);
+        return Err(InsertError::NoOtherServer);
     }
     if lines(text).any(rotates) {
-        return Err(Refusal::Rotates);
+        return Err(InsertError::Rotates);
     }
     // One more of ours, and at least one other server.
     if ours + 2 > SERVERS_MAX {
-        return Err(Refusal::TooManyNetworks);
+        return Err(InsertError::TooManyNetworks);
     }
     let mut edited = format!("{}\n{}\n", mark(interface), server_line(server)).into_bytes();
     edited.extend_from_slice(text);
@@ -164,23 +164,23 @@ mod tests {
         let without = remove(both.as_bytes(), "hm0");
         assert_eq!(without, put(text, "hm1").as_bytes());
         assert_eq!(remove(&without, "hm1"), text.as_bytes());
-        assert_eq!(insert(both.as_bytes(), "hm2", SERVER), Err(Refusal::TooManyNetworks));
+        assert_eq!(insert(both.as_bytes(), "hm2", SERVER), Err(InsertError::TooManyNetworks));
     }
 
     #[test]
     fn ours_is_never_the_only_one() {
         for text in ["", "search lan\n", "# nameserver 192.0.2.1\n", "nameserver\n"] {
-            assert_eq!(insert(text.as_bytes(), "hm0", SERVER), Err(Refusal::NoOtherServer), "{text:?}");
+            assert_eq!(insert(text.as_bytes(), "hm0", SERVER), Err(InsertError::NoOtherServer), "{text:?}");
         }
         let ours_alone =
             remove_server(put("nameserver 192.0.2.1\n", "hm0").as_bytes(), "192.0.2.1".parse().unwrap());
-        assert_eq!(insert(&ours_alone, "hm1", SERVER), Err(Refusal::NoOtherServer));
+        assert_eq!(insert(&ours_alone, "hm1", SERVER), Err(InsertError::NoOtherServer));
     }
 
     #[test]
     fn servers_that_are_asked_in_turn_are_refused() {
         let text = b"nameserver 192.0.2.1\noptions edns0 rotate\n";
-        assert_eq!(insert(text, "hm0", SERVER), Err(Refusal::Rotates));
+        assert_eq!(insert(text, "hm0", SERVER), Err(InsertError::Rotates));
         assert!(insert(b"nameserver 192.0.2.1\n#options rotate\n", "hm0", SERVER).is_ok());
     }
 

@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use crate::tally::Tally;
+use crate::tally::TestCounts;
 
 /// Why a task failed.
 #[derive(Debug)]
@@ -66,10 +66,10 @@ pub(crate) fn run(command: &mut Command) -> Result<(), Failure> {
 ///
 /// # Errors
 /// If the command cannot be started.
-pub(crate) fn run_counting(command: &mut Command) -> Result<(Tally, bool), Failure> {
+pub(crate) fn run_counting(command: &mut Command) -> Result<(TestCounts, bool), Failure> {
     let mut child = command.stdout(Stdio::piped()).spawn().map_err(|e| not_started(command, &e))?;
     let output = child.stdout.take().expect("stdout was piped one line above");
-    let mut tally = Tally::default();
+    let mut tally = TestCounts::default();
     for line in BufReader::new(output).split(b'\n') {
         let Ok(line) = line else { break };
         let line = String::from_utf8_lossy(&line);

@@ -13,7 +13,7 @@ use std::time::Instant;
 
 use crate::privilege::Privilege;
 use crate::process::{Failure, announce, cargo, not_started, output, words};
-use crate::tally::Tally;
+use crate::tally::TestCounts;
 
 /// The environment variables that sudo preserves for test programs.
 const KEPT: &str = "--preserve-env=HOPMESH_BIN,HOPMESH_SIM_SEEDS,CARGO,CI";
@@ -109,7 +109,7 @@ impl Program {
         let began = Instant::now();
         let done = command.stdin(Stdio::null()).output().map_err(|error| not_started(&command, &error))?;
         let text = String::from_utf8_lossy(&done.stdout);
-        let mut tally = Tally::default();
+        let mut tally = TestCounts::default();
         text.lines().for_each(|line| tally.read(line));
         let folder = self.folder.file_name().unwrap_or_default().to_string_lossy();
         println!(
@@ -123,7 +123,7 @@ impl Program {
 }
 
 /// The results that a program printed and whether it succeeded, or why it did not start.
-pub(crate) type Outcome = Result<(Tally, bool), Failure>;
+pub(crate) type Outcome = Result<(TestCounts, bool), Failure>;
 
 /// Runs the programs of all lanes in parallel, and returns their results.
 pub(crate) fn run_all(lanes: &[Lane<'_>], hopmesh: &Path) -> Vec<(String, Outcome)> {

@@ -20,7 +20,7 @@ use crate::privilege::Privilege;
 use crate::process::{Failure, announce, cargo, run, run_counting, words};
 use crate::programs::{self, Built, LONG_TESTS, Lane, Program};
 use crate::quick;
-use crate::tally::Tally;
+use crate::tally::TestCounts;
 
 const RINGS: [&str; 4] = ["lint", "unit", "sim", "netns"];
 const LONG: &str = "long";
@@ -33,7 +33,7 @@ const LONG_SEEDS: &str = "3000";
 /// The results of all steps so far.
 #[derive(Default)]
 struct Outcome {
-    tally: Tally,
+    tally: TestCounts,
     /// The failed commands and programs.
     failed: Vec<String>,
 }
@@ -129,7 +129,7 @@ fn run_programs(
         }
         announce(what);
         let began = Instant::now();
-        let mut all = Tally::default();
+        let mut all = TestCounts::default();
         for (name, done) in programs::run_all(&lanes, &built.hopmesh) {
             match done {
                 Ok((tally, success)) => {
@@ -159,7 +159,7 @@ impl Outcome {
         let before = self.tally;
         self.count_any(command);
         if self.tally == before {
-            self.expect_tests(&words(command), Tally::default());
+            self.expect_tests(&words(command), TestCounts::default());
         }
     }
 
@@ -174,7 +174,7 @@ impl Outcome {
     }
 
     /// Counts a step without tests as a failure.
-    fn expect_tests(&mut self, what: &str, tally: Tally) {
+    fn expect_tests(&mut self, what: &str, tally: TestCounts) {
         if tally.is_empty() {
             self.tally.failed += 1;
             self.failed.push(format!("{what} (ran no test)"));
@@ -182,7 +182,7 @@ impl Outcome {
     }
 
     /// Adds the test results of a program or step.
-    fn add(&mut self, what: String, tally: Tally, success: bool) {
+    fn add(&mut self, what: String, tally: TestCounts, success: bool) {
         self.tally += tally;
         if !success {
             self.tally.failed += u64::from(tally.failed == 0);

@@ -5,7 +5,7 @@ use std::ops::AddAssign;
 
 /// Numbers of test results.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Tally {
+pub(crate) struct TestCounts {
     /// Tests that passed.
     pub(crate) passed: u64,
     /// Tests that failed, and steps that failed without naming a test.
@@ -14,7 +14,7 @@ pub(crate) struct Tally {
     pub(crate) ignored: u64,
 }
 
-impl Tally {
+impl TestCounts {
     /// Adds the results in a line of output, if it is a summary such as `test result: ok. 13 passed; 0 failed; 0
     /// ignored; 0 measured; 0 filtered out; finished in 0.02s`.
     pub(crate) fn read(&mut self, line: &str) {
@@ -37,7 +37,7 @@ impl Tally {
     }
 }
 
-impl AddAssign for Tally {
+impl AddAssign for TestCounts {
     fn add_assign(&mut self, other: Self) {
         self.passed += other.passed;
         self.failed += other.failed;
@@ -45,7 +45,7 @@ impl AddAssign for Tally {
     }
 }
 
-impl fmt::Display for Tally {
+impl fmt::Display for TestCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} passed, {} failed", self.passed, self.failed)
     }
@@ -53,11 +53,11 @@ impl fmt::Display for Tally {
 
 #[cfg(test)]
 mod tests {
-    use super::Tally;
+    use super::TestCounts;
 
     #[test]
     fn summaries_are_added_up_and_all_else_is_passed_over() {
-        let mut tally = Tally::default();
+        let mut tally = TestCounts::default();
         for line in [
             "running 3 tests",
             "test result: ok. 13 passed; 0 failed; 1 ignored; 0 measured; 7 filtered out; finished in 0.02s",
@@ -66,14 +66,14 @@ mod tests {
         ] {
             tally.read(line);
         }
-        assert_eq!(tally, Tally { passed: 25, failed: 2, ignored: 1 });
+        assert_eq!(tally, TestCounts { passed: 25, failed: 2, ignored: 1 });
         assert_eq!(tally.to_string(), "25 passed, 2 failed");
         assert!(!tally.is_empty());
     }
 
     #[test]
     fn only_ignored_tests_are_no_tests() {
-        let mut tally = Tally::default();
+        let mut tally = TestCounts::default();
         tally.read(
             "test result: ok. 0 passed; 0 failed; 4 ignored; 0 measured; 0 filtered out; finished in 0.00s",
         );

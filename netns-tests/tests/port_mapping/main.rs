@@ -14,7 +14,7 @@ mod house;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use hopmesh::io::netlink::Netlink;
-use hopmesh::reach::port_mapping::{Answer, Event, Network, Outcome, Params, PortMapping, Protocol};
+use hopmesh::reach::port_mapping::{Event, Network, Outcome, Params, PortMapping, Protocol, RouterResponse};
 use netns_tests::{Process, wait_until};
 
 use house::{ADDRESS, ALL_PROTOCOLS, ALLOW, DENY, GATEWAY, HOME, House, OUTSIDE, PATIENCE, PORT, SHORT_S};
@@ -92,9 +92,9 @@ fn a_router_with_only_upnp_is_found_after_the_other_protocols() {
     actor.set_network(Some(Network { gateway: found.gateway, local: found.local }));
     let report = house.result(&mut actor);
     let answers = [
-        (Protocol::Pcp, Answer::Silent),
-        (Protocol::NatPmp, Answer::Silent),
-        (Protocol::Upnp, Answer::Given),
+        (Protocol::Pcp, RouterResponse::Silent),
+        (Protocol::NatPmp, RouterResponse::Silent),
+        (Protocol::Upnp, RouterResponse::Given),
     ];
     assert_eq!(report.answers, answers, "{report}");
     house.expect_open(SocketAddr::from((OUTSIDE, PORT)));
@@ -111,7 +111,7 @@ fn refused(parts: &[&str], protocols: &[Protocol]) -> String {
     let said = report.to_string();
     assert!(matches!(report.outcome, Outcome::Failed { .. }), "{report:?}");
     assert_eq!(report.answers.iter().map(|(protocol, _)| *protocol).collect::<Vec<_>>(), protocols);
-    let refused = report.answers.iter().all(|(_, answer)| matches!(answer, Answer::Refused(_)));
+    let refused = report.answers.iter().all(|(_, answer)| matches!(answer, RouterResponse::Refused(_)));
     let log = || house.daemon.as_ref().map(Process::stderr).unwrap_or_default();
     assert!(refused, "{said}\n{}", log());
     assert_eq!(house.mapped_ports(), 0);

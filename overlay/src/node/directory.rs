@@ -191,7 +191,7 @@ impl Directory {
         let deadlines = [
             (self.sync.deadline(), WaitReason::Sync),
             (self.neighbours_deadline(), WaitReason::Neighbours),
-            (self.shares.deadline(), WaitReason::Share),
+            (self.shares.deadline(), WaitReason::Shard),
             (self.gossip.deadline(), WaitReason::Gossip),
             (self.lease_deadline(), WaitReason::Lease),
             (self.lookups.deadline(), WaitReason::Find),

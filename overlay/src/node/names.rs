@@ -3,7 +3,7 @@
 
 use super::directory::Directory;
 use super::membership::Membership;
-use super::naming::{Facts, Naming, NamingOutput, Surroundings};
+use super::naming::{Facts, Naming, NamingContext, NamingOutput};
 use super::peering::Peering;
 use super::timers::Timer;
 use super::{Node, Output};
@@ -16,7 +16,7 @@ use wire::Name;
 pub(super) const TIMERS: &[Timer] =
     &[Timer { next: |node, _| node.naming.deadline(), run: Node::run_naming }];
 
-impl<'a> Surroundings<'a> {
+impl<'a> NamingContext<'a> {
     pub(super) fn new(membership: &'a Membership, directory: &'a Directory, peering: &'a Peering) -> Self {
         Self {
             members: membership.members(),
@@ -32,17 +32,17 @@ impl<'a> Surroundings<'a> {
 
 impl Node {
     /// Naming's view of the other components.
-    pub(super) fn surroundings(&self) -> Surroundings<'_> {
-        Surroundings::new(&self.membership, &self.directory, &self.peering)
+    pub(super) fn surroundings(&self) -> NamingContext<'_> {
+        NamingContext::new(&self.membership, &self.directory, &self.peering)
     }
 
     /// Calls naming, and carries out its outputs at once.
     pub(super) fn enter_naming<T>(
         &mut self,
-        call: impl FnOnce(&mut Naming, Surroundings<'_>) -> T,
+        call: impl FnOnce(&mut Naming, NamingContext<'_>) -> T,
         now: Instant,
     ) -> T {
-        let around = Surroundings::new(&self.membership, &self.directory, &self.peering);
+        let around = NamingContext::new(&self.membership, &self.directory, &self.peering);
         let result = call(&mut self.naming, around);
         self.route_naming(now);
         result
@@ -51,7 +51,7 @@ impl Node {
     /// Like [`Node::enter_naming`], with everything that naming needs for the work that is due.
     fn enter_naming_with_facts<T>(
         &mut self,
-        call: impl FnOnce(&mut Naming, Surroundings<'_>, Facts<'_>, &mut Random) -> T,
+        call: impl FnOnce(&mut Naming, NamingContext<'_>, Facts<'_>, &mut Random) -> T,
         now: Instant,
     ) -> T {
         let facts = Facts {
@@ -60,7 +60,7 @@ impl Node {
             was_asked: &|name| self.directory.was_asked(name, now),
             has_agreement: &|| self.directory.has_agreement(),
         };
-        let around = Surroundings::new(&self.membership, &self.directory, &self.peering);
+        let around = NamingContext::new(&self.membership, &self.directory, &self.peering);
         let result = call(&mut self.naming, around, facts, &mut self.random);
         self.route_naming(now);
         result

@@ -30,7 +30,7 @@ pub(super) use output::NamingOutput;
 pub(super) use routes::RouteChanges;
 pub use routes::{ExitState, ExitView, HostRoutes, RouteRefusal, RouteState, RouteView, RouterView};
 pub use services::{NameStatus, PublishError};
-pub(super) use surroundings::{Facts, Surroundings};
+pub(super) use surroundings::{Facts, NamingContext};
 
 use crate::guest::Guest;
 use crate::service::Publication;
@@ -95,7 +95,7 @@ impl Naming {
         }
     }
 
-    /// The next effect. Call it after each call that takes [`Surroundings`], until it returns `None`.
+    /// The next effect. Call it after each call that takes [`NamingContext`], until it returns `None`.
     pub(super) fn poll_output(&mut self) -> Option<NamingOutput> {
         self.outputs.pop_front()
     }
@@ -136,7 +136,7 @@ impl Naming {
         &mut self,
         record: &Record,
         content: &Content,
-        around: Surroundings<'_>,
+        around: NamingContext<'_>,
         now: Instant,
     ) -> bool {
         let guests = record.body().kind == Kind::Guest && self.guests.handle_record(content);
@@ -151,14 +151,14 @@ impl Naming {
     }
 
     /// Handles leases that have expired or left our shard.
-    pub(super) fn handle_ends(&mut self, keys: &[Key], around: Surroundings<'_>, now: Instant) {
+    pub(super) fn handle_ends(&mut self, keys: &[Key], around: NamingContext<'_>, now: Instant) {
         if keys.iter().filter(|key| self.services.handle_end(key)).count() > 0 {
             self.services_changed(around, now);
         }
     }
 
     /// Drops the services, guests and routes of a node that is no longer a member.
-    pub(super) fn handle_removal(&mut self, node: NodeId, around: Surroundings<'_>, now: Instant) {
+    pub(super) fn handle_removal(&mut self, node: NodeId, around: NamingContext<'_>, now: Instant) {
         self.forget_offers(&node);
         self.services.forget_owner(node);
         if self.guests.forget_host(&node) {
@@ -169,7 +169,7 @@ impl Naming {
 
     /// Handles a lease of ours that a peer sent back, from before our state was lost or rolled back. Publishes the
     /// current state again.
-    pub(super) fn handle_own_lease(&mut self, key: &Key, around: Surroundings<'_>, now: Instant) {
+    pub(super) fn handle_own_lease(&mut self, key: &Key, around: NamingContext<'_>, now: Instant) {
         if key.kind == Kind::Attestation {
             self.handle_own_attestation(key, around, now);
         } else if key.kind == Kind::Guest {

@@ -149,7 +149,7 @@ pub enum WaitReason {
     /// Compare records with a peer.
     Sync,
     /// Review which shard we hold.
-    Share,
+    Shard,
     /// Continue a lookup of a name.
     Find,
     /// Expire a lease.

@@ -1,6 +1,6 @@
 //! Builds the snapshot that workers use, whenever its content has changed.
 
-use super::naming::{RouteChanges, Surroundings};
+use super::naming::{NamingContext, RouteChanges};
 use super::{Node, Output};
 use crate::tables::{Routes, Tables};
 use std::net::IpAddr;
@@ -64,7 +64,7 @@ impl Node {
     /// Builds the workers' routes, and reports the changes that concern the host.
     fn build_routes(&mut self) -> Routes {
         let mut routes = self.member_routes();
-        let around = Surroundings::new(&self.membership, &self.directory, &self.peering);
+        let around = NamingContext::new(&self.membership, &self.directory, &self.peering);
         let RouteChanges { events, host } = self.naming.refresh_routes(&mut routes, around);
         self.outputs.extend(events.into_iter().map(Output::Event));
         self.outputs.extend(host.map(Output::Routes));

@@ -21,12 +21,12 @@ pub(super) enum Purpose {
 #[derive(Debug)]
 pub(super) struct Attempt {
     pub(super) purpose: Purpose,
-    state: State,
+    state: AttemptState,
     deadline: Instant,
 }
 
 #[derive(Debug)]
-enum State {
+enum AttemptState {
     Connecting,
     Asked { question: ViewMessage, times: u32 },
 }
@@ -60,8 +60,9 @@ impl Attempts {
     }
 
     pub(super) fn is_joining(&self) -> bool {
-        let asks_to_join =
-            |attempt: &Attempt| matches!(&attempt.state, State::Asked { question: ViewMessage::Join, .. });
+        let asks_to_join = |attempt: &Attempt| {
+            matches!(&attempt.state, AttemptState::Asked { question: ViewMessage::Join, .. })
+        };
         self.0.values().any(asks_to_join)
     }
 
@@ -71,27 +72,27 @@ impl Attempts {
             return false;
         }
         let deadline = now + CONNECT_TIMEOUT;
-        self.0.insert(node, Attempt { purpose, state: State::Connecting, deadline });
+        self.0.insert(node, Attempt { purpose, state: AttemptState::Connecting, deadline });
         true
     }
 
     /// The purpose of an attempt that is waiting for a session.
     pub(super) fn connecting(&self, node: &NodeId) -> Option<Purpose> {
         let attempt = self.0.get(node)?;
-        matches!(attempt.state, State::Connecting).then_some(attempt.purpose)
+        matches!(attempt.state, AttemptState::Connecting).then_some(attempt.purpose)
     }
 
     /// The session exists, and the request is being sent.
     pub(super) fn ask(&mut self, node: &NodeId, question: ViewMessage, now: Instant) {
         if let Some(attempt) = self.0.get_mut(node) {
-            attempt.state = State::Asked { question, times: 1 };
+            attempt.state = AttemptState::Asked { question, times: 1 };
             attempt.deadline = now + ANSWER_TIMEOUT;
         }
     }
 
     /// Ends an attempt that was answered. Returns its purpose, and whether the request was a join.
     pub(super) fn answered(&mut self, node: &NodeId) -> Option<(Purpose, bool)> {
-        let State::Asked { question, .. } = &self.0.get(node)?.state else { return None };
+        let AttemptState::Asked { question, .. } = &self.0.get(node)?.state else { return None };
         let is_join = matches!(question, ViewMessage::Join);
         self.0.remove(node).map(|attempt| (attempt.purpose, is_join))
     }
@@ -104,12 +105,12 @@ impl Attempts {
     pub(super) fn due(&mut self, now: Instant) -> Vec<Due> {
         let due = self.0.iter_mut().filter(|(_, attempt)| attempt.deadline <= now);
         due.map(|(node, attempt)| match &mut attempt.state {
-            State::Asked { question, times } if *times < ANSWER_TRIES => {
+            AttemptState::Asked { question, times } if *times < ANSWER_TRIES => {
                 *times += 1;
                 attempt.deadline = now + ANSWER_TIMEOUT;
                 Due::Ask(*node, question.clone())
             }
-            State::Asked { .. } | State::Connecting => Due::GiveUp(*node),
+            AttemptState::Asked { .. } | AttemptState::Connecting => Due::GiveUp(*node),
         })
         .collect()
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// Properties of the links between members.
 #[derive(Debug, Clone, Copy)]
-pub struct Surroundings {
+pub struct LinkConditions {
     /// Minimum and maximum delay of a message.
     pub delay: (Duration, Duration),
     /// Lost messages per thousand.
@@ -17,7 +17,7 @@ pub struct Surroundings {
     pub blocked_per_mille: u64,
 }
 
-impl Default for Surroundings {
+impl Default for LinkConditions {
     /// The internet: high latency, some loss, and NATs.
     fn default() -> Self {
         let ms = Duration::from_millis;

@@ -1,7 +1,7 @@
 //! Random events that disturb the network and its machines.
 
 use super::{MACHINES_MAX, Scenario};
-use crate::machine::State;
+use crate::machine::MachineState;
 use crate::world::{Family, any_member};
 use overlay::InviteRequest;
 use overlay::state::StateFile;
@@ -91,10 +91,10 @@ impl Scenario {
             return;
         }
         match self.world.machines()[machine].state {
-            State::Up(_) if self.random.per_mille(500) => self.world.kill(machine),
-            State::Up(_) => self.world.stop(machine),
-            State::Off if !self.left.contains(&machine) => return self.world.start(machine),
-            State::Off | State::Joining(_) => return,
+            MachineState::Up(_) if self.random.per_mille(500) => self.world.kill(machine),
+            MachineState::Up(_) => self.world.stop(machine),
+            MachineState::Off if !self.left.contains(&machine) => return self.world.start(machine),
+            MachineState::Off | MachineState::Joining(_) => return,
         }
         if self.random.per_mille(500) {
             self.world.start(machine);

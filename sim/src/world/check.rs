@@ -1,7 +1,7 @@
 //! Invariants that are checked after each step. The first violation ends the run.
 
 use super::World;
-use crate::machine::State;
+use crate::machine::MachineState;
 use overlay::PeerState;
 use overlay::Remote;
 use overlay::limits::STAGED_PACKETS_TOTAL_MAX;
@@ -27,7 +27,7 @@ impl World {
 
     /// Checks the externally visible state of a Node whenever it waits.
     pub(super) fn check_machine(&mut self, machine: usize) {
-        let State::Up(up) = &self.machines[machine].state else { return };
+        let MachineState::Up(up) = &self.machines[machine].state else { return };
         let (staged, places) = (up.staged, up.tables.places());
         if staged > STAGED_PACKETS_TOTAL_MAX {
             self.violate(format!("machine {machine} keeps {staged} packets"));
@@ -117,7 +117,7 @@ impl World {
 
     /// The complete visible state of a Node, and the sum of its drop counters.
     fn picture(&self, machine: usize) -> Option<(String, u64)> {
-        let State::Up(up) = &self.machines[machine].state else { return None };
+        let MachineState::Up(up) = &self.machines[machine].state else { return None };
         let wake = self.machines[machine].wake.map(|at| at - self.start);
         let seen = format!("{:?} {:p} {wake:?}", up.node.view(self.now()), up.tables);
         Some((seen, up.drops.counted().map(|(_, count)| count).sum()))

@@ -2,7 +2,7 @@
 //! the Node's outputs until it waits.
 
 use super::{ScheduledEvent, World};
-use crate::machine::{State, Write};
+use crate::machine::{MachineState, Write};
 use overlay::Remote;
 use overlay::fastpath::{self, Inbound, Outbound};
 use overlay::state::{Network, StateFile};
@@ -30,9 +30,9 @@ impl World {
     pub(super) fn inbound(&mut self, machine: usize, remote: Remote, mut bytes: Vec<u8>) {
         let now = self.now();
         match &mut self.machines[machine].state {
-            State::Off => {}
-            State::Joining(joining) => joining.joiner.handle_datagram(&bytes, remote, now),
-            State::Up(up) => match fastpath::inbound(&up.tables, &mut bytes, remote) {
+            MachineState::Off => {}
+            MachineState::Joining(joining) => joining.joiner.handle_datagram(&bytes, remote, now),
+            MachineState::Up(up) => match fastpath::inbound(&up.tables, &mut bytes, remote) {
                 Inbound::Packet(opened, news) => {
                     if let Some((news, from)) = news {
                         up.node.handle_slow(news, from, now);
@@ -112,9 +112,9 @@ impl World {
     pub(super) fn drive(&mut self, machine: usize) {
         for _ in 0..POLLS_MAX {
             let goes_on = match self.machines[machine].state {
-                State::Off => false,
-                State::Joining(_) => self.drive_joiner(machine),
-                State::Up(_) => self.drive_node(machine),
+                MachineState::Off => false,
+                MachineState::Joining(_) => self.drive_joiner(machine),
+                MachineState::Up(_) => self.drive_node(machine),
             };
             if !goes_on || self.violation.is_some() {
                 return;
@@ -192,7 +192,7 @@ impl World {
 
     fn drive_joiner(&mut self, machine: usize) -> bool {
         let now = self.now();
-        let State::Joining(joining) = &mut self.machines[machine].state else { return false };
+        let MachineState::Joining(joining) = &mut self.machines[machine].state else { return false };
         let invite = joining.invite.id;
         match joining.joiner.poll_output(now) {
             JoinOutput::Transmit { remote, bytes, .. } => self.transmit(machine, remote, None, bytes),
@@ -205,7 +205,7 @@ impl World {
                 self.trace.note(self.at, machine, &format!("cannot join: {error:?}"), &[]);
                 let failed = &mut self.machines[machine];
                 failed.joined = Some(Err(error));
-                failed.state = State::Off;
+                failed.state = MachineState::Off;
             }
             JoinOutput::Done(network, contacts) => {
                 self.trace.note(self.at, machine, "has joined", &[]);
@@ -216,7 +216,7 @@ impl World {
                 let member = &mut self.machines[machine];
                 member.write_membership(&network, &contacts);
                 member.joined = Some(Ok(id));
-                member.state = State::Off;
+                member.state = MachineState::Off;
                 self.start(machine);
                 return false;
             }

@@ -2,7 +2,7 @@
 
 use super::World;
 use crate::ledger::Sent;
-use crate::machine::{Joining, Machine, State, Up};
+use crate::machine::{Joining, Machine, MachineState, Up};
 use crate::underlay::Realm;
 use overlay::Remote;
 use overlay::state::StateFile;
@@ -91,7 +91,7 @@ impl World {
         let mut node = Node::new(started.params(seed, unix_s), now);
         node.handle_candidates(candidates, now);
         let (tables, drops) = (node.snapshot(), node.drops());
-        started.state = State::Up(Box::new(Up { node, tables, drops, staged: 0 }));
+        started.state = MachineState::Up(Box::new(Up { node, tables, drops, staged: 0 }));
         self.trace.note(self.at, machine, "starts", &[]);
         self.drive(machine);
     }
@@ -101,7 +101,7 @@ impl World {
         self.trace.note(self.at, machine, "is killed", &[]);
         let killed = &mut self.machines[machine];
         killed.incarnation += 1;
-        killed.state = State::Off;
+        killed.state = MachineState::Off;
         killed.wake = None;
         killed.sockets.clear();
         killed.found.clear();
@@ -176,7 +176,7 @@ impl World {
         joiner.incarnation += 1;
         joiner.wake = None;
         joiner.joined = None;
-        joiner.state = State::Joining(Box::new(Joining { joiner: state, invite: invite.clone() }));
+        joiner.state = MachineState::Joining(Box::new(Joining { joiner: state, invite: invite.clone() }));
         self.trace.note(self.at, machine, "wants to join", &[]);
         self.drive(machine);
     }

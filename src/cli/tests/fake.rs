@@ -17,9 +17,9 @@ use tonic::{Response, Status};
 use tonic_prost::ProstCodec;
 
 use super::{Done, hopmesh};
-use crate::control::{Access, Answer, Caller, Socket, serve};
+use crate::control::{Access, Caller, GrpcFuture, Socket, serve};
 
-type Method = Arc<dyn Fn(Request<Body>) -> Answer + Send + Sync>;
+type Method = Arc<dyn Fn(Request<Body>) -> GrpcFuture + Send + Sync>;
 
 /// A control socket with the methods that a test defines. All others are unimplemented.
 pub(in crate::cli) struct FakeDaemon {
@@ -43,8 +43,10 @@ impl FakeDaemon {
             move |_: &Caller, request: Request<Body>| {
                 let method = methods.lock().unwrap().get(request.uri().path()).cloned();
                 let unexpected = || Status::unimplemented("the test does not expect this call").into_http();
-                method
-                    .map_or_else(|| -> Answer { Box::pin(ready(Ok(unexpected()))) }, |method| method(request))
+                method.map_or_else(
+                    || -> GrpcFuture { Box::pin(ready(Ok(unexpected()))) },
+                    |method| method(request),
+                )
             }
         };
         let (stop, stopped) = oneshot::channel::<()>();
@@ -95,7 +97,7 @@ impl FakeDaemon {
         })
     }
 
-    fn answer<R>(self, method: impl Fn(Request<Body>) -> Answer + Send + Sync + 'static) -> Self {
+    fn answer<R>(self, method: impl Fn(Request<Body>) -> GrpcFuture + Send + Sync + 'static) -> Self {
         self.methods.lock().unwrap().insert(path_of::<R>(), Arc::new(method));
         self
     }

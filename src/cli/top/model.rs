@@ -19,7 +19,7 @@ const PAGE: usize = 10;
 
 /// The effect of a key on the program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Wish {
+pub(super) enum KeyAction {
     Stay,
     Quit,
 }
@@ -143,15 +143,15 @@ impl Model {
     }
 
     /// Processes a key event.
-    pub(super) fn handle_key(&mut self, key: KeyEvent) -> Wish {
+    pub(super) fn handle_key(&mut self, key: KeyEvent) -> KeyAction {
         let is_control = key.modifiers.contains(KeyModifiers::CONTROL);
         if key.kind == KeyEventKind::Release {
-            return Wish::Stay;
+            return KeyAction::Stay;
         }
         #[expect(clippy::wildcard_enum_match_arm, reason = "all other keys mean nothing here")]
         match key.code {
-            KeyCode::Char('q') | KeyCode::Esc => return Wish::Quit,
-            KeyCode::Char('c' | 'd') if is_control => return Wish::Quit,
+            KeyCode::Char('q') | KeyCode::Esc => return KeyAction::Quit,
+            KeyCode::Char('c' | 'd') if is_control => return KeyAction::Quit,
             KeyCode::Left => self.sort_by(self.sort.neighbour(-1)),
             KeyCode::Right => self.sort_by(self.sort.neighbour(1)),
             KeyCode::Char('r') => self.is_descending = !self.is_descending,
@@ -164,7 +164,7 @@ impl Model {
             _ => {}
         }
         self.arrange();
-        Wish::Stay
+        KeyAction::Stay
     }
 
     /// The sum of all rates.

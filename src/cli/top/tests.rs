@@ -7,7 +7,7 @@ use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 
-use super::model::{Model, Wish};
+use super::model::{KeyAction, Model};
 use super::picture::draw;
 use crate::cli::tests::status;
 use crate::io::clock;
@@ -47,7 +47,7 @@ fn shown() -> (Model, Instant) {
     (model, begin + 2 * SECOND)
 }
 
-fn press(model: &mut Model, code: KeyCode) -> Wish {
+fn press(model: &mut Model, code: KeyCode) -> KeyAction {
     model.handle_key(KeyEvent::new(code, KeyModifiers::NONE))
 }
 
@@ -171,10 +171,10 @@ fn scrolling_ends_at_the_last_peer() {
 fn q_escape_and_control_c_quit_and_nothing_else_does() {
     let (mut model, _) = shown();
     for code in [KeyCode::Char('q'), KeyCode::Esc] {
-        assert_eq!(press(&mut model, code), Wish::Quit);
+        assert_eq!(press(&mut model, code), KeyAction::Quit);
     }
-    assert_eq!(model.handle_key(KeyEvent::new(KeyCode::Char('c'), KeyModifiers::CONTROL)), Wish::Quit);
+    assert_eq!(model.handle_key(KeyEvent::new(KeyCode::Char('c'), KeyModifiers::CONTROL)), KeyAction::Quit);
     for code in [KeyCode::Char('c'), KeyCode::Enter, KeyCode::F(1), KeyCode::Tab] {
-        assert_eq!(press(&mut model, code), Wish::Stay);
+        assert_eq!(press(&mut model, code), KeyAction::Stay);
     }
 }

@@ -37,7 +37,7 @@ impl Secret {
 
 /// The resource that a valid request is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Wish {
+pub(super) enum Resource {
     /// Exchange the token for the cookie.
     Cookie,
     Page,
@@ -48,7 +48,7 @@ pub(super) enum Wish {
 
 /// Why a request is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum AuthError {
     /// The `Host` header is missing or contains another name.
     Host,
     /// Another site sent the request.
@@ -65,7 +65,7 @@ pub(super) enum Refusal {
     Path,
 }
 
-impl Refusal {
+impl AuthError {
     pub(super) fn status(self) -> StatusCode {
         match self {
             Self::Host => StatusCode::MISDIRECTED_REQUEST,
@@ -122,32 +122,32 @@ impl Auth {
     }
 
     /// Authorizes a request. A valid token can be used only once.
-    pub(super) fn judge(&mut self, request: &Parts) -> Result<Wish, Refusal> {
+    pub(super) fn judge(&mut self, request: &Parts) -> Result<Resource, AuthError> {
         if !is_meant(request, &self.hosts) {
-            return Err(Refusal::Host);
+            return Err(AuthError::Host);
         }
         self.check_origin(request)?;
         if request.method != Method::GET {
-            return Err(Refusal::Method);
+            return Err(AuthError::Method);
         }
         let query = request.uri.query().unwrap_or_default();
         if let ("/", Some(token)) = (request.uri.path(), query.strip_prefix("token=")) {
             return self.use_up(token);
         }
         if !self.has_cookie(request) {
-            return Err(Refusal::Cookie);
+            return Err(AuthError::Cookie);
         }
         match request.uri.path() {
-            "/" => Ok(Wish::Page),
-            "/page.css" => Ok(Wish::Style),
-            "/page.js" => Ok(Wish::Script),
-            "/state.json" => Ok(Wish::State),
-            _ => Err(Refusal::Path),
+            "/" => Ok(Resource::Page),
+            "/page.css" => Ok(Resource::Style),
+            "/page.js" => Ok(Resource::Script),
+            "/state.json" => Ok(Resource::State),
+            _ => Err(AuthError::Path),
         }
     }
 
     /// Browsers report the origin of scripts and forms. A URL that the user opens has no origin.
-    fn check_origin(&self, request: &Parts) -> Result<(), Refusal> {
+    fn check_origin(&self, request: &Parts) -> Result<(), AuthError> {
         let is_ours = |origin: &str| {
             origin.strip_prefix("http://").is_some_and(|host| self.hosts.iter().any(|ours| ours == host))
         };
@@ -155,16 +155,16 @@ impl Auth {
             request.headers.get_all(name).iter().all(|value| value.to_str().is_ok_and(is_fine))
         };
         let is_here = |site: &str| ["same-origin", "none"].contains(&site);
-        if all(&ORIGIN, &is_ours) && all(&FETCH_SITE, &is_here) { Ok(()) } else { Err(Refusal::Origin) }
+        if all(&ORIGIN, &is_ours) && all(&FETCH_SITE, &is_here) { Ok(()) } else { Err(AuthError::Origin) }
     }
 
-    fn use_up(&mut self, token: &str) -> Result<Wish, Refusal> {
-        let Some(ours) = &self.token else { return Err(Refusal::Used) };
+    fn use_up(&mut self, token: &str) -> Result<Resource, AuthError> {
+        let Some(ours) = &self.token else { return Err(AuthError::Used) };
         if !ours.is(token) {
-            return Err(Refusal::Token);
+            return Err(AuthError::Token);
         }
         self.token = None;
-        Ok(Wish::Cookie)
+        Ok(Resource::Cookie)
     }
 
     fn has_cookie(&self, request: &Parts) -> bool {

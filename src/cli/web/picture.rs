@@ -27,7 +27,7 @@ pub(super) struct Picture<'a> {
     nodes: Vec<Spot<'a>>,
     /// Number of members that are not on the map.
     left_out: usize,
-    reach: Vec<Reach<'a>>,
+    reach: Vec<PairPath<'a>>,
     /// Number of pairs that are not in the table.
     pairs_left_out: usize,
     services: Vec<view::Service<'a>>,
@@ -49,7 +49,7 @@ struct Spot<'a> {
 
 /// The path between two nodes.
 #[derive(Debug, Serialize)]
-struct Reach<'a> {
+struct PairPath<'a> {
     from: &'a str,
     to: &'a str,
     from_id: &'a str,
@@ -76,7 +76,7 @@ impl<'a> Picture<'a> {
         let known = status.peers.iter().filter(|peer| peer.state() != PeerState::Revoked).count() + 1;
         let shown: BTreeSet<&str> = nodes.iter().map(|node| node.id).collect();
         let own = status.node.as_ref();
-        let mut reach: Vec<Reach<'a>> = own.map_or_else(Vec::new, |own| {
+        let mut reach: Vec<PairPath<'a>> = own.map_or_else(Vec::new, |own| {
             let peers = status.peers.iter().filter(|peer| shown.contains(peer.id.as_str()));
             peers.map(|peer| own_reach(own, peer, whys)).collect()
         });
@@ -129,7 +129,7 @@ fn spots<'a>(status: &'a StatusReply, mesh: &'a MeshReply) -> Vec<Spot<'a>> {
 }
 
 /// The path from this node to a peer, from our own status.
-fn own_reach<'a>(own: &'a api::Node, peer: &'a Peer, whys: &'a [WhyReply]) -> Reach<'a> {
+fn own_reach<'a>(own: &'a api::Node, peer: &'a Peer, whys: &'a [WhyReply]) -> PairPath<'a> {
     let kind = peer.path.as_ref().map_or(PathKind::None, api::Path::kind);
     let why = whys.iter().find(|why| why.id == peer.id);
     let why = match (kind, peer.state(), why) {
@@ -141,7 +141,7 @@ fn own_reach<'a>(own: &'a api::Node, peer: &'a Peer, whys: &'a [WhyReply]) -> Re
         }
         (_, _, None) => format!("see `hopmesh why {}`", peer.name),
     };
-    Reach {
+    PairPath {
         from: &own.name,
         to: &peer.name,
         from_id: &own.id,
@@ -167,10 +167,10 @@ impl<'a> Links<'a> {
     }
 
     /// The path between two other nodes, according to the links that they advertise.
-    fn reach(&self, from: &Spot<'a>, to: &Spot<'a>) -> Reach<'a> {
+    fn reach(&self, from: &Spot<'a>, to: &Spot<'a>) -> PairPath<'a> {
         let [a, b] = [from, to].map(|spot| self.nodes.get(spot.id).copied());
         let link = a.and_then(|a| a.links.iter().find(|link| link.id == to.id));
-        let plain = |kind, way: &str, why: String| Reach {
+        let plain = |kind, way: &str, why: String| PairPath {
             from: from.name,
             to: to.name,
             from_id: from.id,
@@ -182,7 +182,7 @@ impl<'a> Links<'a> {
             why,
         };
         if let Some(link) = link {
-            return Reach {
+            return PairPath {
                 rtt_ms: Some(thousandths(link.rtt_ms)),
                 ..plain("direct", "direct", String::new())
             };
@@ -200,7 +200,7 @@ impl<'a> Links<'a> {
         match self.route(a, b) {
             Some(hops) => {
                 let way = format!("via {}, according to their links", hops.join(", "));
-                Reach { hops, ..plain("via", &way, between) }
+                PairPath { hops, ..plain("via", &way, between) }
             }
             None => plain("none", "none", format!("no links connect them; {between}")),
         }

@@ -10,10 +10,10 @@ use hyper::http::request::Parts;
 use tokio::net::TcpListener;
 use tokio::sync::Mutex;
 
-use super::auth::{Auth, Refusal, Wish};
+use super::auth::{Auth, AuthError, Resource};
 use super::gather::Gatherer;
 use crate::cli::client::Line;
-use crate::io::loopback::{self, Answer, text, with_status};
+use crate::io::loopback::{self, HttpResponse, text, with_status};
 
 const PAGE: &str = include_str!("assets/page.html");
 const STYLE: &str = include_str!("assets/page.css");
@@ -57,14 +57,14 @@ pub(super) async fn serve(listener: TcpListener, shared: Arc<Shared>, end: impl 
     loopback::serve(listener, answer, end).await;
 }
 
-async fn answer(shared: &Shared, request: &Parts) -> Answer {
+async fn answer(shared: &Shared, request: &Parts) -> HttpResponse {
     let wish = shared.auth.lock().await.judge(request);
     let mut answer = match wish {
-        Ok(Wish::Cookie) => exchanged(&shared.auth.lock().await.cookie()),
-        Ok(Wish::Page) => text("text/html; charset=utf-8", PAGE.into()),
-        Ok(Wish::Style) => text("text/css; charset=utf-8", STYLE.into()),
-        Ok(Wish::Script) => text("text/javascript; charset=utf-8", SCRIPT.into()),
-        Ok(Wish::State) => state(shared).await,
+        Ok(Resource::Cookie) => exchanged(&shared.auth.lock().await.cookie()),
+        Ok(Resource::Page) => text("text/html; charset=utf-8", PAGE.into()),
+        Ok(Resource::Style) => text("text/css; charset=utf-8", STYLE.into()),
+        Ok(Resource::Script) => text("text/javascript; charset=utf-8", SCRIPT.into()),
+        Ok(Resource::State) => state(shared).await,
         Err(refusal) => refused(refusal),
     };
     for (name, value) in ALWAYS {
@@ -73,7 +73,7 @@ async fn answer(shared: &Shared, request: &Parts) -> Answer {
     answer
 }
 
-async fn state(shared: &Shared) -> Answer {
+async fn state(shared: &Shared) -> HttpResponse {
     let json = "application/json";
     match shared.gatherer.lock().await.state().await {
         Ok(state) => text(json, state),
@@ -85,7 +85,7 @@ async fn state(shared: &Shared) -> Answer {
 }
 
 /// Sets the cookie and redirects to the page, which removes the token from the URL.
-fn exchanged(cookie: &str) -> Answer {
+fn exchanged(cookie: &str) -> HttpResponse {
     let mut answer = with_status(StatusCode::SEE_OTHER, text("text/plain", Bytes::new()));
     answer.headers_mut().insert(header::LOCATION, HeaderValue::from_static("/"));
     let cookie = HeaderValue::from_str(cookie).expect("a name, hexadecimal digits and attributes");
@@ -93,10 +93,10 @@ fn exchanged(cookie: &str) -> Answer {
     answer
 }
 
-fn refused(refusal: Refusal) -> Answer {
+fn refused(refusal: AuthError) -> HttpResponse {
     let said = text("text/plain; charset=utf-8", format!("{}\n", refusal.sentence()).into());
     let mut answer = with_status(refusal.status(), said);
-    if refusal == Refusal::Method {
+    if refusal == AuthError::Method {
         answer.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET"));
     }
     answer

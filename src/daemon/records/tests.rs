@@ -35,7 +35,7 @@ fn a_client_watches_a_prefix_or_a_name() {
     assert_eq!(request("", Some("hub/door")), Ok(Selection::Name(name("hub/door"))));
     for (prefix, name) in [("hub/", "hub/door"), ("", "hub"), ("", "Hub/door"), ("", "hub/a b")] {
         let refused = request(prefix, Some(name)).unwrap_err();
-        assert_eq!(refused.kind, RefusalKind::InvalidArgument, "{prefix} {name}");
+        assert_eq!(refused.kind, CallErrorKind::InvalidArgument, "{prefix} {name}");
     }
 }
 
@@ -63,7 +63,7 @@ fn one_name_is_found_with_its_records_or_not_at_all() {
     let found = with_name(&held, &name("hub/door")).unwrap();
     assert_eq!(found.records.len(), 1);
     let refused = with_name(&held, &name("hub/window")).unwrap_err();
-    assert_eq!(refused.kind, RefusalKind::NotFound);
+    assert_eq!(refused.kind, CallErrorKind::NotFound);
     assert!(refused.message.contains("`hopmesh record list hub`"), "{}", refused.message);
 }
 

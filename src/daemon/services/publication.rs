@@ -6,13 +6,13 @@ use wire::record::SHARED_NODES_MAX;
 use wire::service::{Protocol, Version};
 
 use crate::daemon::parse::parse_node;
-use crate::daemon::refusal::{Refusal, invalid};
+use crate::daemon::refusal::{CallError, invalid};
 
 /// Default TTL in seconds. Records of a crashed node expire within a minute, and renewals cost next to nothing.
 const TTL_S_DEFAULT: u32 = 60;
 
 /// The publication, and the nodes that may also publish under its name, which are not looked up yet.
-pub(super) fn parse_publish(request: api::PublishRequest) -> Result<(Publication, Vec<String>), Refusal> {
+pub(super) fn parse_publish(request: api::PublishRequest) -> Result<(Publication, Vec<String>), CallError> {
     let (protocol, sharing) = (protocol(request.protocol()), sharing(&request)?);
     let nodes = request.sharing_nodes.into_iter().map(parse_node).collect::<Result<_, _>>()?;
     let port = u16::try_from(request.port).ok().filter(|port| *port != 0);
@@ -35,11 +35,11 @@ pub(super) fn parse_publish(request: api::PublishRequest) -> Result<(Publication
     Ok((publication, nodes))
 }
 
-pub(super) fn parse_unpublish(request: &api::UnpublishRequest) -> Result<(Name, Option<Version>), Refusal> {
+pub(super) fn parse_unpublish(request: &api::UnpublishRequest) -> Result<(Name, Option<Version>), CallError> {
     Ok((request.name.parse().map_err(invalid)?, parse_version(request.version.as_deref())?))
 }
 
-pub(super) fn parse_version(text: Option<&str>) -> Result<Option<Version>, Refusal> {
+pub(super) fn parse_version(text: Option<&str>) -> Result<Option<Version>, CallError> {
     text.map(|text| text.parse().map_err(invalid)).transpose()
 }
 
@@ -50,7 +50,7 @@ fn protocol(protocol: api::Protocol) -> Protocol {
     }
 }
 
-fn sharing(request: &api::PublishRequest) -> Result<Sharing, Refusal> {
+fn sharing(request: &api::PublishRequest) -> Result<Sharing, CallError> {
     let (sharing, named) = (request.sharing(), request.sharing_nodes.len());
     match sharing {
         api::Sharing::Nodes if (1..=SHARED_NODES_MAX).contains(&named) => Ok(Sharing::Nodes(vec![])),

@@ -105,7 +105,7 @@ fn only_our_own_instance_has_a_target() {
     assert_eq!(targets, [None, None, Some("printer:80"), None]);
 }
 
-fn resolve(zone: &Zone, request: api::ResolveRequest) -> Result<api::ResolveReply, Refusal> {
+fn resolve(zone: &Zone, request: api::ResolveRequest) -> Result<api::ResolveReply, CallError> {
     Query::parse(request)?.answer(zone)
 }
 
@@ -134,26 +134,26 @@ fn resolve_says_which_kind_of_nothing_there_is() {
         (
             "mail",
             None,
-            RefusalKind::NotFound,
+            CallErrorKind::NotFound,
             "no service is called mail: `hopmesh services` lists all services, `hopmesh publish` adds one",
         ),
-        ("db", None, RefusalKind::Precondition, "db has no instances: its owner only reserves the name"),
+        ("db", None, CallErrorKind::Precondition, "db has no instances: its owner only reserves the name"),
         (
             "web",
             None,
-            RefusalKind::Precondition,
+            CallErrorKind::Precondition,
             "web has no healthy instance: 4 of the matching instances fail their health check",
         ),
         (
             "web",
             Some("mars"),
-            RefusalKind::Precondition,
+            CallErrorKind::Precondition,
             "none of the 4 instances of web has this version and these labels: `hopmesh services --json` lists them",
         ),
     ] {
         let labels = label.map(|label| ("zone".to_owned(), label.to_owned())).into_iter().collect();
         let request = api::ResolveRequest { name: name.to_owned(), labels, ..api::ResolveRequest::default() };
-        assert_eq!(resolve(&sick, request).unwrap_err(), Refusal::new(kind, sentence));
+        assert_eq!(resolve(&sick, request).unwrap_err(), CallError::new(kind, sentence));
     }
 }
 
@@ -331,7 +331,7 @@ fn malformed_requests_to_publish_are_refused() {
     ] {
         assert_eq!(
             parse_publish(request.clone()).unwrap_err().kind,
-            RefusalKind::InvalidArgument,
+            CallErrorKind::InvalidArgument,
             "{request:?}"
         );
     }

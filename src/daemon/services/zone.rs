@@ -8,7 +8,7 @@ use wire::service::{Protocol, Version};
 use wire::{Name, NodeId, Shard};
 
 use super::publication::parse_version;
-use crate::daemon::refusal::{Refusal, RefusalKind, invalid};
+use crate::daemon::refusal::{CallError, CallErrorKind, invalid};
 
 /// Targets of this node's proxied services, by name and version.
 pub(super) type Targets = BTreeMap<(Name, Option<Version>), Target>;
@@ -78,7 +78,7 @@ pub(super) struct Query {
 }
 
 impl Query {
-    pub(super) fn parse(request: api::ResolveRequest) -> Result<Self, Refusal> {
+    pub(super) fn parse(request: api::ResolveRequest) -> Result<Self, CallError> {
         Ok(Self {
             name: request.name.parse().map_err(invalid)?,
             version: parse_version(request.version.as_deref())?,
@@ -92,17 +92,17 @@ impl Query {
     }
 
     /// Returns the healthy instances that match the query. If there are none, the refusal explains why.
-    pub(super) fn answer(&self, zone: &Zone) -> Result<api::ResolveReply, Refusal> {
+    pub(super) fn answer(&self, zone: &Zone) -> Result<api::ResolveReply, CallError> {
         let Some(service) = zone.services.get(&self.name) else {
             let message = format!(
                 "no service is called {}: `hopmesh services` lists all services, `hopmesh publish` adds one",
                 self.name
             );
-            return Err(Refusal::new(RefusalKind::NotFound, message));
+            return Err(CallError::new(CallErrorKind::NotFound, message));
         };
         let mut wanted: Vec<&Instance> = service.healthy().filter(|instance| self.wants(instance)).collect();
         if wanted.is_empty() {
-            return Err(Refusal::new(RefusalKind::Precondition, self.why_none(service)));
+            return Err(CallError::new(CallErrorKind::Precondition, self.why_none(service)));
         }
         if self.nearest {
             // The sort is stable: instances without a measurement keep their order at the end.

@@ -8,7 +8,7 @@ use hickory_proto::rr::{DNSClass, Name, RData, Record};
 use overlay::Instance;
 use wire::NodeId;
 
-use super::meaning::{Meaning, Place};
+use super::meaning::{LocalName, Meaning};
 use super::text::text;
 use super::wanted::Wanted;
 use super::{Authority, Offer, below};
@@ -43,7 +43,7 @@ impl Authority {
     pub(in crate::dns) fn answer(&self, question: &Query) -> Answer {
         let (owner, wanted) = (&question.name, Wanted::from(question.query_type));
         let is_answered = question.query_class == DNSClass::IN && wanted != Wanted::Transfer;
-        let Some(Place { apex, meaning }) = self.place(owner).filter(|_| is_answered) else {
+        let Some(LocalName { apex, meaning }) = self.place(owner).filter(|_| is_answered) else {
             return Answer::empty(ResponseCode::Refused);
         };
         let mut answer = match (meaning, wanted) {

@@ -8,7 +8,7 @@ use super::{Authority, Kind, Offer};
 use crate::dns::reverse::Reverse;
 
 /// A name that we are authoritative for.
-pub(super) struct Place<'a> {
+pub(super) struct LocalName<'a> {
     /// The apex of the zone that contains the name.
     pub(super) apex: Name,
     /// The meaning of the name.
@@ -43,7 +43,7 @@ pub(super) enum Meaning<'a> {
 
 impl Authority {
     /// Looks up `name`. Returns `None` if we are not authoritative for it.
-    pub(super) fn place(&self, name: &Name) -> Option<Place<'_>> {
+    pub(super) fn place(&self, name: &Name) -> Option<LocalName<'_>> {
         let Some(labels) = lower_case(name) else {
             // No name in our zone contains non-ASCII bytes.
             let is_ours = ends_in(name, self.domain.apex());
@@ -84,8 +84,8 @@ impl Authority {
         guest.is_ok_and(|guest| node.is_ok_and(|node| self.zone.guest(&guest, Some(&node)).is_some()))
     }
 
-    fn forward<'a>(&self, meaning: Meaning<'a>) -> Place<'a> {
-        Place { apex: self.domain.apex().clone(), meaning }
+    fn forward<'a>(&self, meaning: Meaning<'a>) -> LocalName<'a> {
+        LocalName { apex: self.domain.apex().clone(), meaning }
     }
 
     /// The meaning of the labels below the domain.
@@ -144,7 +144,7 @@ impl Authority {
     }
 
     /// Looks up a reverse name in our ranges. Returns `None` for any other name.
-    fn reverse(&self, labels: &[&str], name: &Name) -> Option<Place<'_>> {
+    fn reverse(&self, labels: &[&str], name: &Name) -> Option<LocalName<'_>> {
         let reverse = Reverse::parse(labels)?;
         let (bits, apex_bits) = (reverse.bits, self.domain.reverse_bits(reverse.address.is_ipv6()));
         if bits < apex_bits || !self.domain.contains(reverse.address) {
@@ -161,7 +161,7 @@ impl Authority {
             Some((_, node)) if reverse.is_whole() => Meaning::Address(node),
             Some(_) => Meaning::Hollow,
         };
-        Some(Place { apex, meaning })
+        Some(LocalName { apex, meaning })
     }
 }
 

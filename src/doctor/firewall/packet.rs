@@ -42,7 +42,7 @@ pub(super) enum Carried {
 
 /// Whether a match applies to a packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum MatchResult {
     Yes,
     No,
     Unknown,
@@ -66,19 +66,19 @@ impl Family {
 }
 
 /// Evaluates the nftables match `asked` for `packet`.
-pub(super) fn answer(asked: &Value, packet: &Packet<'_>) -> Answer {
+pub(super) fn answer(asked: &Value, packet: &Packet<'_>) -> MatchResult {
     let (left, right) = (&asked["left"], &asked["right"]);
     let is = match text_of(asked, "op") {
         "==" | "in" => one_of(left, right, packet),
         "!=" => match one_of(left, right, packet) {
-            Answer::Yes => Answer::No,
-            Answer::No => Answer::Yes,
-            Answer::Unknown => Answer::Unknown,
+            MatchResult::Yes => MatchResult::No,
+            MatchResult::No => MatchResult::Yes,
+            MatchResult::Unknown => MatchResult::Unknown,
         },
-        _ => Answer::Unknown,
+        _ => MatchResult::Unknown,
     };
     // If the packet does not have the header, the match fails, even with `!=`.
-    if is_foreign(left, packet) { Answer::No } else { is }
+    if is_foreign(left, packet) { MatchResult::No } else { is }
 }
 
 /// Whether the packet lacks the header that the match refers to.
@@ -97,22 +97,22 @@ fn is_foreign(left: &Value, packet: &Packet<'_>) -> bool {
     }
 }
 
-fn one_of(left: &Value, right: &Value, packet: &Packet<'_>) -> Answer {
+fn one_of(left: &Value, right: &Value, packet: &Packet<'_>) -> MatchResult {
     let all = match (right, right.get("set")) {
         (Value::Array(all), _) | (_, Some(Value::Array(all))) => all.as_slice(),
         _ => std::slice::from_ref(right),
     };
-    let answers: Vec<Answer> = all.iter().map(|value| equals(left, value, packet)).collect();
-    if answers.contains(&Answer::Yes) {
-        Answer::Yes
-    } else if answers.contains(&Answer::Unknown) {
-        Answer::Unknown
+    let answers: Vec<MatchResult> = all.iter().map(|value| equals(left, value, packet)).collect();
+    if answers.contains(&MatchResult::Yes) {
+        MatchResult::Yes
+    } else if answers.contains(&MatchResult::Unknown) {
+        MatchResult::Unknown
     } else {
-        Answer::No
+        MatchResult::No
     }
 }
 
-fn equals(left: &Value, value: &Value, packet: &Packet<'_>) -> Answer {
+fn equals(left: &Value, value: &Value, packet: &Packet<'_>) -> MatchResult {
     let payload = &left["payload"];
     let field = (text_of(payload, "protocol"), text_of(payload, "field"));
     let meta = text_of(&left["meta"], "key");
@@ -127,10 +127,14 @@ fn equals(left: &Value, value: &Value, packet: &Packet<'_>) -> Answer {
             return known(value.as_str().map(|word| (word == "ipv4") == (packet.family == Family::V4)));
         }
         ("iifname" | "iif", Direction::Input | Direction::Forward) => {
-            return value.as_str().map_or(Answer::Unknown, |name| interface(name, packet.arrives, packet));
+            return value
+                .as_str()
+                .map_or(MatchResult::Unknown, |name| interface(name, packet.arrives, packet));
         }
         ("oifname" | "oif", Direction::Output | Direction::Forward) => {
-            return value.as_str().map_or(Answer::Unknown, |name| interface(name, packet.leaves, packet));
+            return value
+                .as_str()
+                .map_or(MatchResult::Unknown, |name| interface(name, packet.leaves, packet));
         }
         _ => {}
     }
@@ -139,22 +143,22 @@ fn equals(left: &Value, value: &Value, packet: &Packet<'_>) -> Answer {
         (("udp" | "th", "dport"), Direction::Input) | (("udp" | "th", "sport"), Direction::Output) => {
             match packet.carries {
                 Carried::Udp(port) => port_in(value, port.into()),
-                Carried::Ping | Carried::Tcp => Answer::Unknown,
+                Carried::Ping | Carried::Tcp => MatchResult::Unknown,
             }
         }
-        _ => Answer::Unknown,
+        _ => MatchResult::Unknown,
     }
 }
 
-fn known(answer: Option<bool>) -> Answer {
+fn known(answer: Option<bool>) -> MatchResult {
     match answer {
-        Some(true) => Answer::Yes,
-        Some(false) => Answer::No,
-        None => Answer::Unknown,
+        Some(true) => MatchResult::Yes,
+        Some(false) => MatchResult::No,
+        None => MatchResult::Unknown,
     }
 }
 
-fn protocol(value: &Value, packet: &Packet<'_>) -> Answer {
+fn protocol(value: &Value, packet: &Packet<'_>) -> MatchResult {
     let (names, number): (&[&str], u64) = match (packet.carries, packet.family) {
         (Carried::Udp(_), _) => (&["udp"], 17),
         (Carried::Tcp, _) => (&["tcp"], 6),
@@ -169,7 +173,7 @@ fn protocol(value: &Value, packet: &Packet<'_>) -> Answer {
     )
 }
 
-fn port_in(value: &Value, port: u64) -> Answer {
+fn port_in(value: &Value, port: u64) -> MatchResult {
     if let Some([low, high]) = value.get("range").and_then(Value::as_array).map(Vec::as_slice) {
         return known(low.as_u64().zip(high.as_u64()).map(|(low, high)| (low..=high).contains(&port)));
     }
@@ -177,20 +181,20 @@ fn port_in(value: &Value, port: u64) -> Answer {
 }
 
 /// Whether `name` is the packet's inbound or outbound interface `own`.
-fn interface(name: &str, own: Option<&str>, packet: &Packet<'_>) -> Answer {
+fn interface(name: &str, own: Option<&str>, packet: &Packet<'_>) -> MatchResult {
     let fits = |own: &str| match name.strip_suffix('*') {
         Some(beginning) => own.starts_with(beginning),
         None => own == name,
     };
     if name == "lo" || name == packet.not_interface {
-        return Answer::No;
+        return MatchResult::No;
     }
     match own {
-        Some(own) if fits(own) => Answer::Yes,
+        Some(own) if fits(own) => MatchResult::Yes,
         // Underlay packets may use other interfaces than that of the default route.
-        Some(_) if matches!(packet.carries, Carried::Udp(_)) => Answer::Unknown,
-        Some(_) => Answer::No,
-        None => Answer::Unknown,
+        Some(_) if matches!(packet.carries, Carried::Udp(_)) => MatchResult::Unknown,
+        Some(_) => MatchResult::No,
+        None => MatchResult::Unknown,
     }
 }
 

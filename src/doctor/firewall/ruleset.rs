@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde_json::Value;
 
-use super::packet::{Answer, Direction, Packet, answer, text_of};
+use super::packet::{Direction, MatchResult, Packet, answer, text_of};
 
 /// Maximum depth of nested jumps. The kernel allows 16.
 const DEPTH_MAX: usize = 16;
@@ -17,14 +17,14 @@ const HARMLESS: [&str; 5] = ["counter", "log", "comment", "mangle", "notrack"];
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Fate {
     Passed,
-    Dropped(Place),
+    Dropped(RuleLocation),
     /// The result depends on unknown properties of the packet.
     Unknown,
 }
 
 /// The rule or policy that drops a packet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct RuleLocation {
     table: String,
     chain: String,
     /// The handle of the rule; `None` for the policy of the chain.
@@ -34,7 +34,7 @@ pub(super) struct Place {
 /// The result of a rule or a chain for a packet.
 enum Verdict {
     Accept,
-    Drop(Place),
+    Drop(RuleLocation),
     /// Continue with the next rule of the chain.
     Continue,
     /// Return to the calling chain.
@@ -60,7 +60,7 @@ struct Chain {
     rules: Vec<(u64, Vec<Value>)>,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for RuleLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { table, chain, handle } = self;
         match handle {
@@ -152,9 +152,9 @@ impl Walk<'_> {
             let is = |key: &str| statement.get(key).is_some();
             if let Some(asked) = statement.get("match") {
                 match answer(asked, self.packet) {
-                    Answer::Yes => {}
-                    Answer::No => return Verdict::Continue,
-                    Answer::Unknown => is_certain = false,
+                    MatchResult::Yes => {}
+                    MatchResult::No => return Verdict::Continue,
+                    MatchResult::Unknown => is_certain = false,
                 }
             } else if is("vmap") || is("queue") {
                 return Verdict::Unknown;
@@ -206,8 +206,8 @@ impl Walk<'_> {
 }
 
 impl Chain {
-    fn place(&self, handle: Option<u64>) -> Place {
-        Place { table: self.table.clone(), chain: self.name.clone(), handle }
+    fn place(&self, handle: Option<u64>) -> RuleLocation {
+        RuleLocation { table: self.table.clone(), chain: self.name.clone(), handle }
     }
 }
 

@@ -27,7 +27,7 @@ impl Prefix {
 
 /// The reason why a connection is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum AdmissionError {
     /// There are already [`ACCEPTED_MAX`] connections.
     Full,
     /// There are already [`ACCEPTED_PER_PREFIX_MAX`] connections from this source.
@@ -64,22 +64,22 @@ pub(super) struct Ledger {
 
 impl Ledger {
     /// Admits a connection from `ip`, or rejects it. A rejected connection does not count against the limits.
-    fn accept(&mut self, ip: IpAddr, now: Instant) -> Result<Prefix, Refusal> {
+    fn accept(&mut self, ip: IpAddr, now: Instant) -> Result<Prefix, AdmissionError> {
         let prefix = Prefix::of(ip);
         if self.prefixes.len() >= PREFIXES_MAX {
             self.prefixes.retain(|_, bucket| bucket.full_at > now);
         }
         let own = Bucket::take(self.prefixes.get(&prefix).copied(), PREFIX_BURST, PREFIX_INTERVAL, now)
-            .ok_or(Refusal::PrefixTooFast)?;
+            .ok_or(AdmissionError::PrefixTooFast)?;
         let from_there = self.accepted.get(&prefix).copied().unwrap_or(0);
         if from_there >= ACCEPTED_PER_PREFIX_MAX {
-            return Err(Refusal::PrefixFull);
+            return Err(AdmissionError::PrefixFull);
         }
         if self.counts().0 >= ACCEPTED_MAX {
-            return Err(Refusal::Full);
+            return Err(AdmissionError::Full);
         }
         self.total =
-            Some(Bucket::take(self.total, TOTAL_BURST, TOTAL_INTERVAL, now).ok_or(Refusal::TooFast)?);
+            Some(Bucket::take(self.total, TOTAL_BURST, TOTAL_INTERVAL, now).ok_or(AdmissionError::TooFast)?);
         self.prefixes.insert(prefix, own);
         self.accepted.insert(prefix, from_there + 1);
         Ok(prefix)
@@ -117,7 +117,7 @@ pub(super) struct Slot {
 
 impl Slot {
     /// Reserves a place for a connection that another node has dialled.
-    pub(super) fn accepted(shared: &Arc<Shared>, ip: IpAddr, now: Instant) -> Result<Self, Refusal> {
+    pub(super) fn accepted(shared: &Arc<Shared>, ip: IpAddr, now: Instant) -> Result<Self, AdmissionError> {
         let prefix = shared.ledger().accept(ip, now)?;
         Ok(Self { shared: Arc::clone(shared), prefix: Some(prefix) })
     }
@@ -155,7 +155,7 @@ mod tests {
         ] {
             let (mut ledger, now) = (Ledger::default(), clock::now());
             let prefixes: Vec<_> = (0..16).map(|_| ledger.accept(ip(one), now).unwrap()).collect();
-            assert_eq!(ledger.accept(ip(same), now), Err(Refusal::PrefixFull));
+            assert_eq!(ledger.accept(ip(same), now), Err(AdmissionError::PrefixFull));
             ledger.accept(ip(other), now).unwrap();
             ledger.release(Some(prefixes[0]));
             ledger.accept(ip(same), now).unwrap();
@@ -171,7 +171,7 @@ mod tests {
             ledger.accept(ip(&format!("192.0.2.{i}")), now).unwrap();
         }
         now += PAUSE;
-        assert_eq!(ledger.accept(ip("198.51.100.1"), now), Err(Refusal::Full));
+        assert_eq!(ledger.accept(ip("198.51.100.1"), now), Err(AdmissionError::Full));
         ledger.release(Some(Prefix::of(ip("192.0.2.7"))));
         ledger.accept(ip("198.51.100.1"), now).unwrap();
     }
@@ -197,11 +197,11 @@ mod tests {
         for _ in 0..PREFIX_BURST {
             come_and_go("192.0.2.1", now).unwrap();
         }
-        assert_eq!(come_and_go("192.0.2.1", now), Err(Refusal::PrefixTooFast));
+        assert_eq!(come_and_go("192.0.2.1", now), Err(AdmissionError::PrefixTooFast));
         come_and_go("192.0.2.2", now).unwrap();
         now += PREFIX_INTERVAL;
         come_and_go("192.0.2.1", now).unwrap();
-        assert_eq!(come_and_go("192.0.2.1", now), Err(Refusal::PrefixTooFast));
+        assert_eq!(come_and_go("192.0.2.1", now), Err(AdmissionError::PrefixTooFast));
     }
 
     #[test]
@@ -214,7 +214,7 @@ mod tests {
                     accepted += 1;
                     ledger.release(Some(prefix));
                 }
-                Err(refusal) => assert_eq!(refusal, Refusal::TooFast),
+                Err(refusal) => assert_eq!(refusal, AdmissionError::TooFast),
             }
             assert!(ledger.prefixes.len() <= PREFIXES_MAX);
             now += Duration::from_millis(5);

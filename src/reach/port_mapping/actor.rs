@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
-use super::report::{Answer, Outcome, Report};
+use super::report::{Outcome, Report, RouterResponse};
 use super::router::{self, Given, Question, sleep_until};
 use super::{Event, Mapping, Network, Params, Protocol};
 use crate::io::clock;
@@ -20,7 +20,7 @@ use crate::reach::limits::{
 };
 
 /// The state of the actor.
-enum State {
+enum ActorState {
     /// There is no gateway.
     NoGateway,
     /// There is no mapping. Request one at `ask`. `retry` is the delay after the next failure.
@@ -42,9 +42,9 @@ struct Actor {
     events: mpsc::Sender<Event>,
     closed: oneshot::Receiver<()>,
     network: Option<Network>,
-    answers: Vec<(Protocol, Answer)>,
+    answers: Vec<(Protocol, RouterResponse)>,
     asked_at: Instant,
-    state: State,
+    state: ActorState,
 }
 
 /// Runs until the sender of `closed` is dropped, then releases the mapping.
@@ -62,7 +62,7 @@ pub(super) async fn run(
         network: None,
         answers: Vec::new(),
         asked_at: clock::now(),
-        state: State::NoGateway,
+        state: ActorState::NoGateway,
     };
     loop {
         match actor.wait().await {
@@ -75,7 +75,7 @@ pub(super) async fn run(
             Woken::End => break,
         }
     }
-    if let State::Mapped { given, mapping, .. } = actor.state {
+    if let ActorState::Mapped { given, mapping, .. } = actor.state {
         match timeout(CLOSE_WAIT, router::give_back(given.lease)).await {
             Ok(Ok(())) => tracing::info!("the router removed the mapping of {}", mapping.external),
             Ok(Err(answer)) => {
@@ -89,9 +89,9 @@ pub(super) async fn run(
 impl Actor {
     async fn wait(&mut self) -> Woken {
         let deadline = match &self.state {
-            State::NoGateway => None,
-            State::Idle { ask, .. } => Some(*ask),
-            State::Mapped { renew, .. } => Some(*renew),
+            ActorState::NoGateway => None,
+            ActorState::Idle { ask, .. } => Some(*ask),
+            ActorState::Mapped { renew, .. } => Some(*renew),
         };
         tokio::select! {
             biased;
@@ -108,9 +108,9 @@ impl Actor {
         if network == self.network {
             let at = (self.asked_at + RECHECK_AFTER_MIN).max(clock::now());
             match &mut self.state {
-                State::NoGateway => {}
-                State::Idle { ask, .. } => *ask = at.min(*ask),
-                State::Mapped { renew, .. } => *renew = at.min(*renew),
+                ActorState::NoGateway => {}
+                ActorState::Idle { ask, .. } => *ask = at.min(*ask),
+                ActorState::Mapped { renew, .. } => *renew = at.min(*renew),
             }
             return;
         }
@@ -119,18 +119,18 @@ impl Actor {
         self.lose("the network changed").await;
         match network {
             None => {
-                self.state = State::NoGateway;
+                self.state = ActorState::NoGateway;
                 self.report(Outcome::NoGateway).await;
             }
-            Some(_) => self.state = State::Idle { ask: clock::now(), retry: RETRY_FIRST },
+            Some(_) => self.state = ActorState::Idle { ask: clock::now(), retry: RETRY_FIRST },
         }
     }
 
     /// Forgets the mapping without releasing it: either its router is no longer reachable, or it does not renew the
     /// mapping.
     async fn lose(&mut self, why: &str) {
-        let idle = State::Idle { ask: clock::now(), retry: RETRY_FIRST };
-        if let State::Mapped { mapping, .. } = std::mem::replace(&mut self.state, idle) {
+        let idle = ActorState::Idle { ask: clock::now(), retry: RETRY_FIRST };
+        if let ActorState::Mapped { mapping, .. } = std::mem::replace(&mut self.state, idle) {
             tracing::info!("the mapping of {} was lost: {why}", mapping.external);
             self.answers.clear();
             self.tell(Event::Lost).await;
@@ -141,7 +141,7 @@ impl Actor {
         let Some(network) = self.network else { return ControlFlow::Continue(()) };
         let question = Question { network, port: self.params.port, lease: self.params.lease };
         self.asked_at = clock::now();
-        if matches!(self.state, State::Idle { .. }) && self.answers.is_empty() {
+        if matches!(self.state, ActorState::Idle { .. }) && self.answers.is_empty() {
             self.report(Outcome::Asking).await;
         }
         let ending = {
@@ -149,20 +149,24 @@ impl Actor {
             tokio::pin!(asking);
             tokio::select! {
                 biased;
-                came = &mut asking => Ending::Came(came),
+                came = &mut asking => StopReason::Came(came),
                 // The next wait handles the change. If the router has already created a mapping, it expires.
-                () = another(&mut self.told, network) => Ending::Network,
-                _ = &mut self.closed => Ending::Closed(timeout(CLOSE_WAIT, &mut asking).await.ok()),
+                () = another(&mut self.told, network) => StopReason::Network,
+                _ = &mut self.closed => StopReason::Closed(timeout(CLOSE_WAIT, &mut asking).await.ok()),
             }
         };
         match ending {
-            Ending::Came(came) => self.take_result(came).await,
-            Ending::Network => {}
-            Ending::Closed(came) => {
+            StopReason::Came(came) => self.take_result(came).await,
+            StopReason::Network => {}
+            StopReason::Closed(came) => {
                 if let Some(given) = came.and_then(|came| came.result.ok()) {
                     let mapping = given.mapping();
-                    self.state =
-                        State::Mapped { given: Box::new(given), mapping, renew: clock::now(), failures: 0 };
+                    self.state = ActorState::Mapped {
+                        given: Box::new(given),
+                        mapping,
+                        renew: clock::now(),
+                        failures: 0,
+                    };
                 }
                 return ControlFlow::Break(());
             }
@@ -176,7 +180,7 @@ impl Actor {
                 self.answers = came.answers;
                 self.take_mapping(given).await;
             }
-            (Err(answer), State::Mapped { given, mapping, renew, failures }) => {
+            (Err(answer), ActorState::Mapped { given, mapping, renew, failures }) => {
                 *failures += 1;
                 let now = clock::now();
                 let over = mapping.expires.is_some_and(|expires| expires <= now);
@@ -187,24 +191,23 @@ impl Actor {
                     *renew = now + share.clamp(RENEW_AFTER_MIN, RENEW_AGAIN);
                 }
             }
-            (Err(_), State::Idle { ask, retry }) => {
+            (Err(_), ActorState::Idle { ask, retry }) => {
                 *ask = clock::now() + *retry;
                 *retry = (*retry * 2).min(RETRY_MAX);
                 let next_try = *ask;
                 self.answers = came.answers;
                 self.report(Outcome::Failed { next_try }).await;
             }
-            (Err(_), State::NoGateway) => {}
+            (Err(_), ActorState::NoGateway) => {}
         }
     }
 
     async fn take_mapping(&mut self, given: Given) {
         let mapping = given.mapping();
-        let known =
-            matches!(&self.state, State::Mapped { mapping: old, .. } if old.external == mapping.external);
+        let known = matches!(&self.state, ActorState::Mapped { mapping: old, .. } if old.external == mapping.external);
         let half = given.life.map_or(RENEW_AFTER_MAX, |life| life / 2);
         let renew = clock::now() + half.clamp(RENEW_AFTER_MIN, RENEW_AFTER_MAX);
-        self.state = State::Mapped { given: Box::new(given), mapping, renew, failures: 0 };
+        self.state = ActorState::Mapped { given: Box::new(given), mapping, renew, failures: 0 };
         if !known {
             tracing::info!(
                 "the router forwards {} to this machine ({})",
@@ -229,7 +232,7 @@ impl Actor {
 }
 
 /// How a request ended.
-enum Ending {
+enum StopReason {
     Came(Came),
     Network,
     /// The actor was closed. Contains the result if it arrived in time.
@@ -238,27 +241,27 @@ enum Ending {
 
 /// The result of a request.
 struct Came {
-    result: Result<Given, Answer>,
-    answers: Vec<(Protocol, Answer)>,
+    result: Result<Given, RouterResponse>,
+    answers: Vec<(Protocol, RouterResponse)>,
 }
 
 /// Renews the mapping, or tries the protocols in order until one succeeds.
-async fn attempt(protocols: &[Protocol], question: Question, state: &State) -> Came {
-    if let State::Mapped { given, mapping, .. } = state {
+async fn attempt(protocols: &[Protocol], question: Question, state: &ActorState) -> Came {
+    if let ActorState::Mapped { given, mapping, .. } = state {
         let result = router::renew(question, &given.lease).await;
-        return Came { result, answers: vec![(mapping.protocol, Answer::Given)] };
+        return Came { result, answers: vec![(mapping.protocol, RouterResponse::Given)] };
     }
     let mut answers = Vec::new();
     for protocol in protocols {
         match router::ask(question, *protocol).await {
             Ok(given) => {
-                answers.push((*protocol, Answer::Given));
+                answers.push((*protocol, RouterResponse::Given));
                 return Came { result: Ok(given), answers };
             }
             Err(answer) => answers.push((*protocol, answer)),
         }
     }
-    Came { result: Err(Answer::Silent), answers }
+    Came { result: Err(RouterResponse::Silent), answers }
 }
 
 /// Waits until the network changes, and leaves the change marked as unseen in `told`.

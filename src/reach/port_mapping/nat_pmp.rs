@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use crab_nat::{InternetProtocol, PortMapping, PortMappingOptions, natpmp};
 
-use super::report::{Answer, is_usable};
+use super::report::{RouterResponse, is_usable};
 use super::router::{Given, Lease, Question, from_io, life, patience};
 
 /// A mapping that was created with NAT-PMP.
@@ -16,11 +16,11 @@ pub(super) struct NatPmpLease {
 impl NatPmpLease {
     /// Requests a mapping, or renews one. Queries the external address first: routers without one still create
     /// mappings, which do not work.
-    pub(super) async fn ask(question: Question, before: Option<&Self>) -> Result<Given, Answer> {
+    pub(super) async fn ask(question: Question, before: Option<&Self>) -> Result<Given, RouterResponse> {
         let gateway = question.network.gateway.into();
         let ip = natpmp::external_address(gateway, Some(patience())).await.map_err(|e| answer(&e))?;
         if !is_usable(ip) {
-            return Err(Answer::refused("the router has no external address"));
+            return Err(RouterResponse::refused("the router has no external address"));
         }
         let options = PortMappingOptions {
             external_port: Some(before.map_or(question.port, |lease| lease.mapping.external_port())),
@@ -35,17 +35,17 @@ impl NatPmpLease {
         Ok(Given { lease: Lease::NatPmp(Self { mapping }), external, life })
     }
 
-    pub(super) async fn give_back(self) -> Result<(), Answer> {
-        self.mapping.try_drop().await.map_err(|(failure, _)| Answer::refused(failure))
+    pub(super) async fn give_back(self) -> Result<(), RouterResponse> {
+        self.mapping.try_drop().await.map_err(|(failure, _)| RouterResponse::refused(failure))
     }
 }
 
-fn answer(failure: &natpmp::Failure) -> Answer {
+fn answer(failure: &natpmp::Failure) -> RouterResponse {
     if let natpmp::Failure::Socket(error) = failure {
         from_io(error)
     } else if matches!(failure, natpmp::Failure::Timeout) {
-        Answer::Silent
+        RouterResponse::Silent
     } else {
-        Answer::refused(failure)
+        RouterResponse::refused(failure)
     }
 }

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use crab_nat::{InternetProtocol, PortMapping, PortMappingOptions, PortMappingType, pcp};
 
-use super::report::{Answer, is_usable};
+use super::report::{RouterResponse, is_usable};
 use super::router::{Given, Lease, Question, from_io, life, patience};
 
 /// A mapping that was created with PCP.
@@ -17,7 +17,7 @@ pub(super) struct PcpLease {
 
 impl PcpLease {
     /// Requests a mapping, or renews one.
-    pub(super) async fn ask(question: Question, before: Option<&Self>) -> Result<Given, Answer> {
+    pub(super) async fn ask(question: Question, before: Option<&Self>) -> Result<Given, RouterResponse> {
         let base = pcp::BaseMapRequest::new(
             question.network.gateway.into(),
             question.network.local.into(),
@@ -33,27 +33,27 @@ impl PcpLease {
         let (nonce, address) = (before.map(|lease| lease.nonce), before.map(|lease| lease.external.ip()));
         let mapping = pcp::port_mapping(base, nonce, address, options).await.map_err(|e| answer(&e))?;
         let PortMappingType::Pcp { nonce, external_ip: IpAddr::V4(ip), .. } = mapping.mapping_type() else {
-            return Err(Answer::refused("the router's external address is not IPv4"));
+            return Err(RouterResponse::refused("the router's external address is not IPv4"));
         };
         if !is_usable(ip) {
-            return Err(Answer::refused("the router has no external address"));
+            return Err(RouterResponse::refused("the router has no external address"));
         }
         let external = SocketAddr::from((ip, mapping.external_port().get()));
         let life = life(mapping.lifetime())?;
         Ok(Given { lease: Lease::Pcp(Self { mapping, nonce, external }), external, life })
     }
 
-    pub(super) async fn give_back(self) -> Result<(), Answer> {
-        self.mapping.try_drop().await.map_err(|(failure, _)| Answer::refused(failure))
+    pub(super) async fn give_back(self) -> Result<(), RouterResponse> {
+        self.mapping.try_drop().await.map_err(|(failure, _)| RouterResponse::refused(failure))
     }
 }
 
-fn answer(failure: &pcp::Failure) -> Answer {
+fn answer(failure: &pcp::Failure) -> RouterResponse {
     if let pcp::Failure::Socket(error) = failure {
         from_io(error)
     } else if matches!(failure, pcp::Failure::Timeout) {
-        Answer::Silent
+        RouterResponse::Silent
     } else {
-        Answer::refused(failure)
+        RouterResponse::refused(failure)
     }
 }

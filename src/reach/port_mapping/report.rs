@@ -13,14 +13,14 @@ pub struct Report {
     /// The network that we are on. `None` without an IPv4 default route.
     pub network: Option<Network>,
     /// The response to each protocol, in the order of the attempts.
-    pub answers: Vec<(Protocol, Answer)>,
+    pub answers: Vec<(Protocol, RouterResponse)>,
     /// The overall result.
     pub outcome: Outcome,
 }
 
 /// The router's response to one protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum RouterResponse {
     /// No response.
     Silent,
     /// A rejection, with the error message.
@@ -45,7 +45,7 @@ pub enum Outcome {
     },
 }
 
-impl Answer {
+impl RouterResponse {
     /// A rejection. The message is shortened and stripped of control characters, because it may come from the router.
     pub(super) fn refused(words: impl fmt::Display) -> Self {
         let words = words.to_string();
@@ -78,9 +78,9 @@ impl fmt::Display for Report {
                 for (n, (protocol, answer)) in self.answers.iter().enumerate() {
                     f.write_str(if n == 0 { ": " } else { "; " })?;
                     match answer {
-                        Answer::Silent => write!(f, "{}: no answer", protocol.as_str())?,
-                        Answer::Refused(words) => write!(f, "{}: {words}", protocol.as_str())?,
-                        Answer::Given => write!(f, "{}: the mapping was lost", protocol.as_str())?,
+                        RouterResponse::Silent => write!(f, "{}: no answer", protocol.as_str())?,
+                        RouterResponse::Refused(words) => write!(f, "{}: {words}", protocol.as_str())?,
+                        RouterResponse::Given => write!(f, "{}: the mapping was lost", protocol.as_str())?,
                     }
                 }
                 Ok(())
@@ -109,7 +109,7 @@ pub(super) fn is_usable(ip: Ipv4Addr) -> bool {
 mod tests {
     use super::*;
 
-    fn report(outcome: Outcome, answers: &[(Protocol, Answer)]) -> String {
+    fn report(outcome: Outcome, answers: &[(Protocol, RouterResponse)]) -> String {
         let network = Network { gateway: [192, 168, 1, 1].into(), local: [192, 168, 1, 7].into() };
         Report { network: Some(network), answers: answers.to_vec(), outcome }.to_string()
     }
@@ -117,8 +117,10 @@ mod tests {
     #[test]
     fn the_words_say_who_said_what() {
         let next_try = Instant::now();
-        let answers =
-            [(Protocol::Pcp, Answer::Silent), (Protocol::Upnp, Answer::refused("not\u{1b}[2J authorized"))];
+        let answers = [
+            (Protocol::Pcp, RouterResponse::Silent),
+            (Protocol::Upnp, RouterResponse::refused("not\u{1b}[2J authorized")),
+        ];
         assert_eq!(
             report(Outcome::Failed { next_try }, &answers),
             "192.168.1.1 did not map a port: PCP: no answer; UPnP: not[2J authorized"
@@ -137,7 +139,9 @@ mod tests {
 
     #[test]
     fn a_router_cannot_talk_for_ever() {
-        let Answer::Refused(words) = Answer::refused("x".repeat(10_000)) else { panic!("it refused") };
+        let RouterResponse::Refused(words) = RouterResponse::refused("x".repeat(10_000)) else {
+            panic!("it refused")
+        };
         assert_eq!(words.len(), WORDS_LENGTH_MAX);
     }
 

@@ -8,7 +8,7 @@ use crab_nat::TimeoutConfig;
 
 use super::nat_pmp::NatPmpLease;
 use super::pcp::PcpLease;
-use super::report::Answer;
+use super::report::RouterResponse;
 use super::upnp::UpnpLease;
 use super::{Mapping, Network, Protocol};
 use crate::io::clock;
@@ -59,7 +59,7 @@ impl Given {
 }
 
 /// Requests a mapping with one protocol.
-pub(super) async fn ask(question: Question, protocol: Protocol) -> Result<Given, Answer> {
+pub(super) async fn ask(question: Question, protocol: Protocol) -> Result<Given, RouterResponse> {
     match protocol {
         Protocol::Pcp => PcpLease::ask(question, None).await,
         Protocol::NatPmp => NatPmpLease::ask(question, None).await,
@@ -68,7 +68,7 @@ pub(super) async fn ask(question: Question, protocol: Protocol) -> Result<Given,
 }
 
 /// Renews a mapping.
-pub(super) async fn renew(question: Question, lease: &Lease) -> Result<Given, Answer> {
+pub(super) async fn renew(question: Question, lease: &Lease) -> Result<Given, RouterResponse> {
     match lease {
         Lease::Pcp(lease) => PcpLease::ask(question, Some(lease)).await,
         Lease::NatPmp(lease) => NatPmpLease::ask(question, Some(lease)).await,
@@ -77,7 +77,7 @@ pub(super) async fn renew(question: Question, lease: &Lease) -> Result<Given, An
 }
 
 /// Releases a mapping. If this fails, the mapping expires.
-pub(super) async fn give_back(lease: Lease) -> Result<(), Answer> {
+pub(super) async fn give_back(lease: Lease) -> Result<(), RouterResponse> {
     match lease {
         Lease::Pcp(lease) => lease.give_back().await,
         Lease::NatPmp(lease) => lease.give_back().await,
@@ -95,20 +95,20 @@ pub(super) fn patience() -> TimeoutConfig {
 }
 
 /// The lifetime of a PCP or NAT-PMP mapping. Zero means that there is no mapping.
-pub(super) fn life(lease_s: u32) -> Result<Option<Duration>, Answer> {
+pub(super) fn life(lease_s: u32) -> Result<Option<Duration>, RouterResponse> {
     if lease_s == 0 {
-        return Err(Answer::refused("the router created a mapping for 0 s"));
+        return Err(RouterResponse::refused("the router created a mapping for 0 s"));
     }
     Ok(Some(Duration::from_secs(lease_s.into())))
 }
 
 /// Classifies an I/O error: if the gateway refuses or drops the connection, it does not support the protocol.
-pub(super) fn from_io(error: &std::io::Error) -> Answer {
+pub(super) fn from_io(error: &std::io::Error) -> RouterResponse {
     use std::io::ErrorKind::{ConnectionRefused, ConnectionReset, TimedOut};
     if matches!(error.kind(), ConnectionRefused | ConnectionReset | TimedOut) {
-        Answer::Silent
+        RouterResponse::Silent
     } else {
-        Answer::refused(error)
+        RouterResponse::refused(error)
     }
 }
 

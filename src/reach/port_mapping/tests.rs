@@ -163,8 +163,8 @@ async fn the_protocols_are_tried_in_order() {
     let Outcome::Mapped(mapping) = report.outcome else { panic!("{report}") };
     assert!(mapping.is_behind_another_nat());
     assert_eq!(report.answers.len(), 2);
-    assert!(matches!(&report.answers[0], (Protocol::Pcp, Answer::Refused(_))), "{report:?}");
-    assert_eq!(report.answers[1], (Protocol::NatPmp, Answer::Given));
+    assert!(matches!(&report.answers[0], (Protocol::Pcp, RouterResponse::Refused(_))), "{report:?}");
+    assert_eq!(report.answers[1], (Protocol::NatPmp, RouterResponse::Given));
 }
 
 #[tokio::test]
@@ -214,7 +214,10 @@ async fn nobody_there_is_silence() {
     let mut actor = PortMapping::start(Params { protocols: vec![Protocol::Pcp, Protocol::NatPmp], ..params });
     actor.set_network(Some(network));
     let report = result(&mut actor).await;
-    assert_eq!(report.answers, [(Protocol::Pcp, Answer::Silent), (Protocol::NatPmp, Answer::Silent)]);
+    assert_eq!(
+        report.answers,
+        [(Protocol::Pcp, RouterResponse::Silent), (Protocol::NatPmp, RouterResponse::Silent)]
+    );
     actor.set_network(None);
     assert_eq!(result(&mut actor).await.outcome, Outcome::NoGateway);
 }

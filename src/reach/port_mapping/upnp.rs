@@ -14,7 +14,7 @@ use igd_next::{
 use tokio::time::timeout;
 
 use super::Network;
-use super::report::{Answer, is_usable};
+use super::report::{RouterResponse, is_usable};
 use super::router::{Given, Lease, Question};
 use crate::reach::limits::{SEARCH_WAIT, UPNP_WAIT};
 
@@ -37,25 +37,25 @@ pub(super) struct UpnpLease {
 }
 
 impl UpnpLease {
-    pub(super) async fn ask(question: Question) -> Result<Given, Answer> {
+    pub(super) async fn ask(question: Question) -> Result<Given, RouterResponse> {
         let gateway = find(question.network).await?;
         patiently(map(gateway, question, question.port)).await
     }
 
-    pub(super) async fn renew(&self, question: Question) -> Result<Given, Answer> {
+    pub(super) async fn renew(&self, question: Question) -> Result<Given, RouterResponse> {
         patiently(map(self.gateway.clone(), question, self.external_port)).await
     }
 
-    pub(super) async fn give_back(self) -> Result<(), Answer> {
+    pub(super) async fn give_back(self) -> Result<(), RouterResponse> {
         let port = self.external_port.get();
-        self.gateway.remove_port(PortMappingProtocol::UDP, port).await.map_err(Answer::refused)
+        self.gateway.remove_port(PortMappingProtocol::UDP, port).await.map_err(RouterResponse::refused)
     }
 }
 
 /// Searches by multicast, then by unicast: some access points block multicast, and some routers ignore unicast
 /// searches.
-async fn find(network: Network) -> Result<Gateway<Tokio>, Answer> {
-    let mut answer = Answer::Silent;
+async fn find(network: Network) -> Result<Gateway<Tokio>, RouterResponse> {
+    let mut answer = RouterResponse::Silent;
     for target in [SSDP_GROUP, network.gateway] {
         let mut options = SearchOptions::default();
         options.bind_addr = SocketAddr::from((network.local, 0));
@@ -65,37 +65,47 @@ async fn find(network: Network) -> Result<Gateway<Tokio>, Answer> {
         match search_gateway(options).await {
             Ok(gateway) if gateway.addr.ip() == IpAddr::V4(network.gateway) => return Ok(gateway),
             Ok(gateway) => {
-                answer =
-                    Answer::refused(format_args!("{} responded, which is not our router", gateway.addr.ip()));
+                answer = RouterResponse::refused(format_args!(
+                    "{} responded, which is not our router",
+                    gateway.addr.ip()
+                ));
             }
             Err(SearchError::NoResponseWithinTimeout) => {}
-            Err(error) => answer = Answer::refused(error),
+            Err(error) => answer = RouterResponse::refused(error),
         }
     }
     Err(answer)
 }
 
 /// Limits the time of a request. A timeout counts as no response.
-async fn patiently(asking: impl Future<Output = Result<Given, Answer>>) -> Result<Given, Answer> {
-    timeout(UPNP_WAIT, asking).await.unwrap_or(Err(Answer::Silent))
+async fn patiently(
+    asking: impl Future<Output = Result<Given, RouterResponse>>,
+) -> Result<Given, RouterResponse> {
+    timeout(UPNP_WAIT, asking).await.unwrap_or(Err(RouterResponse::Silent))
 }
 
-async fn map(gateway: Gateway<Tokio>, question: Question, wished: NonZeroU16) -> Result<Given, Answer> {
-    let IpAddr::V4(ip) = gateway.get_external_ip().await.map_err(Answer::refused)? else {
-        return Err(Answer::refused("the router's external address is not IPv4"));
+async fn map(
+    gateway: Gateway<Tokio>,
+    question: Question,
+    wished: NonZeroU16,
+) -> Result<Given, RouterResponse> {
+    let IpAddr::V4(ip) = gateway.get_external_ip().await.map_err(RouterResponse::refused)? else {
+        return Err(RouterResponse::refused("the router's external address is not IPv4"));
     };
     if !is_usable(ip) {
-        return Err(Answer::refused("the router has no external address"));
+        return Err(RouterResponse::refused("the router has no external address"));
     }
     let local = SocketAddr::from(SocketAddrV4::new(question.network.local, question.port.get()));
     let lease_s = question.lease_s();
     let (port, lease_s) = match map_port(&gateway, local, wished, lease_s).await {
-        Err(Refusal::OnlyForEver) => (map_port(&gateway, local, wished, FOR_EVER).await, FOR_EVER),
+        Err(UpnpError::OnlyForEver) => (map_port(&gateway, local, wished, FOR_EVER).await, FOR_EVER),
         other => (other, lease_s),
     };
     let external_port = port.map_err(|refusal| match refusal {
-        Refusal::OnlyForEver => Answer::refused("the router offers neither temporary nor permanent mappings"),
-        Refusal::Other(answer) => answer,
+        UpnpError::OnlyForEver => {
+            RouterResponse::refused("the router offers neither temporary nor permanent mappings")
+        }
+        UpnpError::Other(answer) => answer,
     })?;
     let external = SocketAddr::from((ip, external_port.get()));
     let life = (lease_s != FOR_EVER).then(|| Duration::from_secs(lease_s.into()));
@@ -103,9 +113,9 @@ async fn map(gateway: Gateway<Tokio>, question: Question, wished: NonZeroU16) ->
 }
 
 /// Why a router does not map a port.
-enum Refusal {
+enum UpnpError {
     OnlyForEver,
-    Other(Answer),
+    Other(RouterResponse),
 }
 
 /// Maps the requested port, or any other if it is in use.
@@ -114,24 +124,23 @@ async fn map_port(
     local: SocketAddr,
     wished: NonZeroU16,
     lease_s: u32,
-) -> Result<NonZeroU16, Refusal> {
+) -> Result<NonZeroU16, UpnpError> {
     let udp = PortMappingProtocol::UDP;
     match gateway.add_port(udp, wished.get(), local, lease_s, DESCRIPTION).await {
         Ok(()) => return Ok(wished),
         Err(AddPortError::PortInUse | AddPortError::SamePortValuesRequired) => {}
-        Err(AddPortError::OnlyPermanentLeasesSupported) => return Err(Refusal::OnlyForEver),
+        Err(AddPortError::OnlyPermanentLeasesSupported) => return Err(UpnpError::OnlyForEver),
         Err(AddPortError::RequestError(RequestError::ErrorCode(code, _)))
             if lease_s != FOR_EVER && NO_LEASES.contains(&code) =>
         {
-            return Err(Refusal::OnlyForEver);
+            return Err(UpnpError::OnlyForEver);
         }
-        Err(error) => return Err(Refusal::Other(Answer::refused(error))),
+        Err(error) => return Err(UpnpError::Other(RouterResponse::refused(error))),
     }
     match gateway.add_any_port(udp, local, lease_s, DESCRIPTION).await {
-        Ok(port) => {
-            NonZeroU16::new(port).ok_or_else(|| Refusal::Other(Answer::refused("the router mapped port 0")))
-        }
-        Err(AddAnyPortError::OnlyPermanentLeasesSupported) => Err(Refusal::OnlyForEver),
-        Err(error) => Err(Refusal::Other(Answer::refused(error))),
+        Ok(port) => NonZeroU16::new(port)
+            .ok_or_else(|| UpnpError::Other(RouterResponse::refused("the router mapped port 0"))),
+        Err(AddAnyPortError::OnlyPermanentLeasesSupported) => Err(UpnpError::OnlyForEver),
+        Err(error) => Err(UpnpError::Other(RouterResponse::refused(error))),
     }
 }

@@ -63,10 +63,10 @@ struct Queried {
     nonce: u16,
     since: Instant,
     is_sent: bool,
-    state: State,
+    state: LookupState,
 }
 
-enum State {
+enum LookupState {
     /// Some of its records have arrived, or none yet.
     Answering(Vec<(Record, Content, Duration)>),
     /// All of its records have arrived and were merged.
@@ -77,15 +77,15 @@ enum State {
 
 impl Queried {
     fn is_under_way(&self, now: Instant) -> bool {
-        matches!(self.state, State::Answering(_)) && now < self.since + ASK_TIME
+        matches!(self.state, LookupState::Answering(_)) && now < self.since + ASK_TIME
     }
 }
 
 impl Query {
     fn complete(&self) -> impl Iterator<Item = (NodeId, &Vec<HaveEntry>)> {
         self.asked.iter().filter_map(|asked| match &asked.state {
-            State::Complete(entries) => Some((asked.node, entries)),
-            State::Answering(_) | State::Ignorant => None,
+            LookupState::Complete(entries) => Some((asked.node, entries)),
+            LookupState::Answering(_) | LookupState::Ignorant => None,
         })
     }
 }
@@ -337,7 +337,7 @@ impl Directory {
         for node in &begun {
             self.lookups.nonce = self.lookups.nonce.wrapping_add(1);
             let nonce = self.lookups.nonce;
-            let state = State::Answering(vec![]);
+            let state = LookupState::Answering(vec![]);
             let asked = Queried { node: *node, nonce, since: now, is_sent: false, state };
             if let Some(ask) = self.lookups.names.get_mut(name).and_then(|sought| sought.ask.as_mut()) {
                 ask.asked.push(asked);

@@ -11,7 +11,7 @@
 //! claim that the admin does not know yet would lose its name. Attestations stay valid while their admin is offline,
 //! for months if necessary.
 
-use super::{Facts, Naming, NamingOutput, Step, Surroundings};
+use super::{Facts, Naming, NamingContext, NamingOutput, Step};
 use crate::limits::{
     ATTEST_AFTER, ATTEST_AT_ONCE, ATTEST_PAUSE, ATTEST_STEP, ATTEST_STEPS_MAX, ATTESTATION_GRACE,
     ATTESTATION_PATIENCE,
@@ -54,14 +54,14 @@ impl Attestations {
 
 impl Naming {
     /// Schedules a review, because claims, attestations or members have changed.
-    pub(super) fn names_changed(&mut self, around: Surroundings<'_>, now: Instant) {
+    pub(super) fn names_changed(&mut self, around: NamingContext<'_>, now: Instant) {
         if around.is_admin() {
             self.attestations.look_at(now + ATTEST_PAUSE);
         }
     }
 
     /// Notes that a peer has the same records as we have.
-    pub(in crate::node) fn handle_agreement(&mut self, around: Surroundings<'_>, now: Instant) {
+    pub(in crate::node) fn handle_agreement(&mut self, around: NamingContext<'_>, now: Instant) {
         if !std::mem::replace(&mut self.attestations.has_met, true) {
             self.names_changed(around, now);
         }
@@ -69,7 +69,7 @@ impl Naming {
 
     /// Handles an attestation of ours that a peer has sent. It is from before we lost our state, or we withdrew it long
     /// ago.
-    pub(super) fn handle_own_attestation(&mut self, key: &Key, around: Surroundings<'_>, now: Instant) {
+    pub(super) fn handle_own_attestation(&mut self, key: &Key, around: NamingContext<'_>, now: Instant) {
         if let (true, Ok(name)) = (around.is_admin(), key.name.parse()) {
             self.attestations.told.insert(name);
             self.attestations.look_at(now);
@@ -77,7 +77,7 @@ impl Naming {
     }
 
     /// If a review is due, withdraws the attestations that no longer apply. New ones follow in the next step.
-    pub(super) fn review_attestations(&mut self, around: Surroundings<'_>, facts: Facts<'_>, now: Instant) {
+    pub(super) fn review_attestations(&mut self, around: NamingContext<'_>, facts: Facts<'_>, now: Instant) {
         if self.attestations.next.is_none_or(|at| now < at) {
             return;
         }
@@ -97,7 +97,7 @@ impl Naming {
         }
     }
 
-    fn withdraw_attestations(&mut self, around: Surroundings<'_>, facts: Facts<'_>, now: Instant) {
+    fn withdraw_attestations(&mut self, around: NamingContext<'_>, facts: Facts<'_>, now: Instant) {
         let own = around.own().node;
         let mut lapsed = std::mem::take(&mut self.attestations.lapsed);
         let told = std::mem::take(&mut self.attestations.told);
@@ -126,7 +126,7 @@ impl Naming {
     }
 
     /// Whether the attestations of other admins would give the name to another node.
-    fn others_attest(&self, name: &Name, node: NodeId, around: Surroundings<'_>) -> bool {
+    fn others_attest(&self, name: &Name, node: NodeId, around: NamingContext<'_>) -> bool {
         let own = around.own().node;
         let others = |of: &NodeId| around.credentials(of).filter(|claims| claims.node != own);
         let holder = self.services.holding(name, others).map(|holding| holding.holder);
@@ -134,7 +134,7 @@ impl Naming {
     }
 
     /// Attests claims that have held their names for long enough.
-    pub(super) fn attest_claims(&mut self, around: Surroundings<'_>, facts: Facts<'_>, now: Instant) {
+    pub(super) fn attest_claims(&mut self, around: NamingContext<'_>, facts: Facts<'_>, now: Instant) {
         let before = std::mem::take(&mut self.attestations.waiting);
         let patience = ATTEST_AFTER + ATTEST_STEP * admins_before_us(around);
         let mut due = vec![];
@@ -157,7 +157,7 @@ impl Naming {
     }
 
     /// Claims that hold their name, lack an attestation and may get ours, as many as there is room for.
-    fn unattested(&self, around: Surroundings<'_>, facts: Facts<'_>, now: Instant) -> Vec<(Name, NodeId)> {
+    fn unattested(&self, around: NamingContext<'_>, facts: Facts<'_>, now: Instant) -> Vec<(Name, NodeId)> {
         let own = around.own().node;
         let said: BTreeMap<Name, NodeId> = attestations(around).into_iter().collect();
         let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
@@ -191,7 +191,7 @@ impl Naming {
 }
 
 /// The names that we have attested, each with the node whose claim it is.
-fn attestations(around: Surroundings<'_>) -> Vec<(Name, NodeId)> {
+fn attestations(around: NamingContext<'_>) -> Vec<(Name, NodeId)> {
     let own = around.registry.of_owner(Kind::Attestation, around.own().node);
     let said = |record: &Record| match record.content(&around.members.id()) {
         Ok(Content::Attestation { node, name, .. }) => Some((name, node)),
@@ -201,14 +201,14 @@ fn attestations(around: Surroundings<'_>) -> Vec<(Name, NodeId)> {
 }
 
 /// Whether a node has withdrawn its claim to a name, or is no longer a member.
-fn is_given_up(name: &Name, node: NodeId, around: Surroundings<'_>) -> bool {
+fn is_given_up(name: &Name, node: NodeId, around: NamingContext<'_>) -> bool {
     let is_out = |chain: &wire::Chain| around.members.is_revoked_itself(chain.claims());
     let keys = [key_of_claim(node, name), key_of_guest(node, name)];
     keys.iter().any(|key| around.registry.get(key).is_some_and(Record::is_tombstone))
         || around.members.chain(&node).is_some_and(is_out)
 }
 
-fn admins_before_us(around: Surroundings<'_>) -> u32 {
+fn admins_before_us(around: NamingContext<'_>) -> u32 {
     let own = around.own();
     let comes_before = |c: &&Claims| c.roles.admin && (c.not_before_s, c.node) < (own.not_before_s, own.node);
     let admins = around.members.iter().filter(comes_before).count();

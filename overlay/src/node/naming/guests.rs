@@ -2,7 +2,7 @@
 //! guest an IPv4 address outside the prefixes in its own credential. If its guests lack addresses, an admin adds
 //! prefixes.
 
-use super::{Naming, NamingOutput, Step, Surroundings};
+use super::{Naming, NamingContext, NamingOutput, Step};
 use crate::guest::{Guest, GuestRequest, GuestView, HostedGuest, HostedGuests};
 use crate::limits::GRANT_PAUSE;
 use crate::members::Members;
@@ -45,7 +45,7 @@ impl Naming {
     pub(in crate::node) fn add_guest(
         &mut self,
         request: GuestRequest,
-        around: Surroundings<'_>,
+        around: NamingContext<'_>,
     ) -> Result<(), CommandError> {
         let GuestRequest { name, key, address } = request;
         if around.is_revoked {
@@ -67,7 +67,7 @@ impl Naming {
     pub(in crate::node) fn remove_guest(
         &mut self,
         name: &Name,
-        around: Surroundings<'_>,
+        around: NamingContext<'_>,
     ) -> Result<(), CommandError> {
         let guest = self.hosting.own.iter().find(|(_, guest)| guest.name == *name);
         let Some(position) = guest.map(|(position, _)| *position) else {
@@ -81,7 +81,7 @@ impl Naming {
     }
 
     /// The guests that we host.
-    pub(in crate::node) fn hosted_guests(&self, around: Surroundings<'_>) -> HostedGuests {
+    pub(in crate::node) fn hosted_guests(&self, around: NamingContext<'_>) -> HostedGuests {
         if around.is_revoked {
             return HostedGuests::new();
         }
@@ -114,7 +114,7 @@ impl Naming {
     }
 
     /// Stores and publishes our guests after a change.
-    fn guests_changed(&mut self, around: Surroundings<'_>) {
+    fn guests_changed(&mut self, around: NamingContext<'_>) {
         self.give_addresses(around.own());
         self.outdate_routes();
         self.outputs.push_back(NamingOutput::Write(StateFile::Guests));
@@ -123,7 +123,7 @@ impl Naming {
     }
 
     /// Publishes records for new and changed guests, and withdraws those of removed ones.
-    pub(in crate::node) fn tell_of_guests(&mut self, around: Surroundings<'_>) {
+    pub(in crate::node) fn tell_of_guests(&mut self, around: NamingContext<'_>) {
         if around.is_revoked {
             return;
         }
@@ -143,7 +143,7 @@ impl Naming {
     }
 
     /// Assigns addresses to our guests again after a change of our credential.
-    pub(in crate::node) fn handle_own_credential(&mut self, around: Surroundings<'_>) {
+    pub(in crate::node) fn handle_own_credential(&mut self, around: NamingContext<'_>) {
         if !self.hosting.own.is_empty() {
             self.guests_changed(around);
         }
@@ -157,7 +157,7 @@ impl Naming {
     }
 
     /// Checks the address that is requested for a guest. An admin may still have to grant it.
-    fn guest_wish(&self, address: IpAddr, around: Surroundings<'_>) -> Result<Ipv4Addr, CommandError> {
+    fn guest_wish(&self, address: IpAddr, around: NamingContext<'_>) -> Result<Ipv4Addr, CommandError> {
         let IpAddr::V4(wish) = address else {
             return Err(CommandError::Ipv6(address, around.members.range()));
         };
@@ -170,7 +170,7 @@ impl Naming {
     }
 
     /// Finds hosts that need addresses, after a change of guests or credentials.
-    pub(in crate::node) fn look_at_hosts(&mut self, around: Surroundings<'_>, now: Instant) {
+    pub(in crate::node) fn look_at_hosts(&mut self, around: NamingContext<'_>, now: Instant) {
         self.outdate_routes();
         if !around.is_admin() {
             self.hosting.looks.clear();
@@ -194,7 +194,7 @@ impl Naming {
     }
 
     /// Grants a host addresses for its guests, if we may and there are any.
-    pub(super) fn grant(&mut self, host: NodeId, around: Surroundings<'_>, now: Instant) {
+    pub(super) fn grant(&mut self, host: NodeId, around: NamingContext<'_>, now: Instant) {
         self.hosting.looks.insert(host, now + GRANT_PAUSE);
         let Some(mut claims) = around.credentials(&host).cloned() else { return };
         let mut taken = around.taken();
@@ -217,7 +217,7 @@ impl Naming {
         }
     }
 
-    fn wants_block(&self, host: &NodeId, around: Surroundings<'_>) -> bool {
+    fn wants_block(&self, host: &NodeId, around: NamingContext<'_>) -> bool {
         let Some(claims) = around.credentials(host) else { return false };
         let taken = around.taken();
         self.lacks_addresses(claims) || self.wishes(claims).any(|wish| !taken.holds(&wish))

@@ -14,7 +14,7 @@
 //! same records, or until it has waited long enough for a peer.
 
 use super::services::NameStatus;
-use super::{Facts, Naming, NamingOutput, Step, Surroundings};
+use super::{Facts, Naming, NamingContext, NamingOutput, Step};
 use crate::limits::{CLAIM_LOOK, CLAIM_PATIENCE};
 use crate::node::Event;
 use crate::random::Random;
@@ -121,7 +121,7 @@ impl Naming {
     }
 
     /// Schedules reviews and a new zone, because claims, instances or members have changed, ours or others'.
-    pub(super) fn services_changed(&mut self, around: Surroundings<'_>, now: Instant) {
+    pub(super) fn services_changed(&mut self, around: NamingContext<'_>, now: Instant) {
         self.outdate_zone();
         self.names_changed(around, now);
         if !self.publishing.offered.is_empty() || !self.publishing.claimed.is_empty() {
@@ -130,7 +130,7 @@ impl Naming {
     }
 
     /// Begins a review of all names that we publish under or claim, if it is due.
-    pub(super) fn review_services(&mut self, around: Surroundings<'_>, facts: Facts<'_>, now: Instant) {
+    pub(super) fn review_services(&mut self, around: NamingContext<'_>, facts: Facts<'_>, now: Instant) {
         if self.publishing.next.is_none_or(|at| now < at) {
             return;
         }
@@ -155,7 +155,7 @@ impl Naming {
     }
 
     /// The ownership of a name, from this node's point of view.
-    pub(super) fn standing_of(&self, name: &Name, around: Surroundings<'_>) -> NameStatus {
+    pub(super) fn standing_of(&self, name: &Name, around: NamingContext<'_>) -> NameStatus {
         if let Some(node) = self.named_node(name, around.members) {
             return NameStatus::NodeName(node);
         }
@@ -180,7 +180,7 @@ impl Naming {
     pub(super) fn claim(
         &mut self,
         name: Name,
-        around: Surroundings<'_>,
+        around: NamingContext<'_>,
         facts: Facts<'_>,
         random: &mut Random,
         now: Instant,
@@ -204,7 +204,7 @@ impl Naming {
         self.do_next([Step::Offer(name, (!claims).then_some(status))]);
     }
 
-    fn others_publish_under(&self, name: &Name, around: Surroundings<'_>) -> bool {
+    fn others_publish_under(&self, name: &Name, around: NamingContext<'_>) -> bool {
         let others = |holding| self.services.others_under(name, holding, |node| around.credentials(node));
         self.holding(name, around.members).is_some_and(others)
     }
@@ -215,7 +215,7 @@ impl Naming {
         &mut self,
         name: &Name,
         status: Option<NameStatus>,
-        around: Surroundings<'_>,
+        around: NamingContext<'_>,
         random: &mut Random,
         now: Instant,
     ) {
@@ -232,7 +232,7 @@ impl Naming {
         }
     }
 
-    fn note_standing(&mut self, name: &Name, standing: NameStatus, around: Surroundings<'_>) {
+    fn note_standing(&mut self, name: &Name, standing: NameStatus, around: NamingContext<'_>) {
         let before = self.publishing.standings.insert(name.clone(), standing);
         match (before, standing) {
             (before, now) if before == Some(now) => {}
@@ -248,7 +248,7 @@ impl Naming {
     }
 
     /// Signs our claim to a name if there is none, its content has changed, or its renewal is due.
-    fn renew_claim(&mut self, name: &Name, around: Surroundings<'_>, random: &mut Random, now: Instant) {
+    fn renew_claim(&mut self, name: &Name, around: NamingContext<'_>, random: &mut Random, now: Instant) {
         let node = around.own().node;
         let offered = self.publishing.offered.values().find(|o| o.publication.name == *name);
         let sharing = match (offered, self.publishing.claimed.get(name)) {
@@ -269,7 +269,7 @@ impl Naming {
     }
 
     /// Signs our instances under a name that are missing, have changed, or are due for renewal.
-    fn renew_instances(&mut self, name: &Name, around: Surroundings<'_>, random: &mut Random, now: Instant) {
+    fn renew_instances(&mut self, name: &Name, around: NamingContext<'_>, random: &mut Random, now: Instant) {
         let node = around.own().node;
         for (version, offered) in self.publishing.instances_of(name) {
             let (publication, ttl_s) = (&offered.publication, offered.publication.ttl_s);
@@ -292,7 +292,7 @@ impl Naming {
     }
 
     /// Withdraws records of ours that no longer apply, including those from before a restart.
-    pub(super) fn withdraw_unwanted(&mut self, around: Surroundings<'_>) {
+    pub(super) fn withdraw_unwanted(&mut self, around: NamingContext<'_>) {
         let own = around.own().node;
         let wants = |record: &Record| match record.content(&around.members.id()) {
             Ok(Content::Service { name, version, .. }) => {
@@ -318,7 +318,7 @@ impl Naming {
     }
 
     /// Withdraws all our instances at shutdown. We keep the names until the claims expire.
-    pub(in crate::node) fn withdraw_instances(&mut self, around: Surroundings<'_>) {
+    pub(in crate::node) fn withdraw_instances(&mut self, around: NamingContext<'_>) {
         let own = around.registry.of_owner(Kind::Service, around.own().node);
         let live = own.filter(|record| !record.is_tombstone());
         self.outputs.extend(live.map(|record| NamingOutput::Withdraw(record.key())));

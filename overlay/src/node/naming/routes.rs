@@ -21,7 +21,7 @@ pub use exit::{ExitState, ExitView};
 pub use host::HostRoutes;
 pub use view::{RouteView, RouterView};
 
-use super::{Naming, Surroundings};
+use super::{Naming, NamingContext};
 use crate::limits::ROUND_TRIP_INTERVAL;
 use crate::members::Members;
 use crate::node::Event;
@@ -153,7 +153,7 @@ impl Naming {
     pub(in crate::node) fn handle_offers(
         &mut self,
         mut offers: Vec<AdvertisedRoute>,
-        around: Surroundings<'_>,
+        around: NamingContext<'_>,
     ) {
         offers.sort_unstable();
         self.subnets.own = offers;
@@ -172,7 +172,7 @@ impl Naming {
     }
 
     /// Publishes our advertised routes if they have changed. A node that has never advertised any publishes no record.
-    pub(in crate::node) fn announce_offers(&mut self, around: Surroundings<'_>) {
+    pub(in crate::node) fn announce_offers(&mut self, around: NamingContext<'_>) {
         let node = around.own().node;
         let key = Key { kind: Kind::Routes, owner: node, name: String::new() };
         let content = Content::Routes { node, offers: self.subnets.own.clone() };
@@ -214,7 +214,7 @@ impl Naming {
     }
 
     /// Checks which router is nearest, for prefixes with several.
-    pub(super) fn review_routers(&mut self, around: Surroundings<'_>, now: Instant) {
+    pub(super) fn review_routers(&mut self, around: NamingContext<'_>, now: Instant) {
         if self.subnets.deadline().is_some_and(|at| now >= at) {
             self.subnets.next_look = now + ROUND_TRIP_INTERVAL;
             let choice = |(prefix, state): (&IpNet, &RouteState)| match state {
@@ -235,7 +235,7 @@ impl Naming {
     pub(in crate::node) fn refresh_routes(
         &mut self,
         routes: &mut Routes,
-        around: Surroundings<'_>,
+        around: NamingContext<'_>,
     ) -> RouteChanges {
         self.routes_are_old = false;
         let mut changes = RouteChanges { events: self.judge_routes(around), host: None };
@@ -252,7 +252,7 @@ impl Naming {
         changes
     }
 
-    fn judge_routes(&mut self, around: Surroundings<'_>) -> Vec<Event> {
+    fn judge_routes(&mut self, around: NamingContext<'_>) -> Vec<Event> {
         let routers = if around.is_revoked { BTreeMap::new() } else { around.members.routers() };
         let before = std::mem::take(&mut self.subnets.judged);
         let mut events = vec![];
@@ -272,7 +272,7 @@ impl Naming {
         events
     }
 
-    fn judge(&self, prefix: &IpNet, current: Option<NodeId>, around: Surroundings<'_>) -> RouteState {
+    fn judge(&self, prefix: &IpNet, current: Option<NodeId>, around: NamingContext<'_>) -> RouteState {
         let own = around.own();
         let is_served = own.prefixes.contains(prefix) && self.subnets.offer(&own.node, prefix).is_some();
         if around.members.network_met_by(prefix).is_some() {
@@ -287,7 +287,7 @@ impl Naming {
 
     /// The best router among those that are approved and advertise the prefix: first by how certain it is that a router
     /// answers, then by round trip. The current one stays unless another is clearly nearer.
-    fn nearest(&self, prefix: &IpNet, current: Option<NodeId>, around: Surroundings<'_>) -> Option<NodeId> {
+    fn nearest(&self, prefix: &IpNet, current: Option<NodeId>, around: NamingContext<'_>) -> Option<NodeId> {
         let usable = |node: &NodeId| {
             let claims = around.members.chain(node)?.claims();
             let is_approved = claims.prefixes.contains(prefix);
@@ -301,7 +301,7 @@ impl Naming {
         }
     }
 
-    fn add_subnets(&self, routes: &mut Routes, around: Surroundings<'_>) {
+    fn add_subnets(&self, routes: &mut Routes, around: NamingContext<'_>) {
         let position = |node: &NodeId| around.peers.get(node).map(|peer| peer.position);
         let routers = around.members.routers();
         let served = self.subnets.told.served.iter();

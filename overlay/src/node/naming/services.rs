@@ -1,7 +1,7 @@
 //! Services: the commands that publish and withdraw them on this node.
 
 use super::publishing::{PublishedService, content_of};
-use super::{Naming, NamingOutput, Surroundings};
+use super::{Naming, NamingContext, NamingOutput};
 use crate::service::Publication;
 use crate::state::{StateFile, encode_services};
 use ed25519_dalek::SigningKey;
@@ -81,7 +81,7 @@ impl Naming {
     pub(in crate::node) fn publish(
         &mut self,
         publication: Publication,
-        around: Surroundings<'_>,
+        around: NamingContext<'_>,
         now: Instant,
     ) -> Result<(), PublishError> {
         self.check_publication(&publication, around)?;
@@ -95,7 +95,7 @@ impl Naming {
     pub(in crate::node) fn publish_configured(
         &mut self,
         publication: Publication,
-        around: Surroundings<'_>,
+        around: NamingContext<'_>,
         now: Instant,
     ) -> Result<(), PublishError> {
         match self.check_publication(&publication, around) {
@@ -112,7 +112,7 @@ impl Naming {
         &mut self,
         name: &Name,
         version: Option<&Version>,
-        around: Surroundings<'_>,
+        around: NamingContext<'_>,
         now: Instant,
     ) -> Result<(), PublishError> {
         if self.publishing.offered.remove(&(name.clone(), version.cloned())).is_none() {
@@ -166,7 +166,7 @@ impl Naming {
     fn check_publication(
         &self,
         publication: &Publication,
-        around: Surroundings<'_>,
+        around: NamingContext<'_>,
     ) -> Result<(), PublishError> {
         let Publication { name, version, port, labels, ttl_s, sharing, .. } = publication;
         let own = around.own().node;
@@ -207,7 +207,7 @@ impl Naming {
         &self,
         name: &Name,
         version: Option<&Version>,
-        around: Surroundings<'_>,
+        around: NamingContext<'_>,
     ) -> Result<(), PublishError> {
         let own = around.own().node;
         let offered = &self.publishing.offered;

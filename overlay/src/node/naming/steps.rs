@@ -4,7 +4,7 @@
 //! published. The work is therefore divided into steps, and the Node carries out the outputs of each step before the next.
 
 use super::services::NameStatus;
-use super::{Facts, Naming, Surroundings};
+use super::{Facts, Naming, NamingContext};
 use crate::node::WaitReason;
 use crate::random::Random;
 use std::time::Instant;
@@ -60,7 +60,7 @@ impl Naming {
     /// this again.
     pub(in crate::node) fn handle_timeout(
         &mut self,
-        around: Surroundings<'_>,
+        around: NamingContext<'_>,
         facts: Facts<'_>,
         random: &mut Random,
         now: Instant,

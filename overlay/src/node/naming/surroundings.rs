@@ -11,7 +11,7 @@ use wire::{Claims, Name, NodeId, Shard, ShardKey};
 
 /// The state of the other components, as far as naming reads it.
 #[derive(Clone, Copy)]
-pub(in crate::node) struct Surroundings<'a> {
+pub(in crate::node) struct NamingContext<'a> {
     /// All credentials and revocations.
     pub(in crate::node) members: &'a Members,
     /// Whether this node was revoked.
@@ -28,7 +28,7 @@ pub(in crate::node) struct Surroundings<'a> {
     pub(in crate::node) is_ipv4_only: bool,
 }
 
-impl<'a> Surroundings<'a> {
+impl<'a> NamingContext<'a> {
     /// The claims in this node's credential.
     pub(super) fn own(&self) -> &'a Claims {
         self.members.own().claims()

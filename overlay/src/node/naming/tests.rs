@@ -58,10 +58,10 @@ struct Others {
 }
 
 impl Others {
-    fn around(&self) -> Surroundings<'_> {
+    fn around(&self) -> NamingContext<'_> {
         let Self { members, is_revoked, registry, peers, topology } = self;
         let is_revoked = *is_revoked;
-        Surroundings { members, is_revoked, invites: &[], registry, peers, topology, is_ipv4_only: false }
+        NamingContext { members, is_revoked, invites: &[], registry, peers, topology, is_ipv4_only: false }
     }
 }
 
@@ -129,7 +129,7 @@ impl World {
         identity
     }
 
-    fn enter<T>(&mut self, call: impl FnOnce(&mut Naming, Surroundings<'_>, Instant) -> T) -> T {
+    fn enter<T>(&mut self, call: impl FnOnce(&mut Naming, NamingContext<'_>, Instant) -> T) -> T {
         let result = call(&mut self.naming, self.others.around(), self.now);
         self.carry_out();
         result

@@ -1,6 +1,6 @@
 //! Rebuilds the DNS zone when names have changed, or the order of instances because round trips have changed.
 
-use super::{Facts, Naming, NamingOutput, Surroundings};
+use super::{Facts, Naming, NamingContext, NamingOutput};
 use crate::limits::{ROUND_TRIP_INTERVAL, ZONE_PAUSE, ZONE_PAUSE_PER_SERVICE};
 use crate::members::Members;
 use crate::peer::PeerState;
@@ -54,7 +54,7 @@ impl ZoneState {
 
 impl Naming {
     /// Measures round trips and rebuilds the zone, if either is due.
-    pub(super) fn review_zone(&mut self, around: Surroundings<'_>, facts: Facts<'_>, now: Instant) {
+    pub(super) fn review_zone(&mut self, around: NamingContext<'_>, facts: Facts<'_>, now: Instant) {
         if self.zone_deadline().is_none_or(|at| now < at) {
             return;
         }
@@ -82,7 +82,7 @@ impl Naming {
     /// Builds the zone for callers that read it before the first poll. The next one is due without a pause.
     pub(in crate::node) fn make_first_zone(
         &mut self,
-        around: Surroundings<'_>,
+        around: NamingContext<'_>,
         facts: Facts<'_>,
         now: Instant,
     ) {
@@ -91,7 +91,7 @@ impl Naming {
     }
 
     /// Builds the zone, and publishes it if it has changed.
-    fn make_zone(&mut self, around: Surroundings<'_>, facts: Facts<'_>, now: Instant) {
+    fn make_zone(&mut self, around: NamingContext<'_>, facts: Facts<'_>, now: Instant) {
         self.zone.is_old = false;
         self.zone.made = Some(now);
         let members = around.members.iter().filter(|_| !around.is_revoked);
@@ -115,7 +115,7 @@ impl Naming {
     }
 
     /// A zone that contains only this service name.
-    pub(in crate::node) fn zone_of(&mut self, name: &Name, around: Surroundings<'_>) -> Arc<Zone> {
+    pub(in crate::node) fn zone_of(&mut self, name: &Name, around: NamingContext<'_>) -> Arc<Zone> {
         // Include our own node, which serves the zone.
         let own = around.own().node;
         let nodes = self.services.nodes_of(name).chain([own]);
@@ -139,7 +139,7 @@ impl Naming {
 }
 
 /// Members without IPv6, possibly including this node.
-fn ipv4_only(around: Surroundings<'_>) -> BTreeSet<NodeId> {
+fn ipv4_only(around: NamingContext<'_>) -> BTreeSet<NodeId> {
     let own = around.is_ipv4_only.then(|| around.own().node);
     let others = around.topology.states().filter(|(_, state)| state.is_ipv4_only).map(|(node, _)| *node);
     others.chain(own).collect()

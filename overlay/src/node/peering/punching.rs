@@ -30,7 +30,7 @@ use wire::record::CANDIDATES_MAX;
 #[derive(Default)]
 pub(crate) struct Punching {
     pub(crate) escalation: Escalation,
-    state: State,
+    state: PunchingState,
     relayed_since: Option<(Instant, u64)>,
     /// Bytes of packets exchanged with the peer, at the last check.
     traffic: u64,
@@ -43,7 +43,7 @@ pub(crate) struct Punching {
 }
 
 #[derive(Default)]
-enum State {
+enum PunchingState {
     #[default]
     Idle,
     /// We have sent a request.
@@ -77,10 +77,10 @@ impl Punching {
     /// The next deadline of the search for a direct path.
     pub(super) fn deadline(&self, now: Instant) -> Option<Instant> {
         match &self.state {
-            State::Running(running) => Some(running.next),
-            State::Called { since, .. } => Some(*since + CALL_TIME),
-            State::Answering { until, .. } => Some(*until),
-            State::Idle => {
+            PunchingState::Running(running) => Some(running.next),
+            PunchingState::Called { since, .. } => Some(*since + CALL_TIME),
+            PunchingState::Answering { until, .. } => Some(*until),
+            PunchingState::Idle => {
                 let (since, _) = self.relayed_since?;
                 let is_hard = self.escalation.is_hard();
                 let hard = if is_hard { since + RELAYED_BEFORE_HARD } else { since };
@@ -99,9 +99,9 @@ impl Punching {
     /// Whether a hard attempt is in progress or about to start.
     fn is_hard(&self) -> bool {
         match &self.state {
-            State::Running(running) => running.strategy.is_hard(),
-            State::Called { is_hard, .. } | State::Answering { is_hard, .. } => *is_hard,
-            State::Idle => false,
+            PunchingState::Running(running) => running.strategy.is_hard(),
+            PunchingState::Called { is_hard, .. } | PunchingState::Answering { is_hard, .. } => *is_hard,
+            PunchingState::Idle => false,
         }
     }
 }
@@ -116,9 +116,9 @@ impl Peering {
         if !is_relayed {
             peer.punching.relayed_since = None;
             peer.punching.next_look = None;
-            if matches!(peer.punching.state, State::Called { .. } | State::Answering { .. }) {
+            if matches!(peer.punching.state, PunchingState::Called { .. } | PunchingState::Answering { .. }) {
                 // There is a direct path now, or no session to send requests through.
-                peer.punching.state = State::Idle;
+                peer.punching.state = PunchingState::Idle;
             }
             return self.release_held_socket(node, primary, now);
         }
@@ -129,17 +129,17 @@ impl Peering {
             peer.punching.escalation.handle_use();
         }
         match &peer.punching.state {
-            State::Called { since, .. } if now >= *since + CALL_TIME => {
-                peer.punching.state = State::Idle;
+            PunchingState::Called { since, .. } if now >= *since + CALL_TIME => {
+                peer.punching.state = PunchingState::Idle;
                 peer.punching.next_call = Some(now + CALL_PAUSE);
             }
-            State::Answering { until, .. } if now >= *until => self.answer_call(node, context, now),
-            State::Idle if peer.punching.next_look.is_none_or(|at| now >= at) => {
+            PunchingState::Answering { until, .. } if now >= *until => self.answer_call(node, context, now),
+            PunchingState::Idle if peer.punching.next_look.is_none_or(|at| now >= at) => {
                 peer.punching.next_look = Some(now + CALL_PAUSE / 10);
                 self.call(node, context, now);
             }
-            State::Idle => {}
-            State::Called { .. } | State::Answering { .. } | State::Running(_) => {}
+            PunchingState::Idle => {}
+            PunchingState::Called { .. } | PunchingState::Answering { .. } | PunchingState::Running(_) => {}
         }
     }
 
@@ -165,7 +165,7 @@ impl Peering {
         let nonce = context.random.u64();
         if let Some(peer) = self.peers.get_mut(&node) {
             let is_hard = step.strategy.is_hard();
-            peer.punching.state = State::Called { nonce, since: now, level: step.level, is_hard };
+            peer.punching.state = PunchingState::Called { nonce, since: now, level: step.level, is_hard };
         }
         self.send_call(node, nonce, false, step.level, context, now);
     }
@@ -249,14 +249,14 @@ impl Peering {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         let punching = &mut peer.punching;
         match (&punching.state, called.is_answer) {
-            (State::Called { nonce, level, .. }, true) if *nonce == called.nonce => {
+            (PunchingState::Called { nonce, level, .. }, true) if *nonce == called.nonce => {
                 let level = *level;
                 punching.escalation.handle_sides(&ours, &theirs, now);
                 self.begin_punch(node, level, theirs, now + CALL_LEAD, context, now);
             }
             // Both sides have sent a request. The one from the node with the lower id counts.
-            (State::Called { .. }, false) if we_go_first => {}
-            (State::Idle | State::Called { .. }, false) => {
+            (PunchingState::Called { .. }, false) if we_go_first => {}
+            (PunchingState::Idle | PunchingState::Called { .. }, false) => {
                 punching.escalation.handle_sides(&ours, &theirs, now);
                 let Some(strategy) = punching.escalation.answer(level, now) else { return };
                 let is_hard = strategy.is_hard();
@@ -265,19 +265,25 @@ impl Peering {
                     return;
                 }
                 let (nonce, theirs) = (called.nonce, Box::new(theirs));
-                punching.state = State::Answering { nonce, level, theirs, until: now, is_hard };
+                punching.state = PunchingState::Answering { nonce, level, theirs, until: now, is_hard };
                 if self.needs_sample(strategy) && self.sample(context, now) {
                     self.answer_later(node, now);
                 }
             }
-            (State::Idle | State::Called { .. } | State::Answering { .. } | State::Running(_), _) => {}
+            (
+                PunchingState::Idle
+                | PunchingState::Called { .. }
+                | PunchingState::Answering { .. }
+                | PunchingState::Running(_),
+                _,
+            ) => {}
         }
     }
 
     fn answer_later(&mut self, node: NodeId, now: Instant) {
         let at = now + crate::limits::SAMPLE_TIME / 2;
         if let Some(peer) = self.peers.get_mut(&node)
-            && let State::Answering { until, .. } = &mut peer.punching.state
+            && let PunchingState::Answering { until, .. } = &mut peer.punching.state
         {
             *until = at;
         }
@@ -285,7 +291,8 @@ impl Peering {
 
     fn answer_call(&mut self, node: NodeId, context: &mut Context<'_>, now: Instant) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
-        let State::Answering { nonce, level, theirs, .. } = std::mem::take(&mut peer.punching.state) else {
+        let PunchingState::Answering { nonce, level, theirs, .. } = std::mem::take(&mut peer.punching.state)
+        else {
             return;
         };
         // The answer arrives after half a round trip. Both sides start then.

@@ -2,7 +2,7 @@
 
 use hyper::Request;
 
-use super::super::auth::{Auth, Refusal, Wish};
+use super::super::auth::{Auth, AuthError, Resource};
 
 struct House {
     auth: Auth,
@@ -19,11 +19,11 @@ impl House {
     fn opened() -> Self {
         let mut house = Self::new();
         let path = format!("/?token={}", house.token);
-        assert_eq!(house.ask("GET", &path, &[("host", "127.0.0.1:8080")]), Ok(Wish::Cookie));
+        assert_eq!(house.ask("GET", &path, &[("host", "127.0.0.1:8080")]), Ok(Resource::Cookie));
         house
     }
 
-    fn ask(&mut self, method: &str, path: &str, headers: &[(&str, &str)]) -> Result<Wish, Refusal> {
+    fn ask(&mut self, method: &str, path: &str, headers: &[(&str, &str)]) -> Result<Resource, AuthError> {
         let mut request = Request::builder().method(method).uri(path);
         for (name, value) in headers {
             request = request.header(*name, *value);
@@ -32,7 +32,7 @@ impl House {
     }
 
     /// Sends a request with the valid cookie and these additional headers.
-    fn ask_known(&mut self, path: &str, headers: &[(&str, &str)]) -> Result<Wish, Refusal> {
+    fn ask_known(&mut self, path: &str, headers: &[(&str, &str)]) -> Result<Resource, AuthError> {
         let cookie = self.auth.cookie();
         let cookie = cookie.split(';').next().unwrap();
         self.ask("GET", path, &[&[("cookie", cookie)], headers].concat())
@@ -48,42 +48,46 @@ fn the_token_is_long_and_opens_once() {
     assert_ne!(house.token, House::new().token);
     let path = format!("/?token={}", house.token);
     for wrong in ["", "0", &path[9..], &format!("{}0", &path[8..]), &"0".repeat(64)] {
-        assert_eq!(house.ask("GET", &format!("/?token={wrong}"), &[HERE]), Err(Refusal::Token), "{wrong}");
+        assert_eq!(house.ask("GET", &format!("/?token={wrong}"), &[HERE]), Err(AuthError::Token), "{wrong}");
     }
-    assert_eq!(house.ask("GET", &path, &[HERE]), Ok(Wish::Cookie));
-    assert_eq!(house.ask("GET", &path, &[HERE]), Err(Refusal::Used));
-    assert_eq!(house.ask_known(&path, &[HERE]), Err(Refusal::Used), "not even for who has the cookie");
+    assert_eq!(house.ask("GET", &path, &[HERE]), Ok(Resource::Cookie));
+    assert_eq!(house.ask("GET", &path, &[HERE]), Err(AuthError::Used));
+    assert_eq!(house.ask_known(&path, &[HERE]), Err(AuthError::Used), "not even for who has the cookie");
 }
 
 #[test]
 fn who_was_refused_for_another_reason_has_not_used_the_token_up() {
     let mut house = House::new();
     let path = format!("/?token={}", house.token);
-    assert_eq!(house.ask("GET", &path, &[("host", "evil.example:8080")]), Err(Refusal::Host));
-    assert_eq!(house.ask("HEAD", &path, &[HERE]), Err(Refusal::Method), "a preview");
-    assert_eq!(house.ask("GET", &path, &[HERE, ("origin", "http://evil.example")]), Err(Refusal::Origin));
-    assert_eq!(house.ask("GET", &path, &[HERE]), Ok(Wish::Cookie));
+    assert_eq!(house.ask("GET", &path, &[("host", "evil.example:8080")]), Err(AuthError::Host));
+    assert_eq!(house.ask("HEAD", &path, &[HERE]), Err(AuthError::Method), "a preview");
+    assert_eq!(house.ask("GET", &path, &[HERE, ("origin", "http://evil.example")]), Err(AuthError::Origin));
+    assert_eq!(house.ask("GET", &path, &[HERE]), Ok(Resource::Cookie));
 }
 
 #[test]
 fn the_cookie_opens_all_that_there_is_and_nothing_opens_without() {
     let mut house = House::opened();
     for (path, wish) in [
-        ("/", Wish::Page),
-        ("/page.css", Wish::Style),
-        ("/page.js", Wish::Script),
-        ("/state.json", Wish::State),
-        ("/state.json?x", Wish::State),
+        ("/", Resource::Page),
+        ("/page.css", Resource::Style),
+        ("/page.js", Resource::Script),
+        ("/state.json", Resource::State),
+        ("/state.json?x", Resource::State),
     ] {
         assert_eq!(house.ask_known(path, &[HERE]), Ok(wish));
-        assert_eq!(house.ask("GET", path, &[HERE]), Err(Refusal::Cookie));
+        assert_eq!(house.ask("GET", path, &[HERE]), Err(AuthError::Cookie));
         for cookie in ["hopmesh-8080=", "hopmesh-8080=0123", "hopmesh-8081=x; a=b", "hopmesh-8080"] {
-            assert_eq!(house.ask("GET", path, &[HERE, ("cookie", cookie)]), Err(Refusal::Cookie), "{cookie}");
+            assert_eq!(
+                house.ask("GET", path, &[HERE, ("cookie", cookie)]),
+                Err(AuthError::Cookie),
+                "{cookie}"
+            );
         }
     }
-    assert_eq!(house.ask_known("/", &[HERE, ("cookie", "theme=dark; hopmesh-80=1")]), Ok(Wish::Page));
-    assert_eq!(house.ask_known("/../etc/passwd", &[HERE]), Err(Refusal::Path));
-    assert_eq!(house.ask("GET", "/nothing", &[HERE]), Err(Refusal::Cookie), "strangers learn no names");
+    assert_eq!(house.ask_known("/", &[HERE, ("cookie", "theme=dark; hopmesh-80=1")]), Ok(Resource::Page));
+    assert_eq!(house.ask_known("/../etc/passwd", &[HERE]), Err(AuthError::Path));
+    assert_eq!(house.ask("GET", "/nothing", &[HERE]), Err(AuthError::Cookie), "strangers learn no names");
     let cookie = house.auth.cookie();
     assert!(cookie.contains("HttpOnly") && cookie.contains("SameSite=Strict"), "{cookie}");
     assert!(!cookie.contains(&house.token));
@@ -93,7 +97,7 @@ fn the_cookie_opens_all_that_there_is_and_nothing_opens_without() {
 fn only_our_own_names_are_meant() {
     let mut house = House::opened();
     for host in ["127.0.0.1:8080", "localhost:8080", "LOCALHOST:8080"] {
-        assert_eq!(house.ask_known("/", &[("host", host)]), Ok(Wish::Page));
+        assert_eq!(house.ask_known("/", &[("host", host)]), Ok(Resource::Page));
     }
     for host in [
         "127.0.0.1",
@@ -103,12 +107,12 @@ fn only_our_own_names_are_meant() {
         "localhost:8080.evil.example",
         "",
     ] {
-        assert_eq!(house.ask_known("/", &[("host", host)]), Err(Refusal::Host), "{host}");
+        assert_eq!(house.ask_known("/", &[("host", host)]), Err(AuthError::Host), "{host}");
     }
-    assert_eq!(house.ask_known("/", &[]), Err(Refusal::Host));
-    assert_eq!(house.ask_known("/", &[HERE, ("host", "evil.example")]), Err(Refusal::Host));
-    assert_eq!(house.ask_known("http://evil.example/", &[HERE]), Err(Refusal::Host));
-    assert_eq!(house.ask_known("http://127.0.0.1:8080/", &[HERE]), Ok(Wish::Page));
+    assert_eq!(house.ask_known("/", &[]), Err(AuthError::Host));
+    assert_eq!(house.ask_known("/", &[HERE, ("host", "evil.example")]), Err(AuthError::Host));
+    assert_eq!(house.ask_known("http://evil.example/", &[HERE]), Err(AuthError::Host));
+    assert_eq!(house.ask_known("http://127.0.0.1:8080/", &[HERE]), Ok(Resource::Page));
 }
 
 #[test]
@@ -117,7 +121,7 @@ fn other_pages_get_nothing_though_the_browser_sends_the_cookie() {
     let fine =
         [("origin", "http://127.0.0.1:8080"), ("sec-fetch-site", "same-origin"), ("sec-fetch-site", "none")];
     for header in fine {
-        assert_eq!(house.ask_known("/state.json", &[HERE, header]), Ok(Wish::State), "{header:?}");
+        assert_eq!(house.ask_known("/state.json", &[HERE, header]), Ok(Resource::State), "{header:?}");
     }
     for header in [
         ("origin", "null"),
@@ -127,7 +131,7 @@ fn other_pages_get_nothing_though_the_browser_sends_the_cookie() {
         ("sec-fetch-site", "cross-site"),
         ("sec-fetch-site", "same-site"),
     ] {
-        assert_eq!(house.ask_known("/state.json", &[HERE, header]), Err(Refusal::Origin), "{header:?}");
+        assert_eq!(house.ask_known("/state.json", &[HERE, header]), Err(AuthError::Origin), "{header:?}");
     }
 }
 
@@ -135,6 +139,6 @@ fn other_pages_get_nothing_though_the_browser_sends_the_cookie() {
 fn nothing_is_taken_but_questions() {
     let mut house = House::opened();
     for method in ["POST", "PUT", "DELETE", "OPTIONS", "CONNECT", "HEAD", "BREW"] {
-        assert_eq!(house.ask(method, "/", &[HERE]), Err(Refusal::Method), "{method}");
+        assert_eq!(house.ask(method, "/", &[HERE]), Err(AuthError::Method), "{method}");
     }
 }

@@ -1,7 +1,7 @@
 //! Answers of peers to our lookups, and ours to theirs.
 
 use super::super::leases::{believed_age, has_expired, may_sign};
-use super::{Answer, Queried, State};
+use super::{Answer, LookupState, Queried};
 use crate::drops::DropReason;
 use crate::limits::TOLD_PER_SECOND;
 use crate::node::directory::{Context, Directory, DirectoryOutput};
@@ -77,9 +77,9 @@ impl Directory {
         let Some((name, asked)) = place else {
             return self.push(DirectoryOutput::Dropped(DropReason::Control));
         };
-        let State::Answering(records) = &mut asked.state else { return };
+        let LookupState::Answering(records) = &mut asked.state else { return };
         let Some(count) = count.filter(|count| *count <= FOUND_MAX) else {
-            asked.state = State::Ignorant;
+            asked.state = LookupState::Ignorant;
             return self.lookups.next = Some(now);
         };
         if let Some(bytes) = record {
@@ -94,7 +94,7 @@ impl Directory {
                 }
                 Ok(_) | Err(_) => {
                     // Do not trust the other records of a member that sends an invalid one.
-                    asked.state = State::Ignorant;
+                    asked.state = LookupState::Ignorant;
                     self.lookups.next = Some(now);
                     return self.push(DirectoryOutput::Dropped(DropReason::Record));
                 }
@@ -104,7 +104,7 @@ impl Directory {
             let records = std::mem::take(records);
             let entry =
                 |record: &Record| HaveEntry { key: record.key_hash(), sequence: record.body().sequence };
-            asked.state = State::Complete(records.iter().map(|(record, ..)| entry(record)).collect());
+            asked.state = LookupState::Complete(records.iter().map(|(record, ..)| entry(record)).collect());
             if let Some(ask) = self.lookups.names.get_mut(&name).and_then(|sought| sought.ask.as_mut()) {
                 ask.complete.get_or_insert(now);
             }

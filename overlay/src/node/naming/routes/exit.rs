@@ -3,7 +3,7 @@
 //! The choice remains valid while the exit is unavailable; packets to the internet are dropped then. The host decides
 //! which of this machine's packets enter the mesh at all (`src/exit`).
 
-use super::{Naming, Surroundings};
+use super::{Naming, NamingContext};
 use crate::tables::{ByFamily, Routes};
 use ipnet::IpNet;
 use wire::record::AdvertisedRoute;
@@ -50,12 +50,12 @@ impl Naming {
     }
 
     /// The exit that this machine has chosen.
-    pub(in crate::node) fn exit(&self, around: Surroundings<'_>) -> Option<ExitView> {
+    pub(in crate::node) fn exit(&self, around: NamingContext<'_>) -> Option<ExitView> {
         self.subnets.exit.map(|node| self.exit_view(node, around))
     }
 
     /// All exits of other nodes, and the chosen one even if it is unavailable, ordered by name.
-    pub(in crate::node) fn exits(&self, around: Surroundings<'_>) -> Vec<ExitView> {
+    pub(in crate::node) fn exits(&self, around: NamingContext<'_>) -> Vec<ExitView> {
         let own = around.own().node;
         let others = self.subnets.offers.keys().filter(|node| **node != own && self.is_exit(node));
         let mut nodes: Vec<NodeId> = others.copied().collect();
@@ -66,7 +66,7 @@ impl Naming {
     }
 
     /// One sentence if packets to the internet are being dropped.
-    pub(in crate::node) fn exit_problem(&self, around: Surroundings<'_>) -> Option<String> {
+    pub(in crate::node) fn exit_problem(&self, around: NamingContext<'_>) -> Option<String> {
         let ExitView { name, state, .. } = self.exit(around)?;
         let why = match state {
             ExitState::Reached => return None,
@@ -79,7 +79,7 @@ impl Naming {
         ))
     }
 
-    fn exit_view(&self, node: NodeId, around: Surroundings<'_>) -> ExitView {
+    fn exit_view(&self, node: NodeId, around: NamingContext<'_>) -> ExitView {
         let is_reached =
             around.peers.get(&node).is_some_and(|peer| peer.is_connected() && !peer.paths.is_overdue());
         let state = if around.credentials(&node).is_none() {
@@ -106,7 +106,7 @@ impl Naming {
     }
 
     /// Adds to the workers' routes the exit that we use, and the address families for which we are one.
-    pub(super) fn add_exits(&self, routes: &mut Routes, around: Surroundings<'_>) {
+    pub(super) fn add_exits(&self, routes: &mut Routes, around: NamingContext<'_>) {
         routes.network = around.own().network_prefixes().to_vec();
         routes.is_exit = families(self.subnets.told.served.iter());
         // If the node is no longer a member, it has no advertised routes.

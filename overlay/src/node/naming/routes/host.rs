@@ -6,7 +6,7 @@
 //! approved subnets without a route  ──▶ dropped
 //! ```
 
-use super::{Naming, RouteRefusal, RouteState, Surroundings};
+use super::{Naming, NamingContext, RouteRefusal, RouteState};
 use crate::members::Members;
 use ipnet::IpNet;
 use std::collections::BTreeSet;
@@ -32,7 +32,7 @@ pub struct HostRoutes {
 }
 
 impl Naming {
-    pub(super) fn host_routes(&self, around: Surroundings<'_>) -> HostRoutes {
+    pub(super) fn host_routes(&self, around: NamingContext<'_>) -> HostRoutes {
         let of = |wanted: fn(&RouteState) -> bool| {
             self.subnets.judged.iter().filter(move |(_, state)| wanted(state)).map(|(prefix, _)| *prefix)
         };

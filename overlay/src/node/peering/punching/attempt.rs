@@ -1,7 +1,7 @@
 //! One attempt: both sides send probes at the same time, until one arrives.
 
 use super::sockets::{PUNCH_FIRST, PUNCH_SOCKETS, free_range, range_of};
-use super::{Running, State};
+use super::{PunchingState, Running};
 use crate::limits::{CALL_PAUSE, PUNCH_CLOSE_DELAY};
 use crate::node::Output;
 use crate::node::peering::{Context, Peering};
@@ -26,7 +26,7 @@ impl Peering {
         if strategy.is_hard() && self.is_punching_hard(&node) {
             // The attempt is harder than the peer's records suggested.
             if let Some(peer) = self.peers.get_mut(&node) {
-                peer.punching.state = State::Idle;
+                peer.punching.state = PunchingState::Idle;
                 peer.punching.next_call = Some(now + CALL_PAUSE);
             }
             return;
@@ -45,7 +45,7 @@ impl Peering {
             PunchParams { ours, theirs, strategy: means, first_socket, seed, start, is_double: false };
         if let Some(peer) = self.peers.get_mut(&node) {
             let punch = Punch::new(&params);
-            peer.punching.state = State::Running(Box::new(Running {
+            peer.punching.state = PunchingState::Running(Box::new(Running {
                 punch,
                 first_socket,
                 token,
@@ -62,7 +62,7 @@ impl Peering {
     pub(super) fn run_punch(&mut self, node: NodeId, context: &Context<'_>, now: Instant) {
         loop {
             let Some(peer) = self.peers.get_mut(&node) else { return };
-            let State::Running(running) = &mut peer.punching.state else { return };
+            let PunchingState::Running(running) = &mut peer.punching.state else { return };
             let token = running.token;
             match running.punch.poll_output(now) {
                 PunchOutput::OpenSockets { first, count } => {
@@ -89,7 +89,7 @@ impl Peering {
 
     fn end_punch(&mut self, node: NodeId, result: PunchResult, now: Instant) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
-        let State::Running(running) = std::mem::take(&mut peer.punching.state) else { return };
+        let PunchingState::Running(running) = std::mem::take(&mut peer.punching.state) else { return };
         let Running { punch, level, strategy, begun, .. } = *running;
         let lasted = now.saturating_duration_since(begun);
         peer.punching
@@ -106,7 +106,8 @@ impl Peering {
     /// Handles an authenticated ping, which may be one of the peer's probes.
     pub(in crate::node::peering) fn note_probe(&mut self, node: NodeId, remote: Remote, now: Instant) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
-        if let (State::Running(running), Remote::Udp { socket, address }) = (&mut peer.punching.state, remote)
+        if let (PunchingState::Running(running), Remote::Udp { socket, address }) =
+            (&mut peer.punching.state, remote)
         {
             running.punch.handle_probe(socket, address, now);
             running.next = now;
@@ -122,7 +123,8 @@ impl Peering {
         now: Instant,
     ) -> bool {
         let Some(peer) = self.peers.get_mut(&node) else { return false };
-        let (State::Running(running), Remote::Udp { socket, address }) = (&mut peer.punching.state, remote)
+        let (PunchingState::Running(running), Remote::Udp { socket, address }) =
+            (&mut peer.punching.state, remote)
         else {
             return false;
         };

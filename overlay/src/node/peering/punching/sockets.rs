@@ -1,6 +1,6 @@
 //! The sockets of attempts: each has a range of socket ids of its own.
 
-use super::{Punching, State};
+use super::{Punching, PunchingState};
 use crate::node::Output;
 use crate::node::peering::Peering;
 use crate::peer::Peer;
@@ -29,8 +29,8 @@ impl Punching {
     /// Ranges with open sockets: that of the attempt in progress, and that of the successful socket.
     pub(super) fn ranges(&self) -> impl Iterator<Item = u16> {
         let running = match &self.state {
-            State::Running(running) => Some(running.first_socket),
-            State::Idle | State::Called { .. } | State::Answering { .. } => None,
+            PunchingState::Running(running) => Some(running.first_socket),
+            PunchingState::Idle | PunchingState::Called { .. } | PunchingState::Answering { .. } => None,
         };
         running.into_iter().chain(self.held).map(range_of)
     }
