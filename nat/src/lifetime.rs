@@ -33,7 +33,7 @@ pub enum LifetimeOutput {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum LifetimeState {
     /// There is no spare socket.
-    Resting { until: Instant },
+    Idle { until: Instant },
     /// Pings are sent from the spare socket; `answered` counts the answers.
     Priming { answered: u32, tries: u32, next: Instant },
     /// The spare socket is idle.
@@ -61,7 +61,7 @@ impl Lifetime {
     #[must_use]
     pub fn new(now: Instant) -> Self {
         Self {
-            state: LifetimeState::Resting { until: now },
+            state: LifetimeState::Idle { until: now },
             held: KEEPALIVE_FIRST,
             is_proved: false,
             tested: KEEPALIVE_FIRST + 1,
@@ -85,7 +85,7 @@ impl Lifetime {
     /// that network.
     pub fn handle_local_change(&mut self, now: Instant) {
         let state = match self.state {
-            LifetimeState::Resting { .. } => LifetimeState::Resting { until: now },
+            LifetimeState::Idle { .. } => LifetimeState::Idle { until: now },
             LifetimeState::Priming { .. }
             | LifetimeState::Silent { .. }
             | LifetimeState::Asking { .. }
@@ -119,8 +119,8 @@ impl Lifetime {
     /// Returns the next action.
     pub fn poll_output(&mut self, now: Instant) -> LifetimeOutput {
         match self.state {
-            LifetimeState::Resting { until } if now < until => LifetimeOutput::Wait(until),
-            LifetimeState::Resting { .. } => {
+            LifetimeState::Idle { until } if now < until => LifetimeOutput::Wait(until),
+            LifetimeState::Idle { .. } => {
                 self.state = LifetimeState::Priming { answered: 0, tries: 0, next: now };
                 LifetimeOutput::OpenSocket
             }
@@ -143,7 +143,7 @@ impl Lifetime {
             }
             LifetimeState::Asking { tries, .. } => self.ask(tries + 1, now),
             LifetimeState::Closing { until } => {
-                self.state = LifetimeState::Resting { until };
+                self.state = LifetimeState::Idle { until };
                 LifetimeOutput::CloseSocket
             }
         }

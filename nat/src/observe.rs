@@ -36,7 +36,7 @@ pub enum DialBack {
 
 #[derive(Debug, Clone, Copy)]
 struct Observation {
-    witness: Observer,
+    observer: Observer,
     /// The observer's address to which we sent.
     asked: SocketAddr,
     socket: SocketId,
@@ -82,7 +82,7 @@ impl Observations {
     /// An observer, to which we sent at `asked` from this socket, saw it as `observed`.
     pub fn insert(
         &mut self,
-        witness: Observer,
+        observer: Observer,
         asked: SocketAddr,
         socket: SocketId,
         observed: SocketAddr,
@@ -96,14 +96,14 @@ impl Observations {
         let family = if asked.is_ipv4() { &mut self.v4 } else { &mut self.v6 };
         let list = if socket == SocketId::MAIN { &mut family.main } else { &mut family.samples };
         let is_same =
-            |known: &Observation| (known.witness, known.asked, known.socket) == (witness, asked, socket);
+            |known: &Observation| (known.observer, known.asked, known.socket) == (observer, asked, socket);
         let before = list.iter().find(|known| is_same(known) && known.observed == observed);
         let since = before.map_or(now, |known| known.since);
         list.retain(|known| !is_same(known) && now < known.at + OBSERVATION_LIFE);
         if list.len() == OBSERVATIONS_MAX {
             list.pop_front();
         }
-        list.push_back(Observation { witness, asked, socket, observed, at: now, since });
+        list.push_back(Observation { observer, asked, socket, observed, at: now, since });
         family.agreed = agreed(family, now);
     }
 
@@ -180,7 +180,7 @@ impl Observations {
         let ports = match mapping {
             Dependence::Unknown => Ports::Unknown,
             Dependence::EndpointIndependent => {
-                let port = only_witness(family, now).map(|seen| seen.address().port());
+                let port = only_observer(family, now).map(|seen| seen.address().port());
                 let port = port.or(majority(votes(family, now).map(|vote| vote.address().port())));
                 let is_preserved = port.is_some_and(|port| local.iter().any(|local| local.port() == port));
                 if is_preserved { Ports::Preserved } else { Ports::Fixed }
@@ -278,7 +278,7 @@ fn votes(family: &Family, now: Instant) -> impl Iterator<Item = &Observation> {
     let mut votes: Vec<&Observation> = Vec::new();
     for observation in live(&family.main, now).rev() {
         let is_heard = |vote: &&Observation| {
-            vote.witness == observation.witness || network(vote.asked) == network(observation.asked)
+            vote.observer == observation.observer || network(vote.asked) == network(observation.asked)
         };
         if votes.len() < VOTES_MAX && !votes.iter().any(is_heard) {
             votes.push(observation);
@@ -301,9 +301,9 @@ fn agreed(family: &Family, now: Instant) -> Option<Candidate> {
     let saying = |said: Candidate| live(&family.main, now).filter(move |seen| seen.observed == said);
     let is_said_since = |said: &Candidate, since: Option<Instant>| {
         let saying = || saying(*said).filter(|seen| since.is_none_or(|since| seen.at > since));
-        let witnesses: BTreeSet<_> = saying().map(|seen| seen.witness).collect();
+        let observers: BTreeSet<_> = saying().map(|seen| seen.observer).collect();
         let networks: BTreeSet<_> = saying().map(|seen| network(seen.asked)).collect();
-        witnesses.len().min(networks.len()) >= VOTES_MIN
+        observers.len().min(networks.len()) >= VOTES_MIN
     };
     let most = majority(votes(family, now).map(|vote| vote.observed));
     let first_said = most.and_then(|most| saying(most).map(|seen| seen.since).min());
@@ -316,14 +316,14 @@ fn agreed_ip(family: &Family, now: Instant) -> Option<IpAddr> {
 
 /// The latest observation, if all come from a single observer. Results based on it are sent only to peers that we
 /// contact.
-fn only_witness(family: &Family, now: Instant) -> Option<&Observation> {
+fn only_observer(family: &Family, now: Instant) -> Option<&Observation> {
     let latest = live(&family.main, now).next_back()?;
-    live(&family.main, now).all(|other| other.witness == latest.witness).then_some(latest)
+    live(&family.main, now).all(|other| other.observer == latest.observer).then_some(latest)
 }
 
 /// The address that the majority sees, or the only observer if there is just one.
 fn believed_ip(family: &Family, now: Instant) -> Option<IpAddr> {
-    agreed_ip(family, now).or_else(|| Some(only_witness(family, now)?.address().ip()))
+    agreed_ip(family, now).or_else(|| Some(only_observer(family, now)?.address().ip()))
 }
 
 /// Classifies the mapping from the observations of one observer at two of its ports. If they are identical, the mapping
@@ -342,18 +342,18 @@ fn mapping_at_two_ports(family: &Family, latest: &Observation, now: Instant) -> 
 /// Classifies the mapping from all observations of the main socket. An observer that sees another address than the
 /// majority is on our LAN, or lies.
 fn mapping(family: &Family, now: Instant) -> Dependence {
-    if let Some(latest) = only_witness(family, now) {
+    if let Some(latest) = only_observer(family, now) {
         return mapping_at_two_ports(family, latest, now);
     }
     let mut asked: BTreeMap<SocketAddr, SocketAddr> = BTreeMap::new();
-    let mut witnesses = BTreeSet::new();
+    let mut observers = BTreeSet::new();
     let agreed = agreed_ip(family, now);
     let counts = |seen: &&Observation| agreed.is_none_or(|ip| seen.address().ip() == ip);
     for observation in live(&family.main, now).filter(counts) {
         asked.insert(observation.asked, observation.address());
-        witnesses.insert(observation.witness);
+        observers.insert(observation.observer);
     }
-    if asked.len() < CLASS_MIN || witnesses.len() < 2 {
+    if asked.len() < CLASS_MIN || observers.len() < 2 {
         return Dependence::Unknown;
     }
     // A single deviating observation changes nothing, since its observer may lie.
@@ -378,7 +378,7 @@ fn mapping(family: &Family, now: Instant) -> Dependence {
 fn is_shared(said: &SocketAddr, family: &Family, now: Instant) -> bool {
     let saying = || live(&family.main, now).filter(|observation| observation.address() == *said);
     saying()
-        .any(|one| saying().any(|other| other.witness != one.witness && other.asked.ip() != one.asked.ip()))
+        .any(|one| saying().any(|other| other.observer != one.observer && other.asked.ip() != one.asked.ip()))
 }
 
 /// The part of an address that one owner may control: a /16, or a /32 in IPv6.

@@ -206,10 +206,13 @@ impl Punch {
 
     /// The probe that has been due for the longest time.
     fn probe(&mut self, now: Instant) -> Option<PunchOutput> {
-        let due = |train: &ProbeSequence| train.due(now).filter(|due| *due <= now);
-        let train =
-            self.sequences.iter_mut().filter(|train| due(train).is_some()).min_by_key(|train| due(train))?;
-        let (socket, address, ttl) = train.next(now);
+        let due = |sequence: &ProbeSequence| sequence.due(now).filter(|due| *due <= now);
+        let sequence = self
+            .sequences
+            .iter_mut()
+            .filter(|sequence| due(sequence).is_some())
+            .min_by_key(|sequence| due(sequence))?;
+        let (socket, address, ttl) = sequence.next(now);
         self.probes += 1;
         Some(PunchOutput::Probe { socket, address, ttl })
     }
@@ -217,7 +220,7 @@ impl Punch {
     fn next(&self, now: Instant) -> Instant {
         let backs =
             self.answered.iter().filter(|source| source.sent < ANSWERED_PROBES).map(|source| source.due);
-        let sequences = self.sequences.iter().filter_map(|train| train.due(now));
+        let sequences = self.sequences.iter().filter_map(|sequence| sequence.due(now));
         backs.chain(sequences).fold(self.end, Instant::min)
     }
 

@@ -31,20 +31,20 @@ fn main() -> Result<(), Box<dyn Error>> {
 fn drain(udp: &Udp, founder: SocketAddr, other: &mut Option<SocketAddr>, buffers: &mut ReceiveBuffers) {
     for _ in 0..BATCHES_MAX {
         // An error is the echo of something that was sent before.
-        let trains = udp.receive_batch(SocketId::MAIN, Family::V4, buffers).unwrap_or(0);
-        if trains == 0 {
+        let batches = udp.receive_batch(SocketId::MAIN, Family::V4, buffers).unwrap_or(0);
+        if batches == 0 {
             return;
         }
-        for position in 0..trains {
-            let train = buffers.train(position);
-            let to = if train.remote == founder { *other } else { Some(founder) };
-            if train.remote != founder {
-                *other = Some(train.remote);
+        for position in 0..batches {
+            let segment_batch = buffers.segment_batch(position);
+            let to = if segment_batch.remote == founder { *other } else { Some(founder) };
+            if segment_batch.remote != founder {
+                *other = Some(segment_batch.remote);
             }
             if let Some(to) = to {
-                let bytes = &buffers.bytes()[train.range.clone()];
+                let bytes = &buffers.bytes()[segment_batch.range.clone()];
                 // Datagrams that do not fit into the socket's buffer are dropped, as at a hop.
-                let _lost = udp.send_segments(SocketId::MAIN, to, bytes, train.stride);
+                let _lost = udp.send_segments(SocketId::MAIN, to, bytes, segment_batch.stride);
             }
         }
     }

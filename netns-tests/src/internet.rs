@@ -66,9 +66,9 @@ impl Internet {
 
     /// Adds a machine with public addresses of the given IP versions, and optionally with link conditions.
     #[must_use]
-    pub fn public_on(&self, name: &str, underlay: Underlay, conduct: Option<&LinkConditions>) -> Machine {
+    pub fn public_on(&self, name: &str, underlay: Underlay, conditions: Option<&LinkConditions>) -> Machine {
         let network = self.network();
-        Machine::new(name, &network, network.new_host(), underlay, conduct)
+        Machine::new(name, &network, network.new_host(), underlay, conditions)
     }
 
     /// Adds public machines that can only reach their neighbours in the list.

@@ -38,13 +38,13 @@ impl Machine {
         segment: &Arc<Segment>,
         number: u32,
         underlay: Underlay,
-        conduct: Option<&LinkConditions>,
+        conditions: Option<&LinkConditions>,
     ) -> Self {
         let ground = segment.namespace.ground();
         let folder = ground.folder.join(name);
         fs::create_dir(&folder).expect("the lab's folder is ours, and machines have different names");
         let namespace = Namespace::new(ground, name);
-        let (plug, wire) = Plug::connect(&namespace, "eth0", segment, number, underlay, conduct);
+        let (plug, wire) = Plug::connect(&namespace, "eth0", segment, number, underlay, conditions);
         Self {
             name: name.to_owned(),
             folder,

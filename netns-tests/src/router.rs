@@ -63,8 +63,8 @@ impl Plan {
 
     /// Sets the link conditions of the WAN interface.
     #[must_use]
-    pub fn wire(mut self, conduct: LinkConditions) -> Self {
-        self.wire = Some(conduct);
+    pub fn wire(mut self, conditions: LinkConditions) -> Self {
+        self.wire = Some(conditions);
         self
     }
 

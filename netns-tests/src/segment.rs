@@ -119,7 +119,9 @@ impl Plug {
     ) -> (Self, Option<Wire>) {
         let port = segment.namespace.new_port();
         let wire = match wire {
-            Some(conduct) => Some(Wire::new((namespace, link), (&segment.namespace, &port), conduct.clone())),
+            Some(conditions) => {
+                Some(Wire::new((namespace, link), (&segment.namespace, &port), conditions.clone()))
+            }
             None => {
                 let far = segment.namespace.name();
                 namespace.ip(&format!("link add {link} type veth peer name {port} netns {far}"));

@@ -70,15 +70,15 @@ pub fn hashed_transfer(from: &Machine, to: &Machine, address: IpAddr, size: usiz
 fn send(target: SocketAddr, size: usize) -> Digest {
     let mut stream = TcpStream::connect_timeout(&target, STALL).expect("the mesh carries TCP");
     stream.set_write_timeout(Some(STALL)).expect("not zero");
-    let mut dice = Rng::new(size as u64);
+    let mut rng = Rng::new(size as u64);
     let mut hash = Context::new(&SHA256);
     let mut block = vec![0; 1 << 18];
     let mut left = size;
     while left > 0 {
         // The block size varies, so that some data leaves in large superpackets and some in single segments.
-        let most = if dice.below(4) == 0 { 2000 } else { block.len() };
-        let part = &mut block[..left.min(dice.below(most) + 1)];
-        dice.fill(part);
+        let most = if rng.below(4) == 0 { 2000 } else { block.len() };
+        let part = &mut block[..left.min(rng.below(most) + 1)];
+        rng.fill(part);
         hash.update(part);
         stream.write_all(part).expect("the stream goes on");
         left -= part.len();

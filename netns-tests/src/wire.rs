@@ -36,7 +36,7 @@ pub struct LinkConditions {
     /// The share of frames that are lost.
     pub loss: f64,
     /// Additional faults for UDP datagrams.
-    pub mischief: Option<Fault>,
+    pub fault: Option<Fault>,
 }
 
 impl LinkConditions {
@@ -97,15 +97,15 @@ pub struct Wire {
 
 #[derive(Default)]
 struct Shared {
-    conduct: Mutex<LinkConditions>,
+    conditions: Mutex<LinkConditions>,
     tally: Mutex<WireCounters>,
 }
 
 impl Wire {
     /// Creates an interface in each namespace and starts to copy frames between them. Both interfaces are still down.
-    pub(crate) fn new(near: (&Namespace, &str), far: (&Namespace, &str), conduct: LinkConditions) -> Self {
+    pub(crate) fn new(near: (&Namespace, &str), far: (&Namespace, &str), conditions: LinkConditions) -> Self {
         let ends = [near, far].map(|(namespace, link)| namespace.enter(|| tap(link)));
-        let shared = Arc::new(Shared { conduct: Mutex::new(conduct), ..Shared::default() });
+        let shared = Arc::new(Shared { conditions: Mutex::new(conditions), ..Shared::default() });
         let (stop, stopped) = UnixStream::pair().expect("two descriptors are free");
         let carrier = Carrier {
             ends,
@@ -113,15 +113,15 @@ impl Wire {
             in_flight: BTreeMap::new(),
             numbered: 0,
             latest: [Instant::now(); 2],
-            dice: Rng::new(1),
+            rng: Rng::new(1),
         };
         let carrier = std::thread::spawn(move || carrier.run(&stopped));
         Self { shared, stop, carrier: Some(carrier) }
     }
 
     /// Changes the link conditions. Frames in transit are not affected.
-    pub fn behave(&self, conduct: LinkConditions) {
-        *self.shared.conduct.lock().unwrap_or_else(PoisonError::into_inner) = conduct;
+    pub fn behave(&self, conditions: LinkConditions) {
+        *self.shared.conditions.lock().unwrap_or_else(PoisonError::into_inner) = conditions;
     }
 
     /// The current counters.
@@ -159,7 +159,7 @@ struct Carrier {
     numbered: u64,
     /// Arrival time of the last frame to each end that was not deliberately reordered.
     latest: [Instant; 2],
-    dice: Rng,
+    rng: Rng,
 }
 
 impl Carrier {
@@ -186,12 +186,12 @@ impl Carrier {
     /// Reads frames from one end. Returns `false` if that end no longer exists.
     fn take_in(&mut self, from: usize) -> bool {
         let shared = Arc::clone(&self.shared);
-        let conduct = shared.conduct.lock().unwrap_or_else(PoisonError::into_inner);
+        let conditions = shared.conditions.lock().unwrap_or_else(PoisonError::into_inner);
         let mut tally = shared.tally.lock().unwrap_or_else(PoisonError::into_inner);
         let mut buffer = [0; FRAME];
         for _ in 0..BATCH {
             match self.ends[from].recv(&mut buffer) {
-                Ok(size) => self.send(1 - from, buffer[..size].to_vec(), &conduct, &mut tally),
+                Ok(size) => self.send(1 - from, buffer[..size].to_vec(), &conditions, &mut tally),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return true,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(_) => return false,
@@ -201,29 +201,29 @@ impl Carrier {
     }
 
     /// Applies the link conditions to a frame.
-    fn send(&mut self, to: usize, mut bytes: Vec<u8>, conduct: &LinkConditions, tally: &mut WireCounters) {
+    fn send(&mut self, to: usize, mut bytes: Vec<u8>, conditions: &LinkConditions, tally: &mut WireCounters) {
         let now = Instant::now();
-        let jitter = conduct.jitter.mul_f64(self.fraction());
+        let jitter = conditions.jitter.mul_f64(self.fraction());
         // Jitter must not reorder frames.
-        let mut due = (now + conduct.delay + jitter).max(self.latest[to]);
+        let mut due = (now + conditions.delay + jitter).max(self.latest[to]);
         self.latest[to] = due;
-        let mut lost = self.fraction() < conduct.loss;
+        let mut lost = self.fraction() < conditions.loss;
         let mut copies = 1;
-        if let Some(mischief) = conduct.mischief.as_ref().filter(|mischief| mischief.concerns(&bytes)) {
+        if let Some(fault) = conditions.fault.as_ref().filter(|fault| fault.concerns(&bytes)) {
             tally.concerned += 1;
-            lost |= self.fraction() < mischief.dropped;
-            if self.fraction() < mischief.altered {
+            lost |= self.fraction() < fault.dropped;
+            if self.fraction() < fault.altered {
                 tally.altered += 1;
-                let position = self.dice.below(FRAME);
-                alter_udp(&mut bytes, position, 1 << self.dice.below(8));
+                let position = self.rng.below(FRAME);
+                alter_udp(&mut bytes, position, 1 << self.rng.below(8));
             }
-            if self.fraction() < mischief.duplicated {
+            if self.fraction() < fault.duplicated {
                 tally.duplicated += 1;
                 copies = 2;
             }
-            if self.fraction() < mischief.reordered {
+            if self.fraction() < fault.reordered {
                 tally.reordered += 1;
-                due += mischief.late;
+                due += fault.late;
             }
         }
         if lost || self.in_flight.len() >= IN_FLIGHT {
@@ -254,6 +254,6 @@ impl Carrier {
 
     /// A random number from 0 (inclusive) to 1 (exclusive).
     fn fraction(&mut self) -> f64 {
-        (self.dice.roll() >> 11) as f64 / (1_u64 << 53) as f64
+        (self.rng.roll() >> 11) as f64 / (1_u64 << 53) as f64
     }
 }

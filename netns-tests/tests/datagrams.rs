@@ -27,7 +27,7 @@ fn content(number: u64, length: usize) -> Vec<u8> {
 
 /// Sends batches of datagrams with random lengths to each address in turn, and returns the numbers of the datagrams
 /// that arrived.
-fn send_trains(from: &Machine, to: &Machine, addresses: &[IpAddr]) -> BTreeSet<u64> {
+fn send_segment_batches(from: &Machine, to: &Machine, addresses: &[IpAddr]) -> BTreeSet<u64> {
     let inboxes: Vec<UdpSocket> = addresses
         .iter()
         .map(|address| to.enter(|| UdpSocket::bind((*address, 0)).expect("a mesh address")))
@@ -37,15 +37,15 @@ fn send_trains(from: &Machine, to: &Machine, addresses: &[IpAddr]) -> BTreeSet<u
         from.ip(&format!("route replace {address} dev hm-home"));
     }
     let outbox = from.enter(|| Udp::bind(0).expect("sockets"));
-    let mut dice = Rng::new(7);
+    let mut rng = Rng::new(7);
     let mut arrived = BTreeSet::new();
-    for train in 0..TRAINS {
-        let inbox = &inboxes[usize::try_from(train).expect("few") % inboxes.len()];
-        let length = dice.below(LONGEST - 8) + 9;
-        let numbers = train * TRAIN as u64..(train + 1) * TRAIN as u64;
+    for segment_batch in 0..TRAINS {
+        let inbox = &inboxes[usize::try_from(segment_batch).expect("few") % inboxes.len()];
+        let length = rng.below(LONGEST - 8) + 9;
+        let numbers = segment_batch * TRAIN as u64..(segment_batch + 1) * TRAIN as u64;
         let bytes: Vec<u8> = numbers.clone().flat_map(|number| content(number, length)).collect();
         // The last datagram of a batch is shorter.
-        let bytes = &bytes[..bytes.len() - dice.below(length - 8)];
+        let bytes = &bytes[..bytes.len() - rng.below(length - 8)];
         let target = inbox.local_addr().expect("it is bound");
         outbox.send_segments(TEST, target, bytes, length).expect("the kernel takes it");
         inbox.set_read_timeout(Some(QUIET)).expect("not zero");
@@ -67,7 +67,7 @@ fn batches_of_datagrams_arrive_as_separate_datagrams() {
     let lab = Lab::new();
     let (a, founder, b, joiner) = lab.pair();
     for (from, to, up) in [(&a, &b, &joiner), (&b, &a, &founder)] {
-        let arrived = send_trains(from, to, &up.addresses());
+        let arrived = send_segment_batches(from, to, &up.addresses());
         assert_eq!(arrived.len() as u64, TRAINS * TRAIN as u64, "nothing is lost on a good wire");
     }
 }
@@ -81,9 +81,9 @@ fn flows_stay_intact_despite_loss_and_reordering() {
     let joiner = b.join(&a.invite(&[]));
     a.must_ping(joiner.v4.into());
     let late = Duration::from_millis(3);
-    let mischief = Fault { reordered: 0.1, late, duplicated: 0.05, dropped: 0.01, ..Fault::default() };
-    b.on_wire(|wire| wire.behave(LinkConditions { mischief: Some(mischief), ..LinkConditions::default() }));
-    let arrived = send_trains(&a, &b, &joiner.addresses());
+    let fault = Fault { reordered: 0.1, late, duplicated: 0.05, dropped: 0.01, ..Fault::default() };
+    b.on_wire(|wire| wire.behave(LinkConditions { fault: Some(fault), ..LinkConditions::default() }));
+    let arrived = send_segment_batches(&a, &b, &joiner.addresses());
     let sent = TRAINS * TRAIN as u64;
     assert!(arrived.len() as u64 > sent * 9 / 10, "{} of {sent} datagrams", arrived.len());
     for address in joiner.addresses() {

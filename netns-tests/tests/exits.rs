@@ -201,8 +201,8 @@ fn others_throw_rules_away(user: &Machine, exit: &Machine) {
     let tables = |machine: &Machine| machine.run(&["nft", "list", "tables"]).ok();
     let rules = |family: &str| user.run(&["ip", family, "rule", "show", "pref", "30000"]).ok();
     let before = (tables(user), tables(exit), ["-4", "-6"].map(rules));
-    let has_guard = before.0.contains("hopmesh-home-exit") && before.1.contains("hopmesh-home");
-    assert!(has_guard && before.2.iter().all(|rule| rule.contains("0x484d")), "{before:?}");
+    let has_kill_switch = before.0.contains("hopmesh-home-exit") && before.1.contains("hopmesh-home");
+    assert!(has_kill_switch && before.2.iter().all(|rule| rule.contains("0x484d")), "{before:?}");
     for machine in [user, exit] {
         let _ = machine.run(&["nft", "flush", "ruleset"]).ok();
     }

@@ -114,19 +114,17 @@ fn a_malicious_hop_is_detected_or_harmless() {
     a.await_ping(joined.v4.into(), FOUND);
     assert_eq!(hop(&await_path(&a, "b", FOUND, PathKind::is_via)), "evil");
     let meant = Fault { kinds: FORWARDED.to_vec(), ..Fault::default() };
-    let with = |mischief| {
-        evil.on_wire(|wire| {
-            wire.behave(LinkConditions { mischief: Some(mischief), ..LinkConditions::default() })
-        });
+    let with = |fault| {
+        evil.on_wire(|wire| wire.behave(LinkConditions { fault: Some(fault), ..LinkConditions::default() }));
     };
     let late = Duration::from_millis(20);
-    for mischief in [
+    for fault in [
         Fault { altered: 0.05, ..meant.clone() },
         Fault { duplicated: 0.5, ..meant.clone() },
         Fault { reordered: 0.2, late, ..meant.clone() },
         Fault { dropped: 0.05, ..meant.clone() },
     ] {
-        with(mischief);
+        with(fault);
         // Only two megabytes, because TCP is slow if one in twenty datagrams is lost.
         hashed_transfer(&a, &b, joined.v4.into(), 2_000_000);
     }

@@ -180,10 +180,8 @@ fn faults_affect_only_the_selected_datagrams() {
     let near = internet.public_on("near", Underlay::Dual, None);
     let late = Duration::from_millis(50);
     let meant = Fault { kinds: vec![7], late, ..Fault::default() };
-    let with = |mischief: Fault| {
-        far.on_wire(|wire| {
-            wire.behave(LinkConditions { mischief: Some(mischief), ..LinkConditions::default() })
-        });
+    let with = |fault: Fault| {
+        far.on_wire(|wire| wire.behave(LinkConditions { fault: Some(fault), ..LinkConditions::default() }));
     };
     let spared: Vec<Vec<u8>> = vec![vec![1, 2, 3, 4], vec![2; 33]];
     let mut sent = vec![vec![7; 64], vec![7; 65]];
@@ -218,9 +216,9 @@ fn faults_affect_only_the_selected_datagrams() {
 #[test]
 fn an_altered_datagram_of_ipv6_arrives_too() {
     let internet = Internet::new();
-    let mischief = Some(Fault { altered: 1.0, ..Fault::default() });
-    let conduct = LinkConditions { mischief, ..LinkConditions::default() };
-    let far = internet.public_on("far", Underlay::Dual, Some(&conduct));
+    let fault = Some(Fault { altered: 1.0, ..Fault::default() });
+    let conditions = LinkConditions { fault, ..LinkConditions::default() };
+    let far = internet.public_on("far", Underlay::Dual, Some(&conditions));
     let near = internet.public_on("near", Underlay::Dual, None);
     let [outbox, inbox] = [&near, &far].map(|machine| {
         let address = machine.underlay6().unwrap();

@@ -121,7 +121,7 @@ fn two_machines_work_unattended_after_installation() {
     it_survives_being_killed(ada, bob);
     drop(server);
     a_router_is_one_again_after_a_crash(ada);
-    a_guard_stays_until_people_or_the_package_open_it(ada, bob);
+    only_the_user_or_the_package_opens_the_kill_switch(ada, bob);
 
     for machine in &machines {
         let _ = machine.shell("apt-get purge --yes hopmesh");
@@ -215,7 +215,7 @@ fn a_router_is_one_again_after_a_crash(machine: &Booted) {
 
 /// Checks the kill switch of the service. The service's user enables it, root can open it while the service is stopped,
 /// and purging the package removes it.
-fn a_guard_stays_until_people_or_the_package_open_it(ada: &Booted, bob: &mut Booted) {
+fn only_the_user_or_the_package_opens_the_kill_switch(ada: &Booted, bob: &mut Booted) {
     let use_exit = |bob: &Booted| bob.shell("hopmesh exit use ada");
     let is_closed = |bob: &Booted| bob.shell("nft list tables").contains("inet hopmesh-home-exit");
     let runs = |bob: &Booted| {
@@ -309,9 +309,9 @@ fn it_comes_back(ada: &Booted, bob: &mut Booted) {
 /// its own names.
 fn it_survives_being_killed(ada: &Booted, bob: &Booted) {
     let kills = std::env::var("HOPMESH_KILLS").ok().map_or(KILLS, |kills| kills.parse().expect("a number"));
-    let (before, mut dice, mut slowest) = (id(bob), Rng::new(7), Duration::ZERO);
+    let (before, mut rng, mut slowest) = (id(bob), Rng::new(7), Duration::ZERO);
     for kill in 1..=kills {
-        std::thread::sleep(Duration::from_millis(dice.below(LIFE_MAX_MS) as u64));
+        std::thread::sleep(Duration::from_millis(rng.below(LIFE_MAX_MS) as u64));
         // If the unit is waiting for its next start, there is no process to kill.
         let _nobody = bob.run(&["systemctl", "kill", "--signal=KILL", "hopmesh@home"]);
         assert_eq!(bob.run(&["getent", "hosts", "localhost"]).code, Some(0), "kill {kill}");

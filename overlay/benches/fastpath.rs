@@ -4,7 +4,7 @@ use crate::pair::{Pair, SEGMENT, SEGMENTS, remote};
 use divan::Bencher;
 use divan::counter::{BytesCount, ItemsCount};
 use overlay::Port;
-use overlay::fastpath::{Coalescer, Inbound, Joins, Outbound, Trains, inbound, outbound};
+use overlay::fastpath::{Coalescer, Inbound, Joins, Outbound, SegmentBatches, inbound, outbound};
 use ring::aead::{AES_256_GCM, Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use std::fmt;
 use wire::datagram::{HEADER_LENGTH, TAG_LENGTH};
@@ -31,9 +31,9 @@ impl fmt::Display for Case {
 #[divan::bench(args = CASES)]
 fn seal(bencher: Bencher, case: &Case) {
     let pair = Pair::connected(case.0);
-    let (tables, mut trains) = (&pair.tables[0], Trains::new());
+    let (tables, mut batches) = (&pair.tables[0], SegmentBatches::new());
     let mut packet = pair.packet(0, case.1);
-    let mut seal = || outbound(tables, Port::Host, Offload::NONE, &mut packet, &mut trains, &mut |_| {});
+    let mut seal = || outbound(tables, Port::Host, Offload::NONE, &mut packet, &mut batches, &mut |_| {});
     assert_eq!(seal(), Outbound::Sealed);
     bencher.counter(BytesCount::new(case.1)).counter(ItemsCount::new(1usize)).bench_local(seal);
 }
@@ -42,9 +42,9 @@ fn seal(bencher: Bencher, case: &Case) {
 #[divan::bench(args = [Suite::ChaCha20Poly1305, Suite::Aes256Gcm], sample_count = 500)]
 fn seal_superpacket(bencher: Bencher, suite: Suite) {
     let pair = Pair::connected(suite);
-    let (tables, mut trains) = (&pair.tables[0], Trains::new());
+    let (tables, mut batches) = (&pair.tables[0], SegmentBatches::new());
     let (offload, mut packet) = pair.superpacket(0);
-    let mut seal = || outbound(tables, Port::Host, offload, &mut packet, &mut trains, &mut |_| {});
+    let mut seal = || outbound(tables, Port::Host, offload, &mut packet, &mut batches, &mut |_| {});
     assert_eq!(seal(), Outbound::Sealed);
     bencher.counter(BytesCount::new(SEGMENTS * SEGMENT)).counter(ItemsCount::new(SEGMENTS)).bench_local(seal);
 }
@@ -54,12 +54,12 @@ fn seal_superpacket(bencher: Bencher, suite: Suite) {
 fn merge(bencher: Bencher) {
     let pair = Pair::connected(Suite::Aes256Gcm);
     let (mut bytes, opened) = pair.parts();
-    let mut merger = Coalescer::with_room_for(SEGMENTS, Joins::TcpAndUdp);
+    let mut coalescer = Coalescer::with_room_for(SEGMENTS, Joins::TcpAndUdp);
     let mut merge = || {
-        opened.iter().for_each(|opened| merger.push(opened, &bytes));
-        merger.finish(&mut bytes);
-        let written = merger.written().count();
-        merger.clear();
+        opened.iter().for_each(|opened| coalescer.push(opened, &bytes));
+        coalescer.finish(&mut bytes);
+        let written = coalescer.written().count();
+        coalescer.clear();
         written
     };
     assert_eq!(merge(), 1);
@@ -103,10 +103,10 @@ fn open(bencher: Bencher, case: &Case) {
     let pair = Pair::connected(case.0);
     let [sender, receiver] = &pair.tables;
     let mut packet = pair.packet(0, case.1);
-    let mut trains = Trains::new();
+    let mut batches = SegmentBatches::new();
     let mut sealed = || {
-        outbound(sender, Port::Host, Offload::NONE, &mut packet, &mut trains, &mut |_| {});
-        trains.take().remove(0).1
+        outbound(sender, Port::Host, Offload::NONE, &mut packet, &mut batches, &mut |_| {});
+        batches.take().remove(0).1
     };
     assert!(matches!(inbound(receiver, &mut sealed(), remote(0)), Inbound::Packet(_, None)));
     bencher

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use overlay::Port;
-use overlay::fastpath::{Coalescer, Inbound, Joins, Outbound, Trains, inbound, outbound};
+use overlay::fastpath::{Coalescer, Inbound, Joins, Outbound, SegmentBatches, inbound, outbound};
 use pair::{Pair, SEGMENTS, remote};
 use wire::handshake::Suite;
 use wire::offload::Offload;
@@ -109,21 +109,22 @@ fn report(counted: &[u64]) -> ExitCode {
 
 fn seal(length: usize, rounds: u64) {
     let pair = Pair::connected(Suite::Aes256Gcm);
-    let (tables, mut trains) = (&pair.tables[0], Trains::new());
+    let (tables, mut batches) = (&pair.tables[0], SegmentBatches::new());
     let mut packet = pair.packet(0, length);
     for _ in 0..rounds {
         let outcome =
-            outbound(tables, Port::Host, Offload::NONE, black_box(&mut packet), &mut trains, &mut |_| {});
+            outbound(tables, Port::Host, Offload::NONE, black_box(&mut packet), &mut batches, &mut |_| {});
         assert_eq!(outcome, Outbound::Sealed);
     }
 }
 
 fn superpacket(rounds: u64) {
     let pair = Pair::connected(Suite::Aes256Gcm);
-    let (tables, mut trains) = (&pair.tables[0], Trains::new());
+    let (tables, mut batches) = (&pair.tables[0], SegmentBatches::new());
     let (offload, mut packet) = pair.superpacket(0);
     for _ in 0..rounds {
-        let outcome = outbound(tables, Port::Host, offload, black_box(&mut packet), &mut trains, &mut |_| {});
+        let outcome =
+            outbound(tables, Port::Host, offload, black_box(&mut packet), &mut batches, &mut |_| {});
         assert_eq!(outcome, Outbound::Sealed);
     }
 }
@@ -132,11 +133,11 @@ fn superpacket(rounds: u64) {
 fn open(length: usize, rounds: u64) {
     let pair = Pair::connected(Suite::Aes256Gcm);
     let [sender, receiver] = &pair.tables;
-    let (mut packet, mut trains) = (pair.packet(0, length), Trains::new());
+    let (mut packet, mut batches) = (pair.packet(0, length), SegmentBatches::new());
     let mut sealed: Vec<Vec<u8>> = (0..ROUNDS * LONGER)
         .map(|_| {
-            outbound(sender, Port::Host, Offload::NONE, &mut packet, &mut trains, &mut |_| {});
-            trains.take().remove(0).1
+            outbound(sender, Port::Host, Offload::NONE, &mut packet, &mut batches, &mut |_| {});
+            batches.take().remove(0).1
         })
         .collect();
     for datagram in sealed.iter_mut().take(usize::try_from(rounds).expect("few")) {
@@ -147,12 +148,12 @@ fn open(length: usize, rounds: u64) {
 fn merge(rounds: u64) {
     let pair = Pair::connected(Suite::Aes256Gcm);
     let (mut bytes, opened) = pair.parts();
-    let mut merger = Coalescer::with_room_for(SEGMENTS, Joins::TcpAndUdp);
+    let mut coalescer = Coalescer::with_room_for(SEGMENTS, Joins::TcpAndUdp);
     for _ in 0..rounds {
-        opened.iter().for_each(|opened| merger.push(black_box(opened), &bytes));
-        merger.finish(&mut bytes);
-        assert_eq!(merger.written().count(), 1);
-        merger.clear();
+        opened.iter().for_each(|opened| coalescer.push(black_box(opened), &bytes));
+        coalescer.finish(&mut bytes);
+        assert_eq!(coalescer.written().count(), 1);
+        coalescer.clear();
     }
 }
 

@@ -1,6 +1,6 @@
 //! Two nodes in one process, which exchange datagrams directly.
 
-use overlay::fastpath::{Inbound, Opened, SegmentBatch, Trains, inbound, outbound};
+use overlay::fastpath::{Inbound, Opened, SegmentBatch, SegmentBatches, inbound, outbound};
 use overlay::state::{Contact, Network};
 use overlay::{HopParams, Identity, Node, Output, Params, Port, Remote, Tables};
 use std::collections::VecDeque;
@@ -164,11 +164,12 @@ impl Pair {
     /// The segments of a superpacket after decryption, in one buffer, with the headers and tags of their datagrams
     /// between them.
     pub(crate) fn parts(&self) -> (Vec<u8>, Vec<Opened>) {
-        let (tables, mut trains, mut datagrams) = (&self.tables[0], Trains::new(), vec![]);
+        let (tables, mut batches, mut datagrams) = (&self.tables[0], SegmentBatches::new(), vec![]);
         let (offload, mut packet) = self.superpacket(0);
-        let mut keep = |train: &SegmentBatch| datagrams.extend(train.datagrams().map(<[u8]>::to_vec));
-        outbound(tables, Port::Host, offload, &mut packet, &mut trains, &mut keep);
-        trains.flush(&mut keep);
+        let mut keep =
+            |segment_batch: &SegmentBatch| datagrams.extend(segment_batch.datagrams().map(<[u8]>::to_vec));
+        outbound(tables, Port::Host, offload, &mut packet, &mut batches, &mut keep);
+        batches.flush(&mut keep);
         let (mut bytes, mut all) = (vec![], vec![]);
         for mut datagram in datagrams {
             let Inbound::Packet(opened, _) = inbound(&self.tables[1], &mut datagram, remote(0)) else {

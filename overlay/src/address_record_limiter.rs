@@ -17,7 +17,7 @@ const HANDED_OVER_MAX: u32 = 16;
 
 /// The current keys, and a counter for queued datagrams.
 #[derive(Debug, Clone)]
-pub(crate) struct AddressRecordGate {
+pub(crate) struct AddressRecordLimiter {
     /// Keys of queries, under the current and previous network secrets, in the order of [`Secrets::all`].
     pub(crate) who: Vec<SealKey>,
     /// Keys of the replies to our latest queries.
@@ -27,7 +27,7 @@ pub(crate) struct AddressRecordGate {
     handed_over: Arc<AtomicU32>,
 }
 
-impl AddressRecordGate {
+impl AddressRecordLimiter {
     pub(crate) fn new(secrets: &Secrets) -> Self {
         let who = secrets.all().map(SealKey::who).collect();
         Self { who, answers: vec![], servers: vec![], handed_over: Arc::default() }

@@ -23,7 +23,7 @@ pub use coalescer::{Coalescer, Joins, RUN_MAX, Written};
 pub use guest::{GUEST_MTU, for_guest, sum};
 pub use inbound::inbound;
 pub use outbound::{complete, outbound, whole_packets};
-pub use segment_batch::{SegmentBatch, Trains};
+pub use segment_batch::{SegmentBatch, SegmentBatches};
 pub use segmenter::Segmenter;
 
 use crate::drops::DropReason;
@@ -62,7 +62,7 @@ pub struct Opened {
     /// Its TCP or UDP header, if it has one.
     pub transport: Option<Transport>,
     /// Whether the sender left out its checksum, see [`Transport::complete`].
-    pub is_unsummed: bool,
+    pub is_checksum_offloaded: bool,
     /// Where it leaves the mesh.
     pub port: Port,
 }
@@ -73,7 +73,13 @@ impl Opened {
     pub fn at(range: Range<usize>, buffer: &[u8], port: Port) -> Option<Self> {
         let bytes = buffer.get(range.clone())?;
         let packet = Packet::parse(bytes).ok()?;
-        Some(Self { range, packet, transport: Transport::of(&packet, bytes), is_unsummed: false, port })
+        Some(Self {
+            range,
+            packet,
+            transport: Transport::of(&packet, bytes),
+            is_checksum_offloaded: false,
+            port,
+        })
     }
 }
 

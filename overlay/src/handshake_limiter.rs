@@ -150,7 +150,7 @@ impl HandshakeLimiter {
         if self.counts.copies.is_processed(&gate.mac1) || (is_worn && !shows_cookie) {
             return Verdict::Refuse(DropReason::Handshake);
         }
-        let passes = |keys: &gate::GateKeys| gate.passes(keys);
+        let passes = |keys: &gate::MacKeys| gate.passes(keys);
         if let Err(reason) = mac1_keys.admit(gate.mark, passes) {
             return Verdict::Refuse(reason);
         }
@@ -236,7 +236,7 @@ impl HandshakeLimiter {
         &self,
         initiation: &Initiation<'_>,
         address: SocketAddr,
-        keys: &gate::GateKeys,
+        keys: &gate::MacKeys,
     ) -> Vec<u8> {
         let cookie = cookie(&self.secrets[0], address);
         let mac1 = &initiation.gate.mac1;

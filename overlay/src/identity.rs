@@ -35,7 +35,7 @@ impl Identity {
     /// The secret key of this machine towards its guests.
     #[must_use]
     pub fn guest_key(&self) -> [u8; 32] {
-        let own = || wire::secret::guest_door_key(&self.noise.to_bytes());
+        let own = || wire::secret::guest_tunnel_key(&self.noise.to_bytes());
         self.kept_guest_key.as_ref().map_or_else(own, StaticSecret::to_bytes)
     }
 

@@ -42,7 +42,7 @@ pub enum JoinError {
     #[error(
         "no answer at any address in the invite, nor through the DHT: check that the machine that created the invite is running, connected to the internet, and has `dht.enabled`; if the invite is old, create a new one"
     )]
-    NoWord,
+    NoRendezvous,
     /// The reply is authentic but invalid.
     #[error(
         "the answer of the inviting machine is not valid: install the same version of Hopmesh on both machines"
@@ -273,11 +273,11 @@ impl Joiner {
     }
 
     fn patience(&self) -> Duration {
-        if self.has_left_word() { RENDEZVOUS_PATIENCE } else { ENROLMENT_PATIENCE }
+        if self.has_published_rendezvous() { RENDEZVOUS_PATIENCE } else { ENROLMENT_PATIENCE }
     }
 
-    fn has_left_word(&self) -> bool {
-        self.rendezvous.as_ref().is_some_and(Rendezvous::has_left_word)
+    fn has_published_rendezvous(&self) -> bool {
+        self.rendezvous.as_ref().is_some_and(Rendezvous::has_published_rendezvous)
     }
 
     /// The next action that concerns the DHT, if one is due.
@@ -302,8 +302,8 @@ impl Joiner {
         let end = self.started + self.patience();
         if now >= end {
             self.stage = Stage::Over;
-            return JoinOutput::Failed(if self.has_left_word() {
-                JoinError::NoWord
+            return JoinOutput::Failed(if self.has_published_rendezvous() {
+                JoinError::NoRendezvous
             } else {
                 JoinError::NoAnswer
             });

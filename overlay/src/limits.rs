@@ -58,7 +58,7 @@ pub const RENAME_PATIENCE: Duration = Duration::from_secs(10);
 pub const RUNS_REMEMBERED: usize = 8;
 /// Two machines with the same keys are reported for this long after the last sign of both. Longer than the interval at
 /// which the machine without a session sends initiations.
-pub const DUPLICATE_TOLD: Duration = Duration::from_secs(300);
+pub const DUPLICATE_REPORT_TIME: Duration = Duration::from_secs(300);
 
 /// Two machines with the same keys overwrite each other's member record. Each of them republishes it at most this often.
 pub const CONTRADICTION_PAUSE: Duration = Duration::from_secs(60);
@@ -128,7 +128,7 @@ pub const SECRET_ASK_DELAY: Duration = Duration::from_millis(150);
 /// The delay doubles with each request, up to this.
 pub const SECRET_ASK_PAUSE_MAX: Duration = Duration::from_secs(8);
 /// Minimum time between two transmissions of the secret to one peer.
-pub const SECRET_TELL_PAUSE: Duration = Duration::from_millis(100);
+pub const SECRET_SEND_PAUSE: Duration = Duration::from_millis(100);
 /// After requesting the secret for this long without success, a node reports that it is missing.
 pub const SECRET_MISSED_AFTER: Duration = Duration::from_secs(5);
 /// After requesting the secret for this long without success, an admin creates another: all nodes that had it may be gone.
@@ -198,22 +198,22 @@ pub const SYNC_PEERS: usize = 3;
 /// that was lost.
 pub const SYNC_AGREED: usize = 8;
 /// While records keep changing, summaries are sent only this often: a summary takes one datagram for every few dozen records.
-pub const SYNC_WHILE_NEWS: Duration = Duration::from_secs(2);
+pub const SYNC_WHILE_CHANGING: Duration = Duration::from_secs(2);
 /// A node that has just started claims no names until a peer has the same records, or until this time has passed: any
 /// reachable peer would have replied by then.
 pub const CLAIM_PATIENCE: Duration = Duration::from_secs(10);
 /// Interval at which that condition is checked.
 pub const CLAIM_LOOK: Duration = Duration::from_millis(200);
 /// Interval at which a node checks its shard, while it holds less than the whole registry or may lack records.
-pub const SHARE_INTERVAL: Duration = Duration::from_secs(1);
+pub const SHARD_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum time between two counts of the members while records arrive quickly.
-pub const SHARE_COUNT_PAUSE: Duration = Duration::from_secs(1);
+pub const SHARD_COUNT_PAUSE: Duration = Duration::from_secs(1);
 /// After this long without a connected peer, a node no longer assumes that it has all records of others.
 pub const LONG_ALONE: Duration = Duration::from_secs(10);
 /// If no peer has all records of a shard, for example after a power cut, a node treats its own as complete after this long.
 pub const KNOWN_PATIENCE: Duration = Duration::from_secs(10);
 /// A node merges the sibling shard into its own only after there has been room for it for this long: services come and go.
-pub const WIDEN_AFTER: Duration = Duration::from_secs(60);
+pub const MERGE_AFTER: Duration = Duration::from_secs(60);
 /// If no peer has supplied the records of the sibling shard after this long, the node splits its shard again.
 pub const HALF_PATIENCE: Duration = Duration::from_secs(300);
 /// Connected replicas for each half of our shard. If several members have just died, one of three is probably still alive.
@@ -263,7 +263,7 @@ pub const ANSWERED_AT_ONCE: Duration = Duration::from_secs(8);
 /// owner renews it before half of its TTL has passed.
 pub const AGE_SLACK: Duration = Duration::from_secs(10);
 /// Records per second that we send to one peer in reply to its lookups: 300 kB.
-pub const TOLD_PER_SECOND: u32 = 256;
+pub const LOOKUP_RECORDS_PER_SECOND: u32 = 256;
 /// Minimum time between an admin's reviews of claimed names: a large network has many.
 pub const ATTEST_PAUSE: Duration = Duration::from_secs(1);
 /// A claim must have held its name for this long before an admin attests it. A simultaneous claim is known by then.
@@ -358,7 +358,7 @@ pub const STREAM_AFTER: Duration = Duration::from_secs(3);
 pub const JOINER_STREAM_AFTER: Duration = Duration::from_millis(1500);
 /// The first initiations to a peer behind a NAT are only sent through hops, if there are any. After this many, its
 /// addresses are tried too.
-pub const KNOCK_AFTER: u32 = 2;
+pub const DIRECT_INITIATION_AFTER: u32 = 2;
 /// TCP connections that a node opens at the same time.
 pub const STREAM_DIALS_MAX: usize = 6;
 /// After this long, a node dials the next addresses.
@@ -399,7 +399,7 @@ pub const CIRCUIT_RETRY_MAX: Duration = Duration::from_secs(20);
 /// First hops that are remembered as unable to reach a peer.
 pub const TRIED_HOPS_MAX: usize = 8;
 /// A relayed circuit without traffic is closed after this long: longer than the longest probe interval of a path in use.
-pub const TRANSIT_IDLE_TIME: Duration = Duration::from_secs(120);
+pub const RELAY_IDLE_TIME: Duration = Duration::from_secs(120);
 /// Interval at which the budgets for relayed traffic and exit traffic are refilled.
 pub const BUDGET_INTERVAL: Duration = Duration::from_millis(50);
 /// After this many intervals without traffic, refilling stops.
@@ -424,7 +424,7 @@ pub const LINK_DETAILS_PAUSE: Duration = Duration::from_secs(1800);
 /// Links that a node advertises, although a record has room for [`wire::record::LINKS_MAX`]: enough that some of them
 /// last. Links to anchors come first, then links that are already advertised, so that the record rarely changes in a
 /// network where every node has hundreds of links.
-pub const LINKS_TOLD_MAX: usize = 16;
+pub const LINKS_ADVERTISED_MAX: usize = 16;
 /// Nodes in the view of the mesh: more cannot be displayed usefully, and the reply stays below a megabyte.
 pub const MESH_SHOWN_MAX: usize = 256;
 /// Interval at which round-trip times are checked for changes.
@@ -457,7 +457,7 @@ pub const ADDRESS_RECORD_URGENT_PAUSE: Duration = Duration::from_secs(60);
 /// ones: the node's clock was wrong.
 pub const CLOCK_SKEW_S: u64 = 3600;
 /// Pauses between attempts to find a node. The last one repeats.
-pub const SEEK_PAUSES: [Duration; 5] = [
+pub const SEARCH_PAUSES: [Duration; 5] = [
     Duration::from_secs(5),
     Duration::from_secs(10),
     Duration::from_secs(30),

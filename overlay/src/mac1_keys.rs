@@ -11,24 +11,24 @@ use crate::secrets::Secrets;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use wire::NoisePublicKey;
-use wire::gate::GateKeys;
+use wire::gate::MacKeys;
 
 /// The current keys, and a counter for messages under previous secrets.
 #[derive(Clone)]
 pub(crate) struct Mac1Keys {
     /// In the order of [`Secrets::all`].
-    keys: Vec<GateKeys>,
+    keys: Vec<MacKeys>,
     handed_over: Arc<AtomicU32>,
 }
 
 impl Mac1Keys {
     pub(crate) fn new(secrets: &Secrets, own: &NoisePublicKey) -> Self {
-        let keys = secrets.all().map(|secret| GateKeys::of_receiver(secret, own)).collect();
+        let keys = secrets.all().map(|secret| MacKeys::of_receiver(secret, own)).collect();
         Self { keys, handed_over: Arc::default() }
     }
 
     /// Verifies that a message with this epoch mark comes from a member, and that the limit allows it.
-    pub(crate) fn admit(&self, mark: u8, passes: impl Fn(&GateKeys) -> bool) -> Result<(), DropReason> {
+    pub(crate) fn admit(&self, mark: u8, passes: impl Fn(&MacKeys) -> bool) -> Result<(), DropReason> {
         let place = self.keys.iter().position(|keys| keys.mark() == mark && passes(keys));
         match place {
             None => Err(DropReason::BadMac1),
@@ -40,7 +40,7 @@ impl Mac1Keys {
 
     /// Index in [`Secrets::all`] of the secret that authenticates a message. Marks repeat every 256 epochs, and when
     /// two disconnected admins create the same epoch. Only then is the MAC verified again.
-    pub(crate) fn place(&self, mark: u8, passes: impl Fn(&GateKeys) -> bool) -> Option<usize> {
+    pub(crate) fn place(&self, mark: u8, passes: impl Fn(&MacKeys) -> bool) -> Option<usize> {
         let mut bearing = self.keys.iter().enumerate().filter(|(_, keys)| keys.mark() == mark);
         let (first, keys) = bearing.next()?;
         let mut others = bearing.peekable();
@@ -51,7 +51,7 @@ impl Mac1Keys {
     }
 
     /// The keys at an index.
-    pub(crate) fn keys(&self, place: usize) -> Option<&GateKeys> {
+    pub(crate) fn keys(&self, place: usize) -> Option<&MacKeys> {
         self.keys.get(place)
     }
 
@@ -82,10 +82,10 @@ mod tests {
     }
 
     fn judge(mac1_keys: &Mac1Keys, secret: &NetworkSecret) -> (Result<(), DropReason>, Option<usize>) {
-        let bytes = write_initiation(1, b"", &GateKeys::of_receiver(secret, &OWN), None);
+        let bytes = write_initiation(1, b"", &MacKeys::of_receiver(secret, &OWN), None);
         let Some(Datagram::Initiation(initiation)) = Datagram::parse(&bytes) else { panic!() };
         let gate = initiation.gate;
-        let passes = |keys: &GateKeys| gate.passes(keys);
+        let passes = |keys: &MacKeys| gate.passes(keys);
         (mac1_keys.admit(gate.mark, passes), mac1_keys.place(gate.mark, passes))
     }
 
@@ -106,7 +106,7 @@ mod tests {
         let mac1_keys = Mac1Keys::new(&secrets, &OWN);
         for mark in 0..=255 {
             let tried = std::cell::Cell::new(0);
-            let refuse = |_: &GateKeys| {
+            let refuse = |_: &MacKeys| {
                 tried.set(tried.get() + 1);
                 false
             };

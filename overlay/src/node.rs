@@ -201,8 +201,8 @@ impl Node {
             self.learn_contact(contact, Source::Remembered, now);
         }
         self.announce(now);
-        self.enter_naming(|naming, around| naming.tell_of_guests(around), now);
-        self.with_directory(|directory, context| directory.tell_app_records(context, now), now);
+        self.enter_naming(|naming, around| naming.publish_guest_records(around), now);
+        self.with_directory(|directory, context| directory.publish_app_records(context, now), now);
         self.make_first_zone(now);
         for output in std::mem::take(&mut self.outputs) {
             // The caller starts with the current state, but changes must still reach the disk.

@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use wire::datagram::write_initiation;
-use wire::gate::{Cookie, GateKeys, MAC_LENGTH};
+use wire::gate::{Cookie, MAC_LENGTH, MacKeys};
 use wire::handshake::Refusal;
 use wire::{NetworkSecret, NodeId, NoisePublicKey, Revision, Revisions};
 use zeroize::Zeroizing;
@@ -179,7 +179,7 @@ pub(crate) struct Attempt {
     pub(crate) handshake: Handshake,
     /// Its epoch, and the peer's MAC keys in that epoch.
     pub(crate) epoch: u32,
-    pub(crate) gate: GateKeys,
+    pub(crate) gate: MacKeys,
     pub(crate) psks: Psks,
     pub(crate) local_index: u32,
     /// The Noise message, which is sent again if a cookie is required.

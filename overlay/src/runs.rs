@@ -2,7 +2,7 @@
 //! chooses a random run number, which its initiations contain. A restarted machine has a new number; if a previous
 //! number returns, two machines are running.
 
-use crate::limits::{DUPLICATE_TOLD, RUNS_REMEMBERED};
+use crate::limits::{DUPLICATE_REPORT_TIME, RUNS_REMEMBERED};
 use std::collections::VecDeque;
 use std::time::Instant;
 
@@ -49,7 +49,7 @@ impl Runs {
 
     /// Whether two machines were running at the same time recently.
     pub(crate) fn has_duplicate(&self, now: Instant) -> bool {
-        self.duplicate.is_some_and(|at| now < at + DUPLICATE_TOLD)
+        self.duplicate.is_some_and(|at| now < at + DUPLICATE_REPORT_TIME)
     }
 }
 
@@ -72,6 +72,6 @@ mod tests {
         assert!(runs.has_duplicate(now));
         assert_eq!(runs.take(19, true, now), Run::Same, "who has the session keeps it");
         assert_eq!(runs.take(18, false, now), Run::New, "until it is gone");
-        assert!(!runs.has_duplicate(now + DUPLICATE_TOLD + Duration::from_secs(1)));
+        assert!(!runs.has_duplicate(now + DUPLICATE_REPORT_TIME + Duration::from_secs(1)));
     }
 }

@@ -92,7 +92,7 @@ pub(crate) fn kind_of_datagram(bytes: &[u8]) -> &'static str {
         Some(Datagram::AddressRecord(_)) => "address_record",
         Some(
             Datagram::Data(_)
-            | Datagram::Unsummed(_)
+            | Datagram::ChecksumOffloaded(_)
             | Datagram::Fragment(..)
             | Datagram::Control(_)
             | Datagram::Labelled(_)

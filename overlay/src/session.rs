@@ -30,7 +30,7 @@ pub enum Kind {
     /// An inner packet.
     Data,
     /// An inner packet without its TCP or UDP checksum.
-    Unsummed,
+    ChecksumOffloaded,
     /// One half of an inner packet.
     Fragment(Fragment),
     /// A control message.
@@ -136,7 +136,7 @@ impl Session {
         let sealed = Sealed { receiver: self.remote_index, counter };
         let header = match kind {
             Kind::Data => sealed.data_header(),
-            Kind::Unsummed => sealed.unsummed_header(),
+            Kind::ChecksumOffloaded => sealed.checksum_offloaded_header(),
             Kind::Fragment(half) => sealed.half_header(half),
             Kind::Control => sealed.control_header(),
         };

@@ -3,7 +3,7 @@
 //! The Node publishes a new snapshot whenever a route, a session, a path or an invite changes. Lookups map a prefix or
 //! an index to a position in a vector, without hashing or locking.
 
-use crate::address_record_limiter::AddressRecordGate;
+use crate::address_record_limiter::AddressRecordLimiter;
 use crate::forwarding::{ExitShare, Labels};
 use crate::handshake_limiter::HandshakeLimiter;
 use crate::mac1_keys::Mac1Keys;
@@ -38,7 +38,7 @@ pub struct PeerShared {
     pub tx_packets: AtomicU64,
     /// Set by a worker that has notified the Node of a new remote address, and cleared by the Node when it has
     /// processed the notice.
-    pub roam_told: AtomicBool,
+    pub roaming_reported: AtomicBool,
 }
 
 impl PeerShared {
@@ -197,7 +197,7 @@ pub struct Tables {
     /// Whether our response to an initiation would exceed half of its length. Then the sender needs a cookie first, to
     /// limit amplification.
     pub(crate) response_is_long: bool,
-    pub(crate) address_records: Arc<AddressRecordGate>,
+    pub(crate) address_records: Arc<AddressRecordLimiter>,
     /// Invites with which an enrolment may start, and their MAC keys.
     pub(crate) invites: Arc<Vec<(InviteId, [u8; 32])>>,
 }

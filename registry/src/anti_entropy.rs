@@ -116,14 +116,14 @@ impl Registry {
         }
         let newer = self
             .known_in_range(from, to, revision)
-            .filter(|(hash, _)| self.is_in_part(*hash))
+            .filter(|(hash, _)| self.is_in_shard(*hash))
             .filter(|(hash, record)| theirs.get(hash).is_none_or(|theirs| *theirs < record.body().sequence))
             .map(|(_, record)| record.clone())
             .take(NEWER_RECORDS_MAX)
             .collect();
         let wanted = theirs
             .into_iter()
-            .filter(|(hash, sequence)| self.is_in_part(*hash) && !self.has_seen(*hash, *sequence))
+            .filter(|(hash, sequence)| self.is_in_shard(*hash) && !self.has_seen(*hash, *sequence))
             .map(|(hash, _)| hash)
             .take(WANT_KEYS_MAX)
             .collect();

@@ -36,7 +36,7 @@ pub const DEPTH_MAX: u8 = 11;
 pub const HOLDERS_MIN: usize = 3;
 /// A node takes back the other half when it holds less than this many eighths of its maximum. Together, both halves are
 /// then below three quarters.
-pub const WIDEN_EIGHTHS: usize = 3;
+pub const MERGE_EIGHTHS: usize = 3;
 /// Maximum number of names outside its shard for which a node keeps records: names that it publishes or claims, and
 /// names that local programs look up.
 pub const NAMES_KEPT_MAX: usize = 2048;
@@ -165,14 +165,14 @@ pub(crate) const JOINS_AT_ONCE: u32 = 20;
 
 /// Maximum burst of new records per owner that a node forwards: enough for a machine with the maximum number of
 /// services to publish all of them after a start.
-pub const NEWS_AT_ONCE: u32 = 2 * OWNER_SERVICES_MAX as u32 + 88;
+pub const GOSSIP_BURST: u32 = 2 * OWNER_SERVICES_MAX as u32 + 88;
 /// Minimum average interval between forwarded records per owner: twice the rate at which such a machine renews its
 /// services with the usual lease of a minute. Anti-entropy replicates any others.
-pub const NEWS_INTERVAL: Duration = Duration::from_millis(50);
+pub const GOSSIP_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum number of owners whose rate is tracked; as many as there may be records of one kind.
-pub const ALLOWANCE_OWNERS_MAX: usize = KIND_RECORDS_MAX;
+pub const RATE_LIMIT_OWNERS_MAX: usize = KIND_RECORDS_MAX;
 /// How often owners with a full allowance are removed. Within this time, even an exhausted allowance recovers.
-pub(crate) const ALLOWANCE_PRUNING: Duration = Duration::from_secs(60);
+pub(crate) const RATE_LIMIT_PRUNING: Duration = Duration::from_secs(60);
 
 /// Delay before new records are announced to lazy neighbours, so that one datagram lists many records.
 pub(crate) const OFFER_DELAY: Duration = Duration::from_millis(100);

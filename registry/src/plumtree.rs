@@ -79,7 +79,7 @@ impl Plumtree {
     }
 
     /// A new record was received from a node, or created here.
-    pub fn handle_news(&mut self, news: HaveEntry, from: Option<NodeId>, now: Instant) {
+    pub fn handle_new_record(&mut self, news: HaveEntry, from: Option<NodeId>, now: Instant) {
         self.found(&news);
         if let Some(is_eager) = from.and_then(|from| self.neighbours.get_mut(&from)) {
             *is_eager = true;

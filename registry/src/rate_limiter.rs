@@ -3,7 +3,7 @@
 //!
 //! Records over the limit are stored all the same. Anti-entropy replicates them, and only their latest versions.
 
-use crate::limits::{ALLOWANCE_OWNERS_MAX, ALLOWANCE_PRUNING, NEWS_AT_ONCE, NEWS_INTERVAL};
+use crate::limits::{GOSSIP_BURST, GOSSIP_INTERVAL, RATE_LIMIT_OWNERS_MAX, RATE_LIMIT_PRUNING};
 use std::collections::BTreeMap;
 use std::time::Instant;
 use wire::NodeId;
@@ -20,12 +20,12 @@ impl RateLimiter {
     /// Takes one record from the owner's allowance. Returns whether it may be forwarded.
     pub fn take(&mut self, owner: NodeId, now: Instant) -> bool {
         self.prune(now);
-        if !self.paid.contains_key(&owner) && self.paid.len() >= ALLOWANCE_OWNERS_MAX {
+        if !self.paid.contains_key(&owner) && self.paid.len() >= RATE_LIMIT_OWNERS_MAX {
             return false;
         }
         let paid = self.paid.entry(owner).or_insert(now);
-        let after = (*paid).max(now) + NEWS_INTERVAL;
-        let has_some = after <= now + NEWS_INTERVAL * NEWS_AT_ONCE;
+        let after = (*paid).max(now) + GOSSIP_INTERVAL;
+        let has_some = after <= now + GOSSIP_INTERVAL * GOSSIP_BURST;
         if has_some {
             *paid = after;
         }
@@ -36,7 +36,7 @@ impl RateLimiter {
     fn prune(&mut self, now: Instant) {
         if self.next_pruning.is_none_or(|at| at <= now) {
             self.paid.retain(|_, paid| *paid > now);
-            self.next_pruning = Some(now + ALLOWANCE_PRUNING);
+            self.next_pruning = Some(now + RATE_LIMIT_PRUNING);
         }
     }
 }
@@ -61,13 +61,13 @@ mod tests {
     fn an_owner_has_many_at_once_and_then_a_few_a_second() {
         let (mut rate_limiter, now) = (RateLimiter::default(), start());
         let mut taken = |owner, now| (0..10_000).filter(|_| rate_limiter.take(node(owner), now)).count();
-        assert_eq!(taken(1, now), NEWS_AT_ONCE as usize);
-        assert_eq!(taken(2, now), NEWS_AT_ONCE as usize, "of others that takes nothing");
+        assert_eq!(taken(1, now), GOSSIP_BURST as usize);
+        assert_eq!(taken(2, now), GOSSIP_BURST as usize, "of others that takes nothing");
         assert_eq!(taken(1, now + Duration::from_secs(1)), 20);
         assert_eq!(taken(1, now + Duration::from_secs(3)), 40);
         assert_eq!(
             taken(1, now + Duration::from_secs(3600)),
-            NEWS_AT_ONCE as usize,
+            GOSSIP_BURST as usize,
             "and not more for waiting"
         );
     }
@@ -75,9 +75,9 @@ mod tests {
     #[test]
     fn owners_that_rest_are_forgotten_and_there_are_not_too_many() {
         let (mut rate_limiter, now) = (RateLimiter::default(), start());
-        let most = ALLOWANCE_OWNERS_MAX as u32;
-        assert_eq!((0..most + 5).filter(|n| rate_limiter.take(node(*n), now)).count(), ALLOWANCE_OWNERS_MAX);
-        assert!(rate_limiter.take(node(most), now + ALLOWANCE_PRUNING));
+        let most = RATE_LIMIT_OWNERS_MAX as u32;
+        assert_eq!((0..most + 5).filter(|n| rate_limiter.take(node(*n), now)).count(), RATE_LIMIT_OWNERS_MAX);
+        assert!(rate_limiter.take(node(most), now + RATE_LIMIT_PRUNING));
         assert_eq!(rate_limiter.paid.len(), 1);
     }
 }

@@ -56,7 +56,7 @@ pub enum Merge {
     /// The lease has already expired.
     Over,
     /// The record belongs to a shard that other nodes hold, and may be new to them.
-    Beyond,
+    OtherShard,
     /// There is no room for the key.
     Refused(RefusalReason),
 }
@@ -125,8 +125,8 @@ impl Registry {
     }
 
     fn put(&mut self, hash: u64, place: Entry) -> Merge {
-        if !self.is_in_part(hash) && !self.shard_state.keeps(&place.key()) {
-            return Merge::Beyond;
+        if !self.is_in_shard(hash) && !self.shard_state.keeps(&place.key()) {
+            return Merge::OtherShard;
         }
         if let Some(known) = self.entries.get(&hash) {
             if known.record().is_some_and(|held| Some(held) == place.record()) {
@@ -139,8 +139,8 @@ impl Registry {
             self.add(hash, place);
             return Merge::Replaced;
         }
-        if !self.is_in_part(hash) && !self.shard_state.has_room_beside(&place.key(), self.shared_out()) {
-            return Merge::Beyond;
+        if !self.is_in_shard(hash) && !self.shard_state.has_room_beside(&place.key(), self.sharded()) {
+            return Merge::OtherShard;
         }
         let room = self.room_for(&place.key(), hash);
         self.shard_state.overflows |= self.is_full() && room != Ok(None);
@@ -173,7 +173,7 @@ impl Registry {
         } else if self.totals.get(&key.kind).is_some_and(|total| *total >= quota.total) {
             (self.owners.range(all_owners(key.kind)).next_back(), RefusalReason::TotalQuota)
         } else {
-            return self.room_in_part(key, hash);
+            return self.room_in_shard(key, hash);
         };
         let highest = last.and_then(|((_, owner), names)| Some((owner, names.last_key_value()?)));
         match highest {
@@ -183,8 +183,8 @@ impl Registry {
     }
 
     /// Number of entries of the sharded kinds.
-    fn shared_out(&self) -> usize {
-        self.totals.iter().filter(|(kind, _)| kind.is_shared_out()).map(|(_, total)| total).sum()
+    fn sharded(&self) -> usize {
+        self.totals.iter().filter(|(kind, _)| kind.is_sharded()).map(|(_, total)| total).sum()
     }
 
     fn add(&mut self, hash: u64, place: Entry) {

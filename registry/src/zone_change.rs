@@ -64,7 +64,7 @@ fn service_changes<'a>(old: Option<&'a ZoneService>, new: &'a ZoneService) -> Ve
     for (identity, instance) in after {
         match before.get(&identity) {
             None => kinds.push(ZoneChangeKind::Added(instance)),
-            Some(earlier) if !says_the_same(earlier, instance) => {
+            Some(earlier) if !is_equivalent(earlier, instance) => {
                 kinds.push(ZoneChangeKind::Changed(instance));
             }
             Some(_) => {}
@@ -79,7 +79,7 @@ fn by_identity(service: &ZoneService) -> BTreeMap<(NodeId, Option<&Version>), &I
 }
 
 /// Whether two states of an instance differ only in their round trip.
-fn says_the_same(a: &Instance, b: &Instance) -> bool {
+fn is_equivalent(a: &Instance, b: &Instance) -> bool {
     // Destructured, so that the compiler reports new fields.
     let Instance {
         node,

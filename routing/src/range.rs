@@ -149,10 +149,10 @@ impl Order {
 pub fn allocate_ipv4(
     range: Ipv4Net,
     taken: &Taken,
-    wish: Option<Ipv4Addr>,
+    requested: Option<Ipv4Addr>,
 ) -> Result<Ipv4Addr, AddressError> {
     let range = range.trunc();
-    let Some(address) = wish else {
+    let Some(address) = requested else {
         return range.hosts().find(|address| !taken.holds(address)).ok_or(AddressError::Full { range });
     };
     if !range.contains(&address) {

@@ -6,17 +6,17 @@
 
 mod event;
 mod graph;
+mod link_conditions;
 mod sessions;
-mod surroundings;
 
 use crate::Random;
 use crate::world::beginning;
 use event::{Events, Letter, What};
+pub use link_conditions::{LinkConditions, Traffic};
 use registry::{HyParView, HyParViewOutput, Plumtree, PlumtreeOutput};
 use sessions::Sessions;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
-pub use surroundings::{LinkConditions, Traffic};
 use wire::control::{HaveEntry, Message};
 use wire::{NodeId, cbor, datagram};
 
@@ -41,7 +41,7 @@ struct Member {
 
 /// The simulated network.
 #[derive(Debug)]
-pub struct Crowd {
+pub struct LargeNetwork {
     now: Instant,
     random: Random,
     surroundings: LinkConditions,
@@ -72,7 +72,7 @@ fn number(id: &NodeId) -> u32 {
     u32::from_be_bytes(bytes)
 }
 
-impl Crowd {
+impl LargeNetwork {
     /// Creates an empty network.
     #[must_use]
     pub fn new(surroundings: LinkConditions, seed: u64) -> Self {
@@ -148,7 +148,7 @@ impl Crowd {
         self.news_count += 1;
         self.spread = (self.now, self.now);
         self.take_record(HaveEntry { key: self.news_count, sequence: 1 }, None, by);
-        self.look_at(by);
+        self.drain_outputs(by);
         self.news_count
     }
 
@@ -198,7 +198,7 @@ impl Crowd {
                     return;
                 }
                 member.timer = None;
-                self.look_at(at);
+                self.drain_outputs(at);
             }
             What::Arrival { from, to, letter } => self.arrive(from, to, letter),
             What::Connected { by, to } if self.is_alive(by) && self.can_reach(by, to) => {
@@ -210,7 +210,7 @@ impl Crowd {
                 for (at, other) in [(to, by), (by, to)] {
                     if let Some(member) = &mut self.members[at as usize] {
                         member.views.handle_connected(id(other), now);
-                        self.look_at(at);
+                        self.drain_outputs(at);
                     }
                 }
             }
@@ -219,7 +219,7 @@ impl Crowd {
                 self.sessions.remove(by, to);
                 if let Some(member) = &mut self.members[by as usize] {
                     member.views.handle_unreachable(&id(to), now);
-                    self.look_at(by);
+                    self.drain_outputs(by);
                 }
             }
             What::EndIdleSessions => {
@@ -234,7 +234,7 @@ impl Crowd {
         let views = HyParView::new(id(at), self.random.u64(), self.now);
         let member = Member { views, broadcast: Plumtree::new(), held: BTreeSet::new(), timer: None };
         self.members[at as usize] = Some(Box::new(member));
-        self.look_at(at);
+        self.drain_outputs(at);
     }
 
     /// Suggests random members to a node, as if read from its records. Those name all members that ever joined, dead or
@@ -263,21 +263,21 @@ impl Crowd {
             }
             Letter::Record(news) => self.take_record(news, Some(id(from)), to),
         }
-        self.look_at(to);
+        self.drain_outputs(to);
     }
 
     fn take_record(&mut self, news: HaveEntry, from: Option<NodeId>, at: u32) {
         let Some(member) = &mut self.members[at as usize] else { return };
         if member.held.insert(news.key) {
             self.spread.1 = self.now;
-            member.broadcast.handle_news(news, from, self.now);
+            member.broadcast.handle_new_record(news, from, self.now);
         } else if let Some(from) = from {
             member.broadcast.handle_duplicate(&news, from);
         }
     }
 
     /// Carries out everything that a member requests, and schedules its next poll.
-    fn look_at(&mut self, at: u32) {
+    fn drain_outputs(&mut self, at: u32) {
         let now = self.now;
         loop {
             let Some(member) = &mut self.members[at as usize] else { return };

@@ -276,7 +276,7 @@ impl History {
         self.forget(EVIL);
         for (name, (_, is_healthy)) in &mut self.published[EVIL] {
             *is_healthy = true;
-            self.world.tell_health(EVIL, name, true);
+            self.world.report_health(EVIL, name, true);
         }
     }
 
@@ -336,7 +336,7 @@ impl History {
             && let Some(published) = self.published[machine].get_mut(&name)
         {
             published.1 = is_healthy;
-            self.world.tell_health(machine, &name, is_healthy);
+            self.world.report_health(machine, &name, is_healthy);
         }
     }
 
@@ -393,7 +393,7 @@ impl History {
         for (machine, published) in self.published.iter_mut().enumerate() {
             for (name, (_, is_healthy)) in published {
                 *is_healthy = true;
-                self.world.tell_health(machine, name, true);
+                self.world.report_health(machine, name, true);
             }
         }
         if self.world.run_until(TOGETHER, is_together)? {

@@ -33,7 +33,7 @@ const FIXED_COUNT: u64 = 30_000;
 /// Number of random ports to try before searching sequentially, as in Linux.
 const RANDOM_TRIES: usize = 128;
 /// Maximum number of unsolicited datagrams that a NAT remembers. Further ones are ignored.
-const KNOCKS_MAX: usize = 4096;
+const UNSOLICITED_MAX: usize = 4096;
 
 /// A NAT or firewall with its state.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ pub struct Nat {
     wan: IpAddr,
     flows: Flows,
     /// Unsolicited datagrams that the router accepted for itself: destination, source and expiry.
-    knocks: BTreeMap<(SocketAddr, SocketAddr), Instant>,
+    unsolicited: BTreeMap<(SocketAddr, SocketAddr), Instant>,
     /// The key of the hash that selects fixed ports.
     key: u64,
     /// The next port of a NAT with sequential ports.
@@ -61,7 +61,7 @@ impl Nat {
             behaviour,
             wan,
             flows: Flows::new(behaviour.unreplied_lifetime, behaviour.replied_lifetime),
-            knocks: BTreeMap::new(),
+            unsolicited: BTreeMap::new(),
             key: random.u64(),
             next: FIXED_FIRST + random.below(FIXED_COUNT as usize) as u16,
             random,
@@ -89,7 +89,7 @@ impl Nat {
     /// Removes all state, as a restart does.
     pub fn restart(&mut self) {
         self.flows.clear();
-        self.knocks.clear();
+        self.unsolicited.clear();
     }
 
     /// Changes the outer address, which removes all flows.
@@ -136,14 +136,14 @@ impl Nat {
 
     /// Drops an unsolicited datagram. If the router accepts it for itself, it remembers a flow that occupies the port.
     fn knock(&mut self, to: SocketAddr, from: SocketAddr, now: Instant) {
-        if !self.behaviour.accepts_strangers {
+        if !self.behaviour.accepts_unsolicited {
             return;
         }
-        if self.knocks.len() >= KNOCKS_MAX {
-            self.knocks.retain(|_, until| *until > now);
+        if self.unsolicited.len() >= UNSOLICITED_MAX {
+            self.unsolicited.retain(|_, until| *until > now);
         }
-        if self.knocks.len() < KNOCKS_MAX {
-            self.knocks.insert((to, from), now + self.behaviour.unreplied_lifetime);
+        if self.unsolicited.len() < UNSOLICITED_MAX {
+            self.unsolicited.insert((to, from), now + self.behaviour.unreplied_lifetime);
         }
     }
 
@@ -165,7 +165,7 @@ impl Nat {
                 self.outer(port)
             }
         };
-        if self.knocks.get(&(outer, to)).is_some_and(|until| *until > now) {
+        if self.unsolicited.get(&(outer, to)).is_some_and(|until| *until > now) {
             let port = self.random_port(PORT_MIN..=u16::MAX, inner, to, now)?;
             return Some((self.outer(port), true));
         }

@@ -24,7 +24,7 @@ use crate::random::Random;
 use crate::secrets::Secrets;
 use crate::trace::Trace;
 use crate::underlay::{Transit, Underlay};
-use overlay::fastpath::Trains;
+use overlay::fastpath::SegmentBatches;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -76,7 +76,7 @@ pub struct World {
     overheard: Vec<(SocketAddr, SocketAddr, Vec<u8>)>,
     violation: Option<Violation>,
     /// Buffers for sealed datagrams, shared by all machines.
-    trains: Trains,
+    batches: SegmentBatches,
 }
 
 impl World {
@@ -100,7 +100,7 @@ impl World {
             enrolled: BTreeMap::new(),
             overheard: vec![],
             violation: None,
-            trains: Trains::new(),
+            batches: SegmentBatches::new(),
         }
     }
 

@@ -68,7 +68,7 @@ impl BugReport {
         if context.json() {
             return context.print_json(&json!({ "path": path, "bytes": text.len() }));
         }
-        context.say(format!("wrote {}: read it before you send it", path.display()))
+        context.print_line(format!("wrote {}: read it before you send it", path.display()))
     }
 }
 

@@ -20,6 +20,6 @@ impl CloseExit {
         if context.json() {
             return context.print_json(&json!({ "closed": closed }));
         }
-        context.say(if closed { "the kill switch is on" } else { "no exit is selected" })
+        context.print_line(if closed { "the kill switch is on" } else { "no exit is selected" })
     }
 }

@@ -38,7 +38,7 @@ impl Version {
         if context.json() {
             return context.print_json(&json!({ "version": version }));
         }
-        context.say(format!("hopmesh {version}"))
+        context.print_line(format!("hopmesh {version}"))
     }
 }
 

@@ -50,17 +50,17 @@ impl<'w> Context<'w> {
     }
 
     /// Prints one line of text. Removes control characters, because the text may contain data from the network.
-    pub(super) fn say(&mut self, line: impl AsRef<str>) -> Result<(), Failure> {
+    pub(super) fn print_line(&mut self, line: impl AsRef<str>) -> Result<(), Failure> {
         let line = text::clean(line.as_ref());
         Ok(writeln!(self.out, "{}", line.trim_end()).and_then(|()| self.out.flush())?)
     }
 
-    /// Prints several lines like [`Context::say`].
-    pub(super) fn say_all(
+    /// Prints several lines like [`Context::print_line`].
+    pub(super) fn print_lines(
         &mut self,
         lines: impl IntoIterator<Item = impl AsRef<str>>,
     ) -> Result<(), Failure> {
-        lines.into_iter().try_for_each(|line| self.say(line))
+        lines.into_iter().try_for_each(|line| self.print_line(line))
     }
 
     /// Writes bytes for another program, without any change.

@@ -45,7 +45,7 @@ fn announce(context: &mut Context<'_>, listening: SocketAddrV4) -> Result<(), Fa
     if context.json() {
         return context.print_json(&json!({ "listen": listening.to_string() }));
     }
-    context.say(format!("DHT node listens on {listening}"))
+    context.print_line(format!("DHT node listens on {listening}"))
 }
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ impl Netcheck {
         if context.json() {
             return context.print_json(&view::Netcheck::from(&reply));
         }
-        context.say_all(netcheck_lines(&reply))
+        context.print_lines(netcheck_lines(&reply))
     }
 }
 
@@ -54,7 +54,7 @@ impl Why {
         if context.json() {
             return context.print_json(&view::Why::from(&reply));
         }
-        context.say_all(why_lines(&reply))
+        context.print_lines(why_lines(&reply))
     }
 }
 

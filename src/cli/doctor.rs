@@ -31,9 +31,9 @@ impl Doctor {
         if context.json() {
             context.print_json(&findings_json(&findings))?;
         } else {
-            context.say_all(lines(findings.clone()))?;
+            context.print_lines(lines(findings.clone()))?;
         }
-        if count(&findings, "failed") > 0 { Err(Failure::Said) } else { Ok(()) }
+        if count(&findings, "failed") > 0 { Err(Failure::AlreadyReported) } else { Ok(()) }
     }
 }
 

@@ -88,11 +88,11 @@ fn offer(context: &mut Context<'_>, withdraw: bool) -> Result<(), Failure> {
         return context.print_json(&json!({ "ok": true, "is_offered": !withdraw }));
     }
     if withdraw {
-        return context.say("this machine is no longer an exit");
+        return context.print_line("this machine is no longer an exit");
     }
     let command = context.command_line("exit use NODE");
     context
-        .say(format!("this machine is now an exit: to use it, run `{command}` on another machine, with the name of this one"))
+        .print_line(format!("this machine is now an exit: to use it, run `{command}` on another machine, with the name of this one"))
 }
 
 fn use_node(context: &mut Context<'_>, node: String, allow_lan: bool) -> Result<(), Failure> {
@@ -104,7 +104,7 @@ fn use_node(context: &mut Context<'_>, node: String, allow_lan: bool) -> Result<
         return context.print_json(&json!({ "node": node, "id": id, "allow_lan": allow_lan }));
     }
     let besides = if reply.allow_lan { "; local networks remain reachable" } else { "" };
-    context.say(format!("all traffic of this machine now goes through {}{besides}", reply.node))
+    context.print_line(format!("all traffic of this machine now goes through {}{besides}", reply.node))
 }
 
 /// Works without a running daemon, so that users can always turn off the kill switch.
@@ -121,7 +121,7 @@ fn use_none(context: &mut Context<'_>) -> Result<(), Failure> {
     if context.json() {
         return context.print_json(&json!({ "node": null }));
     }
-    context.say("this machine uses no exit")
+    context.print_line("this machine uses no exit")
 }
 
 fn list(context: &mut Context<'_>) -> Result<(), Failure> {
@@ -134,17 +134,17 @@ fn list(context: &mut Context<'_>) -> Result<(), Failure> {
         );
     }
     if reply.is_offered {
-        context.say("this machine is an exit")?;
+        context.print_line("this machine is an exit")?;
     }
     if reply.exits.is_empty() {
         let command = context.command_line("exit offer");
         return if reply.is_offered {
-            context.say("there are no other exits")
+            context.print_line("there are no other exits")
         } else {
-            context.say(format!("no exits yet: run `{command}` on the machine that should become one"))
+            context.print_line(format!("no exits yet: run `{command}` on the machine that should become one"))
         };
     }
-    context.say_all(lines(&reply))
+    context.print_lines(lines(&reply))
 }
 
 fn lines(reply: &api::ListExitsReply) -> Vec<String> {

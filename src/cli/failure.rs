@@ -19,7 +19,7 @@ pub(super) enum Failure {
     /// The command failed, for this reason.
     Failed(String),
     /// The command failed, and its output already shows that.
-    Said,
+    AlreadyReported,
     /// The output cannot be written.
     Output(io::Error),
     /// The parser printed help, the version, or a usage error.
@@ -30,7 +30,7 @@ impl Failure {
     /// Prints the message and returns the exit status.
     pub(super) fn report(self, json: bool, out: &mut dyn Write, err: &mut dyn Write) -> u8 {
         match self {
-            Self::Said => FAILED,
+            Self::AlreadyReported => FAILED,
             Self::Failed(message) => complain(&message, "", FAILED, json, out, err),
             Self::Usage(message) => complain(&message, "", USAGE, json, out, err),
             // In `status | head -1`, the reader closes the pipe because it has all it needs.
@@ -119,7 +119,7 @@ mod tests {
         assert_eq!(report(failed(), false), (1, String::new(), words.clone()));
         assert_eq!(report(failed(), true), (1, "{\"error\":\"the[2J disk is full\"}\n".to_owned(), words));
         assert_eq!(report(Failure::Usage("no".to_owned()), false).0, 2);
-        assert_eq!(report(Failure::Said, true), (1, String::new(), String::new()));
+        assert_eq!(report(Failure::AlreadyReported, true), (1, String::new(), String::new()));
         let pipe = Failure::from(io::Error::from(io::ErrorKind::BrokenPipe));
         assert_eq!(report(pipe, true), (0, String::new(), String::new()));
         let full = Failure::from(io::Error::from(io::ErrorKind::StorageFull));

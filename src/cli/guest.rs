@@ -101,12 +101,12 @@ impl Add {
             }));
         }
         let text = configuration.text();
-        context.say_all(configuration.remarks())?;
-        context.say_all(text.lines())?;
+        context.print_lines(configuration.remarks())?;
+        context.print_lines(text.lines())?;
         if configuration.is_whole() {
             // The QR code is commented out, so that the complete output is a valid file for wg-quick.
             let code = qr::exact_lines(&text).into_iter().map(|line| format!("# {line}"));
-            context.say_all(std::iter::once(String::new()).chain(code))?;
+            context.print_lines(std::iter::once(String::new()).chain(code))?;
         }
         Ok(())
     }
@@ -121,9 +121,10 @@ fn list(context: &mut Context<'_>) -> Result<(), Failure> {
     }
     if reply.guests.is_empty() {
         let add = context.command_line("guest add phone");
-        return context.say(format!("no guests yet: `{add}` prints a configuration for the WireGuard app"));
+        return context
+            .print_line(format!("no guests yet: `{add}` prints a configuration for the WireGuard app"));
     }
-    context.say_all(table(&reply.guests))
+    context.print_lines(table(&reply.guests))
 }
 
 /// A table with one row per guest.
@@ -154,6 +155,6 @@ impl Remove {
         if context.json() {
             return context.print_json(&json!({ "ok": true, "name": reply.name }));
         }
-        context.say(format!("removed guest {}", reply.name))
+        context.print_line(format!("removed guest {}", reply.name))
     }
 }

@@ -73,7 +73,7 @@ pub(super) fn run(
     if context.json() {
         return Ok(());
     }
-    context.say(format!("{} runs the node, now and after each boot.", unit(&network)))
+    context.print_line(format!("{} runs the node, now and after each boot.", unit(&network)))
 }
 
 /// The name of the selected network. Without `--network`, the invite determines it.

@@ -35,7 +35,7 @@ impl Whois {
                 }),
             });
         }
-        context.say_all(lines(&reply))
+        context.print_lines(lines(&reply))
     }
 }
 

@@ -43,7 +43,7 @@ impl Service {
         if context.json() {
             return context.print_json(&json!({ word: paths }));
         }
-        context.say_all(paths.iter().map(|path| format!("{word} {}", path.display())))
+        context.print_lines(paths.iter().map(|path| format!("{word} {}", path.display())))
     }
 }
 

@@ -126,7 +126,7 @@ fn done(context: &mut Context<'_>, what: &str) -> Result<(), Failure> {
     if context.json() {
         return context.print_json(&json!({ "ok": true }));
     }
-    context.say(format!("network {}: {what}", context.network()))
+    context.print_line(format!("network {}: {what}", context.network()))
 }
 
 fn go_up(
@@ -228,14 +228,14 @@ pub(super) fn announce(context: &mut Context<'_>, ready: &Ready) -> Result<(), F
             "invite": ready.invite,
         }));
     }
-    context.say_all(summary(ready))?;
+    context.print_lines(summary(ready))?;
     if let Some(invite) = &ready.invite {
-        context.say("")?;
-        context.say("The node is up. To add another machine, run `hopmesh join` there and paste this invite. It is secret and works only once:")?;
-        context.say("")?;
-        context.say(invite)?;
-        context.say("")?;
-        context.say_all(qr::lines(invite))?;
+        context.print_line("")?;
+        context.print_line("The node is up. To add another machine, run `hopmesh join` there and paste this invite. It is secret and works only once:")?;
+        context.print_line("")?;
+        context.print_line(invite)?;
+        context.print_line("")?;
+        context.print_lines(qr::lines(invite))?;
     }
     Ok(())
 }

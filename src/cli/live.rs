@@ -106,13 +106,13 @@ impl Block {
             (Self::Json(value), _) => context.print_json(value),
             (Self::Lines(lines), Screen::Terminal) => {
                 context.write_raw(CLEAR)?;
-                context.say_all(lines)
+                context.print_lines(lines)
             }
             (Self::Lines(lines), Screen::Pipe) => {
                 if !is_first {
-                    context.say("")?;
+                    context.print_line("")?;
                 }
-                context.say_all(lines)
+                context.print_lines(lines)
             }
         }
     }

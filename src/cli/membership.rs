@@ -111,7 +111,7 @@ impl Invite {
             return context
                 .print_json(&json!({ "invite": reply.invite, "expires_unix": reply.expires_unix }));
         }
-        context.say(reply.invite)
+        context.print_line(reply.invite)
     }
 }
 
@@ -125,9 +125,9 @@ impl Rename {
             return context.print_json(&json!({ "node": node, "id": id, "former_name": former_name }));
         }
         if reply.node == reply.former_name {
-            return context.say(format!("{} already has this name", reply.node));
+            return context.print_line(format!("{} already has this name", reply.node));
         }
-        context.say(format!(
+        context.print_line(format!(
             "renamed {} to {}; the old name keeps working for 30 days",
             reply.former_name, reply.node
         ))
@@ -142,7 +142,7 @@ impl Assign {
         if context.json() {
             return context.print_json(&json!({ "node": reply.node, "address": reply.address }));
         }
-        context.say(format!("{} now has the address {}", reply.node, reply.address))
+        context.print_line(format!("{} now has the address {}", reply.node, reply.address))
     }
 }
 
@@ -156,8 +156,8 @@ impl Delegate {
                 .print_json(&json!({ "node": reply.node, "id": reply.id, "services": reply.services }));
         }
         match &reply.services[..] {
-            [] => context.say(format!("{} no longer has reserved service names", reply.node)),
-            names => context.say(format!("{} owns {}", reply.node, names.join(", "))),
+            [] => context.print_line(format!("{} no longer has reserved service names", reply.node)),
+            names => context.print_line(format!("{} owns {}", reply.node, names.join(", "))),
         }
     }
 }
@@ -170,6 +170,6 @@ impl Revoke {
         if context.json() {
             return context.print_json(&json!({ "ok": true, "node": reply.node, "id": reply.id }));
         }
-        context.say(format!("revoked {} (id {}); rotating the network key", reply.node, reply.id))
+        context.print_line(format!("revoked {} (id {}); rotating the network key", reply.node, reply.id))
     }
 }

@@ -21,6 +21,6 @@ impl Metrics {
         if context.json() {
             return context.print_json(&json!({ "text": reply.text }));
         }
-        context.say_all(reply.text.lines())
+        context.print_lines(reply.text.lines())
     }
 }

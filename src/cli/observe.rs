@@ -69,7 +69,7 @@ impl Status {
         if context.json() {
             return context.print_json(&view::Status::from(&reply));
         }
-        context.say_all(status_lines(&reply, &context.program()))
+        context.print_lines(status_lines(&reply, &context.program()))
     }
 }
 
@@ -83,14 +83,15 @@ impl Peers {
         }
         if reply.peers.is_empty() && reply.guests.is_empty() {
             let invite = context.command_line("invite");
-            return context.say(format!("no peers yet: `{invite}` prints an invite for the next machine"));
+            return context
+                .print_line(format!("no peers yet: `{invite}` prints an invite for the next machine"));
         }
         if !reply.peers.is_empty() {
-            context.say_all(peer_table(&reply.peers.iter().collect::<Vec<_>>()))?;
+            context.print_lines(peer_table(&reply.peers.iter().collect::<Vec<_>>()))?;
         }
         if !reply.guests.is_empty() {
-            context.say("")?;
-            context.say_all(super::guest::table(&reply.guests))?;
+            context.print_line("")?;
+            context.print_lines(super::guest::table(&reply.guests))?;
         }
         Ok(())
     }
@@ -167,7 +168,7 @@ fn summary(reply: &StatusReply) -> Vec<String> {
     if reply.is_root_key_only_here {
         row("root key", "only on this machine: `hopmesh recovery create` prints a copy".to_owned());
     }
-    if let Some(held) = reply.held.as_ref().filter(|held| held.parts > 1 || !held.is_complete) {
+    if let Some(held) = reply.held.as_ref().filter(|held| held.shards > 1 || !held.is_complete) {
         row("records", records(held));
     }
     row("up", format!("{}  version {}", text::duration(Duration::from_secs(reply.uptime_s)), reply.version));
@@ -186,9 +187,9 @@ fn summary(reply: &StatusReply) -> Vec<String> {
 
 /// Example: `printer to 192.168.1.9:631, 2 more; 5 connections, 7 refused`.
 fn passed_on(proxied_services: &[api::ProxiedService]) -> String {
-    let one = |front: &api::ProxiedService| {
-        let version = front.version.as_ref().map_or_else(String::new, |version| format!(" {version}"));
-        format!("{}{version} to {}", front.name, front.to)
+    let one = |proxied: &api::ProxiedService| {
+        let version = proxied.version.as_ref().map_or_else(String::new, |version| format!(" {version}"));
+        format!("{}{version} to {}", proxied.name, proxied.to)
     };
     let mut said: Vec<_> = proxied_services.iter().take(STATUS_PROXIED_MAX).map(one).collect();
     if let Some(more @ 1..) = proxied_services.len().checked_sub(STATUS_PROXIED_MAX) {
@@ -196,9 +197,9 @@ fn passed_on(proxied_services: &[api::ProxiedService]) -> String {
     }
     let sum = |count: fn(&api::ProxiedService) -> u64| proxied_services.iter().map(count).sum::<u64>();
     let counts = [
-        (sum(|front| front.connections.into()), "connections"),
-        (sum(|front| front.refused), "refused"),
-        (sum(|front| front.unreached), "unreachable"),
+        (sum(|proxied| proxied.connections.into()), "connections"),
+        (sum(|proxied| proxied.refused), "refused"),
+        (sum(|proxied| proxied.unreached), "unreachable"),
     ];
     let counts = counts.iter().filter(|(count, _)| *count > 0);
     let counts: Vec<_> = counts.map(|(count, word)| format!("{count} {word}")).collect();
@@ -207,11 +208,11 @@ fn passed_on(proxied_services: &[api::ProxiedService]) -> String {
 }
 
 fn records(held: &api::Held) -> String {
-    let part = match (held.parts, held.is_complete) {
+    let part = match (held.shards, held.is_complete) {
         (1, true) => return held.records.to_string(),
         (1, false) => "services not complete yet".to_owned(),
-        (parts, true) => format!("1/{parts} of all services"),
-        (parts, false) => format!("1/{parts} of all services, not complete yet"),
+        (shards, true) => format!("1/{shards} of all services"),
+        (shards, false) => format!("1/{shards} of all services, not complete yet"),
     };
     format!("{}  {part}", held.records)
 }

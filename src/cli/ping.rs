@@ -56,14 +56,14 @@ impl Ping {
             match self.once(&mut daemon)? {
                 Some(reply) => {
                     if !context.json() {
-                        context.say(reply_line(sequence, &reply))?;
+                        context.print_line(reply_line(sequence, &reply))?;
                     }
                     tally.replies.push((sequence, reply));
                 }
                 None if context.json() => {}
                 None => {
                     let waited = PING_TIMEOUT.as_secs();
-                    context.say(format!(
+                    context.print_line(format!(
                         "no answer from {} within {waited} s: sequence {sequence}",
                         self.node
                     ))?;
@@ -73,9 +73,9 @@ impl Ping {
         if context.json() {
             context.print_json(&tally.to_json(&self.node))?;
         } else {
-            context.say(tally.summary())?;
+            context.print_line(tally.summary())?;
         }
-        if tally.replies.is_empty() { Err(Failure::Said) } else { Ok(()) }
+        if tally.replies.is_empty() { Err(Failure::AlreadyReported) } else { Ok(()) }
     }
 
     /// Sends one ping. Returns `None` if there is no response in time.

@@ -91,7 +91,11 @@ impl Publish {
         }
         let version = reply.version.map_or_else(String::new, |version| format!(" version {version}"));
         let to = reply.to.map_or_else(String::new, |to| format!(", proxied to {to}"));
-        context.say(format!("{}{version} is published at {}{to}", reply.name, reply.addresses.join(" and ")))
+        context.print_line(format!(
+            "{}{version} is published at {}{to}",
+            reply.name,
+            reply.addresses.join(" and ")
+        ))
     }
 
     fn request(self) -> Result<api::PublishRequest, Failure> {
@@ -130,9 +134,9 @@ impl Unpublish {
                 .print_json(&json!({ "name": name, "withdrawn": withdrawn, "declared": is_declared }));
         }
         let versions = if withdrawn > 1 { format!(" ({withdrawn} versions)") } else { String::new() };
-        context.say(format!("{name} is withdrawn{versions}"))?;
+        context.print_line(format!("{name} is withdrawn{versions}"))?;
         if is_declared {
-            context.say(
+            context.print_line(
                 "it is also in the configuration: remove it there, or the next start publishes it again",
             )?;
         }

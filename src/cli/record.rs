@@ -164,8 +164,8 @@ impl Get {
             return context.write_raw(&record.value);
         }
         match as_text(&record.value) {
-            Some(text) => context.say_all(text.lines()),
-            None => context.say(shown(&record.value)),
+            Some(text) => context.print_lines(text.lines()),
+            None => context.print_line(shown(&record.value)),
         }
     }
 }
@@ -186,16 +186,16 @@ impl List {
             return context.print_json(&json!({ "records": records, "is_complete": is_complete }));
         }
         if !records.is_empty() {
-            context.say_all(table(&records))?;
+            context.print_lines(table(&records))?;
         }
         if !is_complete {
             let get = context.command_line("record get NAME");
             return context
-                .say(format!("this node holds only a part of all records: `{get}` finds the others"));
+                .print_line(format!("this node holds only a part of all records: `{get}` finds the others"));
         }
         if records.is_empty() {
             let put = context.command_line("record put NAMESPACE/NAME VALUE");
-            return context.say(format!("no records yet: `{put}` makes one"));
+            return context.print_line(format!("no records yet: `{put}` makes one"));
         }
         Ok(())
     }
@@ -218,7 +218,7 @@ impl Watch {
             if context.json() {
                 context.print_json(&change_json(&change))?;
             } else {
-                context.say(change_line(&change))?;
+                context.print_line(change_line(&change))?;
             }
         }
         Err(Failure::Failed("the daemon has ended the watch: watch again".to_owned()))
@@ -237,7 +237,7 @@ fn done(context: &mut Context<'_>, name: &str, what: &str) -> Result<(), Failure
     if context.json() {
         return context.print_json(&json!({ "ok": true, "name": name }));
     }
-    context.say(format!("{name} {what}"))
+    context.print_line(format!("{name} {what}"))
 }
 
 /// The beginning of all names in a namespace.

@@ -67,16 +67,16 @@ impl Create {
         }
         let network = context.network().to_owned();
         let is_whole = reply.keys.len() == 1;
-        context.say_all(explanation(&network, is_whole))?;
+        context.print_lines(explanation(&network, is_whole))?;
         for key in &reply.keys {
-            context.say("")?;
+            context.print_line("")?;
             if let Some(holder) = &key.holder {
-                context.say(format!("Share of {holder}, network {network}:"))?;
-                context.say("")?;
+                context.print_line(format!("Share of {holder}, network {network}:"))?;
+                context.print_line("")?;
             }
-            context.say(&key.line)?;
-            context.say("")?;
-            context.say_all(qr::lines(&key.line))?;
+            context.print_line(&key.line)?;
+            context.print_line("")?;
+            context.print_lines(qr::lines(&key.line))?;
         }
         Ok(())
     }
@@ -116,9 +116,9 @@ fn recover(context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure
     if context.json() {
         return context.print_json(&json!({ "ok": true, "node": reply.node, "id": reply.id }));
     }
-    context.say(format!("{} now holds the network's root key and is an admin.", reply.node))?;
+    context.print_line(format!("{} now holds the network's root key and is an admin.", reply.node))?;
     let revoke = context.command_line("revoke NODE");
-    context.say(format!("If the machine that held it before is lost or stolen, remove it: `{revoke}`"))
+    context.print_line(format!("If the machine that held it before is lost or stolen, remove it: `{revoke}`"))
 }
 
 /// Reads the next line of standard input; the result is empty at the end of the input. On a terminal, prints the prompt

@@ -24,7 +24,7 @@ impl Reload {
             return context
                 .print_json(&json!({ "applied": applied, "at_start": at_start, "at_joining": at_joining }));
         }
-        context.say_all(sentences(&reply))
+        context.print_lines(sentences(&reply))
     }
 }
 

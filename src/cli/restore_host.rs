@@ -23,6 +23,6 @@ impl RestoreHost {
         if context.json() {
             return context.print_json(&json!({ "restored": restored }));
         }
-        context.say(if restored { "all changes were undone" } else { "there was nothing to undo" })
+        context.print_line(if restored { "all changes were undone" } else { "there was nothing to undo" })
     }
 }

@@ -37,10 +37,12 @@ impl RotateKey {
         if context.json() {
             return context.print_json(&json!({ "ok": true, "node": name, "id": reply.id }));
         }
-        context
-            .say(format!("{name} has new keys (id {}). Its name and addresses are unchanged.", reply.id))?;
+        context.print_line(format!(
+            "{name} has new keys (id {}). Its name and addresses are unchanged.",
+            reply.id
+        ))?;
         if reply.has_root_key {
-            context.say(
+            context.print_line(
                 "It holds the network's root key, which stays the same: if that may have been copied too, create a new network.",
             )?;
         }

@@ -115,10 +115,10 @@ impl Advertise {
                 .print_json(&json!({ "node": node, "prefix": prefix, "is_approved": is_approved }));
         }
         if is_approved {
-            return context.say(format!("{node} is a router for {prefix}"));
+            return context.print_line(format!("{node} is a router for {prefix}"));
         }
         let command = context.command_line(&format!("route approve {node} {prefix}"));
-        context.say(format!("{node} advertises {prefix}; an admin must approve it with `{command}`"))
+        context.print_line(format!("{node} advertises {prefix}; an admin must approve it with `{command}`"))
     }
 }
 
@@ -132,7 +132,7 @@ impl Target {
             let (node, id) = (reply.node, reply.id);
             return context.print_json(&json!({ "node": node, "id": id, "prefix": prefix.to_string() }));
         }
-        context.say(format!("{} is approved as a router for {prefix}", reply.node))
+        context.print_line(format!("{} is approved as a router for {prefix}", reply.node))
     }
 
     fn reject(self, context: &mut Context<'_>) -> Result<(), Failure> {
@@ -144,7 +144,7 @@ impl Target {
             let (node, id) = (reply.node, reply.id);
             return context.print_json(&json!({ "node": node, "id": id, "prefix": prefix.to_string() }));
         }
-        context.say(format!("{} is no longer a router for {prefix}", reply.node))
+        context.print_line(format!("{} is no longer a router for {prefix}", reply.node))
     }
 }
 
@@ -155,7 +155,7 @@ fn withdraw(context: &mut Context<'_>, prefix: IpNet) -> Result<(), Failure> {
     if context.json() {
         return context.print_json(&json!({ "ok": true, "prefix": prefix.to_string() }));
     }
-    context.say(format!("{prefix} is no longer advertised"))
+    context.print_line(format!("{prefix} is no longer advertised"))
 }
 
 fn list(context: &mut Context<'_>) -> Result<(), Failure> {
@@ -167,9 +167,9 @@ fn list(context: &mut Context<'_>) -> Result<(), Failure> {
     }
     if reply.routes.is_empty() {
         let command = context.command_line("route advertise PREFIX");
-        return context.say(format!("no routes yet: run `{command}` on a machine in the subnet"));
+        return context.print_line(format!("no routes yet: run `{command}` on a machine in the subnet"));
     }
-    context.say_all(lines(&reply.routes))
+    context.print_lines(lines(&reply.routes))
 }
 
 /// A table with one row per subnet and router.

@@ -60,22 +60,22 @@ impl Services {
             .ask(ANSWER_TIMEOUT, async |client| client.services().list(request).await)?;
         if context.json() {
             let services: Vec<_> = reply.services.iter().map(view::Service::from).collect();
-            return context.print_json(&match reply.parts {
+            return context.print_json(&match reply.shards {
                 1 => json!({ "services": services }),
-                parts => json!({ "services": services, "parts": parts }),
+                shards => json!({ "services": services, "shards": shards }),
             });
         }
-        if reply.parts != 1 {
-            context.say_all(service_table(&reply.services))?;
-            context.say_all(target_lines(&reply.services))?;
-            return context.say(part_line(reply.parts));
+        if reply.shards != 1 {
+            context.print_lines(service_table(&reply.services))?;
+            context.print_lines(target_lines(&reply.services))?;
+            return context.print_line(part_line(reply.shards));
         }
         if reply.services.is_empty() {
             let publish = context.command_line("publish NAME --port P");
-            return context.say(format!("no services yet: publish one with `{publish}`"));
+            return context.print_line(format!("no services yet: publish one with `{publish}`"));
         }
-        context.say_all(service_table(&reply.services))?;
-        context.say_all(target_lines(&reply.services))
+        context.print_lines(service_table(&reply.services))?;
+        context.print_lines(target_lines(&reply.services))
     }
 }
 
@@ -93,7 +93,7 @@ impl Resolve {
             let instances: Vec<_> = reply.instances.iter().map(view::Instance::from).collect();
             return context.print_json(&json!({ "name": reply.name, "instances": instances }));
         }
-        context.say_all(reply.instances.iter().map(socket))
+        context.print_lines(reply.instances.iter().map(socket))
     }
 }
 
@@ -107,7 +107,7 @@ impl Watch {
             if context.json() {
                 context.print_json(&view::Change::from(&change))?;
             } else {
-                context.say(change_line(&change))?;
+                context.print_line(change_line(&change))?;
             }
         }
         Err(Failure::Failed("the daemon ended the stream: run the command again".to_owned()))
@@ -115,10 +115,10 @@ impl Watch {
 }
 
 /// Explains that the list of services is incomplete.
-fn part_line(parts: u32) -> String {
-    let what = match parts {
+fn part_line(shards: u32) -> String {
+    let what = match shards {
         0 => "this node does not know the services yet".to_owned(),
-        parts => format!("this node stores 1/{parts} of the services, and recently requested ones"),
+        shards => format!("this node stores 1/{shards} of the services, and recently requested ones"),
     };
     format!("{what}; `hopmesh resolve NAME` also queries other nodes")
 }

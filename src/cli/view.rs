@@ -89,9 +89,9 @@ struct ProxiedService<'a> {
 #[derive(Debug, Serialize)]
 struct Held {
     records: u64,
-    shared_out: u64,
+    sharded: u64,
     full_replication_max: u64,
-    parts: u32,
+    shards: u32,
     is_complete: bool,
 }
 
@@ -205,9 +205,9 @@ impl<'a> From<&'a api::StatusReply> for Status<'a> {
             }),
             held: reply.held.as_ref().map(|held| Held {
                 records: held.records,
-                shared_out: held.shared_out,
+                sharded: held.sharded,
                 full_replication_max: held.full_replication_max,
-                parts: held.parts,
+                shards: held.shards,
                 is_complete: held.is_complete,
             }),
             guests: reply.guests.iter().map(Guest::from).collect(),

@@ -53,8 +53,9 @@ impl Web {
             if context.json() {
                 context.print_json(&json!({ "url": url }))?;
             } else {
-                context.say(&url)?;
-                context.say("This URL works once, in a browser on this machine. Press Ctrl-C to stop.")?;
+                context.print_line(&url)?;
+                context
+                    .print_line("This URL works once, in a browser on this machine. Press Ctrl-C to stop.")?;
             }
             serve(listener, Shared::new(auth, line), interruption.come()).await;
             Ok(())

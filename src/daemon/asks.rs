@@ -64,7 +64,7 @@ impl Driver {
     }
 
     /// Answers the requests whose lookups have finished.
-    pub(super) fn tell_found(&mut self) {
+    pub(super) fn answer_finished_lookups(&mut self) {
         while let Some((name, zone)) = self.pending.found.pop() {
             let (told, others) =
                 std::mem::take(&mut self.pending.lookups).into_iter().partition(|ask| ask.name == name);

@@ -98,7 +98,7 @@ impl Discovery {
     }
 
     /// Passes an event to the Node.
-    pub(super) fn pass_on(&mut self, happening: DiscoveryEvent, node: &mut Node) {
+    pub(super) fn forward_event(&mut self, happening: DiscoveryEvent, node: &mut Node) {
         let now = clock::now();
         match happening {
             DiscoveryEvent::Heard(from, bytes) => node.handle_group(&bytes, from, now),

@@ -212,7 +212,7 @@ pub(super) async fn run(started: Started, on_ready: impl FnOnce(&Ready)) -> Resu
     driver.run(&netlink, &mut reachability, &mut inputs).await;
     if driver.lifecycle.become_ready() {
         on_ready(&driver.ready(is_new));
-        driver.tell_supervisor(Notifier::ready);
+        driver.notify_supervisor(Notifier::ready);
         driver.resume_rotation();
         driver.run(&netlink, &mut reachability, &mut inputs).await;
     }
@@ -338,7 +338,7 @@ impl Driver {
         self.notice_suspension();
         self.declare_again();
         self.keep_guest_places();
-        self.open_fronts_again();
+        self.reopen_proxies();
         self.route_dns_to_exit();
         self.shared.udp.retry_segmentation();
         if self.exit.choice().is_some_and(|choice| choice.allow_lan) {
@@ -375,7 +375,7 @@ impl Driver {
                 Some(job) = jobs.recv() => self.run_job(job),
                 Some(ask) = asked.recv() => self.take_ask(ask),
                 happening = self.discovery.next() => {
-                    self.discovery.pass_on(happening, &mut self.node);
+                    self.discovery.forward_event(happening, &mut self.node);
                     self.keep_dht_contacts();
                     self.drain_outputs();
                 }
@@ -392,7 +392,7 @@ impl Driver {
                 outcome = answered(&mut self.pending.rotation) => self.finish_rotation(outcome),
                 verdict = self.services.health.next() => self.take_verdict(&verdict),
                 _ = wall_clock.tick() => self.handle_wall_clock(netlink).await,
-                () = beat(heartbeat) => self.tell_supervisor(Notifier::tick),
+                () = beat(heartbeat) => self.notify_supervisor(Notifier::tick),
                 () = tokio::time::sleep_until(deadline) => self.drain_outputs(),
                 _ = interrupt.recv() => self.end(Shutdown::Down, None),
                 _ = terminate.recv() => self.end(Shutdown::Down, None),
@@ -408,7 +408,7 @@ impl Driver {
                 self.readdress_host(netlink).await;
                 self.dns.server.readdress(&self.own(), &self.files.directory).await;
                 self.permit_names();
-                self.routes.tell_again();
+                self.routes.reapply();
                 self.apply_routes(netlink).await;
                 self.look_after_services();
             }
@@ -434,7 +434,7 @@ impl Driver {
                 ToNode::Slow(input, remote) => self.node.handle_slow(input, remote, clock::now()),
                 ToNode::Stun(from, bytes) => self.take_stun(reachability, from, &bytes),
                 ToNode::TooLong(remote) => {
-                    self.shared.too_long_told.store(false, Relaxed);
+                    self.shared.too_long_reported.store(false, Relaxed);
                     self.node.handle_too_long(remote, clock::now());
                 }
                 ToNode::Packet(position, packet) => self.node.handle_packet(position, packet, clock::now()),

@@ -14,7 +14,7 @@ use super::driver::Driver;
 use super::parse::parse_node;
 use super::refusal::{CallError, CallErrorKind, refusal};
 use super::routes::everything;
-use crate::exit::{Choice, ExitError, Guard, Plan};
+use crate::exit::{Choice, ExitError, KillSwitch, Plan};
 use crate::forwarding;
 use crate::io::clock;
 use crate::io::netlink::Netlink;
@@ -60,11 +60,11 @@ impl api::exits_server::Exits for ControlThread {
 
 /// The exit that this machine uses, and the kill switch.
 pub(super) struct Exit {
-    pub(super) guard: Guard,
+    pub(super) kill_switch: KillSwitch,
     /// Prefixes of local networks.
     lan: Vec<IpNet>,
     /// The change that the user requested, and where to send the answer.
-    wish: Option<(ExitChange, ReplySender<api::SelectExitReply>)>,
+    pending_change: Option<(ExitChange, ReplySender<api::SelectExitReply>)>,
     /// Whether the local networks have changed and the kill switch must be updated.
     is_old: bool,
     /// One sentence, if something is wrong.
@@ -85,22 +85,22 @@ impl Exit {
         interface: &str,
         network: &str,
     ) -> Result<Self> {
-        let guard = Guard::load(directory, network)?;
-        let lan = match guard.choice() {
+        let kill_switch = KillSwitch::load(directory, network)?;
+        let lan = match kill_switch.choice() {
             Some(_) => lan(&netlink.reached_beside(interface).await?.routes),
             None => vec![],
         };
-        let mut exit = Self { guard, lan, wish: None, is_old: false, problem: None };
-        if let Some(choice) = exit.guard.choice() {
+        let mut exit = Self { kill_switch, lan, pending_change: None, is_old: false, problem: None };
+        if let Some(choice) = exit.kill_switch.choice() {
             let plan = exit.plan(choice, interface);
-            exit.guard.close(choice, plan, directory).await?;
+            exit.kill_switch.close(choice, plan, directory).await?;
         }
         Ok(exit)
     }
 
     /// The user's choice, if an exit is in use.
     pub(super) fn choice(&self) -> Option<Choice> {
-        self.guard.choice()
+        self.kill_switch.choice()
     }
 
     /// Updates the local networks from the prefixes that this machine reaches without the mesh.
@@ -112,7 +112,7 @@ impl Exit {
 
     /// Opens the kill switch, because this machine is no longer a member.
     pub(super) async fn leave(&mut self, directory: &StateDirectory) {
-        if let Err(error) = self.guard.open(directory).await {
+        if let Err(error) = self.kill_switch.open(directory).await {
             tracing::error!("{error}");
         }
     }
@@ -164,7 +164,7 @@ impl Driver {
 
     /// Requests a change of exit. The caller gets its answer after the change.
     fn use_exit(&mut self, node: Option<&str>, allow_lan: bool, reply: ReplySender<api::SelectExitReply>) {
-        let wish = match node {
+        let pending_change = match node {
             None => Ok(ExitChange::None),
             Some(_) if self.routes.is_exit() => Err(CallError::new(
                 CallErrorKind::Precondition,
@@ -175,8 +175,8 @@ impl Driver {
                 Err(error) => Err(refusal(&error)),
             },
         };
-        match wish {
-            Ok(wish) => self.exit.wish = Some((wish, reply)),
+        match pending_change {
+            Ok(pending_change) => self.exit.pending_change = Some((pending_change, reply)),
             // The caller may have disconnected, so a failed send is ignored.
             Err(refusal) => drop(reply.send(Err(refusal))),
         }
@@ -184,15 +184,16 @@ impl Driver {
 
     /// Carries out a requested change of exit, and updates the kill switch if the local networks have changed.
     pub(super) async fn apply_exit(&mut self, netlink: &Netlink) {
-        if let Some((wish, reply)) = self.exit.wish.take() {
-            let outcome = match &wish {
+        if let Some((pending_change, reply)) = self.exit.pending_change.take() {
+            let outcome = match &pending_change {
                 ExitChange::Use(selected, allow_lan) => {
-                    self.close_guard(Choice { node: selected.node, allow_lan: *allow_lan }, netlink).await
+                    self.close_kill_switch(Choice { node: selected.node, allow_lan: *allow_lan }, netlink)
+                        .await
                 }
-                ExitChange::None => self.open_guard(netlink).await,
+                ExitChange::None => self.open_kill_switch(netlink).await,
             };
             let answer = match outcome {
-                Ok(()) => Ok(used(&wish)),
+                Ok(()) => Ok(used(&pending_change)),
                 Err(error) => Err(CallError::new(CallErrorKind::Internal, error.to_string())),
             };
             let _gone = reply.send(answer);
@@ -201,7 +202,7 @@ impl Driver {
             && let Some(choice) = self.exit.choice()
         {
             let plan = self.exit.plan(choice, &self.host.name);
-            let followed = self.exit.guard.follow(plan).await;
+            let followed = self.exit.kill_switch.follow(plan).await;
             self.exit.problem =
                 followed.err().map(|error| format!("Local networks are not reachable: {error}."));
             self.routes.lead(self.exit.way_out());
@@ -209,9 +210,9 @@ impl Driver {
     }
 
     /// Closes the kill switch first, so that nothing leaks if a later step fails.
-    async fn close_guard(&mut self, choice: Choice, netlink: &Netlink) -> Result<(), ExitError> {
+    async fn close_kill_switch(&mut self, choice: Choice, netlink: &Netlink) -> Result<(), ExitError> {
         let plan = self.exit.plan(choice, &self.host.name);
-        self.exit.guard.close(choice, plan, &self.files.directory).await?;
+        self.exit.kill_switch.close(choice, plan, &self.files.directory).await?;
         self.routes.lead(self.exit.way_out());
         self.node.handle_exit(Some(choice.node));
         self.drain_outputs();
@@ -221,14 +222,14 @@ impl Driver {
         Ok(())
     }
 
-    async fn open_guard(&mut self, netlink: &Netlink) -> Result<(), ExitError> {
+    async fn open_kill_switch(&mut self, netlink: &Netlink) -> Result<(), ExitError> {
         self.dns.forwarding.lead(None);
         self.dns.server.ask_everything(false, &self.own(), &self.files.directory).await;
         self.node.handle_exit(None);
         self.routes.lead(None);
         self.drain_outputs();
         self.apply_routes(netlink).await;
-        self.exit.guard.open(&self.files.directory).await
+        self.exit.kill_switch.open(&self.files.directory).await
     }
 
     /// Resumes the use of the exit that was chosen before the start.
@@ -284,8 +285,8 @@ impl Driver {
     }
 }
 
-fn used(wish: &ExitChange) -> api::SelectExitReply {
-    match wish {
+fn used(pending_change: &ExitChange) -> api::SelectExitReply {
+    match pending_change {
         ExitChange::Use(selected, allow_lan) => api::SelectExitReply {
             node: selected.name.to_string(),
             id: selected.node.to_string(),

@@ -119,7 +119,7 @@ impl Driver {
     }
 
     /// Answers the commands whose guests have an address, or have not received one in time.
-    pub(super) fn tell_guests(&mut self) {
+    pub(super) fn answer_guest_commands(&mut self) {
         if self.pending.guests.is_empty() {
             return;
         }

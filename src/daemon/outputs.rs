@@ -32,11 +32,11 @@ impl Driver {
                 }
                 Output::Publish(tables) => self.shared.tables.store(tables),
                 Output::Release(packets) => {
-                    packets.into_iter().for_each(|packet| self.tell_worker(ToWorker::Released(packet)));
+                    packets.into_iter().for_each(|packet| self.notify_worker(ToWorker::Released(packet)));
                     woken = true;
                 }
                 Output::Unreachable { packet, reason } => {
-                    self.tell_worker(ToWorker::Unreachable(packet, reason));
+                    self.notify_worker(ToWorker::Unreachable(packet, reason));
                     woken = true;
                 }
                 Output::Persist { file, bytes, ticket } => {
@@ -77,9 +77,9 @@ impl Driver {
         if woken {
             self.shared.wake_first();
         }
-        self.tell_found();
-        self.tell_guests();
-        self.tell_renamed();
+        self.answer_finished_lookups();
+        self.answer_guest_commands();
+        self.answer_rename();
     }
 
     fn open_sockets(&self, first: SocketId, count: u16) {
@@ -90,7 +90,7 @@ impl Driver {
         }
     }
 
-    pub(super) fn tell_worker(&self, message: ToWorker) {
+    pub(super) fn notify_worker(&self, message: ToWorker) {
         if self.to_worker.try_send(message).is_err() {
             self.shared.drops.count(overlay::DropReason::StagedFull);
         }

@@ -225,7 +225,7 @@ impl Driver {
 
     fn take_packet(&mut self, packet: Option<(Opened, Vec<u8>)>, notice: Option<(SlowInput, Remote)>) {
         if let Some((opened, bytes)) = packet {
-            self.tell_worker(ToWorker::Received(opened, bytes));
+            self.notify_worker(ToWorker::Received(opened, bytes));
             self.shared.wake_first();
         }
         if let Some((notice, remote)) = notice {

@@ -31,7 +31,7 @@ impl Driver {
     }
 
     /// Answers the waiting command when this machine has its new name, or when no admin has assigned it in time.
-    pub(super) fn tell_renamed(&mut self) {
+    pub(super) fn answer_rename(&mut self) {
         if self.node.wants_name() {
             return;
         }

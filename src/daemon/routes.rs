@@ -156,7 +156,7 @@ impl Routes {
     pub(super) fn lead(&mut self, way_out: Option<Vec<IpNet>>) {
         if self.way_out != way_out {
             self.way_out = way_out;
-            self.tell_again();
+            self.reapply();
         }
     }
 
@@ -164,12 +164,12 @@ impl Routes {
     pub(super) fn lead_questions(&mut self, port_redirects: Vec<PortRedirect>, askers: Vec<IpNet>) {
         if (&self.port_redirects, &self.askers) != (&port_redirects, &askers) {
             (self.port_redirects, self.askers) = (port_redirects, askers);
-            self.tell_again();
+            self.reapply();
         }
     }
 
     /// Applies the routes again, because something that they depend on has changed.
-    pub(super) fn tell_again(&mut self) {
+    pub(super) fn reapply(&mut self) {
         self.wanted.get_or_insert_with(|| self.told.clone());
     }
 

@@ -249,7 +249,7 @@ impl Driver {
         let now = clock::now();
         let addresses = self.mesh_addresses();
         let offered = match self.services.proxied_services.open(&publication, &addresses) {
-            Err(error) => Err(cannot_pass_on(&error)),
+            Err(error) => Err(cannot_proxy(&error)),
             Ok(()) if is_declared => {
                 self.node.publish_configured(publication, now).map_err(|error| no(&error))
             }
@@ -273,11 +273,11 @@ impl Driver {
         let addresses = self.mesh_addresses();
         self.services.proxied_services.keep(self.node.publications(), &addresses);
         self.services.health.keep(self.node.publications(), &addresses);
-        self.judge_fronts();
+        self.refresh_proxy_health();
     }
 
     /// Retries proxies that could not listen: their port may be free now.
-    pub(super) fn open_fronts_again(&mut self) {
+    pub(super) fn reopen_proxies(&mut self) {
         if self.services.proxied_services.views().any(|service| service.problem.is_some()) {
             self.look_after_services();
         }
@@ -285,7 +285,7 @@ impl Driver {
 
     /// A service is unhealthy while its proxy is not listening. Without a health check, a listening proxy is enough
     /// to be healthy.
-    fn judge_fronts(&mut self) {
+    fn refresh_proxy_health(&mut self) {
         let judged = self.node.publications().filter(|ours| ours.target.is_some()).filter_map(|ours| {
             let is_open = self.services.proxied_services.is_open(&identity(ours));
             (!is_open || ours.health == HealthCheck::None).then(|| (identity(ours), is_open))
@@ -341,7 +341,7 @@ fn identity(publication: &Publication) -> Identity {
     (publication.name.clone(), publication.version.clone())
 }
 
-fn cannot_pass_on(error: &ProxyError) -> CallError {
+fn cannot_proxy(error: &ProxyError) -> CallError {
     let kind = match error {
         ProxyError::UpstreamDialer(DialError::Node(_)) => CallErrorKind::InvalidArgument,
         ProxyError::Thread(_) => CallErrorKind::Internal,

@@ -10,7 +10,7 @@ use crate::io::notify::Notifier;
 
 impl Driver {
     /// Sends the node's state with the notification `word`, if a service manager is listening.
-    pub(super) fn tell_supervisor(&mut self, word: fn(&mut Notifier, &str)) {
+    pub(super) fn notify_supervisor(&mut self, word: fn(&mut Notifier, &str)) {
         if self.lifecycle.notifier.interval().is_some() {
             let state = state(&self.node.view(clock::now()));
             word(&mut self.lifecycle.notifier, &state);

@@ -117,8 +117,9 @@ impl Driver {
                 self.routes.hold(netlink, &self.host.name).await.map_err(|error| error.to_string())
             }
             Part::Firewall => {
-                let guard = self.exit.guard.hold().await.map_err(|error| error.to_string())?;
-                Ok(self.routes.forwarding.hold_rules().await.map_err(|error| error.to_string())? | guard)
+                let kill_switch = self.exit.kill_switch.hold().await.map_err(|error| error.to_string())?;
+                Ok(self.routes.forwarding.hold_rules().await.map_err(|error| error.to_string())?
+                    | kill_switch)
             }
             Part::Forwarding => self.routes.forwarding.hold_switches().map_err(|error| error.to_string()),
             Part::Resolver => Ok(self.dns.server.hold(&self.own(), &self.files.directory).await),

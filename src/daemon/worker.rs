@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex};
 
 use anyhow::Result;
 use arc_swap::ArcSwap;
-use overlay::fastpath::{Coalescer, Joins, Opened, RUN_MAX, SegmentBatch, SlowInput, Trains};
+use overlay::fastpath::{Coalescer, Joins, Opened, RUN_MAX, SegmentBatch, SegmentBatches, SlowInput};
 use overlay::{DropReason, Drops, Node, Remote, SocketId, Tables};
 use wire::icmp::Unreachable;
 use wire::offload::OFFLOAD_LENGTH;
@@ -35,7 +35,7 @@ use crate::io::clock;
 use crate::io::poll::{Poll, Ready, Wake};
 use crate::io::stream::StreamSender;
 use crate::io::tun::{Offloads, Tun};
-use crate::io::udp::{Family, Lane as FurtherLane, ReceiveBuffers, TRAINS_MAX, Udp};
+use crate::io::udp::{Family, Lane as FurtherLane, ReceiveBuffers, SEGMENT_BATCHES_MAX, Udp};
 use crate::reach::stun::Budget;
 
 pub(super) use worker_pool::{WorkerPool, count, queues};
@@ -47,7 +47,7 @@ pub(super) const RELEASED_MAX: usize = 4096;
 /// Maximum length of a packet or superpacket.
 const PACKET_LENGTH_MAX: usize = 65_535;
 /// Usual number of datagrams in a batch. Buffers grow if there are more.
-const BATCH_USUAL: usize = TRAINS_MAX * RUN_MAX;
+const BATCH_USUAL: usize = SEGMENT_BATCHES_MAX * RUN_MAX;
 
 /// A message from a worker to the Node.
 #[derive(Debug)]
@@ -80,7 +80,7 @@ pub(super) struct Shared {
     /// Sends datagrams over TCP.
     pub(super) streams: Option<StreamSender>,
     /// Set by a worker when it reports fragmentation, cleared when the Node handles the report.
-    pub(super) too_long_told: AtomicBool,
+    pub(super) too_long_reported: AtomicBool,
     /// Whether we query STUN servers. If not, their answers are unexpected.
     pub(super) asks_stun: bool,
     /// The WireGuard guests of this machine.
@@ -109,7 +109,7 @@ impl Shared {
             tables: ArcSwap::new(node.snapshot()),
             drops: node.drops(),
             streams,
-            too_long_told: AtomicBool::new(false),
+            too_long_reported: AtomicBool::new(false),
             guests,
             asks_stun: !settings.stun.servers.is_empty(),
             stun_budget: Mutex::new(Budget::new(clock::now())),
@@ -189,13 +189,13 @@ struct Buffers {
     /// The offload header, followed by the packet.
     packet: Box<[u8]>,
     received: ReceiveBuffers,
-    merger: Coalescer,
+    coalescer: Coalescer,
     sending: Sending,
 }
 
 /// A worker's resources for sending packets to peers and guests.
 struct Sending {
-    trains: Trains,
+    batches: SegmentBatches,
     guest: Scratch,
 }
 
@@ -209,8 +209,8 @@ impl Buffers {
         Self {
             packet: vec![0; OFFLOAD_LENGTH + PACKET_LENGTH_MAX].into_boxed_slice(),
             received: ReceiveBuffers::new(),
-            merger: Coalescer::with_room_for(BATCH_USUAL, joins),
-            sending: Sending { trains: Trains::new(), guest: Scratch::default() },
+            coalescer: Coalescer::with_room_for(BATCH_USUAL, joins),
+            sending: Sending { batches: SegmentBatches::new(), guest: Scratch::default() },
         }
     }
 }
@@ -258,19 +258,22 @@ impl Worker {
             match message {
                 ToWorker::Released(mut packet) => self.send_own(tables, &mut packet, &mut buffers.sending),
                 ToWorker::Received(opened, mut bytes) => {
-                    let Buffers { merger, sending, .. } = &mut *buffers;
-                    self.deliver_opened(tables, &opened, &mut bytes, merger, sending);
-                    self.write_merged(merger, &mut bytes);
+                    let Buffers { coalescer, sending, .. } = &mut *buffers;
+                    self.deliver_opened(tables, &opened, &mut bytes, coalescer, sending);
+                    self.write_merged(coalescer, &mut bytes);
                 }
                 ToWorker::Unreachable(packet, reason) => {
                     self.refuse(tables, &packet, reason, &mut buffers.sending);
                 }
             }
         }
-        buffers.sending.trains.flush(&mut |train: &SegmentBatch| self.send_train(train));
+        buffers
+            .sending
+            .batches
+            .flush(&mut |segment_batch: &SegmentBatch| self.send_segment_batch(segment_batch));
     }
 
-    fn tell_node(&self, message: ToNode) {
+    fn notify_node(&self, message: ToNode) {
         if self.to_node.try_send(message).is_err() {
             self.shared.drops.count(DropReason::SlowPathFull);
         }

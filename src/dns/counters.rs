@@ -24,7 +24,7 @@ pub struct Counted {
     /// Responses that were truncated.
     pub truncated: u64,
     /// Responses that the socket did not accept.
-    pub unsent: u64,
+    pub send_errors: u64,
     /// Datagrams and connections from sources that may not send queries.
     pub strangers: u64,
     /// Connections above the limit.
@@ -38,7 +38,7 @@ pub struct Counted {
     /// Queries that were not forwarded because too many were in progress (SERVFAIL).
     pub forward_refused: u64,
     /// Messages from upstreams that did not match the query.
-    pub forward_unfit: u64,
+    pub upstream_invalid: u64,
 }
 
 /// The counters. One thread writes them, any thread may read them.
@@ -51,14 +51,14 @@ pub(super) struct Counters {
     refused: AtomicU64,
     faulty: AtomicU64,
     truncated: AtomicU64,
-    unsent: AtomicU64,
+    send_errors: AtomicU64,
     strangers: AtomicU64,
     connections_refused: AtomicU64,
     forwarded: AtomicU64,
     forward_answered: AtomicU64,
     forward_failed: AtomicU64,
     forward_refused: AtomicU64,
-    forward_unfit: AtomicU64,
+    upstream_invalid: AtomicU64,
 }
 
 impl Counters {
@@ -81,8 +81,8 @@ impl Counters {
         }
     }
 
-    pub(super) fn unsent(&self) {
-        count(&self.unsent);
+    pub(super) fn send_errors(&self) {
+        count(&self.send_errors);
     }
 
     pub(super) fn stranger(&self) {
@@ -109,8 +109,8 @@ impl Counters {
         count(&self.forward_refused);
     }
 
-    pub(super) fn forward_unfit(&self) {
-        count(&self.forward_unfit);
+    pub(super) fn upstream_invalid(&self) {
+        count(&self.upstream_invalid);
     }
 
     pub(super) fn counted(&self) -> Counted {
@@ -123,14 +123,14 @@ impl Counters {
             refused: of(&self.refused),
             faulty: of(&self.faulty),
             truncated: of(&self.truncated),
-            unsent: of(&self.unsent),
+            send_errors: of(&self.send_errors),
             strangers: of(&self.strangers),
             connections_refused: of(&self.connections_refused),
             forwarded: of(&self.forwarded),
             forward_answered: of(&self.forward_answered),
             forward_failed: of(&self.forward_failed),
             forward_refused: of(&self.forward_refused),
-            forward_unfit: of(&self.forward_unfit),
+            upstream_invalid: of(&self.upstream_invalid),
         }
     }
 }

@@ -40,7 +40,7 @@ pub(super) const UPSTREAMS_MAX: usize = 3;
 pub(super) const UPSTREAM_ANSWER_LENGTH_MAX: usize = 4096;
 /// Responses from one upstream that do not match the query before we give up on it: an attacker may be guessing the
 /// id (RFC 5452 section 9.3).
-pub(super) const UNFIT_ANSWERS_MAX: usize = 8;
+pub(super) const INVALID_ANSWERS_MAX: usize = 8;
 
 /// Instances in one response, the nearest first. No client tries more, and this many TXT records of maximum length fit
 /// a message of 64 KiB.

@@ -27,7 +27,7 @@ use super::limits::{
     TCP_CONNECTIONS_PER_SOURCE,
 };
 use super::message::{Outcome, Transport, respond, respond_nowhere, respond_unable, unknown};
-use connection_limit::{ConnectionLimit, Seat};
+use connection_limit::{ConnectionLimit, Permit};
 
 /// The addresses and their sockets. The map is replaced as a whole, so that a change never waits for the thread.
 pub(super) type Listening = BTreeMap<SocketAddr, Arc<Sockets>>;
@@ -124,7 +124,7 @@ enum Later {
     Unknown(wire::Name),
     /// The host's resolvers, about a name outside our domain. The number is the end of the question section, in bytes
     /// from the start of the message. The permit is `None` if too many queries are being forwarded.
-    Foreign(usize, Option<Seat>),
+    Foreign(usize, Option<Permit>),
 }
 
 impl Server {
@@ -206,7 +206,7 @@ impl Server {
                 counters.forward_refused();
                 self.count(respond_unable(request, answer))
             }
-            Later::Foreign(end, Some(_seat)) => {
+            Later::Foreign(end, Some(_permit)) => {
                 self.forwarder.forward(request, end, transport, counters, answer).await
                     || self.count(respond_unable(request, answer))
             }
@@ -225,7 +225,7 @@ impl Server {
             waiting if waiting >= ASKS_MAX => None,
             waiting => {
                 self.waiting.set(waiting + 1);
-                let _seat = Waiting(&self.waiting);
+                let _permit = Waiting(&self.waiting);
                 self.ask(name).await
             }
         };
@@ -246,16 +246,16 @@ impl Server {
     }
 
     /// Accepts a connection unless its source is not allowed to send queries or there are too many connections.
-    fn admit(&self, source: IpAddr) -> Option<Seat> {
+    fn admit(&self, source: IpAddr) -> Option<Permit> {
         if !self.shared.domain.may_ask(source) && !self.shared.forwarding.is_permitted(source) {
             self.shared.counters.stranger();
             return None;
         }
-        let seat = self.connections.take(source);
-        if seat.is_none() {
+        let permit = self.connections.take(source);
+        if permit.is_none() {
             self.shared.counters.connection_refused();
         }
-        seat
+        permit
     }
 }
 

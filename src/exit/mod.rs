@@ -7,7 +7,7 @@
 //!
 //! The kill switch is a separate nftables table. It stays when the node ends for any reason, and only the user can open
 //! it. Nothing leaks while the exit is unreachable, while the node starts, or after it was killed. A reboot removes the
-//! rules; [`close_again`] restores them before the network is up. If another program removes them, [`Guard::hold`]
+//! rules; [`close_again`] restores them before the network is up. If another program removes them, [`KillSwitch::hold`]
 //! restores them as soon as the change is noticed.
 //!
 //! **Must never** open a kill switch that the user has closed. Neither a stop nor a crash nor
@@ -37,14 +37,14 @@ pub struct Plan {
 
 /// The kill switch, and the exit that it is closed for.
 #[derive(Debug)]
-pub struct Guard {
+pub struct KillSwitch {
     /// Name of our nftables table.
     table: String,
     record: Option<Record>,
     applied: Option<Plan>,
 }
 
-impl Guard {
+impl KillSwitch {
     /// Loads the user's choice for `network`.
     ///
     /// # Errors

@@ -15,7 +15,7 @@ pub(super) const COUNTED_PREFIXES: usize = 1024;
 /// number allowed without a cookie, so that half are reserved for senders with one.
 pub(super) const HANDSHAKES_PER_SECOND: u32 = 400;
 /// Queued handshake messages: more than can arrive at once without a cookie, so that there is room for those with one.
-pub(super) const KNOCKS_MAX: usize = 256;
+pub(super) const QUEUED_HANDSHAKES_MAX: usize = 256;
 /// Interval of the tunnels' timers: boringtun needs at least one update per second.
 pub(super) const TICK: Duration = Duration::from_millis(500);
 /// Maximum length of a message from a tunnel, in bytes: a packet of [`overlay::fastpath::GUEST_MTU`] or a handshake

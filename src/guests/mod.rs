@@ -31,7 +31,7 @@ use wire::{Candidate, GuestKey};
 use guest::Guest;
 pub(crate) use handshake_limiter::Attempt;
 use handshake_limiter::HandshakeLimiter;
-use limits::{KNOCKS_MAX, QUEUED_LENGTH_MAX};
+use limits::{QUEUED_HANDSHAKES_MAX, QUEUED_LENGTH_MAX};
 pub(crate) use thread::GuestThread;
 
 /// The guests, indexed by position.
@@ -83,9 +83,9 @@ impl Scratch {
 impl Guests {
     /// An empty set of guests for a host with this secret key, and the queue for [`GuestThread::start`].
     pub(crate) fn new(secret: [u8; 32], drops: Arc<Drops>) -> (Arc<Self>, Receiver<Attempt>) {
-        let (queue, knocks) = sync_channel(KNOCKS_MAX);
+        let (queue, queued_handshakes) = sync_channel(QUEUED_HANDSHAKES_MAX);
         let handshake_limiter = HandshakeLimiter::new(StaticSecret::from(secret), queue);
-        (Arc::new(Self { table: ArcSwap::default(), handshake_limiter, drops }), knocks)
+        (Arc::new(Self { table: ArcSwap::default(), handshake_limiter, drops }), queued_handshakes)
     }
 
     /// The host's public key, for the guests' configuration.

@@ -66,11 +66,11 @@ impl Host {
 
     /// A host that starts with these guests and their last known addresses.
     fn which_remembers(clients: &[&Client], places: Vec<(GuestKey, Candidate)>) -> Self {
-        let (guests, knocks) = Guests::new([9; 32], Arc::default());
+        let (guests, queued_handshakes) = Guests::new([9; 32], Arc::default());
         guests.set(&hosted(clients));
         let (sender, by_thread) = channel();
         let send = move |remote: Remote, bytes: &[u8]| drop(sender.send((remote, bytes.to_vec())));
-        let thread = Some(GuestThread::start(guests.clone(), knocks, places, send).unwrap());
+        let thread = Some(GuestThread::start(guests.clone(), queued_handshakes, places, send).unwrap());
         Self { guests, scratch: Scratch::default(), sent: VecDeque::new(), by_thread, thread }
     }
 
@@ -178,15 +178,15 @@ fn packet(text: &[u8]) -> Vec<u8> {
     [&head[..], text].concat()
 }
 
-fn key_of_door() -> GuestKey {
+fn host_public_key() -> GuestKey {
     GuestKey(PublicKey::from(&StaticSecret::from([9; 32])).to_bytes())
 }
 
 #[test]
 fn packets_go_both_ways_and_each_guest_has_its_own_tunnel() {
-    let (mut phone, mut tablet) = (Client::new(1, key_of_door()), Client::new(2, key_of_door()));
+    let (mut phone, mut tablet) = (Client::new(1, host_public_key()), Client::new(2, host_public_key()));
     let mut host = Host::with(&[&phone, &tablet]);
-    assert_eq!(host.guests.public_key(), key_of_door());
+    assert_eq!(host.guests.public_key(), host_public_key());
     for (number, client) in [(0, &mut phone), (1, &mut tablet)] {
         let text = packet(&[number; 100]);
         assert_eq!(host.connect(client, &text), Some((number.into(), text)));
@@ -202,7 +202,7 @@ fn packets_go_both_ways_and_each_guest_has_its_own_tunnel() {
 
 #[test]
 fn a_guest_that_moves_is_followed_by_what_it_authenticates_only() {
-    let mut phone = Client::new(1, key_of_door());
+    let mut phone = Client::new(1, host_public_key());
     let mut host = Host::with(&[&phone]);
     host.connect(&mut phone, &packet(b"here"));
     let (home, elsewhere) = (phone.address, Remote::udp(SocketAddr::from(([203, 0, 113, 1], 9))));
@@ -228,7 +228,7 @@ fn a_guest_that_moves_is_followed_by_what_it_authenticates_only() {
 
 #[test]
 fn who_is_removed_is_gone_and_who_stays_keeps_the_session() {
-    let (mut phone, mut tablet) = (Client::new(1, key_of_door()), Client::new(2, key_of_door()));
+    let (mut phone, mut tablet) = (Client::new(1, host_public_key()), Client::new(2, host_public_key()));
     let mut host = Host::with(&[&phone, &tablet]);
     host.connect(&mut phone, &packet(b"x"));
     host.connect(&mut tablet, &packet(b"x"));
@@ -241,7 +241,7 @@ fn who_is_removed_is_gone_and_who_stays_keeps_the_session() {
     assert!(host.sent.is_empty());
     assert_eq!(host.guests.drops.of(DropReason::GuestOffline), 1);
     // A new guest at the same position does not inherit the session.
-    let mut watch = Client::new(3, key_of_door());
+    let mut watch = Client::new(3, host_public_key());
     host.host(&[&phone, &watch]);
     let message = tablet.say(&packet(b"still here"));
     assert_eq!(host.hear(&message, tablet.address), None);
@@ -253,7 +253,7 @@ fn who_is_removed_is_gone_and_who_stays_keeps_the_session() {
 
 #[test]
 fn strangers_get_no_answer_and_a_flood_is_asked_for_cookies() {
-    let (mut phone, mut stranger) = (Client::new(1, key_of_door()), Client::new(7, key_of_door()));
+    let (mut phone, mut stranger) = (Client::new(1, host_public_key()), Client::new(7, host_public_key()));
     let mut host = Host::with(&[&phone]);
     // It knows the host's key, but is not a guest.
     let initiation = stranger.say(&[]);
@@ -284,7 +284,7 @@ fn strangers_get_no_answer_and_a_flood_is_asked_for_cookies() {
 
 #[test]
 fn a_flood_from_one_place_costs_a_counter_and_nobody_else_a_cookie() {
-    let (mut phone, mut stranger) = (Client::new(1, key_of_door()), Client::new(7, key_of_door()));
+    let (mut phone, mut stranger) = (Client::new(1, host_public_key()), Client::new(7, host_public_key()));
     let mut host = Host::with(&[&phone]);
     let initiation = stranger.say(&[]);
     (0..10_000).for_each(|_| drop(host.hear(&initiation, stranger.address)));
@@ -298,7 +298,7 @@ fn a_flood_from_one_place_costs_a_counter_and_nobody_else_a_cookie() {
 #[test]
 fn without_guests_there_is_no_door() {
     let mut host = Host::new();
-    let mut client = Client::new(1, key_of_door());
+    let mut client = Client::new(1, host_public_key());
     let initiation = client.say(&[]);
     assert_eq!((host.hear(&initiation, client.address), host.refused()), (None, 1));
     assert!(host.sent.is_empty());
@@ -306,7 +306,7 @@ fn without_guests_there_is_no_door() {
 
 #[test]
 fn a_packet_for_a_guest_without_a_session_waits_for_it() {
-    let mut phone = Client::new(1, key_of_door());
+    let mut phone = Client::new(1, host_public_key());
     let mut host = Host::with(&[&phone]);
     host.say(0, &packet(b"nobody knows where it is"));
     assert!(host.sent.is_empty());
@@ -318,7 +318,7 @@ fn a_packet_for_a_guest_without_a_session_waits_for_it() {
 
 #[test]
 fn two_hundred_guests_come_at_once() {
-    let mut clients: Vec<Client> = (0..200).map(|number| Client::new(number, key_of_door())).collect();
+    let mut clients: Vec<Client> = (0..200).map(|number| Client::new(number, host_public_key())).collect();
     let mut host = Host::with(&clients.iter().collect::<Vec<_>>());
     for number in 0..200 {
         let text = packet(&[number]);
@@ -335,7 +335,7 @@ fn two_hundred_guests_come_at_once() {
 
 #[test]
 fn after_a_restart_the_host_begins_where_its_guests_were() {
-    let mut phone = Client::new(1, key_of_door());
+    let mut phone = Client::new(1, host_public_key());
     let places = {
         let mut host = Host::with(&[&phone]);
         host.connect(&mut phone, &packet(b"here"));
@@ -367,7 +367,7 @@ fn after_a_restart_the_host_begins_where_its_guests_were() {
 
 #[test]
 fn what_a_host_begins_with_is_sent_again_when_it_is_lost() {
-    let phone = Client::new(1, key_of_door());
+    let phone = Client::new(1, host_public_key());
     let place = (phone.key(), phone.address.candidate().unwrap());
     let host = Host::which_remembers(&[&phone], vec![place]);
     let (first, again) = (host.answer(), host.answer());
@@ -377,13 +377,13 @@ fn what_a_host_begins_with_is_sent_again_when_it_is_lost() {
 
 #[test]
 fn a_second_later_all_is_permitted_again() {
-    let mut phone = Client::new(1, key_of_door());
+    let mut phone = Client::new(1, host_public_key());
     let mut host = Host::with(&[&phone]);
     // The MAC is for another host's key, so the message uses the budget of its address but does not count as load.
     let foreign = Client::new(7, GuestKey([4; 32])).say(&[]);
     (0..1000).for_each(|_| drop(host.hear(&foreign, phone.address)));
     host.await_answer(&mut phone, "its address has no budget any more");
-    let (stranger, mut froms) = (Client::new(7, key_of_door()).say(&[]), addresses());
+    let (stranger, mut froms) = (Client::new(7, host_public_key()).say(&[]), addresses());
     while host.sent.is_empty() {
         host.hear(&stranger, froms.next().unwrap());
     }

@@ -58,7 +58,7 @@ struct Keeper<S> {
 }
 
 impl<S: FnMut(Remote, &[u8])> Keeper<S> {
-    fn run(mut self, knocks: &Receiver<Attempt>) {
+    fn run(mut self, queued_handshakes: &Receiver<Attempt>) {
         let (mut next_tick, mut next_second) = (clock::now(), clock::now());
         loop {
             let now = clock::now();
@@ -71,7 +71,7 @@ impl<S: FnMut(Remote, &[u8])> Keeper<S> {
                 self.tick();
                 next_tick = now + TICK;
             }
-            match self.wait(knocks, next_tick) {
+            match self.wait(queued_handshakes, next_tick) {
                 Ok(Attempt::Message(message, remote)) => self.take(&message, remote),
                 Ok(Attempt::Changed) | Err(RecvTimeoutError::Timeout) => {}
                 Ok(Attempt::Stop) | Err(RecvTimeoutError::Disconnected) => return,
@@ -88,11 +88,15 @@ impl<S: FnMut(Remote, &[u8])> Keeper<S> {
     }
 
     /// Waits for the next message or tick. Without guests there are no timers to run.
-    fn wait(&self, knocks: &Receiver<Attempt>, until: Instant) -> Result<Attempt, RecvTimeoutError> {
+    fn wait(
+        &self,
+        queued_handshakes: &Receiver<Attempt>,
+        until: Instant,
+    ) -> Result<Attempt, RecvTimeoutError> {
         if self.guests.table.load().is_empty() {
-            return knocks.recv().map_err(|_| RecvTimeoutError::Disconnected);
+            return queued_handshakes.recv().map_err(|_| RecvTimeoutError::Disconnected);
         }
-        knocks.recv_timeout(until.saturating_duration_since(clock::now()))
+        queued_handshakes.recv_timeout(until.saturating_duration_since(clock::now()))
     }
 
     fn tick(&mut self) {

@@ -142,7 +142,7 @@ impl Checker {
     fn start(&mut self, identity: &Identity, health: HealthCheck, at: CheckTarget) -> Running {
         let number = self.started;
         self.started = number.wrapping_add(1);
-        let course = Course {
+        let course = CheckTask {
             identity: identity.clone(),
             health: health.clone(),
             at: at.clone(),
@@ -168,7 +168,7 @@ impl CheckTarget {
 }
 
 /// The check task of one publication.
-struct Course {
+struct CheckTask {
     identity: Identity,
     health: HealthCheck,
     at: CheckTarget,
@@ -179,7 +179,7 @@ struct Course {
     verdicts: mpsc::Sender<(u32, Verdict)>,
 }
 
-impl Course {
+impl CheckTask {
     async fn run(self) {
         let mut judge = Judge::default();
         let mut said = None;

@@ -30,7 +30,7 @@ use spares::Spares;
 
 pub use overlay::SocketId;
 
-pub use half::{ReceiveBuffers, ReceivedTrain, Sent, TRAINS_MAX};
+pub use half::{ReceiveBuffers, ReceivedSegments, SEGMENT_BATCHES_MAX, Sent};
 pub use lane::Lane;
 pub use spares::{SPARE_FIRST, SPARES_MAX};
 
@@ -230,7 +230,7 @@ impl Udp {
         self.receiving(socket, family, |half| half.receive(buffers, each))
     }
 
-    /// Receives one batch from any of the sockets. Returns the number of trains in `buffers`, or 0 if the socket is
+    /// Receives one batch from any of the sockets. Returns the number of segment batches in `buffers`, or 0 if the socket is
     /// empty.
     ///
     /// # Errors

@@ -6,13 +6,13 @@
 //!
 //! Must never: change the meaning of a metric. Dashboards depend on it.
 
+mod event_counters;
 mod exposition;
 mod listener;
 mod node;
-mod tally;
 #[cfg(test)]
 mod tests;
 
+pub use event_counters::EventCounters;
 pub use listener::{Listener, ListenerError, serve};
 pub use node::{Observed, PEERS_MAX, ProxyCounts, render};
-pub use tally::EventCounters;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use overlay::{Drops, Handshakes, PathView, PeerState, PeerView, Remote, TrafficStats, View};
 
+use super::event_counters::EventCounters;
 use super::exposition::{Exposition, Kind};
-use super::tally::EventCounters;
 use crate::dns::Counted;
 use crate::proxy;
 
@@ -268,7 +268,7 @@ fn registry(out: &mut Exposition, observed: &Observed<'_>) {
         "hopmesh_registry_sharded",
         Kind::Gauge,
         "Records of services and claims that this node holds.",
-        held.shared_out,
+        held.sharded,
     );
     out.single(
         "hopmesh_registry_sharded_max",
@@ -279,8 +279,8 @@ fn registry(out: &mut Exposition, observed: &Observed<'_>) {
     out.single(
         "hopmesh_registry_shards",
         Kind::Gauge,
-        "Number of parts into which services and claims are split. This node holds one.",
-        held.parts,
+        "Number of shards into which services and claims are split. This node holds one.",
+        held.shards,
     );
     out.single(
         "hopmesh_registry_complete",
@@ -347,7 +347,7 @@ fn dns(out: &mut Exposition, counted: &Counted) {
         "hopmesh_dns_upstream_invalid_total",
         Kind::Counter,
         "Invalid answers from the host's resolvers.",
-        counted.forward_unfit,
+        counted.upstream_invalid,
     );
     out.single(
         "hopmesh_dns_truncated_total",
@@ -359,7 +359,7 @@ fn dns(out: &mut Exposition, counted: &Counted) {
         "hopmesh_dns_send_errors_total",
         Kind::Counter,
         "Answers that could not be sent.",
-        counted.unsent,
+        counted.send_errors,
     );
     out.single(
         "hopmesh_dns_unauthorized_total",

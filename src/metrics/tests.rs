@@ -88,7 +88,7 @@ fn text(peers: u64) -> String {
         sent: node.sent(),
         handshakes: Handshakes { initiated: 5, answered: 6 },
         tally: &tally,
-        dns: Some(Counted { questions: 8, forward_failed: 4, forward_unfit: 5, ..Counted::default() }),
+        dns: Some(Counted { questions: 8, forward_failed: 4, upstream_invalid: 5, ..Counted::default() }),
         proxied_services: ProxyCounts {
             proxied_services: 2,
             connections: 9,

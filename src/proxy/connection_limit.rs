@@ -24,9 +24,9 @@ pub(super) struct ConnectionLimit {
 
 /// A permit. Dropping it releases the permit.
 #[derive(Debug)]
-pub(super) struct Seat {
+pub(super) struct Permit {
     _of_all: OwnedSemaphorePermit,
-    _of_front: OwnedSemaphorePermit,
+    _of_service: OwnedSemaphorePermit,
     source: IpAddr,
     sources: Arc<Mutex<BTreeMap<IpAddr, usize>>>,
 }
@@ -53,20 +53,20 @@ impl ConnectionLimit {
     }
 
     /// Takes a permit for `source`, or returns `None` if a limit is reached.
-    pub(super) fn take(&self, room: &TotalLimit, source: IpAddr) -> Option<Seat> {
+    pub(super) fn take(&self, room: &TotalLimit, source: IpAddr) -> Option<Permit> {
         let of_all = room.all.clone().try_acquire_owned().ok()?;
-        let of_front = self.own.clone().try_acquire_owned().ok()?;
+        let of_service = self.own.clone().try_acquire_owned().ok()?;
         let mut sources = room.sources.lock().unwrap_or_else(PoisonError::into_inner);
         let count = sources.entry(source).or_default();
         if *count >= room.per_source_max {
             return None;
         }
         *count += 1;
-        Some(Seat { _of_all: of_all, _of_front: of_front, source, sources: room.sources.clone() })
+        Some(Permit { _of_all: of_all, _of_service: of_service, source, sources: room.sources.clone() })
     }
 }
 
-impl Drop for Seat {
+impl Drop for Permit {
     fn drop(&mut self) {
         let mut sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(count) = sources.get_mut(&self.source) {

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 /// Proxied services of a node: each has up to four sockets, for two addresses and two interfaces.
-pub(super) const FRONTS_MAX: usize = 32;
+pub(super) const PROXIED_SERVICES_MAX: usize = 32;
 /// Connections of all proxied services: each needs two file descriptors and up to 64 KiB of buffers.
 pub(super) const CONNECTIONS_MAX: usize = 256;
 /// Connections of one proxied service, so that none uses all of them. Printers and the like accept fewer.
-pub(super) const CONNECTIONS_PER_FRONT_MAX: usize = 128;
+pub(super) const CONNECTIONS_PER_SERVICE_MAX: usize = 128;
 /// Connections of one source to all proxied services: a browser opens six, and one member must not lock out others.
 pub(super) const CONNECTIONS_PER_SOURCE_MAX: usize = 32;
 /// Size of the buffer for each direction of a connection, in bytes.
@@ -17,7 +17,7 @@ pub(super) const CHUNK_LENGTH: usize = 16 * 1024;
 /// UDP clients of all proxied services: each needs a file descriptor.
 pub(super) const ASSOCIATIONS_MAX: usize = 128;
 /// UDP clients of one proxied service.
-pub(super) const ASSOCIATIONS_PER_FRONT_MAX: usize = 64;
+pub(super) const ASSOCIATIONS_PER_SERVICE_MAX: usize = 64;
 /// UDP clients, meaning ports, of one source address. If a program uses a new port for each request, its oldest one is
 /// dropped.
 pub(super) const ASSOCIATIONS_PER_SOURCE_MAX: usize = 16;

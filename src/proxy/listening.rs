@@ -16,7 +16,9 @@ use wire::service::Protocol;
 
 use super::connection_limit::ConnectionLimit;
 use super::counters::Counters;
-use super::limits::{ASSOCIATIONS_PER_FRONT_MAX, CLOSING_PATIENCE, CONNECTIONS_PER_FRONT_MAX, RESOLVING_MAX};
+use super::limits::{
+    ASSOCIATIONS_PER_SERVICE_MAX, CLOSING_PATIENCE, CONNECTIONS_PER_SERVICE_MAX, RESOLVING_MAX,
+};
 use super::tcp::{self, Connections};
 use super::udp::{self, Associations};
 use super::{Common, Presence, ProxyError};
@@ -41,7 +43,7 @@ impl Thread {
             Builder::new_current_thread().enable_all().max_blocking_threads(RESOLVING_MAX).build()?;
         let (end, ended) = oneshot::channel::<()>();
         let handle = runtime.handle().clone();
-        std::thread::Builder::new().name("front".to_owned()).spawn(move || {
+        std::thread::Builder::new().name("proxy".to_owned()).spawn(move || {
             let _dropped = runtime.block_on(ended);
             // Does not wait for blocked name resolutions.
             runtime.shutdown_background();
@@ -122,13 +124,13 @@ impl ProxiedService {
             Protocol::Tcp => Served::Tcp(Arc::new(Connections {
                 target: to,
                 common,
-                seats: ConnectionLimit::new(CONNECTIONS_PER_FRONT_MAX),
+                permits: ConnectionLimit::new(CONNECTIONS_PER_SERVICE_MAX),
                 counters: counted,
             })),
             Protocol::Udp => Served::Udp(Arc::new(Associations {
                 target: to,
                 common,
-                seats: ConnectionLimit::new(ASSOCIATIONS_PER_FRONT_MAX),
+                permits: ConnectionLimit::new(ASSOCIATIONS_PER_SERVICE_MAX),
                 counters: counted,
             })),
         };
@@ -143,8 +145,8 @@ impl ProxiedService {
     /// Current number of connections or UDP clients.
     pub(super) fn taken(&self) -> usize {
         match &self.served {
-            Served::Tcp(connections) => connections.seats.taken(),
-            Served::Udp(associations) => associations.seats.taken(),
+            Served::Tcp(connections) => connections.permits.taken(),
+            Served::Udp(associations) => associations.permits.taken(),
         }
     }
 

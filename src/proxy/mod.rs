@@ -43,7 +43,7 @@ use connection_limit::TotalLimit;
 use counters::Counters;
 use limits::{
     ASSOCIATION_IDLE, ASSOCIATIONS_MAX, ASSOCIATIONS_PER_SOURCE_MAX, CONNECTIONS_MAX,
-    CONNECTIONS_PER_SOURCE_MAX, FRONTS_MAX, WAITING_LENGTH_MAX,
+    CONNECTIONS_PER_SOURCE_MAX, PROXIED_SERVICES_MAX, WAITING_LENGTH_MAX,
 };
 use listening::{ProxiedService, Thread};
 
@@ -79,7 +79,7 @@ pub enum ProxyError {
     #[error("{0}")]
     UpstreamDialer(#[from] DialError),
     /// The limit for proxied services is reached.
-    #[error("a machine can proxy at most {FRONTS_MAX} services: withdraw one first")]
+    #[error("a machine can proxy at most {PROXIED_SERVICES_MAX} services: withdraw one first")]
     TooMany,
     /// Any other I/O error.
     #[error("cannot listen at {address}: {error}")]
@@ -179,20 +179,20 @@ impl ServiceProxy {
         self.common.reach.set_own(addresses);
         self.common.reach.check(target)?;
         let (protocol, port) = (publication.protocol, publication.port);
-        if !self.running.get(&identity).is_some_and(|front| front.is_for(protocol, port, target)) {
+        if !self.running.get(&identity).is_some_and(|proxied| proxied.is_for(protocol, port, target)) {
             self.running.remove(&identity);
-            if self.running.len() >= FRONTS_MAX {
+            if self.running.len() >= PROXIED_SERVICES_MAX {
                 return Err(ProxyError::TooMany);
             }
-            let front = ProxiedService::new(protocol, port, target.clone(), self.common.clone());
-            self.running.insert(identity.clone(), front);
+            let proxied = ProxiedService::new(protocol, port, target.clone(), self.common.clone());
+            self.running.insert(identity.clone(), proxied);
         }
         let thread = match &mut self.thread {
             Some(thread) => thread,
             none => none.insert(Thread::start().map_err(ProxyError::Thread)?),
         };
-        let front = self.running.get_mut(&identity).expect("it was there, or was made just now");
-        front.listen(thread, addresses, &self.interfaces)
+        let proxied = self.running.get_mut(&identity).expect("it was there, or was made just now");
+        proxied.listen(thread, addresses, &self.interfaces)
     }
 
     /// Proxies exactly these publications at these addresses, and closes all others. Retries those that could not
@@ -202,39 +202,40 @@ impl ServiceProxy {
             .filter(|publication| publication.target.is_some())
             .map(|publication| (identity(publication), publication))
             .collect();
-        self.running.retain(|identity, front| {
+        self.running.retain(|identity, proxied| {
             wanted.get(identity).is_some_and(|wanted| {
-                wanted.target.as_ref().is_some_and(|to| front.is_for(wanted.protocol, wanted.port, to))
+                wanted.target.as_ref().is_some_and(|to| proxied.is_for(wanted.protocol, wanted.port, to))
             })
         });
         for (identity, publication) in wanted {
             let problem = self.open(publication, addresses).err().map(|error| error.to_string());
-            let Some(front) = self.running.get_mut(&identity) else { continue };
-            if let Some(problem) = problem.as_ref().filter(|problem| front.problem.as_ref() != Some(problem))
+            let Some(proxied) = self.running.get_mut(&identity) else { continue };
+            if let Some(problem) =
+                problem.as_ref().filter(|problem| proxied.problem.as_ref() != Some(problem))
             {
                 tracing::warn!(service = %identity.0, "the service is not proxied: {problem}");
             }
-            front.problem = problem;
+            proxied.problem = problem;
         }
     }
 
     /// Whether a publication is proxied at all of its addresses.
     #[must_use]
     pub fn is_open(&self, identity: &Identity) -> bool {
-        self.running.get(identity).is_some_and(|front| front.problem.is_none())
+        self.running.get(identity).is_some_and(|proxied| proxied.problem.is_none())
     }
 
     /// The status of each proxied service, ordered by name.
     pub fn views(&self) -> impl Iterator<Item = ProxiedServiceView> {
-        self.running.iter().map(|((name, version), front)| ProxiedServiceView {
+        self.running.iter().map(|((name, version), proxied)| ProxiedServiceView {
             name: name.clone(),
             version: version.clone(),
-            protocol: front.protocol,
-            port: front.port,
-            target: front.target.clone(),
-            connections: front.taken(),
-            counted: front.counters.counted(),
-            problem: front.problem.clone(),
+            protocol: proxied.protocol,
+            port: proxied.port,
+            target: proxied.target.clone(),
+            connections: proxied.taken(),
+            counted: proxied.counters.counted(),
+            problem: proxied.problem.clone(),
         })
     }
 

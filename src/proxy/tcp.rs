@@ -9,7 +9,7 @@ use tokio::io::copy_bidirectional_with_sizes;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use super::connection_limit::{ConnectionLimit, Seat};
+use super::connection_limit::{ConnectionLimit, Permit};
 use super::limits::{CHUNK_LENGTH, SOCKET_AGAIN};
 use super::{Common, counters::Counters};
 use crate::io::proxy::{prepare, reset_when_closed};
@@ -19,18 +19,18 @@ use crate::io::proxy::{prepare, reset_when_closed};
 pub(super) struct Connections {
     pub(super) target: Target,
     pub(super) common: Arc<Common>,
-    pub(super) seats: ConnectionLimit,
+    pub(super) permits: ConnectionLimit,
     pub(super) counters: Arc<Counters>,
 }
 
 /// Accepts connections on one socket, forever. Dropping the future closes them.
-pub(super) async fn serve(listener: Arc<TcpListener>, front: Arc<Connections>) {
+pub(super) async fn serve(listener: Arc<TcpListener>, proxied: Arc<Connections>) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {
-                Ok((stream, source)) => match front.admit(source.ip()) {
-                    Some(seat) => drop(connections.spawn(pass_on(stream, seat, front.clone()))),
+                Ok((stream, source)) => match proxied.admit(source.ip()) {
+                    Some(permit) => drop(connections.spawn(forward_traffic(stream, permit, proxied.clone()))),
                     None => reset_when_closed(&stream),
                 },
                 Err(_) => tokio::time::sleep(SOCKET_AGAIN).await,
@@ -41,28 +41,28 @@ pub(super) async fn serve(listener: Arc<TcpListener>, front: Arc<Connections>) {
 }
 
 impl Connections {
-    fn admit(&self, source: IpAddr) -> Option<Seat> {
-        let seat = self.seats.take(&self.common.connections, source);
-        if seat.is_none() {
+    fn admit(&self, source: IpAddr) -> Option<Permit> {
+        let permit = self.permits.take(&self.common.connections, source);
+        if permit.is_none() {
             self.counters.refused();
             self.common.counters.refused();
         }
-        seat
+        permit
     }
 }
 
-async fn pass_on(client: TcpStream, _seat: Seat, front: Arc<Connections>) {
+async fn forward_traffic(client: TcpStream, _permit: Permit, proxied: Arc<Connections>) {
     let client = ResetOnDrop { stream: client, is_over: false };
-    match front.common.reach.connect(&front.target).await {
+    match proxied.common.reach.connect(&proxied.target).await {
         Ok(target) => {
-            front.counters.passed();
-            front.common.counters.passed();
+            proxied.counters.passed();
+            proxied.common.counters.passed();
             copy(client, ResetOnDrop { stream: target, is_over: false }).await;
         }
         Err(error) => {
-            tracing::debug!(target = %front.target, %error, "cannot proxy a connection");
-            front.counters.unreached();
-            front.common.counters.unreached();
+            tracing::debug!(target = %proxied.target, %error, "cannot proxy a connection");
+            proxied.counters.unreached();
+            proxied.common.counters.unreached();
         }
     }
 }

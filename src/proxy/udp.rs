@@ -12,7 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, timeout_at};
 
-use super::connection_limit::{ConnectionLimit, Seat};
+use super::connection_limit::{ConnectionLimit, Permit};
 use super::limits::{BATCH, DATAGRAM_LENGTH_MAX, SOCKET_AGAIN, WAITING_MAX};
 use super::{Common, Presence, counters::Counters};
 
@@ -21,7 +21,7 @@ use super::{Common, Presence, counters::Counters};
 pub(super) struct Associations {
     pub(super) target: Target,
     pub(super) common: Arc<Common>,
-    pub(super) seats: ConnectionLimit,
+    pub(super) permits: ConnectionLimit,
     pub(super) counters: Arc<Counters>,
 }
 
@@ -34,7 +34,7 @@ struct Association {
     task: AbortHandle,
     used: Instant,
     /// Released as soon as this is removed, even if the task ends later.
-    _seat: Seat,
+    _permit: Permit,
     /// Distinguishes this from earlier associations of the same client.
     number: u64,
 }
@@ -42,7 +42,7 @@ struct Association {
 /// The clients of one listening socket.
 struct Table {
     socket: Arc<UdpSocket>,
-    front: Arc<Associations>,
+    proxied: Arc<Associations>,
     presence: Presence,
     known: BTreeMap<SocketAddr, Association>,
     tasks: JoinSet<(SocketAddr, u64)>,
@@ -50,9 +50,9 @@ struct Table {
 }
 
 /// Forwards the datagrams of one socket, forever. Dropping the future drops its clients.
-pub(super) async fn serve(socket: Arc<UdpSocket>, front: Arc<Associations>, presence: Presence) {
+pub(super) async fn serve(socket: Arc<UdpSocket>, proxied: Arc<Associations>, presence: Presence) {
     let (known, tasks) = (BTreeMap::new(), JoinSet::new());
-    let mut table = Table { socket: socket.clone(), front, presence, known, tasks, made: 0 };
+    let mut table = Table { socket: socket.clone(), proxied, presence, known, tasks, made: 0 };
     let mut buffer = vec![0; DATAGRAM_LENGTH_MAX];
     loop {
         tokio::select! {
@@ -71,14 +71,14 @@ impl Table {
     /// Forwards a datagram. Drops it if there is no room.
     fn take(&mut self, client: SocketAddr, datagram: &[u8]) {
         if !self.known.contains_key(&client) && !self.make(client) {
-            self.front.counters.refused();
-            self.front.common.counters.refused();
+            self.proxied.counters.refused();
+            self.proxied.common.counters.refused();
             return;
         }
         let association = self.known.get_mut(&client).expect("it was there, or was made just now");
         association.used = Instant::now();
         let length = u32::try_from(datagram.len()).expect("a datagram has less than 64 KiB");
-        if let Ok(share) = self.front.common.waiting.clone().try_acquire_many_owned(length) {
+        if let Ok(share) = self.proxied.common.waiting.clone().try_acquire_many_owned(length) {
             let _full = association.to_target.try_send((datagram.to_vec(), share));
         }
     }
@@ -86,29 +86,31 @@ impl Table {
     /// Creates an association for a client. At a limit, the oldest association of the same source address is dropped to
     /// make room.
     fn make(&mut self, client: SocketAddr) -> bool {
-        let mut seat = self.seat(client.ip());
-        if seat.is_none() && self.give_up_oldest(client.ip()) {
-            self.front.counters.refused();
-            self.front.common.counters.refused();
-            seat = self.seat(client.ip());
+        let mut permit = self.permit(client.ip());
+        if permit.is_none() && self.give_up_oldest(client.ip()) {
+            self.proxied.counters.refused();
+            self.proxied.common.counters.refused();
+            permit = self.permit(client.ip());
         }
-        let Some(seat) = seat else { return false };
+        let Some(permit) = permit else { return false };
         let (to_target, datagrams) = mpsc::channel(WAITING_MAX);
         let number = self.made;
         self.made += 1;
-        let client_of = Client { address: client, socket: self.socket.clone(), front: self.front.clone() };
-        let (presence, course) = (self.presence.clone(), client_of.pass_on(datagrams));
+        let client_of =
+            Client { address: client, socket: self.socket.clone(), proxied: self.proxied.clone() };
+        let (presence, course) = (self.presence.clone(), client_of.forward_traffic(datagrams));
         let task = self.tasks.spawn(async move {
             let _here = presence;
             course.await;
             (client, number)
         });
-        self.known.insert(client, Association { to_target, task, used: Instant::now(), _seat: seat, number });
+        self.known
+            .insert(client, Association { to_target, task, used: Instant::now(), _permit: permit, number });
         true
     }
 
-    fn seat(&self, source: IpAddr) -> Option<Seat> {
-        self.front.seats.take(&self.front.common.associations, source)
+    fn permit(&self, source: IpAddr) -> Option<Permit> {
+        self.proxied.permits.take(&self.proxied.common.associations, source)
     }
 
     fn give_up_oldest(&mut self, source: IpAddr) -> bool {
@@ -132,22 +134,22 @@ impl Table {
 struct Client {
     address: SocketAddr,
     socket: Arc<UdpSocket>,
-    front: Arc<Associations>,
+    proxied: Arc<Associations>,
 }
 
 impl Client {
     /// Forwards datagrams in both directions until the association has been idle for long enough.
-    async fn pass_on(self, mut datagrams: mpsc::Receiver<Waiting>) {
-        let common = &self.front.common;
-        let target = match common.reach.associate(&self.front.target).await {
+    async fn forward_traffic(self, mut datagrams: mpsc::Receiver<Waiting>) {
+        let common = &self.proxied.common;
+        let target = match common.reach.associate(&self.proxied.target).await {
             Ok(target) => target,
             Err(error) => {
-                tracing::debug!(target = %self.front.target, %error, "cannot proxy datagrams");
-                self.front.counters.unreached();
+                tracing::debug!(target = %self.proxied.target, %error, "cannot proxy datagrams");
+                self.proxied.counters.unreached();
                 return common.counters.unreached();
             }
         };
-        self.front.counters.passed();
+        self.proxied.counters.passed();
         common.counters.passed();
         loop {
             let heard = async {

@@ -64,7 +64,7 @@ struct Server {
 #[derive(Debug)]
 enum ServerState {
     /// Waits for the next interval, which starts at this time.
-    Resting(Instant),
+    Idle(Instant),
     /// The name is being looked up.
     Resolving,
     /// Requests have been sent. `answered` is set after the first response.
@@ -88,7 +88,7 @@ impl StunClient {
             name: name.clone(),
             addresses: Vec::new(),
             fresh_until: now,
-            state: ServerState::Resting(now),
+            state: ServerState::Idle(now),
         };
         Self { servers: servers.iter().map(server).collect(), outputs: VecDeque::new() }
     }
@@ -103,7 +103,7 @@ impl StunClient {
             }
             if server.addresses.is_empty() {
                 self.outputs.push_back(Output::Silent { server: server.name.clone(), unresolved: true });
-                server.state = ServerState::Resting(now + STUN_INTERVAL);
+                server.state = ServerState::Idle(now + STUN_INTERVAL);
             } else {
                 // If the resolver failed, keep using the old addresses.
                 server.fresh_until = now + STUN_NAME_LIFE;
@@ -134,7 +134,7 @@ impl StunClient {
     pub fn handle_network_change(&mut self, now: Instant) {
         for server in self.servers.iter_mut().filter(|server| !matches!(server.state, ServerState::Resolving))
         {
-            server.state = ServerState::Resting(now);
+            server.state = ServerState::Idle(now);
         }
     }
 
@@ -153,9 +153,9 @@ impl StunClient {
 impl Server {
     fn advance(&mut self, outputs: &mut VecDeque<Output>, now: Instant) {
         match &mut self.state {
-            ServerState::Resting(until) if *until > now => {}
-            ServerState::Resting(_) if self.fresh_until > now => self.ask(outputs, now),
-            ServerState::Resting(_) => {
+            ServerState::Idle(until) if *until > now => {}
+            ServerState::Idle(_) if self.fresh_until > now => self.ask(outputs, now),
+            ServerState::Idle(_) => {
                 outputs.push_back(Output::Resolve(self.name.clone()));
                 self.state = ServerState::Resolving;
             }
@@ -169,7 +169,7 @@ impl Server {
                         // Its address may have changed.
                         self.fresh_until = now;
                     }
-                    self.state = ServerState::Resting(next_round);
+                    self.state = ServerState::Idle(next_round);
                 }
             }
         }
@@ -188,7 +188,7 @@ impl Server {
 
     fn deadline(&self) -> Option<Instant> {
         match &self.state {
-            ServerState::Resting(until) => Some(*until),
+            ServerState::Idle(until) => Some(*until),
             ServerState::Resolving => None,
             ServerState::Asking { questions, next_round, .. } => {
                 questions.iter().map(|question| question.deadline).min().or(Some(*next_round))

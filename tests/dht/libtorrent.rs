@@ -70,7 +70,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 fn slot() -> Slot {
-    Slot::of_hint(&NetworkSecret::new(1, [7; 32]), 1, &NodeId([1; 32]))
+    Slot::of_address_record(&NetworkSecret::new(1, [7; 32]), 1, &NodeId([1; 32]))
 }
 
 /// The libtorrent nodes and the twenty others form one DHT as far as possible. The other nodes use a crate that answers

@@ -11,7 +11,7 @@ use wire::{NetworkSecret, NodeId};
 use crate::network::{client, get, network, ping, put, until};
 
 fn slot(day: u64) -> Slot {
-    Slot::of_hint(&NetworkSecret::new(1, [7; 32]), day, &NodeId([1; 32]))
+    Slot::of_address_record(&NetworkSecret::new(1, [7; 32]), day, &NodeId([1; 32]))
 }
 
 #[tokio::test]

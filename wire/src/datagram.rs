@@ -6,10 +6,10 @@
 mod address_record;
 
 pub use address_record::{
-    ADDRESS_RECORD_LENGTH, ASK_LENGTH, AddressRecordMessage, AddressRecordStage, write_hint,
+    ADDRESS_RECORD_LENGTH, ASK_LENGTH, AddressRecordMessage, AddressRecordStage, write_address_record,
 };
 
-use crate::gate::{COOKIE_NONCE_LENGTH, Cookie, GateKeys, MAC_LENGTH, SEALED_COOKIE_LENGTH};
+use crate::gate::{COOKIE_NONCE_LENGTH, Cookie, MAC_LENGTH, MacKeys, SEALED_COOKIE_LENGTH};
 use crate::{InviteId, gate};
 
 /// The first byte of each datagram type.
@@ -22,7 +22,7 @@ mod kind {
     pub(super) const ENROLMENT: u8 = 0xa6;
     pub(super) const LABELLED: u8 = 0xa7;
     pub(super) const ADDRESS_RECORD: u8 = 0xa8;
-    pub(super) const UNSUMMED: u8 = 0xa9;
+    pub(super) const CHECKSUM_OFFLOADED: u8 = 0xa9;
     pub(super) const FIRST_HALF: u8 = 0xaa;
     pub(super) const SECOND_HALF: u8 = 0xab;
     /// The first WireGuard message type, its initiation. Types 2 and 3 are its response and cookie reply. Three zero
@@ -75,7 +75,7 @@ pub enum Datagram<'a> {
     /// A sealed inner packet.
     Data(Sealed),
     /// A sealed inner packet without a valid TCP or UDP checksum.
-    Unsummed(Sealed),
+    ChecksumOffloaded(Sealed),
     /// One half of a sealed inner packet.
     Fragment(Sealed, Fragment),
     /// A sealed control message.
@@ -119,7 +119,7 @@ impl Labelled {
             return None;
         }
         let copy_mark = match *inner.first()? {
-            kind::DATA | kind::UNSUMMED | kind::FIRST_HALF | kind::SECOND_HALF | kind::CONTROL
+            kind::DATA | kind::CHECKSUM_OFFLOADED | kind::FIRST_HALF | kind::SECOND_HALF | kind::CONTROL
                 if inner.len() >= OVERHEAD =>
             {
                 Some(u64::from_le_bytes(*inner.last_chunk()?))
@@ -154,7 +154,7 @@ pub struct Initiation<'a> {
     /// The Noise message.
     pub noise: &'a [u8],
     /// The MACs and the bytes that they cover.
-    pub gate: Gate<'a>,
+    pub gate: HandshakeMacs<'a>,
 }
 
 /// Second message of a session handshake.
@@ -167,12 +167,12 @@ pub struct Response<'a> {
     /// The Noise message.
     pub noise: &'a [u8],
     /// The MACs and the bytes that they cover.
-    pub gate: Gate<'a>,
+    pub gate: HandshakeMacs<'a>,
 }
 
 /// The two MACs at the end of a handshake message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Gate<'a> {
+pub struct HandshakeMacs<'a> {
     /// The epoch mark of the secret that the MACs are derived from ([`crate::NetworkSecret::mark`]).
     pub mark: u8,
     /// The bytes covered by `mac1`. `mac2` covers these bytes and `mac1`.
@@ -183,10 +183,10 @@ pub struct Gate<'a> {
     pub mac2: [u8; MAC_LENGTH],
 }
 
-impl Gate<'_> {
+impl HandshakeMacs<'_> {
     /// Whether `mac1` is valid. Only a sender that knows the network secret and our Noise key can compute it.
     #[must_use]
-    pub fn passes(&self, keys: &GateKeys) -> bool {
+    pub fn passes(&self, keys: &MacKeys) -> bool {
         gate::equal(&keys.mac1(self.covered), &self.mac1)
     }
 
@@ -220,7 +220,7 @@ impl CookieReply {
         receiver: u32,
         nonce: [u8; COOKIE_NONCE_LENGTH],
         sealed: [u8; SEALED_COOKIE_LENGTH],
-        keys: &GateKeys,
+        keys: &MacKeys,
     ) -> Self {
         let mut reply = Self { mark: keys.mark(), receiver, nonce, sealed, mac: [0; MAC_LENGTH] };
         reply.mac = keys.reply_mac(&reply.covered());
@@ -229,7 +229,7 @@ impl CookieReply {
 
     /// Whether the MAC is valid, which proves that a member created the reply.
     #[must_use]
-    pub fn passes(&self, keys: &GateKeys) -> bool {
+    pub fn passes(&self, keys: &MacKeys) -> bool {
         gate::equal(&keys.reply_mac(&self.covered()), &self.mac)
     }
 
@@ -284,7 +284,7 @@ impl<'a> Datagram<'a> {
         let (&first, rest) = bytes.split_first()?;
         match first {
             kind::DATA => return Sealed::parse(bytes).map(Self::Data),
-            kind::UNSUMMED => return Sealed::parse(bytes).map(Self::Unsummed),
+            kind::CHECKSUM_OFFLOADED => return Sealed::parse(bytes).map(Self::ChecksumOffloaded),
             kind::FIRST_HALF => {
                 return Sealed::parse(bytes).map(|sealed| Self::Fragment(sealed, Fragment::First));
             }
@@ -315,7 +315,10 @@ impl<'a> Datagram<'a> {
     /// Whether a UDP payload starts like a sealed packet or half of one.
     #[must_use]
     pub fn is_data(bytes: &[u8]) -> bool {
-        matches!(bytes.first(), Some(&(kind::DATA | kind::UNSUMMED | kind::FIRST_HALF | kind::SECOND_HALF)))
+        matches!(
+            bytes.first(),
+            Some(&(kind::DATA | kind::CHECKSUM_OFFLOADED | kind::FIRST_HALF | kind::SECOND_HALF))
+        )
     }
 }
 
@@ -337,8 +340,8 @@ impl Sealed {
 
     /// The header of a sealed packet without a valid TCP or UDP checksum.
     #[must_use]
-    pub fn unsummed_header(&self) -> [u8; HEADER_LENGTH] {
-        self.header(kind::UNSUMMED)
+    pub fn checksum_offloaded_header(&self) -> [u8; HEADER_LENGTH] {
+        self.header(kind::CHECKSUM_OFFLOADED)
     }
 
     /// The header of half a sealed packet.
@@ -369,18 +372,18 @@ fn u32_at(bytes: &[u8], at: usize) -> Option<u32> {
     Some(u32::from_le_bytes(bytes.get(at..at + 4)?.try_into().ok()?))
 }
 
-fn split_gate(bytes: &[u8]) -> Option<(&[u8], Gate<'_>)> {
+fn split_macs(bytes: &[u8]) -> Option<(&[u8], HandshakeMacs<'_>)> {
     let covered = &bytes[..bytes.len().checked_sub(2 * MAC_LENGTH)?];
     let (mac1, mac2) = bytes[covered.len()..].split_at(MAC_LENGTH);
     let mark = *covered.get(3)?;
-    Some((covered, Gate { mark, covered, mac1: mac1.try_into().ok()?, mac2: mac2.try_into().ok()? }))
+    Some((covered, HandshakeMacs { mark, covered, mac1: mac1.try_into().ok()?, mac2: mac2.try_into().ok()? }))
 }
 
 fn parse_initiation(bytes: &[u8]) -> Option<Datagram<'_>> {
     if bytes.len() != INITIATION_LENGTH || bytes[2] != 0 {
         return None;
     }
-    let (covered, gate) = split_gate(bytes)?;
+    let (covered, gate) = split_macs(bytes)?;
     let length = usize::from(u16::from_le_bytes([covered[8], covered[9]]));
     let (noise, padding) = covered[INITIATION_HEADER..].split_at_checked(length)?;
     let zeros = padding.iter().all(|&byte| byte == 0);
@@ -388,7 +391,7 @@ fn parse_initiation(bytes: &[u8]) -> Option<Datagram<'_>> {
 }
 
 fn parse_response(bytes: &[u8]) -> Option<Datagram<'_>> {
-    let (covered, gate) = split_gate(bytes)?;
+    let (covered, gate) = split_macs(bytes)?;
     if covered.len() < RESPONSE_HEADER || covered[2] != 0 {
         return None;
     }
@@ -436,7 +439,7 @@ fn parse_enrolment(bytes: &[u8]) -> Option<Datagram<'_>> {
 /// # Panics
 /// If `noise` is longer than [`INITIATION_NOISE_LENGTH_MAX`]. [`crate::credential::CHAIN_LENGTH_MAX`] prevents this.
 #[must_use]
-pub fn write_initiation(sender: u32, noise: &[u8], keys: &GateKeys, cookie: Option<&Cookie>) -> Vec<u8> {
+pub fn write_initiation(sender: u32, noise: &[u8], keys: &MacKeys, cookie: Option<&Cookie>) -> Vec<u8> {
     assert!(noise.len() <= INITIATION_NOISE_LENGTH_MAX, "a chain's length is bounded");
     let mut bytes = Vec::with_capacity(INITIATION_LENGTH);
     bytes.extend([kind::INITIATION, VERSION, 0, keys.mark()]);
@@ -444,21 +447,21 @@ pub fn write_initiation(sender: u32, noise: &[u8], keys: &GateKeys, cookie: Opti
     bytes.extend((noise.len() as u16).to_le_bytes());
     bytes.extend(noise);
     bytes.resize(INITIATION_LENGTH - 2 * MAC_LENGTH, 0);
-    append_gate(bytes, keys, cookie)
+    append_macs(bytes, keys, cookie)
 }
 
 /// Writes a response with its MACs.
 #[must_use]
-pub fn write_response(sender: u32, receiver: u32, noise: &[u8], keys: &GateKeys) -> Vec<u8> {
+pub fn write_response(sender: u32, receiver: u32, noise: &[u8], keys: &MacKeys) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(RESPONSE_HEADER + noise.len() + 2 * MAC_LENGTH);
     bytes.extend([kind::RESPONSE, VERSION, 0, keys.mark()]);
     bytes.extend(sender.to_le_bytes());
     bytes.extend(receiver.to_le_bytes());
     bytes.extend(noise);
-    append_gate(bytes, keys, None)
+    append_macs(bytes, keys, None)
 }
 
-fn append_gate(mut bytes: Vec<u8>, keys: &GateKeys, cookie: Option<&Cookie>) -> Vec<u8> {
+fn append_macs(mut bytes: Vec<u8>, keys: &MacKeys, cookie: Option<&Cookie>) -> Vec<u8> {
     bytes.extend(keys.mac1(&bytes));
     let mac2 = cookie.map_or([0; MAC_LENGTH], |cookie| gate::mac(cookie, &[&bytes]));
     bytes.extend(mac2);

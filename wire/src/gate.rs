@@ -36,14 +36,14 @@ pub fn equal(a: &[u8], b: &[u8]) -> bool {
 
 /// Keys for handshake messages to one receiver.
 #[derive(Clone)]
-pub struct GateKeys {
+pub struct MacKeys {
     mark: u8,
     mac1: [u8; 16],
     cookie: [u8; 32],
     reply: [u8; 16],
 }
 
-impl GateKeys {
+impl MacKeys {
     /// Derives the keys for the receiver with this Noise key in the network with this secret.
     #[must_use]
     pub fn of_receiver(secret: &NetworkSecret, receiver: &NoisePublicKey) -> Self {
@@ -130,10 +130,10 @@ mod tests {
 
     #[test]
     fn mac1_depends_on_network_receiver_and_message() {
-        let keys = GateKeys::of_receiver(&secret(1), &NoisePublicKey([2; 32]));
+        let keys = MacKeys::of_receiver(&secret(1), &NoisePublicKey([2; 32]));
         let mac1 = keys.mac1(b"message");
-        assert_ne!(mac1, GateKeys::of_receiver(&secret(3), &NoisePublicKey([2; 32])).mac1(b"message"));
-        assert_ne!(mac1, GateKeys::of_receiver(&secret(1), &NoisePublicKey([3; 32])).mac1(b"message"));
+        assert_ne!(mac1, MacKeys::of_receiver(&secret(3), &NoisePublicKey([2; 32])).mac1(b"message"));
+        assert_ne!(mac1, MacKeys::of_receiver(&secret(1), &NoisePublicKey([3; 32])).mac1(b"message"));
         assert_ne!(mac1, keys.mac1(b"massage"));
         assert!(equal(&mac1, &keys.mac1(b"message")));
         assert!(!equal(&mac1, &mac1[..15]));
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn a_cookie_opens_only_for_the_message_that_it_answers() {
-        let keys = GateKeys::of_receiver(&secret(1), &NoisePublicKey([2; 32]));
+        let keys = MacKeys::of_receiver(&secret(1), &NoisePublicKey([2; 32]));
         let sealed = keys.seal_cookie(&[7; 16], &[4; 16], &[5; 16]);
         assert_eq!(keys.open_cookie(&sealed, &[4; 16], &[5; 16]), Some([7; 16]));
         assert_eq!(keys.open_cookie(&sealed, &[4; 16], &[6; 16]), None);

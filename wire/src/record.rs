@@ -221,7 +221,7 @@ impl Key {
     /// The shard key of a sharded record, which is that of its lookup name; `None` for other records.
     #[must_use]
     pub fn position(&self) -> Option<ShardKey> {
-        self.kind.is_shared_out().then(|| ShardKey::of_name(self.lookup_name()))
+        self.kind.is_sharded().then(|| ShardKey::of_name(self.lookup_name()))
     }
 
     /// The name by which the record is looked up; see [`LookupName`].
@@ -233,7 +233,7 @@ impl Key {
 
 fn hash_of_key(kind: Kind, owner: &NodeId, name: &str) -> u64 {
     let whole = hash(&[&[kind as u8], &owner.0, name.as_bytes()]);
-    if !kind.is_shared_out() {
+    if !kind.is_sharded() {
         return whole >> 1;
     }
     let position = u64::from(ShardKey::of_name(lookup_name(kind, name)).number());

@@ -53,7 +53,7 @@ pub struct Slot {
 impl Slot {
     /// The slot for a member's address record on a given day.
     #[must_use]
-    pub fn of_hint(secret: &NetworkSecret, day: u64, node: &NodeId) -> Self {
+    pub fn of_address_record(secret: &NetworkSecret, day: u64, node: &NodeId) -> Self {
         Self::derived(secret.bytes(), &[b"hopmesh slot of hint ", &day.to_le_bytes(), &node.0])
     }
 
@@ -125,10 +125,10 @@ mod tests {
     fn every_slot_has_keys_of_its_own() {
         let (a, b) = (NodeId([1; 32]), NodeId([2; 32]));
         let slots = [
-            Slot::of_hint(&secret(3), 5, &a),
-            Slot::of_hint(&secret(3), 5, &b),
-            Slot::of_hint(&secret(3), 6, &a),
-            Slot::of_hint(&secret(4), 5, &a),
+            Slot::of_address_record(&secret(3), 5, &a),
+            Slot::of_address_record(&secret(3), 5, &b),
+            Slot::of_address_record(&secret(3), 6, &a),
+            Slot::of_address_record(&secret(4), 5, &a),
             Slot::to_issuer(&[3; 16]),
             Slot::to_joiner(&[3; 16]),
             Slot::to_joiner(&[4; 16]),
@@ -142,7 +142,11 @@ mod tests {
                 assert_eq!(opened, (i == j).then(|| b"text".to_vec()), "{i} {j}");
             }
         }
-        assert_eq!(Slot::of_hint(&secret(3), 5, &a).seed(), slots[0].seed(), "both sides derive the same");
+        assert_eq!(
+            Slot::of_address_record(&secret(3), 5, &a).seed(),
+            slots[0].seed(),
+            "both sides derive the same"
+        );
         assert_eq!(format!("{:?}", slots[0]), "Slot");
     }
 

@@ -66,7 +66,7 @@ impl std::fmt::Debug for NetworkSecret {
 /// Derives the X25519 secret key of a member's WireGuard tunnels to its guests from its Noise secret key. A separate
 /// key makes messages of one protocol useless in the other.
 #[must_use]
-pub fn guest_door_key(noise_secret: &[u8; 32]) -> [u8; 32] {
+pub fn guest_tunnel_key(noise_secret: &[u8; 32]) -> [u8; 32] {
     derive(noise_secret, b"hopmesh guest door")
 }
 

@@ -13,7 +13,7 @@ use wire::control::{
 };
 use wire::datagram::{self, AddressRecordStage, CookieReply, Datagram, Fragment, Sealed};
 use wire::epoch::EpochMessage;
-use wire::gate::{self, GateKeys};
+use wire::gate::{self, MacKeys};
 use wire::gossip::{GossipMessage, OFFER_MAX};
 use wire::handshake::{InitiationPayload, ResponsePayload, Suite};
 use wire::invite::InviteRole;
@@ -82,8 +82,8 @@ fn candidate(address: &str) -> Candidate {
     Candidate::new(address.parse().unwrap()).unwrap()
 }
 
-fn gate_keys() -> GateKeys {
-    GateKeys::of_receiver(&NetworkSecret::new(1, SECRET), &NOISE_KEY)
+fn gate_keys() -> MacKeys {
+    MacKeys::of_receiver(&NetworkSecret::new(1, SECRET), &NOISE_KEY)
 }
 
 /// The rows of the table under a heading: name to the other cells, without the back-ticks.
@@ -191,7 +191,7 @@ fn first_bytes_and_least_lengths_are_those_of_the_code() {
     let enrolment = |stage| datagram::write_enrolment(stage, &INVITE, 1, b"", &[0; 32]);
     let of_wireguard = |word: u8| [&[word][..], &[0; datagram::OVERHEAD - 1]].concat();
     let address_record =
-        |stage: AddressRecordStage| datagram::write_hint(stage, 1, &vec![0; stage.length() - 4]);
+        |stage: AddressRecordStage| datagram::write_address_record(stage, 1, &vec![0; stage.length() - 4]);
     let code = BTreeMap::from([
         ("ask", address_record(AddressRecordStage::Ask)),
         ("answer", address_record(AddressRecordStage::Answer)),
@@ -200,7 +200,7 @@ fn first_bytes_and_least_lengths_are_those_of_the_code() {
         ("response", datagram::write_response(1, 2, b"", &gate_keys())),
         ("cookie reply", datagram::write_cookie_reply(&reply)),
         ("data", with_tag(sealed.data_header())),
-        ("unsummed", with_tag(sealed.unsummed_header())),
+        ("unsummed", with_tag(sealed.checksum_offloaded_header())),
         ("first half", with_tag(sealed.half_header(Fragment::First))),
         ("second half", with_tag(sealed.half_header(Fragment::Second))),
         ("control", with_tag(sealed.control_header())),
@@ -270,7 +270,7 @@ fn labels_are_those_of_the_code() {
     let host = address::ipv6_address(&network(), &node);
     let guest = sha256(&concat(label("guest ipv6 address"), &[&network().0, &host.octets(), &[6; 32]]));
     assert_eq!(guest[..10], address::guest_ipv6_address(&network(), host, &GuestKey([6; 32])).octets()[6..]);
-    assert_eq!(derived(&SECRET, label("guest tunnel key")), secret::guest_door_key(&SECRET)[..]);
+    assert_eq!(derived(&SECRET, label("guest tunnel key")), secret::guest_tunnel_key(&SECRET)[..]);
     let address = sha256(&concat(label("ipv6 address"), &[&network().0, &node.0]));
     assert_eq!(address[..10], address::ipv6_address(&network(), &node).octets()[6..]);
     let key_hash = sha256(&[&[1], &node.0[..]].concat());
@@ -343,7 +343,7 @@ fn slot_labels(label: &dyn Fn(&str) -> &'static str) {
         secret::derive(secret, &[label(name).as_bytes(), &parts.concat()].concat())
     };
     for (expected, slot) in [
-        (derived(&SECRET, "slot of hint", &[&day, &a.0]), Slot::of_hint(&secret, 12_345, &a)),
+        (derived(&SECRET, "slot of hint", &[&day, &a.0]), Slot::of_address_record(&secret, 12_345, &a)),
         (derived(&INVITE_SECRET, "slot to issuer", &[]), Slot::to_issuer(&INVITE_SECRET)),
         (derived(&INVITE_SECRET, "slot to joiner", &[]), Slot::to_joiner(&INVITE_SECRET)),
     ] {

@@ -690,13 +690,13 @@ pub struct Held {
     pub records: u64,
     /// Number of service records and claims in the node's shard. They count towards full_replication_max.
     #[prost(uint64, tag = "2")]
-    pub shared_out: u64,
-    /// Maximum for shared_out. Above it, the node switches to a smaller shard.
+    pub sharded: u64,
+    /// Maximum for sharded. Above it, the node switches to a smaller shard.
     #[prost(uint64, tag = "3")]
     pub full_replication_max: u64,
     /// Number of shards, of which the node holds one. 1: the node holds all services and claims.
     #[prost(uint32, tag = "4")]
-    pub parts: u32,
+    pub shards: u32,
     /// Whether the node holds all records of its shard.
     #[prost(bool, tag = "5")]
     pub is_complete: bool,
@@ -5993,7 +5993,7 @@ pub struct ListServicesReply {
     /// Number of shards that the services are split into, of which this node lists one. 1: the list is complete. 0: not
     /// known yet.
     #[prost(uint32, tag = "2")]
-    pub parts: u32,
+    pub shards: u32,
 }
 /// A service name with its instances.
 #[derive(Clone, PartialEq, ::prost::Message)]

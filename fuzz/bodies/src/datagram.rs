@@ -1,35 +1,38 @@
 //! Fuzzes datagrams. Parsing covers the whole datagram, and writing it again gives the same bytes except for the MACs.
 
 use wire::datagram::{
-    Datagram, ENROLMENT_FIRST_LENGTH, Gate, HEADER_LENGTH, INITIATION_LENGTH, LABEL_LENGTH, OVERHEAD,
-    SLOW_LENGTH_MAX, Sealed, write_cookie_reply, write_enrolment, write_hint, write_initiation, write_label,
-    write_response,
+    Datagram, ENROLMENT_FIRST_LENGTH, HEADER_LENGTH, HandshakeMacs, INITIATION_LENGTH, LABEL_LENGTH,
+    OVERHEAD, SLOW_LENGTH_MAX, Sealed, write_address_record, write_cookie_reply, write_enrolment,
+    write_initiation, write_label, write_response,
 };
-use wire::gate::{GateKeys, MAC_LENGTH};
+use wire::gate::{MAC_LENGTH, MacKeys};
 use wire::{NetworkSecret, NoisePublicKey};
 
 pub(crate) fn datagram(bytes: &[u8]) -> bool {
     let parsed = Datagram::parse(bytes);
-    let is_data = matches!(parsed, Some(Datagram::Data(_) | Datagram::Unsummed(_) | Datagram::Fragment(..)));
+    let is_data =
+        matches!(parsed, Some(Datagram::Data(_) | Datagram::ChecksumOffloaded(_) | Datagram::Fragment(..)));
     assert!(!is_data || Datagram::is_data(bytes), "the fast path sees all data");
     let Some(parsed) = parsed else { return false };
     let keys =
-        |mark: u8| GateKeys::of_receiver(&NetworkSecret::new(mark.into(), [1; 32]), &NoisePublicKey([2; 32]));
+        |mark: u8| MacKeys::of_receiver(&NetworkSecret::new(mark.into(), [1; 32]), &NoisePublicKey([2; 32]));
     match parsed {
         Datagram::Data(sealed) => check_sealed(bytes, sealed, sealed.data_header()),
-        Datagram::Unsummed(sealed) => check_sealed(bytes, sealed, sealed.unsummed_header()),
+        Datagram::ChecksumOffloaded(sealed) => {
+            check_sealed(bytes, sealed, sealed.checksum_offloaded_header())
+        }
         Datagram::Fragment(sealed, half) => check_sealed(bytes, sealed, sealed.half_header(half)),
         Datagram::Control(sealed) => check_sealed(bytes, sealed, sealed.control_header()),
         Datagram::Initiation(initiation) => {
             assert_eq!(bytes.len(), INITIATION_LENGTH);
             let written =
                 write_initiation(initiation.sender, initiation.noise, &keys(initiation.gate.mark), None);
-            check_gate(bytes, &written, &initiation.gate, &keys(initiation.gate.mark));
+            check_macs(bytes, &written, &initiation.gate, &keys(initiation.gate.mark));
         }
         Datagram::Response(response) => {
             let written =
                 write_response(response.sender, response.receiver, response.noise, &keys(response.gate.mark));
-            check_gate(bytes, &written, &response.gate, &keys(response.gate.mark));
+            check_macs(bytes, &written, &response.gate, &keys(response.gate.mark));
         }
         Datagram::CookieReply(reply) => assert_eq!(write_cookie_reply(&reply), bytes),
         Datagram::Labelled(labelled) => {
@@ -58,7 +61,7 @@ pub(crate) fn datagram(bytes: &[u8]) -> bool {
             return true;
         }
         Datagram::AddressRecord(message) => {
-            assert_eq!(write_hint(message.stage, message.mark, message.sealed), bytes);
+            assert_eq!(write_address_record(message.stage, message.mark, message.sealed), bytes);
             assert_eq!(message.nonce()[..], bytes[4..16]);
         }
     }
@@ -73,7 +76,7 @@ fn check_sealed(bytes: &[u8], sealed: Sealed, header: [u8; HEADER_LENGTH]) {
     assert_eq!(Sealed::parse(bytes), Some(sealed));
 }
 
-fn check_gate(bytes: &[u8], written: &[u8], gate: &Gate<'_>, keys: &GateKeys) {
+fn check_macs(bytes: &[u8], written: &[u8], gate: &HandshakeMacs<'_>, keys: &MacKeys) {
     let covered = bytes.len() - 2 * MAC_LENGTH;
     assert_eq!(gate.covered, &bytes[..covered]);
     assert_eq!(bytes[..covered], written[..covered]);

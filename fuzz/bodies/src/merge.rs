@@ -12,7 +12,7 @@ use std::ops::Range;
 use wire::transport::{Transport, TransportKind};
 
 /// The sender left out the transport checksum.
-pub(crate) const UNSUMMED: u8 = 1;
+pub(crate) const CHECKSUM_OFFLOADED: u8 = 1;
 /// The test computes the checksum of the IPv4 header.
 pub(crate) const HEADER: u8 = 2;
 /// The test computes the transport checksum.
@@ -28,7 +28,7 @@ const PACKETS_MAX: usize = 3 * RUN_MAX;
 #[derive(Debug, Clone)]
 struct Given {
     bytes: Vec<u8>,
-    is_unsummed: bool,
+    is_checksum_offloaded: bool,
 }
 
 /// A packet as it was split from the written data.
@@ -43,14 +43,14 @@ type Flow = (IpAddr, IpAddr, u8, Option<[u8; 4]>);
 
 /// Returns true if packets were joined.
 pub(crate) fn merge(bytes: &[u8]) -> bool {
-    let train = train(bytes);
-    let joined = [Joins::Nothing, Joins::Tcp, Joins::TcpAndUdp].map(|joins| check(&train, joins));
+    let segment_batch = segment_batch(bytes);
+    let joined = [Joins::Nothing, Joins::Tcp, Joins::TcpAndUdp].map(|joins| check(&segment_batch, joins));
     assert!(!joined[0], "nothing is joined where nothing may be");
     joined[2]
 }
 
 /// Reads the packets of an input. It skips invalid packets, as a node would drop them.
-fn train(mut bytes: &[u8]) -> Vec<Given> {
+fn segment_batch(mut bytes: &[u8]) -> Vec<Given> {
     let mut all: Vec<Given> = Vec::new();
     while let [flags, low, high, rest @ ..] = bytes {
         let length = usize::from(u16::from_le_bytes([*low, *high])).min(rest.len());
@@ -69,8 +69,8 @@ fn train(mut bytes: &[u8]) -> Vec<Given> {
             sum_transport(&mut packet, &transport);
         }
         // Only packets with a known transport can leave out their checksum. A node drops others that claim to.
-        let is_unsummed = flags & UNSUMMED != 0 && transport.is_some();
-        all.push(Given { bytes: packet, is_unsummed });
+        let is_checksum_offloaded = flags & CHECKSUM_OFFLOADED != 0 && transport.is_some();
+        all.push(Given { bytes: packet, is_checksum_offloaded });
         if all.len() == PACKETS_MAX {
             break;
         }
@@ -103,13 +103,13 @@ fn changed(mut packet: Vec<u8>, changes: &[u8]) -> Vec<u8> {
 }
 
 /// Joins the packets, splits them again and compares. Returns true if packets were joined.
-fn check(train: &[Given], joins: Joins) -> bool {
+fn check(segment_batch: &[Given], joins: Joins) -> bool {
     let mut given: BTreeMap<Flow, Vec<&Given>> = BTreeMap::new();
-    for packet in train {
+    for packet in segment_batch {
         given.entry(flow(&packet.bytes)).or_default().push(packet);
     }
     let mut taken: BTreeMap<Flow, Vec<Taken>> = BTreeMap::new();
-    for packet in joined_and_cut(train, joins) {
+    for packet in joined_and_cut(segment_batch, joins) {
         taken.entry(flow(&packet.bytes)).or_default().push(packet);
     }
     assert!(given.keys().eq(taken.keys()), "flows come and go");
@@ -131,9 +131,9 @@ fn flow(bytes: &[u8]) -> Flow {
 }
 
 /// Joins the packets of a train and splits the written data again. The result is in the order of writing.
-fn joined_and_cut(train: &[Given], joins: Joins) -> Vec<Taken> {
+fn joined_and_cut(segment_batch: &[Given], joins: Joins) -> Vec<Taken> {
     let (mut bytes, mut all) = (Vec::new(), Vec::new());
-    for given in train {
+    for given in segment_batch {
         // In a batch, there are tags and headers between two packets.
         bytes.extend([0xee; 16]);
         let range = bytes.len()..bytes.len() + given.bytes.len();
@@ -143,15 +143,15 @@ fn joined_and_cut(train: &[Given], joins: Joins) -> Vec<Taken> {
             range,
             packet,
             transport,
-            is_unsummed: given.is_unsummed,
+            is_checksum_offloaded: given.is_checksum_offloaded,
             port: overlay::Port::Host,
         });
     }
-    let mut merger = Coalescer::with_room_for(0, joins);
-    all.iter().for_each(|opened| merger.push(opened, &bytes));
-    merger.finish(&mut bytes);
+    let mut coalescer = Coalescer::with_room_for(0, joins);
+    all.iter().for_each(|opened| coalescer.push(opened, &bytes));
+    coalescer.finish(&mut bytes);
     let mut taken = Vec::new();
-    for written in merger.written() {
+    for written in coalescer.written() {
         let parts: Vec<Range<usize>> = written.parts().collect();
         assert!(parts.len() == written.count() && parts.len() <= RUN_MAX);
         let whole: Vec<u8> = parts.into_iter().flat_map(|range| bytes[range].to_vec()).collect();
@@ -171,13 +171,13 @@ fn compare(given: &Given, taken: &Taken) {
     match (transport, taken.joined) {
         (Some(transport), Some(first)) => {
             assert!(is_header_right(&expected), "a wrong header is never hidden");
-            let is_right = given.is_unsummed || is_transport_right(&expected, &transport);
+            let is_right = given.is_checksum_offloaded || is_transport_right(&expected, &transport);
             assert!(is_right, "a wrong checksum is never hidden");
             same_identification(&expected, &mut told, first);
             canonical(&mut expected, &transport);
             canonical(&mut told, &transport);
         }
-        (Some(transport), None) if given.is_unsummed => sum_transport(&mut expected, &transport),
+        (Some(transport), None) if given.is_checksum_offloaded => sum_transport(&mut expected, &transport),
         (_, None) => {}
         (None, Some(_)) => panic!("only TCP and UDP are joined"),
     }

@@ -86,25 +86,28 @@ fn the_corpus_and_all_its_damaged_variants_keep_the_promises() {
 #[test]
 fn trains_of_any_packets_keep_the_promises() {
     let mut state = 7u64;
-    let mut dice = |sides: u64| {
+    let mut rng = |sides: u64| {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (state >> 33) % sides
     };
-    let trains: Vec<Vec<u8>> =
+    let batches: Vec<Vec<u8>> =
         corpus().into_iter().filter(|(target, ..)| *target == "merge").map(|(.., bytes)| bytes).collect();
     let mut joined = 0;
     for _ in 0..4000 {
         let mut bytes = Vec::new();
-        for _ in 0..1 + dice(40) {
-            if bytes.is_empty() || dice(6) == 0 {
+        for _ in 0..1 + rng(40) {
+            if bytes.is_empty() || rng(6) == 0 {
                 // The first packet of a train: flags, length and data.
-                let train = &trains[dice(trains.len() as u64) as usize];
-                bytes.extend(&train[..3 + usize::from(u16::from_le_bytes([train[1], train[2]]))]);
+                let segment_batch = &batches[rng(batches.len() as u64) as usize];
+                bytes.extend(
+                    &segment_batch
+                        [..3 + usize::from(u16::from_le_bytes([segment_batch[1], segment_batch[2]]))],
+                );
             }
             // The next packet. It is mostly correct, but sometimes a checksum is left out or a byte is changed.
-            let flags = if dice(3) == 0 { dice(16) as u8 | 8 } else { 14 };
-            let changes: Vec<u8> = match dice(4) {
-                0 => vec![dice(60) as u8, 1 << dice(8)],
+            let flags = if rng(3) == 0 { rng(16) as u8 | 8 } else { 14 };
+            let changes: Vec<u8> = match rng(4) {
+                0 => vec![rng(60) as u8, 1 << rng(8)],
                 _ => vec![],
             };
             bytes.extend([flags, changes.len() as u8, 0]);

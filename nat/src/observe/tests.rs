@@ -24,8 +24,8 @@ impl Fixture {
         Self { seen: Observations::new(), now }
     }
 
-    fn says(&mut self, (witness, asked): (Observer, SocketAddr), observed: &str) {
-        self.seen.insert(witness, asked, SocketId::MAIN, address(observed), self.now);
+    fn says(&mut self, (observer, asked): (Observer, SocketAddr), observed: &str) {
+        self.seen.insert(observer, asked, SocketId::MAIN, address(observed), self.now);
         self.now += Duration::from_millis(1);
     }
 
@@ -40,10 +40,10 @@ impl Fixture {
     /// Observes `count` fresh sockets, whose mappings get these ports.
     fn samples(&mut self, count: u16, mut port: impl FnMut() -> u16) {
         for socket in 1..=count {
-            for witness in [1, 2] {
-                let (witness, asked) = member(witness);
+            for observer in [1, 2] {
+                let (observer, asked) = member(observer);
                 let observed = SocketAddr::new(address(OURS).ip(), port());
-                self.seen.insert(witness, asked, SocketId(socket), observed, self.now);
+                self.seen.insert(observer, asked, SocketId(socket), observed, self.now);
                 self.now += Duration::from_millis(1);
             }
         }
@@ -96,12 +96,12 @@ fn an_address_stays_while_enough_go_on_saying_it_whatever_is_said_last() {
         |number: u8| (Observer::Member(NodeId([10 + number; 32])), address(&format!("198.{number}.9.9:7")));
     // There are two observers in each of two networks: only the latest observation per network counts.
     for round in 0..3 {
-        [1, 2].map(member).into_iter().for_each(|witness| f.says(witness, OURS));
+        [1, 2].map(member).into_iter().for_each(|observer| f.says(observer, OURS));
         assert_eq!(f.reflexive(), [if round == 0 { OURS } else { other }]);
-        [1, 2].map(neighbour).into_iter().for_each(|witness| f.says(witness, other));
+        [1, 2].map(neighbour).into_iter().for_each(|observer| f.says(observer, other));
         assert_eq!(f.reflexive(), [other], "it may have been a change; it is none back");
     }
-    [1, 2].map(neighbour).into_iter().for_each(|witness| f.says(witness, OURS));
+    [1, 2].map(neighbour).into_iter().for_each(|observer| f.says(observer, OURS));
     assert_eq!(f.reflexive(), [OURS], "nobody says the other any more");
 }
 
@@ -128,17 +128,17 @@ fn no_single_member_sets_our_address_or_class() {
 
 #[test]
 fn the_only_member_that_is_reached_shows_by_two_ports_what_the_nat_does() {
-    let (witness, main) = member(1);
+    let (observer, main) = member(1);
     let other = SocketAddr::new(main.ip(), main.port() + 1);
     let mut f = Fixture::new();
-    f.says((witness, main), OURS);
+    f.says((observer, main), OURS);
     assert_eq!((f.profile().mapping, f.profile().translates), (Dependence::Unknown, true));
-    f.says((witness, other), OURS);
+    f.says((observer, other), OURS);
     assert_eq!(f.profile().mapping, Dependence::EndpointIndependent);
     assert_eq!(f.reflexive(), [""; 0], "nobody else is told of an address that one member alone has seen");
     let mut f = Fixture::new();
-    f.says((witness, main), OURS);
-    f.says((witness, other), "203.0.113.1:5000");
+    f.says((observer, main), OURS);
+    f.says((observer, other), "203.0.113.1:5000");
     assert_eq!(f.profile().mapping, Dependence::AddressAndPortDependent);
     assert_eq!(f.seen.wants_samples(f.now), Some(SAMPLES_FEW));
     // Further observers count as soon as they report.
@@ -213,9 +213,9 @@ fn mapping_classes() {
     let mut f = Fixture::new();
     for number in 1..=3 {
         for port in [7, 8] {
-            let (witness, mut asked) = member(number);
+            let (observer, mut asked) = member(number);
             asked.set_port(port);
-            f.says((witness, asked), &format!("203.0.113.1:{}", 5000 + 77 * u16::from(number)));
+            f.says((observer, asked), &format!("203.0.113.1:{}", 5000 + 77 * u16::from(number)));
         }
     }
     assert_eq!(f.profile().mapping, Dependence::AddressDependent);

@@ -176,7 +176,7 @@ fn admits_peer(profile: &NatProfile) -> bool {
 }
 
 /// Whether the NAT accepts packets from unknown addresses.
-fn admits_strangers(profile: &NatProfile) -> bool {
+fn admits_unsolicited(profile: &NatProfile) -> bool {
     matches!(profile.filtering, Dependence::Unknown | Dependence::EndpointIndependent)
 }
 
@@ -187,7 +187,7 @@ fn goes_by_address(profile: &NatProfile) -> bool {
 
 /// Only one side's port is unpredictable, so the other side must find it.
 fn find_one(hidden: &NatProfile, steady: &NatProfile, role: Role) -> Strategy {
-    if admits_peer(steady) || admits_strangers(hidden) {
+    if admits_peer(steady) || admits_unsolicited(hidden) {
         return Strategy::Plain;
     }
     match hidden.ports {
@@ -200,7 +200,7 @@ fn find_one(hidden: &NatProfile, steady: &NatProfile, role: Role) -> Strategy {
 
 /// Both sides' ports are unpredictable.
 fn find_both(ours: &NatProfile, theirs: &NatProfile) -> Strategy {
-    if admits_strangers(ours) || admits_strangers(theirs) {
+    if admits_unsolicited(ours) || admits_unsolicited(theirs) {
         return Strategy::Plain;
     }
     match (goes_by_address(ours), goes_by_address(theirs)) {

@@ -36,7 +36,7 @@ struct Run {
     packet: Packet,
     /// `None` if the packet is never joined with others.
     transport: Option<Transport>,
-    is_unsummed: bool,
+    is_checksum_offloaded: bool,
     /// First and last index in the list of pieces, which hold the payloads of all packets after the first.
     pieces: (u32, u32),
     count: usize,
@@ -94,7 +94,7 @@ impl Coalescer {
 
     /// Adds a packet that was decrypted in `bytes`.
     pub fn push(&mut self, opened: &Opened, bytes: &[u8]) {
-        let Opened { range, packet, transport, is_unsummed, port: _ } = opened;
+        let Opened { range, packet, transport, is_checksum_offloaded, port: _ } = opened;
         let payload = transport.map_or(0, |transport| packet.length - transport.headers);
         let flags = transport.map_or(0, |transport| flow::tcp_flags(&transport, &bytes[range.clone()]));
         // Packets that are not TCP or UDP are never joined. A packet without payload only ends the run of its own flow.
@@ -114,7 +114,7 @@ impl Coalescer {
             first: range.start..range.start + length,
             packet: *packet,
             transport: *transport,
-            is_unsummed: *is_unsummed,
+            is_checksum_offloaded: *is_checksum_offloaded,
             pieces: (NONE, NONE),
             count: 1,
             size: payload,
@@ -150,9 +150,13 @@ impl Coalescer {
             && run.count < RUN_MAX
             && (1..=run.size).contains(&payload)
             && theirs.headers + run.payload + payload <= LENGTH_MAX;
-        let first_is_right =
-            || run.is_unsummed || run.count > 1 || theirs.verifies(&run.packet, &bytes[run.first.clone()]);
-        let is_right = || opened.is_unsummed || ours.verifies(&opened.packet, &bytes[opened.range.clone()]);
+        let first_is_right = || {
+            run.is_checksum_offloaded
+                || run.count > 1
+                || theirs.verifies(&run.packet, &bytes[run.first.clone()])
+        };
+        let is_right =
+            || opened.is_checksum_offloaded || ours.verifies(&opened.packet, &bytes[opened.range.clone()]);
         fits && first_is_right() && is_right()
     }
 
@@ -175,7 +179,7 @@ impl Coalescer {
 
     /// Updates the headers of all runs to their final length.
     pub fn finish(&mut self, bytes: &mut [u8]) {
-        for run in self.runs.iter_mut().filter(|run| run.count > 1 || run.is_unsummed) {
+        for run in self.runs.iter_mut().filter(|run| run.count > 1 || run.is_checksum_offloaded) {
             run.finish(&mut bytes[run.first.clone()]);
         }
     }
@@ -208,7 +212,7 @@ impl Run {
     }
 
     fn offload(&self) -> Offload {
-        let Some(transport) = self.transport.filter(|_| self.count > 1 || self.is_unsummed) else {
+        let Some(transport) = self.transport.filter(|_| self.count > 1 || self.is_checksum_offloaded) else {
             return Offload::NONE;
         };
         let (checksum, kind) = (transport.partial_checksum(), transport.segment_kind(&self.packet));

@@ -28,7 +28,7 @@ pub fn for_guest(offload: Offload, packet: &mut [u8], mut each: impl FnMut(&[u8]
     }
     match fit(offload, parsed, packet, MTU)? {
         Form::Whole(kind) => {
-            if kind == Kind::Unsummed {
+            if kind == Kind::ChecksumOffloaded {
                 sum(packet);
             }
             each(packet);

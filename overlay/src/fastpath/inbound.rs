@@ -29,7 +29,7 @@ struct Sender<'a> {
 pub fn inbound(tables: &Tables, datagram: &mut [u8], remote: Remote) -> Inbound {
     match Datagram::parse(datagram) {
         Some(Datagram::Data(sealed)) => inbound_data(tables, sealed, false, datagram, remote),
-        Some(Datagram::Unsummed(sealed)) => inbound_data(tables, sealed, true, datagram, remote),
+        Some(Datagram::ChecksumOffloaded(sealed)) => inbound_data(tables, sealed, true, datagram, remote),
         Some(Datagram::Fragment(sealed, half)) => inbound_half(tables, sealed, half, datagram, remote),
         Some(Datagram::Control(sealed)) => inbound_control(tables, sealed, datagram, remote),
         Some(Datagram::Labelled(labelled)) => inbound_labelled(tables, labelled, datagram),
@@ -132,7 +132,7 @@ fn slow(admitted: Result<(), DropReason>, datagram: &[u8], remote: Remote) -> In
 fn inbound_data(
     tables: &Tables,
     sealed: Sealed,
-    is_unsummed: bool,
+    is_checksum_offloaded: bool,
     datagram: &mut [u8],
     remote: Remote,
 ) -> Inbound {
@@ -141,7 +141,7 @@ fn inbound_data(
         Err(reason) => return Inbound::Drop(reason),
     };
     let notice = notice(sender, remote);
-    admit(tables, sender, datagram, range, is_unsummed, notice, remote)
+    admit(tables, sender, datagram, range, is_checksum_offloaded, notice, remote)
 }
 
 /// Processes one half of a packet. Its bytes are stored until the other half arrives.
@@ -183,7 +183,7 @@ fn admit(
     Sender { session, peer }: Sender<'_>,
     buffer: &mut [u8],
     range: Range<usize>,
-    is_unsummed: bool,
+    is_checksum_offloaded: bool,
     mut notice: Option<(SlowInput, Remote)>,
     remote: Remote,
 ) -> Inbound {
@@ -193,10 +193,10 @@ fn admit(
         Err(reason) => return Inbound::Drop(reason),
     };
     if peer.mtu.is_measured && is_syn(&packet, bytes) {
-        clamp_mss(&packet, bytes, peer.mtu.whole(), !is_unsummed);
+        clamp_mss(&packet, bytes, peer.mtu.whole(), !is_checksum_offloaded);
     }
     let transport = Transport::of(&packet, bytes);
-    if is_unsummed && transport.is_none() {
+    if is_checksum_offloaded && transport.is_none() {
         return Inbound::Drop(DropReason::MalformedPacket);
     }
     if let Some(share) = tables.routes.share(session.peer)
@@ -212,7 +212,7 @@ fn admit(
     }
     peer.shared.rx_bytes.fetch_add(range.len() as u64, Relaxed);
     peer.shared.rx_packets.fetch_add(1, Relaxed);
-    Inbound::Packet(Opened { range, packet, transport, is_unsummed, port }, notice)
+    Inbound::Packet(Opened { range, packet, transport, is_checksum_offloaded, port }, notice)
 }
 
 fn inbound_control(tables: &Tables, sealed: Sealed, datagram: &mut [u8], remote: Remote) -> Inbound {
@@ -270,6 +270,6 @@ fn check(tables: &Tables, sender: usize, bytes: &[u8]) -> Result<(Packet, Port),
 /// Notifies the Node once of a session's first use and once of a peer's new address.
 fn notice(Sender { session, peer }: Sender<'_>, remote: Remote) -> Option<(SlowInput, Remote)> {
     let confirmed = session.confirm();
-    let roamed = peer.remote != Some(remote) && !peer.shared.roam_told.swap(true, Relaxed);
+    let roamed = peer.remote != Some(remote) && !peer.shared.roaming_reported.swap(true, Relaxed);
     (confirmed || roamed).then_some((SlowInput::Notice { session: session.local_index }, remote))
 }

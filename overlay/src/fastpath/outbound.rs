@@ -1,7 +1,7 @@
 //! From a port to the network: packets become encrypted datagrams.
 
 use super::fit::{Form, fit, goes_in_halves};
-use super::segment_batch::{Destination, SegmentBatch, Trains};
+use super::segment_batch::{Destination, SegmentBatch, SegmentBatches};
 use super::segmenter::Segmenter;
 use super::{GUEST_MTU, Outbound};
 use crate::drops::DropReason;
@@ -26,7 +26,7 @@ struct Way<'a> {
     shared: &'a PeerShared,
 }
 
-/// Encrypts a packet, or all segments of a superpacket, into `trains`, and sends batches that are full. `packet` itself
+/// Encrypts a packet, or all segments of a superpacket, into `batches`, and sends batches that are full. `packet` itself
 /// changes only where a checksum must be computed or the MSS of a SYN is lowered.
 ///
 /// A packet's source must be behind the port through which it entered: `from`. An exit's own guests have no exit budget:
@@ -36,7 +36,7 @@ pub fn outbound(
     from: Port,
     offload: Offload,
     packet: &mut [u8],
-    trains: &mut Trains,
+    batches: &mut SegmentBatches,
     send: &mut impl FnMut(&SegmentBatch),
 ) -> Outbound {
     let parsed = match admit(tables, from, packet) {
@@ -68,17 +68,17 @@ pub fn outbound(
     let outcome = match form {
         Form::Whole(kind) => {
             let write = |_, into: &mut [u8]| into.copy_from_slice(packet);
-            seal_pieces(&way, kind, 1, |_| packet.len(), write, trains, send)
+            seal_pieces(&way, kind, 1, |_| packet.len(), write, batches, send)
         }
         Form::Segments(split) => {
             let write = |number, into: &mut [u8]| split.write(number, packet, into);
             let length = |number| split.length(number);
-            seal_pieces(&way, Kind::Unsummed, split.count(), length, write, trains, send)
+            seal_pieces(&way, Kind::ChecksumOffloaded, split.count(), length, write, batches, send)
         }
         Form::Fragments(fragments) => {
             let write = |number, into: &mut [u8]| fragments.write(number, packet, into);
             let length = |number| fragments.length(number);
-            seal_pieces(&way, Kind::Data, fragments.count(), length, write, trains, send)
+            seal_pieces(&way, Kind::Data, fragments.count(), length, write, batches, send)
         }
     };
     match outcome {
@@ -152,7 +152,7 @@ fn seal_pieces(
     count: usize,
     length: impl Fn(usize) -> usize,
     write: impl Fn(usize, &mut [u8]),
-    trains: &mut Trains,
+    batches: &mut SegmentBatches,
     send: &mut impl FnMut(&SegmentBatch),
 ) -> Result<u64, Outbound> {
     let step = if way.mtu.is_narrow { 2 } else { 1 };
@@ -161,10 +161,10 @@ fn seal_pieces(
     for number in 0..count {
         let (counter, length) = (first + number as u64 * step, length(number));
         if goes_in_halves(length, way.mtu) {
-            seal_halves(way, kind, counter, length, |into| write(number, into), trains, send)?;
+            seal_halves(way, kind, counter, length, |into| write(number, into), batches, send)?;
             continue;
         }
-        seal_slot(way, kind, counter, length, |into| write(number, into), trains, send)?;
+        seal_slot(way, kind, counter, length, |into| write(number, into), batches, send)?;
     }
     Ok(count as u64)
 }
@@ -178,13 +178,13 @@ fn seal_halves(
     counter: u64,
     length: usize,
     write: impl FnOnce(&mut [u8]),
-    trains: &mut Trains,
+    batches: &mut SegmentBatches,
     send: &mut impl FnMut(&SegmentBatch),
 ) -> Result<(), Outbound> {
     let mut room = [0; 2 * WHOLE_LENGTH_MIN];
     let piece = &mut room[..length];
     write(piece);
-    if kind == Kind::Unsummed
+    if kind == Kind::ChecksumOffloaded
         && let Ok(parsed) = Packet::parse(piece)
         && let Some(transport) = Transport::of(&parsed, piece)
     {
@@ -193,7 +193,7 @@ fn seal_halves(
     let (first, last) = piece.split_at(length.div_ceil(2));
     for (counter, half, bytes) in [(counter, Fragment::First, first), (counter + 1, Fragment::Second, last)] {
         let write = |into: &mut [u8]| into.copy_from_slice(bytes);
-        seal_slot(way, Kind::Fragment(half), counter, bytes.len(), write, trains, send)?;
+        seal_slot(way, Kind::Fragment(half), counter, bytes.len(), write, batches, send)?;
     }
     Ok(())
 }
@@ -206,10 +206,10 @@ fn seal_slot(
     counter: u64,
     length: usize,
     write: impl FnOnce(&mut [u8]),
-    trains: &mut Trains,
+    batches: &mut SegmentBatches,
     send: &mut impl FnMut(&SegmentBatch),
 ) -> Result<(), Outbound> {
-    let slot = trains.slot(way.to, length + OVERHEAD, send);
+    let slot = batches.slot(way.to, length + OVERHEAD, send);
     let slot = slot.ok_or(Outbound::Drop(DropReason::MalformedPacket))?;
     let end = slot.len() - TAG_LENGTH;
     write(&mut slot[HEADER_LENGTH..end]);
@@ -228,7 +228,7 @@ pub(super) fn leave_checksum_out(offload: Offload, parsed: &Packet, packet: &mut
     let Some(partial) = offload.checksum else { return Some(Kind::Data) };
     let is_known = |transport: Transport| transport.partial_checksum() == partial;
     if Transport::of(parsed, packet).is_some_and(is_known) {
-        return Some(Kind::Unsummed);
+        return Some(Kind::ChecksumOffloaded);
     }
     complete_partial(partial, packet).map(|()| Kind::Data)
 }

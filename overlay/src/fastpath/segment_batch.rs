@@ -8,9 +8,9 @@ use nat::Remote;
 use wire::datagram::{LABEL_LENGTH, write_label};
 
 /// Batches that are filled at the same time, so that packets to this many peers may alternate without one system call each.
-const TRAINS_MAX: usize = 8;
+const SEGMENT_BATCHES_MAX: usize = 8;
 /// Maximum size of a batch in bytes: the longest payload of a UDP datagram over IPv6, which Linux enforces for `UDP_SEGMENT`.
-const TRAIN_LENGTH_MAX: usize = 65_535 - 48;
+const SEGMENT_BATCH_LENGTH_MAX: usize = 65_535 - 48;
 /// Room for the longest packet that a TUN can deliver.
 const ROOM: usize = 65_535 + LABEL_LENGTH + wire::datagram::OVERHEAD;
 /// Maximum number of datagrams in a batch (`UDP_MAX_SEGMENTS` in Linux before 6.9).
@@ -77,7 +77,7 @@ impl SegmentBatch {
             || (!self.is_closed
                 && self.count < DATAGRAMS_MAX
                 && length <= self.segment
-                && self.used + length <= TRAIN_LENGTH_MAX)
+                && self.used + length <= SEGMENT_BATCH_LENGTH_MAX)
     }
 
     fn add(&mut self, length: usize) -> &mut [u8] {
@@ -97,23 +97,26 @@ impl SegmentBatch {
 }
 
 /// The batches of one worker.
-pub struct Trains {
-    trains: Vec<SegmentBatch>,
+pub struct SegmentBatches {
+    batches: Vec<SegmentBatch>,
     /// Position of the batch that is sent first if another destination needs one.
     oldest: usize,
 }
 
-impl Default for Trains {
+impl Default for SegmentBatches {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl Trains {
+impl SegmentBatches {
     /// Creates empty batches. The kernel allocates their memory only when it is used.
     #[must_use]
     pub fn new() -> Self {
-        Self { trains: std::iter::repeat_with(SegmentBatch::new).take(TRAINS_MAX).collect(), oldest: 0 }
+        Self {
+            batches: std::iter::repeat_with(SegmentBatch::new).take(SEGMENT_BATCHES_MAX).collect(),
+            oldest: 0,
+        }
     }
 
     /// Returns room for a datagram of `length` bytes, and writes the label before it. `None` if it exceeds the maximum length.
@@ -128,13 +131,13 @@ impl Trains {
             return None;
         }
         let position = self.position(to, send);
-        let train = &mut self.trains[position];
-        if !train.takes(whole) {
-            send(train);
-            train.clear();
+        let segment_batch = &mut self.batches[position];
+        if !segment_batch.takes(whole) {
+            send(segment_batch);
+            segment_batch.clear();
         }
-        train.to = to;
-        let slot = train.add(whole);
+        segment_batch.to = to;
+        let slot = segment_batch.add(whole);
         let Some(label) = to.label else { return Some(slot) };
         let (header, datagram) = slot.split_first_chunk_mut::<LABEL_LENGTH>()?;
         write_label(header, label);
@@ -151,36 +154,39 @@ impl Trains {
 
     /// Position of the batch for a destination. If there is none, takes an empty one, or sends and reuses the oldest.
     fn position(&mut self, to: Destination, send: &mut impl FnMut(&SegmentBatch)) -> usize {
-        let of_destination = |train: &SegmentBatch| train.to == to && !train.is_empty();
+        let of_destination =
+            |segment_batch: &SegmentBatch| segment_batch.to == to && !segment_batch.is_empty();
         if let Some(position) = self
-            .trains
+            .batches
             .iter()
             .position(of_destination)
-            .or_else(|| self.trains.iter().position(SegmentBatch::is_empty))
+            .or_else(|| self.batches.iter().position(SegmentBatch::is_empty))
         {
             return position;
         }
         let position = self.oldest;
-        self.oldest = (position + 1) % TRAINS_MAX;
-        send(&self.trains[position]);
-        self.trains[position].clear();
+        self.oldest = (position + 1) % SEGMENT_BATCHES_MAX;
+        send(&self.batches[position]);
+        self.batches[position].clear();
         position
     }
 
     /// Removes and returns all datagrams, for callers that do not send batches.
     pub fn take(&mut self) -> Vec<(Remote, Vec<u8>)> {
         let mut taken = vec![];
-        self.flush(&mut |train: &SegmentBatch| {
-            taken.extend(train.datagrams().map(|datagram| (train.remote(), datagram.to_vec())));
+        self.flush(&mut |segment_batch: &SegmentBatch| {
+            taken.extend(
+                segment_batch.datagrams().map(|datagram| (segment_batch.remote(), datagram.to_vec())),
+            );
         });
         taken
     }
 
     /// Sends all datagrams.
     pub fn flush(&mut self, send: &mut impl FnMut(&SegmentBatch)) {
-        for train in self.trains.iter_mut().filter(|train| !train.is_empty()) {
-            send(train);
-            train.clear();
+        for segment_batch in self.batches.iter_mut().filter(|segment_batch| !segment_batch.is_empty()) {
+            send(segment_batch);
+            segment_batch.clear();
         }
     }
 }
@@ -195,16 +201,16 @@ mod tests {
 
     /// Adds datagrams, each given as port and length. Returns the batches that were sent, each as its port and lengths.
     fn sent(datagrams: &[(u16, usize)]) -> Vec<(u16, Vec<usize>)> {
-        let (mut trains, mut sent) = (Trains::new(), vec![]);
-        let mut send = |train: &SegmentBatch| {
-            let port = train.remote().address().unwrap().port();
-            sent.push((port, train.datagrams().map(<[u8]>::len).collect()));
+        let (mut batches, mut sent) = (SegmentBatches::new(), vec![]);
+        let mut send = |segment_batch: &SegmentBatch| {
+            let port = segment_batch.remote().address().unwrap().port();
+            sent.push((port, segment_batch.datagrams().map(<[u8]>::len).collect()));
         };
         for (port, length) in datagrams {
-            trains.slot(to(*port), *length, &mut send).unwrap().fill(1);
+            batches.slot(to(*port), *length, &mut send).unwrap().fill(1);
         }
-        trains.flush(&mut send);
-        trains.flush(&mut send);
+        batches.flush(&mut send);
+        batches.flush(&mut send);
         sent
     }
 
@@ -222,7 +228,7 @@ mod tests {
         assert_eq!(many.iter().map(|(_, lengths)| lengths.len()).collect::<Vec<_>>(), [64, 64, 2]);
         let long = sent(&[(1, 1452); 50]);
         assert_eq!(long.iter().map(|(_, lengths)| lengths.len()).collect::<Vec<_>>(), [45, 5]);
-        assert!(Trains::new().slot(to(1), ROOM + 1, &mut |_| {}).is_none());
+        assert!(SegmentBatches::new().slot(to(1), ROOM + 1, &mut |_| {}).is_none());
     }
 
     #[test]
@@ -237,12 +243,12 @@ mod tests {
 
     #[test]
     fn a_label_stands_before_each() {
-        let (mut trains, mut bytes) = (Trains::new(), vec![]);
+        let (mut batches, mut bytes) = (SegmentBatches::new(), vec![]);
         let to = Destination { label: Some(0x0102), ..to(1) };
         for _ in 0..2 {
-            trains.slot(to, 40, &mut |_| {}).unwrap().fill(7);
+            batches.slot(to, 40, &mut |_| {}).unwrap().fill(7);
         }
-        trains.flush(&mut |train| bytes.push(train.segments().0.to_vec()));
+        batches.flush(&mut |segment_batch| bytes.push(segment_batch.segments().0.to_vec()));
         let mut one = [0; LABEL_LENGTH + 40];
         one[LABEL_LENGTH..].fill(7);
         write_label(one.first_chunk_mut().unwrap(), 0x0102);

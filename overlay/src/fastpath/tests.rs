@@ -45,13 +45,15 @@ impl Pair {
     }
 
     fn outbound_with(&self, offload: Offload, packet: &[u8]) -> (Outbound, Vec<(Remote, Vec<u8>)>) {
-        let (mut trains, mut sent) = (Trains::new(), vec![]);
-        let mut send = |train: &SegmentBatch| {
-            sent.extend(train.datagrams().map(|datagram| (train.remote(), datagram.to_vec())));
+        let (mut batches, mut sent) = (SegmentBatches::new(), vec![]);
+        let mut send = |segment_batch: &SegmentBatch| {
+            sent.extend(
+                segment_batch.datagrams().map(|datagram| (segment_batch.remote(), datagram.to_vec())),
+            );
         };
         let outcome =
-            outbound(&self.tables(0), Port::Host, offload, &mut packet.to_vec(), &mut trains, &mut send);
-        trains.flush(&mut send);
+            outbound(&self.tables(0), Port::Host, offload, &mut packet.to_vec(), &mut batches, &mut send);
+        batches.flush(&mut send);
         (outcome, sent)
     }
 
@@ -363,7 +365,7 @@ fn a_superpacket_crosses_as_datagrams_and_is_whole_again() {
             assert_eq!((outcome, sent.len()), (Outbound::Sealed, length.div_ceil(1000)));
             counted += sent.len() as u64;
             assert_eq!(pair.lab.peer(0, 1).unwrap().tx_packets, counted, "as many as were cut");
-            let (mut bytes, mut merger) = (vec![], Coalescer::with_room_for(64, Joins::Tcp));
+            let (mut bytes, mut coalescer) = (vec![], Coalescer::with_room_for(64, Joins::Tcp));
             for (_, datagram) in sent {
                 let begin = bytes.len();
                 bytes.extend(datagram);
@@ -371,10 +373,10 @@ fn a_superpacket_crosses_as_datagrams_and_is_whole_again() {
                 let verdict = inbound(&pair.tables(1), &mut bytes[begin..], from);
                 let Inbound::Packet(opened, None) = verdict else { panic!("{verdict:?}") };
                 let range = begin + opened.range.start..begin + opened.range.end;
-                merger.push(&Opened { range, ..opened }, &bytes);
+                coalescer.push(&Opened { range, ..opened }, &bytes);
             }
-            merger.finish(&mut bytes);
-            let written: Vec<_> = merger.written().collect();
+            coalescer.finish(&mut bytes);
+            let written: Vec<_> = coalescer.written().collect();
             let [written] = &written[..] else { panic!("{} packets", written.len()) };
             let again: Vec<u8> = written.parts().flat_map(|range| bytes[range].to_vec()).collect();
             assert_eq!(summed(again), whole);
@@ -395,7 +397,7 @@ fn a_checksum_is_left_out_only_where_the_receiver_knows_it() {
     let offload = Offload { checksum: Some(PartialChecksum { start: 20, offset: 2 }), segments: None };
     let (from, mut datagram) = pair.outbound_with(offload, &other).1.remove(0);
     let Inbound::Packet(opened, _) = inbound(&pair.tables(1), &mut datagram, from) else { panic!() };
-    assert!(!opened.is_unsummed);
+    assert!(!opened.is_checksum_offloaded);
     let sum = wire::checksum::Sum::default().with(&[1, 2, 0, 0, 5, 6]).checksum();
     assert_eq!(datagram[opened.range][22..24], sum);
 }
@@ -427,14 +429,16 @@ fn what_has_no_checksum_that_we_know_is_no_unsummed_packet() {
         cut
     }];
     for plaintext in [icmp, cut] {
-        let outcome = pair.inbound(&pair.sealed(Kind::Unsummed, &plaintext));
+        let outcome = pair.inbound(&pair.sealed(Kind::ChecksumOffloaded, &plaintext));
         assert_eq!(outcome, Inbound::Drop(DropReason::MalformedPacket));
     }
     let good = tcp(pair.a[0], pair.b[0], b"x");
-    let Inbound::Packet(opened, _) = pair.inbound(&pair.sealed(Kind::Unsummed, &good)) else { panic!() };
-    assert!(opened.is_unsummed);
+    let Inbound::Packet(opened, _) = pair.inbound(&pair.sealed(Kind::ChecksumOffloaded, &good)) else {
+        panic!()
+    };
+    assert!(opened.is_checksum_offloaded);
     let spoofed = tcp(pair.b[0], pair.b[0], b"x");
-    let outcome = pair.inbound(&pair.sealed(Kind::Unsummed, &spoofed));
+    let outcome = pair.inbound(&pair.sealed(Kind::ChecksumOffloaded, &spoofed));
     assert_eq!(outcome, Inbound::Drop(DropReason::SourceCheck));
 }
 

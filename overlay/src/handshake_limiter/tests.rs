@@ -1,7 +1,7 @@
 use super::*;
 use crate::secrets::Secrets;
 use wire::datagram::{Datagram, write_initiation};
-use wire::gate::GateKeys;
+use wire::gate::MacKeys;
 use wire::{NetworkSecret, NoisePublicKey};
 
 const OWN: NoisePublicKey = NoisePublicKey([3; 32]);
@@ -13,7 +13,7 @@ struct Fixture {
     random: Random,
     now: Instant,
     /// For the current network secret, and for the previous one.
-    keys: [GateKeys; 2],
+    keys: [MacKeys; 2],
     made: u32,
     /// Address of a peer with a session.
     session: Option<&'static str>,
@@ -25,7 +25,7 @@ impl Fixture {
         let now = Instant::now();
         let mut random = Random::new([1; 32]);
         let [earlier, latest] = [1, 2].map(|epoch| NetworkSecret::new(epoch, [epoch as u8; 32]));
-        let keys = [&latest, &earlier].map(|secret| GateKeys::of_receiver(secret, &OWN));
+        let keys = [&latest, &earlier].map(|secret| MacKeys::of_receiver(secret, &OWN));
         let mut secrets = Secrets::new(earlier);
         secrets.replace(latest, 0);
         let mac1_keys = Mac1Keys::new(&secrets, &OWN);

@@ -50,7 +50,7 @@ pub(super) struct Rendezvous {
     seen: BTreeMap<SocketAddr, Candidate>,
     word: Option<RendezvousRecord>,
     /// Whether any of our records was stored.
-    has_left_word: bool,
+    has_published_rendezvous: bool,
     /// Keys of the replies to our latest records, the most recent last.
     answers: VecDeque<SealKey>,
     /// When to look for a reply again.
@@ -81,7 +81,7 @@ impl Rendezvous {
             next_ping: now,
             seen: BTreeMap::new(),
             word: None,
-            has_left_word: false,
+            has_published_rendezvous: false,
             answers: VecDeque::new(),
             next_look: now,
             answer: None,
@@ -89,8 +89,8 @@ impl Rendezvous {
     }
 
     /// Whether the issuer may have received our record.
-    pub(super) fn has_left_word(&self) -> bool {
-        self.has_left_word
+    pub(super) fn has_published_rendezvous(&self) -> bool {
+        self.has_published_rendezvous
     }
 
     /// The issuer's addresses, from its reply.
@@ -113,7 +113,7 @@ impl Rendezvous {
             DhtEvent::Put { seed, nodes } if seed == *self.to_issuer.seed() => {
                 if let Some(word) = &mut self.word {
                     word.is_refused = nodes == 0;
-                    self.has_left_word |= nodes > 0;
+                    self.has_published_rendezvous |= nodes > 0;
                 }
             }
             DhtEvent::Got { seed } if seed == *self.to_joiner.seed() => {
@@ -200,7 +200,7 @@ impl Rendezvous {
         random: &mut Random,
         now: Instant,
     ) -> Option<DhtRequest> {
-        if self.word_due().is_some_and(|at| now >= at) {
+        if self.rendezvous_due().is_some_and(|at| now >= at) {
             return Some(self.publish_rendezvous(invite, identity, random, now));
         }
         if self.look_due().is_some_and(|at| now >= at) {
@@ -245,7 +245,7 @@ impl Rendezvous {
     }
 
     /// When to publish our record: as soon as we know our addresses, again soon after they change, and at a regular interval.
-    fn word_due(&self) -> Option<Instant> {
+    fn rendezvous_due(&self) -> Option<Instant> {
         let candidates = self.candidates();
         if !self.state.is_entered || candidates.is_empty() {
             return None;
@@ -258,10 +258,10 @@ impl Rendezvous {
     }
 
     fn look_due(&self) -> Option<Instant> {
-        (self.state.is_entered && self.has_left_word()).then_some(self.next_look)
+        (self.state.is_entered && self.has_published_rendezvous()).then_some(self.next_look)
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        [self.ping_due(), self.word_due(), self.look_due()].into_iter().flatten().min()
+        [self.ping_due(), self.rendezvous_due(), self.look_due()].into_iter().flatten().min()
     }
 }

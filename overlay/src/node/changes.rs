@@ -75,8 +75,8 @@ impl Node {
         if names_changed || *must_be_written {
             // Write our own attestations at once. After a crash, the first node that we meet may claim the same name.
             let body = record.body();
-            let is_our_word = body.kind == Kind::Attestation && body.owner == self.identity.node();
-            let write_at = if is_our_word { now } else { now + LEASES_DELAY };
+            let is_our_rendezvous = body.kind == Kind::Attestation && body.owner == self.identity.node();
+            let write_at = if is_our_rendezvous { now } else { now + LEASES_DELAY };
             self.files.write_by(StateFile::Leases, write_at);
         }
     }

@@ -65,7 +65,7 @@ impl Node {
             MembershipOutput::Put { record, content } => {
                 self.with_directory(|directory, context| directory.put(*record, *content, context, now), now);
             }
-            MembershipOutput::Tell { to, record } => {
+            MembershipOutput::SendRecord { to, record } => {
                 self.with_directory(|directory, _| directory.tell(&to, &record, None), now);
             }
             MembershipOutput::Write(file) => self.write_file(file, now),
@@ -81,7 +81,7 @@ impl Node {
             MembershipOutput::SecretsChanged => {
                 self.with_peering(|peering, context| peering.handle_secrets(context), now);
             }
-            MembershipOutput::StandingChanged => self.handle_standing(now),
+            MembershipOutput::RevocationChanged => self.handle_revocation_change(now),
             MembershipOutput::Addresses(addresses) => self.outputs.push_back(Output::Addresses(addresses)),
             MembershipOutput::CredentialChanged => {
                 self.enter_naming(|naming, around| naming.handle_own_credential(around), now);
@@ -89,7 +89,7 @@ impl Node {
             MembershipOutput::Reviewed { is_admin } => {
                 self.naming.look_for_used_up(now);
                 if is_admin {
-                    self.enter_naming(|naming, around| naming.look_at_hosts(around, now), now);
+                    self.enter_naming(|naming, around| naming.refresh_guest_hosts(around, now), now);
                 }
             }
             MembershipOutput::Continue(step) => {
@@ -119,7 +119,7 @@ impl Node {
     }
 
     /// Drops our peers after we were revoked, or connects again after we were reinstated.
-    fn handle_standing(&mut self, now: Instant) {
+    fn handle_revocation_change(&mut self, now: Instant) {
         if self.membership.is_revoked() {
             let peers = self.peering.peers().keys().copied();
             let lost: Vec<NodeId> = peers.filter(|node| !self.membership.may_be_peer(node)).collect();

@@ -8,7 +8,7 @@
 //! * `records` verifies, merges and publishes records, and `leases` ends those that expire.
 //! * `gossip` forwards new records to the neighbours that `neighbours` chooses.
 //! * `sync` compares records with peers and finds those that got lost.
-//! * `share` decides which shard this node holds, and `lookup` queries the nodes of other shards.
+//! * `sharding` decides which shard this node holds, and `lookup` queries the nodes of other shards.
 //! * `app_records` publishes records of other programs.
 //! * `peers` stores the state of each peer, and `output` lists the directory's effects.
 //!
@@ -23,7 +23,7 @@ mod neighbours;
 mod output;
 mod peers;
 mod records;
-mod share;
+mod sharding;
 mod sync;
 
 pub use app_records::AppRecordError;
@@ -43,7 +43,7 @@ use lookup::Lookups;
 use neighbours::Neighbours;
 use peers::DirectoryPeers;
 use registry::Registry;
-use share::Shares;
+use sharding::Sharding;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Instant;
 use sync::Sync;
@@ -77,7 +77,7 @@ pub(super) struct Directory {
     peers: DirectoryPeers,
     registry: Registry,
     sync: Sync,
-    shares: Shares,
+    shares: Sharding,
     lookups: Lookups,
     gossip: Gossip,
     neighbours: Neighbours,
@@ -106,7 +106,7 @@ impl Directory {
             peers: DirectoryPeers::default(),
             registry: Registry::of_node(own, full_replication_max),
             sync: Sync::new(now),
-            shares: Shares::new(now),
+            shares: Sharding::new(now),
             lookups: Lookups::new(random.u64()),
             gossip: Gossip::default(),
             neighbours: Neighbours::new(own, random.u64(), now),

@@ -112,7 +112,7 @@ impl Membership {
     /// The MAC keys of all invites whose joiners may send us enrolments: our own invites, and those that we relay for.
     pub(super) fn invite_keys(&self) -> impl Iterator<Item = (InviteId, [u8; 32])> + '_ {
         let own = self.invites.iter().map(|issued| (issued.id, wire::invite::mac_key(&issued.secret)));
-        own.chain(self.vouched_invites())
+        own.chain(self.relayed_invites())
     }
 
     /// The network's state file.
@@ -154,7 +154,7 @@ impl Membership {
             Step::FindExpiring => self.find_expiring(context),
             Step::Renew(node) => self.renew(&node, context),
             Step::BeginEpoch => self.begin_epoch_soon(now),
-            Step::TellSecret => self.tell_secret_to_all(context, now),
+            Step::BroadcastSecret => self.broadcast_secret(context, now),
         }
     }
 

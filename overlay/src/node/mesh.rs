@@ -1,7 +1,7 @@
 //! The picture of direct links in the network: our own links, and those that other nodes advertise in their link state.
 
 use super::Node;
-use crate::limits::{LINKS_TOLD_MAX, MESH_SHOWN_MAX};
+use crate::limits::{LINKS_ADVERTISED_MAX, MESH_SHOWN_MAX};
 use nat::prefix_of;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -112,7 +112,8 @@ impl Node {
     /// Whether a node advertises all its links and none to the other one. The other one's link state is outdated then.
     fn denies(&self, node: &NodeId, other: &NodeId) -> bool {
         let denies = |state: &LinkState| {
-            state.links.len() < LINKS_TOLD_MAX && state.links.iter().all(|link| link.node != prefix_of(other))
+            state.links.len() < LINKS_ADVERTISED_MAX
+                && state.links.iter().all(|link| link.node != prefix_of(other))
         };
         self.peering.is_full_mesh() && self.peering.topology().state(node).is_some_and(denies)
     }

@@ -32,7 +32,7 @@ impl<'a> NamingContext<'a> {
 
 impl Node {
     /// Naming's view of the other components.
-    pub(super) fn surroundings(&self) -> NamingContext<'_> {
+    pub(super) fn naming_context(&self) -> NamingContext<'_> {
         NamingContext::new(&self.membership, &self.directory, &self.peering)
     }
 
@@ -99,7 +99,7 @@ impl Node {
                 }
                 NamingOutput::LookUp(name) => {
                     self.with_directory(
-                        |directory, context| directory.seek_own_name(&name, context, now),
+                        |directory, context| directory.query_own_name(&name, context, now),
                         now,
                     );
                 }

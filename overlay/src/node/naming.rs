@@ -11,9 +11,10 @@
 //! * `routes` chooses the router of each subnet and the exit, `exit_budgets` divides the rate of this exit.
 //! * `steps` does the work that has a deadline.
 //!
-//! Naming **must never** change the state of another component: it reads `surroundings`, and asks by an `output`.
+//! Naming **must never** change the state of another component: it reads `context`, and asks by an `output`.
 
 mod attesting;
+mod context;
 mod exit_budgets;
 mod guests;
 mod names;
@@ -22,15 +23,14 @@ mod publishing;
 mod routes;
 mod services;
 mod steps;
-mod surroundings;
 mod zone;
 
+pub(super) use context::{Facts, NamingContext};
 pub use exit_budgets::ExitParams;
 pub(super) use output::NamingOutput;
 pub(super) use routes::RouteChanges;
 pub use routes::{ExitState, ExitView, HostRoutes, RouteRefusal, RouteState, RouteView, RouterView};
 pub use services::{NameStatus, PublishError};
-pub(super) use surroundings::{Facts, NamingContext};
 
 use crate::guest::Guest;
 use crate::service::Publication;
@@ -145,7 +145,7 @@ impl Naming {
             self.services_changed(around, now);
         }
         if guests {
-            self.look_at_hosts(around, now);
+            self.refresh_guest_hosts(around, now);
         }
         names
     }
@@ -162,7 +162,7 @@ impl Naming {
         self.forget_offers(&node);
         self.services.forget_owner(node);
         if self.guests.forget_host(&node) {
-            self.look_at_hosts(around, now);
+            self.refresh_guest_hosts(around, now);
         }
         self.services_changed(around, now);
     }
@@ -173,7 +173,7 @@ impl Naming {
         if key.kind == Kind::Attestation {
             self.handle_own_attestation(key, around, now);
         } else if key.kind == Kind::Guest {
-            self.tell_of_guests(around);
+            self.publish_guest_records(around);
         } else {
             self.renew_services(now);
         }
@@ -181,7 +181,7 @@ impl Naming {
 
     /// Renews the records of our services, because others may have outdated ones.
     pub(super) fn renew_services(&mut self, now: Instant) {
-        self.publishing.handle_own_word(now);
+        self.publishing.handle_own_rendezvous(now);
     }
 
     /// Reviews the services of this node, because it knows more names now.

@@ -29,7 +29,7 @@ impl Node {
         }
         let mut problems: Vec<String> = self.own_dates(now).into_iter().collect();
         problems.extend(self.duplicates(now));
-        problems.extend(self.naming.exit_problem(self.surroundings()));
+        problems.extend(self.naming.exit_problem(self.naming_context()));
         problems.extend(silence(peers));
         problems.extend(self.refusals(now));
         problems.extend(self.revisions_apart());
@@ -168,7 +168,7 @@ impl Node {
     fn names_of_others(&self) -> impl Iterator<Item = String> {
         let mut holders: BTreeMap<NodeId, Vec<Name>> = BTreeMap::new();
         let mut machines = vec![];
-        for (name, standing) in self.naming.standings() {
+        for (name, standing) in self.naming.name_statuses() {
             match standing {
                 NameStatus::Taken(holder) => holders.entry(holder).or_default().push(name.clone()),
                 NameStatus::NodeName(_) => machines.push(name.clone()),

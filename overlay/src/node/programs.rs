@@ -11,7 +11,7 @@ impl Node {
     /// Publishes an application record, or replaces the one with this name. With a time to live, it ends after this time
     /// unless it is put again. Otherwise it is permanent, and written to disk before later outputs.
     ///
-    /// Other nodes forward 20 changes a second of one node ([`registry::limits::NEWS_INTERVAL`]), including those of its
+    /// Other nodes forward 20 changes a second of one node ([`registry::limits::GOSSIP_INTERVAL`]), including those of its
     /// services. Further ones spread by comparison, which takes some seconds.
     ///
     /// # Errors

@@ -96,7 +96,7 @@ impl Node {
     /// The guests that we host.
     #[must_use]
     pub fn hosted_guests(&self) -> HostedGuests {
-        self.naming.hosted_guests(self.surroundings())
+        self.naming.hosted_guests(self.naming_context())
     }
 
     /// The guests of all members, sorted by name.
@@ -149,12 +149,12 @@ impl Node {
     /// The exit that this machine has chosen.
     #[must_use]
     pub fn exit(&self) -> Option<ExitView> {
-        self.naming.exit(self.surroundings())
+        self.naming.exit(self.naming_context())
     }
 
     /// All exits of other nodes, and the chosen one even if it is unavailable, ordered by name.
     #[must_use]
     pub fn exits(&self) -> Vec<ExitView> {
-        self.naming.exits(self.surroundings())
+        self.naming.exits(self.naming_context())
     }
 }

@@ -147,7 +147,7 @@ impl Node {
             ),
             Some(
                 Datagram::Data(_)
-                | Datagram::Unsummed(_)
+                | Datagram::ChecksumOffloaded(_)
                 | Datagram::Fragment(..)
                 | Datagram::Control(_)
                 | Datagram::Labelled(_)

@@ -30,7 +30,7 @@ mod route;
 mod secrecy;
 mod service;
 mod session;
-mod share;
+mod sharding;
 mod staged;
 mod stream;
 mod version;

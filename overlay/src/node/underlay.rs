@@ -79,8 +79,8 @@ impl Node {
 
     /// Number of circuits through us.
     #[must_use]
-    pub fn carried_circuits(&self) -> usize {
-        self.peering.carried_circuits()
+    pub fn relayed_circuits(&self) -> usize {
+        self.peering.relayed_circuits()
     }
 
     /// Sends an overlay ping. [`super::Output::PingDone`] reports the result under the returned ticket, after `timeout` at
@@ -148,7 +148,7 @@ impl Node {
 
     /// Handles an address record that has been opened. If its node is not connected, we try its addresses. `from` is
     /// the sender's address, if the node may be reached there.
-    pub fn take_hint(
+    pub fn apply_address_record(
         &mut self,
         address_record: &AddressRecord,
         source: AddressRecordSource,
@@ -156,7 +156,7 @@ impl Node {
         now: Instant,
     ) {
         self.with_peering(
-            |peering, context| peering.take_hint(address_record, source, from, context, now),
+            |peering, context| peering.apply_address_record(address_record, source, from, context, now),
             now,
         );
     }

@@ -43,11 +43,11 @@ pub struct HeldView {
     pub records: usize,
     /// Number of service records and claims in our shard, including expired ones that we remember. They count towards
     /// `full_replication_max`.
-    pub shared_out: usize,
-    /// The maximum for `shared_out`. The node switches to a smaller shard above it.
+    pub sharded: usize,
+    /// The maximum for `sharded`. The node switches to a smaller shard above it.
     pub full_replication_max: usize,
     /// Number of shards that the services are split into, from this node's point of view.
-    pub parts: u32,
+    pub shards: u32,
     /// Whether we hold all records of our shard.
     pub is_complete: bool,
     /// Whether there are more records than we may hold, and too few other nodes to share them with.
@@ -135,9 +135,9 @@ impl Node {
     pub fn held(&self) -> HeldView {
         HeldView {
             records: self.directory.registry().len(),
-            shared_out: self.directory.registry().in_part(),
+            sharded: self.directory.registry().in_shard(),
             full_replication_max: self.directory.registry().full_replication_max(),
-            parts: 1 << self.directory.registry().part().depth(),
+            shards: 1 << self.directory.registry().part().depth(),
             overflows: self.directory.registry().overflows(),
             is_complete: self.directory.registry().part().is_within(self.directory.known_part()),
         }

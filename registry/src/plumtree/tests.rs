@@ -42,7 +42,7 @@ fn news_goes_to_eager_neighbours_and_is_offered_to_the_others() {
     let mut broadcast = with_neighbours(3);
     broadcast.handle_message(node(3), &GossipMessage::Prune, nothing, now);
     for key in [7, 8] {
-        broadcast.handle_news(news(key), Some(node(1)), now);
+        broadcast.handle_new_record(news(key), Some(node(1)), now);
         assert_eq!(outputs(&mut broadcast, now), [PlumtreeOutput::SendRecord(node(2), news(key))]);
     }
     let offer = GossipMessage::IHave { news: vec![news(7), news(8)] };
@@ -89,7 +89,7 @@ fn what_comes_in_time_is_not_asked_for() {
     for (key, from) in [(7, 2), (8, 3), (9, 3)] {
         broadcast.handle_message(node(from), &GossipMessage::IHave { news: vec![news(key)] }, nothing, now);
     }
-    broadcast.handle_news(news(7), Some(node(1)), now);
+    broadcast.handle_new_record(news(7), Some(node(1)), now);
     broadcast.handle_duplicate(&news(8), node(1));
     broadcast.handle_neighbour_left(&node(3));
     outputs(&mut broadcast, now + OFFER_DELAY);
@@ -138,7 +138,7 @@ fn many_news_at_once_are_offered_in_datagrams_that_fit() {
     let mut broadcast = with_neighbours(1);
     broadcast.handle_message(node(1), &GossipMessage::Prune, nothing, now);
     let mut offered = 0;
-    (0..150).for_each(|key| broadcast.handle_news(news(key), None, now));
+    (0..150).for_each(|key| broadcast.handle_new_record(news(key), None, now));
     for output in outputs(&mut broadcast, now + OFFER_DELAY) {
         let PlumtreeOutput::Send(_, GossipMessage::IHave { news }) = output else { panic!("{output:?}") };
         assert!(news.len() <= OFFER_MAX);

@@ -22,19 +22,20 @@ struct RevisionDigest {
 impl RevisionDigests {
     /// Adds or removes a record.
     pub(super) fn toggle(&mut self, kind: Kind, key_hash: u64, version_hash: u64) {
-        let stratum = &mut self.0[place(kind.revision())];
-        stratum.digest ^= version_hash;
-        stratum.digests.toggle(key_hash, version_hash);
+        let revision_digest = &mut self.0[place(kind.revision())];
+        revision_digest.digest ^= version_hash;
+        revision_digest.digests.toggle(key_hash, version_hash);
     }
 
     /// The digest of all kinds that a revision knows.
     pub(super) fn digest(&self, revision: Revision) -> u64 {
-        self.known(revision).fold(0, |digest, stratum| digest ^ stratum.digest)
+        self.known(revision).fold(0, |digest, revision_digest| digest ^ revision_digest.digest)
     }
 
     /// The same for a range; `None` if it is smaller than the stored ranges.
     pub(super) fn digest_of(&self, range: Range, revision: Revision) -> Option<u64> {
-        self.known(revision).try_fold(0, |digest, stratum| Some(digest ^ stratum.digests.of(range)?))
+        self.known(revision)
+            .try_fold(0, |digest, revision_digest| Some(digest ^ revision_digest.digests.of(range)?))
     }
 
     /// The digests of a revision and all earlier ones. Revisions later than ours know all our kinds.

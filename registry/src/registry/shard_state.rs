@@ -9,7 +9,7 @@
 //! Records that leave the shard have not ended, so their sequences are not remembered; other nodes hold them.
 
 use super::{Entry, RefusalReason, Registry};
-use crate::limits::{BESIDE_MAX, DEPTH_MAX, NAMES_KEPT_MAX, WIDEN_EIGHTHS, tenths};
+use crate::limits::{BESIDE_MAX, DEPTH_MAX, MERGE_EIGHTHS, NAMES_KEPT_MAX, tenths};
 use crate::range::Range;
 use std::collections::{BTreeMap, BTreeSet};
 use wire::record::Key;
@@ -93,7 +93,7 @@ impl Registry {
 
     /// Number of entries in the shard, including remembered ended leases.
     #[must_use]
-    pub fn in_part(&self) -> usize {
+    pub fn in_shard(&self) -> usize {
         self.shard_state.total()
     }
 
@@ -160,7 +160,7 @@ impl Registry {
     pub fn allow_depth(&mut self, deepest: u8) {
         self.shard_state.deepest = deepest.min(DEPTH_MAX);
         if self.shard_state.part.depth() > self.shard_state.deepest {
-            self.widen_to(self.shard_state.deepest);
+            self.merge_to(self.shard_state.deepest);
         }
     }
 
@@ -181,7 +181,7 @@ impl Registry {
         while self.part().depth() < depth.min(self.shard_state.deepest) {
             self.shard_state.part = Shard::around(self.shard_state.position, self.part().depth() + 1);
             given_up.extend(self.give_up(Range::of_part(self.part().sibling())));
-            self.count_anew();
+            self.recount_entries();
         }
         given_up
     }
@@ -189,20 +189,20 @@ impl Registry {
     /// Whether the shard is small enough to add its other half.
     #[must_use]
     pub fn is_roomy(&self) -> bool {
-        self.part().depth() > 0 && self.shard_state.total() < self.shard_state.max / 8 * WIDEN_EIGHTHS
+        self.part().depth() > 0 && self.shard_state.total() < self.shard_state.max / 8 * MERGE_EIGHTHS
     }
 
     /// Adds the other half of the shard. The caller must request its records.
     pub fn merge(&mut self) {
-        self.widen_to(self.part().depth().saturating_sub(1));
+        self.merge_to(self.part().depth().saturating_sub(1));
     }
 
-    fn widen_to(&mut self, depth: u8) {
+    fn merge_to(&mut self, depth: u8) {
         self.shard_state.part = Shard::around(self.shard_state.position, depth);
-        self.count_anew();
+        self.recount_entries();
     }
 
-    fn count_anew(&mut self) {
+    fn recount_entries(&mut self) {
         self.shard_state.overflows = false;
         self.shard_state.counts.clear();
         let range = Range::of_part(self.part());
@@ -221,12 +221,12 @@ impl Registry {
     }
 
     /// Whether the record with this key hash is replicated globally or belongs to our shard.
-    pub(crate) fn is_in_part(&self, hash: u64) -> bool {
+    pub(crate) fn is_in_shard(&self, hash: u64) -> bool {
         hash >> 63 == 0 || self.part().covers_hash(hash)
     }
 
     /// As [`Registry::room_for`], for a shard that cannot be made smaller. Each kind has a guaranteed share.
-    pub(super) fn room_in_part(&self, key: &Key, hash: u64) -> Result<Option<u64>, RefusalReason> {
+    pub(super) fn room_in_shard(&self, key: &Key, hash: u64) -> Result<Option<u64>, RefusalReason> {
         if !self.part().covers_hash(hash) || !self.is_full() || self.shard_state.keeps(key) {
             return Ok(None);
         }

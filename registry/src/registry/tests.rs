@@ -48,14 +48,14 @@ fn record(kind: Kind, owner: u8, name: &str, sequence: u64, payload: &[u8]) -> R
 }
 
 /// Records of a few owners with many names and versions. If `twice`, some sequences are used twice.
-fn pool(dice: &mut Rng, twice: bool) -> Vec<Record> {
+fn pool(rng: &mut Rng, twice: bool) -> Vec<Record> {
     let mut pool = Vec::new();
     for owner in 1..=4 {
         for kind in [Kind::Member, Kind::Revocation] {
             for name in ["", "a", "b", "c"] {
-                for sequence in 0..dice.below(3) as u64 {
+                for sequence in 0..rng.below(3) as u64 {
                     pool.push(record(kind, owner, name, sequence, b"x"));
-                    if twice && dice.below(2) == 0 {
+                    if twice && rng.below(2) == 0 {
                         pool.push(record(kind, owner, name, sequence, b"y"));
                     }
                 }
@@ -194,13 +194,13 @@ fn the_highest_version_of_a_key_stays() {
 #[test]
 fn any_order_of_arrival_gives_the_same_set_and_digest() {
     for seed in 0..200 {
-        let mut dice = Rng(seed);
-        let mut records = pool(&mut dice, true);
+        let mut rng = Rng(seed);
+        let mut records = pool(&mut rng, true);
         for quota in [quota, tight] {
             let expected = expected(quota, &records);
             for _ in 0..4 {
-                dice.shuffle(&mut records);
-                let again = dice.some_of(&records);
+                rng.shuffle(&mut records);
+                let again = rng.some_of(&records);
                 let registry = filled(quota, records.iter().cloned().chain(again));
                 assert_eq!(set(&registry), expected, "seed {seed}");
                 let digest = expected.iter().fold(0, |digest, record| digest ^ record.version_hash());
@@ -213,11 +213,11 @@ fn any_order_of_arrival_gives_the_same_set_and_digest() {
 #[test]
 fn two_registries_converge_by_exchanging_summaries() {
     for seed in 0..200 {
-        let mut dice = Rng(seed);
-        let records = pool(&mut dice, false);
+        let mut rng = Rng(seed);
+        let records = pool(&mut rng, false);
         for quota in [quota, tight] {
-            let mine = dice.some_of(&records);
-            let theirs = dice.some_of(&records);
+            let mine = rng.some_of(&records);
+            let theirs = rng.some_of(&records);
             let all = expected(quota, &[mine.clone(), theirs.clone()].concat());
             let (rounds, both) = rounds(filled(quota, mine), filled(quota, theirs));
             assert!(rounds <= 4, "seed {seed}");
@@ -230,8 +230,8 @@ fn two_registries_converge_by_exchanging_summaries() {
 fn large_registries_converge_whatever_each_has_missed() {
     let records = crowd(3000);
     for seed in 0..3 {
-        let mut dice = Rng(seed);
-        let (mine, theirs) = (dice.some_of(&records), dice.some_of(&records));
+        let mut rng = Rng(seed);
+        let (mine, theirs) = (rng.some_of(&records), rng.some_of(&records));
         let all = expected(many, &[mine.clone(), theirs.clone()].concat());
         let (rounds, both) = rounds(filled(many, mine), filled(many, theirs));
         assert_eq!(set(&both), all, "seed {seed}");

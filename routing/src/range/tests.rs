@@ -112,7 +112,7 @@ fn a_wish_is_granted_or_refused_with_the_range_named() {
     let range = net("10.5.0.0/16");
     let taken = Taken { addresses: BTreeSet::from([address("10.5.0.9")]), blocks: vec![] };
     assert_eq!(allocate_ipv4(range, &taken, Some(address("10.5.7.7"))), Ok(address("10.5.7.7")));
-    for (wish, words) in [
+    for (requested, words) in [
         ("10.6.0.1", "10.6.0.1 is not in this network's range 10.5.0.0/16: choose an address inside it"),
         ("10.5.0.0", "10.5.0.0 is the network or broadcast address of 10.5.0.0/16: choose one between them"),
         (
@@ -121,7 +121,7 @@ fn a_wish_is_granted_or_refused_with_the_range_named() {
         ),
         ("10.5.0.9", "10.5.0.9 is taken: choose another address in 10.5.0.0/16, or none to get a free one"),
     ] {
-        let error = allocate_ipv4(range, &taken, Some(address(wish))).unwrap_err();
+        let error = allocate_ipv4(range, &taken, Some(address(requested))).unwrap_err();
         assert_eq!(error.to_string(), words);
     }
 }

@@ -1,9 +1,9 @@
 //! The graph of a large network, as no single node can see it.
 
-use super::Crowd;
+use super::LargeNetwork;
 use wire::NodeId;
 
-impl Crowd {
+impl LargeNetwork {
     /// Number of living members.
     #[must_use]
     pub fn alive(&self) -> usize {

@@ -100,7 +100,7 @@ pub struct Behaviour {
     /// Mapping, filtering and ports.
     pub profile: NatProfile,
     /// Whether the router accepts unsolicited datagrams for itself, which then occupy the port of their flow.
-    pub accepts_strangers: bool,
+    pub accepts_unsolicited: bool,
     /// Whether machines behind it can reach each other through its outer address.
     pub hairpins: bool,
     /// Lifetime of a flow with traffic in only one direction.
@@ -113,7 +113,7 @@ impl From<Kind> for Behaviour {
     fn from(kind: Kind) -> Self {
         Self {
             profile: kind.profile(),
-            accepts_strangers: kind == Kind::LinuxOpenInput,
+            accepts_unsolicited: kind == Kind::LinuxOpenInput,
             hairpins: false,
             unreplied_lifetime: UNREPLIED_LIFETIME,
             replied_lifetime: REPLIED_LIFETIME,

@@ -290,7 +290,7 @@ fn what_a_nat_remembers_is_bounded_and_room_comes_back() {
     for number in 0..u16::MAX {
         nat.inbound(SocketAddr::new(WAN, 1), remote(1, number), now);
     }
-    assert!(nat.knocks.len() <= super::KNOCKS_MAX);
+    assert!(nat.unsolicited.len() <= super::UNSOLICITED_MAX);
 }
 
 #[test]

@@ -77,13 +77,13 @@ impl World {
             overlay::Port::Host,
             Offload::NONE,
             &mut bytes,
-            &mut self.trains,
+            &mut self.batches,
             &mut |_| {},
         );
         let Some(up) = self.machines[machine].up() else { return };
         match outcome {
             Outbound::Sealed => {
-                for (remote, bytes) in self.trains.take() {
+                for (remote, bytes) in self.batches.take() {
                     self.transmit(machine, remote, None, bytes);
                 }
             }

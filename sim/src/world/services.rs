@@ -64,7 +64,7 @@ impl World {
     }
 
     /// Reports the health of a machine's own instance to its Node.
-    pub fn tell_health(&mut self, machine: usize, name: &Name, is_healthy: bool) {
+    pub fn report_health(&mut self, machine: usize, name: &Name, is_healthy: bool) {
         let now = self.now();
         if let Some(up) = self.machines[machine].up() {
             up.node.handle_health(name, None, is_healthy, now);

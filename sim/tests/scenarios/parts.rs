@@ -95,9 +95,9 @@ fn is_found(world: &World, told: &BTreeMap<Name, Arc<Zone>>, name: &Name, of: us
 
 fn check_held(world: &World) {
     let up = (0..MACHINES).filter_map(|machine| world.held(machine));
-    let held: Vec<_> = up.map(|held| (held.parts, held.shared_out, held.records)).collect();
+    let held: Vec<_> = up.map(|held| (held.shards, held.sharded, held.records)).collect();
     println!("parts, services and claims of the part, all records: {held:?}");
-    assert!(held.iter().all(|(parts, shared_out, _)| *parts >= 2 && *shared_out <= MAX));
+    assert!(held.iter().all(|(shards, sharded, _)| *shards >= 2 && *sharded <= MAX));
 }
 
 #[test]
@@ -157,18 +157,18 @@ mod long {
                 assert_eq!(world.standing(machine, &contested), Some(NameStatus::Held), "{round} {machine}");
             }
             world.network.heal();
-            let standings = |world: &World| [a, b].map(|machine| world.standing(machine, &contested));
-            let is_settled = |world: &World| standings(world) != [Some(NameStatus::Held); 2];
+            let name_statuses = |world: &World| [a, b].map(|machine| world.standing(machine, &contested));
+            let is_settled = |world: &World| name_statuses(world) != [Some(NameStatus::Held); 2];
             let healed = world.at();
             assert!(world.run_until(10 * SECOND, is_settled).unwrap());
             println!("settled after {:?}", world.at() - healed);
             world.run_for(2 * SECOND).unwrap();
-            let standings = standings(&world);
+            let name_statuses = name_statuses(&world);
             let id = |machine: usize| world.machines()[machine].id();
-            let owner = match standings {
+            let owner = match name_statuses {
                 [Some(NameStatus::Held), Some(NameStatus::Taken(owner))] if owner == id(a) => owner,
                 [Some(NameStatus::Taken(owner)), Some(NameStatus::Held)] if owner == id(b) => owner,
-                _ => panic!("{round}: {standings:?}"),
+                _ => panic!("{round}: {name_statuses:?}"),
             };
             for machine in 0..MACHINES {
                 let told = ask(&mut world, machine, std::slice::from_ref(&contested));

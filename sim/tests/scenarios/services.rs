@@ -35,9 +35,9 @@ fn what_is_published_changed_or_withdrawn_is_known_to_all_soon() {
     let mut world = network(4, 120 * SECOND);
     publish(&mut world, 1, numbered("web", 1, Sharing::Owner));
     assert!(world.run_until(3 * SECOND, |world| all_see(world, &[1])).unwrap());
-    world.tell_health(1, &web(), false);
+    world.report_health(1, &web(), false);
     assert!(world.run_until(3 * SECOND, |world| all_see(world, &[])).unwrap());
-    world.tell_health(1, &web(), true);
+    world.report_health(1, &web(), true);
     assert!(world.run_until(3 * SECOND, |world| all_see(world, &[1])).unwrap());
     world.unpublish(1, &web(), None).unwrap().unwrap();
     assert!(world.run_until(3 * SECOND, |world| all_see(world, &[])).unwrap());
@@ -52,7 +52,7 @@ fn whose_word_is_lost_is_not_believed_for_longer() {
     // The isolated node reports that it is unhealthy, which no other node receives. All learn of it after the partition
     // has healed.
     world.network.groups = vec![0, 1];
-    world.tell_health(1, &web(), false);
+    world.report_health(1, &web(), false);
     world.run_for(5 * SECOND).unwrap();
     world.network.heal();
     assert!(world.run_until(15 * SECOND, |world| all_see(world, &[])).unwrap());
@@ -85,10 +85,10 @@ fn the_instance_in_use_stays_first_while_it_is_well_and_then_the_nearest_is() {
     world.run_for(10 * SECOND).unwrap();
     assert_eq!(seen(&world, 0)[0], 1);
     assert_eq!(seen(&world, 3)[0], 1, "though its own would be nearer");
-    world.tell_health(1, &web(), false);
+    world.report_health(1, &web(), false);
     world.run_for(SECOND).unwrap();
     assert_eq!(seen(&world, 3), [3, 2]);
-    world.tell_health(1, &web(), true);
+    world.report_health(1, &web(), true);
     world.run_for(SECOND).unwrap();
     assert_eq!(seen(&world, 3)[0], 3, "there is a reason to change, or there is no change");
     assert_ne!(seen(&world, 1)[0], 1, "also for the machine itself");

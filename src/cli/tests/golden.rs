@@ -41,7 +41,7 @@ fn status_and_peers() {
             "drops": { "no route": 30, "replay": 2 },
             "names": { "domain": "home.internal", "listen": ["10.7.0.1:53"],
                        "host": "names under home.internal are resolved by systemd-resolved" },
-            "held": { "records": 812, "shared_out": 790, "full_replication_max": 1000, "parts": 4, "is_complete": true },
+            "held": { "records": 812, "sharded": 790, "full_replication_max": 1000, "shards": 4, "is_complete": true },
             "proxied_services": vec![json!({ "name": "printer", "version": "2", "protocol": "tcp", "port": 631,
                 "to": "192.168.1.9:80", "connections": 3, "passed": 40, "refused": 7, "unreached": 0 }); 4],
             "exit": { "node": "b", "id": "b0b1b2", "state": "reached", "ipv4": true, "ipv6": false, "is_chosen": true },

@@ -44,7 +44,7 @@ fn hopmesh(arguments: &[&str]) -> Done {
 }
 
 /// A proxied printer.
-fn front() -> api::ProxiedService {
+fn proxied() -> api::ProxiedService {
     api::ProxiedService {
         name: "printer".to_owned(),
         version: Some("2".to_owned()),
@@ -132,13 +132,13 @@ pub(super) fn status() -> api::StatusReply {
         }),
         held: Some(api::Held {
             records: 812,
-            shared_out: 790,
+            sharded: 790,
             full_replication_max: 1000,
-            parts: 4,
+            shards: 4,
             is_complete: true,
         }),
         guests: vec![],
-        proxied_services: vec![front(); 4],
+        proxied_services: vec![proxied(); 4],
         problems: vec![text("UDP is blocked: open port 41641")],
     }
 }

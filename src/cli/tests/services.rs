@@ -42,7 +42,7 @@ pub(in crate::cli) fn services() -> api::ListServicesReply {
     ];
     let db = service("db", "", "id9", OwnershipBasis::Claimed, vec![]);
     let web = service("web", "a", "id1", OwnershipBasis::Confirmed, instances);
-    api::ListServicesReply { services: vec![db, web], parts: 1 }
+    api::ListServicesReply { services: vec![db, web], shards: 1 }
 }
 
 /// A daemon that lists these services.
@@ -98,11 +98,11 @@ fn only_our_own_instance_has_a_target() {
 
 #[test]
 fn services_says_when_it_knows_only_a_part() {
-    let part = |parts| daemon(api::ListServicesReply { parts, ..services() });
+    let part = |shards| daemon(api::ListServicesReply { shards, ..services() });
     let done = part(4).run(&["services"]);
     let last = "this node stores 1/4 of the services, and recently requested ones; `hopmesh resolve NAME` also queries other nodes\n";
     assert!(done.out.ends_with(last) && done.out.contains("db "), "{}", done.out);
-    assert_eq!(part(4).run(&["services", "--json"]).json()["parts"], json!(4));
+    assert_eq!(part(4).run(&["services", "--json"]).json()["shards"], json!(4));
     let out = part(0).run(&["services"]).out;
     assert!(out.contains("this node does not know the services yet"), "{out}");
 }
@@ -117,7 +117,7 @@ fn an_owner_that_no_admin_has_confirmed_is_marked() {
 
 #[test]
 fn no_services_is_an_invitation_to_publish_one() {
-    let out = daemon(api::ListServicesReply { services: vec![], parts: 1 }).run(&["services"]).out;
+    let out = daemon(api::ListServicesReply { services: vec![], shards: 1 }).run(&["services"]).out;
     assert!(out.starts_with("no services yet: publish one with `hopmesh --state-dir "), "{out}");
     assert!(out.ends_with(" publish NAME --port P`\n"), "{out}");
 }

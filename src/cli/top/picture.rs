@@ -136,7 +136,9 @@ fn cell(column: Column, text: String) -> Cell<'static> {
 }
 
 fn shown(column: Column, row: &Row) -> String {
-    let rate = |of: fn(&Rates) -> f64, say: fn(f64) -> String| row.rates.as_ref().map(|rates| say(of(rates)));
+    let rate = |of: fn(&Rates) -> f64, print_line: fn(f64) -> String| {
+        row.rates.as_ref().map(|rates| print_line(of(rates)))
+    };
     let figure = match column {
         Column::Name => Some(row.name.clone()),
         Column::Path => Some(row.path.clone()),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use api::{ListServicesReply, MeshNode, MeshReply, PathKind, Peer, PeerState, StatusReply, WhyReply};
 use overlay::HOPS_MAX;
-use overlay::limits::LINKS_TOLD_MAX;
+use overlay::limits::LINKS_ADVERTISED_MAX;
 use serde::Serialize;
 
 use crate::cli::observe::path;
@@ -18,7 +18,7 @@ pub(super) const NODES_MAX: usize = 40;
 pub(super) const PAIRS_MAX: usize = 300;
 /// In networks of up to this many nodes, all nodes keep sessions with each other and advertise all their links. A link
 /// that is not advertised does not exist there.
-const TELLING_ALL_MAX: usize = LINKS_TOLD_MAX + 1;
+const TELLING_ALL_MAX: usize = LINKS_ADVERTISED_MAX + 1;
 
 /// All data for the page.
 #[derive(Debug, Serialize)]
@@ -31,8 +31,8 @@ pub(super) struct Picture<'a> {
     /// Number of pairs that are not in the table.
     pairs_left_out: usize,
     services: Vec<view::Service<'a>>,
-    /// The field `parts` of `services --json`: 1 if all services are known.
-    service_parts: u32,
+    /// The field `shards` of `services --json`: 1 if all services are known.
+    service_shards: u32,
 }
 
 /// A node on the map.
@@ -97,7 +97,7 @@ impl<'a> Picture<'a> {
             reach,
             pairs_left_out,
             services: services.services.iter().map(view::Service::from).collect(),
-            service_parts: services.parts,
+            service_shards: services.shards,
         }
     }
 }

@@ -58,8 +58,8 @@ pub(super) async fn serve(listener: TcpListener, shared: Arc<Shared>, end: impl 
 }
 
 async fn answer(shared: &Shared, request: &Parts) -> HttpResponse {
-    let wish = shared.auth.lock().await.judge(request);
-    let mut answer = match wish {
+    let resource = shared.auth.lock().await.judge(request);
+    let mut answer = match resource {
         Ok(Resource::Cookie) => exchanged(&shared.auth.lock().await.cookie()),
         Ok(Resource::Page) => text("text/html; charset=utf-8", PAGE.into()),
         Ok(Resource::Style) => text("text/css; charset=utf-8", STYLE.into()),

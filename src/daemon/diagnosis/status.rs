@@ -67,9 +67,9 @@ pub(super) fn status(view: &View, around: Inputs<'_>) -> api::StatusReply {
         names: around.names,
         held: Some(api::Held {
             records: view.held.records as u64,
-            shared_out: view.held.shared_out as u64,
+            sharded: view.held.sharded as u64,
             full_replication_max: view.held.full_replication_max as u64,
-            parts: view.held.parts,
+            shards: view.held.shards,
             is_complete: view.held.is_complete,
         }),
         proxied_services: around.proxied_services,

@@ -88,10 +88,10 @@ fn services_are_listed_by_name_with_their_owners() {
     };
     assert_eq!(web.instances[0], c);
     assert!(!web.instances[3].is_healthy);
-    assert_eq!(reply.parts, 1);
-    assert_eq!(zone::services(&quarter(), &BTreeMap::new()).parts, 4);
+    assert_eq!(reply.shards, 1);
+    assert_eq!(zone::services(&quarter(), &BTreeMap::new()).shards, 4);
     let nothing = Zone { known: Shard::NOTHING, ..zone() };
-    assert_eq!(zone::services(&nothing, &BTreeMap::new()).parts, 0);
+    assert_eq!(zone::services(&nothing, &BTreeMap::new()).shards, 0);
 }
 
 #[test]

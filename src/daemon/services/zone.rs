@@ -25,7 +25,7 @@ pub(super) fn services(zone: &Zone, targets: &Targets) -> api::ListServicesReply
     };
     api::ListServicesReply {
         services: zone.services.iter().map(service).collect(),
-        parts: if zone.known == Shard::NOTHING { 0 } else { 1 << zone.known.depth() },
+        shards: if zone.known == Shard::NOTHING { 0 } else { 1 << zone.known.depth() },
     }
 }
 

@@ -38,16 +38,21 @@ impl Worker {
     pub(super) fn drain_udp(&self, tables: &Tables, socket: SocketId, family: Family, buffers: &mut Buffers) {
         for _ in 0..BATCHES_MAX {
             let received = &mut buffers.received;
-            let trains = match &self.lane {
+            let batches = match &self.lane {
                 Lane::First(_) => self.shared.udp.receive_batch(socket, family, received),
                 Lane::Further { lane, .. } => lane.receive_batch(family, received),
             };
-            match trains {
+            match batches {
                 Ok(0) => return,
-                Ok(trains) => {
-                    (0..trains).for_each(|train| self.take_train(tables, socket, train, buffers));
-                    self.write_merged(&mut buffers.merger, buffers.received.bytes());
-                    buffers.sending.trains.flush(&mut |train: &SegmentBatch| self.send_train(train));
+                Ok(batches) => {
+                    (0..batches).for_each(|segment_batch| {
+                        self.take_segment_batch(tables, socket, segment_batch, buffers)
+                    });
+                    self.write_merged(&mut buffers.coalescer, buffers.received.bytes());
+                    buffers
+                        .sending
+                        .batches
+                        .flush(&mut |segment_batch: &SegmentBatch| self.send_segment_batch(segment_batch));
                 }
                 // The error is an ICMP report about a datagram that we sent. The socket still works.
                 Err(_) => {}
@@ -55,11 +60,11 @@ impl Worker {
         }
     }
 
-    fn take_train(&self, tables: &Tables, socket: SocketId, position: usize, buffers: &mut Buffers) {
-        let train = buffers.received.train(position);
-        let remote = Remote::Udp { socket, address: train.remote };
+    fn take_segment_batch(&self, tables: &Tables, socket: SocketId, position: usize, buffers: &mut Buffers) {
+        let segment_batch = buffers.received.segment_batch(position);
+        let remote = Remote::Udp { socket, address: segment_batch.remote };
         let mut forwarded: Option<Forwarded> = None;
-        for datagram in train.datagrams() {
+        for datagram in segment_batch.datagrams() {
             let to = self.take_datagram(tables, datagram.clone(), remote, buffers);
             if let (Some(some), Some(to)) = (&mut forwarded, to)
                 && some.goes_on(to, &datagram)
@@ -102,28 +107,28 @@ impl Worker {
             Inbound::Packet(opened, notice) => {
                 let inner = range.start + opened.range.start..range.start + opened.range.end;
                 let opened = Opened { range: inner, ..opened };
-                let Buffers { received, merger, sending, .. } = buffers;
-                self.deliver_opened(tables, &opened, received.bytes(), merger, sending);
+                let Buffers { received, coalescer, sending, .. } = buffers;
+                self.deliver_opened(tables, &opened, received.bytes(), coalescer, sending);
                 if let Some((notice, remote)) = notice {
-                    self.tell_node(ToNode::Slow(notice, remote));
+                    self.notify_node(ToNode::Slow(notice, remote));
                 }
             }
             Inbound::Fragment(packet, notice) => {
                 if let Some((opened, mut bytes)) = packet {
                     // Write the earlier packets first, to preserve their order.
-                    let Buffers { received, merger, sending, .. } = buffers;
-                    self.write_merged(merger, received.bytes());
-                    self.deliver_opened(tables, &opened, &mut bytes, merger, sending);
-                    self.write_merged(merger, &mut bytes);
+                    let Buffers { received, coalescer, sending, .. } = buffers;
+                    self.write_merged(coalescer, received.bytes());
+                    self.deliver_opened(tables, &opened, &mut bytes, coalescer, sending);
+                    self.write_merged(coalescer, &mut bytes);
                 }
                 if let Some((notice, remote)) = notice {
-                    self.tell_node(ToNode::Slow(notice, remote));
+                    self.notify_node(ToNode::Slow(notice, remote));
                 }
             }
-            Inbound::Slow(input, remote) => self.tell_node(ToNode::Slow(input, remote)),
+            Inbound::Slow(input, remote) => self.notify_node(ToNode::Slow(input, remote)),
             Inbound::Forward(to, notice) => {
                 if let Some(notice) = notice {
-                    self.tell_node(ToNode::Slow(notice, remote));
+                    self.notify_node(ToNode::Slow(notice, remote));
                 }
                 return Some(to);
             }
@@ -157,20 +162,20 @@ impl Worker {
         if let Some(answer) = answer {
             self.shared.send(remote, &answer);
         } else if self.shared.asks_stun && stun::response_transaction(datagram).is_some() {
-            self.tell_node(ToNode::Stun(from, datagram.to_vec()));
+            self.notify_node(ToNode::Stun(from, datagram.to_vec()));
         } else {
             self.shared.drops.count(DropReason::Unknown);
         }
     }
 
     /// Writes the joined packets to the TUN.
-    pub(super) fn write_merged(&self, merger: &mut Coalescer, bytes: &mut [u8]) {
-        merger.finish(bytes);
-        for written in merger.written() {
+    pub(super) fn write_merged(&self, coalescer: &mut Coalescer, bytes: &mut [u8]) {
+        coalescer.finish(bytes);
+        for written in coalescer.written() {
             let offload = written.offload();
             self.write(offload, written.parts().map(|range| &bytes[range]));
         }
-        merger.clear();
+        coalescer.clear();
     }
 
     /// Writes a packet to the TUN. Completes the checksum first if the kernel does not.

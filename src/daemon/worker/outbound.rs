@@ -22,12 +22,12 @@ fn is_empty(error: &std::io::Error) -> bool {
 
 impl Shared {
     /// Sends a batch of segments.
-    fn send_train(&self, train: &SegmentBatch) -> Sent {
-        let (bytes, segment) = train.segments();
-        match train.remote() {
-            Remote::Udp { socket, address } if train.in_fragments() && address.is_ipv4() => {
+    fn send_segment_batch(&self, segment_batch: &SegmentBatch) -> Sent {
+        let (bytes, segment) = segment_batch.segments();
+        match segment_batch.remote() {
+            Remote::Udp { socket, address } if segment_batch.in_fragments() && address.is_ipv4() => {
                 if self.udp.send_in_fragments(socket, address, bytes, segment).is_err() {
-                    train.datagrams().for_each(|_| self.drops.count(DropReason::SendError));
+                    segment_batch.datagrams().for_each(|_| self.drops.count(DropReason::SendError));
                 }
                 Sent::Whole
             }
@@ -87,17 +87,20 @@ impl Worker {
                 break;
             }
         }
-        buffers.sending.trains.flush(&mut |train: &SegmentBatch| self.send_train(train));
+        buffers
+            .sending
+            .batches
+            .flush(&mut |segment_batch: &SegmentBatch| self.send_segment_batch(segment_batch));
         Ok(())
     }
 
     /// Sends a batch. If it was too long for the path, notifies the Node, but not again until the Node has handled
     /// the notification.
-    pub(super) fn send_train(&self, train: &SegmentBatch) {
-        if self.shared.send_train(train) == Sent::InFragments
-            && !self.shared.too_long_told.swap(true, Relaxed)
+    pub(super) fn send_segment_batch(&self, segment_batch: &SegmentBatch) {
+        if self.shared.send_segment_batch(segment_batch) == Sent::InFragments
+            && !self.shared.too_long_reported.swap(true, Relaxed)
         {
-            self.tell_node(ToNode::TooLong(train.remote()));
+            self.notify_node(ToNode::TooLong(segment_batch.remote()));
         }
     }
 }

@@ -22,8 +22,8 @@ impl Worker {
         packet: &mut [u8],
         sending: &mut Sending,
     ) {
-        let mut send = |train: &SegmentBatch| self.send_train(train);
-        let outcome = outbound(tables, from, offload, packet, &mut sending.trains, &mut send);
+        let mut send = |segment_batch: &SegmentBatch| self.send_segment_batch(segment_batch);
+        let outcome = outbound(tables, from, offload, packet, &mut sending.batches, &mut send);
         self.conclude(tables, outcome, offload, packet, sending);
     }
 
@@ -47,7 +47,7 @@ impl Worker {
             Outbound::Sealed => {}
             Outbound::Deliver(port) => self.deliver(tables, port, offload, packet, sending),
             Outbound::Stage(position) => whole_packets(offload, packet, |packet| {
-                self.tell_node(ToNode::Packet(position, packet.to_vec()));
+                self.notify_node(ToNode::Packet(position, packet.to_vec()));
             }),
             Outbound::Unreachable(reason, drop) => {
                 self.shared.drops.count(drop);
@@ -76,9 +76,11 @@ impl Worker {
             Port::Host => return self.write(offload, std::iter::once(&*packet)),
             Port::Guest(guest) => guest,
         };
-        let Sending { trains, guest: scratch } = sending;
+        let Sending { batches, guest: scratch } = sending;
         let mut send = |remote: Remote, bytes: &[u8]| {
-            trains.carry(remote, bytes, &mut |train: &SegmentBatch| self.send_train(train));
+            batches.carry(remote, bytes, &mut |segment_batch: &SegmentBatch| {
+                self.send_segment_batch(segment_batch)
+            });
         };
         let sealed = for_guest(offload, packet, |packet| {
             self.shared.guests.send(guest, packet, scratch, &mut send);
@@ -95,14 +97,14 @@ impl Worker {
         tables: &Tables,
         opened: &Opened,
         buffer: &mut [u8],
-        merger: &mut Coalescer,
+        coalescer: &mut Coalescer,
         sending: &mut Sending,
     ) {
         if opened.port == Port::Host {
-            return merger.push(opened, buffer);
+            return coalescer.push(opened, buffer);
         }
         let packet = &mut buffer[opened.range.clone()];
-        if opened.is_unsummed {
+        if opened.is_checksum_offloaded {
             sum(packet);
         }
         self.deliver(tables, opened.port, Offload::NONE, packet, sending);
@@ -116,21 +118,21 @@ impl Worker {
         remote: Remote,
         buffers: &mut Buffers,
     ) {
-        let Buffers { received, merger, sending, .. } = buffers;
-        let Sending { trains, guest: scratch } = sending;
+        let Buffers { received, coalescer, sending, .. } = buffers;
+        let Sending { batches, guest: scratch } = sending;
         let bytes = received.bytes();
-        let mut send_train = |train: &SegmentBatch| self.send_train(train);
-        let mut send = |remote: Remote, bytes: &[u8]| trains.carry(remote, bytes, &mut send_train);
+        let mut send_segment_batch = |segment_batch: &SegmentBatch| self.send_segment_batch(segment_batch);
+        let mut send = |remote: Remote, bytes: &[u8]| batches.carry(remote, bytes, &mut send_segment_batch);
         let taken = self.shared.guests.take(&bytes[range.clone()], remote, scratch, &mut send);
         let Some((guest, length)) = taken else { return };
         // The packet is shorter than its datagram, and takes its place in the batch.
         let range = range.start..range.start + length;
         let packet = &mut bytes[range.clone()];
         packet.copy_from_slice(scratch.opened(length));
-        match outbound(tables, Port::Guest(guest), Offload::NONE, packet, trains, &mut send_train) {
+        match outbound(tables, Port::Guest(guest), Offload::NONE, packet, batches, &mut send_segment_batch) {
             Outbound::Deliver(Port::Host) => {
                 if let Some(opened) = Opened::at(range, bytes, Port::Host) {
-                    merger.push(&opened, bytes);
+                    coalescer.push(&opened, bytes);
                 }
             }
             outcome @ (Outbound::Sealed

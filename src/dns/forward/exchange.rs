@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 
 use crate::dns::counters::Counters;
-use crate::dns::limits::{UNFIT_ANSWERS_MAX, UPSTREAM_ANSWER_LENGTH_MAX};
+use crate::dns::limits::{INVALID_ANSWERS_MAX, UPSTREAM_ANSWER_LENGTH_MAX};
 use crate::dns::message::Transport;
 use crate::io::entropy;
 
@@ -61,13 +61,13 @@ async fn by_udp(upstream: SocketAddr, asked: &[u8], end: usize, counters: &Count
     socket.connect(upstream).await?;
     socket.send(asked).await?;
     let mut answer = vec![0; UPSTREAM_ANSWER_LENGTH_MAX];
-    for _ in 0..UNFIT_ANSWERS_MAX {
+    for _ in 0..INVALID_ANSWERS_MAX {
         let length = socket.recv(&mut answer).await?;
         if fits(asked, end, &answer[..length]) {
             answer.truncate(length);
             return Ok(answer);
         }
-        counters.forward_unfit();
+        counters.upstream_invalid();
     }
     Err(unfit())
 }
@@ -81,7 +81,7 @@ async fn by_tcp(upstream: SocketAddr, asked: &[u8], end: usize, counters: &Count
     if fits(asked, end, &answer) {
         return Ok(answer);
     }
-    counters.forward_unfit();
+    counters.upstream_invalid();
     Err(unfit())
 }
 

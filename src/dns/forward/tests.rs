@@ -75,9 +75,9 @@ fn code(answer: &[u8]) -> u8 {
 }
 
 fn counted(dns: &Dns) -> (u64, u64, u64, u64, u64) {
-    let Counted { forwarded, forward_answered, forward_failed, forward_refused, forward_unfit, .. } =
+    let Counted { forwarded, forward_answered, forward_failed, forward_refused, upstream_invalid, .. } =
         dns.counted();
-    (forwarded, forward_answered, forward_failed, forward_refused, forward_unfit)
+    (forwarded, forward_answered, forward_failed, forward_refused, upstream_invalid)
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn what_is_no_answer_of_the_upstream_is_not_believed() {
     assert_eq!(counted(&dns), (1, 1, 0, 0, 4));
     guest.send(&question(8, "example.org")).unwrap();
     let (_, from) = hear(&upstream);
-    for _ in 0..crate::dns::limits::UNFIT_ANSWERS_MAX {
+    for _ in 0..crate::dns::limits::INVALID_ANSWERS_MAX {
         upstream.send_to(&wrong_id, from).unwrap();
     }
     assert_eq!(code(&hear(&guest).0), SERVFAIL, "who guesses gets no further");

@@ -15,8 +15,8 @@ pub(super) struct ConnectionLimit {
 
 /// A permit for one connection or query. Dropping it releases the permit.
 #[derive(Debug)]
-pub(super) struct Seat {
-    seats: Rc<ConnectionLimit>,
+pub(super) struct Permit {
+    permits: Rc<ConnectionLimit>,
     source: IpAddr,
 }
 
@@ -26,7 +26,7 @@ impl ConnectionLimit {
     }
 
     /// Takes a permit for `source`, or returns `None` if a limit is reached.
-    pub(super) fn take(self: &Rc<Self>, source: IpAddr) -> Option<Seat> {
+    pub(super) fn take(self: &Rc<Self>, source: IpAddr) -> Option<Permit> {
         let mut taken = self.taken.borrow_mut();
         let of_source = taken.get(&source).copied().unwrap_or(0);
         let all: usize = taken.values().sum();
@@ -34,13 +34,13 @@ impl ConnectionLimit {
             return None;
         }
         taken.insert(source, of_source + 1);
-        Some(Seat { seats: self.clone(), source })
+        Some(Permit { permits: self.clone(), source })
     }
 }
 
-impl Drop for Seat {
+impl Drop for Permit {
     fn drop(&mut self) {
-        let mut taken = self.seats.taken.borrow_mut();
+        let mut taken = self.permits.taken.borrow_mut();
         if let Some(count) = taken.get_mut(&self.source) {
             *count -= 1;
             if *count == 0 {

@@ -9,7 +9,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::{Response, Seat, Server};
+use super::{Permit, Response, Server};
 use crate::dns::limits::{QUESTION_LENGTH_MAX, SOCKET_AGAIN, TCP_IDLE};
 use crate::dns::message::Transport;
 
@@ -19,8 +19,8 @@ pub(super) async fn serve(server: &Rc<Server>, listener: &TcpListener) {
     loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {
-                Ok((stream, source)) => if let Some(seat) = server.admit(source.ip()) {
-                    connections.spawn_local(converse(server.clone(), stream, source.ip(), seat));
+                Ok((stream, source)) => if let Some(permit) = server.admit(source.ip()) {
+                    connections.spawn_local(converse(server.clone(), stream, source.ip(), permit));
                 },
                 Err(_) => tokio::time::sleep(SOCKET_AGAIN).await,
             },
@@ -30,7 +30,7 @@ pub(super) async fn serve(server: &Rc<Server>, listener: &TcpListener) {
 }
 
 /// Answers queries until the client is idle, disconnects, or sends a query that gets no response.
-async fn converse(server: Rc<Server>, mut stream: TcpStream, source: IpAddr, _seat: Seat) {
+async fn converse(server: Rc<Server>, mut stream: TcpStream, source: IpAddr, _permit: Permit) {
     let (mut question, mut answer) = (Vec::new(), Vec::new());
     while let Ok(Ok(())) = timeout(TCP_IDLE, receive(&mut stream, &mut question)).await {
         let is_answered = match server.respond(source, Transport::Tcp, &question, &mut answer) {

@@ -61,7 +61,7 @@ fn drain(
         };
         // The resolver retries if it gets no response. Waiting for the socket would delay all other queries.
         if is_answered && socket.try_send_to(answer, source).is_err() {
-            server.shared.counters.unsent();
+            server.shared.counters.send_errors();
         }
     }
     Ok(())
@@ -78,6 +78,6 @@ async fn answer_later(
     let mut answer = Vec::new();
     let is_answered = server.respond_later(later, Transport::Udp, &question, &mut answer).await;
     if is_answered && sockets.udp.try_send_to(&answer, source).is_err() {
-        server.shared.counters.unsent();
+        server.shared.counters.send_errors();
     }
 }

@@ -19,35 +19,35 @@ use crate::io::mark::mark;
 /// Buffer size in bytes of a socket that carries data. 4 MiB hold the traffic of 30 ms at 1 Gbit/s, while a worker is
 /// busy.
 pub(super) const SOCKET_BUFFER_SIZE: usize = 4 << 20;
-/// Buffer size for one train, in bytes. Both the largest datagram and the longest train have 16 bits of length.
+/// Buffer size for one segment batch, in bytes. Both the largest datagram and the longest segment batch have 16 bits of length.
 const RECEIVE_SIZE: usize = 65_536;
-/// Maximum number of trains in a batch. Small datagrams from many remotes share one system call, and bulk data still
+/// Maximum number of segment batches in a batch. Small datagrams from many remotes share one system call, and bulk data still
 /// fits into the CPU's caches.
-pub const TRAINS_MAX: usize = 16;
+pub const SEGMENT_BATCHES_MAX: usize = 16;
 /// Size of the IPv6 and UDP headers in bytes, which count towards the 16 bits of length.
 const HEADERS_SIZE: usize = 48;
 
 /// Buffers for one batch of received datagrams. Each thread allocates them once and reuses them.
 pub struct ReceiveBuffers {
-    /// [`TRAINS_MAX`] consecutive buffers. The kernel allocates their pages only when data arrives.
+    /// [`SEGMENT_BATCHES_MAX`] consecutive buffers. The kernel allocates their pages only when data arrives.
     bytes: Box<[u8]>,
-    meta: [RecvMeta; TRAINS_MAX],
+    meta: [RecvMeta; SEGMENT_BATCHES_MAX],
 }
 
-/// A train: consecutive datagrams from one remote, which the kernel has coalesced. All have the same length, but the
+/// A segment batch: consecutive datagrams from one remote, which the kernel has coalesced. All have the same length, but the
 /// last may be shorter.
 #[derive(Debug, Clone)]
-pub struct ReceivedTrain {
+pub struct ReceivedSegments {
     /// The sender. Never an IPv4-mapped IPv6 address.
     pub remote: SocketAddr,
-    /// The position of the train in [`ReceiveBuffers::bytes`].
+    /// The position of the segment batch in [`ReceiveBuffers::bytes`].
     pub range: Range<usize>,
     /// The length of each datagram except the last. At least 1.
     pub stride: usize,
 }
 
-impl ReceivedTrain {
-    /// The position of each datagram. An empty train contains one empty datagram.
+impl ReceivedSegments {
+    /// The position of each datagram. An empty segment batch contains one empty datagram.
     pub fn datagrams(&self) -> impl Iterator<Item = Range<usize>> + use<> {
         let Self { range: Range { start, end }, stride, .. } = *self;
         let empty = (start == end).then_some(start..end);
@@ -56,12 +56,12 @@ impl ReceivedTrain {
 }
 
 impl ReceiveBuffers {
-    /// The train at this position in the latest batch.
+    /// The segment batch at this position in the latest batch.
     #[must_use]
-    pub fn train(&self, position: usize) -> ReceivedTrain {
+    pub fn segment_batch(&self, position: usize) -> ReceivedSegments {
         let (begin, meta) = (position * RECEIVE_SIZE, &self.meta[position]);
         let range = begin..begin + meta.len.min(RECEIVE_SIZE);
-        ReceivedTrain { remote: canonical(meta.addr), range, stride: meta.stride.max(1) }
+        ReceivedSegments { remote: canonical(meta.addr), range, stride: meta.stride.max(1) }
     }
 
     /// All buffers, as one slice.
@@ -74,8 +74,8 @@ impl ReceiveBuffers {
     #[must_use]
     pub fn new() -> Self {
         Self {
-            bytes: vec![0; TRAINS_MAX * RECEIVE_SIZE].into_boxed_slice(),
-            meta: [RecvMeta::default(); TRAINS_MAX],
+            bytes: vec![0; SEGMENT_BATCHES_MAX * RECEIVE_SIZE].into_boxed_slice(),
+            meta: [RecvMeta::default(); SEGMENT_BATCHES_MAX],
         }
     }
 }
@@ -193,20 +193,21 @@ impl Half {
     ) -> io::Result<usize> {
         let mut datagrams = 0;
         for position in 0..self.receive_batch(buffers)? {
-            let train = buffers.train(position);
-            for datagram in train.datagrams() {
-                each(train.remote, &mut buffers.bytes[datagram]);
+            let segment_batch = buffers.segment_batch(position);
+            for datagram in segment_batch.datagrams() {
+                each(segment_batch.remote, &mut buffers.bytes[datagram]);
                 datagrams += 1;
             }
         }
         Ok(datagrams)
     }
 
-    /// Receives one batch. Returns the number of trains, or 0 if the socket is empty.
+    /// Receives one batch. Returns the number of segment batches, or 0 if the socket is empty.
     pub(super) fn receive_batch(&self, buffers: &mut ReceiveBuffers) -> io::Result<usize> {
         let mut parts = buffers.bytes.chunks_exact_mut(RECEIVE_SIZE);
-        let mut slices: [_; TRAINS_MAX] =
-            std::array::from_fn(|_| IoSliceMut::new(parts.next().expect("TRAINS_MAX buffers were made")));
+        let mut slices: [_; SEGMENT_BATCHES_MAX] = std::array::from_fn(|_| {
+            IoSliceMut::new(parts.next().expect("SEGMENT_BATCHES_MAX buffers were made"))
+        });
         match self.state.load().recv(UdpSockRef::from(&self.socket), &mut slices, &mut buffers.meta) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(0),
             received => received,

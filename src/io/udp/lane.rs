@@ -19,7 +19,7 @@ pub struct Lane {
 }
 
 impl Lane {
-    /// Receives one batch. Returns the number of trains in `buffers`, or 0 if the socket is empty.
+    /// Receives one batch. Returns the number of segment batches in `buffers`, or 0 if the socket is empty.
     ///
     /// # Errors
     /// Any error of the kernel. The socket remains usable.

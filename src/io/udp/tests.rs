@@ -1,4 +1,4 @@
-//! UDP over loopback: all lengths, both families, trains, and input that must not break the sockets.
+//! UDP over loopback: all lengths, both families, segment batches, and input that must not break the sockets.
 
 use std::cell::Cell;
 use std::io::IoSliceMut;
@@ -399,17 +399,17 @@ fn came(udp: &Udp, lane: Option<&Lane>) -> Vec<(u16, u8)> {
     let mut buffers = ReceiveBuffers::new();
     let mut came = vec![];
     loop {
-        let trains = match lane {
+        let batches = match lane {
             Some(lane) => lane.receive_batch(Family::V4, &mut buffers).unwrap(),
             None => udp.receive_batch(SocketId::MAIN, Family::V4, &mut buffers).unwrap(),
         };
-        if trains == 0 {
+        if batches == 0 {
             return came;
         }
-        for position in 0..trains {
-            let train = buffers.train(position);
-            for datagram in train.datagrams() {
-                came.push((train.remote.port(), buffers.bytes()[datagram.start]));
+        for position in 0..batches {
+            let segment_batch = buffers.segment_batch(position);
+            for datagram in segment_batch.datagrams() {
+                came.push((segment_batch.remote.port(), buffers.bytes()[datagram.start]));
             }
         }
     }

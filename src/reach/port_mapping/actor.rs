@@ -149,16 +149,16 @@ impl Actor {
             tokio::pin!(asking);
             tokio::select! {
                 biased;
-                came = &mut asking => StopReason::Came(came),
+                came = &mut asking => RequestEnd::Came(came),
                 // The next wait handles the change. If the router has already created a mapping, it expires.
-                () = another(&mut self.told, network) => StopReason::Network,
-                _ = &mut self.closed => StopReason::Closed(timeout(CLOSE_WAIT, &mut asking).await.ok()),
+                () = another(&mut self.told, network) => RequestEnd::Network,
+                _ = &mut self.closed => RequestEnd::Closed(timeout(CLOSE_WAIT, &mut asking).await.ok()),
             }
         };
         match ending {
-            StopReason::Came(came) => self.take_result(came).await,
-            StopReason::Network => {}
-            StopReason::Closed(came) => {
+            RequestEnd::Came(came) => self.take_result(came).await,
+            RequestEnd::Network => {}
+            RequestEnd::Closed(came) => {
                 if let Some(given) = came.and_then(|came| came.result.ok()) {
                     let mapping = given.mapping();
                     self.state = ActorState::Mapped {
@@ -232,7 +232,7 @@ impl Actor {
 }
 
 /// How a request ended.
-enum StopReason {
+enum RequestEnd {
     Came(Came),
     Network,
     /// The actor was closed. Contains the result if it arrived in time.

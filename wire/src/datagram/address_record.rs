@@ -80,7 +80,7 @@ pub(super) fn parse(bytes: &[u8]) -> Option<Datagram<'_>> {
 /// # Panics
 /// If the length of `sealed` does not match the stage.
 #[must_use]
-pub fn write_hint(stage: AddressRecordStage, mark: u8, sealed: &[u8]) -> Vec<u8> {
+pub fn write_address_record(stage: AddressRecordStage, mark: u8, sealed: &[u8]) -> Vec<u8> {
     assert_eq!(
         HEADER_LENGTH + sealed.len(),
         stage.length(),

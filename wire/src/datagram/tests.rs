@@ -1,8 +1,8 @@
 use super::*;
 use crate::{NetworkSecret, NoisePublicKey};
 
-fn keys() -> GateKeys {
-    GateKeys::of_receiver(&secret(1), &NoisePublicKey([2; 32]))
+fn keys() -> MacKeys {
+    MacKeys::of_receiver(&secret(1), &NoisePublicKey([2; 32]))
 }
 
 /// The keys of epoch 260, whose mark is 4.
@@ -47,10 +47,10 @@ fn responses_cookies_and_enrolments_read_back() {
     let reply = CookieReply::new(3, [4; 16], [5; 32], &keys());
     assert_eq!(reply.mark, 4);
     assert!(
-        reply.passes(&GateKeys::of_receiver(&secret(1), &NoisePublicKey([9; 32]))),
+        reply.passes(&MacKeys::of_receiver(&secret(1), &NoisePublicKey([9; 32]))),
         "any member of the network"
     );
-    assert!(!reply.passes(&GateKeys::of_receiver(&secret(9), &NoisePublicKey([2; 32]))), "a stranger");
+    assert!(!reply.passes(&MacKeys::of_receiver(&secret(9), &NoisePublicKey([2; 32]))), "a stranger");
     assert_eq!(Datagram::parse(&write_cookie_reply(&reply)), Some(Datagram::CookieReply(reply)));
 
     for stage in 1..=4 {
@@ -99,7 +99,7 @@ fn hints_read_back_and_an_answer_is_half_of_its_ask() {
     assert_eq!(ASK_LENGTH, 2 * ADDRESS_RECORD_LENGTH);
     for stage in [AddressRecordStage::Ask, AddressRecordStage::Answer, AddressRecordStage::Beacon] {
         let sealed: Vec<u8> = (0..stage.length() - 4).map(|n| n as u8).collect();
-        let bytes = write_hint(stage, 4, &sealed);
+        let bytes = write_address_record(stage, 4, &sealed);
         let Some(Datagram::AddressRecord(address_record)) = Datagram::parse(&bytes) else {
             panic!("{stage:?}")
         };

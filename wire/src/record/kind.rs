@@ -247,7 +247,7 @@ impl Kind {
 
     /// Whether records of this kind are sharded in large networks.
     #[must_use]
-    pub fn is_shared_out(self) -> bool {
+    pub fn is_sharded(self) -> bool {
         matches!(self.rules().holders, Shard(_))
     }
 

@@ -42,7 +42,7 @@ struct Scene {
     c: Machine,
     stranger: Machine,
     target: Up,
-    door: SocketAddr,
+    listen_address: SocketAddr,
     initiation: Vec<u8>,
 }
 
@@ -82,15 +82,15 @@ impl Scene {
             node(member, "", &["join", &a.invite(&[])]);
         }
         let initiation = b.begin_again_with(&a);
-        let door = SocketAddr::new(a.underlay4().expect("a lab has IPv4").into(), target.port);
-        Self { a, b, c, stranger, target, door, initiation }
+        let listen_address = SocketAddr::new(a.underlay4().expect("a lab has IPv4").into(), target.port);
+        Self { a, b, c, stranger, target, listen_address, initiation }
     }
 
     /// Measures one flood rate. Returns the share of the machine that other processes used during the TCP stream.
     fn turn(&self, per_second: u32, seconds: u32, found: &mut Flooded) -> f64 {
         let inside = self.target.v4.into();
         self.b.await_ping(inside, PATIENCE);
-        let flood = self.stranger.flood(self.door, self.initiation.clone(), per_second);
+        let flood = self.stranger.flood(self.listen_address, self.initiation.clone(), per_second);
         let daemons = [self.a.pid(), self.b.pid()];
         let meter = Meter::begin(&daemons);
         let end = Iperf::start(&self.b, &self.a, inside, seconds, &["-C", "cubic"]).end();

@@ -45,7 +45,7 @@ struct Line<'a> {
     target: IpAddr,
     daemon: u32,
     /// Destination and content of the attacker's datagrams.
-    door: SocketAddr,
+    listen_address: SocketAddr,
     initiation: Vec<u8>,
     _kept: (Guest<'a>, Option<Process>),
 }
@@ -131,8 +131,8 @@ fn line<'a>(
     device.await_ping(target, PATIENCE);
     let sent = captured_udp(&capture.stop());
     let initiation = sent.into_iter().find(|datagram| datagram.starts_with(&[1, 0, 0, 0])).expect("it began");
-    let door = SocketAddr::new(host.underlay4().expect("a lab has IPv4").into(), port);
-    Line { name, device, host, stranger, target, daemon, door, initiation, _kept: (guest, process) }
+    let listen_address = SocketAddr::new(host.underlay4().expect("a lab has IPv4").into(), port);
+    Line { name, device, host, stranger, target, daemon, listen_address, initiation, _kept: (guest, process) }
 }
 
 impl Line<'_> {
@@ -156,7 +156,7 @@ impl Line<'_> {
 
     /// Measures a stream to the host while the attacker sends `rate` initiations per second.
     fn flooded(&self, rate: u32, seconds: u32) -> Stream {
-        let _until_then = self.stranger.flood(self.door, self.initiation.clone(), rate);
+        let _until_then = self.stranger.flood(self.listen_address, self.initiation.clone(), rate);
         self.stream(seconds, &[])
     }
 }

@@ -72,27 +72,33 @@ fn with(mut bytes: Vec<u8>, change: impl FnOnce(&mut [u8])) -> Vec<u8> {
 
 /// The packets and superpackets that are written for these packets, each with its offload information.
 fn merged(packets: &[(Vec<u8>, bool)]) -> Vec<(Offload, Vec<u8>)> {
-    let mut merger = Coalescer::with_room_for(0, Joins::TcpAndUdp);
+    let mut coalescer = Coalescer::with_room_for(0, Joins::TcpAndUdp);
     let (mut bytes, mut all) = (vec![], vec![]);
-    for (packet, is_unsummed) in packets {
+    for (packet, is_checksum_offloaded) in packets {
         bytes.extend([0xee; 16]);
         let range = bytes.len()..bytes.len() + packet.len();
         bytes.extend(packet);
         bytes.extend([0xdd; 16]);
         let packet = Packet::parse(&bytes[range.clone()]).unwrap();
         let transport = Transport::of(&packet, &bytes[range.clone()]);
-        all.push(Opened { range, packet, transport, is_unsummed: *is_unsummed, port: Port::Host });
+        all.push(Opened {
+            range,
+            packet,
+            transport,
+            is_checksum_offloaded: *is_checksum_offloaded,
+            port: Port::Host,
+        });
     }
-    all.iter().for_each(|opened| merger.push(opened, &bytes));
-    merger.finish(&mut bytes);
+    all.iter().for_each(|opened| coalescer.push(opened, &bytes));
+    coalescer.finish(&mut bytes);
     let gather = |written: Written<'_>| {
         let parts: Vec<&[u8]> = written.parts().map(|range| &bytes[range]).collect();
         assert_eq!(parts.len(), written.count());
         (written.offload(), parts.concat())
     };
-    let written = merger.written().map(gather).collect();
-    merger.clear();
-    assert_eq!(merger.written().count(), 0);
+    let written = coalescer.written().map(gather).collect();
+    coalescer.clear();
+    assert_eq!(coalescer.written().count(), 0);
     written
 }
 

@@ -51,7 +51,8 @@ fn both_ends_of_a_connection_hear_what_a_guests_tunnel_takes() {
     let port = Port::Guest(0);
     for ((family, size), own) in SIZES.into_iter().enumerate().zip(lab.mesh(0)) {
         let mut from = syn(guest[family], own, 1460);
-        let outcome = outbound(&tables, port, Offload::NONE, &mut from, &mut Trains::new(), &mut |_| {});
+        let outcome =
+            outbound(&tables, port, Offload::NONE, &mut from, &mut SegmentBatches::new(), &mut |_| {});
         assert_eq!(outcome, Outbound::Sealed);
         let to = given(Offload::NONE, &syn(own, guest[family], 1460)).remove(0);
         let short = given(Offload::NONE, &syn(own, guest[family], 500)).remove(0);

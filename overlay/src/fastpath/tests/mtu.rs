@@ -25,12 +25,12 @@ impl Path {
         tables
     }
 
-    /// Sends a packet. Returns the result, and the packets that arrive at the other end, each with `is_unsummed`.
+    /// Sends a packet. Returns the result, and the packets that arrive at the other end, each with `is_checksum_offloaded`.
     fn cross(&self, offload: Offload, packet: &[u8]) -> (Outbound, Vec<(Vec<u8>, bool)>) {
-        let (mut trains, mut out) = (Trains::new(), vec![]);
-        let mut send = |train: &SegmentBatch| {
-            assert_eq!(train.in_fragments(), self.mtu.is_narrow);
-            for datagram in train.datagrams() {
+        let (mut batches, mut out) = (SegmentBatches::new(), vec![]);
+        let mut send = |segment_batch: &SegmentBatch| {
+            assert_eq!(segment_batch.in_fragments(), self.mtu.is_narrow);
+            for datagram in segment_batch.datagrams() {
                 let mut bytes = datagram.to_vec();
                 let from = self.pair.lab.machines[0].remote;
                 assert!(!self.mtu.is_narrow || bytes.len() <= 1232 - LABEL_LENGTH, "{}", bytes.len());
@@ -46,12 +46,12 @@ impl Path {
                     | Inbound::WireGuard
                     | Inbound::Drop(_)) => panic!("{other:?}"),
                 };
-                out.push((bytes[opened.range].to_vec(), opened.is_unsummed));
+                out.push((bytes[opened.range].to_vec(), opened.is_checksum_offloaded));
             }
         };
         let outcome =
-            outbound(&self.tables(0), Port::Host, offload, &mut packet.to_vec(), &mut trains, &mut send);
-        trains.flush(&mut send);
+            outbound(&self.tables(0), Port::Host, offload, &mut packet.to_vec(), &mut batches, &mut send);
+        batches.flush(&mut send);
         (outcome, out)
     }
 
@@ -132,7 +132,7 @@ fn a_superpacket_of_tcp_is_cut_into_segments_that_fit() {
             let whole = tcp(path.pair.a[family], path.pair.b[family], &payload);
             for size in [1380, 8900, 65_000] {
                 let out = path.fits(left_out(&whole, Some(size)), &whole);
-                assert!(out.iter().all(|(_, is_unsummed)| *is_unsummed));
+                assert!(out.iter().all(|(_, is_checksum_offloaded)| *is_checksum_offloaded));
                 assert_eq!(stream(&out), payload);
             }
             let (_, shorter) = path.cross(left_out(&whole, Some(500)), &whole);
@@ -194,8 +194,8 @@ fn ipv4_that_may_be_fragmented_is_and_with_its_checksum() {
             let out = path.fits(offload, &packet);
             assert_eq!(out.len(), if mtu.is_narrow { 5 } else { 4 });
             let mut joined = whole[..20].to_vec();
-            for (fragment, is_unsummed) in out {
-                assert!(!is_unsummed);
+            for (fragment, is_checksum_offloaded) in out {
+                assert!(!is_checksum_offloaded);
                 let offset = usize::from(u16::from_be_bytes([fragment[6], fragment[7]]) & 0x1fff) * 8;
                 assert_eq!(offset + 20, joined.len());
                 joined.extend(&fragment[20..]);
@@ -220,9 +220,13 @@ fn by_a_narrow_path_what_is_long_goes_in_halves() {
                 for (number, (offload, packet)) in wholes.into_iter().enumerate() {
                     let (outcome, out) = path.cross(offload, &packet);
                     // A half cannot leave out its checksum.
-                    let is_unsummed = number == 1 && packet.len() <= WHOLE_LENGTH_MIN;
-                    let expected = if is_unsummed { packet } else { whole.clone() };
-                    assert_eq!((outcome, out), (Outbound::Sealed, vec![(expected, is_unsummed)]), "{length}");
+                    let is_checksum_offloaded = number == 1 && packet.len() <= WHOLE_LENGTH_MIN;
+                    let expected = if is_checksum_offloaded { packet } else { whole.clone() };
+                    assert_eq!(
+                        (outcome, out),
+                        (Outbound::Sealed, vec![(expected, is_checksum_offloaded)]),
+                        "{length}"
+                    );
                 }
             }
         }
@@ -239,7 +243,8 @@ fn segments_of_udp_go_in_halves_each() {
     let checksum = Some(PartialChecksum { start: 20, offset: 6 });
     let (outcome, out) = path.cross(Offload { checksum, segments }, &whole);
     assert_eq!(outcome, Outbound::Sealed);
-    let lengths: Vec<_> = out.iter().map(|(packet, is_unsummed)| (packet.len(), *is_unsummed)).collect();
+    let lengths: Vec<_> =
+        out.iter().map(|(packet, is_checksum_offloaded)| (packet.len(), *is_checksum_offloaded)).collect();
     assert_eq!(lengths, [(1280, false), (1280, false), (3700 - 2 * 1252 + 28, false)]);
     for (packet, _) in out {
         assert_eq!(summed(packet.clone()), packet);
@@ -276,13 +281,13 @@ fn the_segment_size_of_a_syn_is_lowered_both_ways() {
             let (_, out) = path.cross(left_out(&whole, None), &partial(&whole));
             assert_eq!((size_of(&out[0].0), out[0].1), (expected, true));
             // The receiver lowers the MSS if the sender did not.
-            for kind in [Kind::Data, Kind::Unsummed] {
+            for kind in [Kind::Data, Kind::ChecksumOffloaded] {
                 let mut bytes = path.pair.sealed(kind, &whole);
                 let from = path.pair.lab.machines[0].remote;
                 let Inbound::Packet(opened, _) = inbound(&path.tables(1), &mut bytes, from) else { panic!() };
                 let packet = bytes[opened.range].to_vec();
                 assert_eq!(size_of(&packet), expected);
-                assert!(kind == Kind::Unsummed || summed(packet.clone()) == packet);
+                assert!(kind == Kind::ChecksumOffloaded || summed(packet.clone()) == packet);
             }
         }
         let whole = syn(path.pair.a[family], path.pair.b[family], 8900);

@@ -189,20 +189,20 @@ impl Directory {
         now: Instant,
     ) -> bool {
         let name = LookupName::AppRecord(name.clone());
-        self.knows(&name) || self.is_fresh(&name, now) || self.seek_name(&name, context, now)
+        self.knows(&name) || self.is_fresh(&name, now) || self.start_name_query(&name, context, now)
     }
 
     /// Publishes our permanent records as far as other nodes have others, and withdraws those that we no longer have.
     /// Needed after a start, and when a record of ours returns from before our state was lost.
-    pub(in crate::node) fn tell_app_records(&mut self, context: &Context<'_>, now: Instant) {
+    pub(in crate::node) fn publish_app_records(&mut self, context: &Context<'_>, now: Instant) {
         let told = self.registry.of_owner(Kind::AppRecord, self.own);
         let told = told.filter_map(|record| record.body().name.parse().ok());
         let names: BTreeSet<AppRecordName> = told.chain(self.applications.own_names().cloned()).collect();
-        names.iter().for_each(|name| self.tell_app_record(name, context, now));
+        names.iter().for_each(|name| self.publish_app_record(name, context, now));
     }
 
     /// Publishes or withdraws a permanent record if other nodes have another state of it.
-    fn tell_app_record(&mut self, name: &AppRecordName, context: &Context<'_>, now: Instant) {
+    fn publish_app_record(&mut self, name: &AppRecordName, context: &Context<'_>, now: Instant) {
         if context.is_revoked {
             return;
         }
@@ -231,7 +231,7 @@ impl Directory {
     ) {
         self.push(DirectoryOutput::WriteAppRecords { is_changed });
         if is_changed {
-            self.tell_app_record(name, context, now);
+            self.publish_app_record(name, context, now);
         }
     }
 

@@ -89,15 +89,15 @@ impl Directory {
 
     /// Forwards a new record.
     pub(super) fn broadcast(&mut self, news: HaveEntry, from: Option<NodeId>, now: Instant) {
-        self.take_news_neighbours();
-        self.gossip.broadcast.handle_news(news, from, now);
+        self.take_gossip_neighbours();
+        self.gossip.broadcast.handle_new_record(news, from, now);
         self.gossip.next = Some(now);
     }
 
     /// Sends all further records to every neighbour directly. Called before a shutdown, when neighbours can no longer
     /// request them.
     pub(in crate::node) fn spread_to_all(&mut self) {
-        self.take_news_neighbours();
+        self.take_gossip_neighbours();
         self.gossip.broadcast.send_to_all();
     }
 
@@ -109,7 +109,7 @@ impl Directory {
 
     /// Handles a message about new records.
     pub(in crate::node) fn handle_gossip(&mut self, node: NodeId, message: &GossipMessage, now: Instant) {
-        self.take_news_neighbours();
+        self.take_gossip_neighbours();
         let (registry, passed_on) = (&self.registry, &self.gossip.passed_on);
         // If we hold a record, only its latest version counts, even if we have forwarded others.
         let is_others = |news: &HaveEntry| registry.by_hashes(&[news.key]).is_empty();
@@ -123,7 +123,7 @@ impl Directory {
         if self.gossip.next.is_none_or(|at| now < at) {
             return;
         }
-        self.take_news_neighbours();
+        self.take_gossip_neighbours();
         loop {
             match self.gossip.broadcast.poll_output(now) {
                 PlumtreeOutput::SendRecord(node, news) => {
@@ -194,7 +194,7 @@ impl Directory {
         Some((record.clone(), Some(u32::try_from(age.as_secs()).unwrap_or(u32::MAX))))
     }
 
-    fn take_news_neighbours(&mut self) {
+    fn take_gossip_neighbours(&mut self) {
         if !std::mem::take(&mut self.gossip.neighbours_are_old) {
             return;
         }

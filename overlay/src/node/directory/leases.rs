@@ -32,9 +32,9 @@ impl Directory {
         match content.sign_lease(lease, &self.signing) {
             Ok(record) => {
                 let said = |record: &Record| (record.body().payload.clone(), record.body().labels.clone());
-                let says_the_same = self.registry.get(key).map(said) == Some(said(&record));
+                let is_equivalent = self.registry.get(key).map(said) == Some(said(&record));
                 self.merge(record, Duration::ZERO, content.clone(), None, context, now);
-                if !says_the_same {
+                if !is_equivalent {
                     self.check_later(key.lookup_name(), context, now);
                 }
             }

@@ -145,7 +145,7 @@ impl Directory {
             self.push(DirectoryOutput::Found { name: name.clone(), is_answered: true });
             return true;
         }
-        let is_asked = self.seek_name(&key, context, now);
+        let is_asked = self.start_name_query(&key, context, now);
         if let (true, Some(sought)) = (is_asked, self.lookups.names.get_mut(&key)) {
             sought.is_wanted = true;
         }
@@ -166,7 +166,12 @@ impl Directory {
     }
 
     /// Starts a query for a name. Returns whether one is in progress.
-    pub(super) fn seek_name(&mut self, name: &LookupName, context: &Context<'_>, now: Instant) -> bool {
+    pub(super) fn start_name_query(
+        &mut self,
+        name: &LookupName,
+        context: &Context<'_>,
+        now: Instant,
+    ) -> bool {
         let names = &mut self.lookups.names;
         let under_way = names.values().filter(|sought| sought.ask.is_some()).count();
         let is_known = names.contains_key(name);
@@ -233,7 +238,7 @@ impl Directory {
 
     pub(super) fn run_lookups(&mut self, context: &Context<'_>, now: Instant) {
         if self.lookups.own_names.is_some_and(|at| now >= at) {
-            self.seek_own_names(context, now);
+            self.query_own_names(context, now);
         }
         if self.lookups.next.is_none_or(|at| now < at) {
             return;
@@ -242,7 +247,7 @@ impl Directory {
         let is_due = |sought: &Lookup| sought.ask.is_none() && sought.check.is_some_and(|at| now >= at);
         for name in &names {
             if self.lookups.names.get(name).is_some_and(is_due)
-                && self.seek_name(name, context, now)
+                && self.start_name_query(name, context, now)
                 && let Some(sought) = self.lookups.names.get_mut(name)
             {
                 sought.check = None;
@@ -271,7 +276,7 @@ impl Directory {
     pub(super) fn check_later(&mut self, name: &str, context: &Context<'_>, now: Instant) {
         let Ok(name) = name.parse::<LookupName>() else { return };
         if self.knows(&name)
-            || (!self.lookups.names.contains_key(&name) && !self.seek_name(&name, context, now))
+            || (!self.lookups.names.contains_key(&name) && !self.start_name_query(&name, context, now))
         {
             return;
         }
@@ -285,13 +290,13 @@ impl Directory {
 
     /// Looks up our own names that are in other shards, to learn the records of other nodes and to send ours to the
     /// members that lack them.
-    fn seek_own_names(&mut self, context: &Context<'_>, now: Instant) {
+    fn query_own_names(&mut self, context: &Context<'_>, now: Instant) {
         let own: Vec<LookupName> =
             self.own_names(context).into_iter().filter(|name| !self.knows(name)).collect();
         self.lookups.own_names = (!own.is_empty()).then_some(now + OWN_NAMES_INTERVAL);
         let last = self.lookups.last_own.take();
         for name in own.iter().filter(|name| last.as_ref().is_none_or(|last| *name > last)) {
-            if !self.seek_name(name, context, now) {
+            if !self.start_name_query(name, context, now) {
                 // Too many lookups are in progress. Continue with the remaining names later.
                 self.lookups.own_names = Some(now + OWN_NAMES_PAUSE);
                 return;
@@ -302,13 +307,13 @@ impl Directory {
     }
 
     /// Looks up one of our own names, if it is in another shard and has not been looked up yet.
-    pub(in crate::node) fn seek_own_name(&mut self, name: &Name, context: &Context<'_>, now: Instant) {
+    pub(in crate::node) fn query_own_name(&mut self, name: &Name, context: &Context<'_>, now: Instant) {
         let name = &LookupName::from(name);
         if !self.knows(name)
             && self.lookups.names.get(name).is_none_or(|s| s.answered.is_none() && s.ask.is_none())
         {
             self.lookups.own_names.get_or_insert(now + OWN_NAMES_INTERVAL);
-            self.seek_name(name, context, now);
+            self.start_name_query(name, context, now);
         }
     }
 
@@ -356,8 +361,8 @@ impl Directory {
         let may_answer =
             |peer: &DirectoryPeer| peer.is_connected() && peer.revision() >= Some(name.revision());
         let is_connected = |node: &NodeId| peers.get(node).is_some_and(may_answer);
-        let unsent = ask.asked.iter_mut().filter(|asked| !asked.is_sent && is_connected(&asked.node));
-        let finds: Vec<(NodeId, u16)> = unsent
+        let send_errors = ask.asked.iter_mut().filter(|asked| !asked.is_sent && is_connected(&asked.node));
+        let finds: Vec<(NodeId, u16)> = send_errors
             .map(|asked| {
                 asked.is_sent = true;
                 (asked.node, asked.nonce)
@@ -402,7 +407,7 @@ impl Directory {
             sought.answered = Some((now, has_something));
         }
         let is_wanted = std::mem::take(&mut sought.is_wanted);
-        self.tell_own_leases(name, &ask, context, now);
+        self.send_own_leases(name, &ask, context, now);
         let LookupName::Service(name) = name else { return self.applications.handle_change(now) };
         if is_wanted {
             let is_answered = ask.complete.is_some() || self.knows(name);
@@ -411,7 +416,7 @@ impl Directory {
         self.push(DirectoryOutput::LookedUp(name.clone()));
     }
 
-    fn tell_own_leases(&mut self, name: &LookupName, ask: &Query, context: &Context<'_>, now: Instant) {
+    fn send_own_leases(&mut self, name: &LookupName, ask: &Query, context: &Context<'_>, now: Instant) {
         let own: Vec<Record> =
             self.registry.of_name(name).filter(|r| r.body().owner == self.own).cloned().collect();
         let mut is_told = false;

@@ -55,7 +55,7 @@ impl DirectoryPeer {
 
     /// Charges the peer for records that we send in reply to its lookups. Returns false, without charging, if they
     /// would exceed `per_second`.
-    pub(super) fn may_be_told(&mut self, records: u32, per_second: u32, now: Instant) -> bool {
+    pub(super) fn charge_lookup_reply(&mut self, records: u32, per_second: u32, now: Instant) -> bool {
         let (since, count) = &mut self.answers;
         if since.is_none_or(|since| now >= since + Duration::from_secs(1)) {
             (*since, *count) = (Some(now), 0);

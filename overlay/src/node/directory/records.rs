@@ -96,8 +96,8 @@ impl Directory {
         match self.registry.insert(record, age, now) {
             Merge::New | Merge::Replaced => {}
             Merge::Same => return,
-            Merge::Old => return self.tell_who_has_another(&key, news.key, from, now),
-            Merge::Beyond => {
+            Merge::Old => return self.send_colliding_record(&key, news.key, from, now),
+            Merge::OtherShard => {
                 if told.ttl().is_none_or(|ttl| age < ttl) {
                     self.forward_record(told, age, news, from, now);
                 }
@@ -121,12 +121,12 @@ impl Directory {
         if is_limited && !self.may_forward(key.owner, from, now) {
             self.keep(&news, now);
         } else if is_flooded {
-            self.tell_everybody(&told, from);
+            self.flood_record(&told, from);
         } else {
             self.broadcast(news, from, now);
         }
         if !self.peers.is_alone() {
-            self.sync.handle_news(now);
+            self.sync.handle_new_record(now);
         }
         let is_outdated = from.is_some() && key.owner == self.own;
         if key.kind.can_be_withdrawn() {
@@ -168,7 +168,7 @@ impl Directory {
     /// must be published again.
     pub(super) fn handle_outdated(&mut self, key: Key, context: &Context<'_>, now: Instant) {
         if key.kind.is_of_application() {
-            self.tell_app_records(context, now);
+            self.publish_app_records(context, now);
         } else {
             self.push(DirectoryOutput::Outdated(key));
         }
@@ -176,7 +176,7 @@ impl Directory {
 
     /// Handles a hash collision: we hold a record whose key differs but has the same hash. Sends it to the peer,
     /// because summaries contain only hashes and would never reveal the difference.
-    fn tell_who_has_another(&mut self, key: &Key, hash: u64, from: Option<NodeId>, now: Instant) {
+    fn send_colliding_record(&mut self, key: &Key, hash: u64, from: Option<NodeId>, now: Instant) {
         let held = self.registry.by_hashes(&[hash]).first().copied().cloned();
         if let (Some(from), Some(record)) = (from, held.filter(|record| record.key() != *key)) {
             let age_s = self.age_s(&record, now);
@@ -186,7 +186,7 @@ impl Directory {
 
     /// Sends a revocation, reissued credentials or an epoch to all connected peers. This happens before the record is
     /// applied, so that a revoked node receives its own revocation.
-    fn tell_everybody(&mut self, verdict: &Record, from: Option<NodeId>) {
+    fn flood_record(&mut self, verdict: &Record, from: Option<NodeId>) {
         let others: Vec<NodeId> =
             self.peers.connected().map(|peer| peer.node).filter(|node| Some(*node) != from).collect();
         for node in others {

@@ -5,7 +5,7 @@
 
 use super::peers::DirectoryPeer;
 use super::{Directory, DirectoryOutput};
-use crate::limits::{SYNC_AGREED, SYNC_PEERS, SYNC_RETRY, SYNC_WAIT_MAX, SYNC_WHILE_NEWS};
+use crate::limits::{SYNC_AGREED, SYNC_PEERS, SYNC_RETRY, SYNC_WAIT_MAX, SYNC_WHILE_CHANGING};
 use crate::random::Random;
 use std::time::{Duration, Instant};
 use wire::control::{HaveEntry, Message, RangeDigest, ShardReport};
@@ -28,7 +28,7 @@ impl Sync {
     }
 
     /// Starts comparing soon, because a new record has arrived. Peers may lack it, or have others that we lack.
-    pub(super) fn handle_news(&mut self, now: Instant) {
+    pub(super) fn handle_new_record(&mut self, now: Instant) {
         self.changed = now;
         self.wait = SYNC_RETRY;
         let at = now + SYNC_RETRY;
@@ -42,7 +42,7 @@ impl Sync {
 
     /// Whether it is too early to send summaries: while many new records arrive, all nodes differ anyway.
     fn is_early(&self, now: Instant) -> bool {
-        now < self.changed + SYNC_RETRY / 2 && now < self.last_summary + SYNC_WHILE_NEWS
+        now < self.changed + SYNC_RETRY / 2 && now < self.last_summary + SYNC_WHILE_CHANGING
     }
 
     pub(in crate::node) fn deadline(&self) -> Option<Instant> {

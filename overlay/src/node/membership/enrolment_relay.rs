@@ -51,13 +51,13 @@ impl Way {
 }
 
 /// When we announced an invite to a member, and when it expires there.
-struct Told {
+struct InviteAnnouncement {
     at: Instant,
     until: Instant,
 }
 
 /// An invite that an admin has announced to us.
-struct Vouched {
+struct RelayedInvite {
     invite: InviteId,
     mac_key: [u8; 32],
     admin: NodeId,
@@ -78,8 +78,8 @@ struct PutThrough {
 /// The state of both sides: `told` is the admin's, the rest is the member's.
 #[derive(Default)]
 pub(super) struct EnrolmentRelay {
-    told: BTreeMap<(NodeId, InviteId), Told>,
-    vouched: Vec<Vouched>,
+    told: BTreeMap<(NodeId, InviteId), InviteAnnouncement>,
+    vouched: Vec<RelayedInvite>,
     joiners: Vec<PutThrough>,
     second: Option<Instant>,
     in_second: u32,
@@ -102,16 +102,16 @@ impl EnrolmentRelay {
 impl Membership {
     /// Announces invites to members, and removes expired state.
     pub(super) fn run_enrolment_relay(&mut self, context: &Context<'_>, now: Instant) {
-        self.tell_vouching_members(context, now);
-        self.forget_vouched(now);
+        self.notify_relaying_members(context, now);
+        self.forget_relayed_invites(now);
     }
 
-    fn tell_vouching_members(&mut self, context: &Context<'_>, now: Instant) {
+    fn notify_relaying_members(&mut self, context: &Context<'_>, now: Instant) {
         let open = self.open_invites(context.unix_s);
         if open.is_empty() && self.relay.told.is_empty() {
             return;
         }
-        let members = self.vouching_members(context);
+        let members = self.relaying_members(context);
         let is_over = |(node, invite): &(NodeId, InviteId)| {
             !members.contains(node) || !open.iter().any(|(id, _)| id == invite)
         };
@@ -122,12 +122,12 @@ impl Membership {
         }
         for node in members {
             for (invite, open_s) in &open {
-                self.tell_of_invite(node, *invite, *open_s, context, now);
+                self.announce_invite(node, *invite, *open_s, context, now);
             }
         }
     }
 
-    fn tell_of_invite(
+    fn announce_invite(
         &mut self,
         node: NodeId,
         invite: InviteId,
@@ -137,7 +137,7 @@ impl Membership {
     ) {
         // After a new handshake, the member may have restarted and forgotten the invite.
         let handshake = context.peers.get(&node).and_then(|peer| peer.last_handshake);
-        let is_due = |told: &Told| {
+        let is_due = |told: &InviteAnnouncement| {
             let is_old = now >= told.until.min(told.at + ENROLMENT_RELAY_INTERVAL);
             is_old || handshake.is_some_and(|handshake| handshake > told.at)
         };
@@ -148,7 +148,7 @@ impl Membership {
         let mac_key = wire::invite::mac_key(&issued.secret).into();
         self.send(node, Message::RelayEnrolment { invite, mac_key, open_s });
         let until = now + Duration::from_secs(open_s);
-        self.relay.told.insert((node, invite), Told { at: now, until });
+        self.relay.told.insert((node, invite), InviteAnnouncement { at: now, until });
     }
 
     /// Our open invites with the seconds that they remain open: the latest ones, as many as a member accepts.
@@ -169,7 +169,7 @@ impl Membership {
 
     /// Members that relay enrolments for us: anchors first, then those that already do. Members behind NATs are chosen
     /// only if there are no others, because a joiner would probably not reach them.
-    fn vouching_members(&self, context: &Context<'_>) -> Vec<NodeId> {
+    fn relaying_members(&self, context: &Context<'_>) -> Vec<NodeId> {
         let mut links = context.peers.links();
         if links.iter().any(|(node, _)| can_be_dialled(node, context)) {
             links.retain(|(node, _)| can_be_dialled(node, context));
@@ -184,7 +184,7 @@ impl Membership {
     pub(super) fn invite_addresses(&self, context: &Context<'_>) -> Vec<Candidate> {
         let own = public_first(context.candidates.to_vec());
         let members: Vec<_> =
-            self.vouching_members(context).iter().map(|node| self.dialled_at(node, context)).collect();
+            self.relaying_members(context).iter().map(|node| self.dialled_at(node, context)).collect();
         let rounds = members.iter().map(Vec::len).max().unwrap_or(0);
         let mut theirs: Vec<Candidate> = vec![];
         for candidate in (0..rounds).flat_map(|i| members.iter().filter_map(move |list| list.get(i))) {
@@ -206,7 +206,7 @@ impl Membership {
             Way::Through { member, .. } => Some(*member),
             Way::Straight(_) => None,
         };
-        let others = self.vouching_members(context).into_iter();
+        let others = self.relaying_members(context).into_iter();
         let others = others.filter(|node| Some(*node) != through && can_be_dialled(node, context));
         let contact = |node: NodeId| {
             let mut candidates = self.dialled_at(&node, context);
@@ -229,7 +229,7 @@ impl Membership {
 
     /// Number of invites that we relay for, and the numbers of their joiners.
     #[cfg(test)]
-    pub(in crate::node) fn vouching_for(&self) -> (usize, Vec<u64>) {
+    pub(in crate::node) fn relays_for(&self) -> (usize, Vec<u64>) {
         (self.relay.vouched.len(), self.relay.joiners.iter().map(|joiner| joiner.number).collect())
     }
 }

@@ -15,7 +15,7 @@ use super::{Context, Membership, MembershipOutput, Step};
 use crate::drops::DropReason;
 use crate::limits::{
     EPOCH_PATIENCE, EPOCH_PAUSE, EPOCH_TURN, EPOCH_TURNS_MAX, PERSIST_RETRY, SECRET_ASK_DELAY,
-    SECRET_ASK_PAUSE_MAX, SECRET_ASKED, SECRET_LOST_AFTER, SECRET_MISSED_AFTER, SECRET_TELL_PAUSE,
+    SECRET_ASK_PAUSE_MAX, SECRET_ASKED, SECRET_LOST_AFTER, SECRET_MISSED_AFTER, SECRET_SEND_PAUSE,
 };
 use crate::node::Event;
 use crate::state::StateFile;
@@ -40,10 +40,10 @@ pub(super) struct Epochs {
     /// Since when the current secret is in use.
     begun: Option<Instant>,
     /// The secret that we request from our peers.
-    wish: Option<SecretRequest>,
+    secret_request: Option<SecretRequest>,
     /// Since when the latest record counts more revocations than we know.
     overstated: Option<Instant>,
-    /// When we last sent the secret to each peer, within [`SECRET_TELL_PAUSE`].
+    /// When we last sent the secret to each peer, within [`SECRET_SEND_PAUSE`].
     told: BTreeMap<NodeId, Instant>,
 }
 
@@ -75,8 +75,8 @@ impl Epochs {
 
     /// When to create a new secret, or to request the latest one.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let wish = self.wish.as_ref().map(|wish| wish.next);
-        [self.due, wish].into_iter().flatten().min()
+        let secret_request = self.secret_request.as_ref().map(|secret_request| secret_request.next);
+        [self.due, secret_request].into_iter().flatten().min()
     }
 
     /// Notes the ticket of the write that a new secret waits for.
@@ -98,7 +98,7 @@ impl Membership {
 
     /// The number of the missing epoch, if our peers should have sent us its secret by now.
     pub(in crate::node) fn withheld_epoch(&self, now: Instant) -> Option<u32> {
-        let since = self.epochs.wish.as_ref().map(|wish| wish.since)?;
+        let since = self.epochs.secret_request.as_ref().map(|secret_request| secret_request.since)?;
         self.missing_epoch().filter(|_| now >= since + SECRET_MISSED_AFTER).map(|epoch| epoch.number)
     }
 
@@ -112,8 +112,8 @@ impl Membership {
         let rank = |epoch: &Epoch| (epoch.number, std::cmp::Reverse(epoch.commitment));
         self.epochs.latest = context.registry.of_kind(Kind::Epoch).filter_map(epoch).max_by_key(rank);
         let commitment = self.missing_epoch().map(|epoch| epoch.commitment);
-        if self.epochs.wish.as_ref().map(|wish| wish.commitment) != commitment {
-            self.epochs.wish = commitment.map(|commitment| SecretRequest {
+        if self.epochs.secret_request.as_ref().map(|secret_request| secret_request.commitment) != commitment {
+            self.epochs.secret_request = commitment.map(|commitment| SecretRequest {
                 commitment,
                 since: now,
                 next: now + SECRET_ASK_DELAY,
@@ -145,7 +145,10 @@ impl Membership {
         // revocations do not cause a new one.
         let is_overstated = self.members.revocation_count() < self.epochs.cover();
         self.epochs.overstated = is_overstated.then(|| self.epochs.overstated.unwrap_or(now));
-        let since = [self.epochs.wish.as_ref().map(|wish| wish.since), self.epochs.overstated];
+        let since = [
+            self.epochs.secret_request.as_ref().map(|secret_request| secret_request.since),
+            self.epochs.overstated,
+        ];
         let lost = since.into_iter().flatten().min().map(|since| since + SECRET_LOST_AFTER);
         let at = match (self.is_admin() && self.epochs.making.is_none(), is_covered) {
             (false, _) => None,
@@ -180,7 +183,7 @@ impl Membership {
             self.epochs.due = None;
             self.make_epoch(context, now);
         }
-        if self.epochs.wish.as_ref().is_some_and(|wish| now >= wish.next) {
+        if self.epochs.secret_request.as_ref().is_some_and(|secret_request| now >= secret_request.next) {
             self.ask_for_secret(context, now);
         }
     }
@@ -240,7 +243,7 @@ impl Membership {
         }
         self.publish_epoch(epoch, context);
         // The record of the epoch decides which peers may have the secret.
-        self.push(MembershipOutput::Continue(Step::TellSecret));
+        self.push(MembershipOutput::Continue(Step::BroadcastSecret));
     }
 
     fn publish_epoch(&mut self, epoch: Epoch, context: &Context<'_>) {
@@ -280,14 +283,14 @@ impl Membership {
     }
 
     /// Sends the secret to all connected peers that may have it.
-    pub(super) fn tell_secret_to_all(&mut self, context: &Context<'_>, now: Instant) {
+    pub(super) fn broadcast_secret(&mut self, context: &Context<'_>, now: Instant) {
         for peer in context.peers.connected() {
-            self.tell_secret(peer.node, context, now);
+            self.send_secret(peer.node, context, now);
         }
     }
 
-    fn tell_secret(&mut self, node: NodeId, context: &Context<'_>, now: Instant) {
-        self.epochs.told.retain(|_, at| now < *at + SECRET_TELL_PAUSE);
+    fn send_secret(&mut self, node: NodeId, context: &Context<'_>, now: Instant) {
+        self.epochs.told.retain(|_, at| now < *at + SECRET_SEND_PAUSE);
         let is_peer = context.peers.contains_key(&node);
         if !is_peer || self.epochs.told.contains_key(&node) || !self.may_have_secret(&node, context.unix_s) {
             return;
@@ -302,8 +305,8 @@ impl Membership {
     /// Handles a new session. If the peer's handshake used an earlier secret, it gets the latest record and then the
     /// secret.
     pub(in crate::node) fn handle_session(&mut self, node: NodeId, context: &Context<'_>, now: Instant) {
-        if let Some(wish) = &mut self.epochs.wish {
-            wish.next = wish.next.min(now + SECRET_ASK_DELAY);
+        if let Some(secret_request) = &mut self.epochs.secret_request {
+            secret_request.next = secret_request.next.min(now + SECRET_ASK_DELAY);
         }
         let current = self.members.network.secrets.current();
         let shown = context.peers.get(&node).and_then(|peer| peer.epoch);
@@ -314,25 +317,25 @@ impl Membership {
         let own = Commitment::of(&self.members.id(), current).to_string();
         let record = context.registry.of_kind(Kind::Epoch).find(|record| record.body().name == own);
         if let Some(record) = record {
-            self.push(MembershipOutput::Tell { to: node, record: Box::new(record.clone()) });
-            self.tell_secret(node, context, now);
+            self.push(MembershipOutput::SendRecord { to: node, record: Box::new(record.clone()) });
+            self.send_secret(node, context, now);
         }
     }
 
     fn ask_for_secret(&mut self, context: &mut Context<'_>, now: Instant) {
         if self.is_revoked {
-            self.epochs.wish = None;
+            self.epochs.secret_request = None;
             return;
         }
         let peers: Vec<NodeId> = context.peers.connected().map(|peer| peer.node).collect();
         let asked = context.random.some_of(peers, SECRET_ASKED);
-        let Some(wish) = &mut self.epochs.wish else { return };
-        wish.next = now + wish.pause;
-        wish.pause = (wish.pause * 2).min(SECRET_ASK_PAUSE_MAX);
-        let message = Message::Epoch(EpochMessage::Ask { commitment: wish.commitment });
+        let Some(secret_request) = &mut self.epochs.secret_request else { return };
+        secret_request.next = now + secret_request.pause;
+        secret_request.pause = (secret_request.pause * 2).min(SECRET_ASK_PAUSE_MAX);
+        let message = Message::Epoch(EpochMessage::Ask { commitment: secret_request.commitment });
         if asked.is_empty() {
             // Without connected peers, no peer withholds the secret.
-            wish.since = now;
+            secret_request.since = now;
         }
         for node in asked {
             self.send(node, message.clone());
@@ -352,7 +355,7 @@ impl Membership {
             EpochMessage::Ask { commitment } => {
                 let current = self.members.network.secrets.current();
                 if commitment == Commitment::of(&self.members.id(), current) {
-                    self.tell_secret(node, context, now);
+                    self.send_secret(node, context, now);
                 }
             }
             EpochMessage::Secret { epoch, secret } => {

@@ -33,8 +33,8 @@ impl Membership {
             self.must_be_free(name, context)?;
         }
         self.check_delegation(&request.services, context)?;
-        let wish = request.address.map(|address| self.ipv4_wish(address)).transpose()?;
-        let address = wish.map(|wish| self.free_address(Some(wish), None)).transpose()?;
+        let requested = request.address.map(|address| self.requested_ipv4(address)).transpose()?;
+        let address = requested.map(|requested| self.free_address(Some(requested), None)).transpose()?;
         let unix_s = context.unix_s;
         self.invites.retain(|i| i.expires_s + INVITE_MEMORY_S > unix_s);
         if self.invites.len() >= INVITES_MAX {
@@ -112,21 +112,21 @@ impl Membership {
         context.naming.must_be_free(name, &self.members, &self.invites)
     }
 
-    pub(super) fn ipv4_wish(&self, address: IpAddr) -> Result<Ipv4Addr, CommandError> {
+    pub(super) fn requested_ipv4(&self, address: IpAddr) -> Result<Ipv4Addr, CommandError> {
         match address {
             IpAddr::V4(address) => Ok(address),
             IpAddr::V6(_) => Err(CommandError::Ipv6(address, self.members.range())),
         }
     }
 
-    /// A free address of the range: `wish` if given, else the lowest. `own` is the invite that may use the address it
+    /// A free address of the range: `requested` if given, else the lowest. `own` is the invite that may use the address it
     /// reserves.
     pub(super) fn free_address(
         &self,
-        wish: Option<Ipv4Addr>,
+        requested: Option<Ipv4Addr>,
         own: Option<&InviteId>,
     ) -> Result<Ipv4Addr, AddressError> {
-        allocate_ipv4(self.members.range(), &taken(&self.members, &self.invites, own), wish)
+        allocate_ipv4(self.members.range(), &taken(&self.members, &self.invites, own), requested)
     }
 }
 

@@ -52,7 +52,7 @@ pub(in crate::node) enum MembershipOutput {
         content: Box<Content>,
     },
     /// Send a record to a peer.
-    Tell {
+    SendRecord {
         /// The peer.
         to: NodeId,
         /// The record.
@@ -84,7 +84,7 @@ pub(in crate::node) enum MembershipOutput {
     /// The network secrets have changed.
     SecretsChanged,
     /// This node was revoked or reinstated.
-    StandingChanged,
+    RevocationChanged,
     /// The mesh addresses of this node have changed.
     Addresses(Vec<IpAddr>),
     /// This node has a new credential.
@@ -116,5 +116,5 @@ pub(in crate::node) enum Step {
     /// Create a new network secret soon.
     BeginEpoch,
     /// Send the new network secret to all connected peers.
-    TellSecret,
+    BroadcastSecret,
 }

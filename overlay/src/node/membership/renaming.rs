@@ -105,22 +105,22 @@ impl Membership {
 
     /// Asks the next admin for the new name, until we have it or [`RENAME_PATIENCE`] is over.
     pub(super) fn run_renaming(&mut self, context: &Context<'_>, now: Instant) {
-        let Some(mut wish) = self.wanted_name.take_if(|wish| now >= wish.next) else { return };
+        let Some(mut wanted) = self.wanted_name.take_if(|wanted| now >= wanted.next) else { return };
         let own = self.members.own().claims();
-        if own.name == wish.name || now >= wish.until {
+        if own.name == wanted.name || now >= wanted.until {
             return;
         }
         let is_other = |claims: &&Claims| claims.roles.admin && claims.node != own.node;
         let mut admins: Vec<NodeId> = self.members.iter().filter(is_other).map(|c| c.node).collect();
         let is_connected = |node: &NodeId| context.peers.get(node).is_some_and(Peer::is_connected);
         admins.sort_by_key(|node| !is_connected(node));
-        if let Some(admin) = admins.get(wish.asked % admins.len().max(1)).copied() {
+        if let Some(admin) = admins.get(wanted.asked % admins.len().max(1)).copied() {
             self.push(MembershipOutput::NeedSession(admin));
-            self.send(admin, Message::Rename { name: wish.name.clone() });
+            self.send(admin, Message::Rename { name: wanted.name.clone() });
         }
-        wish.asked += 1;
-        wish.next = now + RENAME_ASK_INTERVAL;
-        self.wanted_name = Some(wish);
+        wanted.asked += 1;
+        wanted.next = now + RENAME_ASK_INTERVAL;
+        self.wanted_name = Some(wanted);
     }
 }
 

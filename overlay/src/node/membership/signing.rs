@@ -22,13 +22,13 @@ impl Membership {
         self.must_be_admin()?;
         self.must_know_the_time(context.unix_s)?;
         let selected = self.select(selector, context.naming)?;
-        let wish = self.ipv4_wish(address)?;
+        let requested = self.requested_ipv4(address)?;
         let no_such = || CommandError::NoSuchNode(selector.to_owned());
         let old = self.members.chain(&selected.node).ok_or_else(no_such)?.claims().clone();
-        if old.ipv4.addr() == wish {
+        if old.ipv4.addr() == requested {
             return Ok(selected);
         }
-        let address = self.free_address(Some(wish), None)?;
+        let address = self.free_address(Some(requested), None)?;
         self.reissue(&old, old.name.clone(), address, context)?;
         Ok(selected)
     }

@@ -1,7 +1,7 @@
 //! Which nodes are members, and whether this one still is.
 
 use super::{Context, Membership, MembershipOutput};
-use crate::limits::{CONTRADICTION_PAUSE, DUPLICATE_TOLD};
+use crate::limits::{CONTRADICTION_PAUSE, DUPLICATE_REPORT_TIME};
 use crate::node::CommandError;
 use crate::state::StateFile;
 use std::net::IpAddr;
@@ -68,7 +68,7 @@ impl Membership {
         self.push(MembershipOutput::RoutesChanged);
         let is_revoked = self.members.is_revoked_itself(self.members.own().claims());
         if std::mem::replace(&mut self.is_revoked, is_revoked) != is_revoked {
-            self.push(MembershipOutput::StandingChanged);
+            self.push(MembershipOutput::RevocationChanged);
         }
     }
 
@@ -80,8 +80,8 @@ impl Membership {
         let chain = self.members.own().clone();
         let key = Key { kind: Kind::Member, owner: chain.claims().node, name: String::new() };
         let content = Content::Member { chain, candidates: context.candidates.to_vec() };
-        let says_the_same = |record: &Record| record.content(&self.members.id()).as_ref() == Ok(&content);
-        if context.registry.get(&key).is_some_and(says_the_same) {
+        let is_equivalent = |record: &Record| record.content(&self.members.id()).as_ref() == Ok(&content);
+        if context.registry.get(&key).is_some_and(is_equivalent) {
             return;
         }
         // Two machines with the same keys overwrite each other's record for as long as both run.
@@ -99,7 +99,7 @@ impl Membership {
 
     /// Whether another machine has recently been running with our keys.
     pub(in crate::node) fn has_duplicate(&self, now: Instant) -> bool {
-        self.duplicate.is_some_and(|at| now < at + DUPLICATE_TOLD)
+        self.duplicate.is_some_and(|at| now < at + DUPLICATE_REPORT_TIME)
     }
 
     /// Adopts new credentials for this node, with another address, name or expiry date.

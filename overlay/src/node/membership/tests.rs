@@ -238,7 +238,7 @@ fn after_a_revocation_a_new_secret_is_used_as_soon_as_it_is_on_disk() {
             MembershipOutput::SecretsChanged,
             MembershipOutput::Event(Event::Epoch(2)),
             MembershipOutput::Put { .. },
-            MembershipOutput::Continue(Step::TellSecret),
+            MembershipOutput::Continue(Step::BroadcastSecret),
         ]
     ));
     assert_eq!(bench.epoch(), 2);
@@ -272,7 +272,7 @@ fn a_revoked_node_is_reinstated_when_the_admin_that_revoked_it_is_revoked() {
     let mut member = Bench::member_of(&mut founder, "b");
     let (admin, node) = (founder.identity.node(), member.identity.node());
     let is_news = |outputs: Vec<MembershipOutput>| {
-        matches!(outputs[..], [MembershipOutput::RoutesChanged, MembershipOutput::StandingChanged])
+        matches!(outputs[..], [MembershipOutput::RoutesChanged, MembershipOutput::RevocationChanged])
     };
     member.membership.handle_revocation(node, admin, false);
     assert!(is_news(member.outputs()) && member.membership.is_revoked());

@@ -38,7 +38,7 @@ pub(super) struct Attestations {
 }
 
 impl Attestations {
-    fn look_at(&mut self, at: Instant) {
+    fn refresh_attestation(&mut self, at: Instant) {
         self.next = Some(self.next.map_or(at, |next| next.min(at)));
     }
 
@@ -56,7 +56,7 @@ impl Naming {
     /// Schedules a review, because claims, attestations or members have changed.
     pub(super) fn names_changed(&mut self, around: NamingContext<'_>, now: Instant) {
         if around.is_admin() {
-            self.attestations.look_at(now + ATTEST_PAUSE);
+            self.attestations.refresh_attestation(now + ATTEST_PAUSE);
         }
     }
 
@@ -72,7 +72,7 @@ impl Naming {
     pub(super) fn handle_own_attestation(&mut self, key: &Key, around: NamingContext<'_>, now: Instant) {
         if let (true, Ok(name)) = (around.is_admin(), key.name.parse()) {
             self.attestations.told.insert(name);
-            self.attestations.look_at(now);
+            self.attestations.refresh_attestation(now);
         }
     }
 
@@ -87,7 +87,7 @@ impl Naming {
         }
         let patience = self.started + ATTESTATION_PATIENCE;
         if !self.attestations.has_met && now < patience {
-            return self.attestations.look_at(patience);
+            return self.attestations.refresh_attestation(patience);
         }
         // If records never stop changing, a connected peer is enough.
         self.attestations.has_met |= !around.peers.is_alone();
@@ -115,7 +115,7 @@ impl Naming {
                 let over = (since + ATTESTATION_GRACE).max(self.started + ATTESTATION_PATIENCE);
                 if now < over {
                     self.attestations.lapsed.insert(name.clone(), since);
-                    self.attestations.look_at(over);
+                    self.attestations.refresh_attestation(over);
                 }
                 now >= over
             };
@@ -142,7 +142,7 @@ impl Naming {
             let since =
                 before.get(&name).filter(|(holder, _)| *holder == node).map_or(now, |(_, since)| *since);
             // Review again when the attestation is due. If it is due already but there was no room, review soon.
-            self.attestations.look_at((since + patience).max(now + ATTEST_PAUSE));
+            self.attestations.refresh_attestation((since + patience).max(now + ATTEST_PAUSE));
             if now >= since + patience && due.len() < ATTEST_AT_ONCE {
                 due.push((name, node));
             } else {

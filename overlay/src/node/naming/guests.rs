@@ -57,8 +57,8 @@ impl Naming {
         if let Some(guest) = self.hosting.own.values().find(|guest| guest.key == key) {
             return Err(CommandError::GuestKeyTaken(guest.name.clone()));
         }
-        let wish = address.map(|address| self.guest_wish(address, around)).transpose()?;
-        self.hosting.own.insert(position, Guest { name, key, ipv4: wish.map(u32::from) });
+        let requested = address.map(|address| self.guest_wish(address, around)).transpose()?;
+        self.hosting.own.insert(position, Guest { name, key, ipv4: requested.map(u32::from) });
         self.guests_changed(around);
         Ok(())
     }
@@ -119,11 +119,11 @@ impl Naming {
         self.outdate_routes();
         self.outputs.push_back(NamingOutput::Write(StateFile::Guests));
         self.outputs.push_back(NamingOutput::Guests(self.hosted_guests(around)));
-        self.tell_of_guests(around);
+        self.publish_guest_records(around);
     }
 
     /// Publishes records for new and changed guests, and withdraws those of removed ones.
-    pub(in crate::node) fn tell_of_guests(&mut self, around: NamingContext<'_>) {
+    pub(in crate::node) fn publish_guest_records(&mut self, around: NamingContext<'_>) {
         if around.is_revoked {
             return;
         }
@@ -158,19 +158,19 @@ impl Naming {
 
     /// Checks the address that is requested for a guest. An admin may still have to grant it.
     fn guest_wish(&self, address: IpAddr, around: NamingContext<'_>) -> Result<Ipv4Addr, CommandError> {
-        let IpAddr::V4(wish) = address else {
+        let IpAddr::V4(requested) = address else {
             return Err(CommandError::Ipv6(address, around.members.range()));
         };
         let claims = around.own();
-        let is_taken = self.hosting.own.values().any(|guest| guest.address() == Some(wish));
-        if is_given(claims, &wish) && !is_taken && routing::range::is_host(claims.ipv4, wish) {
-            return Ok(wish);
+        let is_taken = self.hosting.own.values().any(|guest| guest.address() == Some(requested));
+        if is_given(claims, &requested) && !is_taken && routing::range::is_host(claims.ipv4, requested) {
+            return Ok(requested);
         }
-        Ok(allocate_ipv4(around.members.range(), &around.taken(), Some(wish))?)
+        Ok(allocate_ipv4(around.members.range(), &around.taken(), Some(requested))?)
     }
 
     /// Finds hosts that need addresses, after a change of guests or credentials.
-    pub(in crate::node) fn look_at_hosts(&mut self, around: NamingContext<'_>, now: Instant) {
+    pub(in crate::node) fn refresh_guest_hosts(&mut self, around: NamingContext<'_>, now: Instant) {
         self.outdate_routes();
         if !around.is_admin() {
             self.hosting.looks.clear();
@@ -200,10 +200,10 @@ impl Naming {
         let mut taken = around.taken();
         let wishes: Vec<Ipv4Addr> = self.wishes(&claims).collect();
         let mut given: Vec<Ipv4Net> = vec![];
-        for wish in wishes {
-            if !taken.holds(&wish) && routing::range::is_host(claims.ipv4, wish) {
-                given.push(wish.into());
-                taken.blocks.push(wish.into());
+        for requested in wishes {
+            if !taken.holds(&requested) && routing::range::is_host(claims.ipv4, requested) {
+                given.push(requested.into());
+                taken.blocks.push(requested.into());
             }
         }
         let own: Vec<Ipv4Net> = claims.guest_blocks().chain(given.iter().copied()).collect();
@@ -220,13 +220,13 @@ impl Naming {
     fn wants_block(&self, host: &NodeId, around: NamingContext<'_>) -> bool {
         let Some(claims) = around.credentials(host) else { return false };
         let taken = around.taken();
-        self.lacks_addresses(claims) || self.wishes(claims).any(|wish| !taken.holds(&wish))
+        self.lacks_addresses(claims) || self.wishes(claims).any(|requested| !taken.holds(&requested))
     }
 
     /// Addresses that a host's guests request, but that the host may not give yet.
     fn wishes<'a>(&'a self, claims: &'a Claims) -> impl Iterator<Item = Ipv4Addr> + 'a {
         let wishes = self.guests.of_host(&claims.node).filter_map(|(_, guest)| guest.ipv4);
-        wishes.filter(|wish| claims.ipv4.contains(wish) && !is_given(claims, wish))
+        wishes.filter(|requested| claims.ipv4.contains(requested) && !is_given(claims, requested))
     }
 
     /// Whether a host has more guests without an address than free addresses.

@@ -30,7 +30,7 @@ pub(super) struct PublishedServices {
     pub(super) offered: BTreeMap<(Name, Option<Version>), PublishedService>,
     /// Names that we claim, with the claim's content and renewal time.
     claimed: BTreeMap<Name, Claimed>,
-    standings: BTreeMap<Name, NameStatus>,
+    name_statuses: BTreeMap<Name, NameStatus>,
     /// When to review all names again.
     next: Option<Instant>,
     has_looked_around: bool,
@@ -61,7 +61,7 @@ impl PublishedServices {
             next: (!publications.is_empty()).then_some(now),
             offered: publications.into_iter().map(offered).collect(),
             claimed: BTreeMap::new(),
-            standings: BTreeMap::new(),
+            name_statuses: BTreeMap::new(),
             has_looked_around: false,
         }
     }
@@ -79,7 +79,7 @@ impl PublishedServices {
     }
 
     /// Renews all records, because a peer still had an outdated one of ours.
-    pub(super) fn handle_own_word(&mut self, now: Instant) {
+    pub(super) fn handle_own_rendezvous(&mut self, now: Instant) {
         self.offered.values_mut().for_each(|offered| offered.renewal = None);
         self.claimed.values_mut().for_each(|claimed| claimed.renewal = now);
         self.handle_change(now);
@@ -112,12 +112,12 @@ impl PublishedServices {
 impl Naming {
     /// Status of a service name that we publish under.
     pub(in crate::node) fn standing(&self, name: &Name) -> NameStatus {
-        self.publishing.standings.get(name).copied().unwrap_or(NameStatus::Waiting)
+        self.publishing.name_statuses.get(name).copied().unwrap_or(NameStatus::Waiting)
     }
 
     /// Status of all service names that we publish under.
-    pub(in crate::node) fn standings(&self) -> impl Iterator<Item = (&Name, NameStatus)> {
-        self.publishing.standings.iter().map(|(name, standing)| (name, *standing))
+    pub(in crate::node) fn name_statuses(&self) -> impl Iterator<Item = (&Name, NameStatus)> {
+        self.publishing.name_statuses.iter().map(|(name, standing)| (name, *standing))
     }
 
     /// Schedules reviews and a new zone, because claims, instances or members have changed, ours or others'.
@@ -155,7 +155,7 @@ impl Naming {
     }
 
     /// The ownership of a name, from this node's point of view.
-    pub(super) fn standing_of(&self, name: &Name, around: NamingContext<'_>) -> NameStatus {
+    pub(super) fn name_status_of(&self, name: &Name, around: NamingContext<'_>) -> NameStatus {
         if let Some(node) = self.named_node(name, around.members) {
             return NameStatus::NodeName(node);
         }
@@ -186,7 +186,7 @@ impl Naming {
         now: Instant,
     ) {
         let is_offered = self.publishing.offers_under(&name);
-        let status = self.standing_of(&name, around);
+        let status = self.name_status_of(&name, around);
         let claims = match status {
             NameStatus::Waiting => is_offered && self.publishing.has_looked_around && facts.may_judge(&name),
             NameStatus::Held => is_offered || self.others_publish_under(&name, around),
@@ -220,11 +220,11 @@ impl Naming {
         now: Instant,
     ) {
         if !self.publishing.offers_under(name) {
-            self.publishing.standings.remove(name);
+            self.publishing.name_statuses.remove(name);
             return;
         }
-        let standing = status.unwrap_or_else(|| self.standing_of(name, around));
-        self.note_standing(name, standing, around);
+        let standing = status.unwrap_or_else(|| self.name_status_of(name, around));
+        self.note_name_status(name, standing, around);
         if status.is_none_or(|status| matches!(status, NameStatus::Shared(_))) {
             self.renew_instances(name, around, random, now);
         } else {
@@ -232,8 +232,8 @@ impl Naming {
         }
     }
 
-    fn note_standing(&mut self, name: &Name, standing: NameStatus, around: NamingContext<'_>) {
-        let before = self.publishing.standings.insert(name.clone(), standing);
+    fn note_name_status(&mut self, name: &Name, standing: NameStatus, around: NamingContext<'_>) {
+        let before = self.publishing.name_statuses.insert(name.clone(), standing);
         match (before, standing) {
             (before, now) if before == Some(now) => {}
             (Some(NameStatus::Taken(_) | NameStatus::NodeName(_)), NameStatus::Held) => {

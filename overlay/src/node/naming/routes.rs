@@ -176,8 +176,8 @@ impl Naming {
         let node = around.own().node;
         let key = Key { kind: Kind::Routes, owner: node, name: String::new() };
         let content = Content::Routes { node, offers: self.subnets.own.clone() };
-        let says_the_same = |record: &Record| record.content(&around.members.id()).as_ref() == Ok(&content);
-        let is_said = around.registry.get(&key).map_or(self.subnets.own.is_empty(), says_the_same);
+        let is_equivalent = |record: &Record| record.content(&around.members.id()).as_ref() == Ok(&content);
+        let is_said = around.registry.get(&key).map_or(self.subnets.own.is_empty(), is_equivalent);
         if !is_said && !around.is_revoked {
             self.publish_record(content, key, 0);
         }

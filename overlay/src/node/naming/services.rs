@@ -193,7 +193,7 @@ impl Naming {
         if self.holding(name, around.members).is_some_and(|holding| holding.is_guest) {
             return Err(PublishError::GuestName(name.clone()));
         }
-        match self.standing_of(name, around) {
+        match self.name_status_of(name, around) {
             NameStatus::Taken(holder) if !self.services.is_claimed_by(name, &own) => {
                 Err(PublishError::Taken { name: name.clone(), holder: around.members.name_of(&holder) })
             }

@@ -89,7 +89,7 @@ impl Naming {
             Some(Step::ExitBudgets) => self.exit_budgets.handle_timeout(now),
             Some(Step::Grants) => self.begin_grants(now),
             Some(Step::Grant(host)) => self.grant(host, around, now),
-            Some(Step::Hosts) => self.look_at_hosts(around, now),
+            Some(Step::Hosts) => self.refresh_guest_hosts(around, now),
             None => {}
         }
         !self.steps.is_empty()

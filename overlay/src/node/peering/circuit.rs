@@ -102,7 +102,7 @@ impl Peering {
 
     /// Opens a circuit to a peer whose paths are missing or suspect, unless another circuit can be used or is being
     /// opened.
-    pub(super) fn seek_circuit(&mut self, node: NodeId, context: &mut Context<'_>, now: Instant) {
+    pub(super) fn ensure_circuit(&mut self, node: NodeId, context: &mut Context<'_>, now: Instant) {
         self.give_up_vain_circuit(node, now);
         let Some(peer) = self.peers.get(&node) else { return };
         let is_needed = peer.is_missing() || peer.paths.is_overdue();
@@ -298,7 +298,7 @@ impl Peering {
                 self.circuit_opened(peer, label, now);
             }
             Some(Circuit::Relayed(transit)) if transit.from == from => {
-                self.transit_opened(label, forward, context, now)
+                self.relayed_circuit_opened(label, forward, context, now)
             }
             Some(_) => self.count_drop(DropReason::Control),
             None => {
@@ -349,7 +349,7 @@ impl Peering {
                 self.note_circuit_failure(&end, reason, now);
                 self.end_is_gone(end.peer, label, now);
             }
-            Some(Circuit::Relayed(transit)) => self.transit_is_gone(&transit, reason),
+            Some(Circuit::Relayed(transit)) => self.relayed_circuit_is_gone(&transit, reason),
             None => {}
         }
     }
@@ -402,7 +402,7 @@ impl Peering {
         if self.peers.straight_remote(&neighbour).is_some() {
             return;
         }
-        self.forget_witness(&neighbour);
+        self.forget_observer(&neighbour);
         let by = |(label, circuit): (u64, &Circuit)| match circuit {
             Circuit::End(end) => (end.hop == neighbour).then_some((label, true)),
             Circuit::Relayed(transit) => (transit.from == neighbour).then_some((label, false)),
@@ -412,7 +412,7 @@ impl Peering {
             if is_end {
                 self.close_circuit(label, CircuitEnd::Unreachable, now);
             } else if let Some(Circuit::Relayed(transit)) = self.circuits.table.remove(label) {
-                self.transit_is_gone(&transit, CircuitEnd::Unreachable);
+                self.relayed_circuit_is_gone(&transit, CircuitEnd::Unreachable);
             }
         }
     }
@@ -430,12 +430,18 @@ impl Peering {
             self.links.routes = None;
             self.close_circuit(label, CircuitEnd::Done, now);
         }
-        self.run_transit_timers(now);
+        self.run_relayed_circuit_timers(now);
     }
 
     /// When an unanswered `CircuitOpen` expires, or relayed circuits need attention.
     pub(super) fn circuit_deadline(&self) -> Option<Instant> {
-        self.circuits.opening.first().map(|(late, _)| *late).into_iter().chain(self.transit_deadline()).min()
+        self.circuits
+            .opening
+            .first()
+            .map(|(late, _)| *late)
+            .into_iter()
+            .chain(self.relayed_circuit_deadline())
+            .min()
     }
 
     /// Whether a node may send from this remote. On a circuit, only the peer at the other end may.

@@ -139,9 +139,9 @@ impl Peering {
         let nearest = |half: Shard, count| {
             let in_half =
                 self.peers.values().filter(|peer| half.covers(context.directory.position_of(&peer.node)));
-            let mut mates: Vec<_> = in_half.map(place).collect();
-            mates.sort_unstable();
-            mates.into_iter().take(count).map(|(.., node)| node).collect::<Vec<_>>()
+            let mut replicas: Vec<_> = in_half.map(place).collect();
+            replicas.sort_unstable();
+            replicas.into_iter().take(count).map(|(.., node)| node).collect::<Vec<_>>()
         };
         [nearest(near_half, REPLICAS_KEPT), nearest(near_half.sibling(), REPLICAS_KEPT)].concat()
     }

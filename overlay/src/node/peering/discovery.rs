@@ -26,7 +26,7 @@ mod rendezvous;
 pub use dht::{DhtEvent, DhtRequest, DhtState};
 
 use super::{Context, Peering};
-use crate::address_record_limiter::AddressRecordGate;
+use crate::address_record_limiter::AddressRecordLimiter;
 use crate::drops::DropReason;
 use crate::limits::{
     ADDRESS_ONLY_PEER_LIFE, ADDRESS_ONLY_PEERS_MAX, ADDRESS_RECORD_URGENT_PAUSE, ADDRESS_RECORD_URGENT_RETRY,
@@ -42,7 +42,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use wire::address_record::{ADDRESS_RECORD_CANDIDATES_MAX, AddressRecord, AddressRecordBody, SealKey};
-use wire::datagram::{AddressRecordMessage, AddressRecordStage, write_hint};
+use wire::datagram::{AddressRecordMessage, AddressRecordStage, write_address_record};
 use wire::{Candidate, NodeId};
 
 /// Delays between the first beacons after a start or a change of addresses: interfaces are not ready at once.
@@ -86,7 +86,7 @@ pub(super) struct Discovery {
     carriers: Carriers,
     /// In the order of the network secrets that they are derived from.
     lan_keys: Vec<SealKey>,
-    pub(super) gate: Arc<AddressRecordGate>,
+    pub(super) gate: Arc<AddressRecordLimiter>,
     heard: BTreeMap<NodeId, Heard>,
     /// Peers that are known only from an address record, and their deadline to prove membership.
     strangers: BTreeMap<NodeId, Instant>,
@@ -112,7 +112,7 @@ impl Discovery {
         Self {
             carriers: Carriers::default(),
             lan_keys: secrets.all().map(SealKey::lan).collect(),
-            gate: Arc::new(AddressRecordGate::new(secrets)),
+            gate: Arc::new(AddressRecordLimiter::new(secrets)),
             heard: BTreeMap::new(),
             strangers: BTreeMap::new(),
             rate_limiter: RateLimiter::new(now),
@@ -128,7 +128,7 @@ impl Discovery {
 impl Peering {
     /// Applies a change of the network secret. We seal our records under the new secret and still accept those under
     /// earlier ones.
-    pub(super) fn change_hint_keys(&mut self, context: &Context<'_>) {
+    pub(super) fn change_address_record_keys(&mut self, context: &Context<'_>) {
         let secrets = context.secrets();
         self.discovery.lan_keys = secrets.all().map(SealKey::lan).collect();
         let who = secrets.all().map(SealKey::who).collect();
@@ -183,7 +183,13 @@ impl Peering {
         }
         match AddressRecord::open(&key, &context.members().id(), message.sealed) {
             Ok(address_record) => {
-                self.take_hint(&address_record, AddressRecordSource::Lan, Some(from), context, now);
+                self.apply_address_record(
+                    &address_record,
+                    AddressRecordSource::Lan,
+                    Some(from),
+                    context,
+                    now,
+                );
             }
             Err(_) => self.count_drop(DropReason::AddressRecord),
         }
@@ -191,7 +197,7 @@ impl Peering {
 
     /// Handles an address record that has been opened. If its node is not connected, we try its addresses. `from` is
     /// the sender's address, if the node may be reached there.
-    pub(in crate::node) fn take_hint(
+    pub(in crate::node) fn apply_address_record(
         &mut self,
         address_record: &AddressRecord,
         source: AddressRecordSource,
@@ -216,7 +222,7 @@ impl Peering {
         if is_old || noise_key.is_some_and(|key| key != body.noise_key) {
             return self.count_drop(DropReason::AddressRecord);
         }
-        if known.is_none() && !self.take_in_stranger(body, noise_key.is_some(), context, now) {
+        if known.is_none() && !self.add_discovered_peer(body, noise_key.is_some(), context, now) {
             return self.count_drop(DropReason::AddressRecord);
         }
         let candidates = advertised_candidates(body, source, from, context);
@@ -250,7 +256,7 @@ impl Peering {
     }
 
     /// Adds a peer that is known only from an address record. Returns whether the peer exists now.
-    fn take_in_stranger(
+    fn add_discovered_peer(
         &mut self,
         body: &AddressRecordBody,
         is_member: bool,
@@ -268,7 +274,7 @@ impl Peering {
     }
 
     /// Our own address record. If `is_near`, it starts with our local addresses.
-    fn own_hint(&self, is_near: bool, context: &Context<'_>, now: Instant) -> AddressRecord {
+    fn own_address_record(&self, is_near: bool, context: &Context<'_>, now: Instant) -> AddressRecord {
         let mut candidates: Vec<Candidate> = vec![];
         let local = self
             .reachability
@@ -303,8 +309,8 @@ impl Peering {
     /// Does what is due. It must run before the handshake timers, because it brings initiations forward.
     pub(super) fn run_discovery(&mut self, context: &mut Context<'_>, now: Instant) {
         self.discovery.gate.make_room();
-        self.forget_strangers(context, now);
-        self.hurry_hinted(now);
+        self.forget_discovered_peers(context, now);
+        self.retry_discovered(now);
         if context.membership.is_revoked() {
             return;
         }
@@ -316,12 +322,12 @@ impl Peering {
     }
 
     fn beacon(&mut self, context: &mut Context<'_>, now: Instant) {
-        let address_record = self.own_hint(true, context, now);
+        let address_record = self.own_address_record(true, context, now);
         // Without an address we cannot be dialled. When we get one, beacons start again.
         if !address_record.body().candidates.is_empty() {
             let key = SealKey::lan(context.secrets().current());
             let sealed = address_record.seal(&key, context.random.bytes());
-            self.emit(Output::Beacon(write_hint(AddressRecordStage::Beacon, key.mark(), &sealed)));
+            self.emit(Output::Beacon(write_address_record(AddressRecordStage::Beacon, key.mark(), &sealed)));
         }
         let beacons = &mut self.discovery.beacons;
         let burst = BEACON_BURST.get(beacons.count).copied();
@@ -331,7 +337,7 @@ impl Peering {
         beacons.next = Some((now + context.random.jitter(soon), now + context.random.jitter(late)));
     }
 
-    fn forget_strangers(&mut self, context: &Context<'_>, now: Instant) {
+    fn forget_discovered_peers(&mut self, context: &Context<'_>, now: Instant) {
         let members = context.members();
         self.discovery.strangers.retain(|node, _| members.chain(node).is_none());
         let is_over = |(node, until): (&NodeId, &Instant)| (now >= *until).then_some(*node);
@@ -346,7 +352,7 @@ impl Peering {
 
     /// Sends initiations at short intervals to nodes with a recent address record: two NATs open for each other only if
     /// both ends send at the same time.
-    fn hurry_hinted(&mut self, now: Instant) {
+    fn retry_discovered(&mut self, now: Instant) {
         for (node, heard) in &self.discovery.heard {
             let is_urgent = heard.urgent_since.is_some_and(|since| now < since + ADDRESS_RECORD_URGENT_TIME);
             let is_apart = self.peers.get(node).is_some_and(Peer::is_missing);

@@ -24,7 +24,7 @@ impl Peering {
         peer.refusal = None;
         peer.paths.handle_handshake(remote, now);
         if !is_rekey {
-            self.tell_observed(|_, transit| transit.from == node, context, now);
+            self.report_observed(|_, transit| transit.from == node, context, now);
             self.links_changed(now);
         }
         let path = (!is_rekey).then_some(remote);
@@ -54,7 +54,7 @@ impl Peering {
         }
         session.confirm();
         let peer = self.peers.get_mut(&node)?;
-        peer.shared.roam_told.store(false, Relaxed);
+        peer.shared.roaming_reported.store(false, Relaxed);
         if peer.sessions.confirm(index, self.own < node) {
             peer.attempts.drain(..).for_each(|attempt| self.indices.free(attempt.local_index));
             self.established(node, remote, context, now);

@@ -70,7 +70,7 @@ impl Peering {
     pub(in crate::node) fn handle_secrets(&mut self, context: &Context<'_>) {
         let keys = Mac1Keys::new(context.secrets(), &context.identity.noise_key());
         self.handshakes.mac1_keys = Arc::new(keys);
-        self.change_hint_keys(context);
+        self.change_address_record_keys(context);
         self.push(PeeringOutput::TablesChanged);
     }
 

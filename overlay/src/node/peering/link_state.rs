@@ -3,7 +3,7 @@
 use super::{Context, Peering, PeeringOutput};
 use crate::limits::{
     CIRCUIT_RETRY, LINK_DETAILS_PAUSE, LINK_STATE_DELAY, LINK_STATE_INTERVAL, LINK_STATE_INTERVAL_ALONE,
-    LINK_STATE_PAUSE, LINK_STATE_PAUSE_MAX, LINK_STATE_REST, LINKS_TOLD_MAX, ROUTES_LIFE,
+    LINK_STATE_PAUSE, LINK_STATE_PAUSE_MAX, LINK_STATE_REST, LINKS_ADVERTISED_MAX, ROUTES_LIFE,
 };
 use crate::peer::Peer;
 use nat::{Route, Topology, prefix_of};
@@ -111,11 +111,11 @@ impl Peering {
         if now >= self.links.next {
             let is_alone = self.peers.is_alone();
             self.links.next = now + if is_alone { LINK_STATE_INTERVAL_ALONE } else { LINK_STATE_INTERVAL };
-            self.tell_links(context, now);
+            self.advertise_links(context, now);
         }
     }
 
-    fn tell_links(&mut self, context: &Context<'_>, now: Instant) {
+    fn advertise_links(&mut self, context: &Context<'_>, now: Instant) {
         if context.membership.is_revoked() {
             return;
         }
@@ -133,7 +133,7 @@ impl Peering {
         let is_recent = now < self.links.last + LINK_DETAILS_PAUSE;
         let is_no_news = |told: &LinkState| {
             if differs_only_in_time(told, &state) {
-                is_recent || says_the_same(told, &state)
+                is_recent || is_equivalent(told, &state)
             } else {
                 is_recent && !self.is_full_mesh() && leads_there_still(told, &state)
             }
@@ -161,7 +161,7 @@ impl Peering {
             node: prefix_of(node),
             round_trip_ms: u16::try_from(*ms).unwrap_or(u16::MAX),
         };
-        let mut links: Vec<Link> = links.iter().take(LINKS_TOLD_MAX).map(link).collect();
+        let mut links: Vec<Link> = links.iter().take(LINKS_ADVERTISED_MAX).map(link).collect();
         links.sort_unstable();
         LinkState {
             is_hop: self.hop.params.enabled,
@@ -195,7 +195,7 @@ fn leads_there_still(told: &LinkState, now: &LinkState) -> bool {
 }
 
 /// Whether the round trips of the same links are roughly unchanged.
-fn says_the_same(told: &LinkState, now: &LinkState) -> bool {
+fn is_equivalent(told: &LinkState, now: &LinkState) -> bool {
     let near = |(a, b): (&Link, &Link)| {
         let difference = a.round_trip_ms.abs_diff(b.round_trip_ms);
         difference <= 10 || difference <= a.round_trip_ms / 2

@@ -266,7 +266,7 @@ impl Peering {
     }
 
     /// Forgets the reports of a node that we no longer have a direct path to.
-    pub(super) fn forget_witness(&mut self, node: &NodeId) {
+    pub(super) fn forget_observer(&mut self, node: &NodeId) {
         self.reachability.last_asked.remove(node);
         self.reachability.other_ports.remove(node);
         self.reachability.told.remove(node);

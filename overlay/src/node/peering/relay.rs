@@ -7,7 +7,7 @@ use super::circuit::{Circuit, Wanted};
 use super::{Context, Peering, PeeringOutput};
 use crate::drops::DropReason;
 use crate::forwarding::{Budget, Forward, Relayed};
-use crate::limits::{BUDGET_INTERVAL, LABELS_MAX, TRANSIT_IDLE_TIME, TRANSITS_PER_NEIGHBOUR_MAX};
+use crate::limits::{BUDGET_INTERVAL, LABELS_MAX, RELAY_IDLE_TIME, TRANSITS_PER_NEIGHBOUR_MAX};
 use crate::node::budgets::Budgets;
 use nat::is_private;
 use std::sync::Arc;
@@ -149,7 +149,13 @@ impl Peering {
     }
 
     /// The next node has sent its label for the circuit, so send ours to the previous node.
-    pub(super) fn transit_opened(&mut self, here: u64, forward: u64, context: &Context<'_>, now: Instant) {
+    pub(super) fn relayed_circuit_opened(
+        &mut self,
+        here: u64,
+        forward: u64,
+        context: &Context<'_>,
+        now: Instant,
+    ) {
         let Some(Circuit::Relayed(RelayedCircuit { next: before, forward: Some(back), twin, .. })) =
             self.circuits.table.get(here)
         else {
@@ -162,12 +168,12 @@ impl Peering {
         // The workers must know the label before a datagram can arrive with it.
         self.push(PeeringOutput::PublishTables);
         self.send(&before, &Message::CircuitOpened { label: back, forward: there }, None);
-        self.tell_observed(|label, _| [here, there].contains(&label), context, now);
+        self.report_observed(|label, _| [here, there].contains(&label), context, now);
     }
 
     /// Tells the far ends of circuits through us at which address we see the near ends. The far end then does not have
     /// to trust the near end's own claim.
-    pub(super) fn tell_observed(
+    pub(super) fn report_observed(
         &mut self,
         is_wanted: impl Fn(u64, &RelayedCircuit) -> bool,
         context: &Context<'_>,
@@ -219,7 +225,7 @@ impl Peering {
     }
 
     /// One direction of a circuit was closed, so close the other one.
-    pub(super) fn transit_is_gone(&mut self, transit: &RelayedCircuit, reason: CircuitEnd) {
+    pub(super) fn relayed_circuit_is_gone(&mut self, transit: &RelayedCircuit, reason: CircuitEnd) {
         self.circuits.table.remove(transit.twin);
         self.push(PeeringOutput::TablesChanged);
         if let Some(label) = transit.forward {
@@ -236,7 +242,7 @@ impl Peering {
         }
     }
 
-    pub(super) fn run_transit_timers(&mut self, now: Instant) {
+    pub(super) fn run_relayed_circuit_timers(&mut self, now: Instant) {
         if self.hop.next_refill.is_some_and(|at| now >= at) {
             self.hop.budgets.refill(Budget::refill);
             // Idle budgets are full, so the next datagrams can pass without a refill.
@@ -245,7 +251,7 @@ impl Peering {
         if now < self.hop.next_look {
             return;
         }
-        self.hop.next_look = now + TRANSIT_IDLE_TIME / 4;
+        self.hop.next_look = now + RELAY_IDLE_TIME / 4;
         self.close_idle_transits(now);
     }
 
@@ -265,7 +271,7 @@ impl Peering {
                 Some(Circuit::Relayed(other)) => other.last_used,
                 Some(Circuit::End(_)) | None => last_used,
             };
-            if now >= last_used.max(other) + TRANSIT_IDLE_TIME {
+            if now >= last_used.max(other) + RELAY_IDLE_TIME {
                 idle.push(label);
             }
         }
@@ -279,7 +285,7 @@ impl Peering {
                     let reason = CircuitEnd::Done;
                     self.send(&transit.from, &Message::CircuitClosed { label, reason }, None);
                 }
-                self.transit_is_gone(&transit, CircuitEnd::Done);
+                self.relayed_circuit_is_gone(&transit, CircuitEnd::Done);
             }
         }
         let used: std::collections::BTreeSet<NodeId> = self.transits().map(|transit| transit.from).collect();
@@ -293,13 +299,13 @@ impl Peering {
         })
     }
 
-    pub(super) fn transit_deadline(&self) -> Option<Instant> {
+    pub(super) fn relayed_circuit_deadline(&self) -> Option<Instant> {
         let look = self.transits().next().is_some().then_some(self.hop.next_look);
         look.into_iter().chain(self.hop.next_refill).min()
     }
 
     /// Number of circuits through us.
-    pub(in crate::node) fn carried_circuits(&self) -> usize {
+    pub(in crate::node) fn relayed_circuits(&self) -> usize {
         self.transits().count() / 2
     }
 }

@@ -113,7 +113,7 @@ impl Peering {
             Some(Step::Connect(node)) => {
                 self.run_path_mtu(node, now);
                 self.run_handshake_timers(node, context, now);
-                self.seek_circuit(node, context, now);
+                self.ensure_circuit(node, context, now);
                 self.run_punching(node, context, now);
             }
             Some(Step::PunchSockets) => self.run_closing(now),
@@ -185,7 +185,7 @@ impl Peering {
         if let Some(hop) = hop.filter(|hop| !hop.paths.awaits_answer()) {
             hop.paths.handle_local_change(now);
         }
-        self.seek_circuit(node, context, now);
+        self.ensure_circuit(node, context, now);
         self.push(PeeringOutput::Suspect(node));
     }
 
@@ -207,7 +207,7 @@ impl Peering {
     pub(super) fn path_moved(&mut self, node: NodeId, remote: Remote, context: &Context<'_>, now: Instant) {
         self.push(PeeringOutput::Moved(node, remote));
         self.close_circuits_by(node, now);
-        self.tell_observed(|_, transit| transit.from == node, context, now);
+        self.report_observed(|_, transit| transit.from == node, context, now);
         self.links_changed(now);
         self.publish_and_release(node);
     }

@@ -111,7 +111,7 @@ impl Peering {
     }
 
     /// Closes streams that no connected peer uses, including those that never authenticated.
-    fn look_at_accepted(&mut self, now: Instant) {
+    fn close_unused_streams(&mut self, now: Instant) {
         let peers = &self.peers;
         let serves = |stream| peers.connected().any(|peer| peer.paths.uses(stream));
         let due = self.dialling.accepted.iter_mut().filter(|(_, look)| now >= **look);
@@ -129,7 +129,7 @@ impl Peering {
     }
 
     pub(super) fn run_stream_timers(&mut self, context: &Context<'_>, now: Instant) {
-        self.look_at_accepted(now);
+        self.close_unused_streams(now);
         let is_reached = !self.peers.is_alone();
         if is_reached {
             self.dialling.alone_since = now;

@@ -122,7 +122,7 @@ fn a_hop_connects_machines_that_do_not_reach_each_other() {
         let Some(Remote::Circuit(label)) = world.peer(at, other).paths.primary() else { panic!("{at}") };
         assert_eq!(world.machines[at].peering.hops_of(label), [hop]);
     }
-    assert!(world.machines[1].peering.carried_circuits() > 0);
+    assert!(world.machines[1].peering.relayed_circuits() > 0);
     // The hop disappears.
     world.apart = vec![[0, 1], [1, 2], [0, 2]];
     world.run(120 * SECOND);

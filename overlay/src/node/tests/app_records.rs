@@ -314,8 +314,8 @@ fn find(lab: &mut Lab, at: usize, text: &str) -> Vec<(String, String)> {
 
 #[test]
 fn in_a_large_network_each_node_holds_a_part_and_finds_the_rest() {
-    let mut lab = share::machines();
-    let (machines, each) = (share::MACHINES, 10);
+    let mut lab = sharding::machines();
+    let (machines, each) = (sharding::MACHINES, 10);
     for (at, n) in (0..machines).flat_map(|at| (0..each).map(move |n| (at, n))) {
         let ttl_s = (n % 2 == 0).then_some(3600);
         put(&mut lab, at, &format!("hub/{at}/{n}"), "x", ttl_s).unwrap();

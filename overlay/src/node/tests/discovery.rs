@@ -10,7 +10,7 @@ use nat::Remote;
 use std::net::SocketAddr;
 use std::time::Duration;
 use wire::address_record::{AddressRecord, AddressRecordBody, SealKey};
-use wire::datagram::{ADDRESS_RECORD_LENGTH, ASK_LENGTH, AddressRecordStage, Datagram, write_hint};
+use wire::datagram::{ADDRESS_RECORD_LENGTH, ASK_LENGTH, AddressRecordStage, Datagram, write_address_record};
 use wire::rendezvous::{self, Slot};
 use wire::{Candidate, NoisePublicKey};
 
@@ -77,7 +77,7 @@ fn signed(lab: &Lab, body: &AddressRecordBody, identity: &Identity) -> AddressRe
 }
 
 fn take(lab: &mut Lab, at: usize, address_record: &AddressRecord, source: AddressRecordSource) {
-    lab.command(at, |node, now| node.take_hint(address_record, source, None, now));
+    lab.command(at, |node, now| node.apply_address_record(address_record, source, None, now));
 }
 
 /// Delivers another machine's address record with this address and creation time.
@@ -88,7 +88,7 @@ fn told(lab: &mut Lab, at: usize, of: usize, address: &str, unix_s: u64, source:
 
 fn beacon(lab: &Lab, address_record: &AddressRecord) -> Vec<u8> {
     let key = SealKey::lan(lab.machines[0].network().secrets.current());
-    write_hint(AddressRecordStage::Beacon, 1, &address_record.seal(&key, [7; 12]))
+    write_address_record(AddressRecordStage::Beacon, 1, &address_record.seal(&key, [7; 12]))
 }
 
 fn hear(lab: &mut Lab, at: usize, bytes: &[u8], from: &str) {
@@ -145,7 +145,7 @@ fn strangers_beacons_are_counted_and_forgotten() {
     let mut lab = scattered(&["b"]);
     let address_record = address_record(&lab, 1, &["192.0.2.101:7000"], 1);
     let other = SealKey::lan(&wire::NetworkSecret::new(1, [9; 32]));
-    let strange = write_hint(AddressRecordStage::Beacon, 1, &address_record.seal(&other, [7; 12]));
+    let strange = write_address_record(AddressRecordStage::Beacon, 1, &address_record.seal(&other, [7; 12]));
     for bytes in [&strange[..], b"", b"d1:ad2:id", &strange[..100]] {
         hear(&mut lab, 0, bytes, "192.0.2.99:41819");
     }
@@ -299,7 +299,7 @@ fn asks_are_answered_within_an_allowance_and_not_to_the_revoked() {
     lab.run(SECOND);
     let key = SealKey::who(lab.machines[0].network().secrets.current());
     let ask = address_record(&lab, 1, &["192.0.2.50:7000"], 1).seal_ask(&key, [7; 12]);
-    let bytes = write_hint(AddressRecordStage::Ask, 1, &ask);
+    let bytes = write_address_record(AddressRecordStage::Ask, 1, &ask);
     lab.sent.clear();
     lab.arrive(&Flight { from: lab.machines[1].remote, to: lab.machines[0].remote, bytes, ttl: None });
     assert_eq!(count(&lab, AddressRecordStage::Answer), 0);
@@ -312,8 +312,11 @@ fn answers_that_nobody_asked_for_end_at_the_gate() {
     let key = SealKey::who(lab.machines[0].network().secrets.current());
     let address_record = address_record(&lab, 1, &["192.0.2.50:7000"], 1);
     let beaconed = beacon(&lab, &address_record);
-    let answer =
-        write_hint(AddressRecordStage::Answer, 1, &address_record.seal(&key.answer_to(&[1; 12]), [7; 12]));
+    let answer = write_address_record(
+        AddressRecordStage::Answer,
+        1,
+        &address_record.seal(&key.answer_to(&[1; 12]), [7; 12]),
+    );
     for bytes in [answer, beaconed] {
         lab.arrive(&Flight { from: lab.machines[1].remote, to: lab.machines[0].remote, bytes, ttl: None });
     }
@@ -357,7 +360,7 @@ fn our_hint_is_left_when_it_changes_and_every_half_hour() {
         lab.machines[0].dht.iter().filter(is_put).count()
     };
     enter_dht(&mut lab);
-    let own = Slot::of_hint(
+    let own = Slot::of_address_record(
         lab.machines[0].network().secrets.current(),
         rendezvous::day(super::lab::UNIX_S),
         &lab.id(0),
@@ -411,7 +414,7 @@ fn what_others_write_into_a_slot_is_not_believed() {
     enter_dht(&mut lab);
     lab.run(8 * SECOND);
     let secret = lab.machines[0].network().secrets.current();
-    let slot = Slot::of_hint(secret, rendezvous::day(super::lab::UNIX_S), &lab.id(1));
+    let slot = Slot::of_address_record(secret, rendezvous::day(super::lab::UNIX_S), &lab.id(1));
     // Any member could write there: its own address record, or garbage.
     let foreign = address_record(&lab, 2, &["192.0.2.50:7000"], 1).seal(slot.seal_key(), [1; 12]);
     for bytes in [foreign, vec![], vec![7; 352]] {

@@ -40,11 +40,11 @@ fn is_enrolment(flight: &Flight) -> bool {
 }
 
 fn vouched(lab: &Lab, at: usize) -> usize {
-    lab.machines[at].node.membership.vouching_for().0
+    lab.machines[at].node.membership.relays_for().0
 }
 
 fn numbers(lab: &Lab, at: usize) -> Vec<u64> {
-    lab.machines[at].node.membership.vouching_for().1
+    lab.machines[at].node.membership.relays_for().1
 }
 
 /// The first enrolment datagram of a joiner at 198.51.100.`n`, whose invite has this MAC key.

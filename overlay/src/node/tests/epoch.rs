@@ -8,7 +8,7 @@ use std::time::Duration;
 use wire::control::Message;
 use wire::datagram::{AddressRecordStage, Datagram, write_initiation};
 use wire::epoch::EpochMessage;
-use wire::gate::GateKeys;
+use wire::gate::MacKeys;
 use wire::record::{Content, Epoch};
 use wire::{Commitment, Kind, NetworkSecret};
 
@@ -394,7 +394,7 @@ fn who_was_revoked_passes_no_gate_but_the_narrow_one() {
     lab.machines[2].is_up = false;
     let old = lab.command(2, |node, _| node.membership.members().network.secrets.current().clone());
     let (from, to) = (lab.machines[2].remote, lab.machines[1].remote);
-    let keys = GateKeys::of_receiver(&old, &lab.machines[1].noise_key());
+    let keys = MacKeys::of_receiver(&old, &lab.machines[1].noise_key());
     let flood = |lab: &mut Lab, count: u32| {
         for sender in 0..count {
             let bytes = write_initiation(sender, b"", &keys, None);

@@ -5,7 +5,7 @@ use crate::DropReason;
 use crate::fastpath::{Inbound, inbound};
 use crate::limits::{ANSWERED_AT_ONCE, ANSWERED_PER_SECOND, ENROLMENT_LIFE};
 use nat::Remote;
-use registry::limits::{NEWS_AT_ONCE, NEWS_INTERVAL};
+use registry::limits::{GOSSIP_BURST, GOSSIP_INTERVAL};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use wire::control::{Message, ROUTE_MAX};
@@ -46,7 +46,7 @@ fn others_pass_on_a_part_of_what_is_signed_without_a_pause_and_end_with_the_late
     let others = lab.sent[before..].iter().filter(|flight| flight.from != from).count();
     let evils = lab.sent[before..].len() - others;
     // Each once to two others at most; twice as much and more were it all.
-    let passed_on = NEWS_AT_ONCE + (TURN * TURNS).as_millis() as u32 / NEWS_INTERVAL.as_millis() as u32;
+    let passed_on = GOSSIP_BURST + (TURN * TURNS).as_millis() as u32 / GOSSIP_INTERVAL.as_millis() as u32;
     assert!(evils >= 10_000, "{evils}");
     assert!(others < 2 * passed_on as usize, "{others} of others, {evils} of the evil one");
     lab.run(10 * SECOND);

@@ -2,7 +2,7 @@
 
 use super::lab::{Lab, packet};
 use super::service::{publish, web};
-use crate::fastpath::{Outbound, Trains, outbound};
+use crate::fastpath::{Outbound, SegmentBatches, outbound};
 use crate::tables::{Port, Tables};
 use crate::{CommandError, DropReason, GuestRequest, GuestView};
 use routing::range::AddressError;
@@ -68,7 +68,7 @@ fn a_guest_gets_addresses_and_everybody_knows_them() {
 
 /// The result for a packet that enters through this port.
 fn through(tables: &Tables, port: Port, packet: &[u8]) -> Outbound {
-    outbound(tables, port, Offload::NONE, &mut packet.to_vec(), &mut Trains::new(), &mut |_| {})
+    outbound(tables, port, Offload::NONE, &mut packet.to_vec(), &mut SegmentBatches::new(), &mut |_| {})
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 use wire::datagram::{Datagram, INITIATION_LENGTH, UNPROVED_REPLY_LENGTH_MAX, write_initiation};
-use wire::gate::{GateKeys, MAC_LENGTH};
+use wire::gate::{MAC_LENGTH, MacKeys};
 use wire::handshake::{Refusal, Suite};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ fn restarted_b() -> Lab {
 /// Sends a machine new initiations of a member, so many that others need a cookie.
 fn keep_busy(lab: &mut Lab, at: usize) {
     let secret = lab.machines[at].node.membership.members().network.secrets.current().clone();
-    let keys = GateKeys::of_receiver(&secret, &lab.machines[at].noise_key());
+    let keys = MacKeys::of_receiver(&secret, &lab.machines[at].noise_key());
     let (from, to) = (nat::Remote::udp("198.51.100.1:9".parse().unwrap()), lab.machines[at].remote);
     for n in 0..INITIATIONS_WITHOUT_COOKIE {
         let bytes = write_initiation(n, b"", &keys, None);
@@ -121,7 +121,7 @@ fn a_tampered_response_leaves_the_attempt_alive() {
         lab.arrive(&tampered);
         // The epoch mark and the sender index are outside the Noise message: only the MACs cover them.
         if !(3..8).contains(&at) {
-            lab.arrive_past_the_gate(&tampered);
+            lab.arrive_unchecked(&tampered);
         }
         assert!(!lab.connected(1, 0), "byte {at}");
     }
@@ -143,7 +143,7 @@ fn garbage_of_a_member_never_gets_an_answer() {
         lab.run(SECOND / 20);
         let mut bytes = old.bytes.clone();
         bytes[at] ^= 1;
-        lab.arrive_past_the_gate(&Flight { bytes, ..old.clone() });
+        lab.arrive_unchecked(&Flight { bytes, ..old.clone() });
     }
     assert!(!lab.sent.iter().any(|flight| is_response(flight) || is_cookie_reply(flight)));
 }

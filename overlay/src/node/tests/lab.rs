@@ -11,7 +11,7 @@ pub(crate) use dht::{Store, enter_dht, entered, ping_answer, tell};
 pub(crate) use flight::GROUP;
 pub(crate) use machine::{Applicant, Flight, Machine, params_of};
 
-use crate::fastpath::{Outbound, Trains};
+use crate::fastpath::{Outbound, SegmentBatches};
 use crate::joiner::{JoinError, Joiner};
 use crate::state::{Contact, Network, StateFile};
 use crate::{DropReason, Identity, InviteRequest, Node, Params, PeerState, PeerView, View};
@@ -48,7 +48,7 @@ pub(crate) struct Lab {
     pub(crate) full_replication_max: usize,
     began: Instant,
     /// Of whichever machine sends.
-    trains: Trains,
+    batches: SegmentBatches,
     flights: BTreeMap<(Instant, usize), Flight>,
 }
 
@@ -103,7 +103,7 @@ impl Lab {
             datagram_max: 1472,
             full_replication_max: registry::limits::FULL_REPLICATION_MAX,
             began: now,
-            trains: Trains::new(),
+            batches: SegmentBatches::new(),
             flights: BTreeMap::new(),
         };
         let identity = Identity::generate([1; 32]);

@@ -108,7 +108,7 @@ fn without_openers_the_issuers_nat_stays_closed() {
     store.run(&mut lab, RENDEZVOUS_PATIENCE.as_secs() as u32 - 1);
     assert!(lab.applicants[applicant].outcome.is_none(), "it has left word, and waits for long");
     store.run(&mut lab, 2);
-    assert_eq!(lab.refusal_of(applicant), JoinError::NoWord);
+    assert_eq!(lab.refusal_of(applicant), JoinError::NoRendezvous);
 }
 
 #[test]

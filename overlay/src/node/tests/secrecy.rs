@@ -66,9 +66,9 @@ fn each_rekey_has_a_new_secret() {
 #[test]
 fn lost_messages_are_made_up_for() {
     let mut lab = Lab::with(&["b"]);
-    let mut dice = wire::SplitMix64::new(1);
+    let mut rng = wire::SplitMix64::new(1);
     // Half of the long messages: keys, ciphertexts and initiations.
-    lab.lose = Box::new(move |flight| flight.bytes.len() > 1000 && dice.draw().is_multiple_of(2));
+    lab.lose = Box::new(move |flight| flight.bytes.len() > 1000 && rng.draw().is_multiple_of(2));
     lab.restart(1);
     lab.run(240 * SECOND);
     assert!(is_secret(&lab, 0, 1));

@@ -1,7 +1,7 @@
 //! Sessions in use: confirmation, rekeys, ends, paths.
 
 use super::lab::{Flight, Lab, packet};
-use crate::fastpath::{Outbound, Trains, outbound};
+use crate::fastpath::{Outbound, SegmentBatches, outbound};
 use crate::limits::{IDLE_REKEY_AFTER, REJECT_AFTER, REKEY_AFTER, RESPONDER_REKEY_DELAY};
 use crate::{DropReason, Event, Port};
 use std::time::Duration;
@@ -13,10 +13,10 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Seals a packet with the session that is current now, to arrive whenever the test likes.
 fn sealed(lab: &Lab, from: usize, to: usize, payload: &[u8]) -> Flight {
     let packet = packet(lab.mesh(from)[0], lab.mesh(to)[0], payload);
-    let (tables, mut trains) = (&lab.machines[from].tables, Trains::new());
-    let outcome = outbound(tables, Port::Host, Offload::NONE, &mut packet.clone(), &mut trains, &mut |_| {});
+    let (tables, mut batches) = (&lab.machines[from].tables, SegmentBatches::new());
+    let outcome = outbound(tables, Port::Host, Offload::NONE, &mut packet.clone(), &mut batches, &mut |_| {});
     assert_eq!(outcome, Outbound::Sealed, "no session");
-    let (to, bytes) = trains.take().pop().unwrap();
+    let (to, bytes) = batches.take().pop().unwrap();
     Flight { from: lab.machines[from].remote, to, bytes, ttl: None }
 }
 

@@ -41,9 +41,9 @@ fn a_joiners_stream_stays_as_long_as_a_joiner_may_take() {
     lab.apply(&invite, "c");
     let is_first = |flight: &&Flight| matches!(Datagram::parse(&flight.bytes), Some(Datagram::Enrolment(_)));
     let first = lab.sent.iter().find(is_first).expect("it asks at once").clone();
-    lab.arrive_past_the_gate(&Flight { from: Remote::Stream(1), ..first.clone() });
+    lab.arrive_unchecked(&Flight { from: Remote::Stream(1), ..first.clone() });
     let (from, bytes) = (Remote::Stream(2), first.bytes[..first.bytes.len() - 1].to_vec());
-    lab.arrive_past_the_gate(&Flight { from, bytes, ..first });
+    lab.arrive_unchecked(&Flight { from, bytes, ..first });
     lab.run(STREAM_PROOF_TIME + SECOND);
     assert_eq!(lab.machines[0].closed_streams, [2]);
     lab.run(ENROLMENT_LIFE);

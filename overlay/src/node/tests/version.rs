@@ -11,7 +11,7 @@ use std::time::Duration;
 use wire::Revisions;
 use wire::control::Message;
 use wire::datagram::{Datagram, write_initiation, write_response};
-use wire::gate::GateKeys;
+use wire::gate::MacKeys;
 use wire::handshake::{InitiationPayload, Refusal, ResponsePayload, Suite};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -118,7 +118,7 @@ fn ask_as_later(lab: &mut Lab, revisions: Revisions) -> ResponsePayload {
     let noise = SessionNoise { secret: &identity.noise, network: &id, psk: &psk };
     let mut handshake = noise.initiator(&to, &mut Random::new([9; 32]));
     let message = handshake.write(&payload).unwrap();
-    let bytes = write_initiation(7, &message, &GateKeys::of_receiver(secret, &to), None);
+    let bytes = write_initiation(7, &message, &MacKeys::of_receiver(secret, &to), None);
     let (from, to) = (lab.machines[1].remote, lab.machines[0].remote);
     let sent = lab.sent.len();
     lab.arrive(&Flight { from, to, bytes, ttl: None });
@@ -167,7 +167,7 @@ fn who_is_accepted_by_mistake_makes_no_session_either() {
             revisions: range(revisions.0, revisions.1),
         };
         let message = handshake.write(&answer.encode()).unwrap();
-        let keys = GateKeys::of_receiver(secret, &lab.machines[0].noise_key());
+        let keys = MacKeys::of_receiver(secret, &lab.machines[0].noise_key());
         let bytes = write_response(7, initiation.sender, &message, &keys);
         let (from, to) = (to, lab.machines[0].remote);
         lab.arrive(&Flight { from, to, bytes, ttl: None });

@@ -117,14 +117,14 @@ fn a_node_holds_a_part_as_soon_as_all_is_too_much() {
     for (n, record) in records.iter().enumerate() {
         let depth = registry.part().depth();
         let (merge, given_up) = take(&mut registry, record);
-        assert_eq!(merge == Merge::Beyond, !registry.takes(&name(n)) && given_up.is_empty());
-        assert!(registry.in_part() <= 100);
+        assert_eq!(merge == Merge::OtherShard, !registry.takes(&name(n)) && given_up.is_empty());
+        assert!(registry.in_shard() <= 100);
         assert_eq!(given_up.is_empty(), registry.part().depth() == depth);
         assert!(n >= 100 || registry.part() == Shard::WHOLE);
     }
     assert!((2..=4).contains(&registry.part().depth()), "{:?}", registry.part());
     let expected: Vec<_> = records.iter().filter(|r| registry.part().covers_hash(r.key_hash())).collect();
-    assert_eq!((registry.len(), registry.in_part()), (expected.len(), expected.len()));
+    assert_eq!((registry.len(), registry.in_shard()), (expected.len(), expected.len()));
     assert!(expected.iter().all(|record| registry.get(&record.key()) == Some(record)));
     assert_eq!(registry.part(), Shard::around(registry.position(), registry.part().depth()));
     let total: usize = registry.totals.values().sum();
@@ -143,8 +143,8 @@ fn what_was_given_up_has_not_ended() {
     let records = claims(200);
     let mut registry = of_node(1, 150, &records);
     assert_eq!(registry.part().depth(), 1);
-    let beyond = records.iter().find(|record| !registry.is_in_part(record.key_hash())).unwrap();
-    assert_eq!(take(&mut registry, beyond).0, Merge::Beyond);
+    let beyond = records.iter().find(|record| !registry.is_in_shard(record.key_hash())).unwrap();
+    assert_eq!(take(&mut registry, beyond).0, Merge::OtherShard);
     assert!(!registry.has_seen(beyond.key_hash(), 1) && registry.next_sequence(&beyond.key()) == 1);
     registry.merge();
     assert_eq!(registry.part(), Shard::WHOLE);
@@ -162,8 +162,8 @@ fn what_is_our_own_or_kept_is_never_given_up() {
     assert!(registry.part().depth() >= 2);
     assert!(own.iter().all(|record| registry.get(&record.key()).is_some()));
     assert!(registry.get(&records[7].key()).is_some() && registry.takes(&kept));
-    let (beside, in_part) = (registry.len() - all_in(&registry, registry.part()).len(), registry.in_part());
-    assert!(in_part <= 50 && (8..=21).contains(&beside), "{in_part} {beside}");
+    let (beside, in_shard) = (registry.len() - all_in(&registry, registry.part()).len(), registry.in_shard());
+    assert!(in_shard <= 50 && (8..=21).contains(&beside), "{in_shard} {beside}");
     // Records outside the shard are not compared.
     let common = registry.part();
     let mut other = of_node(1, 50, &records);
@@ -214,7 +214,7 @@ fn nodes_compare_exactly_what_both_hold() {
             agree(&mut a, &mut b);
             assert_eq!(all_in(&a, common), all_in(&b, common), "{depths:?} {owners:?}");
             assert!([9, 10].iter().all(|owner| a.of_owner(Kind::Member, node(*owner)).count() == 1));
-            assert!([&a, &b].iter().all(|one| all_in(one, one.part()).len() == one.in_part()));
+            assert!([&a, &b].iter().all(|one| all_in(one, one.part()).len() == one.in_shard()));
             let expected = records.iter().filter(|record| common.covers_hash(record.key_hash())).count();
             assert_eq!(all_in(&a, common).len(), expected);
         }
@@ -230,17 +230,17 @@ fn nobody_answers_or_asks_for_what_is_beyond_its_part() {
     for message in whole.summary(Shard::WHOLE, NEWEST) {
         for answer in consume(&mut narrow, message) {
             if let Message::Have { from, to, .. } = &answer {
-                assert!(narrow.is_in_part(*from) && narrow.is_in_part(*to));
+                assert!(narrow.is_in_shard(*from) && narrow.is_in_shard(*to));
                 continue;
             }
             let Message::Digests { bits, ranges } = &answer else { panic!("{answer:?}") };
-            assert!(ranges.iter().all(|range| narrow.is_in_part(range.prefix << (64 - bits))));
+            assert!(ranges.iter().all(|range| narrow.is_in_shard(range.prefix << (64 - bits))));
         }
     }
     let entry = |record: &Record| wire::control::HaveEntry { key: record.key_hash(), sequence: 1 };
     let entries: Vec<_> = records[100..150].iter().map(entry).collect();
     let wanted = narrow.compare(0, u64::MAX, &entries, NEWEST).wanted;
-    assert!(!wanted.is_empty() && wanted.iter().all(|hash| narrow.is_in_part(*hash)));
+    assert!(!wanted.is_empty() && wanted.iter().all(|hash| narrow.is_in_shard(*hash)));
 }
 
 #[test]
@@ -251,7 +251,7 @@ fn a_node_alone_with_too_much_keeps_whose_the_names_are() {
     }
     for n in 0..40 {
         let _ = take(&mut registry, &service(3, n));
-        assert!(registry.in_part() <= 20);
+        assert!(registry.in_shard() <= 20);
     }
     let count = |kind| registry.of_kind(kind).count();
     assert!(registry.overflows() && registry.part() == Shard::WHOLE);
@@ -272,7 +272,7 @@ fn app_leases(count: usize) -> Vec<Record> {
 fn application_records_are_divided_by_their_whole_names() {
     let records = app_leases(200);
     let registry = of_node(1, 60, &records);
-    assert!(registry.part().depth() >= 1 && registry.in_part() <= 60);
+    assert!(registry.part().depth() >= 1 && registry.in_shard() <= 60);
     for (n, record) in records.iter().enumerate() {
         let name = format!("hub/topic/{n}");
         let held: Vec<&Record> = registry.of_name(&name).collect();
@@ -286,7 +286,7 @@ fn a_node_alone_with_too_much_gives_up_application_records_first() {
     app_leases(20).iter().for_each(|record| assert_eq!(take(&mut registry, record).0, Merge::New));
     for n in 0..10 {
         assert_eq!(take(&mut registry, &service(3, n)).0, Merge::New);
-        assert_eq!(registry.in_part(), 20);
+        assert_eq!(registry.in_shard(), 20);
     }
     let count = |kind| registry.of_kind(kind).count();
     assert_eq!((count(Kind::AppLease), count(Kind::Service)), (10, 10));
@@ -305,15 +305,15 @@ fn the_part_grows_when_halves_are_left_to_too_few() {
 fn there_is_room_when_the_other_half_may_well_fit_in() {
     let mut registry = of_node(1, 100, &[]);
     let _ = registry.narrow_to(1);
-    let in_part: Vec<Record> =
-        claims(200).into_iter().filter(|record| registry.is_in_part(record.key_hash())).collect();
-    for (n, record) in in_part.iter().enumerate() {
+    let in_shard: Vec<Record> =
+        claims(200).into_iter().filter(|record| registry.is_in_shard(record.key_hash())).collect();
+    for (n, record) in in_shard.iter().enumerate() {
         assert_eq!(registry.is_roomy(), n < 36, "{n}");
         let _ = take(&mut registry, record);
     }
     let ended = now() + SEQUENCE_LIFE + SEQUENCE_LIFE + SEQUENCE_LIFE;
     let _ = (registry.end_leases(ended), registry.end_leases(ended));
-    assert_eq!(registry.in_part(), 0, "memories of ended leases count, until they are forgotten");
+    assert_eq!(registry.in_shard(), 0, "memories of ended leases count, until they are forgotten");
 }
 
 #[test]
@@ -322,7 +322,7 @@ fn memory_of_the_part_of_others_is_no_memory() {
     let _ = registry.narrow_to(1);
     for n in 0..50 {
         let sequence = crate::Sequence { key: key_of_claim(node(2), &name(n)), floor: 5 };
-        let is_beyond = registry.remember(sequence, now()) == Merge::Beyond;
+        let is_beyond = registry.remember(sequence, now()) == Merge::OtherShard;
         assert_eq!(is_beyond, !registry.covers(&name(n)));
     }
 }

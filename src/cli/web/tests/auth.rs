@@ -68,14 +68,14 @@ fn who_was_refused_for_another_reason_has_not_used_the_token_up() {
 #[test]
 fn the_cookie_opens_all_that_there_is_and_nothing_opens_without() {
     let mut house = House::opened();
-    for (path, wish) in [
+    for (path, resource) in [
         ("/", Resource::Page),
         ("/page.css", Resource::Style),
         ("/page.js", Resource::Script),
         ("/state.json", Resource::State),
         ("/state.json?x", Resource::State),
     ] {
-        assert_eq!(house.ask_known(path, &[HERE]), Ok(wish));
+        assert_eq!(house.ask_known(path, &[HERE]), Ok(resource));
         assert_eq!(house.ask("GET", path, &[HERE]), Err(AuthError::Cookie));
         for cookie in ["hopmesh-8080=", "hopmesh-8080=0123", "hopmesh-8081=x; a=b", "hopmesh-8080"] {
             assert_eq!(

@@ -6,7 +6,7 @@ use super::super::picture::{NODES_MAX, PAIRS_MAX, Picture};
 use super::{house, mesh, why};
 
 fn state(status: &api::StatusReply, mesh: &api::MeshReply, whys: &[api::WhyReply]) -> Value {
-    let services = api::ListServicesReply { parts: 1, ..<_>::default() };
+    let services = api::ListServicesReply { shards: 1, ..<_>::default() };
     serde_json::to_value(Picture::new(status, mesh, &services, whys)).unwrap()
 }
 

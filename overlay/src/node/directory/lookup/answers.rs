@@ -3,7 +3,7 @@
 use super::super::leases::{believed_age, has_expired, may_sign};
 use super::{Answer, LookupState, Queried};
 use crate::drops::DropReason;
-use crate::limits::TOLD_PER_SECOND;
+use crate::limits::LOOKUP_RECORDS_PER_SECOND;
 use crate::node::directory::{Context, Directory, DirectoryOutput};
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
@@ -22,10 +22,11 @@ impl Directory {
         holder: Option<NodeId>,
         now: Instant,
     ) {
-        let records = if self.can_tell(name) { Some(self.said_about(name, holder, &node)) } else { None };
+        let records =
+            if self.can_answer_for(name) { Some(self.said_about(name, holder, &node)) } else { None };
         let length = records.as_ref().map_or(1, |records| records.len().max(1));
         let Some(peer) = self.peers.get_mut(&node) else { return };
-        if !peer.may_be_told(length as u32, TOLD_PER_SECOND, now) {
+        if !peer.charge_lookup_reply(length as u32, LOOKUP_RECORDS_PER_SECOND, now) {
             return self.push(DirectoryOutput::Dropped(DropReason::Control));
         }
         let count = records.as_ref().map(|records| records.len() as u8);
@@ -139,5 +140,5 @@ impl Directory {
 }
 
 fn is_about(record: &Record, name: &LookupName) -> bool {
-    record.body().kind.is_shared_out() && record.key().lookup_name() == name.as_str()
+    record.body().kind.is_sharded() && record.key().lookup_name() == name.as_str()
 }

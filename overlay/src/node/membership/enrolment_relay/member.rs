@@ -1,6 +1,6 @@
 //! The member's side: accepts invites from admins, and relays their joiners' datagrams.
 
-use super::{EnrolmentRelay, PutThrough, Vouched, Way};
+use super::{EnrolmentRelay, PutThrough, RelayedInvite, Way};
 use crate::drops::DropReason;
 use crate::limits::{
     ENROLMENT_LIFE, ENROLMENT_RELAYED_MAX, ENROLMENT_RELAYED_PER_ADMIN_MAX, ENROLMENTS_PER_INVITE,
@@ -43,7 +43,7 @@ impl Membership {
         if !is_admin(&self.members, &admin) || is_anothers || (known.is_none() && is_full) {
             return self.count_drop(DropReason::Control);
         }
-        let new = Vouched { invite, mac_key, admin, until };
+        let new = RelayedInvite { invite, mac_key, admin, until };
         match known {
             Some(at) => vouched[at] = new,
             None => vouched.push(new),
@@ -51,7 +51,7 @@ impl Membership {
         self.push(MembershipOutput::InvitesChanged);
     }
 
-    pub(super) fn forget_vouched(&mut self, now: Instant) {
+    pub(super) fn forget_relayed_invites(&mut self, now: Instant) {
         let EnrolmentRelay { vouched, joiners, .. } = &mut self.relay;
         if vouched.is_empty() && joiners.is_empty() {
             return;
@@ -67,7 +67,7 @@ impl Membership {
     }
 
     /// Invites that we relay for other admins, with their MAC keys.
-    pub(in crate::node::membership) fn vouched_invites(
+    pub(in crate::node::membership) fn relayed_invites(
         &self,
     ) -> impl Iterator<Item = (InviteId, [u8; 32])> + '_ {
         let vouched = self.relay.vouched.iter().filter(|v| is_admin(&self.members, &v.admin));
@@ -82,7 +82,7 @@ impl Membership {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Option<()> {
-        self.forget_vouched(now);
+        self.forget_relayed_invites(now);
         let admin = self.relay.vouched.iter().find(|v| v.invite == message.invite)?.admin;
         let is_connected = context.peers.get(&admin)?.is_connected();
         let bytes = [message.covered, &message.mac].concat();

@@ -6,7 +6,7 @@
 
 use super::pace::Pace;
 use super::{AddressRecordSource, Context, Peering};
-use crate::address_record_limiter::AddressRecordGate;
+use crate::address_record_limiter::AddressRecordLimiter;
 use crate::drops::DropReason;
 use crate::limits::{ASK_AGAIN, ASK_ROUND_TIME, ASKED_MAX, SEED_ADDRESSES_MAX};
 use crate::node::peering::PeeringOutput;
@@ -16,7 +16,7 @@ use std::net::SocketAddr;
 use std::time::Instant;
 use wire::Candidate;
 use wire::address_record::{AddressRecord, NONCE_LENGTH, SealKey};
-use wire::datagram::{AddressRecordMessage, AddressRecordStage, write_hint};
+use wire::datagram::{AddressRecordMessage, AddressRecordStage, write_address_record};
 
 /// Addresses without a known key, and the queries under way.
 #[derive(Default)]
@@ -117,8 +117,8 @@ impl Peering {
         }
         let nonce: [u8; NONCE_LENGTH] = context.random.bytes();
         let who = SealKey::who(context.secrets().current());
-        let sealed = self.own_hint(false, context, now).seal_ask(&who, nonce);
-        let datagram = write_hint(AddressRecordStage::Ask, who.mark(), &sealed);
+        let sealed = self.own_address_record(false, context, now).seal_ask(&who, nonce);
+        let datagram = write_address_record(AddressRecordStage::Ask, who.mark(), &sealed);
         let round = Round { since: now, datagram: datagram.clone(), answers: who.answer_to(&nonce) };
         let before = self.discovery.asks.round.replace(round);
         if let Some(before) = before {
@@ -173,9 +173,9 @@ impl Peering {
             return None;
         }
         let key = who.answer_to(&message.nonce());
-        let sealed = self.own_hint(false, context, now).seal(&key, context.random.bytes());
-        self.transmit(remote, write_hint(AddressRecordStage::Answer, key.mark(), &sealed));
-        self.take_hint(&address_record, AddressRecordSource::Seed, None, context, now);
+        let sealed = self.own_address_record(false, context, now).seal(&key, context.random.bytes());
+        self.transmit(remote, write_address_record(AddressRecordStage::Answer, key.mark(), &sealed));
+        self.apply_address_record(&address_record, AddressRecordSource::Seed, None, context, now);
         Some(())
     }
 
@@ -195,12 +195,12 @@ impl Peering {
         let mut keys = latest.into_iter().chain(&asks.previous);
         let address_record =
             keys.find_map(|key| AddressRecord::open(key, &context.members().id(), message.sealed).ok())?;
-        self.take_hint(&address_record, AddressRecordSource::Seed, Some(address), context, now);
+        self.apply_address_record(&address_record, AddressRecordSource::Seed, Some(address), context, now);
         Some(())
     }
 
     /// Changes what workers accept. The change is published before any later output.
-    pub(super) fn change_gate(&mut self, change: impl FnOnce(&mut AddressRecordGate, &Asks)) {
+    pub(super) fn change_gate(&mut self, change: impl FnOnce(&mut AddressRecordLimiter, &Asks)) {
         let mut gate = (*self.discovery.gate).clone();
         change(&mut gate, &self.discovery.asks);
         self.discovery.gate = std::sync::Arc::new(gate);

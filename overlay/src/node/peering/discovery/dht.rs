@@ -177,14 +177,14 @@ impl Peering {
     }
 
     fn take_value(&mut self, seed: &[u8; 32], bytes: &[u8], context: &mut Context<'_>, now: Instant) {
-        if self.take_word(seed, bytes, context, now) {
+        if self.take_rendezvous_record(seed, bytes, context, now) {
             return;
         }
         let Some(lookup) = self.discovery.dht.lookups.get(seed) else { return };
         let node = lookup.node;
         match AddressRecord::open(lookup.slot.seal_key(), &context.members().id(), bytes) {
             Ok(address_record) if address_record.body().node == node => {
-                self.take_hint(&address_record, AddressRecordSource::Dht, None, context, now);
+                self.apply_address_record(&address_record, AddressRecordSource::Dht, None, context, now);
             }
             // Any member can write to this slot.
             Ok(_) | Err(_) => self.count_drop(DropReason::AddressRecord),
@@ -219,7 +219,7 @@ impl Peering {
             return;
         }
         if self.publication_due(context, now).is_some_and(|at| now >= at) {
-            self.publish_hint(context, now);
+            self.publish_address_record(context, now);
         }
         self.run_earlier(context, now);
         self.look_up_missing(context, now);
@@ -263,12 +263,13 @@ impl Peering {
         Some(last.at + if is_news { DHT_PUT_PAUSE } else { DHT_PUT_AGAIN })
     }
 
-    fn publish_hint(&mut self, context: &mut Context<'_>, now: Instant) {
+    fn publish_address_record(&mut self, context: &mut Context<'_>, now: Instant) {
         let unix_s = context.unix_s;
         let day = rendezvous::day(unix_s);
-        let slot = Slot::of_hint(context.secrets().current(), day, &self.own);
+        let slot = Slot::of_address_record(context.secrets().current(), day, &self.own);
         self.note_reach(context, now);
-        let value = self.own_hint(false, context, now).seal(slot.seal_key(), context.random.bytes());
+        let value =
+            self.own_address_record(false, context, now).seal(slot.seal_key(), context.random.bytes());
         let seed = *slot.seed();
         let request = DhtRequest::Put { seed, value, sequence: unix_s };
         self.emit(Output::Dht(request));
@@ -284,7 +285,7 @@ impl Peering {
                 pace.tried(context.random, now);
             }
             for day in &days {
-                let slot = Slot::of_hint(context.secrets().current(), *day, &node);
+                let slot = Slot::of_address_record(context.secrets().current(), *day, &node);
                 let seed = *slot.seed();
                 let lookup = Lookup { node, slot, until: now + DHT_LOOKUP_TIME };
                 self.discovery.dht.lookups.insert(seed, lookup);

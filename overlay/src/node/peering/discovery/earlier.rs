@@ -32,8 +32,9 @@ impl Peering {
         *turn = Turn { next: Some(now + pause.max(DHT_EARLIER_PUT_PAUSE)), place: place + 1 };
         let Some(secret) = context.secrets().all().nth(place + 1) else { return };
         let unix_s = context.unix_s;
-        let slot = Slot::of_hint(secret, rendezvous::day(unix_s), &self.own);
-        let value = self.own_hint(false, context, now).seal(slot.seal_key(), context.random.bytes());
+        let slot = Slot::of_address_record(secret, rendezvous::day(unix_s), &self.own);
+        let value =
+            self.own_address_record(false, context, now).seal(slot.seal_key(), context.random.bytes());
         let request = DhtRequest::Put { seed: *slot.seed(), value, sequence: unix_s };
         self.emit(Output::Dht(request));
     }

@@ -1,6 +1,6 @@
 //! Pace: retries at growing intervals.
 
-use crate::limits::SEEK_PAUSES;
+use crate::limits::SEARCH_PAUSES;
 use crate::random::Random;
 use std::time::Instant;
 
@@ -19,7 +19,7 @@ impl Pace {
 
     /// The first attempt is due after the first pause.
     pub(super) fn after_pause(now: Instant) -> Self {
-        Self { next: now + SEEK_PAUSES[0], tries: 1 }
+        Self { next: now + SEARCH_PAUSES[0], tries: 1 }
     }
 
     pub(super) fn is_due(&self, now: Instant) -> bool {
@@ -28,7 +28,7 @@ impl Pace {
 
     /// Notes an attempt and schedules the next one.
     pub(super) fn tried(&mut self, random: &mut Random, now: Instant) {
-        let pause = SEEK_PAUSES[self.tries.min(SEEK_PAUSES.len() - 1)];
+        let pause = SEARCH_PAUSES[self.tries.min(SEARCH_PAUSES.len() - 1)];
         self.tries += 1;
         self.next = now + random.jitter(pause);
     }

@@ -112,7 +112,7 @@ impl RendezvousPoints {
 
 impl Peering {
     /// Handles a value from one of our slots. Returns false if it is from another one.
-    pub(super) fn take_word(
+    pub(super) fn take_rendezvous_record(
         &mut self,
         seed: &[u8; 32],
         bytes: &[u8],
@@ -163,7 +163,7 @@ impl Peering {
             self.query_rendezvous(&invite, context, now);
             // First open our NAT, then publish the address to which the joiner will send.
             self.send_openers(&invite, now);
-            self.answer_word(&invite, &own, context, now);
+            self.answer_rendezvous(&invite, &own, context, now);
         }
     }
 
@@ -214,7 +214,13 @@ impl Peering {
         }
     }
 
-    fn answer_word(&mut self, invite: &InviteId, own: &[Candidate], context: &mut Context<'_>, now: Instant) {
+    fn answer_rendezvous(
+        &mut self,
+        invite: &InviteId,
+        own: &[Candidate],
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
         let unix_s = context.unix_s;
         let due = self.discovery.rendezvous_points.0.get(invite).filter(|rendezvous| {
             let due = rendezvous.word.as_ref().and_then(|word| word.answer_due(own, now));
@@ -223,7 +229,7 @@ impl Peering {
         if due.is_none() {
             return;
         }
-        let (address_record, nonce) = (self.own_hint(false, context, now), context.random.bytes());
+        let (address_record, nonce) = (self.own_address_record(false, context, now), context.random.bytes());
         let Some(rendezvous) = self.discovery.rendezvous_points.0.get_mut(invite) else { return };
         let Some(word) = rendezvous.word.as_mut() else { return };
         rendezvous.sequence = unix_s.max(rendezvous.sequence + 1);

@@ -1,7 +1,9 @@
 //! The side that starts a handshake: creates initiations, and consumes responses and cookie replies.
 
 use crate::drops::DropReason;
-use crate::limits::{COOKIE_LIFE, COOKIES_PER_ATTEMPT_MAX, EARLIER_IN_USE_AFTER, EARLIER_TRIED, KNOCK_AFTER};
+use crate::limits::{
+    COOKIE_LIFE, COOKIES_PER_ATTEMPT_MAX, DIRECT_INITIATION_AFTER, EARLIER_IN_USE_AFTER, EARLIER_TRIED,
+};
 use crate::node::peering::{Context, Peering, PeeringOutput};
 use crate::node::{ClockReading, is_private};
 use crate::noise::SessionNoise;
@@ -11,7 +13,7 @@ use nat::Remote;
 use std::sync::Arc;
 use std::time::Instant;
 use wire::datagram::{CookieReply, Response, write_initiation};
-use wire::gate::{GateKeys, MAC_LENGTH};
+use wire::gate::{MAC_LENGTH, MacKeys};
 use wire::handshake::{InitiationPayload, Refusal, ResponsePayload, Suite};
 use wire::record::LinkState;
 use wire::{Chain, NetworkSecret, NodeId, Revision};
@@ -116,7 +118,7 @@ impl Peering {
         let Ok(message) = handshake.write(&payload.encode()) else { return };
         let Some(local_index) = self.indices.reserve(node, context.random) else { return };
         let cookie = peer.cookie.filter(|(_, since)| now < *since + COOKIE_LIFE).map(|(cookie, _)| cookie);
-        let gate = GateKeys::of_receiver(secret, &peer.noise_key);
+        let gate = MacKeys::of_receiver(secret, &peer.noise_key);
         let bytes = write_initiation(local_index, &message, &gate, cookie.as_ref());
         peer.attempts.push_back(Attempt {
             handshake,
@@ -144,7 +146,7 @@ impl Peering {
         // The peer's link state, which describes its NAT, arrives shortly after its addresses. If the hops do not help,
         // we try all addresses.
         let may_translate = self.links.topology.state(node).is_none_or(LinkState::may_translate);
-        attempts <= KNOCK_AFTER
+        attempts <= DIRECT_INITIATION_AFTER
             && may_translate
             && (self.route_to(node, now).is_some() || !self.peers.links().is_empty())
     }

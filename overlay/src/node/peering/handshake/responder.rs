@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Instant;
 use wire::control::Message;
 use wire::datagram::{INITIATION_LENGTH, Initiation, write_response};
-use wire::gate::GateKeys;
+use wire::gate::MacKeys;
 use wire::handshake::{InitiationPayload, Refusal, ResponsePayload, Suite};
 use wire::{Chain, NetworkSecret, NodeId};
 
@@ -56,7 +56,7 @@ impl Peering {
         if !self.is_end_of(&node, remote) {
             return Err(DropReason::NoCircuit);
         }
-        let keys = GateKeys::of_receiver(secret, &chain.claims().noise_key);
+        let keys = MacKeys::of_receiver(secret, &chain.claims().noise_key);
         let latest = self.peers.get(&node).map_or(0, |peer| peer.highest_timestamp);
         let is_stale = payload.timestamp <= latest;
         if is_stale && (payload.timestamp == latest || payload.run.is_none()) {
@@ -164,7 +164,7 @@ fn write_answer(
     answer: &ResponsePayload,
     sender: u32,
     receiver: u32,
-    keys: &GateKeys,
+    keys: &MacKeys,
 ) -> Result<Vec<u8>, DropReason> {
     let message = handshake.write(&answer.encode()).map_err(|_| DropReason::Handshake)?;
     let bytes = write_response(sender, receiver, &message, keys);

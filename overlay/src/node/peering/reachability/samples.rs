@@ -26,7 +26,7 @@ impl Peering {
             self.reachability.sampling = is_asking.then(|| (0, now + SAMPLE_TIME));
             return is_asking;
         }
-        let mut witnesses: Vec<(NodeId, Remote)> = vec![];
+        let mut observers: Vec<(NodeId, Remote)> = vec![];
         for (node, _) in self.peers.links() {
             let Some(remote @ Remote::Udp { address, .. }) = self.peers.straight_remote(&node) else {
                 continue;
@@ -34,18 +34,18 @@ impl Peering {
             let is_new = |(_, other): &(NodeId, Remote)| {
                 other.address().is_some_and(|other| network_of(other.ip()) != network_of(address.ip()))
             };
-            if address.is_ipv4() && !is_private(address.ip()) && witnesses.iter().all(is_new) {
-                witnesses.push((node, remote));
+            if address.is_ipv4() && !is_private(address.ip()) && observers.iter().all(is_new) {
+                observers.push((node, remote));
             }
         }
-        witnesses.truncate(2);
-        let Some(count) = self.reachability.seen.wants_samples(now).filter(|_| !witnesses.is_empty()) else {
+        observers.truncate(2);
+        let Some(count) = self.reachability.seen.wants_samples(now).filter(|_| !observers.is_empty()) else {
             return false;
         };
         let count = count.min(SAMPLES_MAX);
         self.emit(Output::OpenSockets { first: SocketId(SAMPLE_FIRST), count });
         for socket in (SAMPLE_FIRST..SAMPLE_FIRST + count).map(SocketId) {
-            for (node, remote) in &witnesses {
+            for (node, remote) in &observers {
                 let Some(address) = remote.address() else { continue };
                 let token = context.random.u64();
                 self.reachability.samples.insert(token, (socket, address));

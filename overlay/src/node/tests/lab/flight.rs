@@ -24,13 +24,13 @@ impl Lab {
         let mut bytes = packet.to_vec();
         let source = Packet::parse(packet).map(|parsed| parsed.source);
         let from = source.ok().and_then(|source| machine.tables.port(source)).unwrap_or(Port::Host);
-        let trains = &mut self.trains;
+        let batches = &mut self.batches;
         let outcome =
-            fastpath::outbound(&machine.tables, from, Offload::NONE, &mut bytes, trains, &mut |_| {});
+            fastpath::outbound(&machine.tables, from, Offload::NONE, &mut bytes, batches, &mut |_| {});
         match &outcome {
             Outbound::Sealed => {
                 let from = machine.remote;
-                for (to, bytes) in self.trains.take() {
+                for (to, bytes) in self.batches.take() {
                     self.fly(Flight { from, to, bytes, ttl: None });
                 }
             }
@@ -115,7 +115,7 @@ impl Lab {
     }
 
     /// Gives a node a datagram without checking its MACs, which any member could compute.
-    pub(crate) fn arrive_past_the_gate(&mut self, flight: &Flight) {
+    pub(crate) fn arrive_unchecked(&mut self, flight: &Flight) {
         let at = self.machines.iter().position(|m| m.remote == flight.to).expect("a machine's address");
         let input = SlowInput::Datagram(flight.bytes.clone());
         self.command(at, |node, now| node.handle_slow(input, flight.from, now));

@@ -1,10 +1,10 @@
 //! Prints the tables in `docs/registry.md`: what a node stores and sends in networks of up to 100,000 nodes.
 //!
-//! `cargo run --release -p hopmesh-sim --example crowd [COUNT…]`
+//! `cargo run --release -p hopmesh-sim --example propagation [COUNT…]`
 
 #![expect(clippy::disallowed_methods, reason = "sizes come from the command line, memory from the kernel")]
 
-use sim::large_network::{Crowd, LinkConditions};
+use sim::large_network::{LargeNetwork, LinkConditions};
 use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -38,14 +38,14 @@ fn main() {
     }
 }
 
-fn crowd(count: u32) -> Crowd {
-    let mut crowd = Crowd::new(LinkConditions::default(), 1);
+fn crowd(count: u32) -> LargeNetwork {
+    let mut crowd = LargeNetwork::new(LinkConditions::default(), 1);
     crowd.join(count, Duration::from_secs(count.div_ceil(JOINS_PER_S).into()));
     crowd.run(SETTLING);
     crowd
 }
 
-fn is_whole(crowd: &Crowd) -> bool {
+fn is_whole(crowd: &LargeNetwork) -> bool {
     crowd.largest_component() == crowd.alive()
 }
 

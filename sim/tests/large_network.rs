@@ -1,26 +1,26 @@
 //! Many nodes with only their HyParView and Plumtree state machines: the network stays connected when nodes die.
 
-use sim::large_network::{Crowd, LinkConditions};
+use sim::large_network::{LargeNetwork, LinkConditions};
 use std::time::Duration;
 
 const fn s(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-fn is_whole(crowd: &Crowd) -> bool {
+fn is_whole(crowd: &LargeNetwork) -> bool {
     crowd.largest_component() == crowd.alive()
 }
 
 /// A network of `count` nodes that has settled.
-fn crowd(count: u32, surroundings: LinkConditions, seed: u64) -> Crowd {
-    let mut crowd = Crowd::new(surroundings, seed);
+fn crowd(count: u32, surroundings: LinkConditions, seed: u64) -> LargeNetwork {
+    let mut crowd = LargeNetwork::new(surroundings, seed);
     crowd.join(count, s(60));
     crowd.run(s(300));
     assert!(is_whole(&crowd), "{} of {count}", crowd.largest_component());
     crowd
 }
 
-fn assert_news_reaches_all(crowd: &mut Crowd) {
+fn assert_news_reaches_all(crowd: &mut LargeNetwork) {
     let news = crowd.publish();
     crowd.run(s(10));
     assert_eq!(crowd.reached(news), crowd.alive());

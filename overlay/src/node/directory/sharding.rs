@@ -13,7 +13,7 @@
 use super::peers::DirectoryPeer;
 use super::{Context, Directory, DirectoryOutput};
 use crate::limits::{
-    HALF_PATIENCE, KNOWN_PATIENCE, LONG_ALONE, SHARE_COUNT_PAUSE, SHARE_INTERVAL, WIDEN_AFTER,
+    HALF_PATIENCE, KNOWN_PATIENCE, LONG_ALONE, MERGE_AFTER, SHARD_COUNT_PAUSE, SHARD_INTERVAL,
 };
 use registry::limits::{DEPTH_MAX, HOLDERS_MIN};
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ use wire::record::Key;
 use wire::{Candidate, NodeId, Shard, ShardKey};
 
 /// The state of our shard.
-pub(in crate::node) struct Shares {
+pub(in crate::node) struct Sharding {
     /// The shard for which we hold all records.
     known: Shard,
     /// Whether we only assume that, because no peer could know better.
@@ -39,7 +39,7 @@ pub(in crate::node) struct Shares {
     counted: Option<Instant>,
 }
 
-impl Shares {
+impl Sharding {
     pub(in crate::node) fn new(now: Instant) -> Self {
         Self {
             known: Shard::NOTHING,
@@ -110,7 +110,7 @@ impl Directory {
     }
 
     /// Whether the network is sharded, as far as we can see: we or a connected peer hold less than everything.
-    pub(super) fn is_shared_out(&self) -> bool {
+    pub(super) fn is_sharded(&self) -> bool {
         let is_part = |peer: &DirectoryPeer| peer.told.is_some_and(|(_, share)| share.part.depth() > 0);
         self.registry.part() != Shard::WHOLE || self.peers.connected().any(is_part)
     }
@@ -118,7 +118,7 @@ impl Directory {
     /// The shard in which a missing record means that it does not exist. Everything if the network is not sharded or no
     /// peer is connected that we could ask.
     pub(in crate::node) fn known_part(&self) -> Shard {
-        if self.is_shared_out() && !self.peers.is_alone() { self.shares.known } else { Shard::WHOLE }
+        if self.is_sharded() && !self.peers.is_alone() { self.shares.known } else { Shard::WHOLE }
     }
 
     /// Whether all records of a name are here.
@@ -127,7 +127,7 @@ impl Directory {
     }
 
     /// Whether we can answer other nodes' queries for a name.
-    pub(super) fn can_tell(&self, name: &impl AsRef<str>) -> bool {
+    pub(super) fn can_answer_for(&self, name: &impl AsRef<str>) -> bool {
         self.shares.known.covers(ShardKey::of_name(name.as_ref()))
     }
 
@@ -185,7 +185,7 @@ impl Directory {
         if !self.registry.is_full() && !self.registry.is_too_much() {
             return;
         }
-        if self.shares.counted.is_none_or(|at| now >= at + SHARE_COUNT_PAUSE) {
+        if self.shares.counted.is_none_or(|at| now >= at + SHARD_COUNT_PAUSE) {
             self.count_members(context, now);
         }
         self.keep_own_names(context);
@@ -232,8 +232,8 @@ impl Directory {
         if context.members.iter().nth(1).is_none() {
             self.shares.known = self.registry.part();
         }
-        if self.is_shared_out() {
-            if self.shares.counted.is_none_or(|at| now >= at + SHARE_INTERVAL) {
+        if self.is_sharded() {
+            if self.shares.counted.is_none_or(|at| now >= at + SHARD_INTERVAL) {
                 self.count_members(context, now);
             }
             self.push(DirectoryOutput::ConnectionsChanged);
@@ -244,7 +244,7 @@ impl Directory {
         let is_known = self.shares.known == self.registry.part();
         let waits = !is_known && !self.peers.is_alone();
         let looks = self.registry.part() != Shard::WHOLE || waits;
-        self.shares.next = looks.then_some(now + SHARE_INTERVAL);
+        self.shares.next = looks.then_some(now + SHARD_INTERVAL);
     }
 
     /// Adds the other half to our shard after there has been room for it for a while.
@@ -255,11 +255,11 @@ impl Directory {
             return;
         }
         let since = *self.shares.roomy.get_or_insert(now);
-        if now >= since + WIDEN_AFTER {
+        if now >= since + MERGE_AFTER {
             self.shares.roomy = None;
             self.registry.merge();
             self.shares.doubt(now);
-            self.sync.handle_news(now);
+            self.sync.handle_new_record(now);
         }
     }
 

@@ -113,13 +113,13 @@ fn garbage_of_every_length_is_dropped_and_counted() {
     let steady = b.ping_on(founder.v4.into(), 100);
     let mut poured = 0;
     for target in a.underlay() {
-        let mut dice = Rng::new(7);
+        let mut rng = Rng::new(7);
         let rubbish = lengths().flat_map(move |length| {
             let mut plain = vec![0; length];
-            dice.fill(&mut plain);
+            rng.fill(&mut plain);
             let mut typed = plain.clone();
             if let [kind, version, ..] = typed.as_mut_slice() {
-                *kind = FIRST_BYTES[dice.below(FIRST_BYTES.len())];
+                *kind = FIRST_BYTES[rng.below(FIRST_BYTES.len())];
                 *version = 1;
             }
             [plain, typed]
@@ -143,17 +143,17 @@ fn unharmed(node: &Machine, pid: u32, memory_kib: u64) {
 }
 
 /// Variations of a datagram that an eavesdropper can create: complete, extended, truncated, and with flipped bits.
-fn variations(datagram: &[u8], dice: &mut Rng) -> Vec<Vec<u8>> {
+fn variations(datagram: &[u8], rng: &mut Rng) -> Vec<Vec<u8>> {
     let mut all = vec![datagram.to_vec(), [datagram, &[0]].concat()];
     let size = datagram.len();
     all.extend((0..size.min(80)).map(|end| datagram[..end].to_vec()));
     for _ in 0..80.min(size) {
         let mut flipped = datagram.to_vec();
-        flipped[dice.below(size)] ^= 1 << dice.below(8);
+        flipped[rng.below(size)] ^= 1 << rng.below(8);
         all.push(flipped);
     }
     for _ in 0..20.min(size) {
-        all.push(datagram[..dice.below(size)].to_vec());
+        all.push(datagram[..rng.below(size)].to_vec());
     }
     all
 }
@@ -188,9 +188,9 @@ fn replayed_datagrams_are_harmless() {
     let steady = b.ping_on(founder.v4.into(), 100);
     for (node, port) in nodes {
         for target in node.underlay() {
-            let mut dice = Rng::new(11);
+            let mut rng = Rng::new(11);
             let replayed =
-                captured.clone().into_iter().flat_map(move |datagram| variations(&datagram, &mut dice));
+                captured.clone().into_iter().flat_map(move |datagram| variations(&datagram, &mut rng));
             pour(&stranger, SocketAddr::new(target, port), replayed);
         }
     }

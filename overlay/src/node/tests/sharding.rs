@@ -89,7 +89,7 @@ fn nobody_holds_more_than_it_is_to_and_everybody_finds_everything() {
     let mut lab = crowded();
     for at in 0..MACHINES {
         let held = lab.machines[at].node.held();
-        assert!(held.shared_out <= MAX && held.parts >= 2 && held.is_complete, "{held:?}");
+        assert!(held.sharded <= MAX && held.shards >= 2 && held.is_complete, "{held:?}");
         let zone = lab.machines[at].node.zone();
         assert!(zone.services.len() < MACHINES * EACH && zone.knows(&name(at, 0)));
         assert!((0..EACH).all(|n| zone.services.contains_key(&name(at, n))), "its own are there: {at}");
@@ -154,7 +154,7 @@ fn who_starts_anew_takes_the_part_of_its_like_and_learns_it() {
         lab.restart(at);
         lab.run(20 * SECOND);
         let held = lab.machines[at].node.held();
-        assert!(held.shared_out <= MAX && held.parts >= 2, "{held:?}");
+        assert!(held.sharded <= MAX && held.shards >= 2, "{held:?}");
         for of in 0..MACHINES {
             assert!((0..EACH).all(|n| finds(&mut lab, at, of, n)), "{at} {of}");
             assert!((0..EACH).all(|n| finds(&mut lab, of, at, n)), "{of} {at}");
@@ -204,7 +204,11 @@ fn with_room_again_everything_is_held_again_and_nothing_old_comes_back() {
     lab.run(3 * 3600 * SECOND);
     for at in 0..MACHINES {
         let (held, zone) = (lab.machines[at].node.held(), lab.machines[at].node.zone());
-        assert_eq!((held.parts, held.is_complete, zone.services.len()), (1, true, MACHINES), "{at} {held:?}");
+        assert_eq!(
+            (held.shards, held.is_complete, zone.services.len()),
+            (1, true, MACHINES),
+            "{at} {held:?}"
+        );
         assert!((0..MACHINES).all(|of| zone.services.contains_key(&name(of, 0))), "{at}");
     }
 }
@@ -223,5 +227,5 @@ fn whoever_asks_too_much_is_not_answered() {
     };
     let before = answers(&lab);
     lab.run(SECOND / 2);
-    assert!(answers(&lab) - before <= u64::from(crate::limits::TOLD_PER_SECOND));
+    assert!(answers(&lab) - before <= u64::from(crate::limits::LOOKUP_RECORDS_PER_SECOND));
 }
