@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_different_is_told_in_the_order_of_the_file() {
+    fn changes_are_reported_in_file_order() {
         assert_eq!(between("", "[log]\nlevel = 'info'\n"), [], "a default that is written is none");
         let after = "[dns]\nhost = 'off'\n[listen]\nport = 7\n[interface]\nmtu = 1400\n";
         assert_eq!(between("", after), [("listen", "port"), ("interface", "mtu"), ("dns", "host")]);

@@ -64,7 +64,7 @@ fn the_values_that_are_off_would_be_accepted() {
 
 /// `Default: VALUE.` of each key is what a service has that leaves it out.
 #[test]
-fn what_a_service_leaves_out_is_what_the_example_says() {
+fn service_defaults_match_the_example() {
     let settings = parse("[[service]]\nname = 'web'\nport = 80\n").unwrap();
     let service = &settings.service[0];
     assert_eq!((service.protocol, service.version.as_deref()), (Protocol::Tcp, None));

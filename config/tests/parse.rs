@@ -53,7 +53,7 @@ fn every_key_is_read() {
 }
 
 #[test]
-fn what_is_left_out_has_its_default() {
+fn omitted_keys_have_their_defaults() {
     let settings = parse("[interface]\nname = \"hm0\"\n").unwrap();
     assert_eq!((settings.interface.mtu, settings.session.rekey_after_s), (None, 120));
     assert_eq!((settings.listen.port, settings.log.level), (0, LogLevel::Info));
@@ -104,7 +104,7 @@ fn the_first_unknown_thing_in_the_text_is_the_one_reported() {
 }
 
 #[test]
-fn what_is_no_toml_says_where() {
+fn invalid_toml_is_reported_with_its_position() {
     assert!(refusal("[node]\nname = 'a'\nname = 'b'\n").starts_with("line 3: duplicate key"));
     let sentence = refusal("[node]\nname = \n");
     assert!(sentence.starts_with("line 2: "), "{sentence}");

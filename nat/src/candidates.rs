@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn hints_come_before_records_and_leave_room_for_them() {
+    fn discovered_candidates_precede_records_and_leave_room_for_them() {
         let mut candidates = Candidates::default();
         let many = |from: u8| (from..from + 8).map(candidate).collect::<Vec<_>>();
         for (source, from) in [(Source::Record, 10), (Source::Lan, 20), (Source::AddressRecord, 30)] {

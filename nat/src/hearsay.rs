@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_network_that_never_answers_is_asked_five_times_in_a_minute_and_at_last_no_more() {
+    fn a_silent_network_is_probed_five_times_a_minute_and_finally_abandoned() {
         let all = minutes(&mut Hearsay::default(), false, 24 * 60);
         assert_eq!(all[0], 5);
         assert!(all[1..].iter().all(|count| *count <= 1));
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_peer_says_of_itself_counts_once_a_minute() {
+    fn a_peers_own_announcement_counts_once_a_minute() {
         let mut hearsay = Hearsay::default();
         #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
         let start = Instant::now();

@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_no_hop_is_an_end_only() {
+    fn a_node_that_does_not_relay_is_only_an_endpoint() {
         let mut topology = topology(&[(1, &[(9, 5)]), (9, &[(8, 5)]), (8, &[])]);
         assert_eq!(hops(&topology, &[(1, 10)], 8), Some(vec![1, 9]));
         let refusing = LinkState { is_hop: false, ..topology.state(&node(9)).unwrap().clone() };

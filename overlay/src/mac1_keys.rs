@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_has_one_key_tried_at_most() {
+    fn at_most_one_key_is_tried_for_a_non_member() {
         let mut secrets = Secrets::new(secret(1, 1));
         (2..=17).for_each(|epoch| secrets.replace(secret(epoch, epoch as u8), 0));
         let mac1_keys = Mac1Keys::new(&secrets, &OWN);

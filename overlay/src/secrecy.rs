@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_key_or_the_answer_to_another_one_makes_no_secret() {
+    fn an_invalid_key_or_a_mismatched_answer_yields_no_secret() {
         let (mut a, mut b, mut random) = (Secrecy::default(), Secrecy::default(), Random::new([1; 32]));
         for key in [vec![], vec![0; 1183], vec![0xff; 1184], vec![0; 1185]] {
             assert!(b.answer(&key, &mut random).is_none(), "{} bytes", key.len());
@@ -181,7 +181,7 @@ mod tests {
     /// The seed stands for the attacker's quantum computer: all secret X25519 keys of the handshake follow from it,
     /// including the ephemeral ones.
     #[test]
-    fn who_has_all_x25519_keys_and_the_network_secret_still_lacks_the_session_keys() {
+    fn all_x25519_keys_and_the_network_secret_do_not_reveal_the_session_keys() {
         let (a, b) = (StaticSecret::from([1; 32]), StaticSecret::from([2; 32]));
         let to = NoisePublicKey(PublicKey::from(&b).to_bytes());
         let (network, secret) = (NetworkId([3; 16]), NetworkSecret::new(1, [4; 32]));

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_machine_is_refused() {
+    fn a_target_that_is_not_a_host_is_rejected() {
         let refused = |text: &str| text.parse::<Target>().unwrap_err();
         let (label, name) = ("a".repeat(64), "a.".repeat(128));
         for host in ["", ".", "a..b", "-a", "a-", "a b", "é", "a\0", "1.2.3", "7", "2001:db8::1", "[1.2.3.4]"]

@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn who_goes_takes_its_guests_along() {
+    fn removing_a_host_removes_its_guests() {
         let mut guests = Guests::default();
         guests.handle_record(&guest(1, "phone", "10.7.9.3"));
         guests.handle_record(&guest(1, "tablet", "10.7.9.4"));

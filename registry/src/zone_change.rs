@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn health_is_news_and_the_way_there_is_none() {
+    fn health_counts_as_a_change_and_the_path_does_not() {
         let before = zone([("web", 1, vec![instance(1, "1"), instance(2, "1")])]);
         let nearer = Instance { round_trip: Some(Duration::from_millis(1)), ..instance(2, "1") };
         assert_eq!(changes(&before, &zone([("web", 1, vec![nearer, instance(1, "1")])])), []);

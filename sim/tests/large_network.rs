@@ -40,7 +40,7 @@ fn a_thousand_are_one_whole_and_hear_everything() {
 }
 
 #[test]
-fn whoever_survives_is_one_whole() {
+fn the_survivors_stay_connected() {
     for (killed_per_mille, seed) in [(500, 1), (800, 2), (800, 3)] {
         let mut crowd = crowd(1000, LinkConditions::default(), seed);
         crowd.kill(killed_per_mille);

@@ -35,7 +35,7 @@ mod tests {
     }
 
     #[test]
-    fn what_fits_no_code_gives_none() {
+    fn oversized_text_yields_no_qr_code() {
         assert!(lines(&"x".repeat(8000)).is_empty());
     }
 }

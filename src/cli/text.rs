@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_long_is_cut_and_shows_it() {
+    fn long_text_is_visibly_truncated() {
         assert_eq!(
             ["größe", "größen", "größere"].map(|text| shorten(text, 6)),
             ["größe", "größen", "größe…"]

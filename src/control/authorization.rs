@@ -153,7 +153,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_denial_says_who_and_what_to_do() {
+    fn a_denial_names_the_caller_and_the_solution() {
         let status = user(1000, &[]).check(Access::Operator).unwrap_err();
         assert_eq!(status.code(), tonic::Code::PermissionDenied);
         assert_eq!(

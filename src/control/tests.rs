@@ -161,7 +161,7 @@ async fn connected(
 }
 
 #[tokio::test]
-async fn who_may_not_is_told_so_and_asks_nothing() {
+async fn an_unauthorized_call_is_rejected_before_it_runs() {
     let (service, mut calls) = Service::new();
     let (client, _running) = connected(user(1000, &[]), move |_, request| service.answer(request)).await;
     for status in

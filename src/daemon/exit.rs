@@ -319,7 +319,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_router_calls_local_is_so_only_in_private_ranges() {
+    fn a_routers_local_prefixes_count_only_in_private_ranges() {
         let prefixes =
             |text: &[&str]| -> Vec<IpNet> { text.iter().map(|text| text.parse().unwrap()).collect() };
         let told = [

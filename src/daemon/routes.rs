@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_local_beside_an_exit_takes_nothing_from_the_mesh() {
+    fn local_prefixes_beside_an_exit_do_not_shadow_the_mesh() {
         let net = |text: &str| text.parse::<IpNet>().unwrap();
         let wanted = HostRoutes {
             mesh: vec![net("10.77.0.0/16")],

@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_insists_has_its_way_for_a_while() {
+    fn repairs_pause_when_another_program_keeps_undoing_them() {
         let (mut upkeep, mut now) = (Upkeep::default(), clock::now());
         for _ in 0..100 {
             upkeep.note_put_back(Part::Routes, now);

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_address_has_its_budget_anew_in_every_window() {
+    fn the_budget_of_each_address_resets_in_every_window() {
         let (budget, now) = (Budget::default(), clock::now());
         let [a, b] = [Ipv4Addr::new(192, 0, 2, 1), Ipv4Addr::new(192, 0, 2, 2)];
         assert_eq!((0..2 * REQUESTS_MAX).filter(|_| budget.allows(a, now)).count() as u32, REQUESTS_MAX);

@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_lacking_is_named() {
+    fn missing_capabilities_are_named() {
         assert_eq!(judge(Some(0x1ff_ffff_ffff)).word(), "ok", "root");
         assert_eq!(judge(Some(0x1400)).word(), "ok", "the unit");
         assert_eq!(judge(Some(0x1000)).word(), "warning");

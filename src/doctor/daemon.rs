@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_daemon_complains_of_is_repeated_within_bounds() {
+    fn the_daemons_problems_are_repeated_up_to_a_limit() {
         let outcome = judge(&up(&["UDP is blocked: open a port.", "b", "c", "d"]), "home", "hopmesh");
         let words = "the daemon reports: UDP is blocked: open a port; b; c; and 1 more";
         assert_eq!((outcome.word(), outcome.reason()), ("warning", words));

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_named() {
+    fn an_mtu_mismatch_is_named() {
         assert_eq!(judge(&facts(1440, Some(1440), Some(1440), 1500)).word(), "ok");
         assert_eq!(judge(&facts(1420, Some(1420), None, 1500)).word(), "ok");
         let changed = judge(&facts(1440, Some(9000), Some(1440), 1500));

@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_has_the_port_is_named() {
+    fn the_owner_of_the_port_is_named() {
         let facts = |sockets, holders: &[(u32, &str)], daemon| Facts {
             port: 41641,
             sockets,

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_until_it_is_undone() {
+    fn the_journal_is_readable_until_it_is_undone() {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("state");
         let state = StateDirectory::open(&path).unwrap();

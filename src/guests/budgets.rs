@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_prefix_that_sends_much_has_no_more_until_the_next_second() {
+    fn a_prefix_above_its_budget_waits_until_the_next_second() {
         let budgets = Budgets::default();
         let taken = |ip: &str| (0..1000).filter(|_| budgets.permits(ip.parse().unwrap())).count();
         assert_eq!(taken("2001:db8::1"), PER_PREFIX_PER_SECOND as usize);

@@ -227,7 +227,7 @@ fn a_guest_that_moves_is_followed_by_what_it_authenticates_only() {
 }
 
 #[test]
-fn who_is_removed_is_gone_and_who_stays_keeps_the_session() {
+fn removing_a_guest_keeps_the_sessions_of_the_others() {
     let (mut phone, mut tablet) = (Client::new(1, host_public_key()), Client::new(2, host_public_key()));
     let mut host = Host::with(&[&phone, &tablet]);
     host.connect(&mut phone, &packet(b"x"));
@@ -252,7 +252,7 @@ fn who_is_removed_is_gone_and_who_stays_keeps_the_session() {
 }
 
 #[test]
-fn strangers_get_no_answer_and_a_flood_is_asked_for_cookies() {
+fn unknown_clients_get_no_answer_and_a_flood_requires_cookies() {
     let (mut phone, mut stranger) = (Client::new(1, host_public_key()), Client::new(7, host_public_key()));
     let mut host = Host::with(&[&phone]);
     // It knows the host's key, but is not a guest.
@@ -296,7 +296,7 @@ fn a_flood_from_one_place_costs_a_counter_and_nobody_else_a_cookie() {
 }
 
 #[test]
-fn without_guests_there_is_no_door() {
+fn without_guests_nothing_listens() {
     let mut host = Host::new();
     let mut client = Client::new(1, host_public_key());
     let initiation = client.say(&[]);
@@ -366,7 +366,7 @@ fn after_a_restart_the_host_begins_where_its_guests_were() {
 }
 
 #[test]
-fn what_a_host_begins_with_is_sent_again_when_it_is_lost() {
+fn a_hosts_lost_initiation_is_retransmitted() {
     let phone = Client::new(1, host_public_key());
     let place = (phone.key(), phone.address.candidate().unwrap());
     let host = Host::which_remembers(&[&phone], vec![place]);

@@ -122,7 +122,7 @@ async fn the_second_address_is_tried_where_the_first_refuses() {
 }
 
 #[tokio::test]
-async fn who_does_not_answer_fails_after_the_timeout() {
+async fn a_silent_service_fails_after_the_timeout() {
     // The server never accepts. The kernel completes the connection anyway, but the request gets no response.
     let (_listener, address) = listener().await;
     let outcome = at(&"http:/".parse().unwrap(), &[address]).await;
@@ -130,7 +130,7 @@ async fn who_does_not_answer_fails_after_the_timeout() {
 }
 
 #[test]
-fn who_dies_is_noticed_within_the_promise() {
+fn a_dead_service_is_detected_within_the_promised_time() {
     let noticed = CHECK_INTERVAL * limits::FAILURES_MAX + limits::CHECK_TIMEOUT;
     assert!(noticed <= Duration::from_secs(12), "{noticed:?}");
 }
@@ -149,7 +149,7 @@ async fn a_service_that_stops_becomes_unhealthy_and_one_that_comes_back_healthy(
 }
 
 #[tokio::test]
-async fn what_is_not_kept_is_not_checked_any_more() {
+async fn a_removed_service_is_no_longer_checked() {
     let (_server, address) = listener().await;
     let [web, db] = ["web", "db"].map(|name| publication(name, address.port(), "tcp"));
     let unchecked = publication("plain", 9, "none");

@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_holds_a_port_is_found() {
+    fn the_process_that_holds_a_port_is_found() {
         for address in ["127.0.0.1:0", "[::1]:0"] {
             let Ok(socket) = UdpSocket::bind(address) else { continue };
             let port = socket.local_addr().unwrap().port();

@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_second_is_told_who_is_first() {
+    fn the_second_process_learns_the_locks_holder() {
         let directory = tempfile::tempdir().unwrap();
         let first = StateLock::acquire(directory.path()).unwrap();
         let second = StateLock::acquire(directory.path()).unwrap_err();

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_who_listens_is_no_obstacle() {
+    fn a_missing_listener_is_not_an_error() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("gone");
         let mut notifier = Notifier::new(path.as_os_str().as_bytes(), Some(WATCHDOG)).unwrap();

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_programs_say_is_heard_and_how_they_fail() {
+    fn output_and_failures_of_programs_are_captured() {
         assert_eq!(run("sh", &["-c", "echo heard; echo not >&2"]).as_deref(), Ok("heard\n"));
         let failed = run("sh", &["-c", "echo; echo no such thing >&2; exit 3"]);
         assert_eq!(failed.unwrap_err(), "sh failed: no such thing");
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_much_does_not_stop_it() {
+    fn excessive_output_does_not_block_a_program() {
         let much = run("sh", &["-c", "head -c 20000000 /dev/zero"]).unwrap();
         assert_eq!(much.len() as u64, OUTPUT_SIZE_MAX);
     }

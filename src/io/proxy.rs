@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_reset_knows_it() {
+    fn a_reset_reaches_the_other_end() {
         let (near, mut far) = pair();
         prepare(&near).unwrap();
         assert!(near.nodelay().unwrap());

@@ -254,7 +254,7 @@ async fn a_scrape_over_http_is_the_same_text() {
 }
 
 #[tokio::test]
-async fn what_is_not_meant_for_us_gets_nothing() {
+async fn misdirected_requests_get_no_metrics() {
     let (address, running) = exporter().await;
     for (request, status) in [
         (format!("GET / HTTP/1.1\r\nHost: {address}\r\n\r\n"), "404"),

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_a_front_and_a_source_have_so_many_places() {
+    fn connections_are_limited_per_node_service_and_source() {
         let room = TotalLimit::new(4, 2);
         let proxied_services = [ConnectionLimit::new(3), ConnectionLimit::new(3)];
         let [a, b, c, d] = [1, 2, 3, 4].map(|last| IpAddr::from([10, 77, 0, last]));

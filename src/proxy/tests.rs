@@ -127,7 +127,7 @@ fn connections_of_either_family_go_to_the_target_and_end_one_side_at_a_time() {
 }
 
 #[test]
-fn who_cannot_be_passed_on_knows_it_at_once() {
+fn a_connection_that_cannot_be_proxied_fails_at_once() {
     let ((listener, address), port) = (target(), free_port());
     drop(listener);
     let mut proxied_services = proxied_services();
@@ -137,7 +137,7 @@ fn who_cannot_be_passed_on_knows_it_at_once() {
 }
 
 #[test]
-fn what_is_withdrawn_ends_with_its_connections_and_gives_its_port_back() {
+fn a_withdrawn_service_closes_its_connections_and_releases_its_port() {
     let ((listener, address), port) = (target(), free_port());
     let mut proxied_services = proxied_services();
     let printer = service("printer", Protocol::Tcp, port, address);
@@ -223,7 +223,7 @@ fn each_client_has_its_answers_and_nobody_else_speaks_to_it() {
 }
 
 #[test]
-fn who_is_silent_is_forgotten_and_who_listens_nowhere_is_not_the_end() {
+fn idle_clients_expire_and_a_closed_port_is_not_fatal() {
     let (printer, port) = (udp("127.0.0.1:0"), free_port());
     let address = printer.local_addr().unwrap();
     let mut proxied_services = ServiceProxy::by(vec![None], reach(), Duration::from_millis(100));

@@ -127,7 +127,7 @@ fn one_thing_has_one_mask() {
 }
 
 #[test]
-fn what_is_none_of_this_stays() {
+fn other_text_is_not_redacted() {
     for text in [
         "hopmesh::daemon::driver: the daemon is up",
         "/usr/lib/systemd/system/hopmesh@.service and /var/lib/hopmesh/home/identity.state",

@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_until_it_is_cleared() {
+    fn the_journal_is_readable_until_it_is_cleared() {
         let parent = tempfile::tempdir().unwrap();
         let state = StateDirectory::open(&parent.path().join("state")).unwrap();
         assert_eq!(read(&state).unwrap(), None);

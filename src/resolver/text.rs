@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_put_in_comes_out_to_the_byte() {
+    fn removing_our_lines_restores_the_file_exactly() {
         for text in [
             "nameserver 192.0.2.1",
             "nameserver 192.0.2.1\n",

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_framed_is_opened() {
+    fn a_frame_round_trips() {
         for content in [b"".as_slice(), b"x", &[0; 1000]] {
             assert_eq!(open(FILE, &framed(content)).unwrap().as_slice(), content);
         }

@@ -105,7 +105,7 @@ fn a_unit_that_does_not_come_up_is_not_left_enabled() {
 }
 
 #[test]
-fn what_is_installed_is_removed_and_nothing_else() {
+fn uninstalling_removes_only_the_installed_files() {
     let machine = Machine::new();
     machine.put("etc/sysusers.d/other.conf", "u other -\n");
     let before = machine.etc();
@@ -153,7 +153,7 @@ fn what_is_installed_is_removed_and_nothing_else() {
 }
 
 #[test]
-fn what_others_have_installed_is_left_alone() {
+fn files_installed_by_others_are_left_alone() {
     let machine = Machine::new();
     let packaged = machine.put("usr/lib/systemd/system/hopmesh@.service", "[Unit]\n");
     let binary = Path::new(BINARY);

@@ -142,7 +142,7 @@ fn dependencies_of_the_task_runner(graph: &Graph) -> Vec<String> {
 }
 
 #[test]
-fn our_crates_depend_only_on_whom_they_may() {
+fn our_crates_have_only_permitted_dependencies() {
     assert_none(&wrong_arrows(&Graph::of_this_workspace()));
 }
 

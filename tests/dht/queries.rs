@@ -15,7 +15,7 @@ fn slot(day: u64) -> Slot {
 }
 
 #[tokio::test]
-async fn what_one_client_stores_the_other_finds_and_the_newer_value_wins() {
+async fn one_client_finds_the_value_of_another_and_the_newer_value_wins() {
     let network = network();
     let (mut a, mut b) = (client(&network.bootstrap[..2]), client(&network.bootstrap[18..]));
     let seed = *slot(1).seed();
@@ -75,7 +75,7 @@ async fn members_that_announce_themselves_are_found_while_others_announce() {
 }
 
 #[tokio::test]
-async fn a_client_tells_that_it_has_entered_and_whom_it_may_ask_for_its_address() {
+async fn a_client_reports_that_it_has_joined_and_which_nodes_can_observe_its_address() {
     let network = network();
     let mut a = client(&network.bootstrap[..1]);
     let entered = |event: &Event| match event {

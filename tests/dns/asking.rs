@@ -97,7 +97,7 @@ fn nxdomain_is_what_others_have_said_and_not_what_nobody_has() {
 }
 
 #[test]
-fn what_depends_on_a_service_is_asked_for_by_its_name() {
+fn names_that_depend_on_a_service_look_up_that_service() {
     let (served, mut asked) = served();
     let udp = served.udp();
     let below: [&[&[u8]]; 5] = [

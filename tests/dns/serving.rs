@@ -32,7 +32,7 @@ fn a_connection_that_is_silent_or_makes_no_sense_is_closed() {
 }
 
 #[test]
-fn one_source_has_so_many_connections_and_no_more() {
+fn connections_per_source_are_limited() {
     let served = Served::new();
     let mut held: Vec<_> = (0..8).map(|_| served.tcp()).collect();
     for stream in &mut held {

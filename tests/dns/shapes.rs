@@ -38,7 +38,7 @@ fn negative_answers_say_how_long_they_may_be_kept() {
 }
 
 #[test]
-fn what_is_not_ours_is_refused() {
+fn foreign_names_are_refused() {
     let served = Served::new();
     for asked in [
         "example.com A",

@@ -80,7 +80,7 @@ fn a_mesh_address_may_come_after_the_server() {
 }
 
 #[test]
-fn strangers_get_no_answer() {
+fn clients_outside_the_mesh_get_no_answer() {
     alone(|| {
         ip("link set lo up");
         ip("address add 10.77.0.1/32 dev lo");

@@ -261,7 +261,7 @@ fn a_wait_given_up_loses_no_change() {
 }
 
 #[test]
-fn who_gives_up_waiting_again_and_again_is_told_all_the_same() {
+fn repeatedly_cancelled_waits_lose_no_notification() {
     alone_with_netlink(|netlink| async move {
         let mut changes = netlink.changes().unwrap();
         add_interface("eth7");
@@ -351,7 +351,7 @@ fn a_table_keeps_packets_back_when_its_interface_goes_and_until_it_is_removed() 
 }
 
 #[test]
-fn packets_are_diverted_to_a_table_unless_they_are_marked_and_no_more_when_that_is_over() {
+fn unmarked_packets_are_diverted_to_a_table_until_the_diversion_ends() {
     const TABLE: u32 = 4_800_000;
     alone_with_netlink(|netlink| async move {
         ip("link set lo up");

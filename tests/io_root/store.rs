@@ -53,7 +53,7 @@ fn a_read_only_disk_is_named_at_once() {
 }
 
 #[test]
-fn what_belongs_to_another_user_is_not_used() {
+fn state_owned_by_another_user_is_not_used() {
     let parent = tempfile::tempdir().unwrap();
     let path = parent.path().join("state");
     let directory = StateDirectory::open(&path).unwrap();

@@ -181,7 +181,7 @@ fn a_link_that_ends_takes_everything_along() {
 }
 
 #[test]
-fn a_resolver_that_is_started_anew_remembers() {
+fn a_restarted_resolver_keeps_the_settings() {
     alone(&["systemd-resolved"], |netlink| async move {
         let (_bus, resolved, _theirs) = start().await;
         let tun = join_mesh(&netlink).await;

@@ -141,7 +141,7 @@ mod tests {
     use crate::cbor;
 
     #[test]
-    fn what_is_near_or_special_is_not_the_internet() {
+    fn local_and_special_addresses_are_not_the_internet() {
         for far in ["1.1.1.1", "100.63.0.1", "100.128.0.1", "172.32.0.1", "198.20.0.1", "223.255.255.1"] {
             assert!(is_internet(far.parse().unwrap()), "{far}");
         }

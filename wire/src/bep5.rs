@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn what_we_do_not_know_may_stand_anywhere_but_only_in_order() {
+    fn unknown_keys_are_allowed_anywhere_but_must_be_sorted() {
         let known = |more: &str| {
             let text = format!("d2:ip6:AAAAAA{more}1:rd2:id20:abcdefghij01234567891:pi-7ee1:t4:aaaa1:y1:re");
             PingAnswer::parse(text.as_bytes()).is_some()

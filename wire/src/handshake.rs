@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_or_not_canonical_is_no_payload() {
+    fn truncated_and_non_canonical_payloads_are_rejected() {
         let whole = initiation().encode();
         for bytes in [whole.clone(), longer(&whole, 0)] {
             for length in 0..bytes.len() {

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_says_no_size_is_left_alone() {
+    fn a_packet_without_an_mss_option_is_unchanged() {
         let options: [&[u8]; 7] = [
             &[],
             &[0, 2, 4, 0xff, 0xff, 0, 0, 0],

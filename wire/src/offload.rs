@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_refused() {
+    fn unknown_offloads_are_rejected() {
         for kind in [2, 3, 6, 0x7f] {
             let mut header = [0; OFFLOAD_LENGTH];
             header[1] = kind;

@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn sealed_hints_fit_into_a_slot() {
+    fn sealed_address_records_fit_into_a_slot() {
         const { assert!(crate::address_record::SEALED_ADDRESS_RECORD_LENGTH < VALUE_LENGTH_MAX) };
     }
 }

@@ -142,7 +142,7 @@ mod tests {
     use super::{DOWNLOADED, PACKAGES, missing, not_downloaded};
 
     #[test]
-    fn what_was_cut_off_is_downloaded_again() {
+    fn an_interrupted_download_is_repeated() {
         assert_eq!(not_downloaded(&[]), DOWNLOADED);
         let all: Vec<String> = DOWNLOADED.iter().map(|package| format!("{package}_1_all.deb")).collect();
         assert!(not_downloaded(&all).is_empty());

@@ -84,7 +84,7 @@ fn the_corpus_and_all_its_damaged_variants_keep_the_promises() {
 }
 
 #[test]
-fn trains_of_any_packets_keep_the_promises() {
+fn arbitrary_packet_batches_keep_the_invariants() {
     let mut state = 7u64;
     let mut rng = |sides: u64| {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

@@ -95,7 +95,7 @@ fn hard_attempts_are_ever_rarer() {
 }
 
 #[test]
-fn a_change_of_either_side_begins_anew_but_not_at_any_pace() {
+fn a_change_on_either_side_restarts_escalation_at_a_limited_rate() {
     let mut f = Fixture::new(port_restricted(), random());
     f.attempt(PunchResult::Failed);
     f.attempt(PunchResult::Failed);
@@ -119,7 +119,7 @@ fn a_change_of_either_side_begins_anew_but_not_at_any_pace() {
 }
 
 #[test]
-fn what_has_won_comes_first_the_next_time() {
+fn the_last_successful_strategy_is_tried_first() {
     let mut f = Fixture::new(NatProfile::default(), port_restricted());
     f.attempt(PunchResult::Failed);
     assert_eq!(f.attempt(WON), (5, Strategy::LowTtl));

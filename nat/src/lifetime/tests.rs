@@ -86,7 +86,7 @@ fn the_interval_follows_what_the_nat_remembers() {
 }
 
 #[test]
-fn what_is_remembered_is_used_at_once_and_verified() {
+fn a_stored_lifetime_is_used_at_once_and_verified() {
     let mut f = Fixture::new(30);
     f.lifetime.restore(Duration::from_secs(119));
     assert_eq!(f.interval(), 110);
@@ -127,7 +127,7 @@ fn without_an_anchor_nothing_is_concluded() {
 }
 
 #[test]
-fn another_network_is_measured_anew() {
+fn a_new_network_is_measured_again() {
     let mut f = Fixture::new(1000);
     f.run(600);
     while !f.is_open {

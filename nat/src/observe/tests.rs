@@ -51,7 +51,7 @@ impl Fixture {
 }
 
 #[test]
-fn an_address_is_ours_when_witnesses_in_two_networks_agree() {
+fn an_address_is_ours_when_observers_in_two_networks_agree() {
     let mut f = Fixture::new();
     f.says(member(1), OURS);
     assert_eq!(f.reflexive(), [""; 0]);
@@ -71,7 +71,7 @@ fn an_address_is_ours_when_witnesses_in_two_networks_agree() {
 }
 
 #[test]
-fn an_address_stays_while_witnesses_are_divided_and_enough_still_say_it() {
+fn an_address_stays_while_enough_disagreeing_observers_report_it() {
     let mut f = Fixture::new();
     f.says(member(1), OURS);
     f.says(member(2), OURS);

@@ -233,7 +233,7 @@ fn another_path_is_another_search() {
 }
 
 #[test]
-fn what_the_machine_cannot_send_whole_is_looked_into_at_once() {
+fn local_fragmentation_starts_an_mtu_search_at_once() {
     let mut lab = Lab::new(8940);
     assert_eq!(lab.found(), measured(8940));
     lab.run(MTU_CONFIRM_SILENT);

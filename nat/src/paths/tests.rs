@@ -176,7 +176,7 @@ fn of_two_paths_that_work_the_primary_stays() {
 }
 
 #[test]
-fn a_challenger_that_was_withstood_calls_forth_no_more_probes_while_the_path_lives() {
+fn a_failed_challenger_causes_no_further_probes_while_the_path_is_alive() {
     let mut f = Fixture::connected();
     f.paths.handle_datagram(address(9), f.now);
     let (first, second) = (f.probe(), f.probe());
@@ -197,7 +197,7 @@ fn a_challenger_that_was_withstood_calls_forth_no_more_probes_while_the_path_liv
 }
 
 #[test]
-fn who_is_awake_looks_early_and_sleeps_longer() {
+fn an_early_poll_postpones_the_next_wakeup() {
     let mut f = Fixture::connected();
     let (start, waits) = (f.now, WaitReason::NextProbe);
     let look = start + PROBE_ACTIVE_INTERVAL;
@@ -229,7 +229,7 @@ fn a_local_change_probes_at_once() {
 }
 
 #[test]
-fn local_changes_that_follow_each_other_give_the_path_no_more_time() {
+fn repeated_local_changes_do_not_extend_the_paths_deadline() {
     let mut f = Fixture::connected();
     let start = f.now;
     f.paths.handle_local_change(f.now);
@@ -316,7 +316,7 @@ fn a_peer_that_only_listens_is_asked_often_and_never_suspected() {
 }
 
 #[test]
-fn who_only_answers_follows_the_peer_to_a_worse_path_when_the_better_one_is_silent() {
+fn a_passive_node_follows_its_peer_to_a_worse_path_when_the_better_one_is_silent() {
     let circuit = Remote::Circuit(5);
     let mut f = Fixture::connected();
     assert_eq!(f.talk(Duration::from_secs(2), true), None);
@@ -339,7 +339,7 @@ fn who_only_answers_follows_the_peer_to_a_worse_path_when_the_better_one_is_sile
 }
 
 #[test]
-fn what_has_stopped_to_flow_is_probed_once_more() {
+fn a_path_is_probed_once_more_after_traffic_stops() {
     let mut f = Fixture::connected();
     assert_eq!(f.talk(Duration::from_secs(2), true), None);
     let (after, output) = f.advance();
@@ -368,7 +368,7 @@ fn an_idle_path_has_seven_seconds_unless_packets_are_to_go_by_it() {
 }
 
 #[test]
-fn what_was_only_slow_has_the_usual_time() {
+fn a_merely_slow_path_keeps_the_usual_timeout() {
     let mut f = Fixture::connected();
     assert_eq!(f.talk(Duration::from_secs(2), true), None);
     let asked = loop {

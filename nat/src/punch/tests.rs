@@ -133,7 +133,7 @@ fn sequences_are_met_while_others_use_the_nat() {
 }
 
 #[test]
-fn a_sequence_does_not_knock_before_the_other_has_begun() {
+fn a_sequence_does_not_probe_before_the_peer_has_started() {
     let meets = |seed: &u64| {
         let mut world = World::new([Kind::Sequential, Kind::LinuxOpenInput], *seed);
         (world.others, world.skew_ms) = (12, 100);
@@ -234,7 +234,7 @@ fn without_hope_nothing_is_sent() {
 }
 
 #[test]
-fn what_is_not_known_is_met_on_a_higher_rung() {
+fn an_unknown_nat_is_traversed_at_a_higher_level() {
     let mut world = World::new([Kind::Random, Kind::PortRestricted], 0);
     world.known = [NatProfile::default(), Kind::PortRestricted.profile()];
     assert_eq!(world.known[0].mapping, Dependence::Unknown);

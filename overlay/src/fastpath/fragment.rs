@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_not_be_cut_is_not() {
+    fn unfragmentable_packets_are_not_fragmented() {
         let refused = |bytes: &[u8]| Fragments::of(&Packet::parse(bytes).unwrap(), bytes, 1300).is_none();
         assert!(!refused(&packet(1400, 0)));
         assert!(refused(&packet(1400, DONT_FRAGMENT)));

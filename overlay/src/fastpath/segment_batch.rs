@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_lengths_go_together_and_a_shorter_one_ends_a_train() {
+    fn equal_lengths_share_a_batch_and_a_shorter_one_ends_it() {
         assert_eq!(sent(&[(1, 90); 5]), [(1, vec![90; 5])]);
         assert_eq!(sent(&[(1, 90), (1, 90), (1, 40), (1, 40)]), [(1, vec![90, 90, 40]), (1, vec![40])]);
         assert_eq!(sent(&[(1, 40), (1, 90)]), [(1, vec![40]), (1, vec![90])]);
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn trains_are_as_long_as_the_kernel_takes() {
+    fn batches_grow_to_the_kernels_limit() {
         let many = sent(&[(1, 90); 130]);
         assert_eq!(many.iter().map(|(_, lengths)| lengths.len()).collect::<Vec<_>>(), [64, 64, 2]);
         let long = sent(&[(1, 1452); 50]);
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn remotes_have_trains_of_their_own_until_there_are_too_many() {
+    fn each_remote_has_its_own_batch_up_to_the_limit() {
         let alternating: Vec<(u16, usize)> = (0..40).map(|n| (n % 8, 90)).collect();
         assert_eq!(sent(&alternating), (0..8).map(|port| (port, vec![90; 5])).collect::<Vec<_>>());
         let many: Vec<(u16, usize)> = (0..18).map(|n| (n % 9, 90)).collect();

@@ -286,7 +286,7 @@ fn the_first_use_of_a_session_is_told_once() {
 }
 
 #[test]
-fn handshake_messages_pass_the_gate_only_of_whom_they_are_for() {
+fn mac1_is_valid_only_for_the_intended_receiver() {
     let mut pair = Pair::new();
     pair.lab.restart(0);
     pair.lab.run(SECOND);
@@ -421,7 +421,7 @@ fn offloads_that_lie_are_survived() {
 }
 
 #[test]
-fn what_has_no_checksum_that_we_know_is_no_unsummed_packet() {
+fn checksum_offload_requires_a_known_checksum() {
     let pair = Pair::new();
     let [icmp, cut] = [packet(pair.a[0], pair.b[0], b"other"), {
         let mut cut = packet(pair.a[0], pair.b[0], b"short");
@@ -443,7 +443,7 @@ fn what_has_no_checksum_that_we_know_is_no_unsummed_packet() {
 }
 
 #[test]
-fn what_waits_for_a_session_waits_as_whole_packets() {
+fn packets_are_staged_whole() {
     let pair = Pair::new();
     let whole = tcp(pair.a[0], pair.b[0], &[9; 250]);
     let mut parts = vec![];

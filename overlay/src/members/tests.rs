@@ -111,7 +111,7 @@ fn of_two_credentials_with_one_serial_everybody_keeps_the_same() {
 }
 
 #[test]
-fn what_a_revoked_admin_has_signed_counts_least_and_the_node_itself_is_not_revoked() {
+fn credentials_from_a_revoked_admin_rank_lowest_but_do_not_revoke_the_node() {
     let f = fixture();
     let admin = Identity::generate([8; 32]);
     let claims = Claims {

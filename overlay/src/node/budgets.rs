@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn who_needs_less_than_its_part_gets_it_and_the_others_share_the_rest() {
+    fn light_users_get_their_demand_and_the_others_share_the_rest() {
         assert_eq!(taken(&[90, 50_000, 50_000]).1[0], 90);
         let (_, all) = taken(&[900, 5000, 50_000]);
         assert_eq!(all[0], 900);
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn who_takes_nothing_is_quiet_after_a_while_and_is_taken_out() {
+    fn an_idle_user_is_removed_after_a_while() {
         let (mut budgets, _) = taken(&[0, 500]);
         for _ in 0..BUDGET_REST_INTERVALS {
             assert!(!budgets.is_quiet());

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_fell_silent_has_no_link_to_us_and_whoever_was_revoked_is_not_shown() {
+    fn silent_peers_have_no_link_to_us_and_revoked_ones_are_hidden() {
         let mut lab = Lab::with(&["b", "c"]);
         lab.run(MINUTE);
         let [a, b, c] = [0, 1, 2].map(|at| lab.id(at));

@@ -214,7 +214,7 @@ fn a_full_view_refuses_low_priority_and_never_drops_its_oldest() {
 }
 
 #[test]
-fn who_does_not_answer_is_asked_again_and_given_up() {
+fn a_silent_node_is_retried_and_then_abandoned() {
     let mut now = beginning();
     let mut views = with_neighbours(1, 1, now);
     now += Duration::from_secs(2);
@@ -321,7 +321,7 @@ fn many_become_one_whole_and_stay_so_when_half_of_them_die() {
 }
 
 #[test]
-fn who_was_alone_for_a_while_finds_back() {
+fn an_isolated_node_rejoins() {
     let mut lab = Lab::new(3);
     lab.run(Duration::from_secs(10));
     let others: Vec<_> = [node(0), node(1)].map(|id| (id, lab.nodes.remove(&id).unwrap())).into();
@@ -440,7 +440,7 @@ fn joins_are_announced_at_a_bounded_pace() {
 }
 
 #[test]
-fn nothing_stays_of_who_is_gone() {
+fn a_removed_node_leaves_no_state() {
     let now = beginning();
     let mut views = with_neighbours(5, 1, now);
     let later = now + Duration::from_secs(6);

@@ -37,7 +37,7 @@ fn nothing(_: &HaveEntry) -> bool {
 }
 
 #[test]
-fn news_goes_to_eager_neighbours_and_is_offered_to_the_others() {
+fn new_records_go_to_eager_neighbours_and_are_announced_to_the_others() {
     let now = beginning();
     let mut broadcast = with_neighbours(3);
     broadcast.handle_message(node(3), &GossipMessage::Prune, nothing, now);
@@ -52,7 +52,7 @@ fn news_goes_to_eager_neighbours_and_is_offered_to_the_others() {
 }
 
 #[test]
-fn who_sends_what_is_here_is_pruned_once() {
+fn the_sender_of_a_duplicate_is_pruned_once() {
     let mut broadcast = with_neighbours(2);
     broadcast.handle_duplicate(&news(7), node(1));
     broadcast.handle_duplicate(&news(8), node(1));
@@ -63,7 +63,7 @@ fn who_sends_what_is_here_is_pruned_once() {
 }
 
 #[test]
-fn what_was_offered_and_does_not_come_is_asked_for_one_after_the_other() {
+fn a_missing_record_is_requested_from_its_announcers_in_turn() {
     let now = beginning();
     let mut broadcast = with_neighbours(3);
     let offer = GossipMessage::IHave { news: vec![news(7), news(8)] };
@@ -81,7 +81,7 @@ fn what_was_offered_and_does_not_come_is_asked_for_one_after_the_other() {
 }
 
 #[test]
-fn what_comes_in_time_is_not_asked_for() {
+fn a_record_that_arrives_in_time_is_not_requested() {
     let now = beginning();
     let mut broadcast = with_neighbours(3);
     let older = HaveEntry { key: 7, sequence: 0 };
@@ -133,7 +133,7 @@ fn a_flood_of_offers_is_bounded() {
 }
 
 #[test]
-fn many_news_at_once_are_offered_in_datagrams_that_fit() {
+fn a_burst_of_records_is_announced_in_datagrams_that_fit() {
     let now = beginning();
     let mut broadcast = with_neighbours(1);
     broadcast.handle_message(node(1), &GossipMessage::Prune, nothing, now);

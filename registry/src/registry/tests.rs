@@ -263,7 +263,7 @@ fn one_difference_among_many_is_found_in_a_few_datagrams() {
 }
 
 #[test]
-fn whoever_holds_few_says_all_of_it_and_others_say_where_they_differ() {
+fn small_registries_send_full_summaries_and_large_ones_only_differences() {
     for count in [0, 1, HAVE_ENTRIES_MAX] {
         let registry = filled(many, crowd(count as u32));
         let Message::Have { from: 0, to: u64::MAX, entries } =
@@ -357,7 +357,7 @@ fn an_owner_that_signs_twice_makes_nobody_exchange_for_ever() {
 }
 
 #[test]
-fn what_is_forgotten_leaves_nothing_behind() {
+fn a_forgotten_record_leaves_no_state() {
     let (gone, kept) = (record(Kind::Member, 1, "", 1, b"x"), record(Kind::Member, 2, "", 1, b"y"));
     let mut registry = filled(quota, [gone.clone(), kept.clone()]);
     assert!(registry.forget(&gone.key()));

@@ -104,7 +104,7 @@ impl Stage {
 }
 
 #[test]
-fn whoever_holds_the_name_says_whose_instances_count() {
+fn the_owner_of_a_name_decides_which_instances_count() {
     let mut stage = Stage::new();
     (2..=4).for_each(|n| assert!(stage.offer(n, None, true)));
     assert_eq!(stage.services.len(), 3);

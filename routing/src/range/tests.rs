@@ -108,7 +108,7 @@ fn the_lowest_free_address_is_given() {
 }
 
 #[test]
-fn a_wish_is_granted_or_refused_with_the_range_named() {
+fn a_requested_address_is_granted_or_rejected_with_the_range_named() {
     let range = net("10.5.0.0/16");
     let taken = Taken { addresses: BTreeSet::from([address("10.5.0.9")]), blocks: vec![] };
     assert_eq!(allocate_ipv4(range, &taken, Some(address("10.5.7.7"))), Ok(address("10.5.7.7")));

@@ -215,7 +215,7 @@ fn another_outer_address_is_seen_at_once_and_the_old_one_leads_nowhere() {
 }
 
 #[test]
-fn a_stranger_that_knocks_at_an_open_input_takes_the_port_of_its_flow() {
+fn an_unsolicited_datagram_to_an_open_input_occupies_the_port_of_its_flow() {
     let now = beginning();
     let stranger = remote(9, 9);
     let mut nat = Nat::new(Kind::LinuxOpenInput, WAN, 1);
@@ -237,7 +237,7 @@ fn a_stranger_that_knocks_at_an_open_input_takes_the_port_of_its_flow() {
 }
 
 #[test]
-fn no_other_kind_minds_knocks() {
+fn other_kinds_ignore_unsolicited_datagrams() {
     let now = beginning();
     let kinds = Kind::ALL.map(|kind| (kind, kind.profile()));
     for (kind, _) in kinds.iter().filter(|(kind, profile)| {
@@ -251,7 +251,7 @@ fn no_other_kind_minds_knocks() {
 }
 
 #[test]
-fn answers_to_whom_a_filter_let_in_leave_by_the_port_it_came_to() {
+fn replies_to_an_admitted_sender_leave_from_the_port_it_reached() {
     let now = beginning();
     let mut nat = Nat::new(Kind::SymEif, WAN, 1);
     let outer = nat.outbound(inner(1), remote(1, 1), now).unwrap();
@@ -274,7 +274,7 @@ fn a_block_is_shared_by_flows_to_different_sockets_and_full_for_one() {
 }
 
 #[test]
-fn what_a_nat_remembers_is_bounded_and_room_comes_back() {
+fn nat_state_is_bounded_and_reclaimed() {
     let now = beginning();
     let mut nat = Nat::new(Kind::SymRandom, WAN, 1);
     let flows = |nat: &mut Nat, now| {

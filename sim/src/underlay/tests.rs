@@ -109,7 +109,7 @@ fn neighbours_reach_each_other_by_their_own_addresses_and_nobody_else_does() {
 }
 
 #[test]
-fn what_a_home_sends_is_seen_from_its_outer_address_and_answered_there() {
+fn outbound_datagrams_use_the_external_address_and_are_answered_there() {
     let mut place = Place::new();
     let [home, public] = [(Kind::PortRestrictedX, 1), (Kind::Open, 9)].map(|(k, n)| place.home(k, n));
     let (receiver, socket, seen) = place.send(home, place.address(public)).unwrap();
@@ -127,7 +127,7 @@ fn what_a_home_sends_is_seen_from_its_outer_address_and_answered_there() {
 }
 
 #[test]
-fn a_firewall_keeps_addresses_and_keeps_strangers_out() {
+fn a_firewall_keeps_addresses_and_drops_unsolicited_datagrams() {
     let mut place = Place::new();
     let [home, public] = [(Kind::Firewall, 1), (Kind::Open, 9)].map(|(k, n)| place.home(k, n));
     assert_eq!(place.send(public, place.address(home)), None);

@@ -94,7 +94,7 @@ fn a_revoked_node_is_out_everywhere_and_stays_out() {
 }
 
 #[test]
-fn what_could_not_be_written_is_written_later() {
+fn a_failed_write_is_retried_later() {
     let mut world = network(2, 120 * SECOND);
     world.machine_mut(0).disk.failure = 1000;
     world.network.groups = vec![0, 1];
@@ -156,7 +156,7 @@ fn a_member_outlives_the_admin_that_signed_it() {
 }
 
 #[test]
-fn a_member_outlives_its_admin_whatever_news_comes_first() {
+fn a_member_outlives_its_admin_in_any_order_of_records() {
     for jitter_ms in [1, 10, 100] {
         revoke_an_admin(|world, _| world.network.conditions.jitter = Duration::from_millis(jitter_ms));
     }

@@ -104,7 +104,7 @@ fn state_that_could_not_be_written_is_learnt_again() {
 }
 
 #[test]
-fn whoever_hears_of_a_peers_new_address_asks_there_at_once() {
+fn a_peers_new_address_is_tried_at_once() {
     for cut_s in (20..100).step_by(7) {
         let mut world = network(3, 120 * SECOND);
         // Machines 1 and 2 lose their connection, and 1 moves. Machine 2 is isolated for a while.
@@ -126,7 +126,7 @@ fn whoever_hears_of_a_peers_new_address_asks_there_at_once() {
 }
 
 #[test]
-fn a_hop_that_is_no_member_any_more_is_left_behind() {
+fn a_hop_that_is_no_longer_a_member_is_abandoned() {
     let mut world = network(4, 120 * SECOND);
     for pair in [(0, 1), (1, 0), (1, 2), (2, 1)] {
         world.network.blocked.insert(pair);

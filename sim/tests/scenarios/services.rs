@@ -31,7 +31,7 @@ fn publish(world: &mut World, machine: usize, publication: Publication) {
 }
 
 #[test]
-fn what_is_published_changed_or_withdrawn_is_known_to_all_soon() {
+fn service_changes_reach_all_nodes_soon() {
     let mut world = network(4, 120 * SECOND);
     publish(&mut world, 1, numbered("web", 1, Sharing::Owner));
     assert!(world.run_until(3 * SECOND, |world| all_see(world, &[1])).unwrap());
@@ -45,7 +45,7 @@ fn what_is_published_changed_or_withdrawn_is_known_to_all_soon() {
 }
 
 #[test]
-fn whose_word_is_lost_is_not_believed_for_longer() {
+fn lost_messages_do_not_prolong_a_lease() {
     let mut world = network(4, 120 * SECOND);
     publish(&mut world, 1, numbered("web", 1, Sharing::Owner));
     assert!(world.run_until(3 * SECOND, |world| all_see(world, &[1])).unwrap());
@@ -217,7 +217,7 @@ fn nobody_takes_over_a_name_that_an_admin_has_attested() {
 }
 
 #[test]
-fn an_old_disk_brings_no_name_back_to_who_knows_better() {
+fn an_old_disk_does_not_revive_a_name_on_up_to_date_nodes() {
     let mut world = network(3, 120 * SECOND);
     publish(&mut world, 1, numbered("web", 1, Sharing::Owner));
     // Wait until everything is written, because a malicious member will present these old files again.

@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_left_for_the_person_as_a_comment() {
+    fn unknown_values_become_comments_for_the_user() {
         let reply = api::AddGuestReply { endpoints: vec![], dns: vec![], warning: None, ..reply() };
         let configuration = Configuration::new(&reply, None);
         assert!(!configuration.is_whole() && configuration.remarks().is_empty());

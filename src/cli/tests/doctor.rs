@@ -200,7 +200,7 @@ fn complaining() -> FakeDaemon {
 }
 
 #[test]
-fn what_the_daemon_complains_of_is_among_it() {
+fn the_daemons_problems_are_included() {
     let said = complaining().run(&["doctor", "--json"]).json();
     assert_eq!(said["checks"][0]["reason"], "the daemon reports: UDP is blocked: open port 41641");
 }

@@ -92,7 +92,7 @@ living-room-9  10.107.134.109  offline    none                     -       -
 }
 
 #[test]
-fn what_is_wrong_stands_first_and_each_says_what_to_do() {
+fn problems_come_first_and_each_has_a_solution() {
     let mut reply = ordinary();
     reply.problems = [
         "No peer answers: check that this machine's network allows outgoing UDP; `hopmesh netcheck` and `hopmesh why NODE` show details. After more than 400 days offline, or 16 revocations, rejoin with `hopmesh leave` and a new invite.",
@@ -225,7 +225,7 @@ fn an_admins_commands_answer_in_one_line() {
 }
 
 #[test]
-fn up_prints_who_we_are_and_the_invite_as_text_and_code() {
+fn up_prints_the_identity_and_the_invite_as_text_and_qr_code() {
     let print = |ready: &Ready| {
         let mut out = Vec::new();
         announce(&mut Context::new(Global::default(), &mut out), ready).unwrap();

@@ -102,7 +102,7 @@ PREFIX          ROUTER  ADVERTISED  APPROVED  MODE                             H
 }
 
 #[test]
-fn what_is_said_of_routes_reaches_the_daemon() {
+fn route_arguments_reach_the_daemon() {
     let (node, prefix) = (|| "b".to_owned(), || "10.9.0.0/16".to_owned());
     let offer = api::AdvertiseRouteRequest { prefix: prefix(), behind: None, no_snat: false };
     let known_as = api::AdvertiseRouteRequest {

@@ -221,7 +221,7 @@ fn every_answer_forbids_what_the_page_does_not_need() {
 }
 
 #[test]
-fn what_is_meant_for_others_comes_from_others_or_would_change_something_is_refused() {
+fn misdirected_cross_origin_and_modifying_requests_are_rejected() {
     let daemon = daemon();
     let site = Site::new(daemon.directory());
     let cookie = site.open();
@@ -246,7 +246,7 @@ fn what_is_meant_for_others_comes_from_others_or_would_change_something_is_refus
 }
 
 #[test]
-fn what_is_too_long_or_no_request_is_refused_and_hurts_nobody() {
+fn oversized_and_malformed_requests_are_rejected_without_harm() {
     let daemon = daemon();
     let site = Site::new(daemon.directory());
     let cookie = site.open();

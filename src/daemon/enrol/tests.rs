@@ -137,7 +137,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 }
 
 #[test]
-fn whoever_joins_is_told_who_is_asked_and_who_answers() {
+fn a_joiner_reports_the_contacted_and_the_answering_nodes() {
     let issuer = Issuer::new();
     let there = issuer.invite.addresses[0].socket_address();
     // An address from the invite at which no node answers.

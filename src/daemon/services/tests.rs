@@ -226,7 +226,7 @@ async fn a_watcher_is_told_what_there_is_and_then_each_change() {
 }
 
 #[tokio::test]
-async fn who_reads_too_slowly_is_told() {
+async fn a_slow_watcher_is_notified() {
     let (sender, zones) = broadcast::channel(1);
     for _ in 0..2 {
         sender.send(Arc::new(zone())).unwrap();

@@ -163,7 +163,7 @@ fn a_node_hides_a_service_of_the_same_name() {
 }
 
 #[test]
-fn what_there_is_can_be_browsed() {
+fn services_can_be_browsed() {
     let kinds = found("_services._dns-sd._udp", RecordType::PTR);
     let names = ["_http._tcp", "_printer._tcp", "_web._tcp", "_wiki._tcp", "_syslog._udp"];
     assert_eq!(kinds, names.map(|name| format!("30 {name}.home.internal.")));
@@ -180,7 +180,7 @@ fn what_there_is_can_be_browsed() {
 }
 
 #[test]
-fn what_was_browsed_is_found() {
+fn browsed_names_resolve() {
     let name = "WEB 1.4 ON server/_HTTP/_tcp";
     assert_eq!(found(name, RecordType::SRV), ["12 0 0 8080 server.home.internal."]);
     assert_eq!(found(name, RecordType::TXT).len(), 1);
@@ -264,7 +264,7 @@ fn other_classes_and_transfers_are_refused() {
 }
 
 #[test]
-fn whoever_asks_for_anything_gets_one_record() {
+fn an_any_query_gets_one_record() {
     assert_eq!(found("web", RecordType::ANY), ["30 RFC8482 "]);
     assert_eq!(negative(&ask("nobody", RecordType::ANY)), "NXDOMAIN");
 }

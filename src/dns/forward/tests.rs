@@ -81,7 +81,7 @@ fn counted(dns: &Dns) -> (u64, u64, u64, u64, u64) {
 }
 
 #[test]
-fn what_a_guest_asks_passes_untouched_but_for_the_id() {
+fn a_guests_query_is_forwarded_unchanged_except_for_its_id() {
     let upstream = upstream();
     let (dns, server, _) = server(&[&upstream], PATIENCE);
     let guest = client(GUEST, server);
@@ -136,7 +136,7 @@ fn all_questions_go_to_the_exit_while_there_is_one() {
 }
 
 #[test]
-fn what_is_no_answer_of_the_upstream_is_not_believed() {
+fn invalid_upstream_responses_are_ignored() {
     let (upstream, other) = (upstream(), upstream());
     let (dns, server, _) = server(&[&upstream], PATIENCE);
     let guest = client(GUEST, server);
@@ -162,7 +162,7 @@ fn what_is_no_answer_of_the_upstream_is_not_believed() {
 }
 
 #[test]
-fn who_is_silent_or_cannot_answer_leaves_it_to_the_next() {
+fn a_silent_or_failing_upstream_falls_back_to_the_next() {
     let (silent, unwilling, good) = (upstream(), upstream(), upstream());
     let (dns, server, _) = server(&[&silent, &unwilling, &good], Duration::from_millis(100));
     let guest = client(GUEST, server);
@@ -213,7 +213,7 @@ fn inner_names_stay_and_ours_are_answered_here() {
 }
 
 #[test]
-fn nobody_is_permitted_unless_somebody_says_so_and_this_machine_never() {
+fn clients_need_explicit_permission_and_this_machine_never_has_it() {
     let upstream = upstream();
     let (dns, server, forwarding) = server(&[&upstream], PATIENCE);
     let refused = |of: &str| {

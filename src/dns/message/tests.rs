@@ -80,7 +80,7 @@ fn an_answer_repeats_the_question_to_the_letter() {
 }
 
 #[test]
-fn what_is_no_question_gets_no_answer() {
+fn a_message_that_is_not_a_query_gets_no_answer() {
     assert!(answer(b"", Transport::Udp).is_none());
     assert!(answer(&header(0, [1, 0, 0, 0])[..11], Transport::Udp).is_none());
     let response = [header(0x8000, [1, 0, 0, 0]), LAPTOP.to_vec()].concat();
@@ -163,7 +163,7 @@ fn an_answer_over_udp_is_cut_at_what_was_offered() {
 }
 
 #[test]
-fn what_is_cut_over_udp_is_whole_over_tcp() {
+fn a_response_truncated_over_udp_is_complete_over_tcp() {
     for (name, kind) in
         [("wordy", RecordType::TXT), ("many", RecordType::SRV), ("_many._tcp", RecordType::PTR)]
     {
@@ -176,7 +176,7 @@ fn what_is_cut_over_udp_is_whole_over_tcp() {
 }
 
 #[test]
-fn what_will_be_asked_next_is_left_out_without_a_word() {
+fn additional_records_are_omitted_silently() {
     let request = question("several.home.internal", RecordType::SRV, None);
     let (_, message) = udp(&request);
     assert_eq!((message.answers.len(), message.additionals.len(), message.truncation), (11, 1, false));

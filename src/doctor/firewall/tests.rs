@@ -91,7 +91,7 @@ fn a_policy_that_drops_is_told_unless_all_is_let_in() {
 }
 
 #[test]
-fn what_cannot_be_judged_is_not_held_against_a_rule() {
+fn an_unknown_match_does_not_count_against_a_rule() {
     let from =
         r#"{"match":{"op":"==","left":{"payload":{"protocol":"ip","field":"saddr"}},"right":"192.0.2.1"}}"#;
     assert_eq!(judged("ip", "input", "accept", &[&with(from, "drop")]).word(), "ok");
@@ -153,7 +153,7 @@ fn nobody_comes_back_from_goto() {
 
 /// Uses Docker's rules: a `drop` policy and a chain for the user's own rules.
 #[test]
-fn who_is_a_router_is_told_of_a_policy_that_drops_what_it_forwards() {
+fn a_router_is_warned_of_a_policy_that_drops_forwarded_packets() {
     let docker = |ours: &str, user: &str| {
         let text = format!(
             r#"{{"nftables":[

@@ -54,7 +54,7 @@ fn each_socket_is_told_apart() {
 }
 
 #[test]
-fn what_is_not_read_is_told_again() {
+fn an_unread_socket_is_reported_again() {
     let (udp, wake) = (Udp::bind(0).unwrap(), Wake::new().unwrap());
     let mut poll = Poll::new(None, &udp, &wake).unwrap();
     udp.send((Ipv4Addr::LOCALHOST, udp.port()).into(), b"x").unwrap();

@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_and_goes_too_fast_is_refused_alone() {
+    fn only_the_source_that_reconnects_too_fast_is_rejected() {
         let (mut ledger, mut now) = (Ledger::default(), clock::now());
         let mut come_and_go = |from: &str, now| {
             let place = ledger.accept(ip(from), now)?;

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_long_or_has_no_stream_is_refused_and_counted() {
+    fn datagrams_that_are_too_long_or_have_no_stream_are_rejected_and_counted() {
         let (sender, stream) = stream();
         assert_eq!(sender.try_send(stream.number, vec![0; 65_536]), Err(SendError::TooLong));
         assert_eq!(sender.try_send(stream.number, vec![0; 65_535]), Ok(()));

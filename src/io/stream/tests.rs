@@ -134,7 +134,7 @@ async fn a_full_queue_drops_and_counts() {
 }
 
 #[tokio::test]
-async fn what_is_sent_before_it_is_open_arrives() {
+async fn datagrams_sent_before_the_stream_opens_arrive() {
     let (mut there, address) = server(Timing::default());
     let here = Streams::new(None);
     let number = here.dial(address).unwrap();
@@ -144,7 +144,7 @@ async fn what_is_sent_before_it_is_open_arrives() {
 }
 
 #[tokio::test]
-async fn who_is_too_slow_to_say_what_it_wants_is_cut_off() {
+async fn a_slow_request_is_disconnected() {
     let (there, address) = server(Timing { handshake: SHORT, ..Timing::default() });
     for said in [&b""[..], b"GET /hopmesh HTTP/1.1\r\nHost: x\r\n"] {
         let mut slow = TcpStream::connect(address).await.unwrap();
@@ -186,7 +186,7 @@ async fn one_address_has_sixteen_streams_and_a_node_dials_sixteen() {
 }
 
 #[tokio::test]
-async fn what_is_no_datagram_ends_the_stream() {
+async fn an_invalid_datagram_ends_the_stream() {
     let (mut there, address) = server(Timing::default());
     let too_long = frame(0x82, &[0; 65_536]);
     let too_long_in_parts = [frame(0x02, &[0; 40_000]), frame(0x80, &[0; 40_000])].concat();
@@ -234,7 +234,7 @@ async fn both_ends_ask_whether_the_other_is_there() {
 }
 
 #[tokio::test]
-async fn who_is_silent_is_given_up() {
+async fn a_silent_stream_is_closed() {
     let (mut there, address) = server(Timing { idle: SHORT, ..Timing::default() });
     let (mut stream, number) = stranger(&mut there, address).await;
     assert_eq!(next(&mut there).await, StreamEvent::Closed { number, reason: CloseReason::Idle });
@@ -242,7 +242,7 @@ async fn who_is_silent_is_given_up() {
 }
 
 #[tokio::test]
-async fn who_takes_nothing_is_given_up() {
+async fn a_stream_that_is_not_read_is_closed() {
     let (mut there, address) = server(Timing { write: SHORT, ..Timing::default() });
     let (_deaf, number) = stranger(&mut there, address).await;
     let sender = there.sender();

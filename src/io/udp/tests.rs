@@ -90,7 +90,7 @@ fn datagrams_of_extreme_lengths_survive() {
 }
 
 #[test]
-fn what_is_sent_whole_is_refused_when_the_interface_is_narrower_and_leaves_no_trace() {
+fn an_unfragmentable_datagram_above_the_interface_mtu_is_rejected_without_a_trace() {
     let (a, b) = (Udp::bind(0).unwrap(), Udp::bind(0).unwrap());
     for family in [Family::V4, Family::V6] {
         let to = loopback(&b, family);
@@ -109,7 +109,7 @@ fn what_is_sent_whole_is_refused_when_the_interface_is_narrower_and_leaves_no_tr
 }
 
 #[test]
-fn trains_that_are_known_to_be_too_long_are_told_of() {
+fn batches_known_to_be_too_long_are_reported() {
     let too_long = |batch: &[u8]| if batch.len() > 100 { Err(Errno::MSGSIZE.into()) } else { Ok(()) };
     assert_eq!(send_in_batches(&[0; 250], 100, || 64, too_long).unwrap(), Sent::InFragments);
     assert_eq!(send_in_batches(&[0; 90], 100, || 64, too_long).unwrap(), Sent::Whole);

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn the_words_say_who_said_what() {
+    fn the_report_attributes_each_answer() {
         let next_try = Instant::now();
         let answers = [
             (Protocol::Pcp, RouterResponse::Silent),

@@ -223,7 +223,7 @@ async fn nobody_there_is_silence() {
 }
 
 #[tokio::test]
-async fn a_mapping_that_is_not_renewed_is_lost_and_asked_for_anew() {
+async fn a_mapping_that_is_not_renewed_is_lost_and_requested_again() {
     let router = Router::new().await;
     let mut actor = router.actor(4, &[Protocol::NatPmp]);
     let (_, from) = router.asked([203, 0, 113, 9]).await;

@@ -69,7 +69,7 @@ fn an_answer_is_the_address_and_nothing_else() {
 }
 
 #[test]
-fn what_one_side_answers_the_other_understands() {
+fn the_client_parses_the_servers_response() {
     for from in ["192.0.2.1:1", "[2001:db8::7]:65535"] {
         let bytes = asked(&request([7; 12]), from).unwrap();
         assert_eq!(bytes.len(), if from.starts_with('[') { 44 } else { 32 });
@@ -80,14 +80,14 @@ fn what_one_side_answers_the_other_understands() {
 }
 
 #[test]
-fn what_need_not_be_understood_is_passed_over() {
+fn unknown_optional_attributes_are_skipped() {
     // SOFTWARE "abc", and an unknown optional attribute.
     let optional = with_attributes(&[0x80, 0x22, 0, 3, b'a', b'b', b'c', 0, 0xfe, 0xdc, 0, 4, 1, 2, 3, 4]);
     assert!(parse_response(&asked(&padded(&optional), "192.0.2.1:9").unwrap(), *b"transaction!").is_some());
 }
 
 #[test]
-fn what_must_be_understood_and_is_not_gets_error_420() {
+fn unknown_required_attributes_get_error_420() {
     // CHANGE-REQUEST (RFC 5780) asks for a response from another address, which would help an attacker.
     let change = with_attributes(&[0, 3, 0, 4, 0, 0, 0, 6]);
     let expected = [

@@ -89,7 +89,7 @@ async fn applying_twice_is_applying_once() {
 }
 
 #[tokio::test]
-async fn a_file_that_somebody_wrote_anew_is_kept() {
+async fn a_file_rewritten_by_another_program_is_kept() {
     let mut machine = Machine::new(FOUND).await;
     machine.apply().await.unwrap();
     let new = "nameserver 198.51.100.1\n";

@@ -19,7 +19,7 @@ fn mode(path: &Path) -> u32 {
 }
 
 #[test]
-fn what_is_written_is_read_by_the_next_process() {
+fn the_next_process_reads_the_written_state() {
     let (_parent, path) = temporary();
     {
         let directory = StateDirectory::open(&path).unwrap();
@@ -130,7 +130,7 @@ fn only_what_can_be_rebuilt_is_set_aside() {
 }
 
 #[test]
-fn leftovers_of_a_write_cut_off_are_removed_and_strangers_files_kept() {
+fn leftovers_of_an_interrupted_write_are_removed_and_foreign_files_kept() {
     let (_parent, path) = temporary();
     StateDirectory::open(&path).unwrap().write(IDENTITY, b"key").unwrap();
     let leftover = path.join(".identity.state.tmp-4711-0");

@@ -26,7 +26,7 @@ fn address_record(candidates: usize) -> AddressRecord {
 }
 
 #[test]
-fn a_hint_reads_back_and_all_hints_have_one_length() {
+fn address_records_round_trip_and_have_one_length() {
     let key = SealKey::who(&secret());
     for candidates in 0..=ADDRESS_RECORD_CANDIDATES_MAX {
         let address_record = address_record(candidates);
@@ -40,7 +40,7 @@ fn a_hint_reads_back_and_all_hints_have_one_length() {
 }
 
 #[test]
-fn nothing_of_two_sealed_hints_is_the_same() {
+fn two_sealed_address_records_have_nothing_in_common() {
     let key = SealKey::lan(&secret());
     let (one, other) = (address_record(3).seal(&key, [4; 12]), address_record(3).seal(&key, [5; 12]));
     let same = one.windows(4).filter(|part| other.windows(4).any(|window| window == *part)).count();

@@ -23,7 +23,7 @@ fn an_initiation_reads_back_and_shows_its_cookie() {
 }
 
 #[test]
-fn a_changed_byte_does_not_pass_the_gate() {
+fn a_changed_byte_fails_the_mac_check() {
     let bytes = write_initiation(7, b"noise", &keys(), None);
     for i in 0..bytes.len() - MAC_LENGTH {
         let mut changed = bytes.clone();
@@ -95,7 +95,7 @@ fn foreign_protocols_on_the_port_are_none_of_ours() {
 }
 
 #[test]
-fn hints_read_back_and_an_answer_is_half_of_its_ask() {
+fn address_records_round_trip_and_an_answer_is_half_as_long_as_its_query() {
     assert_eq!(ASK_LENGTH, 2 * ADDRESS_RECORD_LENGTH);
     for stage in [AddressRecordStage::Ask, AddressRecordStage::Answer, AddressRecordStage::Beacon] {
         let sealed: Vec<u8> = (0..stage.length() - 4).map(|n| n as u8).collect();

@@ -193,7 +193,7 @@ fn policies_come_from_admins_and_are_as_long_as_a_record_has_room() {
 }
 
 #[test]
-fn what_is_about_one_name_is_in_one_range_of_hashes() {
+fn records_of_one_name_share_a_range_of_hashes() {
     let key = |kind, owner: u8, name: &str| Key { kind, owner: NodeId([owner; 32]), name: name.to_owned() };
     let of_web = [key(Kind::Claim, 1, "web"), key(Kind::Service, 2, "web"), key(Kind::Service, 3, "web/1.4")];
     let begin = |key: &Key| key.hash() >> (63 - POSITION_BITS);

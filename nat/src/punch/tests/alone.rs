@@ -33,7 +33,7 @@ fn params(strategy: Strategy) -> PunchParams {
 }
 
 #[test]
-fn who_polls_late_makes_up_for_little() {
+fn a_late_poll_causes_only_a_small_burst() {
     let params = params(Strategy::Birthday { role: Role::Sprays, ports: 1024 });
     let mut punch = Punch::new(&params);
     let late = probes(&mut punch, params.start + Duration::from_secs(2));
@@ -83,7 +83,7 @@ fn openers_get_farther_behind_two_nats() {
 }
 
 #[test]
-fn from_a_port_that_nobody_expects_only_openers_go_to_a_nat_that_admits_no_strangers() {
+fn an_unexpected_port_sends_only_openers_to_a_filtering_nat() {
     let mut params = params(Strategy::LowTtl);
     params.ours.profile.mapping = Dependence::AddressAndPortDependent;
     let ttls = |params: &PunchParams| {

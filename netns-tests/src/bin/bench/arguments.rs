@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_is_taken_and_the_rest_is_usual() {
+    fn arguments_override_the_defaults() {
         let line =
             "--rounds 5 --peers hopmesh,veth --offload soft --mtu 1400 --veth-mtu 9000 --json x --write";
         let arguments = parse(line).unwrap();
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_refused() {
+    fn unknown_arguments_are_rejected() {
         for line in ["--rounds", "--rounds 0", "--peers hopmesh,nobody", "--offload maybe", "--mtu x", "fast"]
         {
             assert!(parse(line).is_none(), "{line}");

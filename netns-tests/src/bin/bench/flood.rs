@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_left_is_compared_with_the_same_round_without_a_flood() {
+    fn throughput_is_compared_with_the_same_round_without_a_flood() {
         let flooded = |gbit_s: [f64; 3]| Flooded {
             sent: vec![7.0],
             gbit_s: gbit_s.into(),

@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_missing_is_named_with_its_package() {
+    fn a_missing_tool_is_named_with_its_package() {
         assert!(missing(|_| true).is_empty());
         let said = missing(|program| program != "ping");
         assert_eq!(said, ["ping is missing: install the Debian package iputils-ping"]);

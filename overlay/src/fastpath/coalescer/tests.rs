@@ -120,7 +120,7 @@ fn flows() -> impl Iterator<Item = Flow> {
 }
 
 #[test]
-fn what_was_cut_becomes_whole_again() {
+fn segments_are_coalesced_into_the_original_packet() {
     let mut random = Random::new([5; 32]);
     for flow in flows() {
         for length in [1, 2, 99, 100, 101, 200, 1000, 1368, 5000, 6400] {

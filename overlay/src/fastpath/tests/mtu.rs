@@ -101,7 +101,7 @@ fn stream(segments: &[(Vec<u8>, bool)]) -> Vec<u8> {
 }
 
 #[test]
-fn what_is_too_long_for_a_measured_path_is_refused_with_its_length() {
+fn a_packet_above_the_measured_mtu_is_rejected_with_that_mtu() {
     let path = Path::new(MEASURED);
     for family in [0, 1] {
         let (a, b) = (path.pair.a[family], path.pair.b[family]);

@@ -36,7 +36,7 @@ fn a_silent_peer_shows_what_was_tried_and_when_next() {
 }
 
 #[test]
-fn strangers_and_ourselves_have_no_why_and_outcasts_no_next_try() {
+fn why_excludes_unknown_nodes_and_ourselves_and_revoked_nodes_have_no_retry() {
     let mut lab = Lab::with(&["b"]);
     let node = &lab.machines[0].node;
     assert_eq!(node.why(&lab.id(0), lab.now), None);

@@ -123,7 +123,7 @@ fn a_new_record_is_applied_and_forwarded_and_a_duplicate_is_neither() {
 }
 
 #[test]
-fn a_record_of_a_stranger_is_dropped() {
+fn a_record_of_a_non_member_is_dropped() {
     let mut bench = Bench::new();
     let b = bench.connect(4, "b").node();
     let record = lease_of(&Identity::generate([9; 32]), "hub/x");

@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn links_are_told_anew_when_half_of_them_are_others() {
+    fn links_are_advertised_again_when_half_have_changed() {
         let told = state(1..=4);
         assert!(leads_there_still(&told, &state(3..=6)));
         assert!(!leads_there_still(&told, &state(4..=7)), "too few are left");

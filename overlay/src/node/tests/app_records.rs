@@ -43,7 +43,7 @@ fn of(owner: &str, value: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn what_is_put_is_seen_by_all_until_it_is_deleted() {
+fn a_record_is_visible_to_all_until_it_is_deleted() {
     let mut lab = Lab::with(&["b", "c"]);
     for value in ["open", "closed", ""] {
         put(&mut lab, 1, "hub/door", value, None).unwrap();
@@ -199,7 +199,7 @@ fn a_revoked_node_loses_its_records() {
 }
 
 #[test]
-fn what_finds_no_room_is_refused_with_a_way_out() {
+fn a_record_above_the_quota_is_rejected_with_advice() {
     let mut lab = Lab::new();
     let long = "x".repeat(APP_RECORD_LENGTH_MAX - "hub/x".len());
     assert_eq!(put(&mut lab, 0, "hub/x", &long, None), Ok(()));

@@ -165,7 +165,7 @@ fn nothing_is_left_of_a_name_that_nobody_wants() {
 }
 
 #[test]
-fn the_second_admin_attests_while_the_first_is_away_and_one_word_is_enough() {
+fn the_second_admin_attests_while_the_first_is_offline_and_one_attestation_suffices() {
     let mut lab = lab();
     let d = add_admin(&mut lab, "d");
     publish(&mut lab, 2, web()).unwrap();
@@ -207,7 +207,7 @@ fn of_two_that_admins_have_attested_apart_the_older_admins_holds_the_name() {
 }
 
 #[test]
-fn who_claims_all_it_may_leaves_room_for_others() {
+fn a_member_at_its_claim_limit_leaves_room_for_others() {
     let mut lab = lab();
     for n in 0..OWNER_CLAIMS_MAX {
         let service = Publication { name: name(&format!("a{n}")), ..web() };

@@ -137,7 +137,7 @@ fn an_admin_that_was_revoked_revokes_nobody() {
 }
 
 #[test]
-fn who_was_away_while_an_admin_was_revoked_is_not_expelled_for_good_by_it() {
+fn a_revoked_admin_cannot_permanently_expel_a_node_that_was_offline() {
     let mut lab = Lab::with_two_admins();
     let d = lab.enrol("d");
     lab.run(3 * SECOND);

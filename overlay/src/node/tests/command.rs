@@ -61,7 +61,7 @@ fn only_admins_invite_assign_and_revoke() {
 }
 
 #[test]
-fn an_admin_is_revoked_by_the_root_alone_and_whom_it_invited_stays() {
+fn only_the_root_revokes_an_admin_and_its_invitees_stay() {
     let mut lab = with_an_admin();
     let refused = lab.command(1, |node, now| node.revoke("a", now)).unwrap_err();
     assert_eq!(refused, CommandError::NotRoot);
@@ -81,7 +81,7 @@ fn an_admin_is_revoked_by_the_root_alone_and_whom_it_invited_stays() {
 }
 
 #[test]
-fn what_an_admin_signs_before_it_hears_of_its_revocation_is_taken_back() {
+fn signatures_of_an_admin_unaware_of_its_revocation_are_undone() {
     let mut lab = Lab::with_two_admins();
     let before = lab.mesh(2)[0];
     let founder = lab.machines[0].remote;
@@ -101,7 +101,7 @@ fn what_an_admin_signs_before_it_hears_of_its_revocation_is_taken_back() {
 }
 
 #[test]
-fn who_leaves_is_gone_for_everybody() {
+fn a_leaving_node_is_removed_everywhere() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.command(1, |node, now| node.leave(false, now)).unwrap();
     lab.run(SECOND);

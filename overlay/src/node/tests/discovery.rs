@@ -96,7 +96,7 @@ fn hear(lab: &mut Lab, at: usize, bytes: &[u8], from: &str) {
 }
 
 #[test]
-fn who_has_only_stale_addresses_is_found_by_beacons_alone() {
+fn beacons_alone_find_a_node_with_stale_addresses() {
     let mut lab = scattered(&["b", "c"]);
     lab.run(20 * SECOND);
     assert!(!lab.connected(0, 1), "nothing else tells them");
@@ -141,7 +141,7 @@ fn beacons_are_rare_while_nobody_is_missing() {
 }
 
 #[test]
-fn strangers_beacons_are_counted_and_forgotten() {
+fn beacons_of_non_members_are_counted_and_dropped() {
     let mut lab = scattered(&["b"]);
     let address_record = address_record(&lab, 1, &["192.0.2.101:7000"], 1);
     let other = SealKey::lan(&wire::NetworkSecret::new(1, [9; 32]));
@@ -172,7 +172,7 @@ fn a_flood_of_a_members_beacons_is_bounded() {
 }
 
 #[test]
-fn a_stale_hint_does_not_win() {
+fn a_stale_address_record_does_not_win() {
     let mut lab = scattered(&["b"]);
     told(&mut lab, 0, 1, "192.0.2.50:7000", 100, AddressRecordSource::Dht);
     told(&mut lab, 0, 1, "192.0.2.51:7000", 99, AddressRecordSource::Dht);
@@ -188,7 +188,7 @@ fn a_stale_hint_does_not_win() {
 }
 
 #[test]
-fn hints_of_the_revoked_of_ourselves_and_with_another_key_do_nothing() {
+fn revoked_own_and_wrongly_keyed_address_records_are_ignored() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     lab.run(SECOND);
@@ -232,7 +232,7 @@ fn made_up_nodes_are_few_and_forgotten() {
 }
 
 #[test]
-fn a_hint_makes_a_node_ask_for_half_a_minute_and_moves_no_path() {
+fn an_address_record_causes_half_a_minute_of_attempts_and_moves_no_path() {
     let mut lab = scattered(&["b"]);
     lab.run(60 * SECOND);
     let there: SocketAddr = "192.0.2.50:7000".parse().unwrap();
@@ -252,7 +252,7 @@ fn a_hint_makes_a_node_ask_for_half_a_minute_and_moves_no_path() {
 }
 
 #[test]
-fn a_seed_tells_who_it_is_and_the_answer_is_half_as_long() {
+fn a_seed_identifies_itself_in_an_answer_half_as_long_as_the_query() {
     let mut lab = scattered(&["b"]);
     let seeds: Vec<SocketAddr> = vec![([192, 0, 2, 101], 7000).into(), ([192, 0, 2, 60], 7000).into()];
     lab.command(0, |node, now| node.handle_seed(&seeds, now));
@@ -307,7 +307,7 @@ fn asks_are_answered_within_an_allowance_and_not_to_the_revoked() {
 }
 
 #[test]
-fn answers_that_nobody_asked_for_end_at_the_gate() {
+fn unsolicited_answers_are_dropped_early() {
     let mut lab = Lab::with(&["b"]);
     let key = SealKey::who(lab.machines[0].network().secrets.current());
     let address_record = address_record(&lab, 1, &["192.0.2.50:7000"], 1);
@@ -324,7 +324,7 @@ fn answers_that_nobody_asked_for_end_at_the_gate() {
 }
 
 #[test]
-fn who_has_only_stale_addresses_is_found_by_the_dht_alone() {
+fn the_dht_alone_finds_a_node_with_stale_addresses() {
     let mut lab = scattered(&["b", "c"]);
     enter_dht(&mut lab);
     Store::default().run(&mut lab, 20);
@@ -334,7 +334,7 @@ fn who_has_only_stale_addresses_is_found_by_the_dht_alone() {
 }
 
 #[test]
-fn who_lost_all_records_meets_the_others_at_the_rendezvous() {
+fn a_node_without_records_finds_the_others_at_the_rendezvous() {
     let mut lab = scattered(&["b", "c"]);
     // The founder alone is known to them, and is gone for good.
     for at in [1, 2] {
@@ -351,7 +351,7 @@ fn who_lost_all_records_meets_the_others_at_the_rendezvous() {
 }
 
 #[test]
-fn our_hint_is_left_when_it_changes_and_every_half_hour() {
+fn our_address_record_is_published_on_change_and_every_half_hour() {
     let mut lab = Lab::with(&["b"]);
     let puts = |lab: &mut Lab, seconds: u32| {
         lab.machines[0].dht.clear();
@@ -409,7 +409,7 @@ fn the_missing_are_looked_up_ever_more_rarely_and_few_at_a_time() {
 }
 
 #[test]
-fn what_others_write_into_a_slot_is_not_believed() {
+fn foreign_values_in_a_slot_are_ignored() {
     let mut lab = scattered(&["b", "c"]);
     enter_dht(&mut lab);
     lab.run(8 * SECOND);

@@ -97,7 +97,7 @@ fn an_invite_expires_by_the_issuers_clock() {
 }
 
 #[test]
-fn who_does_not_know_the_secret_gets_no_answer() {
+fn a_joiner_without_the_secret_gets_no_answer() {
     let mut lab = Lab::new();
     let invite = lab.invite(0, &any_member());
     let guessed = Invite { secret: [7; 16].into(), ..invite.clone() };
@@ -233,7 +233,7 @@ fn a_mark_that_was_taken_back_does_not_stay_on_disk() {
 }
 
 #[test]
-fn each_lost_message_costs_a_retry_and_no_more() {
+fn each_lost_message_costs_only_one_retry() {
     for lost in 1..=4 {
         let mut lab = Lab::new();
         let mut left = 2;
@@ -271,7 +271,7 @@ fn of_two_joiners_at_the_same_instant_exactly_one_gets_in() {
 }
 
 #[test]
-fn who_was_answered_makes_room_for_who_waits() {
+fn an_answered_joiner_makes_room_for_a_waiting_one() {
     let mut lab = Lab::new();
     let invite = lab.invite(0, &any_member());
     for n in 0..20 {

@@ -82,7 +82,7 @@ fn a_machine_joins_through_a_member_and_reaches_the_issuer_over_it() {
 }
 
 #[test]
-fn a_new_member_is_not_sent_to_knock_at_nats() {
+fn a_new_member_is_not_directed_to_addresses_behind_nats() {
     let mut lab = settled(&["b", "c"]);
     let [b, c] = [1, 2].map(|at| lab.id(at));
     lab.command(0, |node, now| {
@@ -141,7 +141,7 @@ fn an_invite_that_is_taken_back_lets_nobody_through() {
 }
 
 #[test]
-fn a_used_invite_is_refused_and_soon_not_heard_any_more() {
+fn a_used_invite_is_rejected_and_soon_ignored() {
     let mut lab = settled(&["b"]);
     cut_off(&mut lab, 0);
     let invite = lab.invite(0, &any_member());
@@ -334,7 +334,7 @@ fn when_the_first_to_answer_falls_silent_all_are_asked_again() {
 }
 
 #[test]
-fn when_the_issuer_has_forgotten_the_joiner_it_begins_anew() {
+fn a_joiner_restarts_when_the_issuer_has_forgotten_it() {
     let mut lab = settled(&["b"]);
     cut_off(&mut lab, 0);
     let invite = lab.invite(0, &any_member());

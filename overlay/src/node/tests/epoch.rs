@@ -133,7 +133,7 @@ fn many_revocations_in_a_short_time_have_few_secrets_between_them() {
 }
 
 #[test]
-fn who_leaves_has_an_admin_make_a_new_secret() {
+fn an_admin_rotates_the_secret_when_a_member_leaves() {
     let mut lab = Lab::with_two_admins();
     lab.enrol("d");
     lab.run(3 * SECOND);
@@ -167,7 +167,7 @@ fn an_admin_that_vanishes_after_it_has_revoked_is_stood_in_for() {
 }
 
 #[test]
-fn who_was_away_for_one_epoch_or_many_comes_back() {
+fn a_node_reconnects_after_missing_one_or_many_epochs() {
     for rolls in [1, 3, EARLIER_SECRETS_MAX] {
         let mut lab = Lab::with(&["b", "c"]);
         lab.machines[2].is_up = false;
@@ -185,7 +185,7 @@ fn who_was_away_for_one_epoch_or_many_comes_back() {
 }
 
 #[test]
-fn who_shows_an_earlier_secret_is_given_the_latest_at_once() {
+fn a_peer_with_an_earlier_secret_receives_the_latest_at_once() {
     let mut lab = Lab::with(&["b"]);
     lab.machines[1].is_up = false;
     roll(&mut lab, "x");
@@ -196,7 +196,7 @@ fn who_shows_an_earlier_secret_is_given_the_latest_at_once() {
 }
 
 #[test]
-fn who_was_away_is_found_by_whom_it_cannot_find_itself() {
+fn a_returning_node_is_found_by_peers_that_it_cannot_find() {
     for rolls in [1, 4] {
         let mut lab = Lab::with(&["b", "c"]);
         lab.machines[2].is_up = false;
@@ -217,7 +217,7 @@ fn who_was_away_is_found_by_whom_it_cannot_find_itself() {
 }
 
 #[test]
-fn who_was_away_for_too_many_is_told_what_that_may_mean() {
+fn a_node_that_missed_too_many_epochs_reports_the_possible_cause() {
     let mut lab = Lab::with(&["b"]);
     lab.machines[1].is_up = false;
     (0..=EARLIER_SECRETS_MAX).for_each(|n| roll(&mut lab, &format!("x{n}")));
@@ -326,7 +326,7 @@ fn a_secret_that_no_record_commits_to_is_not_believed() {
 }
 
 #[test]
-fn nobody_gives_the_secret_to_who_is_revoked_or_named() {
+fn the_secret_is_withheld_from_revoked_or_listed_nodes() {
     let mut lab = Lab::with(&["b", "c"]);
     let c = lab.id(2);
     // The record names `c` and no revocation has come yet: at `b` it is a member with a session.
@@ -387,7 +387,7 @@ fn nobody_gives_the_secret_before_it_has_heard_of_all_revocations_that_it_was_ma
 }
 
 #[test]
-fn who_was_revoked_passes_no_gate_but_the_narrow_one() {
+fn a_revoked_node_passes_only_the_restricted_mac1_check() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.command(0, |node, now| node.revoke("c", now)).unwrap();
     lab.run(SECOND);
@@ -429,7 +429,7 @@ fn messages_under_earlier_secrets_are_accepted_again_after_the_node_has_run() {
 }
 
 #[test]
-fn who_was_revoked_while_it_was_down_is_refused_by_name_and_told_nothing() {
+fn a_node_revoked_while_down_is_rejected_by_name_and_learns_nothing() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.machines[2].is_up = false;
     lab.command(0, |node, now| node.revoke("c", now)).unwrap();
@@ -442,7 +442,7 @@ fn who_was_revoked_while_it_was_down_is_refused_by_name_and_told_nothing() {
 }
 
 #[test]
-fn hints_of_who_was_revoked_open_nothing_and_those_of_who_was_away_do() {
+fn address_records_work_for_returning_nodes_but_not_for_revoked_ones() {
     let mut lab = Lab::with(&["b", "c", "d"]);
     lab.machines[3].is_up = false;
     lab.command(0, |node, now| node.revoke("c", now)).unwrap();
@@ -537,7 +537,7 @@ fn a_newcomer_gets_the_latest_secret_and_talks_to_all() {
 }
 
 #[test]
-fn an_anchor_is_found_in_the_dht_by_who_was_away() {
+fn a_returning_node_finds_an_anchor_in_the_dht() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.machines[2].is_up = false;
     (0..3).for_each(|n| roll(&mut lab, &format!("x{n}")));
@@ -566,7 +566,7 @@ fn an_anchor_is_found_in_the_dht_by_who_was_away() {
 }
 
 #[test]
-fn an_admin_whom_another_calls_revoked_gets_the_secret_all_the_same() {
+fn an_admin_listed_as_revoked_by_another_still_gets_the_secret() {
     let mut lab = Lab::with_two_admins();
     let founder = lab.id(0);
     // Without the root's word it counts for nothing.

@@ -50,7 +50,7 @@ fn is_answered(lab: &mut Lab, by: usize, to: usize, site: &str) -> bool {
 }
 
 #[test]
-fn what_is_for_the_internet_leaves_by_the_chosen_exit_and_comes_back() {
+fn internet_traffic_passes_through_the_selected_exit_in_both_directions() {
     let mut lab = Lab::with(&["b", "c"]);
     offer(&mut lab, 1, &["0.0.0.0/0", "::/0"]);
     for site in SITES {
@@ -94,7 +94,7 @@ fn nothing_near_and_nothing_of_the_mesh_goes_by_an_exit() {
 }
 
 #[test]
-fn who_is_not_the_chosen_exit_speaks_for_no_site() {
+fn only_the_selected_exit_may_send_from_internet_addresses() {
     let mut lab = Lab::with(&["b", "c"]);
     for exit in [0, 1] {
         offer(&mut lab, exit, &["0.0.0.0/0", "::/0"]);
@@ -137,7 +137,7 @@ fn a_lost_exit_is_replaced_by_nothing_and_said() {
 }
 
 #[test]
-fn only_who_offers_to_be_an_exit_can_be_chosen() {
+fn only_an_advertised_exit_can_be_selected() {
     let mut lab = Lab::with(&["b", "c"]);
     offer(&mut lab, 1, &["::/0"]);
     let node = &lab.machines[2].node;

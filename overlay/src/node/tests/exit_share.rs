@@ -110,17 +110,17 @@ fn the_rate_is_shared(way: Way) {
 }
 
 #[test]
-fn what_is_sent_to_the_internet_is_shared() {
+fn upload_bandwidth_is_shared() {
     the_rate_is_shared(Way::ToTheInternet);
 }
 
 #[test]
-fn what_comes_back_is_shared() {
+fn download_bandwidth_is_shared() {
     the_rate_is_shared(Way::Back);
 }
 
 #[test]
-fn each_direction_has_a_rate_of_its_own_and_who_rests_takes_no_part() {
+fn each_direction_has_its_own_rate_and_idle_users_take_no_share() {
     let mut lab = lab(&["c", "d", "e"], Some(RATE));
     for way in [Way::ToTheInternet, Way::Back] {
         // All have used it just now, and then one alone does.
@@ -182,7 +182,7 @@ fn without_a_rate_nobody_has_a_budget_and_another_rate_counts_at_once() {
 }
 
 #[test]
-fn who_is_no_exit_and_what_stays_in_the_mesh_has_no_budget() {
+fn budgets_apply_only_to_exit_traffic_on_exits() {
     let mut lab = lab(&["c"], Some(RATE));
     assert!(!lab.machines[EXIT].tables.routes.shares.is_empty());
     for _ in 0..200 {

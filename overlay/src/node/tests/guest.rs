@@ -109,7 +109,7 @@ fn packets_go_to_a_guest_and_come_from_it_and_from_nobody_else() {
 }
 
 #[test]
-fn a_wish_is_granted_if_it_is_free() {
+fn a_requested_address_is_granted_if_it_is_free() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.add_guest(1, request("phone", 5, Some("10.7.0.77"))).unwrap();
     assert_eq!(lab.machines[1].node.hosted_guests()[&0].v4, None, "nobody has given it yet");

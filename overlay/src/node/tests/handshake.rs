@@ -170,7 +170,7 @@ fn a_cookie_reply_is_answered_at_once() {
 }
 
 #[test]
-fn a_cookie_reply_sends_nothing_to_whom_was_not_asked() {
+fn a_cookie_reply_causes_no_traffic_to_uncontacted_addresses() {
     let mut lab = Lab::with(&["b"]);
     lab.run(SECOND);
     lab.machines[1].is_up = false;

@@ -103,7 +103,7 @@ fn run_until(lab: &mut Lab, holds: impl Fn(&Lab) -> bool) {
 }
 
 #[test]
-fn what_a_node_heard_just_before_it_went_down_is_known_after_that() {
+fn records_received_just_before_shutdown_survive_it() {
     let mut lab = Lab::with(&["b"]);
     let newcomer = lab.enrol_within("c", SECOND / 10);
     run_until(&mut lab, |lab| lab.peer(1, newcomer).is_some());
@@ -113,7 +113,7 @@ fn what_a_node_heard_just_before_it_went_down_is_known_after_that() {
 }
 
 #[test]
-fn a_node_killed_right_after_it_heard_of_a_revocation_knows_who_was_revoked() {
+fn a_revocation_received_just_before_a_crash_survives_it() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.machines[2].is_up = false;
     lab.machines[2].files.remove(&crate::state::StateFile::Records);

@@ -94,7 +94,7 @@ fn a_new_address_is_another_path() {
 }
 
 #[test]
-fn what_the_machine_had_to_fragment_is_looked_into() {
+fn local_fragmentation_starts_an_mtu_search() {
     let mut lab = Lab::with_wires(&["b"], 8972, 8972);
     lab.chat(5 * SECOND);
     assert_eq!(lab.mtu(0, 1), measured(8940));

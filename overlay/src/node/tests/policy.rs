@@ -28,7 +28,7 @@ pub(super) fn document(lab: &mut Lab, at: usize, name: &str) -> Option<String> {
 }
 
 #[test]
-fn what_an_admin_signs_is_held_by_all_and_after_a_restart() {
+fn a_policy_reaches_all_nodes_and_survives_a_restart() {
     let mut lab = Lab::with_two_admins();
     publish(&mut lab, 0, policy("access", "package access")).unwrap();
     for at in 0..3 {
@@ -88,7 +88,7 @@ fn members_sign_none_and_those_of_a_revoked_admin_are_forgotten() {
 }
 
 #[test]
-fn what_finds_no_room_is_refused_and_changes_nothing() {
+fn a_policy_above_the_limit_is_rejected_and_changes_nothing() {
     let mut lab = Lab::new();
     let refused = [
         Policy { media_type: "rego".to_owned(), ..policy("access", "one") },

@@ -40,7 +40,7 @@ fn members_learn_of_each_other_and_talk_directly() {
 }
 
 #[test]
-fn news_pass_through_nodes_that_are_no_admins() {
+fn gossip_passes_through_nodes_that_are_not_admins() {
     let mut lab = Lab::with(&["b", "c"]);
     let (a, c) = (lab.machines[0].remote, lab.machines[2].remote);
     lab.lose =
@@ -67,7 +67,7 @@ fn a_lost_record_is_found_by_comparing() {
 }
 
 #[test]
-fn what_happened_on_both_sides_of_a_cut_is_known_on_both_after_it() {
+fn changes_on_both_sides_of_a_partition_merge_afterwards() {
     let mut lab = Lab::with(&["b", "c"]);
     let c = lab.machines[2].remote;
     lab.lose = Box::new(move |flight| flight.from == c || flight.to == c);
@@ -208,7 +208,7 @@ fn two_nodes_that_were_given_one_address_apart_settle_it() {
 }
 
 #[test]
-fn who_is_no_member_any_more_leaves_no_links_behind() {
+fn a_former_member_leaves_no_links_behind() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.run(5 * SECOND);
     let c = lab.id(2);

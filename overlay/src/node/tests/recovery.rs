@@ -71,7 +71,7 @@ fn two_machines_may_hold_the_root_key() {
 }
 
 #[test]
-fn what_is_no_key_of_this_network_changes_nothing() {
+fn a_key_that_is_not_this_networks_changes_nothing() {
     let mut lab = Lab::with(&["b"]);
     let (first, second) = (copies(&mut lab, Some(names())), copies(&mut lab, Some(names())));
     let stranger = RecoveryKey::whole(&crate::Identity::generate([77; 32]).signing);

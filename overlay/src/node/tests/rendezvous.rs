@@ -112,7 +112,7 @@ fn without_openers_the_issuers_nat_stays_closed() {
 }
 
 #[test]
-fn who_finds_no_dht_gives_up_as_soon_as_without_one() {
+fn an_unreachable_dht_does_not_delay_giving_up() {
     let (mut lab, invite) = moved();
     let applicant = lab.apply(&invite, "b");
     let params = RendezvousParams { socket: SocketId::MAIN, local: vec![], unix_s: UNIX_S };
@@ -150,7 +150,7 @@ fn mailboxes_of_the_latest_open_invites_are_looked_into_often_while_they_are_you
 }
 
 #[test]
-fn word_has_openers_sent_to_a_few_addresses_for_a_time_and_once() {
+fn a_rendezvous_record_triggers_openers_once_for_a_limited_time_and_few_addresses() {
     let (mut lab, invite) = moved();
     let named = ["55.0.0.1:1", "10.7.0.9:7", "55.0.0.2:2", "55.0.0.3:3", "55.0.0.4:4", "55.0.0.5:5"];
     opened(&mut lab);
@@ -206,7 +206,7 @@ fn the_first_openers_do_not_get_far_and_later_ones_do() {
 }
 
 #[test]
-fn who_shows_an_invite_again_and_again_has_no_more_sent_for_it() {
+fn repeating_an_invite_causes_no_additional_traffic() {
     let (mut lab, invite) = moved();
     let named = ["55.0.0.1:1", "55.0.0.2:2", "55.0.0.3:3", "55.0.0.4:4"];
     opened(&mut lab);
@@ -219,7 +219,7 @@ fn who_shows_an_invite_again_and_again_has_no_more_sent_for_it() {
 }
 
 #[test]
-fn the_answer_is_for_who_left_that_word_and_is_left_again_when_it_is_another() {
+fn the_answer_belongs_to_one_rendezvous_record_and_is_republished_on_change() {
     let (mut lab, invite) = moved();
     leave(&mut lab, &invite, &["55.0.0.1:1"], UNIX_S);
     let slot = Slot::to_joiner(&invite.secret);
@@ -287,7 +287,7 @@ fn a_joiner_says_where_dht_nodes_see_it() {
 }
 
 #[test]
-fn a_joiner_knocks_only_where_its_issuer_answers_its_word() {
+fn a_joiner_contacts_only_the_addresses_in_its_issuers_answer() {
     let (mut lab, invite) = moved();
     let applicant = lab.apply(&invite, "b");
     enter(&mut lab, applicant);

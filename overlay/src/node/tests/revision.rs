@@ -147,7 +147,7 @@ fn an_earlier_version_asks_for_nothing_that_it_does_not_know() {
 }
 
 #[test]
-fn what_is_not_known_is_not_offered_and_not_taken() {
+fn unknown_kinds_are_neither_advertised_nor_accepted() {
     let mut lab = lab_of(&[BOTH, FIRST, BOTH]);
     publish(&mut lab);
     rest(&mut lab);
@@ -170,7 +170,7 @@ fn what_is_not_known_is_not_offered_and_not_taken() {
 }
 
 #[test]
-fn who_is_upgraded_gets_what_it_missed_and_who_is_downgraded_forgets_it() {
+fn an_upgrade_fetches_newer_records_and_a_downgrade_drops_them() {
     let mut lab = lab_of(&[BOTH, FIRST, BOTH]);
     publish(&mut lab);
     rest(&mut lab);
@@ -203,7 +203,7 @@ fn a_later_version_that_still_speaks_ours_is_talked_to() {
 }
 
 #[test]
-fn with_whom_there_is_no_revision_people_see_who_is_to_be_upgraded() {
+fn without_a_common_revision_the_node_to_upgrade_is_reported() {
     // Both machines detect it, regardless of the initiator.
     for asks in [0, 1] {
         let mut lab = Lab::with(&["b"]);

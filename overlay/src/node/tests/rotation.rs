@@ -61,7 +61,7 @@ fn a_member_keeps_name_addresses_and_guests_by_an_admins_invite() {
 }
 
 #[test]
-fn an_admin_needs_the_root_and_whom_it_invited_stays() {
+fn an_admin_needs_the_root_and_its_invitees_stay() {
     let mut lab = Lab::new();
     let b = lab.enrol_admin("b");
     let invite = lab.invite(b, &any_member());

@@ -57,7 +57,7 @@ fn came_by(lab: &mut Lab, from: usize) -> Option<usize> {
 }
 
 #[test]
-fn an_offer_waits_until_an_admin_approves_it_and_ends_with_either_word() {
+fn an_advertised_route_needs_approval_and_either_side_can_end_it() {
     let mut lab = Lab::with(&["b", "c"]);
     offer(&mut lab, 1, &[OFFICE]);
     lab.run(SECOND);
@@ -147,7 +147,7 @@ fn the_source_check_takes_a_subnet_from_each_of_its_routers_and_from_nobody_else
 }
 
 #[test]
-fn what_would_lead_packets_astray_is_refused_and_said() {
+fn a_route_that_would_misdirect_packets_is_rejected_and_reported() {
     let mut lab = office();
     let refused = |lab: &Lab, prefix: &str| match state(lab, 3, prefix) {
         Some(RouteState::Rejected(refusal)) => Some(refusal),

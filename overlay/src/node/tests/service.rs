@@ -68,7 +68,7 @@ fn a_publication_is_seen_by_everybody_and_withdrawn_it_is_gone() {
 }
 
 #[test]
-fn what_is_not_well_is_told_at_once_and_comes_last() {
+fn an_unhealthy_instance_is_announced_at_once_and_sorted_last() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 0, shared()).unwrap();
     lab.run(SECOND);
@@ -86,7 +86,7 @@ fn what_is_not_well_is_told_at_once_and_comes_last() {
 }
 
 #[test]
-fn a_name_that_somebody_holds_is_refused_with_a_word_on_whose_it_is() {
+fn a_taken_name_is_rejected_with_its_owner_named() {
     let mut lab = Lab::with(&["b", "c"]);
     publish(&mut lab, 1, web()).unwrap();
     lab.run(SECOND);
@@ -106,7 +106,7 @@ fn a_name_that_somebody_holds_is_refused_with_a_word_on_whose_it_is() {
 }
 
 #[test]
-fn what_cannot_be_published_is_refused() {
+fn an_invalid_service_is_rejected() {
     let mut lab = Lab::with(&["b"]);
     let mut ask = |publication| publish(&mut lab, 0, publication).unwrap_err();
     assert_eq!(ask(Publication { name: name("b"), ..web() }), PublishError::NodeName(name("b")));
@@ -195,7 +195,7 @@ fn leases_are_renewed_and_a_crashed_publisher_leaves_with_its_own() {
 }
 
 #[test]
-fn who_goes_down_withdraws_and_comes_back_with_what_was_published() {
+fn services_are_withdrawn_at_shutdown_and_restored_at_start() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 1, web()).unwrap();
     let configured = Publication { name: name("db"), ..web() };
@@ -245,7 +245,7 @@ fn a_withdrawal_that_reached_nobody_before_a_crash_is_said_again() {
 }
 
 #[test]
-fn who_has_just_started_claims_nothing_before_it_knows_what_others_hold() {
+fn a_starting_node_claims_nothing_before_it_has_synchronized() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 1, web()).unwrap();
     lab.run(SECOND);
@@ -294,7 +294,7 @@ fn a_revoked_owner_loses_its_names_at_once() {
 }
 
 #[test]
-fn old_records_are_not_believed_by_who_saw_the_new_one() {
+fn an_old_record_is_rejected_after_the_new_one_was_seen() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 1, web()).unwrap();
     lab.run(SECOND);
@@ -320,7 +320,7 @@ fn old_records_are_not_believed_by_who_saw_the_new_one() {
 }
 
 #[test]
-fn what_was_withdrawn_is_remembered_over_a_restart() {
+fn withdrawals_survive_a_restart() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 1, web()).unwrap();
     lab.run(SECOND);

@@ -93,7 +93,7 @@ fn sessions_that_cross_lose_nothing_however_long_each_datagram_takes() {
 }
 
 #[test]
-fn what_was_sealed_before_a_rekey_opens_after_it_and_a_session_later_no_more() {
+fn a_datagram_opens_after_one_rekey_but_not_after_two() {
     let mut lab = Lab::with(&["b"]);
     let old = [sealed(&lab, 0, 1, b"late"), sealed(&lab, 1, 0, b"late"), sealed(&lab, 0, 1, b"too late")];
     lab.run(REKEY_AFTER + SECOND);

@@ -104,7 +104,7 @@ fn nobody_holds_more_than_it_is_to_and_everybody_finds_everything() {
 }
 
 #[test]
-fn what_was_asked_for_is_kept_for_a_while_and_true_meanwhile() {
+fn lookup_results_are_cached_and_kept_current() {
     let mut lab = crowded();
     let other = (1..MACHINES).find(|of| !lab.machines[0].node.zone().knows(&name(*of, 0))).unwrap();
     assert!(finds(&mut lab, 0, other, 0));
@@ -148,7 +148,7 @@ fn a_name_in_the_part_of_others_is_not_claimed_by_two() {
 }
 
 #[test]
-fn who_starts_anew_takes_the_part_of_its_like_and_learns_it() {
+fn a_restarted_node_adopts_and_fetches_the_shard_of_its_replicas() {
     let mut lab = crowded();
     for at in [1, 4, 7] {
         lab.restart(at);
@@ -163,7 +163,7 @@ fn who_starts_anew_takes_the_part_of_its_like_and_learns_it() {
 }
 
 #[test]
-fn where_all_that_hold_a_part_start_anew_it_is_known_again() {
+fn a_shard_recovers_after_all_its_replicas_restart() {
     let mut lab = crowded();
     let part = lab.machines[0].node.directory.registry().part();
     let (like, unlike): (Vec<usize>, Vec<usize>) =
@@ -214,7 +214,7 @@ fn with_room_again_everything_is_held_again_and_nothing_old_comes_back() {
 }
 
 #[test]
-fn whoever_asks_too_much_is_not_answered() {
+fn excessive_queries_are_not_answered() {
     let mut lab = crowded();
     let (at, other) = (1, lab.id(2));
     for nonce in 0..2000 {

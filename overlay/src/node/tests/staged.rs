@@ -82,7 +82,7 @@ fn the_oldest_goes_when_too_many_wait() {
 }
 
 #[test]
-fn who_waits_too_long_is_told() {
+fn the_sender_of_an_expired_staged_packet_is_notified() {
     let mut lab = silent(&["b"]);
     let offline = lab.drops(0, DropReason::PeerOffline);
     lab.send(0, 1, b"patient");

@@ -14,7 +14,7 @@ fn open(lab: &mut Lab, at: usize, number: u32) {
 }
 
 #[test]
-fn a_strangers_stream_is_closed_and_a_peers_stays_as_long_as_the_peer() {
+fn an_unauthenticated_stream_is_closed_and_a_peers_stream_lasts_as_long_as_the_peer() {
     let mut lab = Lab::with(&["b"]);
     let b = lab.id(1);
     open(&mut lab, 0, 1);

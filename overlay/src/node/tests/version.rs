@@ -145,7 +145,7 @@ fn fields_that_a_later_version_adds_change_nothing() {
 }
 
 #[test]
-fn who_is_accepted_by_mistake_makes_no_session_either() {
+fn a_node_accepted_by_mistake_still_makes_no_session() {
     for (revisions, is_taken) in [((2, 8), true), ((7, 9), false)] {
         let mut lab = Lab::with(&["b"]);
         lab.machines[1].is_up = false;

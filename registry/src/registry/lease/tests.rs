@@ -60,7 +60,7 @@ fn leases_end_by_themselves_and_do_not_come_back() {
 }
 
 #[test]
-fn what_has_ended_is_forgotten_when_nobody_can_have_it_any_more() {
+fn an_ended_lease_is_forgotten_when_no_node_can_still_hold_it() {
     let (now, record) = (start(), lease(1, "web", 5, 60, b"x"));
     let mut registry = Registry::new();
     let _ = registry.insert(record.clone(), Duration::ZERO, now);
@@ -74,7 +74,7 @@ fn what_has_ended_is_forgotten_when_nobody_can_have_it_any_more() {
 }
 
 #[test]
-fn who_says_that_a_lease_is_over_ends_none() {
+fn a_peer_cannot_end_a_lease_by_reporting_it_as_expired() {
     let (now, record) = (start(), lease(1, "web", 5, 60, b"x"));
     let mut registry = Registry::new();
     assert_eq!(registry.insert(record.clone(), 60 * SECOND, now), Merge::Over);

@@ -79,7 +79,7 @@ fn consume(registry: &mut Registry, message: &Message, revision: Revision) -> Ve
 }
 
 #[test]
-fn a_digest_is_that_of_a_node_that_knows_no_more() {
+fn a_digest_equals_that_of_a_node_with_that_revision() {
     for each in [3, 200] {
         let (new, old) = (filled(each, Revision::SECOND), filled(each, Revision::FIRST));
         for part in [Shard::WHOLE, Shard::NOTHING, Shard::around(wire::ShardKey::of_name("x"), 2)] {
@@ -98,7 +98,7 @@ fn a_digest_is_that_of_a_node_that_knows_no_more() {
 }
 
 #[test]
-fn what_a_revision_does_not_know_is_neither_told_nor_missed() {
+fn records_unknown_to_a_revision_are_neither_sent_nor_missed() {
     for each in [3, 200] {
         let (mut new, mut old) = (filled(each, Revision::SECOND), filled(each, Revision::FIRST));
         for revision in [Revision::FIRST, Revision::SECOND] {

@@ -139,7 +139,7 @@ fn at_most_as_many_as_are_allowed_are_held_by_everybody() {
 }
 
 #[test]
-fn what_was_given_up_has_not_ended() {
+fn an_evicted_record_has_not_ended() {
     let records = claims(200);
     let mut registry = of_node(1, 150, &records);
     assert_eq!(registry.part().depth(), 1);
@@ -152,7 +152,7 @@ fn what_was_given_up_has_not_ended() {
 }
 
 #[test]
-fn what_is_our_own_or_kept_is_never_given_up() {
+fn own_and_pinned_records_are_never_evicted() {
     let records = claims(400);
     let own: Vec<Record> = (1000..1020).map(|n| claim(1, n, 1)).collect();
     let kept = name(7);

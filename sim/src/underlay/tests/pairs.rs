@@ -118,7 +118,7 @@ fn a_port_that_anybody_may_use_makes_up_for_ports_that_nobody_foresees() {
 }
 
 #[test]
-fn a_port_for_every_address_serves_only_those_who_do_not_mind_ports() {
+fn address_dependent_mapping_works_only_with_filters_that_ignore_ports() {
     let letters = [
         (Kind::Open, 'R'),
         (Kind::FullCone, 'R'),

@@ -50,7 +50,7 @@ fn a_home_is_near_and_the_internet_loses_nothing_of_it() {
 }
 
 #[test]
-fn of_a_home_only_those_get_something_whom_the_partition_leaves() {
+fn a_partition_applies_to_each_machine_of_a_home() {
     let mut world = world();
     for machine in 0..3 {
         world.transmit(machine, Remote::udp(world.machines()[4].addresses[0]), None, vec![1]);

@@ -56,7 +56,7 @@ fn the_token_is_long_and_opens_once() {
 }
 
 #[test]
-fn who_was_refused_for_another_reason_has_not_used_the_token_up() {
+fn a_request_rejected_for_another_reason_does_not_consume_the_token() {
     let mut house = House::new();
     let path = format!("/?token={}", house.token);
     assert_eq!(house.ask("GET", &path, &[("host", "evil.example:8080")]), Err(AuthError::Host));

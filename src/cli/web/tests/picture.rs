@@ -59,7 +59,7 @@ fn others_reach_each_other_over_hops_that_carry_and_not_over_others() {
 }
 
 #[test]
-fn who_rests_is_not_out_of_reach() {
+fn an_idle_peer_is_not_unreachable() {
     let mut house = house();
     house.peers[3].set_state(api::PeerState::Idle);
     let said = reach(&state(&house, &mesh(), &[])).into_iter().find(|pair| pair[0] == "a" && pair[1] == "e");

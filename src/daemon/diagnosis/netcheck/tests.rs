@@ -89,7 +89,7 @@ fn every_part_finds_its_field() {
 }
 
 #[test]
-fn what_is_wrong_is_said_with_what_to_do() {
+fn problems_are_reported_with_solutions() {
     let said = |view: &Netcheck, reachability: &Reachability| problems(view, reachability);
     let none = Reachability::default();
     let hard = said(&view(), &none);

@@ -20,7 +20,7 @@ fn our_request_is_one_and_gets_the_proof_of_the_standard() {
 }
 
 #[test]
-fn what_proxies_make_of_our_request_is_taken_too() {
+fn a_request_rewritten_by_a_proxy_is_accepted() {
     let head = format!(
         "GET /hopmesh HTTP/1.1\r\nhost: example.net\r\nVia: 1.1 proxy\r\nCONNECTION: keep-alive, Upgrade\r\n\
          upgrade: WebSocket\r\nsec-websocket-protocol: chat\r\nsec-websocket-protocol: other, hopmesh\r\n\

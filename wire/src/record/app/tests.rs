@@ -98,7 +98,7 @@ fn leases_end_within_a_day_and_permanent_records_when_they_are_deleted() {
 }
 
 #[test]
-fn what_another_node_could_make_of_the_format_is_refused() {
+fn malformed_records_from_other_nodes_are_rejected() {
     let value = encode_value(b"x");
     for name in ["", "hub", "Hub/x", "hub/", "hub/a b", "hub/\0", "../x", "hub/ä", &"x/".repeat(80)] {
         assert_eq!(judge(Kind::AppRecord, name, &value, 0), Err(RecordError::Malformed), "{name:?}");

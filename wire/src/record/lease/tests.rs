@@ -165,7 +165,7 @@ fn names_of_leases_have_one_spelling() {
 }
 
 #[test]
-fn what_contradicts_itself_is_refused() {
+fn an_inconsistent_lease_is_rejected() {
     let refused = |kind, payload| {
         assert_eq!(judge(body(kind, "web", payload)), Err(RecordError::Malformed));
     };

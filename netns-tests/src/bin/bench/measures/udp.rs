@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_stall_lost_is_tried_again() {
+    fn a_run_with_one_stall_is_retried() {
         let mut stalls = 1;
         let found = search(arrived(100_000.0, 40_000.0), STEPS, |pps| {
             let stalled = pps <= 60_000.0 && stalls > 0;

@@ -139,7 +139,7 @@ fn two_hard_nats_are_told_what_would_help() {
 }
 
 #[test]
-fn what_works_needs_no_advice() {
+fn a_working_path_needs_no_advice() {
     for (kind, _) in KINDS {
         let (reason, advice) = said(&direct(), side(kind), side("sym_random"));
         assert_eq!((reason.as_str(), advice), ("the path is direct", vec![]), "{kind}");
@@ -187,7 +187,7 @@ fn a_silent_peer_is_looked_for_first() {
 }
 
 #[test]
-fn who_was_removed_is_not_looked_for() {
+fn a_removed_node_is_not_searched_for() {
     let peer = name();
     let removed = Situation {
         peer: &peer,
