@@ -1,7 +1,7 @@
 //! Application records: put, replaced, deleted, expired, and seen by others, also after machines were off.
 
 use super::lab::{Lab, UNIX_S};
-use super::{revision, share};
+use super::{revision, sharding};
 use crate::node::Node;
 use crate::state::StateFile;
 use crate::{AppRecordError, DropReason};
