@@ -14,7 +14,7 @@ use wire::address_record::{AddressRecord, AddressRecordBody};
 use wire::control::{CircuitEnd, HaveEntry, Message, RangeDigest, ShardReport};
 use wire::datagram::{self, AddressRecordStage, CookieReply, Fragment, Sealed};
 use wire::epoch::EpochMessage;
-use wire::gate::GateKeys;
+use wire::gate::MacKeys;
 use wire::gossip::GossipMessage;
 use wire::handshake::{InitiationPayload, ResponsePayload, Suite};
 use wire::icmp::{Unreachable, unreachable};
@@ -83,7 +83,7 @@ fn candidates() -> Vec<Candidate> {
 }
 
 fn datagrams() -> Vec<Seed> {
-    let keys = GateKeys::of_receiver(&NetworkSecret::new(0, [1; 32]), &NoisePublicKey([2; 32]));
+    let keys = MacKeys::of_receiver(&NetworkSecret::new(0, [1; 32]), &NoisePublicKey([2; 32]));
     let sealed = Sealed { receiver: 0x0102_0304, counter: 5 };
     let behind = |header: [u8; 16], length| [&header[..], &vec![7; length]].concat();
     let reply = CookieReply { mark: 0, receiver: 3, nonce: [4; 16], sealed: [5; 32], mac: [6; 16] };
@@ -98,7 +98,7 @@ fn datagrams() -> Vec<Seed> {
         ("wireguard", behind([4, 0, 0, 0, 1, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0], 32)),
         ("data", behind(sealed.data_header(), 84)),
         ("data-keepalive", behind(sealed.data_header(), 16)),
-        ("unsummed", behind(sealed.unsummed_header(), 84)),
+        ("unsummed", behind(sealed.checksum_offloaded_header(), 84)),
         ("first-half", behind(sealed.half_header(Fragment::First), 84)),
         ("second-half", behind(sealed.half_header(Fragment::Second), 84)),
         ("control", behind(sealed.control_header(), 40)),
@@ -106,9 +106,9 @@ fn datagrams() -> Vec<Seed> {
         ("enrolment-2", enrolment(2, 96)),
         ("enrolment-3", enrolment(3, 300)),
         ("enrolment-4", enrolment(4, 600)),
-        ("ask", datagram::write_hint(AddressRecordStage::Ask, 0, &[7; 708])),
-        ("answer", datagram::write_hint(AddressRecordStage::Answer, 0, &[7; 352])),
-        ("beacon", datagram::write_hint(AddressRecordStage::Beacon, 0, &[7; 352])),
+        ("ask", datagram::write_address_record(AddressRecordStage::Ask, 0, &[7; 708])),
+        ("answer", datagram::write_address_record(AddressRecordStage::Answer, 0, &[7; 352])),
+        ("beacon", datagram::write_address_record(AddressRecordStage::Beacon, 0, &[7; 352])),
         ("labelled", labelled(sealed, 40)),
         ("refused-labelled-twice", [&labelled(sealed, 40)[..16], &labelled(sealed, 40)].concat()),
         ("refused-stun", [&[0, 1, 0, 0, 0x21, 0x12, 0xa4, 0x42][..], &[1; 12]].concat()),

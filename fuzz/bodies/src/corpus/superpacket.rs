@@ -1,7 +1,7 @@
 //! Superpackets to split, and trains of packets to join.
 
 use super::{Seed, ipv4, ipv6};
-use crate::merge::{HEADER, NEXT, TRANSPORT, UNSUMMED};
+use crate::merge::{CHECKSUM_OFFLOADED, HEADER, NEXT, TRANSPORT};
 use wire::offload::{Offload, SegmentKind, Segments};
 
 const ACK: u8 = 0x10;
@@ -59,7 +59,7 @@ fn joined() -> Vec<Seed> {
     const RIGHT: u8 = HEADER | TRANSPORT;
     let first = ipv4(6, &[], &tcp(ACK, &[3; 20]));
     let next = item(NEXT | RIGHT, &[]);
-    let unsummed = item(NEXT | HEADER | UNSUMMED, &[]);
+    let unsummed = item(NEXT | HEADER | CHECKSUM_OFFLOADED, &[]);
     let last = item(NEXT | RIGHT, &[FLAGS_AT, PSH]);
     let other_port = item(NEXT | RIGHT, &[21, 1]);
     let begin = item(RIGHT, &first);
