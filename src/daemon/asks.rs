@@ -12,13 +12,7 @@ use crate::dns::{ASKS_MAX, Ask};
 use crate::io::clock;
 
 /// A request that waits for the result of a lookup.
-pub(super) struct PendingLookup {
-    name: Name,
-    wants: Wants,
-}
-
-/// The purpose of a lookup.
-enum Wants {
+pub(super) enum PendingLookup {
     /// The user wants to know what the name means.
     Resolve(ReplySender<Arc<Zone>>),
     /// The user wants to publish under the name.
@@ -34,12 +28,12 @@ enum Wants {
 impl Driver {
     /// Handles a query of the DNS server for an unknown name.
     pub(super) fn take_ask(&mut self, ask: Ask) {
-        self.find(ask.name.clone(), Wants::Name(ask));
+        self.find(ask.name.clone(), PendingLookup::Name(ask));
     }
 
     /// Looks up a name for the user.
     pub(super) fn find_place(&mut self, name: Name, reply: ReplySender<Arc<Zone>>) {
-        self.find(name, Wants::Resolve(reply));
+        self.find(name, PendingLookup::Resolve(reply));
     }
 
     /// Publishes a service for the user after its name has been looked up, because another node may own it.
@@ -50,13 +44,13 @@ impl Driver {
         reply: ReplySender<api::PublishReply>,
     ) {
         let name = publication.name.clone();
-        self.find(name, Wants::Publish { publication, sharing_nodes, reply });
+        self.find(name, PendingLookup::Publish { publication, sharing_nodes, reply });
     }
 
-    fn find(&mut self, name: Name, wants: Wants) {
-        let is_asked = self.pending.lookups.len() < ASKS_MAX && self.node.find(&name, clock::now());
+    fn find(&mut self, name: Name, wants: PendingLookup) {
+        let is_asked = self.pending.lookup_count() < ASKS_MAX && self.node.find(&name, clock::now());
         if is_asked {
-            self.pending.lookups.push(PendingLookup { name, wants });
+            self.pending.add_lookup(name, wants);
         } else {
             self.tell(&name, wants, None, "too many lookups are in progress");
         }
@@ -65,27 +59,23 @@ impl Driver {
 
     /// Answers the requests whose lookups have finished.
     pub(super) fn answer_finished_lookups(&mut self) {
-        while let Some((name, zone)) = self.pending.found.pop() {
-            let (told, others) =
-                std::mem::take(&mut self.pending.lookups).into_iter().partition(|ask| ask.name == name);
-            self.pending.lookups = others;
-            let told: Vec<PendingLookup> = told;
-            for ask in told {
-                self.tell(&name, ask.wants, zone.clone(), "none of them answers");
+        while let Some((name, zone)) = self.pending.take_lookup_result() {
+            for wants in self.pending.take_lookups(&name) {
+                self.tell(&name, wants, zone.clone(), "none of them answers");
             }
         }
     }
 
-    fn tell(&mut self, name: &Name, wants: Wants, zone: Option<Arc<Zone>>, why: &str) {
+    fn tell(&mut self, name: &Name, wants: PendingLookup, zone: Option<Arc<Zone>>, why: &str) {
         let unknown = || {
             let message = format!("{name} is stored on other machines, and {why}: try again in a moment");
             CallError::new(CallErrorKind::Timeout, message)
         };
         // The caller may have disconnected, so a failed send is ignored.
         match wants {
-            Wants::Name(ask) => drop(ask.reply.send(zone)),
-            Wants::Resolve(reply) => drop(reply.send(zone.ok_or_else(unknown))),
-            Wants::Publish { publication, sharing_nodes, reply } => {
+            PendingLookup::Name(ask) => drop(ask.reply.send(zone)),
+            PendingLookup::Resolve(reply) => drop(reply.send(zone.ok_or_else(unknown))),
+            PendingLookup::Publish { publication, sharing_nodes, reply } => {
                 let published = match zone {
                     Some(_) => self.publish(*publication, &sharing_nodes),
                     None => Err(unknown()),

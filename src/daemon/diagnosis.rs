@@ -22,7 +22,6 @@ const PING_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 /// A ping that waits for its result.
 pub(super) struct WaitingPing {
-    ticket: u64,
     selected: Selected,
     reply: ReplySender<api::PingReply>,
 }
@@ -75,16 +74,16 @@ impl Driver {
         let now = clock::now();
         let view = self.node.view(now);
         let around = Inputs {
-            interface: &self.host.name,
-            mtu: self.host.mtu,
+            interface: self.host.name(),
+            mtu: self.host.mtu(),
             listen: self.shared.udp.local_addresses().iter().map(ToString::to_string).collect(),
-            uptime: now.saturating_duration_since(self.telemetry.started),
+            uptime: self.telemetry.uptime(now),
             drops: &self.shared.drops,
             reachability: &self.reachability(),
             problems: self.problems(&view),
-            names: self.dns.server.view(),
+            names: self.dns.view(),
             guests: self.guest_views(),
-            proxied_services: self.services.proxied_services.views().map(status::proxied_service).collect(),
+            proxied_services: self.services.proxy_views().map(status::proxied_service).collect(),
             exits: self.exits(),
         };
         let mut status = status::status(&view, around);
@@ -94,16 +93,16 @@ impl Driver {
 
     /// One sentence per problem that the Node does not know about.
     pub(super) fn problems(&self, view: &View) -> Vec<String> {
-        let here = [self.files.problem(), self.host.problem.clone(), self.dht_problem(view)];
+        let here = [self.files.problem(), self.host.problem(), self.discovery.dht_problem(view)];
         here.into_iter()
             .flatten()
-            .chain(self.service_problems())
-            .chain(self.dns.server.problems())
-            .chain(self.routes.problem.clone())
-            .chain(self.exit.problem.clone())
-            .chain(self.telemetry.exporter.problem())
+            .chain(self.services.problems())
+            .chain(self.dns.problems())
+            .chain(self.routes.problem())
+            .chain(self.exit.problem())
+            .chain(self.telemetry.problem())
             .chain(self.reload.problem())
-            .chain(self.host.upkeep.problems(clock::now()))
+            .chain(self.host.conflicts(clock::now()))
             .chain(control::problems())
             .collect()
     }
@@ -114,7 +113,7 @@ impl Driver {
 
     fn ping(&mut self, node: &str, timeout: Duration, reply: ReplySender<api::PingReply>) {
         match self.node.ping(node, timeout, clock::now()) {
-            Ok((ticket, selected)) => self.pending.pings.push(WaitingPing { ticket, selected, reply }),
+            Ok((ticket, selected)) => self.pending.add_ping(ticket, WaitingPing { selected, reply }),
             // The caller may have disconnected, so a failed send is ignored.
             Err(error) => drop(reply.send(Err(refusal(&error)))),
         }
@@ -122,8 +121,7 @@ impl Driver {
 
     /// Answers the call that waits for this ping.
     pub(super) fn ping_done(&mut self, ticket: u64, outcome: Option<(Duration, Remote)>) {
-        let Some(place) = self.pending.pings.iter().position(|ping| ping.ticket == ticket) else { return };
-        let WaitingPing { selected, reply, .. } = self.pending.pings.swap_remove(place);
+        let Some(WaitingPing { selected, reply }) = self.pending.take_ping(ticket) else { return };
         let answer = match outcome {
             Some((round_trip, remote)) => {
                 let path = self.path_of_answer(&selected, remote);
@@ -142,7 +140,7 @@ impl Driver {
 
     /// Reachability information that the Node does not track.
     pub(super) fn reachability(&self) -> Reachability {
-        Reachability { dht: Some(self.dht_view()), ..self.reach.view.clone() }
+        Reachability { dht: Some(self.dht_view()), ..self.reach.view().clone() }
     }
 
     fn why(&self, selector: &str) -> Result<api::WhyReply, CommandError> {

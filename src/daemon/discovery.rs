@@ -146,6 +146,14 @@ impl Discovery {
             tracing::debug!("the DHT client is overloaded");
         }
     }
+
+    /// The problem that the DHT does not answer while no peer is connected: the Node has no other way to find peers.
+    pub(super) fn dht_problem(&self, view: &View) -> Option<String> {
+        let is_connected = |peer: &PeerView| peer.state == PeerState::Connected;
+        let is_alone = !view.peers.is_empty() && !view.peers.iter().any(is_connected);
+        let waits = self.dht.is_some() && !self.state.is_entered && is_alone;
+        waits.then(|| "The DHT, through which members find each other, does not answer either: allow UDP to the internet, or set `dht.bootstrap` to a DHT node.".to_owned())
+    }
 }
 
 /// The settings of the DHT client, or `None` if the DHT is disabled. The client also bootstraps from `contacts`.
@@ -177,18 +185,10 @@ impl Driver {
     /// Saves a few DHT contacts, from which the client bootstraps after a restart.
     pub(super) fn keep_dht_contacts(&mut self) {
         if let Some(contacts) = self.discovery.contacts_to_keep(clock::now())
-            && let Err(error) = state::save_dht(&self.files.directory, contacts)
+            && let Err(error) = state::save_dht(self.files.directory(), contacts)
         {
             tracing::debug!(%error, "cannot save the DHT contacts");
         }
-    }
-
-    /// The problem that the DHT does not answer while no peer is connected: the Node has no other way to find peers.
-    pub(super) fn dht_problem(&self, view: &View) -> Option<String> {
-        let is_connected = |peer: &PeerView| peer.state == PeerState::Connected;
-        let is_alone = !view.peers.is_empty() && !view.peers.iter().any(is_connected);
-        let waits = self.discovery.dht.is_some() && !self.discovery.state.is_entered && is_alone;
-        waits.then(|| "The DHT, through which members find each other, does not answer either: allow UDP to the internet, or set `dht.bootstrap` to a DHT node.".to_owned())
     }
 
     /// The state of the DHT client, for reports.

@@ -20,20 +20,21 @@ const PORT: u16 = 53;
 
 /// The DNS server and the host's resolver, if they are enabled.
 #[derive(Default)]
-pub(super) struct HostDns {
+pub(super) struct NameService {
     server: Option<Server>,
     resolver: Option<Resolver>,
     /// Whether the host sends us queries for all names, not only for mesh names.
     is_everything: bool,
     /// Why the server is not running, or why the host does not use it.
     problem: Option<String>,
+    /// Where queries for names outside the mesh go, and for which clients. It outlives a restart of the server.
+    forwarding: Forwarding,
 }
 
 /// The running server and its settings.
 struct Server {
     dns: Dns,
     domain: String,
-    forwarding: Forwarding,
     /// The addresses from the configuration, if it sets any.
     listen: Option<Vec<SocketAddr>>,
     /// Whether nftables rules redirect queries to the server, so that another program may use port 53.
@@ -48,35 +49,27 @@ pub(super) struct Sources {
     pub(super) zone: Arc<ArcSwap<overlay::Zone>>,
     /// Lookups that other members must answer.
     pub(super) asks: mpsc::Sender<Ask>,
-    /// Rules for names outside the mesh.
-    pub(super) forwarding: Forwarding,
+    /// Name of the mesh interface.
+    pub(super) interface: String,
+    /// Index of the mesh interface.
+    pub(super) index: u32,
 }
 
-/// DNS for this machine's programs.
-#[derive(Default)]
-pub(super) struct NameService {
-    /// The server, and the host's resolver configuration that refers to it.
-    pub(super) server: HostDns,
-    /// Rules for forwarding queries for names outside the mesh. They outlive the server, which restarts when its settings
-    /// change.
-    pub(super) forwarding: Forwarding,
-}
-
-impl HostDns {
+impl NameService {
     /// Starts the server and configures the host's resolver. The interface must have its addresses.
     pub(super) async fn start(
+        &mut self,
         settings: &config::Dns,
         sources: Sources,
         own: &Claims,
-        interface: &str,
-        index: u32,
         state: &StateDirectory,
         is_everything: bool,
-    ) -> Self {
+    ) {
+        self.is_everything = is_everything;
         if !settings.enabled {
-            return Self { is_everything, ..Self::default() };
+            return;
         }
-        let Sources { zone, asks, forwarding } = sources;
+        let Sources { zone, asks, interface, index } = sources;
         let listen = settings.listen.clone();
         let network = zone.load().network.clone();
         let v6 = ipv6_prefix(&own.network);
@@ -84,7 +77,7 @@ impl HostDns {
             .map_err(|error| error.to_string())
             .and_then(|domain| {
                 let name = domain.name();
-                let dns = Dns::start_asking(zone, domain, [], asks, forwarding.clone())
+                let dns = Dns::start_asking(zone, domain, [], asks, self.forwarding.clone())
                     .map_err(|error| error.to_string())?;
                 Ok((dns, name))
             });
@@ -93,22 +86,20 @@ impl HostDns {
             Err(error) => {
                 let problem = format!("The DNS server is not running: {error}.");
                 tracing::warn!("{problem}");
-                return Self { problem: Some(problem), is_everything, ..Self::default() };
+                self.problem = Some(problem);
+                return;
             }
         };
         // Configured addresses are bound with exactly their ports, so other programs must leave these free.
         let is_led = listen.is_none();
         dns.rebind(addresses(listen.as_deref(), own), is_led);
         tracing::info!(%domain, addresses = ?dns.addresses(), "the DNS server is running");
-        let interface = interface.to_owned();
-        let server = Server { dns, domain, forwarding, listen, is_led, interface, index };
-        let resolver = match settings.host {
+        self.server = Some(Server { dns, domain, listen, is_led, interface, index });
+        self.resolver = match settings.host {
             DnsHost::Auto => Some(Resolver::detect(Host::default()).await),
             DnsHost::Off => None,
         };
-        let mut names = Self { server: Some(server), resolver, is_everything, problem: None };
-        names.tell_host(own, state).await;
-        names
+        self.tell_host(own, state).await;
     }
 
     /// Moves the server to this machine's new mesh addresses.
@@ -154,13 +145,14 @@ impl HostDns {
     }
 
     /// Restores the host's resolver while the server still answers, then stops the server.
-    pub(super) async fn close(self, state: &StateDirectory) {
-        if let Some(mut resolver) = self.resolver
+    pub(super) async fn close(&mut self, state: &StateDirectory) {
+        self.problem = None;
+        if let Some(mut resolver) = self.resolver.take()
             && let Err(error) = resolver.revert(state).await
         {
             tracing::warn!("{error}");
         }
-        if let Some(server) = self.server {
+        if let Some(server) = self.server.take() {
             server.dns.shutdown();
         }
     }
@@ -199,7 +191,7 @@ impl HostDns {
         let plan = server.plan(own, self.is_everything);
         self.problem = None;
         // Programs that query only the first server must get every answer from it.
-        server.forwarding.serve_host(resolver.kind().asks_everything());
+        self.forwarding.serve_host(resolver.kind().asks_everything());
         if plan.servers.is_empty() {
             self.problem =
                 Some("This machine cannot resolve names of the mesh, because its resolver only queries port 53: add an address with port 53 to `dns.listen`.".to_owned());
@@ -209,6 +201,16 @@ impl HostDns {
         if let Some(problem) = &self.problem {
             tracing::warn!("{problem}");
         }
+    }
+
+    /// Forwards queries for outside names to an exit's servers, or with `None` to the host's.
+    pub(super) fn set_upstreams(&self, servers: Option<Vec<SocketAddr>>) {
+        self.forwarding.lead(servers);
+    }
+
+    /// Sets the clients that may query outside names.
+    pub(super) fn permit(&self, clients: &[ipnet::IpNet]) {
+        self.forwarding.permit(clients);
     }
 }
 

@@ -10,10 +10,9 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use arc_swap::ArcSwap;
 use overlay::{DialStreams, Node, Params};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::{mpsc as channel, oneshot, watch};
+use tokio::sync::{mpsc as channel, oneshot};
 use tokio::time::Interval;
 use wire::credential::Claims;
 
@@ -30,7 +29,6 @@ use super::metrics::Telemetry;
 use super::pending::Pending;
 use super::reachability::{Reachability, ReachabilityState};
 use super::reload::Reload;
-use super::rotation::answered;
 use super::routes::Routes;
 use super::services::Services;
 use super::snapshots::Snapshots;
@@ -52,8 +50,6 @@ use crate::store::StateDirectory;
 /// How often the Node gets the wall-clock time, in addition to every command. Only credentials and invites depend on
 /// it, and the Node should notice a corrected clock before the user wonders.
 const WALL_CLOCK_INTERVAL: Duration = Duration::from_secs(10);
-/// Sessions and leases survive a shorter suspension.
-const SUSPENSION_MIN: Duration = Duration::from_secs(30);
 /// Maximum number of further worker messages that are handled before the Node's outputs are carried out.
 const SLOW_BATCH: usize = 64;
 
@@ -170,7 +166,7 @@ pub(super) async fn run(started: Started, on_ready: impl FnOnce(&Ready)) -> Resu
     let guest_key = loaded.identity.guest_key();
     let routes = Routes::new(&loaded.network, &loaded.offers, &settings.routes);
     let mut node = make_node(loaded, &settings, udp.test_port());
-    node.handle_offers(routes.offers.clone(), clock::now());
+    node.handle_offers(routes.offers().to_vec(), clock::now());
     let (guests, guest_datagrams) = Guests::new(guest_key, node.drops());
     let (to_node, from_worker) = channel::channel(SLOW_MAX);
     let (to_worker, from_node) = mpsc::sync_channel(RELEASED_MAX);
@@ -196,19 +192,19 @@ pub(super) async fn run(started: Started, on_ready: impl FnOnce(&Ready)) -> Resu
     });
     driver.set_up(&netlink, &mut reachability, &settings, &sender).await?;
     let shared = driver.shared.clone();
-    let places = driver.files.guest_places.clone();
+    let places = driver.files.guest_places().to_vec();
     let guest_thread =
         GuestThread::start(guests, guest_datagrams, places, move |remote, bytes| shared.send(remote, bytes))?;
     let worker_pool = WorkerPool::start(tun, &driver.shared, &to_node, from_node)?;
     drop(to_node);
     driver.declare(settings.service);
-    let (shutdown, shut) = oneshot::channel::<()>();
+    let (stop_server, stopped) = oneshot::channel::<()>();
     let server = tokio::spawn(control::serve(socket, grpc::access, grpc::services(sender), async move {
-        let _closed = shut.await;
+        let _closed = stopped.await;
     }));
     // Restore anything that changed before we subscribed to changes.
     driver.keep(&[Part::Interface, Part::Routes, Part::Forwarding, Part::Resolver], &netlink).await;
-    tracing::info!(interface = %driver.host.name, "up");
+    tracing::info!(interface = %driver.host.name(), "up");
     driver.run(&netlink, &mut reachability, &mut inputs).await;
     if driver.lifecycle.become_ready() {
         on_ready(&driver.ready(is_new));
@@ -216,19 +212,19 @@ pub(super) async fn run(started: Started, on_ready: impl FnOnce(&Ready)) -> Resu
         driver.resume_rotation();
         driver.run(&netlink, &mut reachability, &mut inputs).await;
     }
-    let ending = driver.announce_ending();
+    let ending = driver.lifecycle.announce_shutdown();
     reachability.close().await;
     // Restores the host's resolver while our DNS server can still answer.
-    std::mem::take(&mut driver.dns.server).close(&driver.files.directory).await;
+    driver.dns.close(driver.files.directory()).await;
     let is_restart = matches!(ending, Shutdown::Restart | Shutdown::Again);
-    driver.routes.close(&netlink, &driver.files.directory, is_restart).await;
+    driver.routes.close(&netlink, driver.files.directory(), is_restart).await;
     if ending == Shutdown::Leave {
-        driver.exit.leave(&driver.files.directory).await;
+        driver.exit.leave(driver.files.directory()).await;
     }
     driver.keep_guest_places();
     guest_thread.stop();
     let outcome = driver.finish(worker_pool);
-    drop(shutdown);
+    drop(stop_server);
     server.await.context("the control server failed")?;
     outcome.map(|()| ending)
 }
@@ -287,18 +283,18 @@ impl Driver {
             interface,
             lifecycle,
         } = parts;
-        let zone = Arc::new(ArcSwap::new(node.zone()));
+        let snapshots = Snapshots::new(&node);
         let discovery = Discovery::start(settings, state::load_dht(&directory));
         Self {
             pending: Pending::default(),
             files: StateFiles::new(directory),
             shared: Arc::new(shared),
             to_worker,
-            snapshots: Snapshots { zone: zone.clone(), app_records: watch::Sender::new(node.app_records()) },
             host: HostInterface::new(interface, settings),
             reach: ReachabilityState::new(settings),
             discovery,
-            services: Services::new(interface, zone),
+            services: Services::new(interface, snapshots.zone()),
+            snapshots,
             dns: NameService::default(),
             routes,
             exit,
@@ -321,7 +317,7 @@ impl Driver {
         self.set_guests(&self.node.hosted_guests());
         self.resume_exit();
         self.start_names(&settings.dns).await;
-        self.telemetry.exporter.follow(settings.metrics.listen, jobs).await;
+        self.telemetry.listen(settings.metrics.listen, jobs).await;
         self.discovery.refresh_links(netlink).await;
         self.refresh_prefixes(netlink).await;
         self.refresh_addresses(netlink).await;
@@ -364,7 +360,7 @@ impl Driver {
             heartbeat,
         } = inputs;
         while self.lifecycle.must_continue(&self.node) {
-            let deadlines = [Some(self.lifecycle.deadline()), self.guests_deadline()];
+            let deadlines = [Some(self.lifecycle.deadline()), self.pending.guests_deadline()];
             let deadline = deadlines.into_iter().flatten().min().unwrap_or_else(clock::now).into();
             tokio::select! {
                 message = from_worker.recv() => match message {
@@ -389,24 +385,24 @@ impl Driver {
                 Ok(()) = firewall.next() => self.keep(&[Part::Firewall], netlink).await,
                 () = changed(resolver) => self.keep(&[Part::Resolver], netlink).await,
                 happening = reachability.next() => self.handle_reachability(reachability, happening),
-                outcome = answered(&mut self.pending.rotation) => self.finish_rotation(outcome),
-                verdict = self.services.health.next() => self.take_verdict(&verdict),
+                outcome = self.pending.rotation_answer() => self.finish_rotation(outcome),
+                verdict = self.services.next_verdict() => self.take_verdict(&verdict),
                 _ = wall_clock.tick() => self.handle_wall_clock(netlink).await,
                 () = beat(heartbeat) => self.notify_supervisor(Notifier::tick),
                 () = tokio::time::sleep_until(deadline) => self.drain_outputs(),
                 _ = interrupt.recv() => self.end(Shutdown::Down, None),
                 _ = terminate.recv() => self.end(Shutdown::Down, None),
                 _ = restart.recv() => self.end(Shutdown::Restart, None),
-                _ = hangup.recv() => self.ask_reload(None),
+                _ = hangup.recv() => self.reload.request(None),
             }
             self.drain_reachability(reachability);
-            self.apply_mtu(netlink).await;
+            self.host.apply_mtu(netlink).await;
             self.apply_exit(netlink).await;
             self.apply_routes(netlink).await;
             self.run_reload(netlink).await;
-            if std::mem::take(&mut self.host.has_new_addresses) {
-                self.readdress_host(netlink).await;
-                self.dns.server.readdress(&self.own(), &self.files.directory).await;
+            if self.host.take_address_change() {
+                self.host.readdress(&self.own(), netlink).await;
+                self.dns.readdress(&self.own(), self.files.directory()).await;
                 self.permit_names();
                 self.routes.reapply();
                 self.apply_routes(netlink).await;
@@ -445,8 +441,7 @@ impl Driver {
 
     /// Lets the Node catch up if the machine was suspended.
     fn notice_suspension(&mut self) {
-        let before = std::mem::replace(&mut self.lifecycle.suspended, clock::suspended());
-        if self.lifecycle.suspended >= before + SUSPENSION_MIN {
+        if self.lifecycle.detect_suspension() {
             tracing::info!("the machine was suspended: replacing all sessions");
             self.node.handle_resume(clock::now());
             self.drain_outputs();
@@ -458,38 +453,14 @@ impl Driver {
         self.drain_outputs();
         self.node.close(clock::now());
         self.drain_outputs();
-        self.lifecycle.ending = Some((ending, reply));
-    }
-
-    /// Returns how the node shuts down. Notifies the service manager, unless the node starts again in this process.
-    fn announce_ending(&self) -> Shutdown {
-        let ending = self.lifecycle.ending.as_ref().map_or(Shutdown::Down, |(ending, _)| *ending);
-        if ending != Shutdown::Again {
-            self.lifecycle.notifier.stopping();
-        }
-        ending
+        self.lifecycle.shut_down(ending, reply);
     }
 
     /// Stops the workers, which removes the interface. Then releases the state directory, or wipes it if the node
     /// leaves the network, and answers the caller.
     fn finish(self, worker_pool: WorkerPool) -> Result<()> {
         let worked = worker_pool.stop();
-        let (ending, reply) = self.lifecycle.ending.unwrap_or((Shutdown::Down, None));
-        if ending == Shutdown::Leave {
-            // The socket may be in the state directory. The caller still gets its answer, because its connection
-            // stays open.
-            let _absent = std::fs::remove_file(&self.lifecycle.socket);
-            let wiped = self.files.directory.wipe()?;
-            if !wiped.left.is_empty() {
-                tracing::warn!(left = ?wiped.left, "kept files in the state directory that do not belong to Hopmesh");
-            }
-        } else {
-            drop(self.files.directory);
-        }
-        if let Some(reply) = reply {
-            let _gone = reply.send(Ok(()));
-        }
-        tracing::info!("down");
+        self.lifecycle.finish(self.files)?;
         worked
     }
 

@@ -60,7 +60,7 @@ impl api::exits_server::Exits for ControlThread {
 
 /// The exit that this machine uses, and the kill switch.
 pub(super) struct Exit {
-    pub(super) kill_switch: KillSwitch,
+    kill_switch: KillSwitch,
     /// Prefixes of local networks.
     lan: Vec<IpNet>,
     /// The change that the user requested, and where to send the answer.
@@ -68,7 +68,7 @@ pub(super) struct Exit {
     /// Whether the local networks have changed and the kill switch must be updated.
     is_old: bool,
     /// One sentence, if something is wrong.
-    pub(super) problem: Option<String>,
+    problem: Option<String>,
 }
 
 /// A requested change of exit.
@@ -127,6 +127,15 @@ impl Exit {
         let choice = self.choice()?;
         Some(if choice.allow_lan { self.lan.clone() } else { vec![] })
     }
+
+    /// Restores the kill switch. Returns whether another program had changed it.
+    pub(super) async fn hold(&self) -> Result<bool, ExitError> {
+        self.kill_switch.hold().await
+    }
+
+    pub(super) fn problem(&self) -> Option<String> {
+        self.problem.clone()
+    }
 }
 
 /// The prefixes that belong to local networks.
@@ -150,7 +159,7 @@ impl Driver {
                 "an exit must answer DNS queries at its mesh addresses: in the configuration, set `dns.enabled = true` and remove `dns.listen`",
             );
         }
-        let mut offers = self.routes.offers.clone();
+        let mut offers = self.routes.offers().to_vec();
         offers.retain(|offer| !offer.is_exit());
         if is_offered {
             let has_ipv6 = forwarding::has_ipv6();
@@ -201,7 +210,7 @@ impl Driver {
         if std::mem::take(&mut self.exit.is_old)
             && let Some(choice) = self.exit.choice()
         {
-            let plan = self.exit.plan(choice, &self.host.name);
+            let plan = self.exit.plan(choice, self.host.name());
             let followed = self.exit.kill_switch.follow(plan).await;
             self.exit.problem =
                 followed.err().map(|error| format!("Local networks are not reachable: {error}."));
@@ -211,25 +220,25 @@ impl Driver {
 
     /// Closes the kill switch first, so that nothing leaks if a later step fails.
     async fn close_kill_switch(&mut self, choice: Choice, netlink: &Netlink) -> Result<(), ExitError> {
-        let plan = self.exit.plan(choice, &self.host.name);
-        self.exit.kill_switch.close(choice, plan, &self.files.directory).await?;
+        let plan = self.exit.plan(choice, self.host.name());
+        self.exit.kill_switch.close(choice, plan, self.files.directory()).await?;
         self.routes.lead(self.exit.way_out());
         self.node.handle_exit(Some(choice.node));
         self.drain_outputs();
         self.apply_routes(netlink).await;
         self.route_dns_to_exit();
-        self.dns.server.ask_everything(true, &self.own(), &self.files.directory).await;
+        self.dns.ask_everything(true, &self.own(), self.files.directory()).await;
         Ok(())
     }
 
     async fn open_kill_switch(&mut self, netlink: &Netlink) -> Result<(), ExitError> {
-        self.dns.forwarding.lead(None);
-        self.dns.server.ask_everything(false, &self.own(), &self.files.directory).await;
+        self.dns.set_upstreams(None);
+        self.dns.ask_everything(false, &self.own(), self.files.directory()).await;
         self.node.handle_exit(None);
         self.routes.lead(None);
         self.drain_outputs();
         self.apply_routes(netlink).await;
-        self.exit.kill_switch.open(&self.files.directory).await
+        self.exit.kill_switch.open(self.files.directory()).await
     }
 
     /// Resumes the use of the exit that was chosen before the start.
@@ -242,7 +251,7 @@ impl Driver {
     /// Sends DNS queries for all names to the exit, at its current addresses.
     pub(super) fn route_dns_to_exit(&self) {
         let Some(choice) = self.exit.choice() else { return };
-        self.dns.forwarding.lead(Some(self.servers_of(&choice.node)));
+        self.dns.set_upstreams(Some(self.servers_of(&choice.node)));
     }
 
     fn servers_of(&self, exit: &NodeId) -> Vec<SocketAddr> {
@@ -261,8 +270,8 @@ impl Driver {
         });
         let members = self.own().network_prefixes().into_iter().filter(|_| self.routes.is_exit());
         let askers = guests.chain(members).collect::<Vec<_>>();
-        self.dns.forwarding.permit(&askers);
-        self.routes.lead_questions(self.dns.server.port_redirects(), askers);
+        self.dns.permit(&askers);
+        self.routes.lead_questions(self.dns.port_redirects(), askers);
     }
 
     /// Whether this machine can route a guest's internet traffic: through an exit, or because it is one.
@@ -273,7 +282,7 @@ impl Driver {
     /// Whether our DNS server listens where members expect an exit's.
     fn answers_members(&self) -> bool {
         let at = SocketAddr::new(IpAddr::V4(self.own().ipv4.addr()), DNS_PORT).to_string();
-        self.dns.server.view().is_some_and(|names| names.listen.contains(&at))
+        self.dns.view().is_some_and(|names| names.listen.contains(&at))
     }
 
     pub(super) fn exits(&self) -> api::ListExitsReply {

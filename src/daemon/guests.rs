@@ -34,6 +34,12 @@ pub(super) struct NewGuest {
     reply: ReplySender<api::AddGuestReply>,
 }
 
+impl NewGuest {
+    pub(super) fn deadline(&self) -> Instant {
+        self.until
+    }
+}
+
 #[tonic::async_trait]
 impl api::guests_server::Guests for ControlThread {
     async fn add(&self, call: Request<api::AddGuestRequest>) -> Result<Response<api::AddGuestReply>, Status> {
@@ -85,15 +91,15 @@ impl Driver {
             return;
         }
         let name = request.name.clone();
-        self.files.failure = None;
+        self.files.clear_failure();
         let added = self.node.add_guest(request, clock::now()).map_err(|error| refusal(&error));
         let until = clock::now() + ADDRESS_TIMEOUT;
         let added = added.and_then(|()| {
             self.drain_outputs();
-            self.kept()
+            self.files.check_saved()
         });
         match added {
-            Ok(()) => self.pending.guests.push(NewGuest { name, is_full, until, reply }),
+            Ok(()) => self.pending.add_guest(NewGuest { name, is_full, until, reply }),
             Err(refusal) => drop(reply.send(Err(refusal))),
         }
         self.drain_outputs();
@@ -107,27 +113,24 @@ impl Driver {
     }
 
     fn remove_guest(&mut self, name: &Name) -> Result<api::RemoveGuestReply, CallError> {
-        self.files.failure = None;
+        self.files.clear_failure();
         self.node.remove_guest(name, clock::now()).map_err(|error| refusal(&error))?;
         self.drain_outputs();
-        self.kept()?;
+        self.files.check_saved()?;
         Ok(api::RemoveGuestReply { name: name.to_string() })
-    }
-
-    pub(super) fn guests_deadline(&self) -> Option<Instant> {
-        self.pending.guests.iter().map(|new| new.until).min()
     }
 
     /// Answers the commands whose guests have an address, or have not received one in time.
     pub(super) fn answer_guest_commands(&mut self) {
-        if self.pending.guests.is_empty() {
+        let waiting = self.pending.take_guests();
+        if waiting.is_empty() {
             return;
         }
         let (now, hosted) = (clock::now(), self.node.hosted_guests());
-        for new in std::mem::take(&mut self.pending.guests) {
+        for new in waiting {
             let guest = hosted.values().find(|guest| guest.name == new.name);
             match guest {
-                Some(guest) if guest.v4.is_none() && now < new.until => self.pending.guests.push(new),
+                Some(guest) if guest.v4.is_none() && now < new.until => self.pending.add_guest(new),
                 Some(guest) if guest.v4.is_some() => {
                     let added = self.guest_added(guest, new.is_full);
                     let _gone = new.reply.send(Ok(added));
@@ -155,16 +158,11 @@ impl Driver {
         let hosted = self.node.hosted_guests();
         let before = self
             .files
-            .guest_places
+            .guest_places()
             .iter()
             .filter(|(key, _)| !is_known(key) && hosted.values().any(|guest| guest.key == *key));
         let places: Vec<state::GuestEndpoint> = before.copied().chain(places.iter().copied()).collect();
-        if places != self.files.guest_places {
-            self.files.guest_places = places;
-            if let Err(error) = state::save_places(&self.files.directory, &self.files.guest_places) {
-                tracing::warn!("cannot save the guests' addresses: {error}");
-            }
-        }
+        self.files.save_guest_places(places);
     }
 
     /// The guests of all nodes, with the tunnel state of our own.
@@ -194,7 +192,7 @@ impl Driver {
         let own = self.own();
         let host = own.name.to_string();
         let addresses = guest.v4.map(IpAddr::V4).into_iter().chain([IpAddr::V6(guest.v6)]);
-        let names = self.dns.server.view();
+        let names = self.dns.view();
         let listen = names.iter().flat_map(|names| &names.listen);
         let answered: Vec<SocketAddr> = listen.filter_map(|address| address.parse().ok()).collect();
         let mesh = diagnosis::addresses(&own);
@@ -241,7 +239,7 @@ impl Driver {
             | PortMappingView::Failed { .. } => None,
         };
         let advertised: Vec<SocketAddr> =
-            self.reach.advertised.iter().map(wire::Candidate::socket_address).collect();
+            self.reach.advertised().iter().map(wire::Candidate::socket_address).collect();
         let told = netcheck.candidates.iter().map(wire::Candidate::socket_address);
         let mut endpoints: Vec<SocketAddr> = advertised.iter().copied().chain(mapped).chain(told).collect();
         let rank = |address: &SocketAddr| {

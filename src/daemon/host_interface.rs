@@ -1,6 +1,7 @@
 //! The addresses of the mesh interface and of this machine.
 
 use std::net::IpAddr;
+use std::time::Instant;
 
 use anyhow::Result;
 use ipnet::IpNet;
@@ -9,27 +10,27 @@ use wire::address::ipv6_prefix;
 use wire::credential::Claims;
 
 use super::driver::Driver;
-use super::upkeep::Upkeep;
+use super::upkeep::{Part, Upkeep};
 use crate::io::clock;
 use crate::io::netlink::Netlink;
 
 /// The mesh interface, and this node's settings on the machine.
 pub(super) struct HostInterface {
     /// Name of the interface.
-    pub(super) name: String,
-    pub(super) mtu: u32,
+    name: String,
+    mtu: u32,
     /// Whether the configuration sets the MTU.
     is_mtu_fixed: bool,
     /// The MTU that the Node wants for the interface, until it is applied.
-    pub(super) wanted_mtu: Option<u32>,
+    wanted_mtu: Option<u32>,
     /// Whether an admin has assigned other mesh addresses that the interface does not have yet.
-    pub(super) has_new_addresses: bool,
+    has_new_addresses: bool,
     /// Whether IPv6 is switched off on this machine.
     is_ipv4_only: bool,
     /// Why the interface lacks an address.
-    pub(super) problem: Option<String>,
+    problem: Option<String>,
     /// Tracks settings of this machine that other programs have changed.
-    pub(super) upkeep: Upkeep,
+    upkeep: Upkeep,
 }
 
 impl HostInterface {
@@ -44,6 +45,71 @@ impl HostInterface {
             problem: None,
             upkeep: Upkeep::default(),
         }
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(super) fn mtu(&self) -> u32 {
+        self.mtu
+    }
+
+    /// Sets the MTU for the next [`Self::apply_mtu`].
+    pub(super) fn request_mtu(&mut self, mtu: u32) {
+        self.wanted_mtu = Some(mtu);
+    }
+
+    /// Sets the interface's MTU to the value that suits the paths to the peers, unless the configuration sets one.
+    pub(super) async fn apply_mtu(&mut self, netlink: &Netlink) {
+        let Some(mtu) = self.wanted_mtu.take().filter(|mtu| !self.is_mtu_fixed && *mtu != self.mtu) else {
+            return;
+        };
+        match netlink.set_mtu(&self.name, mtu).await {
+            Ok(()) => {
+                tracing::info!(before = self.mtu, mtu, "changed the MTU of the interface");
+                self.mtu = mtu;
+            }
+            Err(error) => tracing::warn!("{error}; the MTU remains unchanged"),
+        }
+    }
+
+    pub(super) fn note_new_addresses(&mut self) {
+        self.has_new_addresses = true;
+    }
+
+    /// Whether the mesh addresses have changed since the last call.
+    pub(super) fn take_address_change(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_addresses)
+    }
+
+    pub(super) async fn readdress(&mut self, own: &Claims, netlink: &Netlink) {
+        let addresses = interface_addresses(own);
+        if let Err(error) = netlink.replace_addresses(&self.name, &addresses, &[]).await {
+            let problem = format!(
+                "Cannot assign the new addresses to the interface: {error}. Restart the node to try again."
+            );
+            tracing::error!("{problem}");
+            self.problem = Some(problem);
+        }
+    }
+
+    /// Whether to restore `part`. Restoring pauses while another program keeps changing it.
+    pub(super) fn should_restore(&self, part: Part, now: Instant) -> bool {
+        self.upkeep.is_kept(part, now)
+    }
+
+    pub(super) fn note_restored(&mut self, part: Part, now: Instant) {
+        self.upkeep.note_put_back(part, now);
+    }
+
+    /// One sentence for each setting that another program keeps changing.
+    pub(super) fn conflicts(&self, now: Instant) -> Vec<String> {
+        self.upkeep.problems(now)
+    }
+
+    pub(super) fn problem(&self) -> Option<String> {
+        self.problem.clone()
     }
 }
 
@@ -67,33 +133,6 @@ impl Driver {
         tracing::info!("IPv6 is switched {state} on this machine");
     }
 
-    /// Sets the interface's MTU to the value that suits the paths to the peers, unless the configuration sets one.
-    pub(super) async fn apply_mtu(&mut self, netlink: &Netlink) {
-        let Some(mtu) =
-            self.host.wanted_mtu.take().filter(|mtu| !self.host.is_mtu_fixed && *mtu != self.host.mtu)
-        else {
-            return;
-        };
-        match netlink.set_mtu(&self.host.name, mtu).await {
-            Ok(()) => {
-                tracing::info!(before = self.host.mtu, mtu, "changed the MTU of the interface");
-                self.host.mtu = mtu;
-            }
-            Err(error) => tracing::warn!("{error}; the MTU remains unchanged"),
-        }
-    }
-
-    pub(super) async fn readdress_host(&mut self, netlink: &Netlink) {
-        let addresses = interface_addresses(&self.own());
-        if let Err(error) = netlink.replace_addresses(&self.host.name, &addresses, &[]).await {
-            let problem = format!(
-                "Cannot assign the new addresses to the interface: {error}. Restart the node to try again."
-            );
-            tracing::error!("{problem}");
-            self.host.problem = Some(problem);
-        }
-    }
-
     /// Updates the Node's list of addresses at which this machine can be dialled.
     pub(super) async fn refresh_addresses(&mut self, netlink: &Netlink) {
         let local = match netlink.local_addresses(&self.host.name).await {
@@ -103,7 +142,7 @@ impl Driver {
         let from_others = local.iter().filter(|address| !address.is_answered_from).map(|address| address.ip);
         self.shared.udp.answer_from(&from_others.collect::<Vec<_>>());
         let port = self.shared.udp.port();
-        let mut candidates = self.reach.advertised.clone();
+        let mut candidates = self.reach.advertised().to_vec();
         // Alternate between IPv4 and IPv6, so that a machine with many addresses of one family still advertises some
         // of the other.
         let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) =

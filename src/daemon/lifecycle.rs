@@ -11,6 +11,7 @@ use wire::invite::InviteRole;
 use super::control_thread::{ControlThread, ReplySender};
 use super::diagnosis;
 use super::driver::Driver;
+use super::files::StateFiles;
 use super::refusal::refusal;
 use super::{FIRST_INVITE_LIFE, Ready};
 use crate::io::clock;
@@ -19,6 +20,8 @@ use crate::io::notify::Notifier;
 /// Maximum time that a start waits for the records of another member. After this, a machine without a network is ready
 /// too. Comparing records takes a few round trips.
 const FIRST_RECORDS_WAIT: Duration = Duration::from_secs(2);
+/// Sessions and leases survive a shorter suspension.
+const SUSPENSION_MIN: Duration = Duration::from_secs(30);
 
 /// How a node shuts down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,17 +39,17 @@ pub(super) enum Shutdown {
 /// When the main loop acts next, and whether it ends.
 pub(super) struct Lifecycle {
     /// The connection to the service manager.
-    pub(super) notifier: Notifier,
+    notifier: Notifier,
     /// The Node's next deadline.
-    pub(super) deadline: Instant,
+    deadline: Instant,
     /// When the node is ready even without the records of another member; `None` once it is ready.
     ready_by: Option<Instant>,
     /// How long the machine had been suspended when we last checked.
-    pub(super) suspended: Duration,
+    suspended: Duration,
     /// Set when the node shuts down, with the caller that waits for the end.
-    pub(super) ending: Option<(Shutdown, Option<ReplySender<()>>)>,
+    ending: Option<(Shutdown, Option<ReplySender<()>>)>,
     /// The path of the control socket.
-    pub(super) socket: PathBuf,
+    socket: PathBuf,
 }
 
 impl Lifecycle {
@@ -76,12 +79,62 @@ impl Lifecycle {
         self.ready_by = None;
         self.ending.is_none()
     }
+
+    /// Returns how the node shuts down. Notifies the service manager, unless the node starts again in this process.
+    pub(super) fn announce_shutdown(&self) -> Shutdown {
+        let ending = self.ending.as_ref().map_or(Shutdown::Down, |(ending, _)| *ending);
+        if ending != Shutdown::Again {
+            self.notifier.stopping();
+        }
+        ending
+    }
+
+    /// Sets the time at which the Node must be polled again.
+    pub(super) fn set_deadline(&mut self, deadline: Instant) {
+        self.deadline = deadline;
+    }
+
+    /// Whether the machine was suspended for at least [`SUSPENSION_MIN`] since the last call.
+    pub(super) fn detect_suspension(&mut self) -> bool {
+        let before = std::mem::replace(&mut self.suspended, clock::suspended());
+        self.suspended >= before + SUSPENSION_MIN
+    }
+
+    /// Sends a status line to the service manager, if there is one.
+    pub(super) fn notify(&mut self, send: fn(&mut Notifier, &str), status: impl FnOnce() -> String) {
+        if self.notifier.interval().is_some() {
+            send(&mut self.notifier, &status());
+        }
+    }
+
+    /// Ends the main loop. [`Self::finish`] sends the reply.
+    pub(super) fn shut_down(&mut self, ending: Shutdown, reply: Option<ReplySender<()>>) {
+        self.ending = Some((ending, reply));
+    }
+
+    /// Releases the state directory, or wipes it if the node leaves the network. Then answers the caller.
+    pub(super) fn finish(self, files: StateFiles) -> anyhow::Result<()> {
+        let (ending, reply) = self.ending.unwrap_or((Shutdown::Down, None));
+        if ending == Shutdown::Leave {
+            // The socket may be in the state directory. The caller still gets its answer, because its connection
+            // stays open.
+            let _absent = std::fs::remove_file(&self.socket);
+            files.wipe()?;
+        } else {
+            drop(files);
+        }
+        if let Some(reply) = reply {
+            let _gone = reply.send(Ok(()));
+        }
+        tracing::info!("down");
+        Ok(())
+    }
 }
 
 #[tonic::async_trait]
 impl api::daemon_server::Daemon for ControlThread {
     async fn reload(&self, _: Request<api::ReloadRequest>) -> Result<Response<api::ReloadReply>, Status> {
-        self.ask(|driver, answer| driver.ask_reload(Some(answer))).await.map(Response::new)
+        self.ask(|driver, answer| driver.reload.request(Some(answer))).await.map(Response::new)
     }
 
     async fn down(&self, _: Request<api::DownRequest>) -> Result<Response<api::DownReply>, Status> {
@@ -126,8 +179,8 @@ impl Driver {
             node_id: view.own.node.to_string(),
             addresses: vec![IpAddr::V4(view.own.ipv4.addr()), IpAddr::V6(view.own.ipv6())],
             roles: diagnosis::roles(&view.own),
-            interface: self.host.name.clone(),
-            mtu: self.host.mtu,
+            interface: self.host.name().to_owned(),
+            mtu: self.host.mtu(),
             listen: self.shared.udp.local_addresses(),
             invite: invite.map(|invite| invite.to_string()),
         }

@@ -130,9 +130,9 @@ impl Driver {
     /// Creates an invite. The caller receives it only after it has been saved.
     pub(super) fn invite(&mut self, request: &InviteRequest) -> Result<Invite, CallError> {
         let invite = self.node.invite(request, clock::now()).map_err(|error| refusal(&error))?;
-        self.files.failure = None;
+        self.files.clear_failure();
         self.drain_outputs();
-        match self.files.failure.take() {
+        match self.files.take_failure() {
             None => Ok(invite),
             Some(failure) => {
                 self.node.forget_invite(&invite.id);
@@ -183,10 +183,10 @@ impl Driver {
         outcome: Result<Selected, CommandError>,
         reply: impl FnOnce(Selected) -> T,
     ) -> Result<T, CallError> {
-        self.files.failure = None;
+        self.files.clear_failure();
         self.drain_outputs();
         let selected = outcome.map_err(|error| refusal(&error))?;
-        match self.files.failure.take() {
+        match self.files.take_failure() {
             None => Ok(reply(selected)),
             Some(failure) => Err(CallError::new(
                 CallErrorKind::Internal,

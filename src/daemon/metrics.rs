@@ -1,7 +1,7 @@
 //! The metrics endpoint, for the control thread.
 
 use std::net::SocketAddr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, oneshot};
 
@@ -59,16 +59,33 @@ impl Exporter {
 /// Event counters, and the endpoint that publishes them.
 pub(super) struct Telemetry {
     /// Counts events for the metrics.
-    pub(super) tally: EventCounters,
+    tally: EventCounters,
     /// The metrics endpoint.
-    pub(super) exporter: Exporter,
+    exporter: Exporter,
     /// When the node was started.
-    pub(super) started: Instant,
+    started: Instant,
 }
 
 impl Telemetry {
     pub(super) fn new(now: Instant) -> Self {
         Self { tally: EventCounters::default(), exporter: Exporter::default(), started: now }
+    }
+
+    pub(super) fn count(&mut self, event: &overlay::Event) {
+        self.tally.note(event);
+    }
+
+    pub(super) fn uptime(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.started)
+    }
+
+    /// Serves the metrics at `address`, or stops serving them.
+    pub(super) async fn listen(&mut self, address: Option<SocketAddr>, jobs: &mpsc::Sender<Job>) {
+        self.exporter.follow(address, jobs).await;
+    }
+
+    pub(super) fn problem(&self) -> Option<String> {
+        self.exporter.problem()
     }
 }
 
@@ -77,18 +94,18 @@ impl Driver {
     pub(super) fn metrics(&self) -> String {
         let now = clock::now();
         let view = self.node.view(now);
-        let uptime = now.saturating_duration_since(self.telemetry.started);
+        let uptime = self.telemetry.uptime(now);
         metrics::render(&Observed {
             view: &view,
             drops: &self.shared.drops,
             sent: self.node.sent(),
             handshakes: self.node.handshakes(),
             tally: &self.telemetry.tally,
-            dns: self.dns.server.counted(),
+            dns: self.dns.counted(),
             proxied_services: self.services.fronted(),
             services: self.node.zone().services.len(),
             problems: view.problems.len() + self.problems(&view).len(),
-            mtu: self.host.mtu,
+            mtu: self.host.mtu(),
             started_unix_s: clock::unix_s().saturating_sub(uptime.as_secs()),
         })
     }

@@ -4,7 +4,6 @@ use overlay::{Output, SocketId};
 
 use super::driver::Driver;
 use super::events;
-use super::state;
 use super::worker::ToWorker;
 use crate::io::clock;
 
@@ -20,11 +19,11 @@ impl Driver {
                         self.node.handle_refused(node, token, clock::now());
                     }
                 }
-                Output::InterfaceMtu(mtu) => self.host.wanted_mtu = Some(mtu.into()),
+                Output::InterfaceMtu(mtu) => self.host.request_mtu(mtu.into()),
                 Output::Beacon(bytes) => self.discovery.beacon(&bytes),
                 Output::Dht(request) => self.discovery.ask_dht(request),
-                Output::Dial(address) => self.reach.dials.push(address),
-                Output::CloseStream(number) => self.reach.closed_streams.push(number),
+                Output::Dial(address) => self.reach.queue_dial(address),
+                Output::CloseStream(number) => self.reach.queue_close(number),
                 Output::OpenSockets { first, count } => self.open_sockets(first, count),
                 Output::CloseSockets { first, count } => {
                     (first.0..first.0.saturating_add(count))
@@ -40,36 +39,28 @@ impl Driver {
                     woken = true;
                 }
                 Output::Persist { file, bytes, ticket } => {
-                    let written = state::write(&self.files.directory, file, &bytes);
-                    self.node.handle_persisted(ticket, written.is_ok(), clock::now());
-                    match written {
-                        Ok(()) => drop(self.files.unwritten.remove(&file)),
-                        Err(error) => {
-                            tracing::error!("{error}");
-                            self.files.failure = Some(error.to_string());
-                            self.files.unwritten.insert(file, error.to_string());
-                        }
-                    }
+                    let is_written = self.files.write(file, &bytes);
+                    self.node.handle_persisted(ticket, is_written, clock::now());
                 }
                 Output::PingDone { ticket, outcome } => self.ping_done(ticket, outcome),
                 Output::Addresses(addresses) => {
                     tracing::info!(?addresses, "an admin has changed this machine's mesh addresses");
-                    self.host.has_new_addresses = true;
+                    self.host.note_new_addresses();
                 }
                 Output::Guests(hosted) => self.set_guests(&hosted),
-                Output::Routes(routes) => self.routes.wanted = Some(routes),
+                Output::Routes(routes) => self.routes.request(routes),
                 Output::Zone(zone) => {
                     self.services.handle_zone(zone.clone());
-                    self.snapshots.zone.store(zone);
+                    self.snapshots.publish_zone(zone);
                 }
-                Output::AppRecords(records) => drop(self.snapshots.app_records.send_replace(records)),
-                Output::Found { name, zone } => self.pending.found.push((name, zone)),
+                Output::AppRecords(records) => self.snapshots.publish_app_records(records),
+                Output::Found { name, zone } => self.pending.finish_lookup(name, zone),
                 Output::Event(event) => {
-                    self.telemetry.tally.note(&event);
+                    self.telemetry.count(&event);
                     events::log(&event);
                 }
                 Output::Wait(deadline, _) => {
-                    self.lifecycle.deadline = deadline;
+                    self.lifecycle.set_deadline(deadline);
                     break;
                 }
             }

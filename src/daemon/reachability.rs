@@ -39,13 +39,13 @@ pub(super) struct Reachability {
 /// The control thread's reachability state and its pending changes.
 pub(super) struct ReachabilityState {
     /// Reachability information that the Node does not track, for reports.
-    pub(super) view: diagnosis::Reachability,
+    view: diagnosis::Reachability,
     /// Addresses from the configuration that others may dial.
-    pub(super) advertised: Vec<Candidate>,
+    advertised: Vec<Candidate>,
     /// Addresses that the Node wants to dial over TCP.
-    pub(super) dials: Vec<SocketAddr>,
+    dials: Vec<SocketAddr>,
     /// Streams that the Node no longer needs.
-    pub(super) closed_streams: Vec<u32>,
+    closed_streams: Vec<u32>,
 }
 
 impl ReachabilityState {
@@ -56,6 +56,28 @@ impl ReachabilityState {
             dials: vec![],
             closed_streams: vec![],
         }
+    }
+
+    pub(super) fn view(&self) -> &diagnosis::Reachability {
+        &self.view
+    }
+
+    pub(super) fn advertised(&self) -> &[Candidate] {
+        &self.advertised
+    }
+
+    pub(super) fn apply_settings(&mut self, settings: &config::Settings) {
+        self.advertised = advertised(settings);
+    }
+
+    /// Queues a stream for [`Driver::drain_reachability`] to open.
+    pub(super) fn queue_dial(&mut self, address: SocketAddr) {
+        self.dials.push(address);
+    }
+
+    /// Queues a stream for [`Driver::drain_reachability`] to close.
+    pub(super) fn queue_close(&mut self, number: u32) {
+        self.closed_streams.push(number);
     }
 }
 

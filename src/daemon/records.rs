@@ -166,17 +166,17 @@ impl Driver {
         value: &[u8],
         ttl: Option<Duration>,
     ) -> Result<(), CallError> {
-        self.files.failure = None;
+        self.files.clear_failure();
         self.node.put_record(name, value, ttl, clock::now()).map_err(|error| no(&error))?;
         self.drain_outputs();
-        self.kept()
+        self.files.check_saved()
     }
 
     fn delete_record(&mut self, name: &AppRecordName) -> Result<(), CallError> {
-        self.files.failure = None;
+        self.files.clear_failure();
         self.node.delete_record(name, clock::now()).map_err(|error| no(&error))?;
         self.drain_outputs();
-        self.kept()
+        self.files.check_saved()
     }
 
     /// Starts to look up a name on other nodes if this one does not hold it. The result is in a later snapshot.
@@ -192,11 +192,11 @@ impl Driver {
 
     /// The snapshots, and whether the latest one has all changes until now.
     fn read_records(&self) -> Result<(Snapshots, bool), CallError> {
-        if self.snapshots.app_records.receiver_count() >= READERS_MAX {
+        if self.snapshots.app_record_subscribers() >= READERS_MAX {
             let message = format!("{READERS_MAX} programs read records already: end a watch first");
             return Err(CallError::new(CallErrorKind::Exhausted, message));
         }
-        Ok((self.snapshots.app_records.subscribe(), self.node.has_current_app_records()))
+        Ok((self.snapshots.subscribe_app_records(), self.node.has_current_app_records()))
     }
 }
 

@@ -6,10 +6,9 @@ use tokio::sync::mpsc;
 
 use super::Source;
 use super::control_thread::{Job, ReplySender};
-use super::dns::{HostDns, Sources};
+use super::dns::Sources;
 use super::driver::{Driver, exit_params, hop_params};
 use super::refusal::{CallError, CallErrorKind};
-use super::start::advertised;
 use crate::dns::Ask;
 use crate::io::clock;
 use crate::io::netlink::Netlink;
@@ -52,14 +51,14 @@ impl Reload {
             format!("The configuration of {} has changed: restart the node to apply it.", waiting.join(", "))
         })
     }
+
+    /// Requests a reload, which the main loop carries out.
+    pub(super) fn request(&mut self, reply: Option<ReplySender<api::ReloadReply>>) {
+        self.asked.get_or_insert_default().extend(reply);
+    }
 }
 
 impl Driver {
-    /// Requests a reload, which the main loop carries out.
-    pub(super) fn ask_reload(&mut self, reply: Option<ReplySender<api::ReloadReply>>) {
-        self.reload.asked.get_or_insert_default().extend(reply);
-    }
-
     /// Reloads the configuration if a reload was requested.
     pub(super) async fn run_reload(&mut self, netlink: &Netlink) {
         let Some(asked) = self.reload.asked.take() else { return };
@@ -85,21 +84,21 @@ impl Driver {
         let (hop, exit) = (hop_params(&settings), exit_params(&settings));
         self.node.handle_settings(rekey_after, hop, exit, clock::now());
         if has("addresses") {
-            self.reach.advertised = advertised(&settings);
+            self.reach.apply_settings(&settings);
             self.discovery.set_seeds(settings.addresses.seeds.clone());
             self.node.handle_carriers(self.discovery.carriers(), clock::now());
             self.refresh_addresses(netlink).await;
         }
         if has("dns") {
-            std::mem::take(&mut self.dns.server).close(&self.files.directory).await;
+            self.dns.close(self.files.directory()).await;
             self.start_names(&settings.dns).await;
             self.apply_routes(netlink).await;
         }
         if has("metrics") {
-            self.telemetry.exporter.follow(settings.metrics.listen, &self.reload.jobs).await;
+            self.telemetry.listen(settings.metrics.listen, &self.reload.jobs).await;
         }
         if has("routes") {
-            self.routes.accept.clone_from(&settings.routes.accept);
+            self.routes.apply_settings(&settings.routes);
             self.refresh_prefixes(netlink).await;
         }
         if has("service") {
@@ -119,14 +118,13 @@ impl Driver {
     /// Starts the DNS server with these settings.
     pub(super) async fn start_names(&mut self, settings: &config::Dns) {
         let sources = Sources {
-            zone: self.snapshots.zone.clone(),
+            zone: self.snapshots.zone(),
             asks: self.reload.asks.clone(),
-            forwarding: self.dns.forwarding.clone(),
+            interface: self.host.name().to_owned(),
+            index: self.reload.link,
         };
-        let (interface, index, state) = (&self.host.name, self.reload.link, &self.files.directory);
         let is_everything = self.exit.choice().is_some();
-        self.dns.server =
-            HostDns::start(settings, sources, &self.own(), interface, index, state, is_everything).await;
+        self.dns.start(settings, sources, &self.own(), self.files.directory(), is_everything).await;
         self.permit_names();
     }
 }

@@ -20,7 +20,7 @@ impl Driver {
         let renamed = self.node.rename(node, name.clone(), clock::now());
         if let (Ok(selected), true) = (&renamed, self.node.wants_name()) {
             let selected = selected.clone();
-            if let Some(earlier) = self.pending.renaming.replace(Renaming { selected, name, reply }) {
+            if let Some(earlier) = self.pending.start_renaming(Renaming { selected, name, reply }) {
                 let message = "a later request to rename this machine has replaced this one".to_owned();
                 let _gone = earlier.reply.send(Err(CallError::new(CallErrorKind::Precondition, message)));
             }
@@ -35,7 +35,7 @@ impl Driver {
         if self.node.wants_name() {
             return;
         }
-        let Some(Renaming { selected, name, reply }) = self.pending.renaming.take() else { return };
+        let Some(Renaming { selected, name, reply }) = self.pending.take_renaming() else { return };
         let answer = if *self.node.name() == name {
             Ok(renamed_to(&selected, &name))
         } else {

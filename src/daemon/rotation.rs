@@ -31,20 +31,17 @@ pub(super) struct Asking {
     reply: Option<ReplySender<api::RotateKeyReply>>,
 }
 
-/// Waits for the admin's answer, or forever if there is no request.
-pub(super) async fn answered(asking: &mut Option<Asking>) -> Result<Joined> {
-    match asking {
-        Some(asking) => {
-            (&mut asking.outcome).await.unwrap_or_else(|_| Err(anyhow!("the attempt was interrupted")))
-        }
-        None => std::future::pending().await,
+impl Asking {
+    /// Waits for the admin's answer.
+    pub(super) async fn answer(&mut self) -> Result<Joined> {
+        (&mut self.outcome).await.unwrap_or_else(|_| Err(anyhow!("the attempt was interrupted")))
     }
 }
 
 impl Driver {
     /// Replaces this machine's keys: at once if it holds the root key, otherwise after the invite's admin has agreed.
     pub(super) fn rotate_key(&mut self, invite: Option<Invite>, reply: ReplySender<api::RotateKeyReply>) {
-        if self.pending.rotation.is_some() {
+        if self.pending.is_rotating() {
             let message = "new keys were already requested from an admin: wait for the answer";
             return drop(reply.send(Err(CallError::new(CallErrorKind::Precondition, message))));
         }
@@ -68,7 +65,7 @@ impl Driver {
 
     fn succeed(&mut self, next: &Identity) -> Result<api::RotateKeyReply, CallError> {
         let network = self.node.successor(next, clock::now()).map_err(|error| refusal(&error))?;
-        state::save_rotation(&self.files.directory, &Rotation::agreed(next, &network)).map_err(unwritten)?;
+        state::save_rotation(self.files.directory(), &Rotation::agreed(next, &network)).map_err(unwritten)?;
         Ok(rotated(next, true))
     }
 
@@ -81,12 +78,12 @@ impl Driver {
     }
 
     fn note_asked(&self, next: &Identity, invite: &Invite) -> Result<(), CallError> {
-        state::save_rotation(&self.files.directory, &Rotation::asked(next, invite)).map_err(unwritten)
+        state::save_rotation(self.files.directory(), &Rotation::asked(next, invite)).map_err(unwritten)
     }
 
     /// Repeats a request that was open before a crash. The admin may have agreed to it already and revoked this node.
     pub(super) fn resume_rotation(&mut self) {
-        if let Some((next, invite)) = state::load_asked(&self.files.directory) {
+        if let Some((next, invite)) = state::load_asked(self.files.directory()) {
             self.ask_admin(invite, next, None);
         }
     }
@@ -100,7 +97,7 @@ impl Driver {
             let _gone = sender.send(ask(invite, identity, name, tcp));
         });
         match (asked, reply) {
-            (Ok(_thread), reply) => self.pending.rotation = Some(Asking { next, outcome, reply }),
+            (Ok(_thread), reply) => self.pending.start_rotation(Asking { next, outcome, reply }),
             (Err(error), Some(reply)) => drop(reply.send(Err(unwritten(error)))),
             (Err(error), None) => tracing::warn!("cannot replace the keys: {error}"),
         }
@@ -108,15 +105,15 @@ impl Driver {
 
     /// Handles the admin's answer.
     pub(super) fn finish_rotation(&mut self, outcome: Result<Joined>) {
-        let Some(Asking { next, reply, .. }) = self.pending.rotation.take() else { return };
+        let Some(Asking { next, reply, .. }) = self.pending.take_rotation() else { return };
         let written = match outcome {
             Ok(joined) => {
-                state::save_rotation(&self.files.directory, &Rotation::agreed(&next, &joined.network))
+                state::save_rotation(self.files.directory(), &Rotation::agreed(&next, &joined.network))
                     .map_err(|error| unwritten(error).message)
             }
             Err(error) => {
                 if matches!(error.downcast_ref(), Some(JoinError::Refused(_)))
-                    && let Err(error) = state::forget_rotation(&self.files.directory)
+                    && let Err(error) = state::forget_rotation(self.files.directory())
                 {
                     tracing::warn!("{error}");
                 }

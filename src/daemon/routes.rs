@@ -98,21 +98,21 @@ pub(super) struct Routes {
     /// The content of our routing table.
     content: Table,
     /// The routes that this machine advertises, as chosen by the user.
-    pub(super) offers: Vec<AdvertisedRoute>,
+    offers: Vec<AdvertisedRoute>,
     /// Subnet routes of other members are accepted within these prefixes.
-    pub(super) accept: Vec<IpNet>,
+    accept: Vec<IpNet>,
     /// The routes to apply next, if any.
-    pub(super) wanted: Option<HostRoutes>,
+    wanted: Option<HostRoutes>,
     /// The routes that were applied last.
     told: HostRoutes,
     /// Prefixes that bypass the exit. `None` if no exit is in use.
     way_out: Option<Vec<IpNet>>,
-    pub(super) forwarding: Forwarding,
+    forwarding: Forwarding,
     /// DNS queries to redirect to our server: those of this machine and of `askers`.
     port_redirects: Vec<PortRedirect>,
     askers: Vec<IpNet>,
     /// One sentence, if the routes could not be applied.
-    pub(super) problem: Option<String>,
+    problem: Option<String>,
 }
 
 impl Routes {
@@ -214,6 +214,34 @@ impl Routes {
         let is_filled = netlink.fill_table(self.table, interface, &self.content).await?;
         Ok(netlink.divert(self.table, MARK).await? | is_filled)
     }
+
+    /// The routes that this machine advertises.
+    pub(super) fn offers(&self) -> &[AdvertisedRoute] {
+        &self.offers
+    }
+
+    pub(super) fn apply_settings(&mut self, settings: &config::Routes) {
+        self.accept.clone_from(&settings.accept);
+    }
+
+    /// Sets the routes for the next [`Driver::apply_routes`].
+    pub(super) fn request(&mut self, routes: HostRoutes) {
+        self.wanted = Some(routes);
+    }
+
+    /// Restores our nftables rules. Returns whether another program had changed them.
+    pub(super) async fn hold_rules(&self) -> Result<bool, ForwardingError> {
+        self.forwarding.hold_rules().await
+    }
+
+    /// Restores IP forwarding. Returns whether another program had switched it off.
+    pub(super) fn hold_switches(&self) -> Result<bool, ForwardingError> {
+        self.forwarding.hold_switches()
+    }
+
+    pub(super) fn problem(&self) -> Option<String> {
+        self.problem.clone()
+    }
 }
 
 /// The content of our routing table. With `way_out`, all traffic uses the exit, except to these prefixes.
@@ -256,7 +284,7 @@ pub(super) async fn restore_host(state: &StateDirectory) {
 impl Driver {
     /// Updates the Node with the prefixes that this machine reaches without the mesh.
     pub(super) async fn refresh_prefixes(&mut self, netlink: &Netlink) {
-        match netlink.reached_beside(&self.host.name).await {
+        match netlink.reached_beside(self.host.name()).await {
             Ok(reached) => {
                 self.exit.see_prefixes(&reached.routes);
                 self.node.handle_host_prefixes(reached.attached, self.routes.accept.clone());
@@ -270,11 +298,11 @@ impl Driver {
         let Some(wanted) = self.routes.wanted.take() else { return };
         let claims = self.own();
         let own = vec![claims.ipv4.addr().into(), claims.ipv6().into()];
-        let (interface, port) = (&self.host.name, self.shared.udp.port());
-        let directory = &self.files.directory;
+        let (interface, port) = (self.host.name(), self.shared.udp.port());
+        let directory = self.files.directory();
         let followed = self.routes.follow(wanted, netlink, interface, own, port, directory).await;
         if !self.routes.forwarding.has_rules() {
-            self.dns.server.answer_at_own_ports(&self.own(), &self.files.directory).await;
+            self.dns.answer_at_own_ports(&self.own(), self.files.directory()).await;
             self.routes.port_redirects.clear();
         }
         self.routes.problem = followed.err().map(|error| {
@@ -328,7 +356,7 @@ impl Driver {
 
     /// Saves the routes that this machine advertises before the Node advertises them.
     pub(super) fn offer_routes(&mut self, offers: Vec<AdvertisedRoute>) -> Result<(), CallError> {
-        state::save_offers(&self.files.directory, &offers)
+        state::save_offers(self.files.directory(), &offers)
             .map_err(|error| CallError::new(CallErrorKind::Internal, error.to_string()))?;
         self.routes.offers.clone_from(&offers);
         self.node.handle_offers(offers, clock::now());

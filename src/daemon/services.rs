@@ -31,7 +31,7 @@ use super::refusal::{CallError, CallErrorKind, invalid, refusal};
 use crate::health::{Checker, Identity, Verdict};
 use crate::io::clock;
 use crate::metrics::ProxyCounts;
-use crate::proxy::{DialError, ProxyError, ServiceProxy, UpstreamDialer};
+use crate::proxy::{DialError, ProxiedServiceView, ProxyError, ServiceProxy, UpstreamDialer};
 
 /// Maximum number of concurrent watchers. Each keeps a connection open for a long time, and some must remain for other
 /// commands.
@@ -117,9 +117,9 @@ async fn complete(
 /// Service state that the Node does not track.
 pub(super) struct Services {
     /// Health checks of our published services.
-    pub(super) health: Checker,
+    health: Checker,
     /// Proxies for services on other hosts.
-    pub(super) proxied_services: ServiceProxy,
+    proxied_services: ServiceProxy,
     /// Published services that the configuration declares.
     declared: BTreeSet<Identity>,
     /// Declared services that could not be published, with the reason. They are retried.
@@ -151,6 +151,26 @@ impl Services {
     pub(super) fn handle_zone(&self, zone: Arc<Zone>) {
         let _nobody = self.zones.send(zone);
     }
+
+    /// One sentence for each configured service that could not be published, and for each service that cannot be
+    /// proxied. The Node reports names that belong to other members.
+    pub(super) fn problems(&self) -> Vec<String> {
+        let failed = self.failed.iter().map(|(_, problem)| problem.clone());
+        let proxied_services = self.proxied_services.views().filter_map(|service| {
+            let problem = service.problem?;
+            Some(format!("Service {} cannot be proxied to {}: {problem}.", service.name, service.target))
+        });
+        failed.chain(proxied_services).collect()
+    }
+
+    pub(super) fn proxy_views(&self) -> impl Iterator<Item = ProxiedServiceView> {
+        self.proxied_services.views()
+    }
+
+    /// Waits for the next result of a health check.
+    pub(super) async fn next_verdict(&mut self) -> Verdict {
+        self.health.next().await
+    }
 }
 
 impl Driver {
@@ -160,13 +180,13 @@ impl Driver {
         publication: Publication,
         sharing_nodes: &[String],
     ) -> Result<api::PublishReply, CallError> {
-        self.files.failure = None;
+        self.files.clear_failure();
         let (identity, port) = (identity(&publication), publication.port);
         let to = publication.target.as_ref().map(ToString::to_string);
         self.offer(publication, sharing_nodes, false)?;
         self.services.declared.remove(&identity);
         self.look_after_services();
-        self.kept()?;
+        self.files.check_saved()?;
         let addresses = self.mesh_addresses().map(|address| SocketAddr::new(address, port));
         let (name, version) = identity;
         Ok(api::PublishReply {
@@ -193,14 +213,14 @@ impl Driver {
                 format!("this machine does not publish {name}{what}: `hopmesh services` lists all services");
             return Err(CallError::new(CallErrorKind::NotFound, message));
         }
-        self.files.failure = None;
+        self.files.clear_failure();
         let mut is_declared = false;
         for ours in &meant {
             self.node.unpublish(&ours.0, ours.1.as_ref(), clock::now()).map_err(|error| no(&error))?;
             is_declared |= self.services.declared.remove(ours);
         }
         self.look_after_services();
-        self.kept()?;
+        self.files.check_saved()?;
         Ok(api::UnpublishReply {
             name: name.to_string(),
             withdrawn: u32::try_from(meant.len()).unwrap_or(u32::MAX),
@@ -304,17 +324,6 @@ impl Driver {
         self.drain_outputs();
     }
 
-    /// One sentence for each configured service that could not be published, and for each service that cannot be
-    /// proxied. The Node reports names that belong to other members.
-    pub(super) fn service_problems(&self) -> Vec<String> {
-        let failed = self.services.failed.iter().map(|(_, problem)| problem.clone());
-        let proxied_services = self.services.proxied_services.views().filter_map(|service| {
-            let problem = service.problem?;
-            Some(format!("Service {} cannot be proxied to {}: {problem}.", service.name, service.target))
-        });
-        failed.chain(proxied_services).collect()
-    }
-
     fn target(&self, (name, version): &Identity) -> Option<&Target> {
         let mut ours = self.node.publications();
         ours.find(|ours| (&ours.name, &ours.version) == (name, version))?.target.as_ref()
@@ -323,17 +332,6 @@ impl Driver {
     fn mesh_addresses(&self) -> [IpAddr; 2] {
         let own = self.own();
         [IpAddr::V4(own.ipv4.addr()), IpAddr::V6(own.ipv6())]
-    }
-
-    /// Returns an error if the last change could not be saved and would be lost in a restart.
-    pub(super) fn kept(&mut self) -> Result<(), CallError> {
-        match self.files.failure.take() {
-            None => Ok(()),
-            Some(failure) => Err(CallError::new(
-                CallErrorKind::Internal,
-                format!("done, but not saved, so a restart would undo it: {failure}"),
-            )),
-        }
     }
 }
 

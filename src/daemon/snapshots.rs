@@ -8,7 +8,37 @@ use tokio::sync::watch;
 /// The latest snapshots.
 pub(super) struct Snapshots {
     /// The service names of the network. The DNS server and the service proxy read them too.
-    pub(super) zone: Arc<ArcSwap<overlay::Zone>>,
+    zone: Arc<ArcSwap<overlay::Zone>>,
     /// The application records that this node holds. Subscribers receive each change.
-    pub(super) app_records: watch::Sender<Arc<overlay::AppRecords>>,
+    app_records: watch::Sender<Arc<overlay::AppRecords>>,
+}
+
+impl Snapshots {
+    pub(super) fn new(node: &overlay::Node) -> Self {
+        Self {
+            zone: Arc::new(ArcSwap::new(node.zone())),
+            app_records: watch::Sender::new(node.app_records()),
+        }
+    }
+
+    /// A handle that always yields the latest zone.
+    pub(super) fn zone(&self) -> Arc<ArcSwap<overlay::Zone>> {
+        self.zone.clone()
+    }
+
+    pub(super) fn publish_zone(&self, zone: Arc<overlay::Zone>) {
+        self.zone.store(zone);
+    }
+
+    pub(super) fn publish_app_records(&self, records: Arc<overlay::AppRecords>) {
+        self.app_records.send_replace(records);
+    }
+
+    pub(super) fn subscribe_app_records(&self) -> watch::Receiver<Arc<overlay::AppRecords>> {
+        self.app_records.subscribe()
+    }
+
+    pub(super) fn app_record_subscribers(&self) -> usize {
+        self.app_records.receiver_count()
+    }
 }

@@ -9,12 +9,9 @@ use crate::io::clock;
 use crate::io::notify::Notifier;
 
 impl Driver {
-    /// Sends the node's state with the notification `word`, if a service manager is listening.
-    pub(super) fn notify_supervisor(&mut self, word: fn(&mut Notifier, &str)) {
-        if self.lifecycle.notifier.interval().is_some() {
-            let state = state(&self.node.view(clock::now()));
-            word(&mut self.lifecycle.notifier, &state);
-        }
+    /// Sends the node's state with the notification `send`, if a service manager is listening.
+    pub(super) fn notify_supervisor(&mut self, send: fn(&mut Notifier, &str)) {
+        self.lifecycle.notify(send, || state(&self.node.view(clock::now())));
     }
 }
 

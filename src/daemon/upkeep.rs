@@ -58,12 +58,12 @@ struct Contest {
 
 impl Upkeep {
     /// Whether the node maintains this part at the moment.
-    fn is_kept(&self, part: Part, now: Instant) -> bool {
+    pub(super) fn is_kept(&self, part: Part, now: Instant) -> bool {
         self.0.get(&part).and_then(|contest| contest.lost_until).is_none_or(|until| now >= until)
     }
 
     /// Records that a part was restored. Starts a pause if this happened too often.
-    fn note_put_back(&mut self, part: Part, now: Instant) {
+    pub(super) fn note_put_back(&mut self, part: Part, now: Instant) {
         let contest = self.0.entry(part).or_default();
         contest.put_back.retain(|at| now < *at + CONTEST_TIME);
         contest.put_back.push_back(now);
@@ -89,14 +89,14 @@ impl Driver {
     /// Restores those of these parts that another program has changed.
     pub(super) async fn keep(&mut self, parts: &[Part], netlink: &Netlink) {
         for part in parts {
-            if !self.host.upkeep.is_kept(*part, clock::now()) {
+            if !self.host.should_restore(*part, clock::now()) {
                 continue;
             }
             match self.put_back(*part, netlink).await {
                 Ok(false) => {}
                 Ok(true) => {
                     tracing::warn!("another program changed {}: restored the original state", part.name());
-                    self.host.upkeep.note_put_back(*part, clock::now());
+                    self.host.note_restored(*part, clock::now());
                 }
                 Err(error) => tracing::error!("cannot restore {}: {error}", part.name()),
             }
@@ -108,21 +108,20 @@ impl Driver {
         match part {
             Part::Interface => {
                 let addresses = interface_addresses(&self.own());
-                let held = netlink.hold_interface(&self.host.name, &addresses).await;
+                let held = netlink.hold_interface(self.host.name(), &addresses).await;
                 let held = held.map_err(|error| error.to_string())?;
                 self.note_ipv6(held.ipv6);
                 Ok(held.is_restored)
             }
             Part::Routes => {
-                self.routes.hold(netlink, &self.host.name).await.map_err(|error| error.to_string())
+                self.routes.hold(netlink, self.host.name()).await.map_err(|error| error.to_string())
             }
             Part::Firewall => {
-                let kill_switch = self.exit.kill_switch.hold().await.map_err(|error| error.to_string())?;
-                Ok(self.routes.forwarding.hold_rules().await.map_err(|error| error.to_string())?
-                    | kill_switch)
+                let kill_switch = self.exit.hold().await.map_err(|error| error.to_string())?;
+                Ok(self.routes.hold_rules().await.map_err(|error| error.to_string())? | kill_switch)
             }
-            Part::Forwarding => self.routes.forwarding.hold_switches().map_err(|error| error.to_string()),
-            Part::Resolver => Ok(self.dns.server.hold(&self.own(), &self.files.directory).await),
+            Part::Forwarding => self.routes.hold_switches().map_err(|error| error.to_string()),
+            Part::Resolver => Ok(self.dns.hold(&self.own(), self.files.directory()).await),
         }
     }
 }
