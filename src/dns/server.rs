@@ -1,6 +1,5 @@
 //! The DNS server's thread: one task per address, and their shared state.
 
-mod connection_limit;
 mod tcp;
 mod udp;
 
@@ -27,7 +26,7 @@ use super::limits::{
     TCP_CONNECTIONS_PER_SOURCE,
 };
 use super::message::{Outcome, Transport, respond, respond_nowhere, respond_unable, unknown};
-use connection_limit::{ConnectionLimit, Permit};
+use crate::io::connection_limit::{ConnectionLimit, Permit};
 
 /// The addresses and their sockets. The map is replaced as a whole, so that a change never waits for the thread.
 pub(super) type Listening = BTreeMap<SocketAddr, Arc<Sockets>>;
@@ -98,9 +97,9 @@ struct Server {
     shared: Arc<Shared>,
     /// Built from the latest zone on the first query that needs it.
     authority: RefCell<Rc<Authority>>,
-    connections: Rc<ConnectionLimit>,
+    connections: ConnectionLimit,
     /// Queries that are being forwarded.
-    forwards: Rc<ConnectionLimit>,
+    forwards: ConnectionLimit,
     forwarder: Forwarder,
     /// Number of queries that wait for information from other members.
     waiting: Cell<usize>,

@@ -4,6 +4,7 @@
 //! parses messages of the mesh, and its errors say what to do.
 
 pub mod clock;
+pub(crate) mod connection_limit;
 pub mod connections;
 pub mod dns;
 pub mod entropy;

@@ -14,7 +14,6 @@ use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 use wire::service::Protocol;
 
-use super::connection_limit::ConnectionLimit;
 use super::counters::Counters;
 use super::limits::{
     ASSOCIATIONS_PER_SERVICE_MAX, CLOSING_PATIENCE, CONNECTIONS_PER_SERVICE_MAX, RESOLVING_MAX,
@@ -22,6 +21,7 @@ use super::limits::{
 use super::tcp::{self, Connections};
 use super::udp::{self, Associations};
 use super::{Common, Presence, ProxyError};
+use crate::io::connection_limit::ConnectionLimit;
 use crate::io::proxy::{self, Obstacle, obstacle};
 
 /// The thread that forwards all traffic. Dropping this ends its tasks.
@@ -124,13 +124,13 @@ impl ProxiedService {
             Protocol::Tcp => Served::Tcp(Arc::new(Connections {
                 target: to,
                 common,
-                permits: ConnectionLimit::new(CONNECTIONS_PER_SERVICE_MAX),
+                permits: ConnectionLimit::total(CONNECTIONS_PER_SERVICE_MAX),
                 counters: counted,
             })),
             Protocol::Udp => Served::Udp(Arc::new(Associations {
                 target: to,
                 common,
-                permits: ConnectionLimit::new(ASSOCIATIONS_PER_SERVICE_MAX),
+                permits: ConnectionLimit::total(ASSOCIATIONS_PER_SERVICE_MAX),
                 counters: counted,
             })),
         };

@@ -17,7 +17,6 @@
 //! Must never listen on other addresses, connect to a node of the network (see [`UpstreamDialer`]), or exceed the
 //! limits in `limits`.
 
-mod connection_limit;
 mod counters;
 mod limits;
 mod listening;
@@ -39,7 +38,7 @@ use tokio::sync::Semaphore;
 use wire::Name;
 use wire::service::{Protocol, Version};
 
-use connection_limit::TotalLimit;
+use crate::io::connection_limit::ConnectionLimit;
 use counters::Counters;
 use limits::{
     ASSOCIATION_IDLE, ASSOCIATIONS_MAX, ASSOCIATIONS_PER_SOURCE_MAX, CONNECTIONS_MAX,
@@ -119,8 +118,8 @@ pub struct ProxiedServiceView {
 #[derive(Debug)]
 struct Common {
     reach: UpstreamDialer,
-    connections: TotalLimit,
-    associations: TotalLimit,
+    connections: ConnectionLimit,
+    associations: ConnectionLimit,
     /// Limits the bytes of all datagrams that wait for a name to be resolved.
     waiting: Arc<Semaphore>,
     counters: Counters,
@@ -149,8 +148,8 @@ impl ServiceProxy {
     fn by(interfaces: Vec<Option<String>>, reach: UpstreamDialer, idle: Duration) -> Self {
         let common = Common {
             reach,
-            connections: TotalLimit::new(CONNECTIONS_MAX, CONNECTIONS_PER_SOURCE_MAX),
-            associations: TotalLimit::new(ASSOCIATIONS_MAX, ASSOCIATIONS_PER_SOURCE_MAX),
+            connections: ConnectionLimit::new(CONNECTIONS_MAX, CONNECTIONS_PER_SOURCE_MAX),
+            associations: ConnectionLimit::new(ASSOCIATIONS_MAX, ASSOCIATIONS_PER_SOURCE_MAX),
             waiting: Arc::new(Semaphore::new(WAITING_LENGTH_MAX)),
             counters: Counters::default(),
             idle,

@@ -9,9 +9,9 @@ use tokio::io::copy_bidirectional_with_sizes;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use super::connection_limit::{ConnectionLimit, Permit};
 use super::limits::{CHUNK_LENGTH, SOCKET_AGAIN};
 use super::{Common, counters::Counters};
+use crate::io::connection_limit::{ConnectionLimit, Permit};
 use crate::io::proxy::{prepare, reset_when_closed};
 
 /// State that the connections of one proxied service share.
@@ -42,7 +42,7 @@ pub(super) async fn serve(listener: Arc<TcpListener>, proxied: Arc<Connections>)
 
 impl Connections {
     fn admit(&self, source: IpAddr) -> Option<Permit> {
-        let permit = self.permits.take(&self.common.connections, source);
+        let permit = self.permits.take_within(&self.common.connections, source);
         if permit.is_none() {
             self.counters.refused();
             self.common.counters.refused();

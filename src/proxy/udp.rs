@@ -12,9 +12,9 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, timeout_at};
 
-use super::connection_limit::{ConnectionLimit, Permit};
 use super::limits::{BATCH, DATAGRAM_LENGTH_MAX, SOCKET_AGAIN, WAITING_MAX};
 use super::{Common, Presence, counters::Counters};
+use crate::io::connection_limit::{ConnectionLimit, Permit};
 
 /// State that the UDP clients of one proxied service share.
 #[derive(Debug)]
@@ -110,7 +110,7 @@ impl Table {
     }
 
     fn permit(&self, source: IpAddr) -> Option<Permit> {
-        self.proxied.permits.take(&self.proxied.common.associations, source)
+        self.proxied.permits.take_within(&self.proxied.common.associations, source)
     }
 
     fn give_up_oldest(&mut self, source: IpAddr) -> bool {
