@@ -54,9 +54,9 @@ fn main() {
     );
     let turned_around = mirror();
     let questions = questions();
-    measure(("turned around", &questions[0].1), turned_around, MIRROR);
+    measure("turned around", &questions[0].1, turned_around, MIRROR);
     for (what, questions) in &questions {
-        measure((what, questions), port, "dns");
+        measure(what, questions, port, "dns");
     }
     println!("{:?}", dns.counted());
     dns.shutdown();
@@ -106,7 +106,7 @@ fn questions() -> [(&'static str, String); 4] {
     ]
 }
 
-fn measure((what, questions): (&str, &str), port: u16, thread: &str) {
+fn measure(what: &str, questions: &str, port: u16, thread: &str) {
     let mut file = tempfile::NamedTempFile::new().expect("a file");
     file.write_all(questions.as_bytes()).expect("questions");
     let (path, port) = (file.path().to_str().expect("a plain path"), port.to_string());

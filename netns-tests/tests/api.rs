@@ -67,7 +67,7 @@ fn await_values(machine: &Machine, name: &str, expected: &[(&str, &str)]) {
 }
 
 /// Waits until `watch` prints this change of a record, after the first `seen` bytes. Returns the end of its line.
-fn told(watch: &Process, seen: usize, change: &str, (owner, value): (&str, &str)) -> usize {
+fn wait_for_change(watch: &Process, seen: usize, change: &str, owner: &str, value: &str) -> usize {
     let is_wanted = |line: &str| {
         let told: Value = serde_json::from_str(line).unwrap_or_default();
         let record = &told["record"];
@@ -99,7 +99,7 @@ fn a_record_is_on_all_machines_until_it_expires_or_is_deleted() {
         [("a".to_owned(), "open".to_owned())],
         "its own machine has it at once"
     );
-    let seen = told(&watch, 0, "added", ("a", "open"));
+    let seen = wait_for_change(&watch, 0, "added", "a", "open");
     await_values(&b, "notes/door", &[("a", "open")]);
     let list = b.json(&["record", "list", "notes"]);
     assert_eq!((&list["records"][0]["name"], &list["is_complete"]), (&"notes/door".into(), &true.into()));
@@ -107,8 +107,8 @@ fn a_record_is_on_all_machines_until_it_expires_or_is_deleted() {
 
     let lease = LEASE.as_secs().to_string();
     let _ = b.json(&["record", "put", "notes/door", "ajar", "--ttl", &lease]);
-    let seen = told(&watch, seen, "added", ("b", "ajar"));
-    let seen = told(&watch, seen, "removed", ("b", "ajar"));
+    let seen = wait_for_change(&watch, seen, "added", "b", "ajar");
+    let seen = wait_for_change(&watch, seen, "removed", "b", "ajar");
     await_values(&a, "notes/door", &[("a", "open")]);
 
     a.stop();
@@ -116,11 +116,11 @@ fn a_record_is_on_all_machines_until_it_expires_or_is_deleted() {
     a.up();
     await_values(&a, "notes/door", &[("a", "open")]);
     let _ = a.json(&["record", "put", "notes/door", "closed"]);
-    let seen = told(&watch, seen, "changed", ("a", "closed"));
+    let seen = wait_for_change(&watch, seen, "changed", "a", "closed");
 
     b.refused(&["record", "delete", "notes/door"], &["this machine has no record notes/door"]);
     let _ = a.json(&["record", "delete", "notes/door"]);
-    told(&watch, seen, "removed", ("a", "closed"));
+    wait_for_change(&watch, seen, "removed", "a", "closed");
     await_values(&b, "notes/door", &[]);
     c.refused(&["record", "get", "notes/door"], &["no machine has a record notes/door"]);
 }

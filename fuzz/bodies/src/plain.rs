@@ -112,7 +112,7 @@ pub(crate) fn cut(offload: Offload, bytes: &[u8]) -> Vec<Vec<u8>> {
         let payload = &payload[(number * size).min(payload.len())..((number + 1) * size).min(payload.len())];
         let mut part = [&bytes[..transport.headers], payload].concat();
         if count > 1 {
-            number_part(&mut part, &transport, (number, count, size));
+            number_part(&mut part, &transport, number, count, size);
         }
         sum_transport(&mut part, &transport);
         part
@@ -121,7 +121,7 @@ pub(crate) fn cut(offload: Offload, bytes: &[u8]) -> Vec<Vec<u8>> {
 }
 
 /// Changes the headers of a superpacket into those of one of its parts.
-fn number_part(part: &mut [u8], transport: &Transport, (number, count, size): (usize, usize, usize)) {
+fn number_part(part: &mut [u8], transport: &Transport, number: usize, count: usize, size: usize) {
     let length = u16::try_from(part.len()).expect("a packet is short");
     let start = transport.start;
     if part[0] >> 4 == 4 {

@@ -20,7 +20,7 @@ pub(crate) fn split(bytes: &[u8]) -> bool {
         let mut part = vec![0xee; split.length(number)];
         split.write(number, bytes, &mut part);
         let is_last = number + 1 == split.count();
-        check_headers(bytes, &part, &transport, (number, payload.len(), is_last));
+        check_headers(bytes, &part, &transport, number, payload.len(), is_last);
         let own = &part[transport.headers..];
         assert!(if is_last {
             own.len() <= usize::from(segments.size)
@@ -39,7 +39,9 @@ fn check_headers(
     whole: &[u8],
     part: &[u8],
     transport: &Transport,
-    (number, behind, is_last): (usize, usize, bool),
+    number: usize,
+    behind: usize,
+    is_last: bool,
 ) {
     let (packet, own) = parsed(part).expect("a part is a packet");
     assert_eq!((packet.length, own), (part.len(), Some(*transport)), "alike but for its length");

@@ -48,7 +48,7 @@ fn numbers(lab: &Lab, at: usize) -> Vec<u64> {
 }
 
 /// The first enrolment datagram of a joiner at 198.51.100.`n`, whose invite has this MAC key.
-fn first(lab: &Lab, at: usize, n: u8, (invite, key): (InviteId, [u8; 32])) -> Flight {
+fn first(lab: &Lab, at: usize, n: u8, invite: InviteId, key: [u8; 32]) -> Flight {
     let bytes = write_enrolment(1, &invite, u32::from(n), &[7; 32], &key);
     Flight { from: Remote::udp(([198, 51, 100, n], 9).into()), to: lab.machines[at].remote, bytes, ttl: None }
 }
@@ -196,7 +196,7 @@ fn a_member_that_is_no_admin_cannot_vouch() {
     lab.command(1, |node, now| node.send(&to, &message, now));
     lab.run(SECOND);
     assert_eq!((vouched(&lab, 2), lab.drops(2, DropReason::Control)), (0, 1));
-    lab.arrive(&first(&lab, 2, 1, (InviteId([9; 16]), [9; 32])));
+    lab.arrive(&first(&lab, 2, 1, InviteId([9; 16]), [9; 32]));
     assert_eq!(lab.drops(2, DropReason::BadMac1), 1);
     let to = lab.id(2);
     lab.command(0, |node, now| node.send(&to, &message, now));
@@ -217,7 +217,7 @@ fn a_revoked_admins_vouching_ends() {
     let invite = lab.invite(d, &any_member());
     lab.run(SECOND);
     assert_eq!(vouched(&lab, 1), 1);
-    let flight = first(&lab, 1, 1, (invite.id, invite.mac_key()));
+    let flight = first(&lab, 1, 1, invite.id, invite.mac_key());
     lab.arrive(&flight);
     assert_eq!((numbers(&lab, 1).len(), lab.drops(1, DropReason::BadMac1)), (1, 0));
     lab.command(0, |node, now| node.revoke("d", now)).unwrap();
@@ -240,16 +240,19 @@ fn nobody_fills_a_members_tables() {
     lab.run(SECOND);
     assert_eq!(vouched(&lab, 1), ENROLMENT_RELAYED_PER_ADMIN_MAX);
     for n in 0..10 {
-        lab.arrive(&first(&lab, 1, n, invites[0]));
+        let (id, mac_key) = invites[0];
+        lab.arrive(&first(&lab, 1, n, id, mac_key));
     }
     assert_eq!(numbers(&lab, 1).len(), JOINERS_PER_INVITE_MAX);
     lab.run(SECOND);
     let before = sent_to(&lab, lab.machines[0].remote);
     for n in 0..60 {
-        lab.arrive(&first(&lab, 1, n, invites[1 + usize::from(n % 50)]));
+        let (id, mac_key) = invites[1 + usize::from(n % 50)];
+        lab.arrive(&first(&lab, 1, n, id, mac_key));
     }
     assert_eq!(numbers(&lab, 1).len(), JOINERS_MAX);
-    let known = first(&lab, 1, 0, invites[1]);
+    let (id, mac_key) = invites[1];
+    let known = first(&lab, 1, 0, id, mac_key);
     (0..100).for_each(|_| lab.arrive(&known));
     let passed_on = sent_to(&lab, lab.machines[0].remote) - before;
     assert_eq!(passed_on, PUT_THROUGH_PER_SECOND as usize);
@@ -265,10 +268,10 @@ fn a_member_sends_no_more_than_came_and_to_nobody_else() {
     let message = Message::RelayEnrolment { invite, mac_key: key.into(), open_s: 60 };
     lab.command(0, |node, now| node.send(&to, &message, now));
     lab.run(SECOND);
-    let forged = first(&lab, 1, 1, (invite, [8; 32]));
+    let forged = first(&lab, 1, 1, invite, [8; 32]);
     lab.arrive(&forged);
     assert_eq!(numbers(&lab, 1), [], "whose MAC is wrong gets no place");
-    let flight = first(&lab, 1, 1, (invite, key));
+    let flight = first(&lab, 1, 1, invite, key);
     lab.arrive(&flight);
     lab.run(SECOND);
     let [joiner] = numbers(&lab, 1)[..] else { panic!("one joiner") };
