@@ -22,7 +22,7 @@ pub use key::{KEYS, Key};
 pub use program::{Permission, Program};
 pub use service::{Protocol, Service};
 pub use settings::{
-    Addresses, Dht, Hop, Interface, Lan, Listen, Log, LogLevel, Metrics, Network, Node, PortMapping,
+    Addresses, Dht, Hop, Interface, Lan, Listen, Log, LogLevel, Metrics, NetworkSettings, Node, PortMapping,
     Registry, Routes, Session, Settings, Stream, Stun,
 };
 pub use value::{

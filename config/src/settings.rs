@@ -30,7 +30,7 @@ pub struct Settings {
     /// `[interface]`
     pub interface: Interface,
     /// `[network]`
-    pub network: Network,
+    pub network: NetworkSettings,
     /// `[addresses]`
     pub addresses: Addresses,
     /// `[session]`
@@ -184,7 +184,7 @@ pub struct Interface {
 /// `[network]`: used only when this machine creates a network.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Network {
+pub struct NetworkSettings {
     /// The range of mesh IPv4 addresses. `None`: a range that does not overlap any route of this machine.
     #[serde(deserialize_with = "value::ipv4_range")]
     pub ipv4_range: Option<Ipv4Net>,

@@ -21,7 +21,7 @@ pub(crate) struct Hearsay {
 
 #[derive(Debug)]
 struct Asked {
-    network: Network,
+    network: AddressBlock,
     datagrams: u32,
     last: Instant,
 }
@@ -30,7 +30,7 @@ impl Hearsay {
     /// Returns whether this number of datagrams may be sent to an address now, and counts them. A node without other
     /// peers has a higher limit, because no other node can help it find the peer.
     pub(crate) fn take(&mut self, ip: IpAddr, datagrams: u32, is_alone: bool, now: Instant) -> bool {
-        let network = Network::of(ip);
+        let network = AddressBlock::of(ip);
         let at_once = if is_alone { HEARSAY_ALONE } else { HEARSAY_AT_ONCE };
         let Some(asked) = self.asked.iter_mut().find(|asked| asked.network == network) else {
             self.asked.truncate(HEARSAY_NETWORKS_MAX - 1);
@@ -65,9 +65,9 @@ impl Hearsay {
 
 /// The /24 or /56 prefix of an address. Limits apply to a prefix because a victim may have several addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Network(u128);
+pub(crate) struct AddressBlock(u128);
 
-impl Network {
+impl AddressBlock {
     pub(crate) fn of(ip: IpAddr) -> Self {
         Self(match ip.to_canonical() {
             IpAddr::V4(ip) => u128::from(ip.to_bits() >> 8),

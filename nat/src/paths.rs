@@ -18,7 +18,7 @@ mod poll;
 mod primary;
 
 use crate::candidates::{Candidates, Source};
-use crate::hearsay::{Hearsay, Network};
+use crate::hearsay::{AddressBlock, Hearsay};
 use crate::limits::{CHALLENGE_TIME, LOOK_ACTIVE, PROBE_ACTIVE_INTERVAL, PROBE_IDLE_INTERVAL, PROBES_MAX};
 use crate::punch::is_private;
 use crate::remote::{Remote, SocketId};
@@ -95,7 +95,7 @@ pub struct Paths {
     /// The same limit for probes that open a direct path.
     punched: Hearsay,
     /// Networks in which a hop observes the peer.
-    observed: Vec<Network>,
+    observed: Vec<AddressBlock>,
     suspicion: bool,
     idle_interval: Duration,
     /// Traffic counters at the latest check.
@@ -199,14 +199,15 @@ impl Paths {
 
     /// A hop observes the peer at these addresses.
     pub fn handle_observed(&mut self, addresses: &[Candidate]) {
-        self.observed = addresses.iter().map(|address| Network::of(address.socket_address().ip())).collect();
+        self.observed =
+            addresses.iter().map(|address| AddressBlock::of(address.socket_address().ip())).collect();
     }
 
     /// Whether a probe that opens a direct path may be sent to an address. Few probes may go to a network that only the
     /// peer itself has named, since that could be a victim.
     pub fn may_punch(&mut self, ip: IpAddr, now: Instant) -> bool {
-        let network = Network::of(ip);
-        let was_reached = |known: &Candidate| Network::of(known.socket_address().ip()) == network;
+        let network = AddressBlock::of(ip);
+        let was_reached = |known: &Candidate| AddressBlock::of(known.socket_address().ip()) == network;
         is_private(ip)
             || self.observed.contains(&network)
             || self.candidates.remembered().iter().any(was_reached)

@@ -23,7 +23,7 @@ pub use strategy::{EscalationLevel, Reason, Role, Strategy, strategy, strategy_o
 
 use crate::limits::{ANSWERED_GAP, ANSWERED_MAX, ANSWERED_PROBES, LINGER};
 use crate::remote::SocketId;
-use plan::Plan;
+use plan::PunchPlan;
 use probe_sequence::{ProbeSequence, later};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -128,7 +128,7 @@ impl Punch {
     /// Prepares an attempt. [`Punch::poll_output`] may request sockets and openers before the start.
     #[must_use]
     pub fn new(params: &PunchParams) -> Self {
-        let plan = Plan::new(params);
+        let plan = PunchPlan::new(params);
         Self {
             state: match params.strategy {
                 Strategy::Hopeless(_) => PunchPhase::Over(PunchResult::Failed),

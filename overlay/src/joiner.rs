@@ -24,7 +24,7 @@ use rendezvous::Rendezvous;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 use wire::datagram::{Datagram, Enrolment, write_enrolment};
-use wire::enrolment::{self, Answer, Refusal, Request};
+use wire::enrolment::{self, Answer, EnrolmentRefusal, Request};
 use wire::{Candidate, Chain, Invite, Name, NetworkSecret, NoisePublicKey, cbor};
 
 /// Why an enrolment failed.
@@ -32,7 +32,7 @@ use wire::{Candidate, Chain, Invite, Name, NetworkSecret, NoisePublicKey, cbor};
 pub enum JoinError {
     /// The issuer rejected it.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] EnrolmentRefusal),
     /// There was no reply at any address.
     #[error(
         "no answer at any address in the invite, neither from the machine that created it nor from other members: check that the inviting machine is running and connected to a network, and that its UDP port or theirs is reachable from here; if the invite is old, create a new one"

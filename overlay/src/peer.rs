@@ -7,7 +7,7 @@ use crate::limits::{
 };
 use crate::node::{ClockReading, KeepReason, Punching};
 use crate::noise::{Handshake, NoiseError};
-use crate::peers::Plan;
+use crate::peers::PeerSchedule;
 use crate::runs::Runs;
 use crate::secrecy::Secrecy;
 use crate::session::{Role, Session};
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use wire::datagram::write_initiation;
 use wire::gate::{Cookie, MAC_LENGTH, MacKeys};
-use wire::handshake::Refusal;
+use wire::handshake::HandshakeRefusal;
 use wire::{NetworkSecret, NodeId, NoisePublicKey, Revision, Revisions};
 use zeroize::Zeroizing;
 
@@ -175,7 +175,7 @@ impl Sessions {
 }
 
 /// An initiation that was sent.
-pub(crate) struct Attempt {
+pub(crate) struct SentInitiation {
     pub(crate) handshake: Handshake,
     /// Its epoch, and the peer's MAC keys in that epoch.
     pub(crate) epoch: u32,
@@ -211,7 +211,7 @@ impl Psks {
     }
 }
 
-impl Attempt {
+impl SentInitiation {
     /// Decrypts a response. Returns its payload, and whether it used the ML-KEM secret that we named.
     pub(crate) fn read_response(&mut self, noise: &[u8]) -> Result<(Vec<u8>, bool), NoiseError> {
         if let Some((_, psk)) = &self.psks.hybrid
@@ -300,7 +300,7 @@ pub(crate) struct Peer {
     pub(crate) noise_key: NoisePublicKey,
     pub(crate) sessions: Sessions,
     pub(crate) connect_state: ConnectState,
-    pub(crate) attempts: VecDeque<Attempt>,
+    pub(crate) attempts: VecDeque<SentInitiation>,
     /// Highest timestamp in its initiations, and in our initiations to it.
     pub(crate) highest_timestamp: u64,
     pub(crate) shown_timestamp: u64,
@@ -318,7 +318,7 @@ pub(crate) struct Peer {
     pub(crate) shared: Arc<PeerShared>,
     pub(crate) last_handshake: Option<Instant>,
     /// Why it currently rejects our initiations.
-    pub(crate) refusal: Option<Refusal>,
+    pub(crate) refusal: Option<HandshakeRefusal>,
     /// The protocol revisions that it last advertised.
     pub(crate) revisions: Option<Revisions>,
     /// Its wall clock, as last reported.
@@ -329,7 +329,7 @@ pub(crate) struct Peer {
     pub(crate) opening: Option<u64>,
     pub(crate) secrecy: Secrecy,
     pub(crate) keep_reason: KeepReason,
-    pub(crate) plan: Plan,
+    pub(crate) plan: PeerSchedule,
 }
 
 impl Peer {
@@ -368,7 +368,7 @@ impl Peer {
             opening: None,
             secrecy: Secrecy::default(),
             keep_reason: KeepReason::default(),
-            plan: Plan::default(),
+            plan: PeerSchedule::default(),
         }
     }
 

@@ -15,7 +15,7 @@ use wire::NodeId;
 
 /// When a peer needs attention next.
 #[derive(Debug, Default)]
-pub(crate) struct Plan {
+pub(crate) struct PeerSchedule {
     is_touched: bool,
     is_unreported: bool,
     next: Option<(Instant, WaitReason)>,

@@ -26,7 +26,7 @@ pub enum Role {
 
 /// Type of the plaintext.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum PlaintextKind {
     /// An inner packet.
     Data,
     /// An inner packet without its TCP or UDP checksum.
@@ -110,7 +110,7 @@ impl Session {
     ///
     /// # Errors
     /// [`SessionError::Exhausted`] after 2^46 datagrams; [`SessionError::Malformed`] if `buffer` is too short.
-    pub fn seal(&self, kind: Kind, buffer: &mut [u8]) -> Result<(), SessionError> {
+    pub fn seal(&self, kind: PlaintextKind, buffer: &mut [u8]) -> Result<(), SessionError> {
         let counter = self.take_counters(1)?;
         self.seal_under(counter, kind, buffer)
     }
@@ -129,16 +129,21 @@ impl Session {
     ///
     /// # Errors
     /// The same as for [`Session::seal`].
-    pub(crate) fn seal_under(&self, counter: u64, kind: Kind, buffer: &mut [u8]) -> Result<(), SessionError> {
+    pub(crate) fn seal_under(
+        &self,
+        counter: u64,
+        kind: PlaintextKind,
+        buffer: &mut [u8],
+    ) -> Result<(), SessionError> {
         if buffer.len() < OVERHEAD {
             return Err(SessionError::Malformed);
         }
         let sealed = Sealed { receiver: self.remote_index, counter };
         let header = match kind {
-            Kind::Data => sealed.data_header(),
-            Kind::ChecksumOffloaded => sealed.checksum_offloaded_header(),
-            Kind::Fragment(half) => sealed.half_header(half),
-            Kind::Control => sealed.control_header(),
+            PlaintextKind::Data => sealed.data_header(),
+            PlaintextKind::ChecksumOffloaded => sealed.checksum_offloaded_header(),
+            PlaintextKind::Fragment(half) => sealed.half_header(half),
+            PlaintextKind::Control => sealed.control_header(),
         };
         let (head, rest) = buffer.split_at_mut(HEADER_LENGTH);
         head.copy_from_slice(&header);
@@ -228,7 +233,7 @@ mod tests {
 
     fn sealed(session: &Session, plaintext: &[u8]) -> Vec<u8> {
         let mut buffer = [&[0; HEADER_LENGTH], plaintext, &[0; TAG_LENGTH]].concat();
-        session.seal(Kind::Data, &mut buffer).unwrap();
+        session.seal(PlaintextKind::Data, &mut buffer).unwrap();
         buffer
     }
 
@@ -275,7 +280,7 @@ mod tests {
     fn a_control_message_cannot_pass_for_a_packet() {
         let (a, b) = pair(Suite::Aes256Gcm);
         let mut buffer = [0; OVERHEAD + 4];
-        a.seal(Kind::Control, &mut buffer).unwrap();
+        a.seal(PlaintextKind::Control, &mut buffer).unwrap();
         buffer[0] = sealed(&a, b"")[0];
         assert_eq!(open(&b, &buffer), Err(SessionError::Forged));
     }
@@ -286,7 +291,7 @@ mod tests {
         a.counter.store(REJECT_AFTER_COUNTER - 1, Relaxed);
         let last = sealed(&a, b"last");
         assert_eq!(open(&b, &last), Ok(b"last".to_vec()));
-        assert_eq!(a.seal(Kind::Data, &mut [0; OVERHEAD]), Err(SessionError::Exhausted));
+        assert_eq!(a.seal(PlaintextKind::Data, &mut [0; OVERHEAD]), Err(SessionError::Exhausted));
         let mut beyond = [0; OVERHEAD];
         beyond[..HEADER_LENGTH].copy_from_slice(&Sealed { receiver: 20, counter: 1 << 46 }.data_header());
         assert_eq!(open(&b, &beyond), Err(SessionError::Malformed));

@@ -7,7 +7,7 @@ use crate::address_record_limiter::AddressRecordLimiter;
 use crate::forwarding::{ExitShare, Labels};
 use crate::handshake_limiter::HandshakeLimiter;
 use crate::mac1_keys::Mac1Keys;
-use crate::session::{Kind, Session};
+use crate::session::{PlaintextKind, Session};
 use ipnet::IpNet;
 use nat::{Mtu, Remote};
 use routing::RouteTable;
@@ -240,7 +240,7 @@ impl Tables {
     pub fn seal_control(&self, receiver: IpAddr, message: &[u8]) -> Option<(Remote, Vec<u8>)> {
         let row = self.peer(self.routes.table.lookup(receiver)?)?;
         let mut datagram = [&[0; HEADER_LENGTH], message, &[0; TAG_LENGTH]].concat();
-        row.session.as_ref()?.seal(Kind::Control, &mut datagram).ok()?;
+        row.session.as_ref()?.seal(PlaintextKind::Control, &mut datagram).ok()?;
         Some((row.remote.filter(Remote::is_direct)?, datagram))
     }
 

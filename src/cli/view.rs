@@ -19,7 +19,7 @@ pub(super) use service::{Change, Instance, Service, protocol_word};
 #[derive(Debug, Serialize)]
 pub(super) struct Status<'a> {
     version: &'a str,
-    network: Network<'a>,
+    network: NetworkJson<'a>,
     node: Node<'a>,
     interface: Interface<'a>,
     listen: &'a [String],
@@ -96,7 +96,7 @@ struct Held {
 }
 
 #[derive(Debug, Default, Serialize)]
-struct Network<'a> {
+struct NetworkJson<'a> {
     name: &'a str,
     id: &'a str,
     ipv4_range: &'a str,
@@ -174,7 +174,7 @@ pub(super) struct Path<'a> {
 
 impl<'a> From<&'a api::StatusReply> for Status<'a> {
     fn from(reply: &'a api::StatusReply) -> Self {
-        let network = reply.network.as_ref().map(|network| Network {
+        let network = reply.network.as_ref().map(|network| NetworkJson {
             name: &network.name,
             id: &network.id,
             ipv4_range: &network.ipv4_range,

@@ -12,7 +12,7 @@ use wire::address::ipv6_prefix;
 use wire::credential::Claims;
 
 use crate::dns::{Ask, Counted, Dns, Domain, Forwarding, PortRedirect, loopback_address};
-use crate::resolver::{Host, Kind, Plan, Resolver, Zone, restore};
+use crate::resolver::{Host, Resolver, ResolverKind, ResolverPlan, Zone, restore};
 use crate::store::StateDirectory;
 
 /// The port that resolvers query. Most cannot use another one.
@@ -126,7 +126,7 @@ impl NameService {
     pub(super) async fn hold(&mut self, own: &Claims, state: &StateDirectory) -> bool {
         let Some(resolver) = &self.resolver else { return false };
         let is_lost = resolver.is_lost();
-        if is_lost || self.problem.is_some() || matches!(resolver.kind(), Kind::Nothing(_)) {
+        if is_lost || self.problem.is_some() || matches!(resolver.kind(), ResolverKind::Nothing(_)) {
             // A different program may manage the host's resolver by now.
             let found = Resolver::detect(Host::default()).await;
             if found.kind() != resolver.kind() {
@@ -185,7 +185,7 @@ impl NameService {
 
     async fn tell_host(&mut self, own: &Claims, state: &StateDirectory) {
         let (Some(server), Some(resolver)) = (&self.server, &mut self.resolver) else { return };
-        if matches!(resolver.kind(), Kind::Nothing(_)) {
+        if matches!(resolver.kind(), ResolverKind::Nothing(_)) {
             return;
         }
         let plan = server.plan(own, self.is_everything);
@@ -217,7 +217,7 @@ impl NameService {
 impl Server {
     /// The host's resolver settings. The mesh addresses come first, because every resolver can reach them through the
     /// interface.
-    fn plan(&self, own: &Claims, is_everything: bool) -> Plan {
+    fn plan(&self, own: &Claims, is_everything: bool) -> ResolverPlan {
         let mut servers: Vec<IpAddr> = self
             .dns
             .addresses()
@@ -229,7 +229,7 @@ impl Server {
         let ranges = own.network_prefixes().into_iter();
         let zones = Zone::new(&self.domain).into_iter().chain(ranges.flat_map(Zone::reverse));
         let (interface, index) = (self.interface.clone(), self.index);
-        Plan { interface, index, servers, zones: zones.collect(), is_everything }
+        ResolverPlan { interface, index, servers, zones: zones.collect(), is_everything }
     }
 }
 

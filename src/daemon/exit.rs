@@ -14,7 +14,7 @@ use super::driver::Driver;
 use super::parse::parse_node;
 use super::refusal::{CallError, CallErrorKind, refusal};
 use super::routes::everything;
-use crate::exit::{Choice, ExitError, KillSwitch, Plan};
+use crate::exit::{Choice, ExitError, KillSwitch, KillSwitchPlan};
 use crate::forwarding;
 use crate::io::clock;
 use crate::io::netlink::Netlink;
@@ -117,9 +117,9 @@ impl Exit {
         }
     }
 
-    fn plan(&self, choice: Choice, interface: &str) -> Plan {
+    fn plan(&self, choice: Choice, interface: &str) -> KillSwitchPlan {
         let lan = choice.allow_lan.then(|| self.lan.clone());
-        Plan { interface: Some(interface.to_owned()), lan }
+        KillSwitchPlan { interface: Some(interface.to_owned()), lan }
     }
 
     /// The prefixes that bypass the exit, or `None` if no exit is in use.

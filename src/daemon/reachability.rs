@@ -18,7 +18,7 @@ use super::worker::ToWorker;
 use crate::io::clock;
 use crate::io::netlink::Netlink;
 use crate::io::stream::{StreamEvent, StreamServer, Streams};
-use crate::reach::port_mapping::{Event, Network, Outcome, Params, PortMapping, Report};
+use crate::reach::port_mapping::{Event, GatewayLink, MappingOutcome, Params, PortMapping, Report};
 use crate::reach::resolve::resolve;
 use crate::reach::stun_client::{self, StunClient};
 
@@ -163,7 +163,7 @@ impl Reachability {
         self.stun.handle_network_change(clock::now());
         let Some(mapping) = &self.mapping else { return };
         let gateway = netlink.default_gateway().await.ok().flatten();
-        mapping.set_network(gateway.map(|g| Network { gateway: g.gateway, local: g.local }));
+        mapping.set_network(gateway.map(|g| GatewayLink { gateway: g.gateway, local: g.local }));
     }
 
     fn take_mapping(&mut self, event: Event) -> Option<Vec<Candidate>> {
@@ -183,11 +183,13 @@ impl Reachability {
 
 fn view_of(report: &Report) -> PortMappingView {
     match &report.outcome {
-        Outcome::Asking => PortMappingView::Asking,
-        Outcome::Mapped(mapping) => {
+        MappingOutcome::Asking => PortMappingView::Asking,
+        MappingOutcome::Mapped(mapping) => {
             PortMappingView::Mapped { protocol: mapping.protocol.as_str(), external: mapping.external }
         }
-        Outcome::NoGateway | Outcome::Failed { .. } => PortMappingView::Failed { why: report.to_string() },
+        MappingOutcome::NoGateway | MappingOutcome::Failed { .. } => {
+            PortMappingView::Failed { why: report.to_string() }
+        }
     }
 }
 

@@ -19,7 +19,7 @@ use super::parse::parse_node;
 use super::refusal::{CallError, CallErrorKind, invalid, refusal};
 use super::state;
 use crate::dns::PortRedirect;
-use crate::forwarding::{self, Forwarding, ForwardingError, Plan};
+use crate::forwarding::{self, Forwarding, ForwardingError, ForwardingPlan};
 use crate::io::clock;
 use crate::io::mark::MARK;
 use crate::io::netlink::{Netlink, NetlinkError, Table};
@@ -186,7 +186,7 @@ impl Routes {
         // Peers may have addresses in prefixes that are routed into the mesh. A strict reverse-path filter would drop
         // their datagrams, unless these are marked.
         let leads_beyond = !wanted.taken.is_empty() || self.way_out.is_some();
-        let plan = Plan {
+        let plan = ForwardingPlan {
             network: self.network.clone(),
             interface: interface.to_owned(),
             own,

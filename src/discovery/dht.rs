@@ -20,7 +20,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
 pub use message::{Busy, Ended, Event, State};
-use operation::{Operations, Outcome};
+use operation::{OperationOutcome, Operations};
 use overlay::DhtRequest;
 
 /// Queued commands: room for all lookups that a Node starts at once. It retries rejected ones.
@@ -112,7 +112,7 @@ struct Actor {
     commands: mpsc::Receiver<DhtRequest>,
     events: mpsc::Sender<Event>,
     operations: Operations,
-    running: JoinSet<Outcome>,
+    running: JoinSet<OperationOutcome>,
     state: State,
 }
 
@@ -189,17 +189,17 @@ impl Actor {
                     Some(command) => self.operations.spawn(&mut self.running, &node, command),
                 },
                 Some(outcome) = self.running.join_next() => match outcome {
-                    Ok(Outcome::Done) => {}
-                    Ok(Outcome::Looked(of, state)) if of == born => {
+                    Ok(OperationOutcome::Done) => {}
+                    Ok(OperationOutcome::Looked(of, state)) if of == born => {
                         entered |= state.bootstrapped;
                         // A new DHT node has no contacts at first. Do not report that as a change.
                         if entered {
                             self.tell(state);
                         }
                     }
-                    Ok(Outcome::Looked(_, _)) => {}
+                    Ok(OperationOutcome::Looked(_, _)) => {}
                     // A query hangs or the crate has panicked. Replace the DHT node.
-                    Ok(Outcome::TimedOut) | Err(_) => return GivenUp::Renewed,
+                    Ok(OperationOutcome::TimedOut) | Err(_) => return GivenUp::Renewed,
                 },
                 () = sleep_until(look) => {
                     if !entered && born.elapsed() > ENTRY_TIMEOUT {

@@ -28,12 +28,12 @@ pub(super) struct Authority {
     /// Name of our own node, which serves the zone; the apex if our node has no name in the zone.
     server: Name,
     /// Instances that can be browsed (RFC 6763), by service type.
-    kinds: BTreeMap<Kind, Vec<Offer>>,
+    kinds: BTreeMap<ServiceType, Vec<Offer>>,
 }
 
 /// A DNS-SD service type, such as `_http._tcp`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Kind {
+struct ServiceType {
     protocol: Protocol,
     /// Without the leading underscore.
     name: String,
@@ -85,15 +85,16 @@ fn below(label: &str, parent: &Name) -> Option<Name> {
 
 /// Groups healthy instances by service type. Each service has a type of its own name, which exists for TCP even without
 /// an instance. An instance's `type` label, such as `http`, adds a second one.
-fn kinds(zone: &Zone) -> BTreeMap<Kind, Vec<Offer>> {
-    let mut kinds: BTreeMap<Kind, Vec<Offer>> = BTreeMap::new();
+fn kinds(zone: &Zone) -> BTreeMap<ServiceType, Vec<Offer>> {
+    let mut kinds: BTreeMap<ServiceType, Vec<Offer>> = BTreeMap::new();
     for (name, service) in &zone.services {
-        kinds.entry(Kind { protocol: Protocol::Tcp, name: name.to_string() }).or_default();
+        kinds.entry(ServiceType { protocol: Protocol::Tcp, name: name.to_string() }).or_default();
         for (position, instance) in service.instances.iter().enumerate() {
-            let own = Kind { protocol: instance.protocol, name: name.to_string() };
+            let own = ServiceType { protocol: instance.protocol, name: name.to_string() };
             let second = instance.labels.get("type").and_then(|kind| kind.parse::<wire::Name>().ok());
             let second = second.filter(|kind| kind != name);
-            let second = second.map(|kind| Kind { protocol: instance.protocol, name: kind.to_string() });
+            let second =
+                second.map(|kind| ServiceType { protocol: instance.protocol, name: kind.to_string() });
             for kind in std::iter::once(own).chain(second) {
                 let offers = kinds.entry(kind).or_default();
                 if instance.is_healthy {

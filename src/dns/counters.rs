@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use hickory_proto::op::ResponseCode;
 
-use super::message::Outcome;
+use super::message::ResponseSummary;
 
 /// The counters since the start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -66,8 +66,8 @@ impl Counters {
         count(&self.questions);
     }
 
-    pub(super) fn answered(&self, outcome: Outcome) {
-        let Outcome { code, is_without_data, is_truncated } = outcome;
+    pub(super) fn answered(&self, outcome: ResponseSummary) {
+        let ResponseSummary { code, is_without_data, is_truncated } = outcome;
         let known = [
             (ResponseCode::NoError, if is_without_data { &self.without_data } else { &self.found }),
             (ResponseCode::NXDomain, &self.not_found),

@@ -23,7 +23,7 @@ pub(super) enum Transport {
 
 /// Properties of a response, for the counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Outcome {
+pub(super) struct ResponseSummary {
     pub(super) code: ResponseCode,
     /// Whether the name exists but has no records of the requested type.
     pub(super) is_without_data: bool,
@@ -56,7 +56,7 @@ pub(super) fn respond(
     transport: Transport,
     authority: &Authority,
     answer: &mut Vec<u8>,
-) -> Option<Outcome> {
+) -> Option<ResponseSummary> {
     let outcome = match parse(request)? {
         Ok(request) => respond_to(&request, transport, authority, answer),
         Err(Fault { metadata, code }) => {
@@ -69,17 +69,17 @@ pub(super) fn respond(
 }
 
 /// Writes a SERVFAIL response into `answer`. Returns `None` if the request gets no response.
-pub(super) fn respond_unable(request: &[u8], answer: &mut Vec<u8>) -> Option<Outcome> {
+pub(super) fn respond_unable(request: &[u8], answer: &mut Vec<u8>) -> Option<ResponseSummary> {
     respond_empty(request, ResponseCode::ServFail, answer)
 }
 
 /// Writes an NXDOMAIN response into `answer`, without an SOA record, so that resolvers do not cache it (RFC 2308
 /// section 5). Returns `None` if the request gets no response.
-pub(super) fn respond_nowhere(request: &[u8], answer: &mut Vec<u8>) -> Option<Outcome> {
+pub(super) fn respond_nowhere(request: &[u8], answer: &mut Vec<u8>) -> Option<ResponseSummary> {
     respond_empty(request, ResponseCode::NXDomain, answer)
 }
 
-fn respond_empty(request: &[u8], code: ResponseCode, answer: &mut Vec<u8>) -> Option<Outcome> {
+fn respond_empty(request: &[u8], code: ResponseCode, answer: &mut Vec<u8>) -> Option<ResponseSummary> {
     let request = parse(request)?.ok()?;
     let metadata = response(&request.metadata, code);
     let (empty, edns) = (Answer::empty(code), request.edns.as_ref().map(|_| own_edns(code)));
@@ -105,7 +105,7 @@ fn respond_to(
     transport: Transport,
     authority: &Authority,
     into: &mut Vec<u8>,
-) -> Result<Outcome, ProtoError> {
+) -> Result<ResponseSummary, ProtoError> {
     let limit = match (transport, &request.edns) {
         (Transport::Tcp, _) => u16::MAX,
         (Transport::Udp, None) => UDP_ANSWER_LENGTH_MIN,
@@ -176,7 +176,7 @@ fn encode(
     edns: Option<&Edns>,
     limit: u16,
     into: &mut Vec<u8>,
-) -> Result<Outcome, ProtoError> {
+) -> Result<ResponseSummary, ProtoError> {
     into.clear();
     let mut encoder = BinEncoder::new(into);
     encoder.set_max_size(limit - edns.map_or(0, |_| OPT_LENGTH));
@@ -208,7 +208,7 @@ fn encode(
     let end = encoder.offset();
     into.truncate(end);
     let is_without_data = metadata.response_code == ResponseCode::NoError && answer.answers.is_empty();
-    Ok(Outcome { code: metadata.response_code, is_without_data, is_truncated: !is_whole })
+    Ok(ResponseSummary { code: metadata.response_code, is_without_data, is_truncated: !is_whole })
 }
 
 /// Writes records while they fit. Returns their number, and whether all were written.

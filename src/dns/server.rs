@@ -25,7 +25,7 @@ use super::limits::{
     ASK_PATIENCE, ASKS_MAX, FORWARDS_MAX, FORWARDS_PER_SOURCE_MAX, TCP_CONNECTIONS_MAX,
     TCP_CONNECTIONS_PER_SOURCE,
 };
-use super::message::{Outcome, Transport, respond, respond_nowhere, respond_unable, unknown};
+use super::message::{ResponseSummary, Transport, respond, respond_nowhere, respond_unable, unknown};
 use crate::io::connection_limit::{ConnectionLimit, Permit};
 
 /// The addresses and their sockets. The map is replaced as a whole, so that a change never waits for the thread.
@@ -177,12 +177,12 @@ impl Server {
         }
     }
 
-    fn counted(&self, outcome: Option<Outcome>) -> Response {
+    fn counted(&self, outcome: Option<ResponseSummary>) -> Response {
         if self.count(outcome) { Response::Answer } else { Response::Nothing }
     }
 
     /// Counts a response. Returns whether there is one.
-    fn count(&self, outcome: Option<Outcome>) -> bool {
+    fn count(&self, outcome: Option<ResponseSummary>) -> bool {
         outcome.is_some_and(|outcome| {
             self.shared.counters.answered(outcome);
             true

@@ -28,7 +28,7 @@ use record::Record;
 
 /// The traffic that the kill switch lets through.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Plan {
+pub struct KillSwitchPlan {
     /// The mesh interface, if it exists.
     pub interface: Option<String>,
     /// Prefixes of local networks, if they may be reached directly.
@@ -41,7 +41,7 @@ pub struct KillSwitch {
     /// Name of our nftables table.
     table: String,
     record: Option<Record>,
-    applied: Option<Plan>,
+    applied: Option<KillSwitchPlan>,
 }
 
 impl KillSwitch {
@@ -70,7 +70,7 @@ impl KillSwitch {
     pub async fn close(
         &mut self,
         choice: Choice,
-        plan: Plan,
+        plan: KillSwitchPlan,
         state: &StateDirectory,
     ) -> Result<(), ExitError> {
         let before = self.record.clone();
@@ -98,14 +98,14 @@ impl KillSwitch {
     ///
     /// # Errors
     /// [`ExitError`].
-    pub async fn follow(&mut self, plan: Plan) -> Result<(), ExitError> {
+    pub async fn follow(&mut self, plan: KillSwitchPlan) -> Result<(), ExitError> {
         match self.record {
             Some(_) => self.apply(plan).await,
             None => Ok(()),
         }
     }
 
-    async fn apply(&mut self, plan: Plan) -> Result<(), ExitError> {
+    async fn apply(&mut self, plan: KillSwitchPlan) -> Result<(), ExitError> {
         if self.applied.as_ref() != Some(&plan) {
             nftables::apply(&ruleset::ruleset(&self.table, &plan)).await.map_err(ExitError::Nft)?;
             self.applied = Some(plan);
@@ -143,7 +143,7 @@ impl KillSwitch {
 /// [`ExitError`].
 pub async fn close_again(state: &StateDirectory) -> Result<bool, ExitError> {
     let Some(record) = record::read(state)? else { return Ok(false) };
-    let plan = Plan { interface: None, lan: None };
+    let plan = KillSwitchPlan { interface: None, lan: None };
     nftables::apply(&ruleset::ruleset(&record.table, &plan)).await.map_err(ExitError::Nft)?;
     Ok(true)
 }

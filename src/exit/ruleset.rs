@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use ipnet::IpNet;
 
-use super::Plan;
+use super::KillSwitchPlan;
 use crate::io::mark::MARK;
 use crate::io::nftables::removal;
 
@@ -14,7 +14,7 @@ const LAN_V4: [&str; 2] = ["224.0.0.0/24", "255.255.255.255"];
 const LAN_V6: [&str; 2] = ["fe80::/10", "ff02::/16"];
 
 /// The rules for a plan.
-pub(super) fn ruleset(table: &str, plan: &Plan) -> String {
+pub(super) fn ruleset(table: &str, plan: &KillSwitchPlan) -> String {
     let mut text = removal(table);
     // Writing to a `String` cannot fail.
     let _ = writeln!(text, "table inet {table} {{");
@@ -26,7 +26,7 @@ pub(super) fn ruleset(table: &str, plan: &Plan) -> String {
 
 /// Traffic of this machine that may leave: to itself, into the mesh, datagrams that carry the mesh, and DHCP and
 /// neighbour discovery.
-fn output(text: &mut String, plan: &Plan) {
+fn output(text: &mut String, plan: &KillSwitchPlan) {
     let passes = format!(
         "\t\tmeta mark {MARK:#x} accept
 \t\tudp sport 68 udp dport 67 accept
@@ -38,14 +38,14 @@ fn output(text: &mut String, plan: &Plan) {
 }
 
 /// Traffic that this machine forwards for others, such as its containers, may enter and leave the mesh.
-fn forward(text: &mut String, plan: &Plan) {
+fn forward(text: &mut String, plan: &KillSwitchPlan) {
     let out = plan.interface.iter().map(|interface| format!("\t\tiifname \"{interface}\" accept\n"));
     chain(text, plan, "forward", &out.collect::<String>(), "");
 }
 
 /// A chain on a hook. It accepts packets to this machine, into the mesh and, if allowed, to local networks, as well as
 /// those that the rules in `before` and `after` accept. It drops all others.
-fn chain(text: &mut String, plan: &Plan, hook: &str, before: &str, after: &str) {
+fn chain(text: &mut String, plan: &KillSwitchPlan, hook: &str, before: &str, after: &str) {
     let mesh = plan.interface.iter().map(|interface| format!(", \"{interface}\""));
     let _ = write!(
         text,
@@ -60,7 +60,7 @@ fn chain(text: &mut String, plan: &Plan, hook: &str, before: &str, after: &str) 
 }
 
 /// Accepts local networks, if allowed, but not DNS: their name servers would send our queries to the internet.
-fn lan(text: &mut String, plan: &Plan) {
+fn lan(text: &mut String, plan: &KillSwitchPlan) {
     let Some(lan) = &plan.lan else { return };
     let of = |is_ipv4: bool, more: &[&str]| {
         let prefixes = lan.iter().filter(|prefix| prefix.addr().is_ipv4() == is_ipv4).map(IpNet::to_string);
@@ -83,8 +83,8 @@ mod tests {
 
     const TABLE: &str = "hopmesh-home-exit";
 
-    fn plan(lan: Option<&[&str]>) -> Plan {
-        Plan {
+    fn plan(lan: Option<&[&str]>) -> KillSwitchPlan {
+        KillSwitchPlan {
             interface: Some("hm-home".to_owned()),
             lan: lan.map(|lan| lan.iter().map(|prefix| prefix.parse().unwrap()).collect()),
         }
@@ -117,7 +117,7 @@ table inet hopmesh-home-exit {
 
     #[test]
     fn before_there_is_an_interface_nothing_passes_into_it() {
-        let rules = ruleset(TABLE, &Plan { interface: None, ..plan(None) });
+        let rules = ruleset(TABLE, &KillSwitchPlan { interface: None, ..plan(None) });
         assert_eq!(rules.matches("oifname { \"lo\" } accept").count(), 2, "{rules}");
         assert!(!rules.contains("iifname") && !rules.contains("hm-home\""), "{rules}");
         assert_eq!(rules.matches("counter drop").count(), 2, "{rules}");

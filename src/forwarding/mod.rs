@@ -37,7 +37,7 @@ use switch::Switch;
 
 /// The packets that the machine accepts and forwards.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Plan {
+pub struct ForwardingPlan {
     /// Name of the network, which is part of our nftables table's name.
     pub network: String,
     /// The mesh interface.
@@ -58,11 +58,11 @@ pub struct Plan {
 /// Our changes on this machine.
 #[derive(Debug, Default)]
 pub struct Forwarding {
-    applied: Option<Plan>,
+    applied: Option<ForwardingPlan>,
     undo: Undo,
 }
 
-impl Plan {
+impl ForwardingPlan {
     fn table(&self) -> String {
         format!("hopmesh-{}", self.network)
     }
@@ -83,7 +83,11 @@ impl Forwarding {
     ///
     /// # Errors
     /// [`ForwardingError`]; no subnet is forwarded then.
-    pub async fn apply(&mut self, plan: Plan, state: &StateDirectory) -> Result<(), ForwardingError> {
+    pub async fn apply(
+        &mut self,
+        plan: ForwardingPlan,
+        state: &StateDirectory,
+    ) -> Result<(), ForwardingError> {
         if self.applied.as_ref() == Some(&plan) {
             return Ok(());
         }
@@ -98,7 +102,7 @@ impl Forwarding {
             if let Err(second) = set_back(&mut self.undo) {
                 tracing::warn!("{second}");
             }
-            let bare = Plan { served: vec![], marked_port: None, ..plan };
+            let bare = ForwardingPlan { served: vec![], marked_port: None, ..plan };
             if self.change(&bare, state).await.is_ok() {
                 self.applied = Some(bare);
             }
@@ -161,7 +165,7 @@ impl Forwarding {
         Ok(is_off)
     }
 
-    async fn change(&mut self, plan: &Plan, state: &StateDirectory) -> Result<(), ForwardingError> {
+    async fn change(&mut self, plan: &ForwardingPlan, state: &StateDirectory) -> Result<(), ForwardingError> {
         for switch in plan.switches() {
             // If we turned it on earlier, the journal already has the original value.
             if !self.undo.has(switch) && !switch.is_on()? {
@@ -179,12 +183,12 @@ impl Forwarding {
         self.turned_on(plan).iter().try_for_each(|switch| switch.turn_on())
     }
 
-    fn rules(&self, plan: &Plan) -> String {
+    fn rules(&self, plan: &ForwardingPlan) -> String {
         ruleset::ruleset(plan, &self.turned_on(plan))
     }
 
     /// The switches of a plan that we turn on ourselves because they were off before.
-    fn turned_on(&self, plan: &Plan) -> Vec<Switch> {
+    fn turned_on(&self, plan: &ForwardingPlan) -> Vec<Switch> {
         plan.switches().filter(|switch| self.undo.has(*switch)).collect()
     }
 }

@@ -12,7 +12,7 @@ use std::fmt::Write;
 use ipnet::IpNet;
 use wire::record::AdvertisedRoute;
 
-use super::Plan;
+use super::ForwardingPlan;
 use super::switch::Switch;
 use crate::dns::PortRedirect;
 use crate::io::mark::MARK;
@@ -20,7 +20,7 @@ use crate::io::nftables::removal;
 
 /// The rules for a plan. `off` lists the families for which forwarding was off: for them, only our own traffic is
 /// forwarded.
-pub(super) fn ruleset(plan: &Plan, off: &[Switch]) -> String {
+pub(super) fn ruleset(plan: &ForwardingPlan, off: &[Switch]) -> String {
     let table = plan.table();
     let mut text = removal(&table);
     // Writing to a `String` cannot fail.
@@ -37,7 +37,7 @@ pub(super) fn ruleset(plan: &Plan, off: &[Switch]) -> String {
 
 /// Filters and marks packets on arrival, before destination NAT: container engines redirect packets for any address of
 /// this machine to containers.
-fn arrive(text: &mut String, plan: &Plan) {
+fn arrive(text: &mut String, plan: &ForwardingPlan) {
     text.push_str("\tchain arriving {\n\t\ttype filter hook prerouting priority mangle; policy accept;\n");
     for address in &plan.own {
         let (word, mesh) = (family_word(&IpNet::from(*address)), &plan.interface);
@@ -60,7 +60,7 @@ fn arrive(text: &mut String, plan: &Plan) {
 /// Redirects DNS queries to the port of our server. Many machines run another DNS server that occupies port 53 at every
 /// address. The port is rewritten between the sockets and all other rules, so that firewalls and connection tracking
 /// see port 53.
-fn answer_names(text: &mut String, plan: &Plan) {
+fn answer_names(text: &mut String, plan: &ForwardingPlan) {
     if plan.port_redirects.is_empty() {
         return;
     }
@@ -94,7 +94,7 @@ fn answer_names(text: &mut String, plan: &Plan) {
 
 /// Accepts and marks our forwarded packets. The mark prevents the rules of another network on this machine from
 /// dropping them.
-fn forward(text: &mut String, plan: &Plan, off: &[Switch]) {
+fn forward(text: &mut String, plan: &ForwardingPlan, off: &[Switch]) {
     let mesh = &plan.interface;
     let accept = format!("meta mark set {MARK:#x} accept");
     text.push_str("\tchain forward {\n\t\ttype filter hook forward priority filter; policy accept;\n");
@@ -119,7 +119,7 @@ fn forward(text: &mut String, plan: &Plan, off: &[Switch]) {
     text.push_str("\t}\n");
 }
 
-fn translate(text: &mut String, plan: &Plan) {
+fn translate(text: &mut String, plan: &ForwardingPlan) {
     let mesh = &plan.interface;
     let mapped: Vec<(&AdvertisedRoute, IpNet)> =
         plan.served.iter().filter_map(|offer| Some((offer, offer.behind?))).collect();
@@ -155,13 +155,13 @@ fn translate(text: &mut String, plan: &Plan) {
     text.push_str("\t}\n");
 }
 
-fn subnets(plan: &Plan) -> impl Iterator<Item = &AdvertisedRoute> {
+fn subnets(plan: &ForwardingPlan) -> impl Iterator<Item = &AdvertisedRoute> {
     plan.served.iter().filter(|offer| !offer.is_exit())
 }
 
 /// Exit routes. Their rules come last because they match every address. The fast path has already checked which packets
 /// are for the internet.
-fn exits(plan: &Plan) -> impl Iterator<Item = &AdvertisedRoute> {
+fn exits(plan: &ForwardingPlan) -> impl Iterator<Item = &AdvertisedRoute> {
     plan.served.iter().filter(|offer| offer.is_exit())
 }
 
@@ -174,13 +174,13 @@ fn family_word(prefix: &IpNet) -> &'static str {
 mod tests {
     use super::*;
 
-    fn plan(offers: &[(&str, Option<&str>, bool)]) -> Plan {
+    fn plan(offers: &[(&str, Option<&str>, bool)]) -> ForwardingPlan {
         let offer = |(prefix, behind, is_masqueraded): &(&str, Option<&str>, bool)| AdvertisedRoute {
             prefix: prefix.parse().unwrap(),
             behind: behind.map(|behind| behind.parse().unwrap()),
             is_masqueraded: *is_masqueraded,
         };
-        Plan {
+        ForwardingPlan {
             network: "home".to_owned(),
             interface: "hm-home".to_owned(),
             own: vec!["10.77.0.1".parse().unwrap(), "fd77::1".parse().unwrap()],
@@ -230,7 +230,7 @@ table inet hopmesh-home {
     fn a_machine_that_serves_nothing_judges_only_what_is_for_its_mesh_addresses() {
         let rules = ruleset(&plan(&[]), &[]);
         assert_eq!((rules.matches("chain").count(), rules.matches("drop").count()), (1, 2), "{rules}");
-        let marked = ruleset(&Plan { marked_port: Some(41820), ..plan(&[]) }, &[Switch::Marks]);
+        let marked = ruleset(&ForwardingPlan { marked_port: Some(41820), ..plan(&[]) }, &[Switch::Marks]);
         for line in [
             "fib daddr type local udp dport 41820 meta mark set 0x484d",
             "meta mark 0x484d ct mark set 0x484d",
@@ -244,7 +244,7 @@ table inet hopmesh-home {
         let door = |asked: &str| PortRedirect { asked: asked.parse().unwrap(), port: 4053 };
         let port_redirects = ["10.77.0.1:53", "127.77.1.2:53"].map(door).to_vec();
         let rules = ruleset(
-            &Plan { port_redirects, askers: vec!["10.77.9.0/24".parse().unwrap()], ..plan(&[]) },
+            &ForwardingPlan { port_redirects, askers: vec!["10.77.9.0/24".parse().unwrap()], ..plan(&[]) },
             &[],
         );
         let asked: Vec<&str> =

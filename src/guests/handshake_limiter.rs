@@ -15,7 +15,7 @@ use super::limits::WITHOUT_COOKIE_PER_SECOND;
 const COOKIE_REPLY_LENGTH: usize = 64;
 
 /// A message to the [`super::GuestThread`].
-pub(crate) enum Attempt {
+pub(crate) enum GuestThreadMessage {
     /// A handshake message that passed the limiter, and its source.
     Message(Vec<u8>, Remote),
     /// The set of guests has changed.
@@ -30,11 +30,11 @@ pub(super) struct HandshakeLimiter {
     public: PublicKey,
     limiter: Arc<RateLimiter>,
     budgets: Budgets,
-    queue: SyncSender<Attempt>,
+    queue: SyncSender<GuestThreadMessage>,
 }
 
 impl HandshakeLimiter {
-    pub(super) fn new(secret: StaticSecret, queue: SyncSender<Attempt>) -> Self {
+    pub(super) fn new(secret: StaticSecret, queue: SyncSender<GuestThreadMessage>) -> Self {
         let public = PublicKey::from(&secret);
         let limiter = Arc::new(RateLimiter::new(&public, WITHOUT_COOKIE_PER_SECOND));
         Self { secret, public, limiter, budgets: Budgets::default(), queue }
@@ -62,12 +62,12 @@ impl HandshakeLimiter {
     /// Notifies the thread that the set of guests has changed. If the queue is full, the thread will notice soon
     /// anyway.
     pub(super) fn wake(&self) {
-        let _full = self.queue.try_send(Attempt::Changed);
+        let _full = self.queue.try_send(GuestThreadMessage::Changed);
     }
 
     /// Stops the thread.
     pub(super) fn stop(&self) {
-        let _has_ended = self.queue.send(Attempt::Stop);
+        let _has_ended = self.queue.send(GuestThreadMessage::Stop);
     }
 
     /// Checks a handshake message and queues it if it is valid. Its prefix must have budget left. The first MAC proves
@@ -80,7 +80,7 @@ impl HandshakeLimiter {
         }
         let mut cookie = [0; COOKIE_REPLY_LENGTH];
         match self.limiter.verify_packet(address, message, &mut cookie) {
-            Ok(_) => self.queue.try_send(Attempt::Message(message.to_vec(), remote)).is_ok(),
+            Ok(_) => self.queue.try_send(GuestThreadMessage::Message(message.to_vec(), remote)).is_ok(),
             Err(TunnResult::WriteToNetwork(reply)) => {
                 send(remote, reply);
                 true

@@ -29,7 +29,7 @@ use overlay::{DropReason, Drops, HostedGuests, Remote};
 use wire::{Candidate, GuestKey};
 
 use guest::Guest;
-pub(crate) use handshake_limiter::Attempt;
+pub(crate) use handshake_limiter::GuestThreadMessage;
 use handshake_limiter::HandshakeLimiter;
 use limits::{QUEUED_HANDSHAKES_MAX, QUEUED_LENGTH_MAX};
 pub(crate) use thread::GuestThread;
@@ -82,7 +82,7 @@ impl Scratch {
 
 impl Guests {
     /// An empty set of guests for a host with this secret key, and the queue for [`GuestThread::start`].
-    pub(crate) fn new(secret: [u8; 32], drops: Arc<Drops>) -> (Arc<Self>, Receiver<Attempt>) {
+    pub(crate) fn new(secret: [u8; 32], drops: Arc<Drops>) -> (Arc<Self>, Receiver<GuestThreadMessage>) {
         let (queue, queued_handshakes) = sync_channel(QUEUED_HANDSHAKES_MAX);
         let handshake_limiter = HandshakeLimiter::new(StaticSecret::from(secret), queue);
         (Arc::new(Self { table: ArcSwap::default(), handshake_limiter, drops }), queued_handshakes)

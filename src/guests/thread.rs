@@ -12,7 +12,7 @@ use wire::{Candidate, GuestKey};
 
 use super::Guests;
 use super::guest::Guest;
-use super::handshake_limiter::Attempt;
+use super::handshake_limiter::GuestThreadMessage;
 use super::limits::{HANDSHAKES_PER_SECOND, QUEUED_LENGTH_MAX, TICK};
 use crate::io::clock;
 
@@ -29,7 +29,7 @@ impl GuestThread {
     /// If the thread cannot be created.
     pub(crate) fn start(
         guests: Arc<Guests>,
-        datagrams: Receiver<Attempt>,
+        datagrams: Receiver<GuestThreadMessage>,
         places: Vec<(GuestKey, Candidate)>,
         send: impl FnMut(Remote, &[u8]) + Send + 'static,
     ) -> std::io::Result<Self> {
@@ -58,7 +58,7 @@ struct Keeper<S> {
 }
 
 impl<S: FnMut(Remote, &[u8])> Keeper<S> {
-    fn run(mut self, queued_handshakes: &Receiver<Attempt>) {
+    fn run(mut self, queued_handshakes: &Receiver<GuestThreadMessage>) {
         let (mut next_tick, mut next_second) = (clock::now(), clock::now());
         loop {
             let now = clock::now();
@@ -72,9 +72,9 @@ impl<S: FnMut(Remote, &[u8])> Keeper<S> {
                 next_tick = now + TICK;
             }
             match self.wait(queued_handshakes, next_tick) {
-                Ok(Attempt::Message(message, remote)) => self.take(&message, remote),
-                Ok(Attempt::Changed) | Err(RecvTimeoutError::Timeout) => {}
-                Ok(Attempt::Stop) | Err(RecvTimeoutError::Disconnected) => return,
+                Ok(GuestThreadMessage::Message(message, remote)) => self.take(&message, remote),
+                Ok(GuestThreadMessage::Changed) | Err(RecvTimeoutError::Timeout) => {}
+                Ok(GuestThreadMessage::Stop) | Err(RecvTimeoutError::Disconnected) => return,
             }
         }
     }
@@ -90,9 +90,9 @@ impl<S: FnMut(Remote, &[u8])> Keeper<S> {
     /// Waits for the next message or tick. Without guests there are no timers to run.
     fn wait(
         &self,
-        queued_handshakes: &Receiver<Attempt>,
+        queued_handshakes: &Receiver<GuestThreadMessage>,
         until: Instant,
-    ) -> Result<Attempt, RecvTimeoutError> {
+    ) -> Result<GuestThreadMessage, RecvTimeoutError> {
         if self.guests.table.load().is_empty() {
             return queued_handshakes.recv().map_err(|_| RecvTimeoutError::Disconnected);
         }

@@ -23,14 +23,14 @@ use rustix::io::Errno;
 
 use super::epoll::Epoll;
 use fragmenting::Fragmenting;
-use half::{Half, SOCKET_BUFFER_SIZE, is_too_long, send_in_batches};
+use half::{FamilySocket, SOCKET_BUFFER_SIZE, is_too_long, send_in_batches};
 use pair::Pair;
 use remote::{canonical, is_reachable};
 use spares::Spares;
 
 pub use overlay::SocketId;
 
-pub use half::{ReceiveBuffers, ReceivedSegments, SEGMENT_BATCHES_MAX, Sent};
+pub use half::{ReceiveBuffers, ReceivedSegments, SEGMENT_BATCHES_MAX, SendMode};
 pub use lane::Lane;
 pub use spares::{SPARE_FIRST, SPARES_MAX};
 
@@ -118,12 +118,12 @@ impl Udp {
         remote: SocketAddr,
         bytes: &[u8],
         segment_size: usize,
-    ) -> io::Result<Sent> {
+    ) -> io::Result<SendMode> {
         if segment_size == 0 {
             return Err(io::ErrorKind::InvalidInput.into());
         }
         let remote = reachable(remote)?;
-        let send = |half: &Half| {
+        let send = |half: &FamilySocket| {
             let send =
                 |batch: &[u8]| half.send(remote, batch, (batch.len() > segment_size).then_some(segment_size));
             send_in_batches(bytes, segment_size, || half.segments_max(), send)
@@ -145,7 +145,7 @@ impl Udp {
         ttl: Option<u8>,
     ) -> io::Result<()> {
         let remote = reachable(remote)?;
-        let send = |half: &Half| match ttl {
+        let send = |half: &FamilySocket| match ttl {
             None => half.send(remote, bytes, None),
             Some(ttl) => ttl::send(&half.socket, remote, bytes, ttl),
         };
@@ -175,7 +175,7 @@ impl Udp {
     /// See [`Udp::send_from`].
     pub fn send_whole(&self, socket: SocketId, remote: SocketAddr, bytes: &[u8]) -> io::Result<bool> {
         let remote = reachable(remote)?;
-        let send = |half: &Half| half.send_as(Fragmenting::Never, remote, bytes, bytes.len());
+        let send = |half: &FamilySocket| half.send_as(Fragmenting::Never, remote, bytes, bytes.len());
         match self.with(socket, remote, send) {
             Err(error) if is_too_long(&error) => Ok(false),
             result => result.map(|()| true),
@@ -187,13 +187,13 @@ impl Udp {
         &self,
         socket: SocketId,
         remote: SocketAddr,
-        act: impl FnOnce(&Half) -> io::Result<T>,
+        act: impl FnOnce(&FamilySocket) -> io::Result<T>,
     ) -> io::Result<T> {
         match socket {
             SocketId::MAIN => act(self.main.half(remote)?),
             TEST => act(self.test.half(remote)?),
             spare => {
-                let act = |half: &Half| {
+                let act = |half: &FamilySocket| {
                     let fits = half.local.is_ipv4() == remote.is_ipv4();
                     if fits { act(half) } else { Err(Errno::AFNOSUPPORT.into()) }
                 };
@@ -249,7 +249,7 @@ impl Udp {
         &self,
         socket: SocketId,
         family: Family,
-        receive: impl FnOnce(&Half) -> io::Result<usize>,
+        receive: impl FnOnce(&FamilySocket) -> io::Result<usize>,
     ) -> io::Result<usize> {
         let half = match (socket, family) {
             (SocketId::MAIN, _) => self.main.of(family),
@@ -294,7 +294,10 @@ impl Udp {
 
     /// Tries segmentation again on interfaces that have refused it.
     pub fn retry_segmentation(&self) {
-        [Some(&self.main.v4), self.main.v6.as_ref()].into_iter().flatten().for_each(Half::retry_segmentation);
+        [Some(&self.main.v4), self.main.v6.as_ref()]
+            .into_iter()
+            .flatten()
+            .for_each(FamilySocket::retry_segmentation);
     }
 
     /// The number of open spare sockets, including those for single addresses.

@@ -7,7 +7,7 @@ pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8"
 
 /// The type of a metric family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum MetricType {
     /// Only increases, and starts at zero with the daemon.
     Counter,
     /// The current value, which can increase and decrease.
@@ -22,17 +22,23 @@ pub(super) struct Exposition {
 
 impl Exposition {
     /// Starts a metric family. `name` contains letters and underscores; the name of a counter ends in `_total`.
-    pub(super) fn family(&mut self, name: &'static str, kind: Kind, help: &'static str) -> Family<'_> {
+    pub(super) fn family(&mut self, name: &'static str, kind: MetricType, help: &'static str) -> Family<'_> {
         let kind = match kind {
-            Kind::Counter => "counter",
-            Kind::Gauge => "gauge",
+            MetricType::Counter => "counter",
+            MetricType::Gauge => "gauge",
         };
         let _infallible = write!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
         Family { text: &mut self.text, name }
     }
 
     /// Adds a metric family with one sample and no labels.
-    pub(super) fn single(&mut self, name: &'static str, kind: Kind, help: &'static str, value: impl Display) {
+    pub(super) fn single(
+        &mut self,
+        name: &'static str,
+        kind: MetricType,
+        help: &'static str,
+        value: impl Display,
+    ) {
         self.family(name, kind, help).sample(&[], value);
     }
 
@@ -74,8 +80,8 @@ mod tests {
     #[test]
     fn families_are_as_prometheus_reads_them() {
         let mut exposition = Exposition::default();
-        exposition.single("a_total", Kind::Counter, "All of a.", 7);
-        let mut family = exposition.family("b_seconds", Kind::Gauge, "How long.");
+        exposition.single("a_total", MetricType::Counter, "All of a.", 7);
+        let mut family = exposition.family("b_seconds", MetricType::Gauge, "How long.");
         family.sample(&[("peer", "x\"y\\z\n"), ("kind", "hop")], 0.25);
         assert_eq!(
             exposition.finish(),

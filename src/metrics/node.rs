@@ -6,7 +6,7 @@ use std::time::Duration;
 use overlay::{Drops, Handshakes, PathView, PeerState, PeerView, Remote, TrafficStats, View};
 
 use super::event_counters::EventCounters;
-use super::exposition::{Exposition, Kind};
+use super::exposition::{Exposition, MetricType};
 use crate::dns::Counted;
 use crate::proxy;
 
@@ -63,7 +63,7 @@ pub fn render(observed: &Observed<'_>) -> String {
     control(&mut out, observed.sent);
     let mut drops = out.family(
         "hopmesh_drops_total",
-        Kind::Counter,
+        MetricType::Counter,
         "Packets, datagrams and messages that were dropped, by reason.",
     );
     observed.drops.all().for_each(|(reason, count)| drops.sample(&[("reason", reason)], count));
@@ -78,28 +78,28 @@ pub fn render(observed: &Observed<'_>) -> String {
 fn node(out: &mut Exposition, observed: &Observed<'_>) {
     let view = observed.view;
     let version = env!("CARGO_PKG_VERSION");
-    out.family("hopmesh_build_info", Kind::Gauge, "Always 1; the label is the version of the daemon.")
+    out.family("hopmesh_build_info", MetricType::Gauge, "Always 1; the label is the version of the daemon.")
         .sample(&[("version", version)], 1);
     let labels = [("network", view.network_name.as_str()), ("node", view.own.name.as_str())];
     out.family(
         "hopmesh_node_info",
-        Kind::Gauge,
+        MetricType::Gauge,
         "Always 1; the labels are the names of the network and of this node.",
     )
     .sample(&labels, 1);
     let start = observed.started_unix_s;
     out.single(
         "hopmesh_start_time_seconds",
-        Kind::Gauge,
+        MetricType::Gauge,
         "Start time of the node, in seconds since 1970.",
         start,
     );
     let problems = observed.problems;
-    out.single("hopmesh_problems", Kind::Gauge, "Problems that `hopmesh status` reports.", problems);
-    out.single("hopmesh_interface_mtu_bytes", Kind::Gauge, "MTU of the interface.", observed.mtu);
+    out.single("hopmesh_problems", MetricType::Gauge, "Problems that `hopmesh status` reports.", problems);
+    out.single("hopmesh_interface_mtu_bytes", MetricType::Gauge, "MTU of the interface.", observed.mtu);
     out.single(
         "hopmesh_epoch",
-        Kind::Gauge,
+        MetricType::Gauge,
         "Number of the epoch whose network secret is in use.",
         view.epoch,
     );
@@ -125,7 +125,7 @@ fn path_of(path: &PathView) -> &'static str {
 }
 
 fn peers(out: &mut Exposition, peers: &[PeerView]) {
-    let mut states = out.family("hopmesh_peers", Kind::Gauge, "Other nodes of the network, by state.");
+    let mut states = out.family("hopmesh_peers", MetricType::Gauge, "Other nodes of the network, by state.");
     let all = [
         PeerState::Connected,
         PeerState::Connecting,
@@ -138,14 +138,14 @@ fn peers(out: &mut Exposition, peers: &[PeerView]) {
         states.sample(&[("state", state_of(state))], count);
     }
     let connected = || peers.iter().filter(|peer| peer.state == PeerState::Connected);
-    let mut paths = out.family("hopmesh_paths", Kind::Gauge, "Connected peers, by kind of path.");
+    let mut paths = out.family("hopmesh_paths", MetricType::Gauge, "Connected peers, by kind of path.");
     for kind in ["direct", "stream", "hop", "none"] {
         paths.sample(&[("kind", kind)], connected().filter(|peer| path_of(&peer.path) == kind).count());
     }
     let chosen = chosen(peers);
     let mut trips = out.family(
         "hopmesh_peer_round_trip_seconds",
-        Kind::Gauge,
+        MetricType::Gauge,
         "Latest round trip of the path to a connected peer.",
     );
     for peer in chosen.iter().filter(|peer| peer.state == PeerState::Connected) {
@@ -155,7 +155,7 @@ fn peers(out: &mut Exposition, peers: &[PeerView]) {
     }
     let mut losses = out.family(
         "hopmesh_peer_loss_ratio",
-        Kind::Gauge,
+        MetricType::Gauge,
         "Share of recent probes of the path to a connected peer that were not answered.",
     );
     for peer in chosen.iter().filter(|peer| peer.state == PeerState::Connected) {
@@ -165,7 +165,7 @@ fn peers(out: &mut Exposition, peers: &[PeerView]) {
     }
     let mut ages = out.family(
         "hopmesh_peer_last_handshake_age_seconds",
-        Kind::Gauge,
+        MetricType::Gauge,
         "Time since the last handshake with a peer.",
     );
     for peer in &chosen {
@@ -198,7 +198,7 @@ const TRAFFIC: [(&str, &str, Counter); 4] = [
 fn traffic(out: &mut Exposition, peers: &[PeerView]) {
     let chosen = chosen(peers);
     for (name, help, counter) in TRAFFIC {
-        let mut family = out.family(name, Kind::Counter, help);
+        let mut family = out.family(name, MetricType::Counter, help);
         chosen.iter().for_each(|peer| family.sample(&[("peer", peer.name.as_str())], counter(peer)));
     }
 }
@@ -207,26 +207,26 @@ fn changes(out: &mut Exposition, observed: &Observed<'_>) {
     let tally = observed.tally;
     let mut family = out.family(
         "hopmesh_connects_total",
-        Kind::Counter,
+        MetricType::Counter,
         "Peers that became connected, by kind of their first path.",
     );
     tally.connected.each().into_iter().for_each(|(kind, count)| family.sample(&[("kind", kind)], count));
     let mut family = out.family(
         "hopmesh_path_changes_total",
-        Kind::Counter,
+        MetricType::Counter,
         "Changes of the path to a connected peer, by kind of the new path.",
     );
     tally.moved.each().into_iter().for_each(|(kind, count)| family.sample(&[("kind", kind)], count));
     let mut family = out.family(
         "hopmesh_disconnects_total",
-        Kind::Counter,
+        MetricType::Counter,
         "Peers that disconnected, by reason: no response (silent), or closed by the peer.",
     );
     family.sample(&[("reason", "silent")], tally.lost);
     family.sample(&[("reason", "closed")], tally.closed);
     let mut family = out.family(
         "hopmesh_handshakes_total",
-        Kind::Counter,
+        MetricType::Counter,
         "Handshakes including rekeys, by outcome: session initiated by this node, by the peer, or refused by the peer.",
     );
     family.sample(&[("outcome", "initiated")], observed.handshakes.initiated);
@@ -234,23 +234,23 @@ fn changes(out: &mut Exposition, observed: &Observed<'_>) {
     family.sample(&[("outcome", "refused")], tally.refused);
     out.single(
         "hopmesh_enrolments_total",
-        Kind::Counter,
+        MetricType::Counter,
         "Nodes that joined with an invite of this node.",
         tally.enrolled,
     );
-    out.single("hopmesh_revocations_total", Kind::Counter, "Nodes that were revoked.", tally.revoked);
+    out.single("hopmesh_revocations_total", MetricType::Counter, "Nodes that were revoked.", tally.revoked);
 }
 
 fn control(out: &mut Exposition, sent: &TrafficStats) {
     let mut family = out.family(
         "hopmesh_control_datagrams_total",
-        Kind::Counter,
+        MetricType::Counter,
         "Control datagrams that the node has sent, by kind.",
     );
     sent.iter().for_each(|(kind, tally)| family.sample(&[("kind", kind)], tally.datagrams));
     let mut family = out.family(
         "hopmesh_control_bytes_total",
-        Kind::Counter,
+        MetricType::Counter,
         "UDP payload of these control datagrams in bytes, by kind.",
     );
     sent.iter().for_each(|(kind, tally)| family.sample(&[("kind", kind)], tally.bytes));
@@ -260,37 +260,37 @@ fn registry(out: &mut Exposition, observed: &Observed<'_>) {
     let held = &observed.view.held;
     out.single(
         "hopmesh_registry_records",
-        Kind::Gauge,
+        MetricType::Gauge,
         "Registry records that this node holds.",
         held.records,
     );
     out.single(
         "hopmesh_registry_sharded",
-        Kind::Gauge,
+        MetricType::Gauge,
         "Records of services and claims that this node holds.",
         held.sharded,
     );
     out.single(
         "hopmesh_registry_sharded_max",
-        Kind::Gauge,
+        MetricType::Gauge,
         "Maximum number of records of services and claims before this node holds a smaller part.",
         held.full_replication_max,
     );
     out.single(
         "hopmesh_registry_shards",
-        Kind::Gauge,
+        MetricType::Gauge,
         "Number of shards into which services and claims are split. This node holds one.",
         held.shards,
     );
     out.single(
         "hopmesh_registry_complete",
-        Kind::Gauge,
+        MetricType::Gauge,
         "1 if this node knows that its part is complete, otherwise 0.",
         u8::from(held.is_complete),
     );
     out.single(
         "hopmesh_services",
-        Kind::Gauge,
+        MetricType::Gauge,
         "Services with a name in the network that this node knows.",
         observed.services,
     );
@@ -300,19 +300,19 @@ fn proxied_services(out: &mut Exposition, observed: &Observed<'_>) {
     let ProxyCounts { proxied_services, connections, counted } = observed.proxied_services;
     out.single(
         "hopmesh_proxied_services",
-        Kind::Gauge,
+        MetricType::Gauge,
         "Services that are proxied to other hosts.",
         proxied_services,
     );
     out.single(
         "hopmesh_proxied_connections",
-        Kind::Gauge,
+        MetricType::Gauge,
         "Open connections of proxied services, including UDP clients.",
         connections,
     );
     let mut family = out.family(
         "hopmesh_proxied_connections_total",
-        Kind::Counter,
+        MetricType::Counter,
         "Connections of proxied services, by outcome: passed, refused because of a limit, or target unreachable.",
     );
     let outcomes =
@@ -321,9 +321,14 @@ fn proxied_services(out: &mut Exposition, observed: &Observed<'_>) {
 }
 
 fn dns(out: &mut Exposition, counted: &Counted) {
-    out.single("hopmesh_dns_queries_total", Kind::Counter, "Queries that were received.", counted.questions);
+    out.single(
+        "hopmesh_dns_queries_total",
+        MetricType::Counter,
+        "Queries that were received.",
+        counted.questions,
+    );
     let mut family =
-        out.family("hopmesh_dns_answers_total", Kind::Counter, "Answers to queries, by outcome.");
+        out.family("hopmesh_dns_answers_total", MetricType::Counter, "Answers to queries, by outcome.");
     let outcomes = [
         ("found", counted.found),
         ("no_data", counted.without_data),
@@ -334,7 +339,7 @@ fn dns(out: &mut Exposition, counted: &Counted) {
     outcomes.into_iter().for_each(|(outcome, count)| family.sample(&[("outcome", outcome)], count));
     let mut family = out.family(
         "hopmesh_dns_forwarded_total",
-        Kind::Counter,
+        MetricType::Counter,
         "Queries for the host's resolvers, by outcome: answered, failed, or refused because of a limit.",
     );
     let outcomes = [
@@ -345,31 +350,31 @@ fn dns(out: &mut Exposition, counted: &Counted) {
     outcomes.into_iter().for_each(|(outcome, count)| family.sample(&[("outcome", outcome)], count));
     out.single(
         "hopmesh_dns_upstream_invalid_total",
-        Kind::Counter,
+        MetricType::Counter,
         "Invalid answers from the host's resolvers.",
         counted.upstream_invalid,
     );
     out.single(
         "hopmesh_dns_truncated_total",
-        Kind::Counter,
+        MetricType::Counter,
         "Answers that did not fit into a datagram.",
         counted.truncated,
     );
     out.single(
         "hopmesh_dns_send_errors_total",
-        Kind::Counter,
+        MetricType::Counter,
         "Answers that could not be sent.",
         counted.send_errors,
     );
     out.single(
         "hopmesh_dns_unauthorized_total",
-        Kind::Counter,
+        MetricType::Counter,
         "Queries and connections from unauthorized sources.",
         counted.strangers,
     );
     out.single(
         "hopmesh_dns_connections_refused_total",
-        Kind::Counter,
+        MetricType::Counter,
         "Connections that were refused because of a limit.",
         counted.connections_refused,
     );

@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
-pub use report::{Outcome, Report, RouterResponse};
+pub use report::{MappingOutcome, Report, RouterResponse};
 
 use super::limits::{CLOSE_WAIT, EVENTS_MAX, LEASE};
 
@@ -76,7 +76,7 @@ impl Params {
 
 /// The router, and our address on its network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Network {
+pub struct GatewayLink {
     /// The gateway of the IPv4 default route.
     pub gateway: Ipv4Addr,
     /// Our address on the gateway's network.
@@ -118,7 +118,7 @@ pub enum Event {
 /// [`PortMapping::close`].
 #[derive(Debug)]
 pub struct PortMapping {
-    network: watch::Sender<Option<Network>>,
+    network: watch::Sender<Option<GatewayLink>>,
     events: mpsc::Receiver<Event>,
     /// Dropping this stops the actor.
     closing: Option<oneshot::Sender<()>>,
@@ -140,7 +140,7 @@ impl PortMapping {
     /// Sets the network. Call this at the start and after each change of addresses or routes, with `None` if there is
     /// no IPv4 default route. If the network looks the same, the actor still checks the mapping, within limits: it may
     /// be a different network.
-    pub fn set_network(&self, network: Option<Network>) {
+    pub fn set_network(&self, network: Option<GatewayLink>) {
         self.network.send_replace(network);
     }
 

@@ -32,7 +32,7 @@ const WRITERS: [(&str, &str); 7] = [
 
 /// How a host resolves names.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Kind {
+pub enum ResolverKind {
     /// systemd-resolved.
     Resolved,
     /// NetworkManager's dnsmasq.
@@ -45,7 +45,7 @@ pub enum Kind {
     Nothing(Obstacle),
 }
 
-impl Kind {
+impl ResolverKind {
     /// Whether the host sends queries for all names to the first server that it knows.
     #[must_use]
     pub fn asks_everything(&self) -> bool {
@@ -102,7 +102,7 @@ impl fmt::Display for Obstacle {
 }
 
 /// Detects how `host` resolves names.
-pub(super) async fn detect(host: &Host) -> Kind {
+pub(super) async fn detect(host: &Host) -> ResolverKind {
     let link = fs::read_link(host.resolv_conf()).ok();
     let leads_to = |place: &str| link.as_ref().is_some_and(|link| link.to_string_lossy().contains(place));
     let servers = host.servers();
@@ -112,28 +112,28 @@ pub(super) async fn detect(host: &Host) -> Kind {
     if to_stub || leads_to(UPLINK_FILE) {
         let answers = if let Some(bus) = &bus { resolved::answers(bus).await } else { false };
         return match answers {
-            true if to_stub || host.has_nss_resolve() => Kind::Resolved,
-            true => Kind::Nothing(Obstacle::ResolvedBypassed),
-            false => Kind::Nothing(Obstacle::ResolvedSilent),
+            true if to_stub || host.has_nss_resolve() => ResolverKind::Resolved,
+            true => ResolverKind::Nothing(Obstacle::ResolvedBypassed),
+            false => ResolverKind::Nothing(Obstacle::ResolvedSilent),
         };
     }
     if let Some(bus) = &bus
         && servers.iter().any(IpAddr::is_loopback)
         && network_manager::has_dnsmasq(bus).await
     {
-        return Kind::NetworkManager;
+        return ResolverKind::NetworkManager;
     }
     let Some(text) = host.resolv_conf_text() else {
-        return Kind::Nothing(link.map_or(Obstacle::Missing, |target| Obstacle::Link { target }));
+        return ResolverKind::Nothing(link.map_or(Obstacle::Missing, |target| Obstacle::Link { target }));
     };
     let writer = writer(&text);
     if host.resolvconf().is_some() && (leads_to(RESOLVCONF) || writer == Some(RESOLVCONF)) {
-        return Kind::Resolvconf;
+        return ResolverKind::Resolvconf;
     }
     match (writer, link) {
-        (Some(by), _) => Kind::Nothing(Obstacle::Managed { by }),
-        (None, Some(target)) => Kind::Nothing(Obstacle::Link { target }),
-        (None, None) => Kind::File,
+        (Some(by), _) => ResolverKind::Nothing(Obstacle::Managed { by }),
+        (None, Some(target)) => ResolverKind::Nothing(Obstacle::Link { target }),
+        (None, None) => ResolverKind::File,
     }
 }
 

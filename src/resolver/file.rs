@@ -16,7 +16,7 @@ use super::error::ResolverError;
 use super::host::Host;
 use super::journal::{self, Lines, Undo};
 use super::limits::{EDITS_MAX, FILE_SIZE_MAX};
-use super::plan::Plan;
+use super::plan::ResolverPlan;
 use super::text::{self, InsertError};
 use crate::store::StateDirectory;
 
@@ -28,11 +28,11 @@ struct Found {
 
 /// The server to add. Loopback is preferred because it refuses queries immediately when our server is not running. With
 /// a mesh address, the C library would have to wait for a timeout.
-pub(super) fn server(plan: &Plan) -> Option<IpAddr> {
+pub(super) fn server(plan: &ResolverPlan) -> Option<IpAddr> {
     plan.loopback_server().or(plan.mesh_server())
 }
 
-pub(super) fn apply(host: &Host, plan: &Plan, state: &StateDirectory) -> Result<(), ResolverError> {
+pub(super) fn apply(host: &Host, plan: &ResolverPlan, state: &StateDirectory) -> Result<(), ResolverError> {
     let path = host.resolv_conf();
     let place = "on this machine";
     let server = server(plan).ok_or(ResolverError::NoServer { resolver: "/etc/resolv.conf", place })?;

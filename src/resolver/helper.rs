@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use super::error::ResolverError;
 use super::host::Host;
 use super::limits::{HELPER_INTERFACES_MAX, HELPER_MESSAGE_LENGTH_MAX, HELPER_WAIT};
-use super::plan::Plan;
+use super::plan::ResolverPlan;
 use super::{Resolver, file, journal, network_manager, resolvconf, restore};
 use crate::io::host::effective_uid;
 use crate::io::tun;
@@ -39,7 +39,7 @@ const DONE: &str = "done";
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Request {
     /// Send us queries for the zones of a plan.
-    Apply(Plan),
+    Apply(ResolverPlan),
     /// Undo all changes for an interface.
     Restore {
         /// Name of the mesh interface.
@@ -166,8 +166,8 @@ mod tests {
 
     const BEFORE: &str = "nameserver 192.0.2.1\n";
 
-    fn plan(interface: &str) -> Plan {
-        Plan {
+    fn plan(interface: &str) -> ResolverPlan {
+        ResolverPlan {
             interface: interface.into(),
             index: 7,
             servers: vec!["127.0.0.77".parse().unwrap()],

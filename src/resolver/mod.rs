@@ -1,7 +1,7 @@
 //! Split DNS on this host: names in the mesh are resolved by our DNS server, all other names by the servers used
 //! before.
 //!
-//! Hosts resolve names in different ways ([`Kind`]). systemd-resolved and NetworkManager's dnsmasq send us only queries
+//! Hosts resolve names in different ways ([`ResolverKind`]). systemd-resolved and NetworkManager's dnsmasq send us only queries
 //! for our zones. On a host that has just a resolv.conf, our server is the first in it and forwards other names to the
 //! ones below. While an exit is in use, we receive all queries. If another program manages the host's DNS, we change
 //! nothing, and `status` explains why.
@@ -41,11 +41,11 @@ mod resolvconf;
 mod resolved;
 mod text;
 
-pub use detect::{Kind, Obstacle};
+pub use detect::{Obstacle, ResolverKind};
 pub use error::ResolverError;
 pub use helper::serve;
 pub use host::Host;
-pub use plan::{Plan, Zone};
+pub use plan::{ResolverPlan, Zone};
 
 use bus::Bus;
 use helper::Request;
@@ -57,8 +57,8 @@ use crate::store::StateDirectory;
 #[derive(Debug)]
 pub struct Resolver {
     host: Host,
-    kind: Kind,
-    applied: Option<Plan>,
+    kind: ResolverKind,
+    applied: Option<ResolverPlan>,
 }
 
 impl Resolver {
@@ -70,16 +70,16 @@ impl Resolver {
 
     /// How the host resolves names.
     #[must_use]
-    pub fn kind(&self) -> &Kind {
+    pub fn kind(&self) -> &ResolverKind {
         &self.kind
     }
 
     /// Makes the host send us queries for the zones of `plan`, replacing an earlier plan. Does nothing if the host's
-    /// DNS is managed by another program ([`Kind::Nothing`]).
+    /// DNS is managed by another program ([`ResolverKind::Nothing`]).
     ///
     /// # Errors
     /// [`ResolverError`]; the host is then as it was before.
-    pub async fn apply(&mut self, plan: &Plan, state: &StateDirectory) -> Result<(), ResolverError> {
+    pub async fn apply(&mut self, plan: &ResolverPlan, state: &StateDirectory) -> Result<(), ResolverError> {
         self.applied = None;
         restore(&self.host, state).await?;
         match self.change(plan, state).await {
@@ -113,10 +113,12 @@ impl Resolver {
     pub fn is_in_effect(&self) -> bool {
         let Some(plan) = &self.applied else { return false };
         match self.kind {
-            Kind::Resolved | Kind::NetworkManager => true,
-            Kind::Resolvconf => plan.mesh_server().is_some_and(|ours| self.host.servers().contains(&ours)),
-            Kind::File => file::server(plan).is_some_and(|ours| self.host.servers().contains(&ours)),
-            Kind::Nothing(_) => false,
+            ResolverKind::Resolved | ResolverKind::NetworkManager => true,
+            ResolverKind::Resolvconf => {
+                plan.mesh_server().is_some_and(|ours| self.host.servers().contains(&ours))
+            }
+            ResolverKind::File => file::server(plan).is_some_and(|ours| self.host.servers().contains(&ours)),
+            ResolverKind::Nothing(_) => false,
         }
     }
 
@@ -130,13 +132,13 @@ impl Resolver {
     #[must_use]
     pub fn describe(&self) -> String {
         let by = match &self.kind {
-            Kind::Nothing(obstacle) => {
+            ResolverKind::Nothing(obstacle) => {
                 return format!("this machine does not resolve names of the mesh: {obstacle}");
             }
-            Kind::Resolved => "systemd-resolved",
-            Kind::NetworkManager => "NetworkManager's dnsmasq",
-            Kind::Resolvconf => "resolvconf, which sends all queries to hopmesh first",
-            Kind::File => "/etc/resolv.conf, which sends all queries to hopmesh first",
+            ResolverKind::Resolved => "systemd-resolved",
+            ResolverKind::NetworkManager => "NetworkManager's dnsmasq",
+            ResolverKind::Resolvconf => "resolvconf, which sends all queries to hopmesh first",
+            ResolverKind::File => "/etc/resolv.conf, which sends all queries to hopmesh first",
         };
         match &self.applied {
             Some(_) if !self.is_in_effect() => {
@@ -153,23 +155,25 @@ impl Resolver {
         }
     }
 
-    async fn change(&self, plan: &Plan, state: &StateDirectory) -> Result<(), ResolverError> {
+    async fn change(&self, plan: &ResolverPlan, state: &StateDirectory) -> Result<(), ResolverError> {
         match self.kind {
-            Kind::NetworkManager | Kind::Resolvconf | Kind::File if helper::is_used(&self.host) => {
+            ResolverKind::NetworkManager | ResolverKind::Resolvconf | ResolverKind::File
+                if helper::is_used(&self.host) =>
+            {
                 let interface = plan.interface.clone();
                 journal::write(state, &Undo::ByHelper { interface })?;
                 helper::ask(&self.host, Request::Apply(plan.clone())).await
             }
-            Kind::Resolved => resolved::apply(&Bus::connect(&self.host).await?, plan).await,
-            Kind::NetworkManager => network_manager::apply(&self.host, plan, state).await,
-            Kind::Resolvconf => resolvconf::apply(&self.host, plan, state).await,
-            Kind::File => file::apply(&self.host, plan, state),
-            Kind::Nothing(_) => Ok(()),
+            ResolverKind::Resolved => resolved::apply(&Bus::connect(&self.host).await?, plan).await,
+            ResolverKind::NetworkManager => network_manager::apply(&self.host, plan, state).await,
+            ResolverKind::Resolvconf => resolvconf::apply(&self.host, plan, state).await,
+            ResolverKind::File => file::apply(&self.host, plan, state),
+            ResolverKind::Nothing(_) => Ok(()),
         }
     }
 
-    async fn take_back(&self, plan: &Plan, state: &StateDirectory) -> Result<(), ResolverError> {
-        if self.kind == Kind::Resolved {
+    async fn take_back(&self, plan: &ResolverPlan, state: &StateDirectory) -> Result<(), ResolverError> {
+        if self.kind == ResolverKind::Resolved {
             resolved::revert(&Bus::connect(&self.host).await?, plan).await?;
         }
         restore(&self.host, state).await.map(drop)

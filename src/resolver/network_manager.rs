@@ -15,7 +15,7 @@ use super::error::ResolverError;
 use super::file::remove_if_there;
 use super::host::Host;
 use super::journal::{self, Undo};
-use super::plan::Plan;
+use super::plan::ResolverPlan;
 use crate::store::StateDirectory;
 
 const MANAGER: Object = Object {
@@ -43,7 +43,11 @@ pub(super) async fn has_dnsmasq(bus: &Bus) -> bool {
     mode.is_ok_and(|mode| String::try_from(mode).is_ok_and(|mode| mode == "dnsmasq"))
 }
 
-pub(super) async fn apply(host: &Host, plan: &Plan, state: &StateDirectory) -> Result<(), ResolverError> {
+pub(super) async fn apply(
+    host: &Host,
+    plan: &ResolverPlan,
+    state: &StateDirectory,
+) -> Result<(), ResolverError> {
     journal::write(state, &Undo::Dnsmasq { interface: plan.interface.clone() })?;
     let path = path(host, &plan.interface);
     write(&path, &settings(plan)).map_err(|source| ResolverError::File { path, source })?;
@@ -69,7 +73,7 @@ async fn reload(bus: &Bus) -> Result<(), ResolverError> {
     bus.call(MANAGER, "Reload", &(RELOAD_DNS_FULL,)).await.map(drop)
 }
 
-fn settings(plan: &Plan) -> String {
+fn settings(plan: &ResolverPlan) -> String {
     let mut text =
         format!("# Names of the mesh on {}, written by hopmesh; removed when it stops.\n", plan.interface);
     for zone in &plan.zones {
@@ -119,14 +123,14 @@ mod tests {
 
     #[test]
     fn dnsmasq_is_told_the_zones_and_no_default() {
-        let plan = Plan {
+        let plan = ResolverPlan {
             interface: "hm0".into(),
             index: 7,
             servers: vec!["127.0.0.77".parse().unwrap(), "fd77::1".parse().unwrap()],
             zones: vec![Zone::new("home.internal").unwrap(), Zone::new("77.10.in-addr.arpa").unwrap()],
             is_everything: false,
         };
-        let all = settings(&Plan { is_everything: true, ..plan.clone() });
+        let all = settings(&ResolverPlan { is_everything: true, ..plan.clone() });
         assert!(all.ends_with("/\nserver=127.0.0.77\nserver=fd77::1\n"), "{all}");
         let settings = settings(&plan);
         let lines: Vec<&str> = settings.lines().skip(1).collect();

@@ -17,7 +17,7 @@ const NIBBLE: u8 = 4;
 
 /// The settings to apply to the host's resolver.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Plan {
+pub struct ResolverPlan {
     /// The mesh interface.
     pub interface: String,
     /// Index of the interface.
@@ -85,7 +85,7 @@ impl fmt::Display for Zone {
     }
 }
 
-impl Plan {
+impl ResolverPlan {
     /// The first loopback address. Queries to it fail immediately when our server is not running.
     pub(super) fn loopback_server(&self) -> Option<IpAddr> {
         self.servers.iter().copied().find(IpAddr::is_loopback)

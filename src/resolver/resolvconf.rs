@@ -15,14 +15,18 @@ use super::error::ResolverError;
 use super::host::Host;
 use super::journal::{self, Undo};
 use super::limits::{PROGRAM_WAIT, WORDS_LENGTH_MAX};
-use super::plan::Plan;
+use super::plan::ResolverPlan;
 use crate::io::program::first_words;
 use crate::store::StateDirectory;
 
 /// Prefix of our records' names.
 const RECORD: &str = "vpn.";
 
-pub(super) async fn apply(host: &Host, plan: &Plan, state: &StateDirectory) -> Result<(), ResolverError> {
+pub(super) async fn apply(
+    host: &Host,
+    plan: &ResolverPlan,
+    state: &StateDirectory,
+) -> Result<(), ResolverError> {
     let place = "in the mesh";
     let server = plan.mesh_server().ok_or(ResolverError::NoServer { resolver: "resolvconf", place })?;
     let Some(program) = host.resolvconf() else { return Ok(()) };

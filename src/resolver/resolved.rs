@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use super::bus::{Bus, Object, is_unknown_method};
 use super::error::ResolverError;
-use super::plan::{Plan, Zone};
+use super::plan::{ResolverPlan, Zone};
 
 const SERVICE: &str = "org.freedesktop.resolve1";
 const UNIT: &str = "systemd-resolved";
@@ -35,7 +35,7 @@ pub(super) async fn answers(bus: &Bus) -> bool {
     bus.call(PEER, "Ping", &()).await.is_ok()
 }
 
-pub(super) async fn apply(bus: &Bus, plan: &Plan) -> Result<(), ResolverError> {
+pub(super) async fn apply(bus: &Bus, plan: &ResolverPlan) -> Result<(), ResolverError> {
     let index = index(plan);
     // Set the zones before the servers: systemd-resolved would send every query to a link that has servers but no
     // zones. The root zone takes precedence over other links that are used by default only because no link has it.
@@ -55,7 +55,7 @@ pub(super) async fn apply(bus: &Bus, plan: &Plan) -> Result<(), ResolverError> {
     Ok(())
 }
 
-pub(super) async fn revert(bus: &Bus, plan: &Plan) -> Result<(), ResolverError> {
+pub(super) async fn revert(bus: &Bus, plan: &ResolverPlan) -> Result<(), ResolverError> {
     match bus.call(MANAGER, "RevertLink", &(index(plan),)).await {
         Err(error) if !is_no_such_link(&error) => Err(error),
         Ok(_) | Err(_) => Ok(()),
@@ -77,7 +77,7 @@ fn is_no_such_link(error: &ResolverError) -> bool {
     name.as_str() == NO_SUCH_LINK
 }
 
-fn index(plan: &Plan) -> i32 {
+fn index(plan: &ResolverPlan) -> i32 {
     i32::try_from(plan.index).expect("the kernel's indices are positive 32-bit numbers")
 }
 

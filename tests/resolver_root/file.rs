@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use hopmesh::resolver::{Host, Kind, Resolver, restore};
+use hopmesh::resolver::{Host, Resolver, ResolverKind, restore};
 use hopmesh::store::StateDirectory;
 
 use crate::machine::{OURS, OURS_ON_LOOPBACK, THEIRS, alone, look_up, plan, put_resolv_conf};
@@ -18,7 +18,7 @@ fn the_c_library_goes_on_where_ours_refuses_or_is_gone() {
         let ours = Server::ours(OURS_ON_LOOPBACK);
         let host = Host::default();
         let mut resolver = Resolver::detect(host.clone()).await;
-        assert_eq!(*resolver.kind(), Kind::File);
+        assert_eq!(*resolver.kind(), ResolverKind::File);
         let state = StateDirectory::open("/run/state".as_ref()).unwrap();
         resolver.apply(&plan(7, &[OURS, OURS_ON_LOOPBACK]), &state).await.unwrap();
 

@@ -6,7 +6,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Command, ExitStatus};
 
-use hopmesh::resolver::{Host, Kind, Resolver, restore};
+use hopmesh::resolver::{Host, Resolver, ResolverKind, restore};
 use hopmesh::store::StateDirectory;
 
 use crate::machine::{OURS, OURS_ON_LOOPBACK, THEIRS, alone, plan};
@@ -40,7 +40,7 @@ fn come_and_go(root: &Path) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let (mut resolver, state) = (Resolver::detect(host(root)).await, state(root));
-        assert!(!matches!(resolver.kind(), Kind::Nothing(_)), "{}", resolver.describe());
+        assert!(!matches!(resolver.kind(), ResolverKind::Nothing(_)), "{}", resolver.describe());
         resolver.apply(&plan(7, &[OURS, OURS_ON_LOOPBACK]), &state).await.unwrap();
         resolver.revert(&state).await.unwrap();
     });

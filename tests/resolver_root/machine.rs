@@ -7,7 +7,7 @@ use std::thread;
 
 use hopmesh::io::netlink::Netlink;
 use hopmesh::io::tun::{Queues, Tun};
-use hopmesh::resolver::{Plan, Zone};
+use hopmesh::resolver::{ResolverPlan, Zone};
 use rustix::mount::{
     MountFlags, MountPropagationFlags, mount, mount_bind_recursive, mount_change, mount_remount,
 };
@@ -137,9 +137,9 @@ pub(crate) async fn join_mesh(netlink: &Netlink) -> Tun {
 }
 
 /// The resolver settings that the host should use for the mesh.
-pub(crate) fn plan(index: u32, servers: &[&str]) -> Plan {
+pub(crate) fn plan(index: u32, servers: &[&str]) -> ResolverPlan {
     let mut zones = vec![Zone::new("home.internal").unwrap()];
     zones.extend(Zone::reverse("10.77.0.0/16".parse().unwrap()));
     let servers = servers.iter().map(|server| server.parse().unwrap()).collect();
-    Plan { interface: INTERFACE.into(), index, servers, zones, is_everything: false }
+    ResolverPlan { interface: INTERFACE.into(), index, servers, zones, is_everything: false }
 }

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Instant;
 
-use hopmesh::resolver::{Host, Kind, Plan, Resolver, restore};
+use hopmesh::resolver::{Host, Resolver, ResolverKind, ResolverPlan, restore};
 use hopmesh::store::StateDirectory;
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -71,7 +71,7 @@ fn dnsmasq_asks_us_for_names_of_the_mesh_and_nobody_else() {
         let host = Host::default();
         let state = StateDirectory::open("/run/state".as_ref()).unwrap();
         let mut resolver = Resolver::detect(host.clone()).await;
-        assert_eq!(*resolver.kind(), Kind::NetworkManager);
+        assert_eq!(*resolver.kind(), ResolverKind::NetworkManager);
         resolver.apply(&plan(tun.index(), &[OURS]), &state).await.unwrap();
         await_answer("a.home.internal", OUR_ANSWER);
         theirs.asked();
@@ -101,7 +101,7 @@ fn dnsmasq_asks_us_for_all_names_while_there_is_an_exit() {
         drop(theirs);
         let state = StateDirectory::open("/run/state".as_ref()).unwrap();
         let mut resolver = Resolver::detect(Host::default()).await;
-        let all = Plan { is_everything: true, ..plan(tun.index(), &[OURS]) };
+        let all = ResolverPlan { is_everything: true, ..plan(tun.index(), &[OURS]) };
         resolver.apply(&all, &state).await.unwrap();
         await_answer("www.example.org", OUR_ANSWER);
         await_answer("a.home.internal", OUR_ANSWER);
@@ -117,7 +117,7 @@ fn without_dnsmasq_network_manager_is_left_alone() {
         let _daemons = start_network_manager("default").await;
         await_answer("www.example.org", THEIR_ANSWER);
         let resolver = Resolver::detect(Host::default()).await;
-        assert!(matches!(resolver.kind(), Kind::Nothing(_)), "{:?}", resolver.kind());
+        assert!(matches!(resolver.kind(), ResolverKind::Nothing(_)), "{:?}", resolver.kind());
         assert!(resolver.describe().contains("dns=dnsmasq"), "{}", resolver.describe());
     });
 }

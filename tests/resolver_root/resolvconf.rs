@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-use hopmesh::resolver::{Host, Kind, Resolver, ResolverError, restore};
+use hopmesh::resolver::{Host, Resolver, ResolverError, ResolverKind, restore};
 use hopmesh::store::StateDirectory;
 
 use crate::machine::{
@@ -48,7 +48,7 @@ async fn ours_goes_first_and_goes() {
     let host = Host::default();
     let state = StateDirectory::open("/run/state".as_ref()).unwrap();
     let mut resolver = Resolver::detect(host.clone()).await;
-    assert_eq!(*resolver.kind(), Kind::Resolvconf);
+    assert_eq!(*resolver.kind(), ResolverKind::Resolvconf);
     let both = plan(7, &[OURS_ON_LOOPBACK, OURS]);
     resolver.apply(&both, &state).await.unwrap();
     assert_eq!(servers(), [OURS, THEIRS]);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use hopmesh::dns::{Dns, Domain};
 use hopmesh::io::netlink::Netlink;
-use hopmesh::resolver::{Host, Kind, Obstacle, Plan, Resolver, restore};
+use hopmesh::resolver::{Host, Obstacle, Resolver, ResolverKind, ResolverPlan, restore};
 use hopmesh::store::StateDirectory;
 
 use crate::bus::{Daemon, start_bus, start_resolved};
@@ -34,7 +34,7 @@ async fn start() -> (Daemon, Daemon, Server) {
 
 async fn detect() -> Resolver {
     let resolver = Resolver::detect(Host::default()).await;
-    assert_eq!(*resolver.kind(), Kind::Resolved);
+    assert_eq!(*resolver.kind(), ResolverKind::Resolved);
     resolver
 }
 
@@ -96,7 +96,7 @@ fn all_names_are_asked_of_us_while_there_is_an_exit() {
         let (mut resolver, state) = (detect().await, state());
         let ours = Server::of_all_names(OURS);
         let usual = plan(tun.index(), &[OURS]);
-        resolver.apply(&Plan { is_everything: true, ..usual.clone() }, &state).await.unwrap();
+        resolver.apply(&ResolverPlan { is_everything: true, ..usual.clone() }, &state).await.unwrap();
         assert!(
             resolver.describe().contains("all names are resolved by the exit"),
             "{}",
@@ -232,12 +232,12 @@ fn a_resolver_that_programs_pass_by_is_named() {
         let (_bus, resolved, _theirs) = start().await;
         link_resolv_conf("../run/systemd/resolve/resolv.conf");
         let resolver = Resolver::detect(Host::default()).await;
-        assert_eq!(*resolver.kind(), Kind::Nothing(Obstacle::ResolvedBypassed));
+        assert_eq!(*resolver.kind(), ResolverKind::Nothing(Obstacle::ResolvedBypassed));
         assert!(resolver.describe().contains("ln -sf"), "{}", resolver.describe());
         std::fs::write("/etc/nsswitch.conf", "hosts: files resolve [!UNAVAIL=return] dns\n").unwrap();
         let _ = detect().await;
         drop(resolved);
         let resolver = Resolver::detect(Host::default()).await;
-        assert_eq!(*resolver.kind(), Kind::Nothing(Obstacle::ResolvedSilent));
+        assert_eq!(*resolver.kind(), ResolverKind::Nothing(Obstacle::ResolvedSilent));
     });
 }

@@ -99,14 +99,14 @@ pub enum Answer {
     Refused {
         /// The reason.
         #[n(0)]
-        refusal: Refusal,
+        refusal: EnrolmentRefusal,
     },
 }
 
 /// Why an enrolment is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode, thiserror::Error)]
 #[cbor(index_only)]
-pub enum Refusal {
+pub enum EnrolmentRefusal {
     /// Another machine has already used the invite.
     #[n(0)]
     #[error(
@@ -162,7 +162,7 @@ mod tests {
                 candidates: vec![Candidate::new("192.0.2.1:5".parse().unwrap()).unwrap()],
             }],
         };
-        for answer in [accepted, Answer::Refused { refusal: Refusal::NameTaken }] {
+        for answer in [accepted, Answer::Refused { refusal: EnrolmentRefusal::NameTaken }] {
             assert_eq!(cbor::decode(&cbor::encode(&answer)), Ok(answer));
         }
     }

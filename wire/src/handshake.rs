@@ -114,14 +114,14 @@ pub enum ResponsePayload {
     Refused {
         /// The reason.
         #[n(0)]
-        refusal: Refusal,
+        refusal: HandshakeRefusal,
         /// The responder's clock, seconds since 1970.
         #[n(1)]
         unix_s: u64,
         /// The revisions that the responder supports, so that people see which node needs an upgrade.
         #[n(2)]
         revisions: Revisions,
-        /// With [`Refusal::Stale`]: the timestamp that the initiator must exceed.
+        /// With [`HandshakeRefusal::Stale`]: the timestamp that the initiator must exceed.
         #[n(3)]
         latest: Option<u64>,
     },
@@ -146,7 +146,7 @@ impl ResponsePayload {
 /// Why a responder rejects a session with a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
-pub enum Refusal {
+pub enum HandshakeRefusal {
     /// The initiator, or the admin that signed its credential, was revoked.
     #[n(0)]
     Revoked,
@@ -198,8 +198,18 @@ mod tests {
         vec![
             accepted(Suite::Aes256Gcm, observed, 7),
             accepted(Suite::ChaCha20Poly1305, None, 0),
-            ResponsePayload::Refused { refusal: Refusal::Revision, unix_s: 9, revisions, latest: None },
-            ResponsePayload::Refused { refusal: Refusal::Stale, unix_s: 9, revisions, latest: Some(1 << 42) },
+            ResponsePayload::Refused {
+                refusal: HandshakeRefusal::Revision,
+                unix_s: 9,
+                revisions,
+                latest: None,
+            },
+            ResponsePayload::Refused {
+                refusal: HandshakeRefusal::Stale,
+                unix_s: 9,
+                revisions,
+                latest: Some(1 << 42),
+            },
         ]
     }
 

@@ -417,15 +417,21 @@ fn example_payloads() -> Vec<(&'static str, Vec<u8>)> {
             candidates: vec![candidate("192.0.2.1:5")],
         }],
     };
-    let no = enrolment::Answer::Refused { refusal: enrolment::Refusal::NameTaken };
+    let no = enrolment::Answer::Refused { refusal: enrolment::EnrolmentRefusal::NameTaken };
     vec![
         ("initiation payload", cbor::encode(&initiation)),
         ("response payload, observed", cbor::encode(&accepted(Some(candidate("[2001:db8::1]:5"))))),
         ("response payload, not observed", cbor::encode(&accepted(None))),
         ("initiation payload of a later revision", later),
-        ("response payload, refused", cbor::encode(&refused(handshake::Refusal::Expired, None))),
-        ("response payload, no revision", cbor::encode(&refused(handshake::Refusal::Revision, None))),
-        ("response payload, stale", cbor::encode(&refused(handshake::Refusal::Stale, Some(1 << 42)))),
+        ("response payload, refused", cbor::encode(&refused(handshake::HandshakeRefusal::Expired, None))),
+        (
+            "response payload, no revision",
+            cbor::encode(&refused(handshake::HandshakeRefusal::Revision, None)),
+        ),
+        (
+            "response payload, stale",
+            cbor::encode(&refused(handshake::HandshakeRefusal::Stale, Some(1 << 42))),
+        ),
         ("enrolment request", cbor::encode(&request)),
         ("enrolment answer, accepted", cbor::encode(&answer)),
         ("enrolment answer, refused", cbor::encode(&no)),

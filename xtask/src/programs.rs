@@ -92,7 +92,7 @@ pub(crate) struct Lane<'a> {
 
 impl Program {
     /// Runs the program and prints its output at the end, so that the output of parallel programs is not mixed.
-    fn run(&self, lane: &Lane<'_>, hopmesh: &Path) -> Outcome {
+    fn run(&self, lane: &Lane<'_>, hopmesh: &Path) -> ProgramResult {
         let mut line: Vec<&OsStr> = vec![];
         if lane.is_patient {
             line.extend(["nice", "-n", "19"].map(OsStr::new));
@@ -123,10 +123,10 @@ impl Program {
 }
 
 /// The results that a program printed and whether it succeeded, or why it did not start.
-pub(crate) type Outcome = Result<(TestCounts, bool), Failure>;
+pub(crate) type ProgramResult = Result<(TestCounts, bool), Failure>;
 
 /// Runs the programs of all lanes in parallel, and returns their results.
-pub(crate) fn run_all(lanes: &[Lane<'_>], hopmesh: &Path) -> Vec<(String, Outcome)> {
+pub(crate) fn run_all(lanes: &[Lane<'_>], hopmesh: &Path) -> Vec<(String, ProgramResult)> {
     let outcomes = Mutex::new(vec![]);
     std::thread::scope(|scope| {
         for lane in lanes {

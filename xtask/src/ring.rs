@@ -32,7 +32,7 @@ const LONG_SEEDS: &str = "3000";
 
 /// The results of all steps so far.
 #[derive(Default)]
-struct Outcome {
+struct RingResults {
     tally: TestCounts,
     /// The failed commands and programs.
     failed: Vec<String>,
@@ -51,7 +51,7 @@ pub(crate) fn run_rings(names: &[String]) -> Result<(), Failure> {
         )));
     }
     let wanted = |ring: &str| names.is_empty() || names.iter().any(|name| name == ring);
-    let mut outcome = Outcome::default();
+    let mut outcome = RingResults::default();
     if names.iter().any(|name| name == QUICK) {
         outcome.check(&mut cargo(["check", "--locked", "--workspace", "--all-targets"]));
         quick::tests()?.iter_mut().for_each(|test| outcome.count_any(test));
@@ -82,7 +82,7 @@ pub(crate) fn run_rings(names: &[String]) -> Result<(), Failure> {
     outcome.report()
 }
 
-fn lint(outcome: &mut Outcome) {
+fn lint(outcome: &mut RingResults) {
     outcome.check(&mut cargo(["fmt", "--all", "--check"]));
     outcome.check(&mut cargo([
         "clippy",
@@ -111,7 +111,7 @@ fn run_programs(
     built: &Built,
     is_wanted: impl Fn(&Program) -> bool,
     privilege: Option<Privilege>,
-    outcome: &mut Outcome,
+    outcome: &mut RingResults,
 ) {
     let wanted: Vec<&Program> = built.programs.iter().filter(|program| is_wanted(program)).collect();
     let (netns, computing): (Vec<_>, Vec<_>) =
@@ -144,7 +144,7 @@ fn run_programs(
     }
 }
 
-impl Outcome {
+impl RingResults {
     /// Runs a step that succeeds or fails as a whole.
     fn check(&mut self, command: &mut Command) {
         let began = begin(command);

@@ -408,8 +408,8 @@ fn handshakes(observed: Option<Candidate>) -> Vec<Seed> {
         ("handshake", "initiation", cbor::encode(&initiation)),
         ("handshake", "initiation-later", later),
         ("handshake", "accepted", cbor::encode(&accepted)),
-        ("handshake", "refused", cbor::encode(&refused(handshake::Refusal::Revision, None))),
-        ("handshake", "stale", cbor::encode(&refused(handshake::Refusal::Stale, Some(1 << 42)))),
+        ("handshake", "refused", cbor::encode(&refused(handshake::HandshakeRefusal::Revision, None))),
+        ("handshake", "stale", cbor::encode(&refused(handshake::HandshakeRefusal::Stale, Some(1 << 42)))),
     ]
 }
 
@@ -431,7 +431,7 @@ fn enrolments() -> Vec<Seed> {
             candidates: candidates(),
         }],
     };
-    let refused = enrolment::Answer::Refused { refusal: enrolment::Refusal::NameTaken };
+    let refused = enrolment::Answer::Refused { refusal: enrolment::EnrolmentRefusal::NameTaken };
     vec![
         ("enrolment", "request", cbor::encode(&request)),
         ("enrolment", "accepted", cbor::encode(&accepted)),

@@ -12,11 +12,11 @@ pub(super) struct Challenge {
     pub(super) since: Instant,
     /// When both paths were last probed.
     pub(super) probed: Instant,
-    pub(super) outcome: Outcome,
+    pub(super) outcome: ChallengeOutcome,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum ChallengeOutcome {
     /// Neither path has answered.
     Open,
     /// The challenger has answered, with this round trip.
@@ -39,7 +39,7 @@ impl Paths {
             return;
         }
         if let Some(challenge) = &mut self.challenge
-            && (challenge.remote, challenge.outcome) == (remote, Outcome::Open)
+            && (challenge.remote, challenge.outcome) == (remote, ChallengeOutcome::Open)
             && now < challenge.since + CHALLENGE_INTERVAL
         {
             if now >= challenge.probed + CHALLENGE_RETRY {
@@ -54,7 +54,7 @@ impl Paths {
             return;
         }
         self.challengers.push((remote, now));
-        self.challenge = Some(Challenge { remote, since: now, probed: now, outcome: Outcome::Open });
+        self.challenge = Some(Challenge { remote, since: now, probed: now, outcome: ChallengeOutcome::Open });
         self.queue.extend(self.primary().into_iter().chain([remote]));
     }
 
@@ -78,23 +78,23 @@ impl Paths {
         now: Instant,
     ) {
         let Some(challenge) =
-            self.challenge.as_mut().filter(|challenge| challenge.outcome != Outcome::Withstood)
+            self.challenge.as_mut().filter(|challenge| challenge.outcome != ChallengeOutcome::Withstood)
         else {
             return;
         };
         if is_primary {
-            challenge.outcome = Outcome::Withstood;
+            challenge.outcome = ChallengeOutcome::Withstood;
             let challenger = challenge.remote;
             self.note_withstood(challenger, now);
         } else if challenge.remote == remote {
-            challenge.outcome = Outcome::Answered(round_trip);
+            challenge.outcome = ChallengeOutcome::Answered(round_trip);
         }
     }
 
     /// Ends a challenge that the challenger has won, and returns the new primary path.
     pub(super) fn judge_challenge(&mut self, now: Instant) -> Option<Remote> {
         let challenge = self.challenge?;
-        let Outcome::Answered(round_trip) = challenge.outcome else { return None };
+        let ChallengeOutcome::Answered(round_trip) = challenge.outcome else { return None };
         if now < self.challenge_end(&challenge) || self.primary() == Some(challenge.remote) {
             return None;
         }
@@ -110,7 +110,8 @@ impl Paths {
     /// The given deadline, or the end of a challenge if that is earlier.
     pub(super) fn before_challenge_ends(&self, next: Instant, reason: WaitReason) -> (Instant, WaitReason) {
         let is_open = |challenge: &Challenge| {
-            matches!(challenge.outcome, Outcome::Answered(_)) && self.primary() != Some(challenge.remote)
+            matches!(challenge.outcome, ChallengeOutcome::Answered(_))
+                && self.primary() != Some(challenge.remote)
         };
         match self.challenge.filter(is_open).map(|challenge| self.challenge_end(&challenge)) {
             Some(end) if end < next => (end, WaitReason::Challenge),

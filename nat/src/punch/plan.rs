@@ -16,7 +16,7 @@ use wire::Ports;
 
 /// The sockets and probes of one attempt.
 #[derive(Debug)]
-pub(crate) struct Plan {
+pub(crate) struct PunchPlan {
     /// Number of sockets in addition to the main ones.
     pub(crate) sockets: u16,
     pub(crate) sequences: Vec<ProbeSequence>,
@@ -24,7 +24,7 @@ pub(crate) struct Plan {
     pub(crate) lasts: Duration,
 }
 
-impl Plan {
+impl PunchPlan {
     pub(crate) fn new(params: &PunchParams) -> Self {
         let mut plan = Self { sockets: 0, sequences: Vec::new(), lasts: rounds_last() };
         let Some(aim) = params.theirs.aim() else { return plan };

@@ -17,7 +17,7 @@ use super::header::{RST, SYN, URG};
 use super::outbound::{complete, leave_checksum_out};
 use super::segmenter::Segmenter;
 use crate::drops::DropReason;
-use crate::session::Kind;
+use crate::session::PlaintextKind;
 use nat::Mtu;
 use wire::datagram::WHOLE_LENGTH_MIN;
 use wire::offload::Offload;
@@ -27,7 +27,7 @@ use wire::transport::{Transport, TransportKind};
 /// The form in which a packet is sent.
 pub(super) enum Form {
     /// Unchanged.
-    Whole(Kind),
+    Whole(PlaintextKind),
     /// As TCP or UDP segments.
     Segments(Segmenter),
     /// As IPv4 fragments.

@@ -3,7 +3,7 @@
 use super::Outbound;
 use super::fit::{Form, fit};
 use crate::drops::DropReason;
-use crate::session::Kind;
+use crate::session::PlaintextKind;
 use nat::Mtu;
 use wire::mss::{clamp_mss, is_syn};
 use wire::offload::Offload;
@@ -28,7 +28,7 @@ pub fn for_guest(offload: Offload, packet: &mut [u8], mut each: impl FnMut(&[u8]
     }
     match fit(offload, parsed, packet, MTU)? {
         Form::Whole(kind) => {
-            if kind == Kind::ChecksumOffloaded {
+            if kind == PlaintextKind::ChecksumOffloaded {
                 sum(packet);
             }
             each(packet);

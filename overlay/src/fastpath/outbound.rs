@@ -5,7 +5,7 @@ use super::segment_batch::{Destination, SegmentBatch, SegmentBatches};
 use super::segmenter::Segmenter;
 use super::{GUEST_MTU, Outbound};
 use crate::drops::DropReason;
-use crate::session::{Kind, Session};
+use crate::session::{PlaintextKind, Session};
 use crate::tables::{PeerRow, PeerShared, Port, Tables};
 use nat::{Mtu, Remote};
 use std::net::IpAddr;
@@ -73,12 +73,12 @@ pub fn outbound(
         Form::Segments(split) => {
             let write = |number, into: &mut [u8]| split.write(number, packet, into);
             let length = |number| split.length(number);
-            seal_pieces(&way, Kind::ChecksumOffloaded, split.count(), length, write, batches, send)
+            seal_pieces(&way, PlaintextKind::ChecksumOffloaded, split.count(), length, write, batches, send)
         }
         Form::Fragments(fragments) => {
             let write = |number, into: &mut [u8]| fragments.write(number, packet, into);
             let length = |number| fragments.length(number);
-            seal_pieces(&way, Kind::Data, fragments.count(), length, write, batches, send)
+            seal_pieces(&way, PlaintextKind::Data, fragments.count(), length, write, batches, send)
         }
     };
     match outcome {
@@ -148,7 +148,7 @@ fn way(tables: &Tables, from: Port, destination: IpAddr) -> Result<Way<'_>, Outb
 /// number of packets.
 fn seal_pieces(
     way: &Way<'_>,
-    kind: Kind,
+    kind: PlaintextKind,
     count: usize,
     length: impl Fn(usize) -> usize,
     write: impl Fn(usize, &mut [u8]),
@@ -174,7 +174,7 @@ fn seal_pieces(
 #[cold]
 fn seal_halves(
     way: &Way<'_>,
-    kind: Kind,
+    kind: PlaintextKind,
     counter: u64,
     length: usize,
     write: impl FnOnce(&mut [u8]),
@@ -184,7 +184,7 @@ fn seal_halves(
     let mut room = [0; 2 * WHOLE_LENGTH_MIN];
     let piece = &mut room[..length];
     write(piece);
-    if kind == Kind::ChecksumOffloaded
+    if kind == PlaintextKind::ChecksumOffloaded
         && let Ok(parsed) = Packet::parse(piece)
         && let Some(transport) = Transport::of(&parsed, piece)
     {
@@ -193,7 +193,7 @@ fn seal_halves(
     let (first, last) = piece.split_at(length.div_ceil(2));
     for (counter, half, bytes) in [(counter, Fragment::First, first), (counter + 1, Fragment::Second, last)] {
         let write = |into: &mut [u8]| into.copy_from_slice(bytes);
-        seal_slot(way, Kind::Fragment(half), counter, bytes.len(), write, batches, send)?;
+        seal_slot(way, PlaintextKind::Fragment(half), counter, bytes.len(), write, batches, send)?;
     }
     Ok(())
 }
@@ -202,7 +202,7 @@ fn seal_halves(
 #[inline]
 fn seal_slot(
     way: &Way<'_>,
-    kind: Kind,
+    kind: PlaintextKind,
     counter: u64,
     length: usize,
     write: impl FnOnce(&mut [u8]),
@@ -218,19 +218,23 @@ fn seal_slot(
 
 /// This cannot fail with a counter that was taken and a slot that has room for header and tag. If it ever does, the
 /// slot contains an invalid datagram, which the receiver drops.
-fn seal(session: &Session, counter: u64, kind: Kind, slot: &mut [u8]) -> Result<(), Outbound> {
+fn seal(session: &Session, counter: u64, kind: PlaintextKind, slot: &mut [u8]) -> Result<(), Outbound> {
     session.seal_under(counter, kind, slot).map_err(|_| Outbound::Drop(DropReason::NoSession))
 }
 
 /// Leaves out a TCP or UDP checksum that has not been computed yet, and computes any other. `None` if the checksum lies
 /// outside the packet.
-pub(super) fn leave_checksum_out(offload: Offload, parsed: &Packet, packet: &mut [u8]) -> Option<Kind> {
-    let Some(partial) = offload.checksum else { return Some(Kind::Data) };
+pub(super) fn leave_checksum_out(
+    offload: Offload,
+    parsed: &Packet,
+    packet: &mut [u8],
+) -> Option<PlaintextKind> {
+    let Some(partial) = offload.checksum else { return Some(PlaintextKind::Data) };
     let is_known = |transport: Transport| transport.partial_checksum() == partial;
     if Transport::of(parsed, packet).is_some_and(is_known) {
-        return Some(Kind::ChecksumOffloaded);
+        return Some(PlaintextKind::ChecksumOffloaded);
     }
-    complete_partial(partial, packet).map(|()| Kind::Data)
+    complete_partial(partial, packet).map(|()| PlaintextKind::Data)
 }
 
 /// Computes the missing checksum of a whole packet, for a TUN without checksum offload. Does nothing if the checksum

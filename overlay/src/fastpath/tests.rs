@@ -3,7 +3,7 @@ mod mtu;
 
 use super::*;
 use crate::node::tests::lab::{Flight, Lab, packet};
-use crate::session::Kind;
+use crate::session::PlaintextKind;
 use crate::state::StateFile;
 use crate::tables::Tables;
 use std::net::IpAddr;
@@ -58,7 +58,7 @@ impl Pair {
     }
 
     /// Encrypts arbitrary bytes with `a`'s session to `b`, to simulate a malicious `a`.
-    fn sealed(&self, kind: Kind, plaintext: &[u8]) -> Vec<u8> {
+    fn sealed(&self, kind: PlaintextKind, plaintext: &[u8]) -> Vec<u8> {
         let mut buffer = buffer(plaintext);
         self.lab.session(0, 1).unwrap().seal(kind, &mut buffer).unwrap();
         buffer
@@ -73,7 +73,7 @@ impl Pair {
     }
 
     fn forged_packet(&self, source: IpAddr, destination: IpAddr) -> Inbound {
-        self.inbound(&self.sealed(Kind::Data, &packet(source, destination, b"x")))
+        self.inbound(&self.sealed(PlaintextKind::Data, &packet(source, destination, b"x")))
     }
 
     /// The first datagram of a kind that was sent to a machine.
@@ -166,7 +166,7 @@ fn buffers_of_any_length_are_survived() {
         let outcome = pair.outbound(&whole[..length]).0;
         assert_eq!(outcome, Outbound::Drop(DropReason::MalformedPacket), "{length}");
     }
-    let datagram = pair.sealed(Kind::Data, &whole);
+    let datagram = pair.sealed(PlaintextKind::Data, &whole);
     for length in 0..datagram.len() {
         assert!(matches!(pair.inbound(&datagram[..length]), Inbound::Drop(_)), "{length}");
     }
@@ -218,7 +218,7 @@ fn sealed_garbage_is_no_packet() {
     let pair = Pair::new();
     let good = packet(pair.a[0], pair.b[0], b"x");
     for plaintext in [&b""[..], b"\x45", b"hello, this is no packet", &good[..good.len() - 1]] {
-        let outcome = pair.inbound(&pair.sealed(Kind::Data, plaintext));
+        let outcome = pair.inbound(&pair.sealed(PlaintextKind::Data, plaintext));
         assert_eq!(outcome, Inbound::Drop(DropReason::MalformedPacket));
     }
 }
@@ -226,7 +226,7 @@ fn sealed_garbage_is_no_packet() {
 #[test]
 fn forged_replayed_and_homeless_datagrams_are_told_apart() {
     let pair = Pair::new();
-    let good = pair.sealed(Kind::Data, &packet(pair.a[0], pair.b[0], b"x"));
+    let good = pair.sealed(PlaintextKind::Data, &packet(pair.a[0], pair.b[0], b"x"));
     for at in 0..good.len() {
         let mut forged = good.clone();
         forged[at] ^= 0x40;
@@ -241,10 +241,10 @@ fn forged_replayed_and_homeless_datagrams_are_told_apart() {
     }
     assert!(matches!(pair.inbound(&good), Inbound::Packet(..)));
     assert_eq!(pair.inbound(&good), Inbound::Drop(DropReason::Replayed));
-    let control = pair.sealed(Kind::Control, b"anything");
+    let control = pair.sealed(PlaintextKind::Control, b"anything");
     assert!(matches!(pair.inbound(&control), Inbound::Slow(SlowInput::Control { .. }, _)));
     assert_eq!(pair.inbound(&control), Inbound::Drop(DropReason::Replayed));
-    let mut forged = pair.sealed(Kind::Control, b"anything");
+    let mut forged = pair.sealed(PlaintextKind::Control, b"anything");
     *forged.last_mut().unwrap() ^= 1;
     assert_eq!(pair.inbound(&forged), Inbound::Drop(DropReason::Forged));
 }
@@ -255,16 +255,17 @@ fn a_new_address_is_told_once_until_the_node_has_looked() {
     let elsewhere = Remote::udp("198.51.100.1:9".parse().unwrap());
     let inner = packet(pair.a[0], pair.b[0], b"x");
     let session = pair.lab.session(0, 1).unwrap().remote_index;
-    let Inbound::Packet(_, news) = pair.inbound_from(&pair.sealed(Kind::Data, &inner), elsewhere) else {
+    let Inbound::Packet(_, news) = pair.inbound_from(&pair.sealed(PlaintextKind::Data, &inner), elsewhere)
+    else {
         panic!()
     };
     let news = news.expect("a new address is news");
     assert_eq!(news, (SlowInput::Notice { session }, elsewhere));
-    let again = pair.inbound_from(&pair.sealed(Kind::Data, &inner), elsewhere);
+    let again = pair.inbound_from(&pair.sealed(PlaintextKind::Data, &inner), elsewhere);
     assert!(matches!(again, Inbound::Packet(_, None)), "{again:?}");
-    assert!(matches!(pair.inbound(&pair.sealed(Kind::Data, &inner)), Inbound::Packet(_, None)));
+    assert!(matches!(pair.inbound(&pair.sealed(PlaintextKind::Data, &inner)), Inbound::Packet(_, None)));
     pair.lab.command(1, |node, now| node.handle_slow(news.0, news.1, now));
-    let later = pair.inbound_from(&pair.sealed(Kind::Data, &inner), elsewhere);
+    let later = pair.inbound_from(&pair.sealed(PlaintextKind::Data, &inner), elsewhere);
     assert!(matches!(later, Inbound::Packet(_, Some(_))), "{later:?}");
 }
 
@@ -277,12 +278,12 @@ fn the_first_use_of_a_session_is_told_once() {
     pair.lab.run(SECOND / 4);
     let inner = packet(pair.a[0], pair.b[0], b"x");
     let session = pair.lab.session(0, 1).unwrap().remote_index;
-    let first = pair.inbound(&pair.sealed(Kind::Data, &inner));
+    let first = pair.inbound(&pair.sealed(PlaintextKind::Data, &inner));
     let Inbound::Packet(_, Some((SlowInput::Notice { session: told }, _))) = first else {
         panic!("{first:?}")
     };
     assert_eq!(told, session);
-    assert!(matches!(pair.inbound(&pair.sealed(Kind::Data, &inner)), Inbound::Packet(_, None)));
+    assert!(matches!(pair.inbound(&pair.sealed(PlaintextKind::Data, &inner)), Inbound::Packet(_, None)));
 }
 
 #[test]
@@ -429,16 +430,17 @@ fn checksum_offload_requires_a_known_checksum() {
         cut
     }];
     for plaintext in [icmp, cut] {
-        let outcome = pair.inbound(&pair.sealed(Kind::ChecksumOffloaded, &plaintext));
+        let outcome = pair.inbound(&pair.sealed(PlaintextKind::ChecksumOffloaded, &plaintext));
         assert_eq!(outcome, Inbound::Drop(DropReason::MalformedPacket));
     }
     let good = tcp(pair.a[0], pair.b[0], b"x");
-    let Inbound::Packet(opened, _) = pair.inbound(&pair.sealed(Kind::ChecksumOffloaded, &good)) else {
+    let Inbound::Packet(opened, _) = pair.inbound(&pair.sealed(PlaintextKind::ChecksumOffloaded, &good))
+    else {
         panic!()
     };
     assert!(opened.is_checksum_offloaded);
     let spoofed = tcp(pair.b[0], pair.b[0], b"x");
-    let outcome = pair.inbound(&pair.sealed(Kind::ChecksumOffloaded, &spoofed));
+    let outcome = pair.inbound(&pair.sealed(PlaintextKind::ChecksumOffloaded, &spoofed));
     assert_eq!(outcome, Inbound::Drop(DropReason::SourceCheck));
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A peer must never be able to make us send more than its budget allows; see `Directory::may_ask`.
 
-use super::directory::Answer;
+use super::directory::LookupAnswer;
 use super::{Event, Node, Output};
 use crate::drops::DropReason;
 use nat::Remote;
@@ -43,7 +43,7 @@ impl Node {
         self.with_directory(|directory, _| directory.handle_find(node, nonce, name, holder, now), now);
     }
 
-    fn consume_found(&mut self, node: NodeId, answer: Answer<'_>, now: Instant) {
+    fn consume_found(&mut self, node: NodeId, answer: LookupAnswer<'_>, now: Instant) {
         self.with_directory(|directory, context| directory.handle_found(node, answer, context, now), now);
     }
 
@@ -129,7 +129,7 @@ impl Node {
             Message::Find { nonce, name } => self.consume_find(node, nonce, &name, now),
             Message::Found { nonce, count, record, age_s } => {
                 let record = record.as_ref().map(|bytes| &bytes[..]);
-                self.consume_found(node, Answer { nonce, count, record, age_s }, now);
+                self.consume_found(node, LookupAnswer { nonce, count, record, age_s }, now);
             }
             Message::Duplicate => self.membership.handle_duplicate(now),
             Message::Rename { name } => {

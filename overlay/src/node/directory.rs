@@ -27,7 +27,7 @@ mod sharding;
 mod sync;
 
 pub use app_records::AppRecordError;
-pub(super) use lookup::Answer;
+pub(super) use lookup::LookupAnswer;
 pub(super) use output::{ChangedLease, DirectoryOutput};
 
 use super::WaitReason;

@@ -202,7 +202,7 @@ pub enum Event {
     /// This node is a member again, because the admins that had revoked it were revoked themselves.
     SelfReinstated,
     /// A peer refuses sessions with us.
-    RefusedBy(Name, wire::handshake::Refusal),
+    RefusedBy(Name, wire::handshake::HandshakeRefusal),
     /// New credentials were issued for a node.
     Reissued(NodeId, Name, IpAddr),
     /// Packets for a subnet now go to this router.

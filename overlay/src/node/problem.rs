@@ -5,7 +5,7 @@ use crate::peer::{Peer, PeerState};
 use std::collections::BTreeMap;
 use std::time::Instant;
 use wire::credential::{CLOCK_SKEW_S, CredentialError};
-use wire::handshake::Refusal;
+use wire::handshake::HandshakeRefusal;
 use wire::{Name, NodeId, Revisions};
 
 /// Most names that one sentence lists.
@@ -76,9 +76,10 @@ impl Node {
         let (mut revoked, mut outdated) = (vec![], vec![]);
         for peer in self.peering.peers().values() {
             match peer.refusal {
-                Some(Refusal::Revoked) => revoked.push(self.name_of(&peer.node)),
-                Some(Refusal::Expired | Refusal::NotYetValid) => outdated.push(peer),
-                Some(Refusal::Revision | Refusal::Stale | Refusal::Duplicate) | None => {}
+                Some(HandshakeRefusal::Revoked) => revoked.push(self.name_of(&peer.node)),
+                Some(HandshakeRefusal::Expired | HandshakeRefusal::NotYetValid) => outdated.push(peer),
+                Some(HandshakeRefusal::Revision | HandshakeRefusal::Stale | HandshakeRefusal::Duplicate)
+                | None => {}
             }
         }
         let mut problems = vec![];
@@ -110,14 +111,16 @@ impl Node {
     /// If a session fails because of revisions: the reason, and which machine to upgrade.
     pub(super) fn apart(&self, peer: &Peer, now: Instant) -> Option<(String, String)> {
         let theirs = peer.revisions.filter(|_| peer.state(now) != PeerState::Connected)?;
-        (peer.refusal == Some(Refusal::Revision))
+        (peer.refusal == Some(HandshakeRefusal::Revision))
             .then(|| self.words_apart(&[self.name_of(&peer.node)], theirs))
     }
 
     /// One sentence for each range of revisions that has none in common with ours.
     fn revisions_apart(&self) -> Vec<String> {
         let mut apart: BTreeMap<Revisions, Vec<Name>> = BTreeMap::new();
-        for peer in self.peering.peers().values().filter(|peer| peer.refusal == Some(Refusal::Revision)) {
+        for peer in
+            self.peering.peers().values().filter(|peer| peer.refusal == Some(HandshakeRefusal::Revision))
+        {
             if let Some(theirs) = peer.revisions {
                 apart.entry(theirs).or_default().push(self.name_of(&peer.node));
             }

@@ -19,7 +19,7 @@ pub(super) enum Purpose {
 
 /// An attempt to gain a neighbour.
 #[derive(Debug)]
-pub(super) struct Attempt {
+pub(super) struct NeighbourAttempt {
     pub(super) purpose: Purpose,
     state: AttemptState,
     deadline: Instant,
@@ -40,7 +40,7 @@ pub(super) enum Due {
 
 /// All pending attempts by node.
 #[derive(Debug, Default)]
-pub(super) struct Attempts(BTreeMap<NodeId, Attempt>);
+pub(super) struct Attempts(BTreeMap<NodeId, NeighbourAttempt>);
 
 impl Attempts {
     pub(super) fn contains(&self, node: &NodeId) -> bool {
@@ -60,7 +60,7 @@ impl Attempts {
     }
 
     pub(super) fn is_joining(&self) -> bool {
-        let asks_to_join = |attempt: &Attempt| {
+        let asks_to_join = |attempt: &NeighbourAttempt| {
             matches!(&attempt.state, AttemptState::Asked { question: ViewMessage::Join, .. })
         };
         self.0.values().any(asks_to_join)
@@ -72,7 +72,7 @@ impl Attempts {
             return false;
         }
         let deadline = now + CONNECT_TIMEOUT;
-        self.0.insert(node, Attempt { purpose, state: AttemptState::Connecting, deadline });
+        self.0.insert(node, NeighbourAttempt { purpose, state: AttemptState::Connecting, deadline });
         true
     }
 
@@ -97,7 +97,7 @@ impl Attempts {
         self.0.remove(node).map(|attempt| (attempt.purpose, is_join))
     }
 
-    pub(super) fn remove(&mut self, node: &NodeId) -> Option<Attempt> {
+    pub(super) fn remove(&mut self, node: &NodeId) -> Option<NeighbourAttempt> {
         self.0.remove(node)
     }
 

@@ -15,7 +15,7 @@ use sim::scenario::{self, apart, is_together};
 use sim::{Conditions, Family, World, any_member};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
-use wire::enrolment::Refusal;
+use wire::enrolment::EnrolmentRefusal;
 use wire::invite::InviteRole;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -28,7 +28,7 @@ fn of_two_joiners_with_one_invite_exactly_one_gets_in() {
         world.run_for(25 * SECOND).unwrap();
         let outcomes = [first, second].map(|machine| world.machines()[machine].joined);
         let accepted = outcomes.iter().filter(|outcome| matches!(outcome, Some(Ok(_)))).count();
-        let refused = Some(Err(JoinError::Refused(Refusal::Used)));
+        let refused = Some(Err(JoinError::Refused(EnrolmentRefusal::Used)));
         assert!(accepted == 1 && outcomes.contains(&refused), "{outcomes:?}");
     }
 }
@@ -41,14 +41,14 @@ fn an_invite_is_not_used_when_its_journal_cannot_be_written() {
     world.machine_mut(0).disk.failure = 1000;
     world.join(machine, &invite);
     world.run_for(SECOND).unwrap();
-    assert_eq!(world.machines()[machine].joined, Some(Err(JoinError::Refused(Refusal::Unable))));
+    assert_eq!(world.machines()[machine].joined, Some(Err(JoinError::Refused(EnrolmentRefusal::Unable))));
     world.machine_mut(0).disk.failure = 0;
     world.join(machine, &invite);
     come_together(&mut world, 3 * SECOND);
     let late = add(&mut world);
     world.join(late, &invite);
     world.run_for(SECOND).unwrap();
-    assert_eq!(world.machines()[late].joined, Some(Err(JoinError::Refused(Refusal::Used))));
+    assert_eq!(world.machines()[late].joined, Some(Err(JoinError::Refused(EnrolmentRefusal::Used))));
 }
 
 #[test]

@@ -85,14 +85,14 @@ pub(in crate::cli) struct Why<'a> {
     path: Path<'a>,
     ours: Option<Nat<'a>>,
     theirs: Option<Nat<'a>>,
-    attempts: Vec<Attempt<'a>>,
+    attempts: Vec<AttemptJson<'a>>,
     next_try_s: Option<f64>,
     reason: &'a str,
     advice: &'a [String],
 }
 
 #[derive(Debug, Serialize)]
-struct Attempt<'a> {
+struct AttemptJson<'a> {
     strategy: &'a str,
     probes: u32,
     took_s: f64,
@@ -135,7 +135,7 @@ impl<'a> From<&'a api::NetcheckReply> for Netcheck<'a> {
 
 impl<'a> From<&'a api::WhyReply> for Why<'a> {
     fn from(reply: &'a api::WhyReply) -> Self {
-        let attempt = |attempt: &'a api::Attempt| Attempt {
+        let attempt = |attempt: &'a api::Attempt| AttemptJson {
             strategy: &attempt.strategy,
             probes: attempt.probes,
             took_s: thousandths(attempt.took_s),

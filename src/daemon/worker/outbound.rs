@@ -8,7 +8,7 @@ use overlay::{DropReason, Port, Remote, Tables};
 use wire::offload::OFFLOAD_LENGTH;
 
 use super::{Buffers, Shared, ToNode, Worker};
-use crate::io::udp::Sent;
+use crate::io::udp::SendMode;
 
 /// Maximum number of reads from the TUN before the UDP sockets get their turn.
 const READS_MAX: usize = 64;
@@ -22,14 +22,14 @@ fn is_empty(error: &std::io::Error) -> bool {
 
 impl Shared {
     /// Sends a batch of segments.
-    fn send_segment_batch(&self, segment_batch: &SegmentBatch) -> Sent {
+    fn send_segment_batch(&self, segment_batch: &SegmentBatch) -> SendMode {
         let (bytes, segment) = segment_batch.segments();
         match segment_batch.remote() {
             Remote::Udp { socket, address } if segment_batch.in_fragments() && address.is_ipv4() => {
                 if self.udp.send_in_fragments(socket, address, bytes, segment).is_err() {
                     segment_batch.datagrams().for_each(|_| self.drops.count(DropReason::SendError));
                 }
-                Sent::Whole
+                SendMode::Whole
             }
             to @ (Remote::Udp { .. } | Remote::Stream(_) | Remote::Circuit(_)) => {
                 self.send_segments(to, bytes, segment)
@@ -38,18 +38,18 @@ impl Shared {
     }
 
     /// Sends datagrams of equal length, the last of which may be shorter. Failures are counted.
-    pub(super) fn send_segments(&self, to: Remote, bytes: &[u8], segment: usize) -> Sent {
+    pub(super) fn send_segments(&self, to: Remote, bytes: &[u8], segment: usize) -> SendMode {
         let datagrams = || bytes.chunks(segment.max(1));
         match to {
             Remote::Udp { socket, address } => {
                 self.udp.send_segments(socket, address, bytes, segment).unwrap_or_else(|_| {
                     datagrams().for_each(|_| self.drops.count(DropReason::SendError));
-                    Sent::Whole
+                    SendMode::Whole
                 })
             }
             Remote::Stream(_) | Remote::Circuit(_) => {
                 datagrams().for_each(|datagram| self.send(to, datagram));
-                Sent::Whole
+                SendMode::Whole
             }
         }
     }
@@ -97,7 +97,7 @@ impl Worker {
     /// Sends a batch. If it was too long for the path, notifies the Node, but not again until the Node has handled
     /// the notification.
     pub(super) fn send_segment_batch(&self, segment_batch: &SegmentBatch) {
-        if self.shared.send_segment_batch(segment_batch) == Sent::InFragments
+        if self.shared.send_segment_batch(segment_batch) == SendMode::InFragments
             && !self.shared.too_long_reported.swap(true, Relaxed)
         {
             self.notify_node(ToNode::TooLong(segment_batch.remote()));

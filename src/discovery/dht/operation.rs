@@ -25,7 +25,7 @@ const VALUES_MAX: usize = 8;
 const ADDRESSES_MAX: usize = 64;
 
 /// How the task of an operation ended.
-pub(super) enum Outcome {
+pub(super) enum OperationOutcome {
     /// All its events have been sent.
     Done,
     /// The state of the DHT, as seen by the DHT node that was started at this time.
@@ -48,25 +48,30 @@ impl Operations {
     }
 
     /// Starts a command.
-    pub(super) fn spawn(&self, running: &mut JoinSet<Outcome>, node: &AsyncDht, command: DhtRequest) {
+    pub(super) fn spawn(
+        &self,
+        running: &mut JoinSet<OperationOutcome>,
+        node: &AsyncDht,
+        command: DhtRequest,
+    ) {
         let (operations, node) = (self.clone(), node.clone());
         running.spawn(async move {
             let carried_out = operations.carry_out(&node, &command);
             if tokio::time::timeout(OPERATION_TIMEOUT, carried_out).await.is_ok() {
-                return Outcome::Done;
+                return OperationOutcome::Done;
             }
             operations.fail(&command);
-            Outcome::TimedOut
+            OperationOutcome::TimedOut
         });
     }
 
     /// Starts a check of the DHT's state. `born` identifies the DHT node.
-    pub(super) fn look(&self, running: &mut JoinSet<Outcome>, node: &AsyncDht, born: Instant) {
+    pub(super) fn look(&self, running: &mut JoinSet<OperationOutcome>, node: &AsyncDht, born: Instant) {
         let node = node.clone();
         running.spawn(async move {
             match tokio::time::timeout(OPERATION_TIMEOUT, look(&node)).await {
-                Ok(state) => Outcome::Looked(born, state),
-                Err(_) => Outcome::TimedOut,
+                Ok(state) => OperationOutcome::Looked(born, state),
+                Err(_) => OperationOutcome::TimedOut,
             }
         });
     }

@@ -73,8 +73,10 @@ impl Authority {
                 guest.v4.map(|v4| Record::from_rdata(owner.clone(), NODE_TTL_S, RData::A(v4.into()))),
             ),
             (Meaning::Instances(instances), _) => self.instances(instances, owner, wanted),
-            (Meaning::Kind(offers), Wanted::Ptr) => self.browse(offers, owner),
-            (Meaning::Kind(offers), Wanted::Srv) => self.instances(&self.behind(*offers), owner, wanted),
+            (Meaning::ServiceType(offers), Wanted::Ptr) => self.browse(offers, owner),
+            (Meaning::ServiceType(offers), Wanted::Srv) => {
+                self.instances(&self.behind(*offers), owner, wanted)
+            }
             (Meaning::Offers(offers), Wanted::Srv | Wanted::Txt) => {
                 self.instances(&self.behind(offers.iter().copied()), owner, wanted)
             }

@@ -4,7 +4,7 @@ use hickory_proto::rr::Name;
 use overlay::{Instance, ZoneGuest, ZoneNode, ZoneService};
 use wire::service::Protocol;
 
-use super::{Authority, Kind, Offer};
+use super::{Authority, Offer, ServiceType};
 use crate::dns::reverse::Reverse;
 
 /// A name that we are authoritative for.
@@ -30,7 +30,7 @@ pub(super) enum Meaning<'a> {
     /// A service, or some of its instances: the healthy ones, the nearest first.
     Instances(Vec<&'a Instance>),
     /// The instances of one service type.
-    Kind(&'a [Offer]),
+    ServiceType(&'a [Offer]),
     /// The instances with one DNS-SD name: a single one, unless names are very long.
     Offers(Vec<&'a Offer>),
     /// The list of service types.
@@ -96,7 +96,7 @@ impl Authority {
             ["_services", "_dns-sd", "_udp"] => Meaning::Kinds,
             ["b" | "lb", "_dns-sd", "_udp"] => Meaning::BrowsingDomain,
             [kind, protocol @ ("_tcp" | "_udp")] => {
-                self.kind(kind, protocol).map_or(Meaning::Nothing, Meaning::Kind)
+                self.kind(kind, protocol).map_or(Meaning::Nothing, Meaning::ServiceType)
             }
             [offer, kind, protocol @ ("_tcp" | "_udp")] => self.offers(offer, kind, protocol),
             [below @ .., parent] => self.named(below, parent),
@@ -106,7 +106,7 @@ impl Authority {
     /// The instances of a service type such as `_http._tcp`. Returns `None` if the type does not exist.
     fn kind(&self, kind: &str, protocol: &str) -> Option<&[Offer]> {
         let protocol = if protocol == "_tcp" { Protocol::Tcp } else { Protocol::Udp };
-        let kind = Kind { protocol, name: kind.strip_prefix('_')?.to_owned() };
+        let kind = ServiceType { protocol, name: kind.strip_prefix('_')?.to_owned() };
         self.kinds.get(&kind).map(Vec::as_slice)
     }
 

@@ -97,7 +97,7 @@ pub(super) enum Use {
 
 /// One UDP socket.
 #[derive(Debug)]
-pub(super) struct Half {
+pub(super) struct FamilySocket {
     pub(super) socket: Socket,
     pub(super) local: SocketAddr,
     /// Replaced as a whole to try segmentation again, because quinn-udp disables it permanently after a refusal.
@@ -107,7 +107,7 @@ pub(super) struct Half {
     turn: Turn,
 }
 
-impl Half {
+impl FamilySocket {
     /// Binds a socket to `local`, with buffers of `buffer_size` bytes or as large as the kernel permits.
     pub(super) fn bind(local: SocketAddr, use_of_port: Use, buffer_size: usize) -> Result<Self, BindError> {
         let port = local.port();
@@ -222,7 +222,7 @@ impl Half {
 
 /// How the kernel has sent datagrams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Sent {
+pub enum SendMode {
     /// Without fragmentation, as far as the kernel reports.
     Whole,
     /// In fragments, because they are too long for the path.
@@ -236,8 +236,8 @@ pub(super) fn send_in_batches(
     segment_size: usize,
     segments_max: impl Fn() -> usize,
     mut send: impl FnMut(&[u8]) -> io::Result<()>,
-) -> io::Result<Sent> {
-    let mut sent = Sent::Whole;
+) -> io::Result<SendMode> {
+    let mut sent = SendMode::Whole;
     while !bytes.is_empty() {
         let segments = segments_max().max(1);
         // One system call can send at most the length of one datagram, whatever the number of segments.
@@ -250,7 +250,7 @@ pub(super) fn send_in_batches(
             // The segments are too long for the path. Send them one by one, so that the kernel can fragment them.
             Err(error) if batch.len() > segment_size && is_too_long(&error) => {
                 batch.chunks(segment_size).try_for_each(&mut send)?;
-                (bytes, sent) = (rest, Sent::InFragments);
+                (bytes, sent) = (rest, SendMode::InFragments);
             }
             Err(error) => return Err(error),
         }

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use rustix::io::Errno;
 
-use super::half::{Half, Use};
+use super::half::{FamilySocket, Use};
 use super::{BindError, Family};
 
 /// Number of attempts to find a port that is free in both families.
@@ -14,9 +14,9 @@ pub(super) const FREE_PORT_ATTEMPTS: usize = 16;
 /// An IPv4 and an IPv6 socket on the same port.
 #[derive(Debug)]
 pub(super) struct Pair {
-    pub(super) v4: Half,
+    pub(super) v4: FamilySocket,
     /// `None` if the kernel has no IPv6.
-    pub(super) v6: Option<Half>,
+    pub(super) v6: Option<FamilySocket>,
 }
 
 impl Pair {
@@ -44,11 +44,11 @@ impl Pair {
 
     /// Permits other pairs to use the same port.
     pub(super) fn share(&self) -> io::Result<()> {
-        [Some(&self.v4), self.v6.as_ref()].into_iter().flatten().try_for_each(Half::share)
+        [Some(&self.v4), self.v6.as_ref()].into_iter().flatten().try_for_each(FamilySocket::share)
     }
 
     fn bind_as(use_of_port: Use, port: u16, buffer_size: usize) -> Result<Self, BindError> {
-        let bind = |local: SocketAddr| Half::bind(local, use_of_port, buffer_size);
+        let bind = |local: SocketAddr| FamilySocket::bind(local, use_of_port, buffer_size);
         let v4 = bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)))?;
         let port = v4.local.port();
         let v6 = match bind(SocketAddr::from((Ipv6Addr::UNSPECIFIED, port))) {
@@ -60,7 +60,7 @@ impl Pair {
     }
 
     /// The socket of this family, if it exists.
-    pub(super) fn of(&self, family: Family) -> Option<&Half> {
+    pub(super) fn of(&self, family: Family) -> Option<&FamilySocket> {
         match family {
             Family::V4 => Some(&self.v4),
             Family::V6 => self.v6.as_ref(),
@@ -68,7 +68,7 @@ impl Pair {
     }
 
     /// The socket that can reach `remote`.
-    pub(super) fn half(&self, remote: SocketAddr) -> io::Result<&Half> {
+    pub(super) fn half(&self, remote: SocketAddr) -> io::Result<&FamilySocket> {
         let family = if remote.is_ipv4() { Family::V4 } else { Family::V6 };
         self.of(family).ok_or_else(|| Errno::AFNOSUPPORT.into())
     }

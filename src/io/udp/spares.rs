@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use arc_swap::ArcSwap;
 use overlay::SocketId;
 
-use super::half::{Half, SOCKET_BUFFER_SIZE, Use};
+use super::half::{FamilySocket, SOCKET_BUFFER_SIZE, Use};
 use super::{BindError, Family};
 use crate::io::epoll::{Epoll, Token};
 
@@ -29,7 +29,7 @@ const ADDRESSES_MAX: usize = 16;
 /// would take a gigabyte.
 const BUFFER_SIZE: usize = 64 << 10;
 
-type Table = BTreeMap<SocketId, Arc<Half>>;
+type Table = BTreeMap<SocketId, Arc<FamilySocket>>;
 
 /// The table of spare sockets.
 #[derive(Debug, Default)]
@@ -53,7 +53,7 @@ impl Spares {
         if now.len() >= SPARES_MAX {
             return Err(io::ErrorKind::QuotaExceeded.into());
         }
-        let half = Half::bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)), Use::Alone, BUFFER_SIZE);
+        let half = FamilySocket::bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)), Use::Alone, BUFFER_SIZE);
         let half = Arc::new(half.map_err(into_io)?);
         epoll.add(&half.socket, Token::Udp(id, Family::V4))?;
         let mut table = Table::clone(&now);
@@ -82,7 +82,8 @@ impl Spares {
             else {
                 continue;
             };
-            let opened = Half::bind((*ip, port).into(), Use::Shared, SOCKET_BUFFER_SIZE).map_err(into_io);
+            let opened =
+                FamilySocket::bind((*ip, port).into(), Use::Shared, SOCKET_BUFFER_SIZE).map_err(into_io);
             let family = if ip.is_ipv4() { Family::V4 } else { Family::V6 };
             match opened.and_then(|half| epoll.add(&half.socket, Token::Udp(id, family)).map(|()| half)) {
                 Ok(half) => {
@@ -109,7 +110,7 @@ impl Spares {
     }
 
     /// Calls `act` with the socket, if it exists.
-    pub(super) fn with<T>(&self, id: SocketId, act: impl FnOnce(&Half) -> T) -> Option<T> {
+    pub(super) fn with<T>(&self, id: SocketId, act: impl FnOnce(&FamilySocket) -> T) -> Option<T> {
         self.table.load().get(&id).map(|half| act(half))
     }
 

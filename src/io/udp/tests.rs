@@ -103,7 +103,7 @@ fn an_unfragmentable_datagram_above_the_interface_mtu_is_rejected_without_a_trac
         let lengths: Vec<usize> = collect(&b, family, 3).iter().map(|(_, bytes)| bytes.len()).collect();
         assert_eq!(lengths, [2000, 2000, 1000]);
         // Afterwards, segmentation works as before.
-        assert_eq!(a.send_segments(SocketId::MAIN, to, &[9; 3000], 1400).unwrap(), Sent::Whole);
+        assert_eq!(a.send_segments(SocketId::MAIN, to, &[9; 3000], 1400).unwrap(), SendMode::Whole);
         assert_eq!(collect(&b, family, 3).len(), 3);
     }
 }
@@ -111,8 +111,8 @@ fn an_unfragmentable_datagram_above_the_interface_mtu_is_rejected_without_a_trac
 #[test]
 fn batches_known_to_be_too_long_are_reported() {
     let too_long = |batch: &[u8]| if batch.len() > 100 { Err(Errno::MSGSIZE.into()) } else { Ok(()) };
-    assert_eq!(send_in_batches(&[0; 250], 100, || 64, too_long).unwrap(), Sent::InFragments);
-    assert_eq!(send_in_batches(&[0; 90], 100, || 64, too_long).unwrap(), Sent::Whole);
+    assert_eq!(send_in_batches(&[0; 250], 100, || 64, too_long).unwrap(), SendMode::InFragments);
+    assert_eq!(send_in_batches(&[0; 90], 100, || 64, too_long).unwrap(), SendMode::Whole);
 }
 
 #[test]

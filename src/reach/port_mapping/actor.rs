@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
-use super::report::{Outcome, Report, RouterResponse};
+use super::report::{MappingOutcome, Report, RouterResponse};
 use super::router::{self, Given, Question, sleep_until};
-use super::{Event, Mapping, Network, Params, Protocol};
+use super::{Event, GatewayLink, Mapping, Params, Protocol};
 use crate::io::clock;
 use crate::reach::limits::{
     CLOSE_WAIT, RECHECK_AFTER_MIN, RENEW_AFTER_MAX, RENEW_AFTER_MIN, RENEW_AGAIN, RENEW_FAILURES_MAX,
@@ -32,16 +32,16 @@ enum ActorState {
 /// Why [`Actor::wait`] returned.
 enum Woken {
     Deadline,
-    Network,
+    GatewayLink,
     End,
 }
 
 struct Actor {
     params: Params,
-    told: watch::Receiver<Option<Network>>,
+    told: watch::Receiver<Option<GatewayLink>>,
     events: mpsc::Sender<Event>,
     closed: oneshot::Receiver<()>,
-    network: Option<Network>,
+    network: Option<GatewayLink>,
     answers: Vec<(Protocol, RouterResponse)>,
     asked_at: Instant,
     state: ActorState,
@@ -50,7 +50,7 @@ struct Actor {
 /// Runs until the sender of `closed` is dropped, then releases the mapping.
 pub(super) async fn run(
     params: Params,
-    told: watch::Receiver<Option<Network>>,
+    told: watch::Receiver<Option<GatewayLink>>,
     events: mpsc::Sender<Event>,
     closed: oneshot::Receiver<()>,
 ) {
@@ -66,7 +66,7 @@ pub(super) async fn run(
     };
     loop {
         match actor.wait().await {
-            Woken::Network => actor.take_network().await,
+            Woken::GatewayLink => actor.take_network().await,
             Woken::Deadline => {
                 if actor.ask_or_renew().await.is_break() {
                     break;
@@ -96,7 +96,7 @@ impl Actor {
         tokio::select! {
             biased;
             _ = &mut self.closed => Woken::End,
-            changed = self.told.changed() => if changed.is_ok() { Woken::Network } else { Woken::End },
+            changed = self.told.changed() => if changed.is_ok() { Woken::GatewayLink } else { Woken::End },
             () = sleep_until(deadline) => Woken::Deadline,
         }
     }
@@ -120,7 +120,7 @@ impl Actor {
         match network {
             None => {
                 self.state = ActorState::NoGateway;
-                self.report(Outcome::NoGateway).await;
+                self.report(MappingOutcome::NoGateway).await;
             }
             Some(_) => self.state = ActorState::Idle { ask: clock::now(), retry: RETRY_FIRST },
         }
@@ -142,7 +142,7 @@ impl Actor {
         let question = Question { network, port: self.params.port, lease: self.params.lease };
         self.asked_at = clock::now();
         if matches!(self.state, ActorState::Idle { .. }) && self.answers.is_empty() {
-            self.report(Outcome::Asking).await;
+            self.report(MappingOutcome::Asking).await;
         }
         let ending = {
             let asking = attempt(&self.params.protocols, question, &self.state);
@@ -151,13 +151,13 @@ impl Actor {
                 biased;
                 came = &mut asking => RequestEnd::Came(came),
                 // The next wait handles the change. If the router has already created a mapping, it expires.
-                () = another(&mut self.told, network) => RequestEnd::Network,
+                () = another(&mut self.told, network) => RequestEnd::GatewayLink,
                 _ = &mut self.closed => RequestEnd::Closed(timeout(CLOSE_WAIT, &mut asking).await.ok()),
             }
         };
         match ending {
             RequestEnd::Came(came) => self.take_result(came).await,
-            RequestEnd::Network => {}
+            RequestEnd::GatewayLink => {}
             RequestEnd::Closed(came) => {
                 if let Some(given) = came.and_then(|came| came.result.ok()) {
                     let mapping = given.mapping();
@@ -196,7 +196,7 @@ impl Actor {
                 *retry = (*retry * 2).min(RETRY_MAX);
                 let next_try = *ask;
                 self.answers = came.answers;
-                self.report(Outcome::Failed { next_try }).await;
+                self.report(MappingOutcome::Failed { next_try }).await;
             }
             (Err(_), ActorState::NoGateway) => {}
         }
@@ -216,10 +216,10 @@ impl Actor {
             );
         }
         self.tell(Event::Mapped(mapping)).await;
-        self.report(Outcome::Mapped(mapping)).await;
+        self.report(MappingOutcome::Mapped(mapping)).await;
     }
 
-    async fn report(&self, outcome: Outcome) {
+    async fn report(&self, outcome: MappingOutcome) {
         let report = Report { network: self.network, answers: self.answers.clone(), outcome };
         tracing::debug!("port mapping: {report}");
         self.tell(Event::State(report)).await;
@@ -234,7 +234,7 @@ impl Actor {
 /// How a request ended.
 enum RequestEnd {
     Came(Came),
-    Network,
+    GatewayLink,
     /// The actor was closed. Contains the result if it arrived in time.
     Closed(Option<Came>),
 }
@@ -265,7 +265,7 @@ async fn attempt(protocols: &[Protocol], question: Question, state: &ActorState)
 }
 
 /// Waits until the network changes, and leaves the change marked as unseen in `told`.
-async fn another(told: &mut watch::Receiver<Option<Network>>, network: Network) {
+async fn another(told: &mut watch::Receiver<Option<GatewayLink>>, network: GatewayLink) {
     let is_told = told.wait_for(|now| *now != Some(network)).await.is_ok();
     if !is_told {
         // The sender was dropped, so the actor is about to be closed.

@@ -4,18 +4,18 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Instant;
 
-use super::{Mapping, Network, Protocol};
+use super::{GatewayLink, Mapping, Protocol};
 use crate::reach::limits::WORDS_LENGTH_MAX;
 
 /// The status that `netcheck` shows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
     /// The network that we are on. `None` without an IPv4 default route.
-    pub network: Option<Network>,
+    pub network: Option<GatewayLink>,
     /// The response to each protocol, in the order of the attempts.
     pub answers: Vec<(Protocol, RouterResponse)>,
     /// The overall result.
-    pub outcome: Outcome,
+    pub outcome: MappingOutcome,
 }
 
 /// The router's response to one protocol.
@@ -31,7 +31,7 @@ pub enum RouterResponse {
 
 /// The overall result.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
+pub enum MappingOutcome {
     /// There is no gateway.
     NoGateway,
     /// Waiting for a response.
@@ -56,11 +56,13 @@ impl RouterResponse {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (&self.outcome, &self.network) {
-            (Outcome::NoGateway, _) | (_, None) => {
+            (MappingOutcome::NoGateway, _) | (_, None) => {
                 f.write_str("there is no IPv4 router that could map a port")
             }
-            (Outcome::Asking, Some(network)) => write!(f, "requesting a port from {}", network.gateway),
-            (Outcome::Mapped(mapping), Some(network)) => {
+            (MappingOutcome::Asking, Some(network)) => {
+                write!(f, "requesting a port from {}", network.gateway)
+            }
+            (MappingOutcome::Mapped(mapping), Some(network)) => {
                 write!(
                     f,
                     "{} forwards {} to this machine ({})",
@@ -73,7 +75,7 @@ impl fmt::Display for Report {
                 }
                 Ok(())
             }
-            (Outcome::Failed { .. }, Some(network)) => {
+            (MappingOutcome::Failed { .. }, Some(network)) => {
                 write!(f, "{} did not map a port", network.gateway)?;
                 for (n, (protocol, answer)) in self.answers.iter().enumerate() {
                     f.write_str(if n == 0 { ": " } else { "; " })?;
@@ -109,8 +111,8 @@ pub(super) fn is_usable(ip: Ipv4Addr) -> bool {
 mod tests {
     use super::*;
 
-    fn report(outcome: Outcome, answers: &[(Protocol, RouterResponse)]) -> String {
-        let network = Network { gateway: [192, 168, 1, 1].into(), local: [192, 168, 1, 7].into() };
+    fn report(outcome: MappingOutcome, answers: &[(Protocol, RouterResponse)]) -> String {
+        let network = GatewayLink { gateway: [192, 168, 1, 1].into(), local: [192, 168, 1, 7].into() };
         Report { network: Some(network), answers: answers.to_vec(), outcome }.to_string()
     }
 
@@ -122,19 +124,19 @@ mod tests {
             (Protocol::Upnp, RouterResponse::refused("not\u{1b}[2J authorized")),
         ];
         assert_eq!(
-            report(Outcome::Failed { next_try }, &answers),
+            report(MappingOutcome::Failed { next_try }, &answers),
             "192.168.1.1 did not map a port: PCP: no answer; UPnP: not[2J authorized"
         );
         let mapping = |external: &str| {
             let external = external.parse().unwrap();
-            Outcome::Mapped(Mapping { external, protocol: Protocol::NatPmp, expires: None })
+            MappingOutcome::Mapped(Mapping { external, protocol: Protocol::NatPmp, expires: None })
         };
         assert_eq!(
             report(mapping("203.0.113.9:41"), &[]),
             "192.168.1.1 forwards 203.0.113.9:41 to this machine (NAT-PMP)"
         );
         assert!(report(mapping("100.64.0.9:41"), &[]).ends_with("another NAT is in front of the router"));
-        assert_eq!(report(Outcome::NoGateway, &[]), "there is no IPv4 router that could map a port");
+        assert_eq!(report(MappingOutcome::NoGateway, &[]), "there is no IPv4 router that could map a port");
     }
 
     #[test]

@@ -10,14 +10,14 @@ use super::nat_pmp::NatPmpLease;
 use super::pcp::PcpLease;
 use super::report::RouterResponse;
 use super::upnp::UpnpLease;
-use super::{Mapping, Network, Protocol};
+use super::{GatewayLink, Mapping, Protocol};
 use crate::io::clock;
 use crate::reach::limits::{ANSWER_RETRIES_MAX, ANSWER_WAIT_FIRST, LEASE_MAX};
 
 /// The parameters of a request.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Question {
-    pub(super) network: Network,
+    pub(super) network: GatewayLink,
     pub(super) port: NonZeroU16,
     pub(super) lease: Duration,
 }

@@ -17,7 +17,7 @@ static ROUTERS: AtomicU8 = AtomicU8::new(1);
 /// A router that only responds when the test tells it to.
 struct Router {
     socket: UdpSocket,
-    network: Network,
+    network: GatewayLink,
 }
 
 /// The content of a mapping request.
@@ -32,7 +32,7 @@ impl Router {
     async fn new() -> Self {
         let ip = Ipv4Addr::new(127, 53, 51, ROUTERS.fetch_add(1, Ordering::Relaxed));
         let socket = UdpSocket::bind((ip, crab_nat::GATEWAY_PORT)).await.unwrap();
-        Self { socket, network: Network { gateway: ip, local: Ipv4Addr::LOCALHOST } }
+        Self { socket, network: GatewayLink { gateway: ip, local: Ipv4Addr::LOCALHOST } }
     }
 
     fn actor(&self, lease_s: u64, protocols: &[Protocol]) -> PortMapping {
@@ -109,7 +109,7 @@ async fn mapped(actor: &mut PortMapping) -> Mapping {
 async fn result(actor: &mut PortMapping) -> Report {
     loop {
         if let Event::State(report) = event(actor).await
-            && report.outcome != Outcome::Asking
+            && report.outcome != MappingOutcome::Asking
         {
             return report;
         }
@@ -160,7 +160,7 @@ async fn the_protocols_are_tried_in_order() {
     let (_, from) = router.asked([100, 64, 0, 9]).await;
     router.give(from, 5000, 7200).await;
     let report = result(&mut actor).await;
-    let Outcome::Mapped(mapping) = report.outcome else { panic!("{report}") };
+    let MappingOutcome::Mapped(mapping) = report.outcome else { panic!("{report}") };
     assert!(mapping.is_behind_another_nat());
     assert_eq!(report.answers.len(), 2);
     assert!(matches!(&report.answers[0], (Protocol::Pcp, RouterResponse::Refused(_))), "{report:?}");
@@ -175,7 +175,7 @@ async fn a_refusal_is_told_in_the_routers_words() {
     let before = Instant::now();
     router.refuse(from).await;
     let report = result(&mut actor).await;
-    let Outcome::Failed { next_try } = report.outcome else { panic!("{report}") };
+    let MappingOutcome::Failed { next_try } = report.outcome else { panic!("{report}") };
     assert!(next_try >= before + crate::reach::limits::RETRY_FIRST);
     assert!(
         report.to_string().contains("NAT-PMP: ") && report.to_string().contains("authorized"),
@@ -191,7 +191,7 @@ async fn a_router_without_an_address_or_with_a_life_of_nothing_gives_nothing() {
     let (_, from) = router.asked([203, 0, 113, 9]).await;
     router.give(from, 5000, 0).await;
     let report = result(&mut actor).await;
-    assert!(matches!(report.outcome, Outcome::Failed { .. }), "{report:?}");
+    assert!(matches!(report.outcome, MappingOutcome::Failed { .. }), "{report:?}");
     drop(actor);
 
     let mut actor = router.actor(7200, &[Protocol::NatPmp]);
@@ -219,7 +219,7 @@ async fn nobody_there_is_silence() {
         [(Protocol::Pcp, RouterResponse::Silent), (Protocol::NatPmp, RouterResponse::Silent)]
     );
     actor.set_network(None);
-    assert_eq!(result(&mut actor).await.outcome, Outcome::NoGateway);
+    assert_eq!(result(&mut actor).await.outcome, MappingOutcome::NoGateway);
 }
 
 #[tokio::test]

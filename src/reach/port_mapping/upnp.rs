@@ -13,7 +13,7 @@ use igd_next::{
 };
 use tokio::time::timeout;
 
-use super::Network;
+use super::GatewayLink;
 use super::report::{RouterResponse, is_usable};
 use super::router::{Given, Lease, Question};
 use crate::reach::limits::{SEARCH_WAIT, UPNP_WAIT};
@@ -54,7 +54,7 @@ impl UpnpLease {
 
 /// Searches by multicast, then by unicast: some access points block multicast, and some routers ignore unicast
 /// searches.
-async fn find(network: Network) -> Result<Gateway<Tokio>, RouterResponse> {
+async fn find(network: GatewayLink) -> Result<Gateway<Tokio>, RouterResponse> {
     let mut answer = RouterResponse::Silent;
     for target in [SSDP_GROUP, network.gateway] {
         let mut options = SearchOptions::default();

@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 use tempfile::TempDir;
 
 use super::*;
-use crate::resolver::{Kind, Resolver, Zone, restore};
+use crate::resolver::{Resolver, ResolverKind, Zone, restore};
 
 const FOUND: &str = "# mine\nsearch lan\nnameserver 192.0.2.1\nnameserver 192.0.2.2\noptions edns0\n";
 
@@ -24,7 +24,7 @@ impl Machine {
         let host = Host { root: directory.path().to_owned(), bus: "unix:path=/nonexistent".into() };
         let state = StateDirectory::open(&directory.path().join("state")).unwrap();
         let resolver = Resolver::detect(host.clone()).await;
-        assert_eq!(*resolver.kind(), Kind::File);
+        assert_eq!(*resolver.kind(), ResolverKind::File);
         Self { directory, host, state, resolver }
     }
 
@@ -49,8 +49,8 @@ impl Machine {
     }
 }
 
-fn plan(interface: &str) -> Plan {
-    Plan {
+fn plan(interface: &str) -> ResolverPlan {
+    ResolverPlan {
         interface: interface.into(),
         index: 7,
         servers: vec!["10.77.0.1".parse().unwrap(), "127.0.0.77".parse().unwrap()],

@@ -256,15 +256,15 @@ fn a_half_that_says_too_much_is_none() {
     let path = Path::new(NARROW);
     let from = path.pair.lab.machines[0].remote;
     let whole = packet(path.pair.a[0], path.pair.b[0], &[7; 2000]);
-    let mut long = path.pair.sealed(Kind::Fragment(Fragment::First), &whole[..=WHOLE_LENGTH_MIN]);
+    let mut long = path.pair.sealed(PlaintextKind::Fragment(Fragment::First), &whole[..=WHOLE_LENGTH_MIN]);
     let outcome = inbound(&path.tables(1), &mut long, from);
     assert_eq!(outcome, Inbound::Drop(DropReason::MalformedPacket));
     // A packet from two halves is checked like any other.
     let spoofed = packet(path.pair.b[0], path.pair.b[0], &[7; 100]);
     let (first, second) = spoofed.split_at(60);
-    let mut first = path.pair.sealed(Kind::Fragment(Fragment::First), first);
+    let mut first = path.pair.sealed(PlaintextKind::Fragment(Fragment::First), first);
     assert_eq!(inbound(&path.tables(1), &mut first, from), Inbound::Fragment(None, None));
-    let mut second = path.pair.sealed(Kind::Fragment(Fragment::Second), second);
+    let mut second = path.pair.sealed(PlaintextKind::Fragment(Fragment::Second), second);
     assert_eq!(inbound(&path.tables(1), &mut second, from), Inbound::Drop(DropReason::SourceCheck));
 }
 
@@ -281,13 +281,13 @@ fn the_segment_size_of_a_syn_is_lowered_both_ways() {
             let (_, out) = path.cross(left_out(&whole, None), &partial(&whole));
             assert_eq!((size_of(&out[0].0), out[0].1), (expected, true));
             // The receiver lowers the MSS if the sender did not.
-            for kind in [Kind::Data, Kind::ChecksumOffloaded] {
+            for kind in [PlaintextKind::Data, PlaintextKind::ChecksumOffloaded] {
                 let mut bytes = path.pair.sealed(kind, &whole);
                 let from = path.pair.lab.machines[0].remote;
                 let Inbound::Packet(opened, _) = inbound(&path.tables(1), &mut bytes, from) else { panic!() };
                 let packet = bytes[opened.range].to_vec();
                 assert_eq!(size_of(&packet), expected);
-                assert!(kind == Kind::ChecksumOffloaded || summed(packet.clone()) == packet);
+                assert!(kind == PlaintextKind::ChecksumOffloaded || summed(packet.clone()) == packet);
             }
         }
         let whole = syn(path.pair.a[family], path.pair.b[family], 8900);

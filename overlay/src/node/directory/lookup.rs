@@ -91,7 +91,7 @@ impl Query {
 }
 
 /// A message that answers a query ([`Message::Found`]).
-pub(in crate::node) struct Answer<'a> {
+pub(in crate::node) struct LookupAnswer<'a> {
     pub(in crate::node) nonce: u16,
     /// Number of records in the whole answer; `None` if the peer does not hold the name's shard.
     pub(in crate::node) count: Option<u8>,

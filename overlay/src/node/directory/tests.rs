@@ -1,6 +1,6 @@
 //! The directory on its own: inputs go in, outputs come out.
 
-use super::{Answer, AppRecordError, Context, Directory, DirectoryOutput};
+use super::{AppRecordError, Context, Directory, DirectoryOutput, LookupAnswer};
 use crate::identity::Identity;
 use crate::limits::SYNC_RETRY;
 use crate::members::Members;
@@ -191,7 +191,7 @@ fn a_name_in_another_shard_is_looked_up_at_a_peer() {
     let query = sent(outputs);
     let [(to, Message::Find { nonce, .. })] = &query[..] else { panic!("{query:?}") };
     assert_eq!(*to, b);
-    let answer = Answer { nonce: *nonce, count: Some(0), record: None, age_s: None };
+    let answer = LookupAnswer { nonce: *nonce, count: Some(0), record: None, age_s: None };
     bench.input(|directory, context, now| directory.handle_found(b, answer, context, now));
     assert!(bench.run(Duration::ZERO).contains(&found));
 }

@@ -25,7 +25,7 @@ use std::time::Instant;
 use wire::control::Message;
 use wire::credential::Claims;
 use wire::datagram::write_enrolment;
-use wire::enrolment::{ANSWER_LENGTH_MAX, Answer, Contact, FIRST_LENGTH, Refusal, Request};
+use wire::enrolment::{ANSWER_LENGTH_MAX, Answer, Contact, EnrolmentRefusal, FIRST_LENGTH, Request};
 use wire::invite::InviteRole;
 use wire::{Chain, InviteId, KeyBinding, Name, NodeId, NoisePublicKey, cbor, gate};
 use zeroize::Zeroizing;
@@ -272,31 +272,37 @@ impl Membership {
         invite: &InviteId,
         joiner: &Joiner,
         context: &mut Context<'_>,
-    ) -> Result<Chain, Refusal> {
+    ) -> Result<Chain, EnrolmentRefusal> {
         let network = self.members.id();
-        let issued = self.invites.iter().find(|i| i.id == *invite).cloned().ok_or(Refusal::Unable)?;
+        let issued =
+            self.invites.iter().find(|i| i.id == *invite).cloned().ok_or(EnrolmentRefusal::Unable)?;
         match (issued.used_by, &issued.chain) {
             // The same machine asks again because one of us has restarted. It gets the same credential.
             (Some(node), Some(bytes)) if node == joiner.node => {
-                let chain = Chain::verify(bytes, &network).map_err(|_| Refusal::Unable)?;
+                let chain = Chain::verify(bytes, &network).map_err(|_| EnrolmentRefusal::Unable)?;
                 // An admin may have issued a newer credential for it in the meantime.
                 let chain = self.members.best(&chain).clone();
-                return if self.members.is_revoked(&chain) { Err(Refusal::Revoked) } else { Ok(chain) };
+                return if self.members.is_revoked(&chain) {
+                    Err(EnrolmentRefusal::Revoked)
+                } else {
+                    Ok(chain)
+                };
             }
-            (Some(_), _) => return Err(Refusal::Used),
+            (Some(_), _) => return Err(EnrolmentRefusal::Used),
             (None, _) => {}
         }
         if context.unix_s >= issued.expires_s {
-            return Err(Refusal::Expired);
+            return Err(EnrolmentRefusal::Expired);
         }
-        self.must_know_the_time(context.unix_s).map_err(|_| Refusal::Unable)?;
+        self.must_know_the_time(context.unix_s).map_err(|_| EnrolmentRefusal::Unable)?;
         let claims = match issued.replaces {
             Some(old) => self.claims_in_place_of(&old, joiner, context)?,
             None => self.claims_of_invite(&issued, joiner, context)?,
         };
-        let chain = self.sign_claims(claims, joiner.binding, context).map_err(|_| Refusal::Unable)?;
+        let chain =
+            self.sign_claims(claims, joiner.binding, context).map_err(|_| EnrolmentRefusal::Unable)?;
         if self.members.is_revoked(&chain) {
-            return Err(Refusal::Revoked);
+            return Err(EnrolmentRefusal::Revoked);
         }
         if let Some(invite) = self.invites.iter_mut().find(|i| i.id == *invite) {
             invite.used_by = Some(joiner.node);
@@ -310,10 +316,11 @@ impl Membership {
         issued: &IssuedInvite,
         joiner: &Joiner,
         context: &mut Context<'_>,
-    ) -> Result<Claims, Refusal> {
+    ) -> Result<Claims, EnrolmentRefusal> {
         let name = self.name_for(issued.name.as_ref(), joiner, context)?;
-        let address =
-            self.free_address(issued.address(), Some(&issued.id)).map_err(|_| Refusal::AddressTaken)?;
+        let address = self
+            .free_address(issued.address(), Some(&issued.id))
+            .map_err(|_| EnrolmentRefusal::AddressTaken)?;
         let admin = issued.role == InviteRole::Admin;
         let mut claims = self.new_claims(joiner.node, joiner.noise_key, name, address, admin, context);
         claims.services = issued.services.clone().unwrap_or_default();
@@ -326,15 +333,15 @@ impl Membership {
         old: &NodeId,
         joiner: &Joiner,
         context: &mut Context<'_>,
-    ) -> Result<Claims, Refusal> {
+    ) -> Result<Claims, EnrolmentRefusal> {
         let is_revoked = |chain: &Chain| {
             let is_admin = chain.claims().roles.admin;
             self.members.is_revoked_by_others(old, is_admin) || self.members.signer_is_revoked(chain)
         };
         let known = self.members.chain(old).filter(|chain| !is_revoked(chain));
-        let old = known.ok_or(Refusal::Revoked)?.claims();
+        let old = known.ok_or(EnrolmentRefusal::Revoked)?.claims();
         if old.node == joiner.node {
-            Err(Refusal::Unable)
+            Err(EnrolmentRefusal::Unable)
         } else {
             Ok(successor_claims(old, joiner.node, joiner.noise_key, context))
         }
@@ -345,18 +352,22 @@ impl Membership {
         promised: Option<&Name>,
         joiner: &Joiner,
         context: &Context<'_>,
-    ) -> Result<Name, Refusal> {
+    ) -> Result<Name, EnrolmentRefusal> {
         let user = |name: &Name| context.naming.user_of_name(name, &self.members);
         let free = |name: &Name| user(name).is_none_or(|user| user == joiner.node);
         if let Some(name) = promised {
-            return if free(name) { Ok(name.clone()) } else { Err(Refusal::NameTaken) };
+            return if free(name) { Ok(name.clone()) } else { Err(EnrolmentRefusal::NameTaken) };
         }
         let free = |name: &Name| free(name) && !is_promised(name, &self.invites);
         if free(&joiner.name) {
             return Ok(joiner.name.clone());
         }
         let numbered = (2..10_000).map(|n| joiner.name.numbered(n)).find(free);
-        if joiner.name_is_firm { Err(Refusal::NameTaken) } else { numbered.ok_or(Refusal::NameTaken) }
+        if joiner.name_is_firm {
+            Err(EnrolmentRefusal::NameTaken)
+        } else {
+            numbered.ok_or(EnrolmentRefusal::NameTaken)
+        }
     }
 
     /// Handles the result of a write. An enrolment that waits for it continues, or is rolled back.
@@ -387,7 +398,7 @@ impl Membership {
             // Another write that contains the mark may have been queued in the meantime.
             self.push(MembershipOutput::InvitesChanged);
             self.push(MembershipOutput::Write(StateFile::Invites));
-            Answer::Refused { refusal: Refusal::Unable }
+            Answer::Refused { refusal: EnrolmentRefusal::Unable }
         };
         self.send_answer(&invite, conversation, &keys, &answer, way, context);
         // Revoke the replaced node only now: it may be the member that relays the answer.

@@ -7,7 +7,7 @@ use crate::state::StateFile;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 use wire::credential::CredentialError;
-use wire::handshake::Refusal;
+use wire::handshake::HandshakeRefusal;
 use wire::record::{Content, Key};
 use wire::{Chain, Kind, NodeId, Record};
 
@@ -38,18 +38,18 @@ impl Membership {
     }
 
     /// Why a node with this credential gets no session. We may know a newer credential of the node than it does.
-    pub(in crate::node) fn refusal(&self, shown: &Chain, unix_s: u64) -> Option<Refusal> {
+    pub(in crate::node) fn refusal(&self, shown: &Chain, unix_s: u64) -> Option<HandshakeRefusal> {
         if self.members.is_issued_ahead(shown, unix_s) {
-            return Some(Refusal::NotYetValid);
+            return Some(HandshakeRefusal::NotYetValid);
         }
         let chain = self.members.best(shown);
         if !self.may_be_peer(&chain.claims().node) || self.members.is_revoked(chain) {
-            return Some(Refusal::Revoked);
+            return Some(HandshakeRefusal::Revoked);
         }
         match chain.check_dates(unix_s) {
             Ok(()) => None,
-            Err(CredentialError::NotYetValid) => Some(Refusal::NotYetValid),
-            Err(_) => Some(Refusal::Expired),
+            Err(CredentialError::NotYetValid) => Some(HandshakeRefusal::NotYetValid),
+            Err(_) => Some(HandshakeRefusal::Expired),
         }
     }
 

@@ -13,7 +13,7 @@ use nat::{Remote, Topology};
 use registry::{Registry, Zone};
 use std::time::Duration;
 use wire::datagram::Datagram;
-use wire::enrolment::Refusal;
+use wire::enrolment::EnrolmentRefusal;
 use wire::invite::InviteRole;
 use wire::{Candidate, Chain, Claims, Name, Roles};
 
@@ -202,7 +202,7 @@ fn a_failed_write_refuses_the_joiner_and_opens_the_invite_again() {
     let outputs = bench.write(StateFile::Invites, 7, false);
     assert!(bench.membership.invites[0].used_by.is_none());
     receive(&mut joiner, &outputs, bench.now);
-    let refused = JoinError::Refused(Refusal::Unable);
+    let refused = JoinError::Refused(EnrolmentRefusal::Unable);
     assert!(matches!(joiner.poll_output(bench.now), JoinOutput::Failed(error) if error == refused));
 }
 

@@ -8,7 +8,7 @@ use wire::NodeId;
 
 enum Slot {
     Free,
-    Attempt { index: u32, peer: NodeId },
+    SentInitiation { index: u32, peer: NodeId },
     Session(Arc<Session>),
 }
 
@@ -31,7 +31,7 @@ impl Indices {
             None => return None,
         };
         let index = index_at(position, random.u32());
-        self.slots[position] = Slot::Attempt { index, peer };
+        self.slots[position] = Slot::SentInitiation { index, peer };
         Some(index)
     }
 
@@ -45,7 +45,7 @@ impl Indices {
     pub(in crate::node) fn free(&mut self, index: u32) {
         let position = position_of(index);
         let holds = match self.slots.get(position) {
-            Some(Slot::Attempt { index: held, .. }) => *held == index,
+            Some(Slot::SentInitiation { index: held, .. }) => *held == index,
             Some(Slot::Session(session)) => session.local_index == index,
             Some(Slot::Free) | None => false,
         };
@@ -58,8 +58,8 @@ impl Indices {
     /// The peer to which the initiation with this index was sent.
     pub(in crate::node) fn attempt(&self, index: u32) -> Option<NodeId> {
         match self.slots.get(position_of(index))? {
-            Slot::Attempt { index: held, peer } if *held == index => Some(*peer),
-            Slot::Attempt { .. } | Slot::Free | Slot::Session(_) => None,
+            Slot::SentInitiation { index: held, peer } if *held == index => Some(*peer),
+            Slot::SentInitiation { .. } | Slot::Free | Slot::Session(_) => None,
         }
     }
 
@@ -67,7 +67,7 @@ impl Indices {
     pub(in crate::node) fn session(&self, index: u32) -> Option<&Arc<Session>> {
         match self.slots.get(position_of(index))? {
             Slot::Session(session) if session.local_index == index => Some(session),
-            Slot::Session(_) | Slot::Free | Slot::Attempt { .. } => None,
+            Slot::Session(_) | Slot::Free | Slot::SentInitiation { .. } => None,
         }
     }
 
@@ -75,7 +75,7 @@ impl Indices {
     pub(in crate::node) fn sessions(&self) -> Vec<Option<Arc<Session>>> {
         let session = |slot: &Slot| match slot {
             Slot::Session(session) => Some(session.clone()),
-            Slot::Free | Slot::Attempt { .. } => None,
+            Slot::Free | Slot::SentInitiation { .. } => None,
         };
         self.slots.iter().map(session).collect()
     }

@@ -3,7 +3,7 @@
 use crate::drops::DropReason;
 use crate::node::Output;
 use nat::Remote;
-use wire::handshake::Refusal;
+use wire::handshake::HandshakeRefusal;
 use wire::record::LinkState;
 use wire::{Chain, NodeId};
 
@@ -50,7 +50,7 @@ pub(in crate::node) enum PeeringOutput {
     /// The session with a peer was closed.
     Disconnected(NodeId),
     /// A peer refuses sessions with us.
-    RefusedBy(NodeId, Refusal),
+    RefusedBy(NodeId, HandshakeRefusal),
     /// A handshake has shown this credential.
     Credential(Box<Chain>),
     /// Another machine is running with our keys.

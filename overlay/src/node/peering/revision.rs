@@ -2,7 +2,7 @@
 
 use super::{Context, Peering};
 use crate::peer::Peer;
-use wire::handshake::{InitiationPayload, Refusal};
+use wire::handshake::{HandshakeRefusal, InitiationPayload};
 use wire::{Chain, NodeId, Revision, Revisions};
 
 impl Peering {
@@ -22,7 +22,7 @@ impl Peering {
         asked: &InitiationPayload,
         shown: &Chain,
         context: &Context<'_>,
-    ) -> Result<Revision, Refusal> {
+    ) -> Result<Revision, HandshakeRefusal> {
         if let Some(refusal) = context.membership.refusal(shown, context.unix_s) {
             return Err(refusal);
         }
@@ -35,13 +35,13 @@ impl Peering {
             peer.highest_timestamp = asked.timestamp;
         }
         self.note_apart(node, asked.revisions);
-        Err(Refusal::Revision)
+        Err(HandshakeRefusal::Revision)
     }
 
     /// Notes that we have no revision in common with a peer.
     pub(super) fn note_apart(&mut self, node: NodeId, theirs: Revisions) {
         if let Some(peer) = self.peers.get_mut(&node) {
-            (peer.refusal, peer.revisions) = (Some(Refusal::Revision), Some(theirs));
+            (peer.refusal, peer.revisions) = (Some(HandshakeRefusal::Revision), Some(theirs));
         }
     }
 }

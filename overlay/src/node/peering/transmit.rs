@@ -4,7 +4,7 @@ use super::Peering;
 use crate::drops::DropReason;
 use crate::node::Output;
 use crate::sent::{TrafficStats, kind_of, kind_of_datagram};
-use crate::session::Kind;
+use crate::session::PlaintextKind;
 use nat::Remote;
 use wire::control::Message;
 use wire::datagram::{HEADER_LENGTH, LABEL_LENGTH, TAG_LENGTH, write_label};
@@ -48,7 +48,7 @@ impl Peering {
     pub(super) fn seal_control(&self, node: &NodeId, message: &[u8]) -> Option<Vec<u8>> {
         let held = self.peers.get(node)?.sessions.current()?;
         let mut bytes = [&[0; HEADER_LENGTH], message, &[0; TAG_LENGTH]].concat();
-        held.session.seal(Kind::Control, &mut bytes).ok().map(|()| bytes)
+        held.session.seal(PlaintextKind::Control, &mut bytes).ok().map(|()| bytes)
     }
 
     /// Sends a datagram that is not a control message. On a circuit it goes to the first hop, with the label in front.

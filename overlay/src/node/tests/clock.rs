@@ -4,14 +4,14 @@ use super::lab::{Lab, UNIX_S, any_member};
 use crate::joiner::JoinError;
 use crate::{CommandError, Event};
 use std::time::Duration;
-use wire::handshake::Refusal;
+use wire::handshake::HandshakeRefusal;
 
 const SECOND: Duration = Duration::from_secs(1);
 const DAY_S: u64 = 24 * 3600;
 
 #[test]
 fn a_wrong_clock_is_named_on_the_machine_that_is_refused() {
-    for (days, refusal) in [(-2i64, Refusal::NotYetValid), (4 * 365, Refusal::Expired)] {
+    for (days, refusal) in [(-2i64, HandshakeRefusal::NotYetValid), (4 * 365, HandshakeRefusal::Expired)] {
         let mut lab = Lab::with(&["b"]);
         let clock = UNIX_S.saturating_add_signed(days * DAY_S as i64);
         lab.machines[1].is_up = false;
@@ -76,7 +76,7 @@ fn an_admin_whose_clock_stands_before_its_credentials_signs_nothing() {
     assert_eq!(refused, CommandError::Clock);
     let late = lab.apply(&invite, "late");
     lab.run(SECOND);
-    assert_eq!(lab.refusal_of(late), JoinError::Refused(wire::enrolment::Refusal::Unable));
+    assert_eq!(lab.refusal_of(late), JoinError::Refused(wire::enrolment::EnrolmentRefusal::Unable));
     lab.run(SECOND);
     assert_eq!(lab.peer(0, 1).unwrap().addresses, before);
     lab.command(0, |node, now| node.handle_wall_clock(UNIX_S, now));

@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 use wire::datagram::Datagram;
-use wire::enrolment::Refusal;
+use wire::enrolment::EnrolmentRefusal;
 use wire::invite::InviteRole;
 use wire::{Invite, InviteId};
 
@@ -50,7 +50,7 @@ fn a_used_invite_is_refused_to_others_and_gives_its_own_machine_the_same_again()
     lab.run(SECOND);
     let other = lab.apply(&invite, "c");
     lab.run(SECOND);
-    assert_eq!(lab.refusal_of(other), JoinError::Refused(Refusal::Used));
+    assert_eq!(lab.refusal_of(other), JoinError::Refused(EnrolmentRefusal::Used));
     let again = lab.apply_as(lab.identity_of(first), &invite, "b", false);
     lab.run(SECOND);
     lab.restart(0);
@@ -93,7 +93,7 @@ fn an_invite_expires_by_the_issuers_clock() {
     lab.run(62 * SECOND);
     let late = lab.apply(&invite, "b");
     lab.run(SECOND);
-    assert_eq!(lab.refusal_of(late), JoinError::Refused(Refusal::Expired));
+    assert_eq!(lab.refusal_of(late), JoinError::Refused(EnrolmentRefusal::Expired));
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn a_taken_name_is_refused_when_it_is_firm_and_numbered_when_not() {
     let firm = lab.apply_as(Identity::generate([50; 32]), &invites[0], "a", true);
     let soft = lab.apply_as(Identity::generate([51; 32]), &invites[1], "a", false);
     lab.run(SECOND);
-    assert_eq!(lab.refusal_of(firm), JoinError::Refused(Refusal::NameTaken));
+    assert_eq!(lab.refusal_of(firm), JoinError::Refused(EnrolmentRefusal::NameTaken));
     let second = lab.move_in(soft);
     assert_eq!(lab.view(second).own.name.as_str(), "a-2");
     let other = lab.apply_as(Identity::generate([50; 32]), &invites[0], "b", true);
@@ -206,7 +206,7 @@ fn a_failed_write_refuses_the_joiner_and_leaves_the_invite_usable() {
     lab.machines[0].disk = Some(false);
     let b = lab.apply(&invite, "b");
     lab.run(SECOND);
-    assert_eq!(lab.refusal_of(b), JoinError::Refused(Refusal::Unable));
+    assert_eq!(lab.refusal_of(b), JoinError::Refused(EnrolmentRefusal::Unable));
     lab.machines[0].disk = Some(true);
     let c = lab.apply(&invite, "c");
     lab.run(SECOND);
@@ -265,7 +265,7 @@ fn of_two_joiners_at_the_same_instant_exactly_one_gets_in() {
         let accepted = both.map(|a| matches!(lab.applicants[a].outcome, Some(Ok(_))));
         assert_eq!(accepted.iter().filter(|accepted| **accepted).count(), 1, "slow disk: {slow_disk}");
         let refused = both[accepted.iter().position(|accepted| !accepted).unwrap()];
-        assert_eq!(lab.refusal_of(refused), JoinError::Refused(Refusal::Used));
+        assert_eq!(lab.refusal_of(refused), JoinError::Refused(EnrolmentRefusal::Used));
         assert_eq!(lab.view(0).peers.len(), 1);
     }
 }

@@ -11,7 +11,7 @@ use nat::Remote;
 use std::time::Duration;
 use wire::control::Message;
 use wire::datagram::{Datagram, ENROLMENT_FIRST_LENGTH, OVERHEAD, write_enrolment};
-use wire::enrolment::Refusal;
+use wire::enrolment::EnrolmentRefusal;
 use wire::invite::{ADDRESSES_MAX, InviteRole};
 use wire::{Candidate, Invite, InviteId, cbor};
 
@@ -151,7 +151,7 @@ fn a_used_invite_is_rejected_and_soon_ignored() {
     let accepted = applicants.map(|a| matches!(lab.applicants[a].outcome, Some(Ok(_))));
     assert_eq!(accepted.iter().filter(|accepted| **accepted).count(), 1);
     let refused = applicants[usize::from(accepted[0])];
-    assert_eq!(lab.refusal_of(refused), JoinError::Refused(Refusal::Used));
+    assert_eq!(lab.refusal_of(refused), JoinError::Refused(EnrolmentRefusal::Used));
     assert_eq!(vouched(&lab, 1), 1, "who was accepted may have to ask for the answer again");
     lab.run(ENROLMENT_LIFE + SECOND);
     assert_eq!((vouched(&lab, 1), numbers(&lab, 1).len()), (0, 0));

@@ -134,7 +134,7 @@ fn old_invites_take_no_place_from_new_ones() {
     lab.run(SECOND);
     let late = lab.apply(&invite, "e");
     lab.run(SECOND);
-    assert_eq!(lab.refusal_of(late), crate::JoinError::Refused(wire::enrolment::Refusal::Used));
+    assert_eq!(lab.refusal_of(late), crate::JoinError::Refused(wire::enrolment::EnrolmentRefusal::Used));
 }
 
 #[test]

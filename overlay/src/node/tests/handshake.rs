@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use wire::datagram::{Datagram, INITIATION_LENGTH, UNPROVED_REPLY_LENGTH_MAX, write_initiation};
 use wire::gate::{MAC_LENGTH, MacKeys};
-use wire::handshake::{Refusal, Suite};
+use wire::handshake::{HandshakeRefusal, Suite};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -262,7 +262,7 @@ fn a_machine_that_was_revoked_while_it_was_down_is_told_why_nobody_answers() {
     assert!(!lab.connected(0, 1) && !lab.connected(1, 0));
     let problems = lab.view(1).problems;
     assert!(problems.iter().any(|p| p.starts_with("a, c say that this machine was revoked")), "{problems:?}");
-    let refused = Event::RefusedBy("a".parse().unwrap(), Refusal::Revoked);
+    let refused = Event::RefusedBy("a".parse().unwrap(), HandshakeRefusal::Revoked);
     assert_eq!(lab.machines[1].events.iter().filter(|event| **event == refused).count(), 1);
     lab.run(60 * SECOND);
     assert_eq!(lab.machines[1].events.iter().filter(|event| **event == refused).count(), 1, "said once");

@@ -7,7 +7,7 @@ use crate::joiner::JoinError;
 use crate::{CommandError, InviteRequest, Publication, PublishError, Sharing};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use wire::enrolment::Refusal;
+use wire::enrolment::EnrolmentRefusal;
 use wire::record::{Content, TTL_S_MAX, key_of_claim};
 use wire::{Name, NodeId};
 
@@ -78,7 +78,7 @@ fn nobody_joins_under_the_name_of_a_guest() {
     let invite = lab.invite(0, &any_member());
     let firm = lab.apply_as(crate::Identity::generate([70; 32]), &invite, "phone", true);
     lab.run(SECOND);
-    assert_eq!(lab.refusal_of(firm), JoinError::Refused(Refusal::NameTaken));
+    assert_eq!(lab.refusal_of(firm), JoinError::Refused(EnrolmentRefusal::NameTaken));
     let d = lab.enrol("phone");
     assert_eq!(lab.view(d).own.name, name("phone-2"));
     // Promised before there was such a guest.
@@ -87,7 +87,7 @@ fn nobody_joins_under_the_name_of_a_guest() {
     lab.run(SECOND);
     let late = lab.apply(&invite, "tablet");
     lab.run(SECOND);
-    assert_eq!(lab.refusal_of(late), JoinError::Refused(Refusal::NameTaken));
+    assert_eq!(lab.refusal_of(late), JoinError::Refused(EnrolmentRefusal::NameTaken));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use wire::control::{HaveEntry, Message};
 use wire::datagram::Datagram;
 use wire::gossip::GossipMessage;
-use wire::handshake::Refusal;
+use wire::handshake::HandshakeRefusal;
 use wire::record::AdvertisedRoute;
 use wire::{GuestKey, Kind, Record, Revision, Revisions};
 
@@ -223,7 +223,7 @@ fn without_a_common_revision_the_node_to_upgrade_is_reported() {
         assert!(lab.drops(other, DropReason::Revision) > 0, "it is refused, and told so");
         assert_eq!(lab.drops(asks, DropReason::Revision), 0);
         let name = lab.view(other).own.name;
-        assert!(lab.machines[asks].events.contains(&Event::RefusedBy(name, Refusal::Revision)));
+        assert!(lab.machines[asks].events.contains(&Event::RefusedBy(name, HandshakeRefusal::Revision)));
         for (at, words) in [
             (
                 0,

@@ -4,7 +4,7 @@ use super::lab::{Lab, any_member};
 use crate::joiner::JoinError;
 use crate::{CommandError, GuestRequest, Identity, InviteRequest};
 use std::time::Duration;
-use wire::enrolment::Refusal;
+use wire::enrolment::EnrolmentRefusal;
 use wire::{GuestKey, Invite};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -107,7 +107,7 @@ fn a_place_is_taken_once_and_not_after_a_revocation() {
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     let late = lab.apply(&invite, "b");
     lab.run(SECOND);
-    assert_eq!(lab.refusal_of(late), JoinError::Refused(Refusal::Revoked));
+    assert_eq!(lab.refusal_of(late), JoinError::Refused(EnrolmentRefusal::Revoked));
 }
 
 #[test]

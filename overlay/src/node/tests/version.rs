@@ -12,7 +12,7 @@ use wire::Revisions;
 use wire::control::Message;
 use wire::datagram::{Datagram, write_initiation, write_response};
 use wire::gate::MacKeys;
-use wire::handshake::{InitiationPayload, Refusal, ResponsePayload, Suite};
+use wire::handshake::{HandshakeRefusal, InitiationPayload, ResponsePayload, Suite};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -138,7 +138,7 @@ fn fields_that_a_later_version_adds_change_nothing() {
     assert_eq!(lab.peer(0, 1).unwrap().revisions, Some(range(1, 9)));
     let mut lab = Lab::with(&["b"]);
     let answer = ask_as_later(&mut lab, range(7, 9));
-    let ResponsePayload::Refused { refusal: Refusal::Revision, revisions, .. } = answer else {
+    let ResponsePayload::Refused { refusal: HandshakeRefusal::Revision, revisions, .. } = answer else {
         panic!("{answer:?}")
     };
     assert_eq!(revisions, Revisions::OURS);

@@ -1,7 +1,7 @@
 //! Answers of peers to our lookups, and ours to theirs.
 
 use super::super::leases::{believed_age, has_expired, may_sign};
-use super::{Answer, LookupState, Queried};
+use super::{LookupAnswer, LookupState, Queried};
 use crate::drops::DropReason;
 use crate::limits::LOOKUP_RECORDS_PER_SECOND;
 use crate::node::directory::{Context, Directory, DirectoryOutput};
@@ -63,11 +63,11 @@ impl Directory {
     pub(in crate::node) fn handle_found(
         &mut self,
         node: NodeId,
-        answer: Answer<'_>,
+        answer: LookupAnswer<'_>,
         context: &Context<'_>,
         now: Instant,
     ) {
-        let Answer { nonce, count, record, age_s } = answer;
+        let LookupAnswer { nonce, count, record, age_s } = answer;
         let is_meant = |asked: &&mut Queried| asked.node == node && asked.nonce == nonce;
         let asks =
             self.lookups.names.iter_mut().filter_map(|(name, sought)| Some((name, sought.ask.as_mut()?)));

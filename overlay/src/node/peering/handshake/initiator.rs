@@ -7,14 +7,14 @@ use crate::limits::{
 use crate::node::peering::{Context, Peering, PeeringOutput};
 use crate::node::{ClockReading, is_private};
 use crate::noise::SessionNoise;
-use crate::peer::{Attempt, ConnectState, Peer, Psks};
+use crate::peer::{ConnectState, Peer, Psks, SentInitiation};
 use crate::session::{Role, Session};
 use nat::Remote;
 use std::sync::Arc;
 use std::time::Instant;
 use wire::datagram::{CookieReply, Response, write_initiation};
 use wire::gate::{MAC_LENGTH, MacKeys};
-use wire::handshake::{InitiationPayload, Refusal, ResponsePayload, Suite};
+use wire::handshake::{HandshakeRefusal, InitiationPayload, ResponsePayload, Suite};
 use wire::record::LinkState;
 use wire::{Chain, NetworkSecret, NodeId, Revision};
 
@@ -25,7 +25,7 @@ const TIMESTAMP_MS_BITS: u32 = 42;
 pub(in crate::node) struct Answered {
     node: NodeId,
     remote: Remote,
-    attempt: Attempt,
+    attempt: SentInitiation,
     /// The peer's index of the new session.
     remote_index: u32,
     payload: ResponsePayload,
@@ -120,7 +120,7 @@ impl Peering {
         let cookie = peer.cookie.filter(|(_, since)| now < *since + COOKIE_LIFE).map(|(cookie, _)| cookie);
         let gate = MacKeys::of_receiver(secret, &peer.noise_key);
         let bytes = write_initiation(local_index, &message, &gate, cookie.as_ref());
-        peer.attempts.push_back(Attempt {
+        peer.attempts.push_back(SentInitiation {
             handshake,
             epoch: secret.epoch(),
             gate,
@@ -190,7 +190,7 @@ impl Peering {
             return Err(DropReason::NoCircuit);
         }
         let peer = self.peers.get_mut(&node).ok_or(DropReason::NoSession)?;
-        let mine = |attempt: &Attempt| attempt.local_index == response.receiver;
+        let mine = |attempt: &SentInitiation| attempt.local_index == response.receiver;
         let place = peer.attempts.iter().position(mine).ok_or(DropReason::NoSession)?;
         let (payload, is_post_quantum) =
             peer.attempts[place].read_response(response.noise).map_err(|_| DropReason::Handshake)?;
@@ -247,7 +247,7 @@ impl Peering {
             ResponsePayload::Refused { refusal, unix_s, revisions, latest } => {
                 if let Some(peer) = self.peers.get_mut(&node) {
                     peer.revisions = Some(revisions);
-                    if let (Refusal::Stale, Some(latest)) = (refusal, latest) {
+                    if let (HandshakeRefusal::Stale, Some(latest)) = (refusal, latest) {
                         // This machine was restored from a backup, including its count of starts.
                         peer.shown_timestamp = peer.shown_timestamp.max(latest);
                         if matches!(peer.connect_state, ConnectState::Handshaking { attempts: 1, .. }) {
@@ -256,7 +256,7 @@ impl Peering {
                         return Err(DropReason::Handshake);
                     }
                 }
-                if refusal == Refusal::Duplicate {
+                if refusal == HandshakeRefusal::Duplicate {
                     self.push(PeeringOutput::Duplicate);
                 }
                 self.note_refusal(node, refusal, ClockReading { unix_s, at: now });
@@ -272,7 +272,7 @@ impl Peering {
         }
         match context.membership.refusal(&chain, context.unix_s) {
             None => {}
-            Some(Refusal::Revoked) => return Err(DropReason::Revoked),
+            Some(HandshakeRefusal::Revoked) => return Err(DropReason::Revoked),
             Some(_) => {
                 return Err(DropReason::Credential);
             }
@@ -290,7 +290,7 @@ impl Peering {
         Ok((suite, revision))
     }
 
-    fn note_refusal(&mut self, node: NodeId, refusal: Refusal, clock: ClockReading) {
+    fn note_refusal(&mut self, node: NodeId, refusal: HandshakeRefusal, clock: ClockReading) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         let is_news = peer.refusal != Some(refusal);
         (peer.refusal, peer.clock) = (Some(refusal), Some(clock));
@@ -306,7 +306,7 @@ impl Peering {
         // Answer only addresses that we have sent to, and only a few times. Otherwise forged sources could make us
         // flood a third party.
         let asked = peer.paths.targets().contains(&remote);
-        let ours = |attempt: &&mut Attempt| {
+        let ours = |attempt: &&mut SentInitiation| {
             asked && attempt.local_index == reply.receiver && attempt.cookies < COOKIES_PER_ATTEMPT_MAX
         };
         let opened = peer.attempts.iter_mut().find(ours).and_then(|attempt| {

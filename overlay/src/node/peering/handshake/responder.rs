@@ -12,7 +12,7 @@ use std::time::Instant;
 use wire::control::Message;
 use wire::datagram::{INITIATION_LENGTH, Initiation, write_response};
 use wire::gate::MacKeys;
-use wire::handshake::{InitiationPayload, Refusal, ResponsePayload, Suite};
+use wire::handshake::{HandshakeRefusal, InitiationPayload, ResponsePayload, Suite};
 use wire::{Chain, NetworkSecret, NodeId};
 
 impl Peering {
@@ -63,7 +63,8 @@ impl Peering {
             // This is a copy from another path, or its sender's revision does not know the refusal `Stale`.
             return Err(DropReason::Handshake);
         }
-        let agreed = if is_stale { Err(Refusal::Stale) } else { self.agree(&payload, &chain, context) };
+        let agreed =
+            if is_stale { Err(HandshakeRefusal::Stale) } else { self.agree(&payload, &chain, context) };
         let revision =
             match agreed.and_then(|revision| self.judge_run(&node, &payload, now).map(|()| revision)) {
                 Ok(revision) => revision,
@@ -74,9 +75,11 @@ impl Peering {
                     let bytes = write_answer(&mut handshake, &answer, 0, initiation.sender, &keys)?;
                     self.transmit(remote, bytes);
                     return Err(match refusal {
-                        Refusal::Revision => DropReason::Revision,
-                        Refusal::Stale | Refusal::Duplicate => DropReason::Handshake,
-                        Refusal::Revoked | Refusal::Expired | Refusal::NotYetValid => DropReason::Revoked,
+                        HandshakeRefusal::Revision => DropReason::Revision,
+                        HandshakeRefusal::Stale | HandshakeRefusal::Duplicate => DropReason::Handshake,
+                        HandshakeRefusal::Revoked
+                        | HandshakeRefusal::Expired
+                        | HandshakeRefusal::NotYetValid => DropReason::Revoked,
                     });
                 }
             };
@@ -114,7 +117,12 @@ impl Peering {
 
     /// Checks that the initiation comes from the machine that we know as this peer. While that machine has a session,
     /// we refuse any other machine with the same keys and notify both.
-    fn judge_run(&mut self, node: &NodeId, asked: &InitiationPayload, now: Instant) -> Result<(), Refusal> {
+    fn judge_run(
+        &mut self,
+        node: &NodeId,
+        asked: &InitiationPayload,
+        now: Instant,
+    ) -> Result<(), HandshakeRefusal> {
         let (Some(run), Some(peer)) = (asked.run, self.peers.get_mut(node)) else { return Ok(()) };
         let has_session = peer.is_connected() && !peer.paths.is_overdue();
         match peer.runs.take(run, has_session, now) {
@@ -130,7 +138,7 @@ impl Peering {
         }
         peer.highest_timestamp = asked.timestamp;
         self.send(node, &Message::Duplicate, None);
-        Err(Refusal::Duplicate)
+        Err(HandshakeRefusal::Duplicate)
     }
 
     fn read_initiation(
