@@ -58,8 +58,8 @@ pub fn changes(before: &Settings, after: &Settings) -> Vec<Key> {
         let (table, other) = (&before[key.table], &after[key.table]);
         // Arrays of tables are compared as a whole.
         let differs = if table.is_array() { table != other } else { table[key.name] != other[key.name] };
-        let is_told = table.is_array() && changed.iter().any(|told| told.table == key.table);
-        if differs && !is_told {
+        let is_listed = table.is_array() && changed.iter().any(|listed| listed.table == key.table);
+        if differs && !is_listed {
             changed.push(*key);
         }
     }

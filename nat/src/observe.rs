@@ -277,10 +277,10 @@ fn live(list: &VecDeque<Observation>, now: Instant) -> impl DoubleEndedIterator<
 fn votes(family: &Family, now: Instant) -> impl Iterator<Item = &Observation> {
     let mut votes: Vec<&Observation> = Vec::new();
     for observation in live(&family.main, now).rev() {
-        let is_heard = |vote: &&Observation| {
+        let is_counted = |vote: &&Observation| {
             vote.observer == observation.observer || network(vote.asked) == network(observation.asked)
         };
-        if votes.len() < VOTES_MAX && !votes.iter().any(is_heard) {
+        if votes.len() < VOTES_MAX && !votes.iter().any(is_counted) {
             votes.push(observation);
         }
     }
@@ -290,24 +290,24 @@ fn votes(family: &Family, now: Instant) -> impl Iterator<Item = &Observation> {
 /// The value of more than half of the votes, and of at least [`VOTES_MIN`].
 fn majority<T: Ord + Copy>(votes: impl Iterator<Item = T>) -> Option<T> {
     let votes: Vec<T> = votes.collect();
-    let count = |said: &T| votes.iter().filter(|vote| *vote == said).count();
-    votes.iter().copied().find(|said| count(said) >= VOTES_MIN && 2 * count(said) > votes.len())
+    let count = |reported: &T| votes.iter().filter(|vote| *vote == reported).count();
+    votes.iter().copied().find(|reported| count(reported) >= VOTES_MIN && 2 * count(reported) > votes.len())
 }
 
 /// The address on which the majority agrees. An earlier result remains valid while enough observers still confirm it,
 /// even if the votes are divided or a new majority has appeared. Otherwise, a NAT that assigns a separate port for some
 /// observers would change the result with each of their observations.
 fn agreed(family: &Family, now: Instant) -> Option<Candidate> {
-    let saying = |said: Candidate| live(&family.main, now).filter(move |seen| seen.observed == said);
-    let is_said_since = |said: &Candidate, since: Option<Instant>| {
-        let saying = || saying(*said).filter(|seen| since.is_none_or(|since| seen.at > since));
+    let saying = |reported: Candidate| live(&family.main, now).filter(move |seen| seen.observed == reported);
+    let is_reported_since = |reported: &Candidate, since: Option<Instant>| {
+        let saying = || saying(*reported).filter(|seen| since.is_none_or(|since| seen.at > since));
         let observers: BTreeSet<_> = saying().map(|seen| seen.observer).collect();
         let networks: BTreeSet<_> = saying().map(|seen| network(seen.asked)).collect();
         observers.len().min(networks.len()) >= VOTES_MIN
     };
     let most = majority(votes(family, now).map(|vote| vote.observed));
-    let first_said = most.and_then(|most| saying(most).map(|seen| seen.since).min());
-    family.agreed.filter(|before| most == Some(*before) || is_said_since(before, first_said)).or(most)
+    let first_reported = most.and_then(|most| saying(most).map(|seen| seen.since).min());
+    family.agreed.filter(|before| most == Some(*before) || is_reported_since(before, first_reported)).or(most)
 }
 
 fn agreed_ip(family: &Family, now: Instant) -> Option<IpAddr> {
@@ -357,8 +357,8 @@ fn mapping(family: &Family, now: Instant) -> Dependence {
         return Dependence::Unknown;
     }
     // A single deviating observation changes nothing, since its observer may lie.
-    let count = |said: &SocketAddr| asked.values().filter(|seen| *seen == said).count();
-    if asked.values().any(|said| 2 * count(said) > asked.len() && is_shared(said, family, now)) {
+    let count = |reported: &SocketAddr| asked.values().filter(|seen| *seen == reported).count();
+    if asked.values().any(|reported| 2 * count(reported) > asked.len() && is_shared(reported, family, now)) {
         return Dependence::EndpointIndependent;
     }
     let mut by_ip: BTreeMap<IpAddr, Vec<SocketAddr>> = BTreeMap::new();
@@ -375,8 +375,8 @@ fn mapping(family: &Family, now: Instant) -> Dependence {
 
 /// Whether two observers at different addresses saw this address. Two ports of the same observer prove nothing about
 /// others.
-fn is_shared(said: &SocketAddr, family: &Family, now: Instant) -> bool {
-    let saying = || live(&family.main, now).filter(|observation| observation.address() == *said);
+fn is_shared(reported: &SocketAddr, family: &Family, now: Instant) -> bool {
+    let saying = || live(&family.main, now).filter(|observation| observation.address() == *reported);
     saying()
         .any(|one| saying().any(|other| other.observer != one.observer && other.asked.ip() != one.asked.ip()))
 }

@@ -122,7 +122,7 @@ pub struct PathMtu {
     ceiling: u16,
     traffic: Traffic,
     /// When the traffic counters last showed received data.
-    heard: Option<Instant>,
+    last_received: Option<Instant>,
     tokens: u64,
 }
 
@@ -132,7 +132,7 @@ impl PathMtu {
     pub fn new(ceiling: u16, seed: u64) -> Self {
         let ceiling = ceiling.clamp(MTU_MIN, MTU_MAX);
         let traffic = Traffic::default();
-        Self { state: MtuState::Unknown, path: None, ceiling, traffic, heard: None, tokens: seed }
+        Self { state: MtuState::Unknown, path: None, ceiling, traffic, last_received: None, tokens: seed }
     }
 
     /// The MTU that currently applies.
@@ -235,10 +235,10 @@ impl PathMtu {
     /// Returns whether packets were sent since the last call, and whether the peer is silent.
     fn note_traffic(&mut self, traffic: Traffic, now: Instant) -> (bool, bool) {
         let before = std::mem::replace(&mut self.traffic, traffic);
-        if traffic.received != before.received || self.heard.is_none() {
-            self.heard = Some(now);
+        if traffic.received != before.received || self.last_received.is_none() {
+            self.last_received = Some(now);
         }
-        let is_silent = self.heard.is_some_and(|heard| now >= heard + MTU_SILENCE);
+        let is_silent = self.last_received.is_some_and(|last_received| now >= last_received + MTU_SILENCE);
         (traffic.sent != before.sent, is_silent)
     }
 

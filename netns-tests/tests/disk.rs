@@ -86,10 +86,10 @@ fn carries_on(fault: &Fault) {
     let again = starts(&a, &disk, &["up"]);
     assert_eq!((&again.id, again.addresses()), (&up.id, up.addresses()));
     a.await_ping(joined.v4.into(), DEADLINE);
-    let publications = said(&a, &disk, &["services"]).to_string();
+    let published_services = said(&a, &disk, &["services"]).to_string();
     assert!(
-        publications.contains("web"),
-        "it was done, and was written as soon as that was possible: {publications}"
+        published_services.contains("web"),
+        "it was done, and was written as soon as that was possible: {published_services}"
     );
 }
 

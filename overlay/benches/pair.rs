@@ -193,7 +193,7 @@ fn node(identity: Identity, network: Network, suite: Suite, now: Instant) -> Nod
         contacts: vec![],
         guests: vec![],
         app_records: vec![],
-        publications: vec![],
+        published_services: vec![],
         leases: overlay::state::Leases::default(),
         rekey_after: Duration::from_secs(120),
         suites: vec![suite],

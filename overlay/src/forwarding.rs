@@ -50,7 +50,7 @@ pub(crate) struct ExitShare {
 #[derive(Debug, Default)]
 pub(crate) struct Budget {
     left: AtomicI64,
-    is_told: AtomicBool,
+    is_notified: AtomicBool,
 }
 
 impl Budget {
@@ -65,14 +65,14 @@ impl Budget {
     }
 
     /// Whether to notify the Node that this budget is in use. Returns true once per refill.
-    pub(crate) fn tell(&self) -> bool {
-        !self.is_told.load(Relaxed) && !self.is_told.swap(true, Relaxed)
+    pub(crate) fn should_notify(&self) -> bool {
+        !self.is_notified.load(Relaxed) && !self.is_notified.swap(true, Relaxed)
     }
 
     /// Sets the budget until the next refill.
     pub(crate) fn refill(&self, bytes: i64) {
         self.left.store(bytes, Relaxed);
-        self.is_told.store(false, Relaxed);
+        self.is_notified.store(false, Relaxed);
     }
 
     /// Refills a budget that is refilled anyway, so that the Node needs no notice. A superpacket may exceed several
@@ -272,14 +272,14 @@ mod tests {
     fn a_budget_ends_and_is_refilled() {
         let budget = Budget::default();
         assert!(!budget.take(1));
-        assert!(budget.tell() && !budget.tell());
+        assert!(budget.should_notify() && !budget.should_notify());
         budget.refill(100);
         assert!(budget.take(90) && budget.take(90), "the last one may go beyond");
         assert!(!budget.take(1));
         assert_eq!(budget.left(), -80);
-        assert!(budget.tell());
+        assert!(budget.should_notify());
         budget.top_up(100);
-        assert!((budget.left(), budget.tell()) == (20, false), "what went beyond is owed");
+        assert!((budget.left(), budget.should_notify()) == (20, false), "what went beyond is owed");
         budget.top_up(100);
         assert_eq!(budget.left(), 100, "and what was not used is over");
     }

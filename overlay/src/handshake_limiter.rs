@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use wire::datagram::{CookieReply, Initiation, write_cookie_reply};
-use wire::gate::{self, Cookie, MAC_LENGTH};
+use wire::mac::{self, Cookie, MAC_LENGTH};
 
 /// Interval at which budgets are renewed.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -142,26 +142,26 @@ impl HandshakeLimiter {
         reply_is_long: bool,
         has_session: impl FnOnce() -> bool,
     ) -> Verdict {
-        let gate = &initiation.gate;
-        let shows_cookie = gate.mac2 != [0; MAC_LENGTH];
-        let is_worn = self.copies_of(&gate.mac1) >= COPIES_PER_SECOND;
+        let macs = &initiation.macs;
+        let shows_cookie = macs.mac2 != [0; MAC_LENGTH];
+        let is_worn = self.copies_of(&macs.mac1) >= COPIES_PER_SECOND;
         // Replays are dropped here, before any cryptography. A message that was already processed is useless even with
         // a cookie.
-        if self.counts.copies.is_processed(&gate.mac1) || (is_worn && !shows_cookie) {
+        if self.counts.copies.is_processed(&macs.mac1) || (is_worn && !shows_cookie) {
             return Verdict::Refuse(DropReason::Handshake);
         }
-        let passes = |keys: &gate::MacKeys| gate.passes(keys);
-        if let Err(reason) = mac1_keys.admit(gate.mark, passes) {
+        let passes = |keys: &mac::MacKeys| macs.passes(keys);
+        if let Err(reason) = mac1_keys.admit(macs.mark, passes) {
             return Verdict::Refuse(reason);
         }
-        let Some(place) = mac1_keys.place(gate.mark, passes) else {
+        let Some(place) = mac1_keys.place(macs.mark, passes) else {
             return Verdict::Refuse(DropReason::BadMac1);
         };
         let (seen, limits) =
             if place == 0 { (&self.counts.latest, LATEST) } else { (&self.counts.earlier, EARLIER) };
         self.counts.is_used.store(true, Relaxed);
         let address = address_of(remote);
-        if shows_cookie && self.secrets.iter().any(|secret| gate.shows(&cookie(secret, address))) {
+        if shows_cookie && self.secrets.iter().any(|secret| macs.shows(&cookie(secret, address))) {
             let may = (self.take_share(prefix_of(address.ip()), INITIATIONS_PER_PREFIX)
                 && self.take(&seen.with_cookie, limits.with_cookie))
                 || (has_session() && self.take_share(address, INITIATIONS_PER_SESSION));
@@ -170,7 +170,7 @@ impl HandshakeLimiter {
         if is_worn {
             return Verdict::Refuse(DropReason::Handshake);
         }
-        self.note_copy(&gate.mac1);
+        self.note_copy(&macs.mac1);
         if !reply_is_long && self.take(&seen.without_cookie, limits.without_cookie) {
             return Verdict::Admit;
         }
@@ -232,15 +232,10 @@ impl HandshakeLimiter {
 
     /// Creates a cookie reply. Its nonce is derived from the content, so it needs no randomness and is never reused for
     /// another one.
-    fn cookie_reply(
-        &self,
-        initiation: &Initiation<'_>,
-        address: SocketAddr,
-        keys: &gate::MacKeys,
-    ) -> Vec<u8> {
+    fn cookie_reply(&self, initiation: &Initiation<'_>, address: SocketAddr, keys: &mac::MacKeys) -> Vec<u8> {
         let cookie = cookie(&self.secrets[0], address);
-        let mac1 = &initiation.gate.mac1;
-        let nonce = gate::mac(&self.secrets[0], &[b"nonce", &cookie, mac1]);
+        let mac1 = &initiation.macs.mac1;
+        let nonce = mac::mac(&self.secrets[0], &[b"nonce", &cookie, mac1]);
         let sealed = keys.seal_cookie(&cookie, &nonce, mac1);
         write_cookie_reply(&CookieReply::new(initiation.sender, nonce, sealed, keys))
     }
@@ -292,7 +287,7 @@ fn cookie(secret: &[u8; 32], remote: SocketAddr) -> Cookie {
         IpAddr::V4(ip) => ip.to_ipv6_mapped(),
         IpAddr::V6(ip) => ip,
     };
-    gate::mac(secret, &[&ip.octets(), &remote.port().to_be_bytes()])
+    mac::mac(secret, &[&ip.octets(), &remote.port().to_be_bytes()])
 }
 
 #[cfg(test)]

@@ -60,7 +60,7 @@ pub use replay::{ReplayWindow, WINDOW};
 pub use routing::range::{RangeError, choose_ipv4_range};
 pub use secrets::Secrets;
 pub use sent::{Counter, Handshakes, TrafficStats};
-pub use service::Publication;
+pub use service::PublishedService;
 pub use tables::{ByFamily, PeerRow, PeerShared, Port, Routes, Tables};
 pub use target::{Host, Target, TargetError, machine_address};
 pub use wire::service::Sharing;

@@ -181,7 +181,7 @@ pub const INTERFACE_MTU_KEPT: Duration = Duration::from_secs(600);
 /// Validity of a credential, in seconds. Admins renew the credentials that they signed when a third of it is left.
 pub const CREDENTIAL_LIFE_S: u64 = 3 * 365 * 24 * 3600;
 /// Interval at which an admin looks for credentials to renew, and for names or addresses that two nodes have.
-pub const REVIEW_INTERVAL: Duration = Duration::from_secs(5);
+pub const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Records and contacts are written this long after a change, so that a burst causes one write.
 pub const PERSIST_DELAY: Duration = Duration::from_millis(500);

@@ -11,7 +11,7 @@ use crate::secrets::Secrets;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use wire::NoisePublicKey;
-use wire::gate::MacKeys;
+use wire::mac::MacKeys;
 
 /// The current keys, and a counter for messages under previous secrets.
 #[derive(Clone)]
@@ -84,9 +84,9 @@ mod tests {
     fn judge(mac1_keys: &Mac1Keys, secret: &NetworkSecret) -> (Result<(), DropReason>, Option<usize>) {
         let bytes = write_initiation(1, b"", &MacKeys::of_receiver(secret, &OWN), None);
         let Some(Datagram::Initiation(initiation)) = Datagram::parse(&bytes) else { panic!() };
-        let gate = initiation.gate;
-        let passes = |keys: &MacKeys| gate.passes(keys);
-        (mac1_keys.admit(gate.mark, passes), mac1_keys.place(gate.mark, passes))
+        let macs = initiation.macs;
+        let passes = |keys: &MacKeys| macs.passes(keys);
+        (mac1_keys.admit(macs.mark, passes), mac1_keys.place(macs.mark, passes))
     }
 
     #[test]

@@ -82,7 +82,7 @@ use crate::guest::Guest;
 use crate::identity::Identity;
 use crate::random::Random;
 use crate::sent::{Handshakes, TrafficStats};
-use crate::service::Publication;
+use crate::service::PublishedService;
 use crate::state::{Contact, IssuedInvite, Leases, Network};
 use clock::Clock;
 use directory::Directory;
@@ -112,7 +112,7 @@ pub struct Params {
     /// Addresses at which it reached its peers.
     pub contacts: Vec<Contact>,
     /// Services that the user has published on this node.
-    pub publications: Vec<Publication>,
+    pub published_services: Vec<PublishedService>,
     /// WireGuard guests that it hosts.
     pub guests: Vec<Guest>,
     /// Permanent application records of programs on this node.
@@ -184,7 +184,7 @@ impl Node {
             peering,
             directory,
             membership: Membership::new(params.network, params.invites, now),
-            naming: Naming::new(zone, params.publications, params.guests, params.exit, now),
+            naming: Naming::new(zone, params.published_services, params.guests, params.exit, now),
             identity: params.identity,
         };
         node.restore(params.records, params.leases, &params.contacts, now);

@@ -17,8 +17,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use wire::datagram::write_initiation;
-use wire::gate::{Cookie, MAC_LENGTH, MacKeys};
 use wire::handshake::HandshakeRefusal;
+use wire::mac::{Cookie, MAC_LENGTH, MacKeys};
 use wire::{NetworkSecret, NodeId, NoisePublicKey, Revision, Revisions};
 use zeroize::Zeroizing;
 
@@ -179,7 +179,7 @@ pub(crate) struct SentInitiation {
     pub(crate) handshake: Handshake,
     /// Its epoch, and the peer's MAC keys in that epoch.
     pub(crate) epoch: u32,
-    pub(crate) gate: MacKeys,
+    pub(crate) macs: MacKeys,
     pub(crate) psks: Psks,
     pub(crate) local_index: u32,
     /// The Noise message, which is sent again if a cookie is required.
@@ -224,7 +224,7 @@ impl SentInitiation {
 
     /// Encodes the initiation again, with a cookie if there is one.
     pub(crate) fn initiation(&self, cookie: Option<&Cookie>) -> Vec<u8> {
-        write_initiation(self.local_index, &self.noise, &self.gate, cookie)
+        write_initiation(self.local_index, &self.noise, &self.macs, cookie)
     }
 }
 

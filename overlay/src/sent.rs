@@ -25,9 +25,9 @@ pub struct TrafficStats {
 impl TrafficStats {
     pub(crate) fn note(&mut self, kind: &'static str, length: usize) {
         self.bytes += length as u64;
-        let tally = self.kinds.entry(kind).or_default();
-        tally.datagrams += 1;
-        tally.bytes += length as u64;
+        let counter = self.kinds.entry(kind).or_default();
+        counter.datagrams += 1;
+        counter.bytes += length as u64;
     }
 
     /// Total bytes.
@@ -37,7 +37,7 @@ impl TrafficStats {
 
     /// All kinds, in alphabetical order.
     pub fn iter(&self) -> impl Iterator<Item = (&'static str, Counter)> {
-        self.kinds.iter().map(|(kind, tally)| (*kind, *tally))
+        self.kinds.iter().map(|(kind, counter)| (*kind, *counter))
     }
 }
 

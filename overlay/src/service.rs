@@ -9,7 +9,7 @@ use wire::service::{Protocol, Sharing, Version};
 
 /// A service of which this node publishes an instance. There is at most one for each combination of name and version.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Publication {
+pub struct PublishedService {
     /// Name of the service.
     #[n(0)]
     pub name: Name,
@@ -29,7 +29,7 @@ pub struct Publication {
     #[n(5)]
     pub ttl_s: u32,
     /// The other nodes that may publish under this name, if we own it. This is a property of the name: the latest
-    /// publication decides for all versions.
+    /// service decides for all versions.
     #[n(6)]
     pub sharing: Sharing,
     /// How this node checks its health.

@@ -142,7 +142,7 @@ impl Session {
         let header = match kind {
             PlaintextKind::Data => sealed.data_header(),
             PlaintextKind::ChecksumOffloaded => sealed.checksum_offloaded_header(),
-            PlaintextKind::Fragment(half) => sealed.half_header(half),
+            PlaintextKind::Fragment(half) => sealed.fragment_header(half),
             PlaintextKind::Control => sealed.control_header(),
         };
         let (head, rest) = buffer.split_at_mut(HEADER_LENGTH);

@@ -35,9 +35,9 @@ pub enum OwnershipBasis {
     Claimed,
 }
 
-/// A member that claims a name.
+/// A member's claim to a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Claimant {
+pub struct NameClaim {
     /// The member.
     pub node: NodeId,
     since_s: u64,
@@ -47,7 +47,7 @@ pub struct Claimant {
     attested_by: Option<Seniority>,
 }
 
-impl Claimant {
+impl NameClaim {
     /// The unattested claim to a name by the member with this credential.
     #[must_use]
     pub fn new(claims: &Claims, name: &Name) -> Self {
@@ -78,15 +78,15 @@ impl Claimant {
     }
 }
 
-/// The claimant that owns the name.
+/// The claim that wins the name.
 #[must_use]
-pub fn holder(claimants: impl Iterator<Item = Claimant>) -> Option<Claimant> {
-    claimants.min_by_key(Claimant::rank)
+pub fn holder(name_claims: impl Iterator<Item = NameClaim>) -> Option<NameClaim> {
+    name_claims.min_by_key(NameClaim::rank)
 }
 
 /// Whether instances of this node are valid under a name that `holder` owns.
 #[must_use]
-pub fn may_publish(node: &Claimant, holder: NodeId, sharing: &Sharing) -> bool {
+pub fn may_publish(node: &NameClaim, holder: NodeId, sharing: &Sharing) -> bool {
     let is_let = match sharing {
         Sharing::Owner => false,
         Sharing::Nodes(nodes) => nodes.contains(&node.node),
@@ -100,30 +100,34 @@ mod tests {
     use super::*;
     use std::collections::BTreeSet;
 
-    fn claimant(id: u8, since_s: u64, is_delegated: bool) -> Claimant {
-        Claimant { node: NodeId([id; 32]), since_s, is_delegated, attested_by: None }
+    fn name_claim(id: u8, since_s: u64, is_delegated: bool) -> NameClaim {
+        NameClaim { node: NodeId([id; 32]), since_s, is_delegated, attested_by: None }
     }
 
     #[test]
     fn delegation_beats_age_and_age_beats_ids() {
-        let (old, young, same, named) =
-            (claimant(9, 1, false), claimant(1, 2, false), claimant(8, 1, false), claimant(5, 9, true));
-        let of = |all: &[Claimant]| holder(all.iter().copied()).map(|one| one.node.0[0]);
+        let (old, young, same, named) = (
+            name_claim(9, 1, false),
+            name_claim(1, 2, false),
+            name_claim(8, 1, false),
+            name_claim(5, 9, true),
+        );
+        let of = |all: &[NameClaim]| holder(all.iter().copied()).map(|one| one.node.0[0]);
         assert_eq!(of(&[]), None);
         assert_eq!(of(&[young, old]), Some(9));
         assert_eq!(of(&[young, old, same]), Some(8));
         assert_eq!(of(&[young, old, same, named]), Some(5));
-        assert_eq!(of(&[claimant(7, 9, true), named]), Some(5));
+        assert_eq!(of(&[name_claim(7, 9, true), named]), Some(5));
     }
 
     #[test]
     fn an_attestation_beats_age_and_the_older_admins_counts() {
-        let by = |one: Claimant, since_s, id: u8| Claimant {
+        let by = |one: NameClaim, since_s, id: u8| NameClaim {
             attested_by: Some((since_s, NodeId([id; 32]))),
             ..one
         };
-        let (old, young, named) = (claimant(9, 1, false), claimant(1, 2, false), claimant(5, 9, true));
-        let of = |all: &[Claimant]| holder(all.iter().copied()).map(|one| (one.node.0[0], one.title()));
+        let (old, young, named) = (name_claim(9, 1, false), name_claim(1, 2, false), name_claim(5, 9, true));
+        let of = |all: &[NameClaim]| holder(all.iter().copied()).map(|one| (one.node.0[0], one.title()));
         assert_eq!(of(&[old, by(young, 7, 7)]), Some((1, OwnershipBasis::Attested)));
         assert_eq!(
             of(&[by(old, 8, 1), by(young, 7, 7)]),
@@ -142,7 +146,7 @@ mod tests {
         );
         assert_eq!(of(&[by(old, 1, 1), named]), Some((5, OwnershipBasis::Delegated)));
         assert_eq!(
-            of(&[by(claimant(6, 9, true), 1, 1), named]),
+            of(&[by(name_claim(6, 9, true), 1, 1), named]),
             Some((5, OwnershipBasis::Delegated)),
             "delegated is delegated"
         );
@@ -151,7 +155,7 @@ mod tests {
 
     #[test]
     fn any_order_gives_the_same_holder() {
-        let all: Vec<Claimant> = (0..5).map(|n| claimant(n, u64::from(n * 3 % 5), n == 4)).collect();
+        let all: Vec<NameClaim> = (0..5).map(|n| name_claim(n, u64::from(n * 3 % 5), n == 4)).collect();
         for turn in 0..5 {
             let mut turned = all.clone();
             turned.rotate_left(turn);
@@ -167,8 +171,8 @@ mod tests {
 
     #[test]
     fn others_publish_as_the_holder_says_or_the_network() {
-        let (holder, node, delegated) = (NodeId([1; 32]), claimant(2, 5, false), claimant(3, 5, true));
-        assert!(may_publish(&claimant(1, 1, false), holder, &Sharing::Owner));
+        let (holder, node, delegated) = (NodeId([1; 32]), name_claim(2, 5, false), name_claim(3, 5, true));
+        assert!(may_publish(&name_claim(1, 1, false), holder, &Sharing::Owner));
         assert!(!may_publish(&node, holder, &Sharing::Owner));
         assert!(may_publish(&delegated, holder, &Sharing::Owner));
         assert!(may_publish(&node, holder, &Sharing::Members));

@@ -11,7 +11,7 @@
 //! ([`claim`]) and which instances are valid.
 //!
 //! Replication has three parts. [`HyParView`] maintains a few stable neighbours for each node, so that all nodes are
-//! connected. [`Plumtree`] sends new records ([`Merge::is_news`]) along these links. Anti-entropy finds records that
+//! connected. [`Plumtree`] sends new records ([`Merge::is_new`]) along these links. Anti-entropy finds records that
 //! were missed: nodes compare [`Registry::digest`] and, if it differs, exchange [`Registry::summary`].
 //! [`Registry::compare_digests`] then narrows down the difference, and [`Registry::compare`] lists the records that
 //! each side lacks.

@@ -46,7 +46,7 @@ pub const BESIDE_MAX: usize = 8192;
 /// Maximum number of attestations that an admin signs for the claims of one member, so that no member uses up the
 /// admin's quota ([`wire::record::OWNER_ATTESTATIONS_MAX`]). It allows 64 members with this many names, and far more
 /// with the few names of a normal machine.
-pub const ATTESTATIONS_PER_CLAIMANT: usize = 64;
+pub const ATTESTATIONS_PER_CLAIM: usize = 64;
 /// How long the sequence of an ended lease is remembered, unless its kind has longer leases.
 pub const SEQUENCE_LIFE: Duration = Duration::from_secs(TTL_S_MAX as u64);
 

@@ -79,17 +79,17 @@ impl Plumtree {
     }
 
     /// A new record was received from a node, or created here.
-    pub fn handle_new_record(&mut self, news: HaveEntry, from: Option<NodeId>, now: Instant) {
-        self.found(&news);
+    pub fn handle_new_record(&mut self, have: HaveEntry, from: Option<NodeId>, now: Instant) {
+        self.found(&have);
         if let Some(is_eager) = from.and_then(|from| self.neighbours.get_mut(&from)) {
             *is_eager = true;
         }
         let others = self.neighbours.iter().filter(|(node, _)| Some(**node) != from);
         let (eager, lazy): (Vec<_>, Vec<_>) = others.partition(|(_, is_eager)| **is_eager);
-        let records = eager.into_iter().map(|(node, _)| PlumtreeOutput::SendRecord(*node, news));
+        let records = eager.into_iter().map(|(node, _)| PlumtreeOutput::SendRecord(*node, have));
         self.outputs.extend(records);
         if !lazy.is_empty() {
-            self.offers.push((news, from));
+            self.offers.push((have, from));
             self.offer_at.get_or_insert(now + OFFER_DELAY);
             if self.offers.len() >= OFFER_MAX {
                 self.offer();
@@ -98,13 +98,13 @@ impl Plumtree {
     }
 
     /// A new record was received, but is not forwarded. Nodes that lack it find it through anti-entropy.
-    pub fn handle_kept(&mut self, news: &HaveEntry) {
-        self.found(news);
+    pub fn handle_kept(&mut self, have: &HaveEntry) {
+        self.found(have);
     }
 
     /// A record arrived of which we already hold this version or a newer one.
-    pub fn handle_duplicate(&mut self, news: &HaveEntry, from: NodeId) {
-        self.found(news);
+    pub fn handle_duplicate(&mut self, have: &HaveEntry, from: NodeId) {
+        self.found(have);
         if let Some(is_eager) = self.neighbours.get_mut(&from).filter(|is_eager| **is_eager) {
             *is_eager = false;
             self.outputs.push_back(PlumtreeOutput::Send(from, GossipMessage::Prune));
@@ -121,15 +121,15 @@ impl Plumtree {
     ) {
         let Some(is_eager) = self.neighbours.get_mut(&from) else { return };
         match message {
-            GossipMessage::IHave { news } if news.len() <= OFFER_MAX => {
-                for news in news.iter().filter(|news| !holds(news)) {
-                    self.miss(news, from, now);
+            GossipMessage::IHave { have } if have.len() <= OFFER_MAX => {
+                for have in have.iter().filter(|have| !holds(have)) {
+                    self.miss(have, from, now);
                 }
             }
-            GossipMessage::Graft { news } if news.len() <= OFFER_MAX => {
+            GossipMessage::Graft { have } if have.len() <= OFFER_MAX => {
                 *is_eager = true;
-                let held = news.iter().filter(|news| holds(news));
-                self.outputs.extend(held.map(|news| PlumtreeOutput::SendRecord(from, *news)));
+                let held = have.iter().filter(|have| holds(have));
+                self.outputs.extend(held.map(|have| PlumtreeOutput::SendRecord(from, *have)));
             }
             GossipMessage::Prune => *is_eager = false,
             GossipMessage::IHave { .. } | GossipMessage::Graft { .. } => {}
@@ -159,16 +159,16 @@ impl Plumtree {
         let offers = std::mem::take(&mut self.offers);
         for (node, _) in self.neighbours.iter().filter(|(_, is_eager)| !**is_eager) {
             let others = offers.iter().filter(|(_, from)| *from != Some(*node));
-            let news: Vec<HaveEntry> = others.map(|(news, _)| *news).collect();
-            if !news.is_empty() {
-                self.outputs.push_back(PlumtreeOutput::Send(*node, GossipMessage::IHave { news }));
+            let have: Vec<HaveEntry> = others.map(|(have, _)| *have).collect();
+            if !have.is_empty() {
+                self.outputs.push_back(PlumtreeOutput::Send(*node, GossipMessage::IHave { have }));
             }
         }
     }
 
     /// A neighbour announced a record that we lack.
-    fn miss(&mut self, news: &HaveEntry, from: NodeId, now: Instant) {
-        if let Some(missing) = self.missing.get_mut(&place(news)) {
+    fn miss(&mut self, have: &HaveEntry, from: NodeId, now: Instant) {
+        if let Some(missing) = self.missing.get_mut(&place(have)) {
             if !missing.offered_by.contains(&from) {
                 missing.offered_by.push_back(from);
             }
@@ -177,13 +177,13 @@ impl Plumtree {
         let of_sender = self.missing.values().filter(|missing| missing.offered_by.contains(&from)).count();
         if of_sender < MISSING_PER_NEIGHBOUR {
             let missing = Missing { offered_by: [from].into(), deadline: now + GRAFT_DELAY };
-            self.missing.insert(place(news), missing);
+            self.missing.insert(place(have), missing);
         }
     }
 
     /// A record has arrived, so it and older versions are no longer missing.
-    fn found(&mut self, news: &HaveEntry) {
-        self.missing.retain(|(key, sequence), _| *key != news.key || *sequence > news.sequence);
+    fn found(&mut self, have: &HaveEntry) {
+        self.missing.retain(|(key, sequence), _| *key != have.key || *sequence > have.sequence);
     }
 
     /// Requests overdue records from the neighbours that announced them, one neighbour at a time.
@@ -198,10 +198,10 @@ impl Plumtree {
             asked.entry(node).or_default().push(HaveEntry { key: *key, sequence: *sequence });
             true
         });
-        for (node, news) in asked {
+        for (node, have) in asked {
             self.neighbours.entry(node).and_modify(|is_eager| *is_eager = true);
-            for news in news.chunks(OFFER_MAX) {
-                let graft = GossipMessage::Graft { news: news.to_vec() };
+            for have in have.chunks(OFFER_MAX) {
+                let graft = GossipMessage::Graft { have: have.to_vec() };
                 self.outputs.push_back(PlumtreeOutput::Send(node, graft));
             }
         }
@@ -212,8 +212,8 @@ impl Plumtree {
     }
 }
 
-fn place(news: &HaveEntry) -> (u64, u64) {
-    (news.key, news.sequence)
+fn place(have: &HaveEntry) -> (u64, u64) {
+    (have.key, have.sequence)
 }
 
 #[cfg(test)]

@@ -64,7 +64,7 @@ pub enum Merge {
 impl Merge {
     /// Whether the record may be new to other nodes, and should be forwarded.
     #[must_use]
-    pub fn is_news(self) -> bool {
+    pub fn is_new(self) -> bool {
         matches!(self, Self::New | Self::Replaced)
     }
 }

@@ -8,7 +8,7 @@ mod zone;
 
 pub use zone::ZoneInputs;
 
-use crate::claim::{Claimant, OwnershipBasis, holder, may_publish};
+use crate::claim::{NameClaim, OwnershipBasis, holder, may_publish};
 use std::collections::BTreeMap;
 use wire::record::{Content, Key};
 use wire::service::{Protocol, Sharing, Version};
@@ -43,7 +43,7 @@ struct Offer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ownership<'a> {
     /// The owner.
-    pub holder: Claimant,
+    pub holder: NameClaim,
     /// The nodes that may publish under the name.
     pub sharing: &'a Sharing,
     /// Whether the name belongs to a guest of the owner, and not to a service.
@@ -120,7 +120,7 @@ impl Services {
 
     /// The owner of a name that services or guests claim, according to the current credentials. Names of nodes are
     /// resolved by [`Services::outranks_node`].
-    pub fn holding<'a, 'b>(
+    pub fn ownership<'a, 'b>(
         &'a self,
         name: &Name,
         credentials: impl Fn(&NodeId) -> Option<&'b Claims>,
@@ -128,12 +128,12 @@ impl Services {
         let claims = || self.claims.get(name).into_iter().flatten();
         let hosts = self.guests.get(name).into_iter().flat_map(BTreeMap::keys);
         let attestations = || self.attestations.get(name).into_iter().flatten();
-        let claimant = |node: &NodeId| {
+        let name_claim = |node: &NodeId| {
             let admins = attestations().filter(|(_, attested)| *attested == node);
             let admins = admins.filter_map(|(admin, _)| credentials(admin));
-            Some(Claimant::new(credentials(node)?, name).attested_by(admins))
+            Some(NameClaim::new(credentials(node)?, name).attested_by(admins))
         };
-        let holder = holder(claims().map(|(node, _)| node).chain(hosts).filter_map(claimant))?;
+        let holder = holder(claims().map(|(node, _)| node).chain(hosts).filter_map(name_claim))?;
         let sharing = claims().find(|(node, _)| **node == holder.node).map(|(_, sharing)| sharing);
         Some(Ownership { holder, sharing: sharing.unwrap_or(&UNSHARED), is_guest: sharing.is_none() })
     }
@@ -146,8 +146,8 @@ impl Services {
         node: &Claims,
         credentials: impl Fn(&NodeId) -> Option<&'b Claims>,
     ) -> bool {
-        let is_settled = |holding: Ownership<'_>| holding.holder.title() != OwnershipBasis::Claimed;
-        !node.roles.admin && self.holding(&node.name, credentials).is_some_and(is_settled)
+        let is_settled = |ownership: Ownership<'_>| ownership.holder.title() != OwnershipBasis::Claimed;
+        !node.roles.admin && self.ownership(&node.name, credentials).is_some_and(is_settled)
     }
 
     /// All names that services or guests claim.
@@ -171,23 +171,25 @@ impl Services {
     pub fn others_under<'a, 'b>(
         &'a self,
         name: &Name,
-        holding: Ownership<'a>,
+        ownership: Ownership<'a>,
         credentials: impl Fn(&NodeId) -> Option<&'b Claims>,
     ) -> bool {
         let counts = |node: &NodeId| {
-            let claims = credentials(node).filter(|claims| claims.node != holding.holder.node);
-            claims.is_some_and(|c| may_publish(&Claimant::new(c, name), holding.holder.node, holding.sharing))
+            let claims = credentials(node).filter(|claims| claims.node != ownership.holder.node);
+            claims.is_some_and(|c| {
+                may_publish(&NameClaim::new(c, name), ownership.holder.node, ownership.sharing)
+            })
         };
         self.offers.get(name).is_some_and(|offers| offers.keys().any(|(node, _)| counts(node)))
     }
 
     /// All nodes related to a name: claimants, hosts of guests, publishers, and admins that attest a claim.
     pub fn nodes_of(&self, name: &Name) -> impl Iterator<Item = NodeId> {
-        let claimants = self.claims.get(name).into_iter().flat_map(BTreeMap::keys);
+        let name_claims = self.claims.get(name).into_iter().flat_map(BTreeMap::keys);
         let publishers = self.offers.get(name).into_iter().flat_map(BTreeMap::keys).map(|(node, _)| node);
         let admins = self.attestations.get(name).into_iter().flat_map(BTreeMap::keys);
         let hosts = self.guests.get(name).into_iter().flat_map(BTreeMap::keys);
-        claimants.chain(hosts).chain(publishers).chain(admins).copied()
+        name_claims.chain(hosts).chain(publishers).chain(admins).copied()
     }
 
     /// Number of instances, including invalid ones.
@@ -207,7 +209,7 @@ impl<'a> Ownership<'a> {
     /// Whether instances of the member with this credential are valid.
     #[must_use]
     pub fn admits(&self, claims: &Claims, name: &Name) -> bool {
-        may_publish(&Claimant::new(claims, name), self.holder.node, self.sharing)
+        may_publish(&NameClaim::new(claims, name), self.holder.node, self.sharing)
     }
 }
 

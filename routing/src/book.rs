@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Clone)]
 pub struct AddressBook<N> {
     claims: BTreeMap<N, Claim>,
-    /// The claimants of each prefix, the owner first. No set is empty.
-    claimants: BTreeMap<IpNet, BTreeSet<Claimant<N>>>,
+    /// The claims of each prefix, the owner first. No set is empty.
+    prefix_claims: BTreeMap<IpNet, BTreeSet<PrefixClaim<N>>>,
 }
 
 /// The prefixes that one node claims. The greater of two claims is the newer one.
@@ -27,9 +27,9 @@ struct Claim {
     prefixes: BTreeSet<IpNet>,
 }
 
-/// A node that claims a prefix. The least claimant owns the prefix: serials are compared first, then nodes.
+/// A node's claim to a prefix. The lowest claim wins the prefix: serials are compared first, then nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Claimant<N> {
+struct PrefixClaim<N> {
     serial: u64,
     node: N,
 }
@@ -49,7 +49,7 @@ impl<N: Ord + Copy> AddressBook<N> {
     /// Creates an address book without claims.
     #[must_use]
     pub fn new() -> Self {
-        Self { claims: BTreeMap::new(), claimants: BTreeMap::new() }
+        Self { claims: BTreeMap::new(), prefix_claims: BTreeMap::new() }
     }
 
     /// Replaces a node's claim with the prefixes of its credential with this serial.
@@ -63,7 +63,7 @@ impl<N: Ord + Copy> AddressBook<N> {
         }
         self.remove(node);
         for prefix in &claim.prefixes {
-            self.claimants.entry(*prefix).or_default().insert(Claimant { serial, node });
+            self.prefix_claims.entry(*prefix).or_default().insert(PrefixClaim { serial, node });
         }
         self.claims.insert(node, claim);
         true
@@ -77,10 +77,11 @@ impl<N: Ord + Copy> AddressBook<N> {
             return false;
         };
         for prefix in &prefixes {
-            let claimants = self.claimants.get_mut(prefix).expect("each prefix of a claim has claimants");
-            claimants.remove(&Claimant { serial, node });
-            if claimants.is_empty() {
-                self.claimants.remove(prefix);
+            let prefix_claims =
+                self.prefix_claims.get_mut(prefix).expect("each prefix of a claim has claimants");
+            prefix_claims.remove(&PrefixClaim { serial, node });
+            if prefix_claims.is_empty() {
+                self.prefix_claims.remove(prefix);
             }
         }
         true
@@ -89,25 +90,29 @@ impl<N: Ord + Copy> AddressBook<N> {
     /// The owner of exactly this prefix.
     #[must_use]
     pub fn owner(&self, prefix: IpNet) -> Option<N> {
-        self.claimants.get(&prefix.trunc()).map(|claimants| owner_of(claimants))
+        self.prefix_claims.get(&prefix.trunc()).map(|prefix_claims| owner_of(prefix_claims))
     }
 
     /// All prefixes with their owners, ordered by prefix.
     pub fn iter(&self) -> impl Iterator<Item = (IpNet, N)> + '_ {
-        self.claimants.iter().map(|(prefix, claimants)| (*prefix, owner_of(claimants)))
+        self.prefix_claims.iter().map(|(prefix, prefix_claims)| (*prefix, owner_of(prefix_claims)))
     }
 
     /// All losing claims, ordered by prefix. Admins use them to issue credentials with other addresses.
     pub fn conflicts(&self) -> impl Iterator<Item = Conflict<N>> + '_ {
-        self.claimants.iter().flat_map(|(prefix, claimants)| {
-            let owner = owner_of(claimants);
-            claimants.iter().skip(1).map(move |loser| Conflict { prefix: *prefix, owner, loser: loser.node })
+        self.prefix_claims.iter().flat_map(|(prefix, prefix_claims)| {
+            let owner = owner_of(prefix_claims);
+            prefix_claims.iter().skip(1).map(move |loser| Conflict {
+                prefix: *prefix,
+                owner,
+                loser: loser.node,
+            })
         })
     }
 }
 
-fn owner_of<N: Ord + Copy>(claimants: &BTreeSet<Claimant<N>>) -> N {
-    claimants.first().expect("no set of claimants is empty").node
+fn owner_of<N: Ord + Copy>(prefix_claims: &BTreeSet<PrefixClaim<N>>) -> N {
+    prefix_claims.first().expect("no set of claimants is empty").node
 }
 
 impl<N: Ord + Copy> Default for AddressBook<N> {
@@ -179,7 +184,7 @@ mod tests {
 
     type Event = (u32, u64, Vec<IpNet>);
 
-    /// Reference implementation: takes the newest claim of each node, then the least claimant of each prefix. Returns
+    /// Reference implementation: takes the newest claim of each node, then the least claim of each prefix. Returns
     /// owners and losers.
     fn naive(events: &[Event]) -> (BTreeMap<IpNet, u32>, BTreeSet<(IpNet, u32)>) {
         let mut newest: BTreeMap<u32, (u64, BTreeSet<IpNet>)> = BTreeMap::new();

@@ -59,13 +59,13 @@ fn rest(count: u32) {
     let idle = crowd.take_traffic();
     assert_eq!(idle.without_session, 0);
     let mut longest = Duration::ZERO;
-    for news in 0..NEWS * 2 {
-        if news == NEWS {
+    for update in 0..NEWS * 2 {
+        if update == NEWS {
             crowd.take_traffic();
         }
-        let news = crowd.publish();
-        let took = crowd.run_until(MINUTE, |crowd| crowd.reached(news) == crowd.alive());
-        assert!(took.is_some(), "{} of {count}", crowd.reached(news));
+        let update = crowd.publish();
+        let took = crowd.run_until(MINUTE, |crowd| crowd.reached(update) == crowd.alive());
+        assert!(took.is_some(), "{} of {count}", crowd.reached(update));
         longest = longest.max(crowd.spread_time());
     }
     let costs = crowd.take_traffic();
@@ -84,7 +84,7 @@ fn rest(count: u32) {
         of_each(idle.bytes()) / IDLING.as_secs_f64(),
         of_each(idle.handshake_count) * 3600.0 / IDLING.as_secs_f64(),
         of_each(costs.record_count) / NEWS as f64,
-        of_each(costs.records + costs.news) / NEWS as f64,
+        of_each(costs.records + costs.gossip) / NEWS as f64,
         longest.as_secs_f64(),
     );
 }
@@ -96,10 +96,10 @@ fn kill(count: u32, per_mille: u32) {
     let took = crowd.run_until(MINUTE * 10, is_whole);
     let took = took.map_or("never".to_owned(), |took| took.as_secs().to_string());
     crowd.run(MINUTE);
-    let news = crowd.publish();
+    let update = crowd.publish();
     crowd.run(MINUTE);
     let share = per_mille / 10;
-    let (alive, reached) = (crowd.alive(), crowd.reached(news));
+    let (alive, reached) = (crowd.alive(), crowd.reached(update));
     println!("| {count} | {share} % | {alive} | {part} | {took} | {reached} |");
 }
 

@@ -152,10 +152,10 @@ impl LargeNetwork {
         self.news_count
     }
 
-    /// Number of members that hold the record with the key `news`.
+    /// Number of members that hold the record with the key `update`.
     #[must_use]
-    pub fn reached(&self, news: u64) -> usize {
-        self.members.iter().flatten().filter(|member| member.held.contains(&news)).count()
+    pub fn reached(&self, update: u64) -> usize {
+        self.members.iter().flatten().filter(|member| member.held.contains(&update)).count()
     }
 
     /// Time from the publication of the latest record until the last member received it.
@@ -257,22 +257,22 @@ impl LargeNetwork {
                 member.broadcast.handle_message(
                     id(from),
                     &message,
-                    |news| held.contains(&news.key),
+                    |update| held.contains(&update.key),
                     self.now,
                 );
             }
-            Letter::Record(news) => self.take_record(news, Some(id(from)), to),
+            Letter::Record(update) => self.take_record(update, Some(id(from)), to),
         }
         self.drain_outputs(to);
     }
 
-    fn take_record(&mut self, news: HaveEntry, from: Option<NodeId>, at: u32) {
+    fn take_record(&mut self, update: HaveEntry, from: Option<NodeId>, at: u32) {
         let Some(member) = &mut self.members[at as usize] else { return };
-        if member.held.insert(news.key) {
+        if member.held.insert(update.key) {
             self.spread.1 = self.now;
-            member.broadcast.handle_new_record(news, from, self.now);
+            member.broadcast.handle_new_record(update, from, self.now);
         } else if let Some(from) = from {
-            member.broadcast.handle_duplicate(&news, from);
+            member.broadcast.handle_duplicate(&update, from);
         }
     }
 
@@ -288,7 +288,9 @@ impl LargeNetwork {
                 (HyParViewOutput::Joined(node), broadcast) => broadcast.handle_neighbour_joined(node),
                 (HyParViewOutput::Left(node), broadcast) => broadcast.handle_neighbour_left(&node),
                 (HyParViewOutput::Wait(next), broadcast) => match broadcast.poll_output(now) {
-                    PlumtreeOutput::SendRecord(to, news) => self.send(at, number(&to), Letter::Record(news)),
+                    PlumtreeOutput::SendRecord(to, update) => {
+                        self.send(at, number(&to), Letter::Record(update))
+                    }
                     PlumtreeOutput::Send(to, message) => self.send(at, number(&to), Letter::News(message)),
                     PlumtreeOutput::Wait(also) => {
                         let next = also.map_or(next, |also| also.min(next));
@@ -343,7 +345,7 @@ impl LargeNetwork {
         let length = |message: Message| (cbor::encode(&message).len() + datagram::OVERHEAD) as u64;
         match letter {
             Letter::View(message) => self.traffic.views += length(Message::View(message.clone())),
-            Letter::News(message) => self.traffic.news += length(Message::Gossip(message.clone())),
+            Letter::News(message) => self.traffic.gossip += length(Message::Gossip(message.clone())),
             Letter::Record(_) => {
                 self.traffic.records += RECORD_LENGTH;
                 self.traffic.record_count += 1;

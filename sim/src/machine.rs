@@ -252,7 +252,7 @@ impl Machine {
             invites: decode_invites(file(StateFile::Invites)).expect("a Node wrote it"),
             records: decode_records(file(StateFile::Records)).expect("a Node wrote it"),
             contacts: decode_contacts(file(StateFile::Contacts)).expect("a Node wrote it"),
-            publications: decode_services(file(StateFile::Services)).expect("a Node wrote it"),
+            published_services: decode_services(file(StateFile::Services)).expect("a Node wrote it"),
             guests: decode_guests(file(StateFile::Guests)).expect("a Node wrote it"),
             app_records: decode_app_records(file(StateFile::AppRecords)).expect("a Node wrote it"),
             leases: self

@@ -16,7 +16,7 @@ use crate::network::Conditions;
 use crate::random::Random;
 use crate::scenario::{Failure, is_together};
 use crate::world::{Violation, World, any_member};
-use overlay::{HealthCheck, NameStatus, OwnershipBasis, Publication, Sharing, Zone};
+use overlay::{HealthCheck, NameStatus, OwnershipBasis, PublishedService, Sharing, Zone};
 use registry::limits::FULL_REPLICATION_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -112,8 +112,8 @@ pub fn is_of_one_mind(world: &World) -> bool {
 
 /// A publication with a unique number.
 #[must_use]
-pub fn numbered(name: &str, number: u64, sharing: Sharing) -> Publication {
-    Publication {
+pub fn numbered(name: &str, number: u64, sharing: Sharing) -> PublishedService {
+    PublishedService {
         name: name.parse().expect("a label"),
         version: None,
         protocol: Protocol::Tcp,
@@ -257,9 +257,9 @@ impl History {
     fn register(&mut self, machine: usize, name: &str) {
         self.numbers += 1;
         let sharing = [Sharing::Owner, Sharing::Members][self.random.below(2)].clone();
-        let publication = numbered(name, self.numbers, sharing);
-        let key = publication.name.clone();
-        if let Some(Ok(())) = self.world.publish(machine, publication) {
+        let definition = numbered(name, self.numbers, sharing);
+        let key = definition.name.clone();
+        if let Some(Ok(())) = self.world.publish(machine, definition) {
             let published = self.published[machine].entry(key).or_insert((0, true));
             published.0 = self.numbers;
         }
@@ -269,9 +269,9 @@ impl History {
     /// that.
     fn squat(&mut self, name: &str) {
         self.numbers += 1;
-        let publication = numbered(name, self.numbers, Sharing::Owner);
-        self.published[EVIL].insert(publication.name.clone(), (self.numbers, true));
-        self.world.squat(EVIL, publication);
+        let definition = numbered(name, self.numbers, Sharing::Owner);
+        self.published[EVIL].insert(definition.name.clone(), (self.numbers, true));
+        self.world.squat(EVIL, definition);
         self.floors[EVIL].clear();
         self.forget(EVIL);
         for (name, (_, is_healthy)) in &mut self.published[EVIL] {
@@ -446,7 +446,7 @@ impl History {
         for (machine, published) in self.published.iter().enumerate() {
             let node = self.world.machines()[machine].id();
             for (name, seen) in published {
-                match self.world.standing(machine, name)? {
+                match self.world.name_status(machine, name)? {
                     NameStatus::Held if truth.owners.get(name) == Some(&node) && owned.insert(name) => {}
                     NameStatus::Shared(owner) if truth.owners.get(name) == Some(&owner) => {}
                     NameStatus::Taken(owner) if truth.owners.get(name) == Some(&owner) => continue,

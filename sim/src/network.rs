@@ -111,7 +111,7 @@ impl Network {
 /// and then treat a wrong MAC like a missing one.
 fn covered(bytes: &[u8]) -> usize {
     match bytes[0] {
-        0xa1 | 0xa2 => bytes.len() - wire::gate::MAC_LENGTH,
+        0xa1 | 0xa2 => bytes.len() - wire::mac::MAC_LENGTH,
         _ => bytes.len(),
     }
 }

@@ -21,9 +21,9 @@ fn crowd(count: u32, surroundings: LinkConditions, seed: u64) -> LargeNetwork {
 }
 
 fn assert_news_reaches_all(crowd: &mut LargeNetwork) {
-    let news = crowd.publish();
+    let update = crowd.publish();
     crowd.run(s(10));
-    assert_eq!(crowd.reached(news), crowd.alive());
+    assert_eq!(crowd.reached(update), crowd.alive());
 }
 
 #[test]

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::configuration::{self, Configuration};
 use super::context::Context;
-use super::doctor::{lines, surroundings};
+use super::doctor::{inputs, lines};
 use super::failure::Failure;
 use super::text::clean;
 use super::view;
@@ -49,7 +49,7 @@ impl BugReport {
         // Read the configuration only once, so that the masks are based on the printed text.
         let configuration = configuration::read(context);
         let settings = configuration.as_ref().map(|read| read.settings.clone()).map_err(Clone::clone);
-        let around = surroundings(context, settings)?;
+        let around = inputs(context, settings)?;
         let text = report(sections(&around, &configuration), &redactor(&around));
         // Create the file last, so that an interrupted command leaves nothing behind.
         let mut file =
@@ -125,19 +125,22 @@ fn sections(around: &Inputs, configuration: &Result<Configuration, String>) -> V
         ("system", system()),
         (
             "unit",
-            said("systemctl", &["show", "--property=ActiveState,SubState,Result,NRestarts,ExecStart", &unit]),
+            output_of(
+                "systemctl",
+                &["show", "--property=ActiveState,SubState,Result,NRestarts,ExecStart", &unit],
+            ),
         ),
-        ("addresses", said("ip", &["address"])),
+        ("addresses", output_of("ip", &["address"])),
         (
             "routes",
-            said("ip", &["route", "show", "table", "all"])
-                + &said("ip", &["-6", "route", "show", "table", "all"]),
+            output_of("ip", &["route", "show", "table", "all"])
+                + &output_of("ip", &["-6", "route", "show", "table", "all"]),
         ),
-        ("rules", said("ip", &["rule"]) + &said("ip", &["-6", "rule"])),
-        ("firewall", said("nft", &["list", "ruleset"])),
+        ("rules", output_of("ip", &["rule"]) + &output_of("ip", &["-6", "rule"])),
+        ("firewall", output_of("nft", &["list", "ruleset"])),
         (
             "journal",
-            said(
+            output_of(
                 "journalctl",
                 &[
                     "--unit",
@@ -171,11 +174,11 @@ fn written(configuration: &Result<Configuration, String>) -> String {
 fn system() -> String {
     let os = std::fs::read_to_string("/etc/os-release").unwrap_or_default();
     let name = os.lines().find(|line| line.starts_with("PRETTY_NAME=")).unwrap_or("no /etc/os-release");
-    format!("{}{name}", said("uname", &["--kernel-name", "--kernel-release", "--machine"]))
+    format!("{}{name}", output_of("uname", &["--kernel-name", "--kernel-release", "--machine"]))
 }
 
 /// The output of a program, or its error.
-fn said(program: &str, arguments: &[&str]) -> String {
+fn output_of(program: &str, arguments: &[&str]) -> String {
     program::run(program, arguments).unwrap_or_else(|why| format!("{why}\n"))
 }
 

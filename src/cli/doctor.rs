@@ -27,7 +27,7 @@ pub(super) struct Doctor {}
 impl Doctor {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let settings = configuration::read(context).map(|configuration| configuration.settings);
-        let findings = doctor::examine(&surroundings(context, settings)?);
+        let findings = doctor::examine(&inputs(context, settings)?);
         if context.json() {
             context.print_json(&findings_json(&findings))?;
         } else {
@@ -38,10 +38,7 @@ impl Doctor {
 }
 
 /// Collects the input of the checks, including the daemon's responses.
-pub(super) fn surroundings(
-    context: &Context<'_>,
-    settings: Result<Settings, String>,
-) -> Result<Inputs, Failure> {
+pub(super) fn inputs(context: &Context<'_>, settings: Result<Settings, String>) -> Result<Inputs, Failure> {
     Ok(Inputs {
         network: context.network().to_owned(),
         program: context.program(),

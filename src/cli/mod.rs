@@ -27,7 +27,7 @@ mod membership;
 mod metrics;
 mod observe;
 mod ping;
-mod publication;
+mod publish;
 mod qr;
 mod record;
 mod recovery;
@@ -110,8 +110,8 @@ enum Command {
     Guest(guest::Guest),
     Route(route::Route),
     Exit(exit::Exit),
-    Publish(publication::Publish),
-    Unpublish(publication::Unpublish),
+    Publish(publish::Publish),
+    Unpublish(publish::Unpublish),
     Services(service::Services),
     Resolve(service::Resolve),
     Watch(service::Watch),

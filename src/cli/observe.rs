@@ -123,13 +123,13 @@ pub(super) fn status_lines(reply: &StatusReply, program: &str) -> Vec<String> {
 /// Formats as many complete problems as fit. Part of a problem might lack the solution.
 fn problem_lines(problems: &[String], lines_max: usize, program: &str) -> Vec<String> {
     let mut lines = Vec::new();
-    for (told, problem) in problems.iter().enumerate() {
+    for (index, problem) in problems.iter().enumerate() {
         let text = text::wrap(&text::clean(problem), SCREEN_COLUMNS - 2);
-        let is_last = told + 1 == problems.len();
+        let is_last = index + 1 == problems.len();
         // Reserve a line for the number of further problems.
         let room = lines_max.saturating_sub(usize::from(!is_last));
-        if told > 0 && lines.len() + text.len() > room {
-            let more = problems.len() - told;
+        if index > 0 && lines.len() + text.len() > room {
+            let more = problems.len() - index;
             lines.push(format!("! and {more} more: `{program} status --json` shows all"));
             break;
         }
@@ -191,9 +191,9 @@ fn passed_on(proxied_services: &[api::ProxiedService]) -> String {
         let version = proxied.version.as_ref().map_or_else(String::new, |version| format!(" {version}"));
         format!("{}{version} to {}", proxied.name, proxied.to)
     };
-    let mut said: Vec<_> = proxied_services.iter().take(STATUS_PROXIED_MAX).map(one).collect();
+    let mut phrases: Vec<_> = proxied_services.iter().take(STATUS_PROXIED_MAX).map(one).collect();
     if let Some(more @ 1..) = proxied_services.len().checked_sub(STATUS_PROXIED_MAX) {
-        said.push(format!("{more} more"));
+        phrases.push(format!("{more} more"));
     }
     let sum = |count: fn(&api::ProxiedService) -> u64| proxied_services.iter().map(count).sum::<u64>();
     let counts = [
@@ -204,7 +204,7 @@ fn passed_on(proxied_services: &[api::ProxiedService]) -> String {
     let counts = counts.iter().filter(|(count, _)| *count > 0);
     let counts: Vec<_> = counts.map(|(count, word)| format!("{count} {word}")).collect();
     let separator = if counts.is_empty() { "" } else { "; " };
-    format!("{}{separator}{}", said.join(", "), counts.join(", "))
+    format!("{}{separator}{}", phrases.join(", "), counts.join(", "))
 }
 
 fn records(held: &api::Held) -> String {
@@ -227,12 +227,12 @@ fn peer_counts(peers: &[Peer]) -> String {
     ];
     let count = |state| peers.iter().filter(|peer| peer.state() == state).count();
     let counts = states.map(|state| (count(state), view::state_word(state)));
-    let said: Vec<_> = counts
+    let phrases: Vec<_> = counts
         .iter()
         .filter(|(count, _)| *count > 0)
         .map(|(count, word)| format!("{count} {word}"))
         .collect();
-    if said.is_empty() { "none yet".to_owned() } else { said.join(", ") }
+    if phrases.is_empty() { "none yet".to_owned() } else { phrases.join(", ") }
 }
 
 /// Example: `2 on this machine, 1 connected; 3 on others`.
@@ -249,12 +249,12 @@ fn guest_counts(guests: &[api::Guest]) -> String {
 fn drops(reply: &StatusReply) -> String {
     let mut drops: Vec<_> = reply.drops.iter().collect();
     drops.sort_by_key(|&(reason, count)| (Reverse(count), reason));
-    let mut said: Vec<_> =
+    let mut phrases: Vec<_> =
         drops.iter().take(STATUS_DROPS_MAX).map(|(reason, count)| format!("{count} {reason}")).collect();
     if drops.len() > STATUS_DROPS_MAX {
-        said.push("others".to_owned());
+        phrases.push("others".to_owned());
     }
-    said.join(", ")
+    phrases.join(", ")
 }
 
 /// The most important peers, in at most `room` lines.

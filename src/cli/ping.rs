@@ -47,18 +47,18 @@ struct PingStats {
 impl Ping {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let mut daemon = Daemon::reach(context)?;
-        let mut tally = PingStats::default();
+        let mut stats = PingStats::default();
         for sequence in 1..=self.count {
             if sequence > 1 {
                 daemon.pause(Duration::from_millis(self.interval_ms));
             }
-            tally.sent = sequence;
+            stats.sent = sequence;
             match self.once(&mut daemon)? {
                 Some(reply) => {
                     if !context.json() {
                         context.print_line(reply_line(sequence, &reply))?;
                     }
-                    tally.replies.push((sequence, reply));
+                    stats.replies.push((sequence, reply));
                 }
                 None if context.json() => {}
                 None => {
@@ -71,11 +71,11 @@ impl Ping {
             }
         }
         if context.json() {
-            context.print_json(&tally.to_json(&self.node))?;
+            context.print_json(&stats.to_json(&self.node))?;
         } else {
-            context.print_line(tally.summary())?;
+            context.print_line(stats.summary())?;
         }
-        if tally.replies.is_empty() { Err(Failure::AlreadyReported) } else { Ok(()) }
+        if stats.replies.is_empty() { Err(Failure::AlreadyReported) } else { Ok(()) }
     }
 
     /// Sends one ping. Returns `None` if there is no response in time.

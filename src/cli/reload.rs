@@ -29,13 +29,13 @@ impl Reload {
 }
 
 fn sentences(reply: &api::ReloadReply) -> Vec<String> {
-    let said = [
+    let groups = [
         ("applied: ", &reply.applied),
         ("takes effect at the next start: ", &reply.at_start),
         ("takes effect only when a network is created or joined: ", &reply.at_joining),
     ];
-    let said = said.into_iter().filter(|(_, keys)| !keys.is_empty());
-    let lines: Vec<String> = said.map(|(words, keys)| format!("{words}{}", keys.join(", "))).collect();
+    let groups = groups.into_iter().filter(|(_, keys)| !keys.is_empty());
+    let lines: Vec<String> = groups.map(|(words, keys)| format!("{words}{}", keys.join(", "))).collect();
     if lines.is_empty() { vec!["the configuration has not changed".to_owned()] } else { lines }
 }
 

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::client::{ANSWER_TIMEOUT, Daemon};
 use super::context::Context;
 use super::failure::Failure;
-use super::publication::labels;
+use super::publish::labels;
 use super::text::{self, Table};
 use super::value;
 use super::view::{self, protocol_word};

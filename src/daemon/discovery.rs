@@ -13,7 +13,7 @@ use super::state;
 use crate::discovery::dht::{self, Dht, Ended};
 use crate::discovery::seeds::Seeds;
 use crate::io::clock;
-use crate::io::multicast::{Heard, Interface, Multicast};
+use crate::io::multicast::{Interface, Multicast, ReceivedBeacon};
 use crate::io::netlink::Netlink;
 
 /// Buffer size: the longest valid datagram plus one byte, so that a longer one is not mistaken for a valid one.
@@ -37,7 +37,7 @@ pub(super) struct Discovery {
 /// An event of a discovery mechanism.
 pub(super) enum DiscoveryEvent {
     /// A datagram to the multicast group, and its sender.
-    Heard(SocketAddr, Vec<u8>),
+    ReceivedBeacon(SocketAddr, Vec<u8>),
     /// The addresses of a seed name.
     Seed(Vec<SocketAddr>),
     /// An event of the DHT client.
@@ -91,17 +91,17 @@ impl Discovery {
     pub(super) async fn next(&mut self) -> DiscoveryEvent {
         let Self { lan, seeds, dht, buffer, .. } = self;
         tokio::select! {
-            Heard { from, length, .. } = hear(lan, buffer) => DiscoveryEvent::Heard(from, buffer[..length].to_vec()),
+            ReceivedBeacon { from, length, .. } = receive_beacon(lan, buffer) => DiscoveryEvent::ReceivedBeacon(from, buffer[..length].to_vec()),
             resolved = seeds.next() => DiscoveryEvent::Seed(resolved.addresses),
-            event = tell(dht) => DiscoveryEvent::Dht(event),
+            event = next_dht_event(dht) => DiscoveryEvent::Dht(event),
         }
     }
 
     /// Passes an event to the Node.
-    pub(super) fn forward_event(&mut self, happening: DiscoveryEvent, node: &mut Node) {
+    pub(super) fn forward_event(&mut self, event: DiscoveryEvent, node: &mut Node) {
         let now = clock::now();
-        match happening {
-            DiscoveryEvent::Heard(from, bytes) => node.handle_group(&bytes, from, now),
+        match event {
+            DiscoveryEvent::ReceivedBeacon(from, bytes) => node.handle_group(&bytes, from, now),
             DiscoveryEvent::Seed(addresses) => node.handle_seed(&addresses, now),
             DiscoveryEvent::Dht(event) => {
                 if let Some(event) = self.event(event) {
@@ -204,14 +204,14 @@ impl Driver {
     }
 }
 
-async fn hear(lan: &mut Option<Multicast>, buffer: &mut [u8]) -> Heard {
+async fn receive_beacon(lan: &mut Option<Multicast>, buffer: &mut [u8]) -> ReceivedBeacon {
     match lan {
         Some(lan) => lan.receive(buffer).await,
         None => std::future::pending().await,
     }
 }
 
-async fn tell(dht: &mut Option<Dht>) -> dht::Event {
+async fn next_dht_event(dht: &mut Option<Dht>) -> dht::Event {
     match dht {
         Some(dht) => dht.next().await,
         None => std::future::pending().await,

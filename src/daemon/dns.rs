@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use wire::address::ipv6_prefix;
 use wire::credential::Claims;
 
-use crate::dns::{Ask, Counted, Dns, Domain, Forwarding, PortRedirect, loopback_address};
+use crate::dns::{Counted, Dns, Domain, Forwarding, LookupRequest, PortRedirect, loopback_address};
 use crate::resolver::{Host, Resolver, ResolverKind, ResolverPlan, Zone, restore};
 use crate::store::StateDirectory;
 
@@ -48,7 +48,7 @@ pub(super) struct Sources {
     /// The network's names.
     pub(super) zone: Arc<ArcSwap<overlay::Zone>>,
     /// Lookups that other members must answer.
-    pub(super) asks: mpsc::Sender<Ask>,
+    pub(super) lookups: mpsc::Sender<LookupRequest>,
     /// Name of the mesh interface.
     pub(super) interface: String,
     /// Index of the mesh interface.
@@ -69,7 +69,7 @@ impl NameService {
         if !settings.enabled {
             return;
         }
-        let Sources { zone, asks, interface, index } = sources;
+        let Sources { zone, lookups, interface, index } = sources;
         let listen = settings.listen.clone();
         let network = zone.load().network.clone();
         let v6 = ipv6_prefix(&own.network);
@@ -77,7 +77,7 @@ impl NameService {
             .map_err(|error| error.to_string())
             .and_then(|domain| {
                 let name = domain.name();
-                let dns = Dns::start_asking(zone, domain, [], asks, self.forwarding.clone())
+                let dns = Dns::start_with_lookups(zone, domain, [], lookups, self.forwarding.clone())
                     .map_err(|error| error.to_string())?;
                 Ok((dns, name))
             });
@@ -99,14 +99,14 @@ impl NameService {
             DnsHost::Auto => Some(Resolver::detect(Host::default()).await),
             DnsHost::Off => None,
         };
-        self.tell_host(own, state).await;
+        self.configure_resolver(own, state).await;
     }
 
     /// Moves the server to this machine's new mesh addresses.
     pub(super) async fn readdress(&mut self, own: &Claims, state: &StateDirectory) {
         if let Some(Server { dns, listen, is_led, .. }) = &mut self.server {
             dns.rebind(addresses(listen.as_deref(), own), *is_led);
-            self.tell_host(own, state).await;
+            self.configure_resolver(own, state).await;
         }
     }
 
@@ -132,15 +132,20 @@ impl NameService {
             if found.kind() != resolver.kind() {
                 self.resolver = Some(found);
             }
-            self.tell_host(own, state).await;
+            self.configure_resolver(own, state).await;
         }
         is_lost
     }
 
     /// Makes the host send us queries for all names, or only for mesh names again.
-    pub(super) async fn ask_everything(&mut self, is_everything: bool, own: &Claims, state: &StateDirectory) {
+    pub(super) async fn resolve_all_names(
+        &mut self,
+        is_everything: bool,
+        own: &Claims,
+        state: &StateDirectory,
+    ) {
         if std::mem::replace(&mut self.is_everything, is_everything) != is_everything {
-            self.tell_host(own, state).await;
+            self.configure_resolver(own, state).await;
         }
     }
 
@@ -183,7 +188,7 @@ impl NameService {
         unheard.map(|problem| format!("{problem}.")).chain(self.problem.clone())
     }
 
-    async fn tell_host(&mut self, own: &Claims, state: &StateDirectory) {
+    async fn configure_resolver(&mut self, own: &Claims, state: &StateDirectory) {
         let (Some(server), Some(resolver)) = (&self.server, &mut self.resolver) else { return };
         if matches!(resolver.kind(), ResolverKind::Nothing(_)) {
             return;

@@ -38,7 +38,7 @@ use super::supervisor::beat;
 use super::upkeep::Part;
 use super::worker::{RELEASED_MAX, SLOW_MAX, Shared, ToNode, ToWorker, WorkerPool};
 use crate::control;
-use crate::dns::{ASKS_MAX, Ask};
+use crate::dns::{LOOKUPS_MAX, LookupRequest};
 use crate::guests::{GuestThread, Guests};
 use crate::io::netlink::{Changes, Netlink};
 use crate::io::nftables;
@@ -122,7 +122,7 @@ struct Inputs {
     hangup: Signal,
     from_worker: channel::Receiver<ToNode>,
     jobs: channel::Receiver<Job>,
-    asked: channel::Receiver<Ask>,
+    lookups: channel::Receiver<LookupRequest>,
     /// Addresses, links and routes have changed.
     changes: Changes,
     /// Firewall rules have changed.
@@ -138,7 +138,7 @@ impl Inputs {
     fn new(
         from_worker: channel::Receiver<ToNode>,
         jobs: channel::Receiver<Job>,
-        asked: channel::Receiver<Ask>,
+        lookups: channel::Receiver<LookupRequest>,
         netlink: &Netlink,
         notifier: &Notifier,
     ) -> Result<Self> {
@@ -149,7 +149,7 @@ impl Inputs {
             hangup: signal(SignalKind::hangup())?,
             from_worker,
             jobs,
-            asked,
+            lookups,
             changes: netlink.changes()?,
             firewall: nftables::Notices::open(),
             resolver: FileWatch::new(Path::new(RESOLV_CONF)).ok(),
@@ -171,12 +171,12 @@ pub(super) async fn run(started: Started, on_ready: impl FnOnce(&Ready)) -> Resu
     let (to_node, from_worker) = channel::channel(SLOW_MAX);
     let (to_worker, from_node) = mpsc::sync_channel(RELEASED_MAX);
     let mut reachability = Reachability::start(&settings, udp.port());
-    let (ask, asked) = channel::channel(ASKS_MAX);
+    let (lookup, lookups) = channel::channel(LOOKUPS_MAX);
     let (sender, jobs) = channel::channel(REQUESTS_MAX);
     let notifier = Notifier::from_environment();
     // From here on, signals end the node in an orderly way.
-    let mut inputs = Inputs::new(from_worker, jobs, asked, &netlink, &notifier)?;
-    let reload = Reload::new(settings.clone(), source, ask, sender.clone(), tun.index());
+    let mut inputs = Inputs::new(from_worker, jobs, lookups, &netlink, &notifier)?;
+    let reload = Reload::new(settings.clone(), source, lookup, sender.clone(), tun.index());
     let shared = Shared::new(&mut node, udp, reachability.sender(), guests.clone(), &settings)?;
     let mut driver = Driver::new(Parts {
         node,
@@ -197,7 +197,7 @@ pub(super) async fn run(started: Started, on_ready: impl FnOnce(&Ready)) -> Resu
         GuestThread::start(guests, guest_datagrams, places, move |remote, bytes| shared.send(remote, bytes))?;
     let worker_pool = WorkerPool::start(tun, &driver.shared, &to_node, from_node)?;
     drop(to_node);
-    driver.declare(settings.service);
+    driver.publish_configured(settings.service);
     let (stop_server, stopped) = oneshot::channel::<()>();
     let server = tokio::spawn(control::serve(socket, grpc::access, grpc::services(sender), async move {
         let _closed = stopped.await;
@@ -212,13 +212,13 @@ pub(super) async fn run(started: Started, on_ready: impl FnOnce(&Ready)) -> Resu
         driver.resume_rotation();
         driver.run(&netlink, &mut reachability, &mut inputs).await;
     }
-    let ending = driver.lifecycle.announce_shutdown();
+    let shutdown = driver.lifecycle.announce_shutdown();
     reachability.close().await;
     // Restores the host's resolver while our DNS server can still answer.
     driver.dns.close(driver.files.directory()).await;
-    let is_restart = matches!(ending, Shutdown::Restart | Shutdown::Again);
+    let is_restart = matches!(shutdown, Shutdown::Restart | Shutdown::Again);
     driver.routes.close(&netlink, driver.files.directory(), is_restart).await;
-    if ending == Shutdown::Leave {
+    if shutdown == Shutdown::Leave {
         driver.exit.leave(driver.files.directory()).await;
     }
     driver.keep_guest_places();
@@ -226,7 +226,7 @@ pub(super) async fn run(started: Started, on_ready: impl FnOnce(&Ready)) -> Resu
     let outcome = driver.finish(worker_pool);
     drop(stop_server);
     server.await.context("the control server failed")?;
-    outcome.map(|()| ending)
+    outcome.map(|()| shutdown)
 }
 
 fn make_node(loaded: Loaded, settings: &config::Settings, test_port: u16) -> Node {
@@ -236,7 +236,7 @@ fn make_node(loaded: Loaded, settings: &config::Settings, test_port: u16) -> Nod
         invites: loaded.invites,
         records: loaded.records,
         contacts: loaded.contacts,
-        publications: loaded.publications,
+        published_services: loaded.published_services,
         guests: loaded.guests,
         app_records: loaded.app_records,
         leases: loaded.leases,
@@ -332,7 +332,7 @@ impl Driver {
     async fn handle_wall_clock(&mut self, netlink: &Netlink) {
         self.node.handle_wall_clock(clock::unix_s(), clock::now());
         self.notice_suspension();
-        self.declare_again();
+        self.retry_configured();
         self.keep_guest_places();
         self.reopen_proxies();
         self.route_dns_to_exit();
@@ -352,7 +352,7 @@ impl Driver {
             hangup,
             from_worker,
             jobs,
-            asked,
+            lookups,
             changes,
             firewall,
             resolver,
@@ -369,9 +369,9 @@ impl Driver {
                     None => self.end(Shutdown::Down, None),
                 },
                 Some(job) = jobs.recv() => self.run_job(job),
-                Some(ask) = asked.recv() => self.take_ask(ask),
-                happening = self.discovery.next() => {
-                    self.discovery.forward_event(happening, &mut self.node);
+                Some(lookup) = lookups.recv() => self.handle_dns_lookup(lookup),
+                event = self.discovery.next() => {
+                    self.discovery.forward_event(event, &mut self.node);
                     self.keep_dht_contacts();
                     self.drain_outputs();
                 }
@@ -384,7 +384,7 @@ impl Driver {
                 }
                 Ok(()) = firewall.next() => self.keep(&[Part::Firewall], netlink).await,
                 () = changed(resolver) => self.keep(&[Part::Resolver], netlink).await,
-                happening = reachability.next() => self.handle_reachability(reachability, happening),
+                event = reachability.next() => self.handle_reachability(reachability, event),
                 outcome = self.pending.rotation_answer() => self.finish_rotation(outcome),
                 verdict = self.services.next_verdict() => self.take_verdict(&verdict),
                 _ = wall_clock.tick() => self.handle_wall_clock(netlink).await,
@@ -406,7 +406,7 @@ impl Driver {
                 self.permit_names();
                 self.routes.reapply();
                 self.apply_routes(netlink).await;
-                self.look_after_services();
+                self.refresh_services();
             }
         }
     }
@@ -449,11 +449,11 @@ impl Driver {
     }
 
     /// Ends the main loop. `reply` is sent after the node has shut down.
-    pub(super) fn end(&mut self, ending: Shutdown, reply: Option<ReplySender<()>>) {
+    pub(super) fn end(&mut self, shutdown: Shutdown, reply: Option<ReplySender<()>>) {
         self.drain_outputs();
         self.node.close(clock::now());
         self.drain_outputs();
-        self.lifecycle.shut_down(ending, reply);
+        self.lifecycle.shut_down(shutdown, reply);
     }
 
     /// Stops the workers, which removes the interface. Then releases the state directory, or wipes it if the node

@@ -211,7 +211,7 @@ impl Driver {
             && let Some(choice) = self.exit.choice()
         {
             let plan = self.exit.plan(choice, self.host.name());
-            let followed = self.exit.kill_switch.follow(plan).await;
+            let followed = self.exit.kill_switch.update(plan).await;
             self.exit.problem =
                 followed.err().map(|error| format!("Local networks are not reachable: {error}."));
             self.routes.lead(self.exit.way_out());
@@ -227,13 +227,13 @@ impl Driver {
         self.drain_outputs();
         self.apply_routes(netlink).await;
         self.route_dns_to_exit();
-        self.dns.ask_everything(true, &self.own(), self.files.directory()).await;
+        self.dns.resolve_all_names(true, &self.own(), self.files.directory()).await;
         Ok(())
     }
 
     async fn open_kill_switch(&mut self, netlink: &Netlink) -> Result<(), ExitError> {
         self.dns.set_upstreams(None);
-        self.dns.ask_everything(false, &self.own(), self.files.directory()).await;
+        self.dns.resolve_all_names(false, &self.own(), self.files.directory()).await;
         self.node.handle_exit(None);
         self.routes.lead(None);
         self.drain_outputs();

@@ -240,8 +240,9 @@ impl Driver {
         };
         let advertised: Vec<SocketAddr> =
             self.reach.advertised().iter().map(wire::Candidate::socket_address).collect();
-        let told = netcheck.candidates.iter().map(wire::Candidate::socket_address);
-        let mut endpoints: Vec<SocketAddr> = advertised.iter().copied().chain(mapped).chain(told).collect();
+        let candidates = netcheck.candidates.iter().map(wire::Candidate::socket_address);
+        let mut endpoints: Vec<SocketAddr> =
+            advertised.iter().copied().chain(mapped).chain(candidates).collect();
         let rank = |address: &SocketAddr| {
             let is_certain = advertised.contains(address) || Some(*address) == mapped;
             (!is_certain, is_private(address.ip()), address.is_ipv6())

@@ -47,7 +47,7 @@ pub(super) struct Lifecycle {
     /// How long the machine had been suspended when we last checked.
     suspended: Duration,
     /// Set when the node shuts down, with the caller that waits for the end.
-    ending: Option<(Shutdown, Option<ReplySender<()>>)>,
+    shutdown: Option<(Shutdown, Option<ReplySender<()>>)>,
     /// The path of the control socket.
     socket: PathBuf,
 }
@@ -59,7 +59,7 @@ impl Lifecycle {
             deadline: now,
             ready_by: Some(now + FIRST_RECORDS_WAIT),
             suspended: clock::suspended(),
-            ending: None,
+            shutdown: None,
             socket,
         }
     }
@@ -71,22 +71,22 @@ impl Lifecycle {
 
     /// Whether the main loop continues: until the node knows the network's names, and later until it shuts down.
     pub(super) fn must_continue(&self, node: &Node) -> bool {
-        self.ending.is_none() && self.ready_by.is_none_or(|at| clock::now() < at && !node.is_settled())
+        self.shutdown.is_none() && self.ready_by.is_none_or(|at| clock::now() < at && !node.is_settled())
     }
 
     /// Notes that the node is ready. Returns false if it shuts down instead.
     pub(super) fn become_ready(&mut self) -> bool {
         self.ready_by = None;
-        self.ending.is_none()
+        self.shutdown.is_none()
     }
 
     /// Returns how the node shuts down. Notifies the service manager, unless the node starts again in this process.
     pub(super) fn announce_shutdown(&self) -> Shutdown {
-        let ending = self.ending.as_ref().map_or(Shutdown::Down, |(ending, _)| *ending);
-        if ending != Shutdown::Again {
+        let shutdown = self.shutdown.as_ref().map_or(Shutdown::Down, |(shutdown, _)| *shutdown);
+        if shutdown != Shutdown::Again {
             self.notifier.stopping();
         }
-        ending
+        shutdown
     }
 
     /// Sets the time at which the Node must be polled again.
@@ -108,14 +108,14 @@ impl Lifecycle {
     }
 
     /// Ends the main loop. [`Self::finish`] sends the reply.
-    pub(super) fn shut_down(&mut self, ending: Shutdown, reply: Option<ReplySender<()>>) {
-        self.ending = Some((ending, reply));
+    pub(super) fn shut_down(&mut self, shutdown: Shutdown, reply: Option<ReplySender<()>>) {
+        self.shutdown = Some((shutdown, reply));
     }
 
     /// Releases the state directory, or wipes it if the node leaves the network. Then answers the caller.
     pub(super) fn finish(self, files: StateFiles) -> anyhow::Result<()> {
-        let (ending, reply) = self.ending.unwrap_or((Shutdown::Down, None));
-        if ending == Shutdown::Leave {
+        let (shutdown, reply) = self.shutdown.unwrap_or((Shutdown::Down, None));
+        if shutdown == Shutdown::Leave {
             // The socket may be in the state directory. The caller still gets its answer, because its connection
             // stays open.
             let _absent = std::fs::remove_file(&self.socket);

@@ -20,7 +20,7 @@ pub(super) struct Exporter {
 
 impl Exporter {
     /// Listens on `wanted`, and stops listening anywhere else.
-    pub(super) async fn follow(&mut self, wanted: Option<SocketAddr>, jobs: &mpsc::Sender<Job>) {
+    pub(super) async fn update(&mut self, wanted: Option<SocketAddr>, jobs: &mpsc::Sender<Job>) {
         if wanted.is_some() && self.running.as_ref().map(|(address, _)| *address) == wanted {
             return;
         }
@@ -59,7 +59,7 @@ impl Exporter {
 /// Event counters, and the endpoint that publishes them.
 pub(super) struct Telemetry {
     /// Counts events for the metrics.
-    tally: EventCounters,
+    events: EventCounters,
     /// The metrics endpoint.
     exporter: Exporter,
     /// When the node was started.
@@ -68,11 +68,11 @@ pub(super) struct Telemetry {
 
 impl Telemetry {
     pub(super) fn new(now: Instant) -> Self {
-        Self { tally: EventCounters::default(), exporter: Exporter::default(), started: now }
+        Self { events: EventCounters::default(), exporter: Exporter::default(), started: now }
     }
 
     pub(super) fn count(&mut self, event: &overlay::Event) {
-        self.tally.note(event);
+        self.events.note(event);
     }
 
     pub(super) fn uptime(&self, now: Instant) -> Duration {
@@ -81,7 +81,7 @@ impl Telemetry {
 
     /// Serves the metrics at `address`, or stops serving them.
     pub(super) async fn listen(&mut self, address: Option<SocketAddr>, jobs: &mpsc::Sender<Job>) {
-        self.exporter.follow(address, jobs).await;
+        self.exporter.update(address, jobs).await;
     }
 
     pub(super) fn problem(&self) -> Option<String> {
@@ -100,9 +100,9 @@ impl Driver {
             drops: &self.shared.drops,
             sent: self.node.sent(),
             handshakes: self.node.handshakes(),
-            tally: &self.telemetry.tally,
+            events: &self.telemetry.events,
             dns: self.dns.counted(),
-            proxied_services: self.services.fronted(),
+            proxied_services: self.services.proxy_counts(),
             services: self.node.zone().services.len(),
             problems: view.problems.len() + self.problems(&view).len(),
             mtu: self.host.mtu(),

@@ -17,7 +17,6 @@
 //! building the reply: `diagnosis`, `identity`, `membership`, `services`, `records`, `guests`, `routes`, `exit` and
 //! `lifecycle`. `control_thread` explains how a call reaches the driver.
 
-mod asks;
 mod control_thread;
 mod diagnosis;
 mod discovery;
@@ -32,6 +31,7 @@ mod guests;
 mod host_interface;
 mod identity;
 mod lifecycle;
+mod lookup;
 mod membership;
 mod metrics;
 mod outputs;
@@ -151,13 +151,13 @@ pub fn run(
     on_ready: impl FnOnce(&Ready),
 ) -> anyhow::Result<()> {
     let again = Again::of(&params);
-    let mut ending = to_its_end(async {
+    let mut shutdown = to_its_end(async {
         let started = start::start(params, on_progress).await?;
         driver::run(started, on_ready).await
     })?;
     // Use a new runtime each time, so that tasks of the previous run end with it.
-    while ending == Shutdown::Again {
-        ending = to_its_end(async {
+    while shutdown == Shutdown::Again {
+        shutdown = to_its_end(async {
             let started = start::start(again.params(), on_progress).await?;
             driver::run(started, |_| {}).await
         })?;

@@ -7,12 +7,12 @@ use std::time::Instant;
 use overlay::Zone;
 use wire::Name;
 
-use super::asks::PendingLookup;
 use super::diagnosis::WaitingPing;
 use super::enrol::Joined;
 use super::guests::NewGuest;
+use super::lookup::PendingLookup;
 use super::renaming::Renaming;
-use super::rotation::Asking;
+use super::rotation::PendingRotation;
 
 /// The commands that wait, each in the module that answers it.
 #[derive(Default)]
@@ -20,7 +20,7 @@ pub(super) struct Pending {
     /// Pings by their ticket.
     pings: BTreeMap<u64, WaitingPing>,
     /// The request for new keys that an admin has not answered yet.
-    rotation: Option<Asking>,
+    rotation: Option<PendingRotation>,
     /// The command that waits for this machine's new name.
     renaming: Option<Renaming>,
     /// Requests that wait for the lookup of a service name.
@@ -44,7 +44,7 @@ impl Pending {
         self.rotation.is_some()
     }
 
-    pub(super) fn start_rotation(&mut self, rotation: Asking) {
+    pub(super) fn start_rotation(&mut self, rotation: PendingRotation) {
         self.rotation = Some(rotation);
     }
 
@@ -56,7 +56,7 @@ impl Pending {
         }
     }
 
-    pub(super) fn take_rotation(&mut self) -> Option<Asking> {
+    pub(super) fn take_rotation(&mut self) -> Option<PendingRotation> {
         self.rotation.take()
     }
 

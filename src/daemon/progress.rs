@@ -62,7 +62,7 @@ impl fmt::Display for Progress {
 
 /// Reports the steps of one enrolment, each only once.
 pub(super) struct Steps<'a> {
-    tell: &'a mut dyn FnMut(&Progress),
+    report: &'a mut dyn FnMut(&Progress),
     asked: BTreeSet<SocketAddr>,
     has_answer: bool,
     on_lan: bool,
@@ -72,10 +72,10 @@ pub(super) struct Steps<'a> {
 }
 
 impl<'a> Steps<'a> {
-    pub(super) fn new(tell: &'a mut dyn FnMut(&Progress), now: Instant) -> Self {
+    pub(super) fn new(report: &'a mut dyn FnMut(&Progress), now: Instant) -> Self {
         let next = now + STILL_WAITING_INTERVAL;
         Self {
-            tell,
+            report,
             asked: BTreeSet::new(),
             has_answer: false,
             on_lan: false,
@@ -89,21 +89,21 @@ impl<'a> Steps<'a> {
     /// answered.
     pub(super) fn asking(&mut self, remote: SocketAddr) {
         if self.asked.insert(remote) {
-            (self.tell)(&Progress::Asking { remote });
+            (self.report)(&Progress::Asking { remote });
         }
     }
 
     /// Reports a request to the multicast group of the LAN.
     pub(super) fn looking_on_lan(&mut self) {
         if !std::mem::replace(&mut self.on_lan, true) {
-            (self.tell)(&Progress::LookingOnLan);
+            (self.report)(&Progress::LookingOnLan);
         }
     }
 
     /// Reports a request to the DHT.
     pub(super) fn asking_dht(&mut self) {
         if !std::mem::replace(&mut self.in_dht, true) {
-            (self.tell)(&Progress::AskingDht);
+            (self.report)(&Progress::AskingDht);
         }
     }
 
@@ -111,7 +111,7 @@ impl<'a> Steps<'a> {
     pub(super) fn answered(&mut self, remote: SocketAddr) {
         if !std::mem::replace(&mut self.has_answer, true) {
             self.asked.insert(remote);
-            (self.tell)(&Progress::Answered { remote });
+            (self.report)(&Progress::Answered { remote });
         }
     }
 
@@ -119,7 +119,7 @@ impl<'a> Steps<'a> {
     pub(super) fn waiting(&mut self, now: Instant) {
         if now >= self.next && !self.has_answer {
             self.next = now + STILL_WAITING_INTERVAL;
-            (self.tell)(&Progress::StillWaiting { waited: now.saturating_duration_since(self.started) });
+            (self.report)(&Progress::StillWaiting { waited: now.saturating_duration_since(self.started) });
         }
     }
 }
@@ -137,9 +137,9 @@ mod tests {
     fn each_step_is_told_once() {
         let (a, b) = (address("192.0.2.1:7"), address("192.0.2.2:7"));
         let mut told = vec![];
-        let mut tell = |step: &Progress| told.push(step.to_string());
+        let mut report = |step: &Progress| told.push(step.to_string());
         let start = clock::now();
-        let mut steps = Steps::new(&mut tell, start);
+        let mut steps = Steps::new(&mut report, start);
         for s in 0..=11 {
             steps.asking(a);
             steps.asking(b);

@@ -195,13 +195,9 @@ fn view_of(report: &Report) -> PortMappingView {
 
 impl Driver {
     /// Handles an event.
-    pub(super) fn handle_reachability(
-        &mut self,
-        reachability: &mut Reachability,
-        happening: ReachabilityEvent,
-    ) {
+    pub(super) fn handle_reachability(&mut self, reachability: &mut Reachability, event: ReachabilityEvent) {
         let now = clock::now();
-        match happening {
+        match event {
             ReachabilityEvent::Mapping(event) => {
                 if let Some(external) = reachability.take_mapping(event) {
                     self.node.handle_port_mapping(external, now);

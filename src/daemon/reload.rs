@@ -9,7 +9,7 @@ use super::control_thread::{Job, ReplySender};
 use super::dns::Sources;
 use super::driver::{Driver, exit_params, hop_params};
 use super::refusal::{CallError, CallErrorKind};
-use crate::dns::Ask;
+use crate::dns::LookupRequest;
 use crate::io::clock;
 use crate::io::netlink::Netlink;
 
@@ -20,7 +20,7 @@ pub(super) struct Reload {
     /// The configuration that was read last.
     current: Settings,
     source: Source,
-    asks: mpsc::Sender<Ask>,
+    lookups: mpsc::Sender<LookupRequest>,
     jobs: mpsc::Sender<Job>,
     /// Index of the mesh interface.
     link: u32,
@@ -32,11 +32,11 @@ impl Reload {
     pub(super) fn new(
         settings: Settings,
         source: Source,
-        asks: mpsc::Sender<Ask>,
+        lookups: mpsc::Sender<LookupRequest>,
         jobs: mpsc::Sender<Job>,
         link: u32,
     ) -> Self {
-        Self { started: settings.clone(), current: settings, source, asks, jobs, link, asked: None }
+        Self { started: settings.clone(), current: settings, source, lookups, jobs, link, asked: None }
     }
 
     /// Whether this node may dial others over TCP.
@@ -102,7 +102,7 @@ impl Driver {
             self.refresh_prefixes(netlink).await;
         }
         if has("service") {
-            self.redeclare(settings.service.clone());
+            self.reconfigure_services(settings.service.clone());
         }
         self.drain_outputs();
         let reply = api::ReloadReply {
@@ -119,7 +119,7 @@ impl Driver {
     pub(super) async fn start_names(&mut self, settings: &config::Dns) {
         let sources = Sources {
             zone: self.snapshots.zone(),
-            asks: self.reload.asks.clone(),
+            lookups: self.reload.lookups.clone(),
             interface: self.host.name().to_owned(),
             index: self.reload.link,
         };

@@ -24,14 +24,14 @@ use crate::io::udp::Udp;
 use crate::io::{clock, entropy};
 
 /// A request for new keys that an admin has not answered yet.
-pub(super) struct Asking {
+pub(super) struct PendingRotation {
     next: Identity,
     outcome: oneshot::Receiver<Result<Joined>>,
     /// `None` if the request was resumed after a restart.
     reply: Option<ReplySender<api::RotateKeyReply>>,
 }
 
-impl Asking {
+impl PendingRotation {
     /// Waits for the admin's answer.
     pub(super) async fn answer(&mut self) -> Result<Joined> {
         (&mut self.outcome).await.unwrap_or_else(|_| Err(anyhow!("the attempt was interrupted")))
@@ -97,7 +97,7 @@ impl Driver {
             let _gone = sender.send(ask(invite, identity, name, tcp));
         });
         match (asked, reply) {
-            (Ok(_thread), reply) => self.pending.start_rotation(Asking { next, outcome, reply }),
+            (Ok(_thread), reply) => self.pending.start_rotation(PendingRotation { next, outcome, reply }),
             (Err(error), Some(reply)) => drop(reply.send(Err(unwritten(error)))),
             (Err(error), None) => tracing::warn!("cannot replace the keys: {error}"),
         }
@@ -105,7 +105,7 @@ impl Driver {
 
     /// Handles the admin's answer.
     pub(super) fn finish_rotation(&mut self, outcome: Result<Joined>) {
-        let Some(Asking { next, reply, .. }) = self.pending.take_rotation() else { return };
+        let Some(PendingRotation { next, reply, .. }) = self.pending.take_rotation() else { return };
         let written = match outcome {
             Ok(joined) => {
                 state::save_rotation(self.files.directory(), &Rotation::agreed(&next, &joined.network))

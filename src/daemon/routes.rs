@@ -104,7 +104,7 @@ pub(super) struct Routes {
     /// The routes to apply next, if any.
     wanted: Option<HostRoutes>,
     /// The routes that were applied last.
-    told: HostRoutes,
+    applied: HostRoutes,
     /// Prefixes that bypass the exit. `None` if no exit is in use.
     way_out: Option<Vec<IpNet>>,
     forwarding: Forwarding,
@@ -124,7 +124,7 @@ impl Routes {
             offers: offers.to_vec(),
             accept: settings.accept.clone(),
             wanted: None,
-            told: HostRoutes::default(),
+            applied: HostRoutes::default(),
             way_out: None,
             forwarding: Forwarding::default(),
             port_redirects: vec![],
@@ -170,11 +170,11 @@ impl Routes {
 
     /// Applies the routes again, because something that they depend on has changed.
     pub(super) fn reapply(&mut self) {
-        self.wanted.get_or_insert_with(|| self.told.clone());
+        self.wanted.get_or_insert_with(|| self.applied.clone());
     }
 
     /// Applies the Node's routes to the kernel.
-    async fn follow(
+    async fn update(
         &mut self,
         wanted: HostRoutes,
         netlink: &Netlink,
@@ -185,18 +185,18 @@ impl Routes {
     ) -> Result<(), ForwardingError> {
         // Peers may have addresses in prefixes that are routed into the mesh. A strict reverse-path filter would drop
         // their datagrams, unless these are marked.
-        let leads_beyond = !wanted.taken.is_empty() || self.way_out.is_some();
+        let routes_outside_mesh = !wanted.taken.is_empty() || self.way_out.is_some();
         let plan = ForwardingPlan {
             network: self.network.clone(),
             interface: interface.to_owned(),
             own,
             port_redirects: self.port_redirects.clone(),
             askers: self.askers.clone(),
-            marked_port: (leads_beyond && forwarding::is_strict()).then_some(port),
+            marked_port: (routes_outside_mesh && forwarding::is_strict()).then_some(port),
             served: wanted.served.clone(),
         };
         self.content = content(&wanted, self.way_out.as_deref());
-        self.told = wanted;
+        self.applied = wanted;
         // Try every step even if another one fails. Traffic must not leave unencrypted, even without a disk or
         // nftables.
         let done = [
@@ -300,7 +300,7 @@ impl Driver {
         let own = vec![claims.ipv4.addr().into(), claims.ipv6().into()];
         let (interface, port) = (self.host.name(), self.shared.udp.port());
         let directory = self.files.directory();
-        let followed = self.routes.follow(wanted, netlink, interface, own, port, directory).await;
+        let followed = self.routes.update(wanted, netlink, interface, own, port, directory).await;
         if !self.routes.forwarding.has_rules() {
             self.dns.answer_at_own_ports(&self.own(), self.files.directory()).await;
             self.routes.port_redirects.clear();

@@ -3,8 +3,8 @@
 //! Most answers are views of an [`overlay::Zone`], an immutable snapshot of all names: `zone` creates responses from it, and
 //! `watch` a stream of changes.
 
-mod declared;
-mod publication;
+mod configured;
+mod request;
 #[cfg(test)]
 mod tests;
 mod watch;
@@ -16,13 +16,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use overlay::{HealthCheck, Publication, PublishError, Sharing, Target, Zone};
+use overlay::{HealthCheck, PublishError, PublishedService, Sharing, Target, Zone};
 use tokio::sync::broadcast;
 use tonic::{Request, Response, Status};
 use wire::Name;
 use wire::service::Version;
 
-use self::publication::{parse_publish, parse_unpublish};
+use self::request::{parse_publish, parse_unpublish};
 use self::watch::{Changes, Watching};
 use self::zone::Query;
 use super::control_thread::ControlThread;
@@ -46,12 +46,12 @@ impl api::services_server::Services for ControlThread {
         &self,
         call: Request<api::PublishRequest>,
     ) -> Result<Response<api::PublishReply>, Status> {
-        let (publication, nodes) = parse_publish(call.into_inner())?;
+        let (definition, nodes) = parse_publish(call.into_inner())?;
         let published = self.ask(move |driver, answer| {
-            if driver.node.zone().knows(&publication.name) {
-                drop(answer.send(driver.publish(publication, &nodes)));
+            if driver.node.zone().knows(&definition.name) {
+                drop(answer.send(driver.publish(definition, &nodes)));
             } else {
-                driver.publish_when_known(Box::new(publication), nodes, answer);
+                driver.publish_when_known(Box::new(definition), nodes, answer);
             }
         });
         published.await.map(Response::new)
@@ -121,7 +121,7 @@ pub(super) struct Services {
     /// Proxies for services on other hosts.
     proxied_services: ServiceProxy,
     /// Published services that the configuration declares.
-    declared: BTreeSet<Identity>,
+    configured: BTreeSet<Identity>,
     /// Declared services that could not be published, with the reason. They are retried.
     failed: Vec<(config::Service, String)>,
     /// Sends each new zone to all watchers.
@@ -133,11 +133,11 @@ impl Services {
         let (zones, _nobody) = broadcast::channel(ZONES_MAX);
         let reach = UpstreamDialer::new(zone);
         let (health, proxied_services) = (Checker::new(reach.clone()), ServiceProxy::new(interface, reach));
-        Self { health, proxied_services, declared: BTreeSet::new(), failed: vec![], zones }
+        Self { health, proxied_services, configured: BTreeSet::new(), failed: vec![], zones }
     }
 
     /// Counters of the proxied services, for the metrics.
-    pub(super) fn fronted(&self) -> ProxyCounts {
+    pub(super) fn proxy_counts(&self) -> ProxyCounts {
         let (connections, clients) = self.proxied_services.taken();
         let proxied_services = self.proxied_services.views().count();
         ProxyCounts {
@@ -177,15 +177,15 @@ impl Driver {
     /// Publishes a service for the user.
     pub(super) fn publish(
         &mut self,
-        publication: Publication,
+        definition: PublishedService,
         sharing_nodes: &[String],
     ) -> Result<api::PublishReply, CallError> {
         self.files.clear_failure();
-        let (identity, port) = (identity(&publication), publication.port);
-        let to = publication.target.as_ref().map(ToString::to_string);
-        self.offer(publication, sharing_nodes, false)?;
-        self.services.declared.remove(&identity);
-        self.look_after_services();
+        let (identity, port) = (identity(&definition), definition.port);
+        let to = definition.target.as_ref().map(ToString::to_string);
+        self.offer(definition, sharing_nodes, false)?;
+        self.services.configured.remove(&identity);
+        self.refresh_services();
         self.files.check_saved()?;
         let addresses = self.mesh_addresses().map(|address| SocketAddr::new(address, port));
         let (name, version) = identity;
@@ -206,7 +206,7 @@ impl Driver {
         let is_meant = |ours: &Identity| {
             ours.0 == *name && version.is_none_or(|version| ours.1.as_ref() == Some(version))
         };
-        let meant: Vec<Identity> = self.node.publications().map(identity).filter(is_meant).collect();
+        let meant: Vec<Identity> = self.node.published_services().map(identity).filter(is_meant).collect();
         if meant.is_empty() {
             let what = version.map_or_else(String::new, |version| format!(" version {version}"));
             let message =
@@ -217,9 +217,9 @@ impl Driver {
         let mut is_declared = false;
         for ours in &meant {
             self.node.unpublish(&ours.0, ours.1.as_ref(), clock::now()).map_err(|error| no(&error))?;
-            is_declared |= self.services.declared.remove(ours);
+            is_declared |= self.services.configured.remove(ours);
         }
-        self.look_after_services();
+        self.refresh_services();
         self.files.check_saved()?;
         Ok(api::UnpublishReply {
             name: name.to_string(),
@@ -247,37 +247,39 @@ impl Driver {
         zone::services(&self.node.zone(), &targets.collect())
     }
 
-    /// Starts the service's proxy if it needs one, then passes the publication to the Node. A new service with a
+    /// Starts the service's proxy if it needs one, then passes the service to the Node. A new service with a
     /// health check counts as unhealthy until the first check succeeds, so that its name never resolves to an
     /// untested instance.
     fn offer(
         &mut self,
-        mut publication: Publication,
+        mut definition: PublishedService,
         sharing_nodes: &[String],
         is_declared: bool,
     ) -> Result<(), CallError> {
-        if let Sharing::Nodes(ids) = &mut publication.sharing {
+        if let Sharing::Nodes(ids) = &mut definition.sharing {
             for node in sharing_nodes {
                 ids.push(self.node.select(node).map_err(|error| refusal(&error))?.node);
             }
             ids.sort_unstable();
             ids.dedup();
         }
-        let (identity, is_checked) = (identity(&publication), publication.health != HealthCheck::None);
-        let is_new =
-            !self.node.publications().any(|ours| (&ours.name, &ours.version) == (&identity.0, &identity.1));
+        let (identity, is_checked) = (identity(&definition), definition.health != HealthCheck::None);
+        let is_new = !self
+            .node
+            .published_services()
+            .any(|ours| (&ours.name, &ours.version) == (&identity.0, &identity.1));
         let now = clock::now();
         let addresses = self.mesh_addresses();
-        let offered = match self.services.proxied_services.open(&publication, &addresses) {
+        let offered = match self.services.proxied_services.open(&definition, &addresses) {
             Err(error) => Err(cannot_proxy(&error)),
             Ok(()) if is_declared => {
-                self.node.publish_configured(publication, now).map_err(|error| no(&error))
+                self.node.publish_configured(definition, now).map_err(|error| no(&error))
             }
-            Ok(()) => self.node.publish(publication, now).map_err(|error| no(&error)),
+            Ok(()) => self.node.publish(definition, now).map_err(|error| no(&error)),
         };
         if offered.is_err() {
-            // An earlier publication with this name and version is still valid, so restore its proxy.
-            self.services.proxied_services.keep(self.node.publications(), &addresses);
+            // An earlier service with this name and version is still valid, so restore its proxy.
+            self.services.proxied_services.keep(self.node.published_services(), &addresses);
         }
         offered?;
         if is_new || !is_checked {
@@ -287,26 +289,26 @@ impl Driver {
         Ok(())
     }
 
-    /// Updates proxies and health checks after a change of publications or addresses.
-    pub(super) fn look_after_services(&mut self) {
+    /// Updates proxies and health checks after a change of services or addresses.
+    pub(super) fn refresh_services(&mut self) {
         self.drain_outputs();
         let addresses = self.mesh_addresses();
-        self.services.proxied_services.keep(self.node.publications(), &addresses);
-        self.services.health.keep(self.node.publications(), &addresses);
+        self.services.proxied_services.keep(self.node.published_services(), &addresses);
+        self.services.health.keep(self.node.published_services(), &addresses);
         self.refresh_proxy_health();
     }
 
     /// Retries proxies that could not listen: their port may be free now.
     pub(super) fn reopen_proxies(&mut self) {
         if self.services.proxied_services.views().any(|service| service.problem.is_some()) {
-            self.look_after_services();
+            self.refresh_services();
         }
     }
 
     /// A service is unhealthy while its proxy is not listening. Without a health check, a listening proxy is enough
     /// to be healthy.
     fn refresh_proxy_health(&mut self) {
-        let judged = self.node.publications().filter(|ours| ours.target.is_some()).filter_map(|ours| {
+        let judged = self.node.published_services().filter(|ours| ours.target.is_some()).filter_map(|ours| {
             let is_open = self.services.proxied_services.is_open(&identity(ours));
             (!is_open || ours.health == HealthCheck::None).then(|| (identity(ours), is_open))
         });
@@ -319,13 +321,13 @@ impl Driver {
     /// Passes the result of a health check to the Node.
     pub(super) fn take_verdict(&mut self, verdict: &Verdict) {
         let Verdict { identity: ours @ (name, version), is_healthy } = verdict;
-        let is_passed_on = self.services.proxied_services.is_open(ours) || self.target(ours).is_none();
-        self.node.handle_health(name, version.as_ref(), *is_healthy && is_passed_on, clock::now());
+        let is_proxied = self.services.proxied_services.is_open(ours) || self.target(ours).is_none();
+        self.node.handle_health(name, version.as_ref(), *is_healthy && is_proxied, clock::now());
         self.drain_outputs();
     }
 
     fn target(&self, (name, version): &Identity) -> Option<&Target> {
-        let mut ours = self.node.publications();
+        let mut ours = self.node.published_services();
         ours.find(|ours| (&ours.name, &ours.version) == (name, version))?.target.as_ref()
     }
 
@@ -335,8 +337,8 @@ impl Driver {
     }
 }
 
-fn identity(publication: &Publication) -> Identity {
-    (publication.name.clone(), publication.version.clone())
+fn identity(definition: &PublishedService) -> Identity {
+    (definition.name.clone(), definition.version.clone())
 }
 
 fn cannot_proxy(error: &ProxyError) -> CallError {

@@ -280,7 +280,7 @@ fn fresh(identity: Identity, network: Network, contacts: Vec<Contact>) -> Loaded
         invites: vec![],
         records: vec![],
         contacts,
-        publications: vec![],
+        published_services: vec![],
         guests: vec![],
         app_records: vec![],
         leases: overlay::state::Leases::default(),

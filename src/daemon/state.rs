@@ -6,7 +6,7 @@ use anyhow::{Context, Result, anyhow};
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use overlay::state::{self, Contact, IssuedInvite, Leases, Network, StateError};
-use overlay::{Guest, Identity, OwnAppRecord, Publication};
+use overlay::{Guest, Identity, OwnAppRecord, PublishedService};
 use wire::record::{AdvertisedRoute, ROUTE_OFFERS_MAX};
 use wire::{Candidate, GuestKey, Invite, Record};
 use zeroize::Zeroizing;
@@ -109,7 +109,7 @@ pub(super) struct Loaded {
     pub(super) invites: Vec<IssuedInvite>,
     pub(super) records: Vec<Record>,
     pub(super) contacts: Vec<Contact>,
-    pub(super) publications: Vec<Publication>,
+    pub(super) published_services: Vec<PublishedService>,
     pub(super) guests: Vec<Guest>,
     pub(super) app_records: Vec<OwnAppRecord>,
     pub(super) leases: Leases,
@@ -157,7 +157,7 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
         Some(bytes) => state::decode_invites(&bytes).map_err(|e| unreadable(directory, "invites", e))?,
         None => vec![],
     };
-    let publications = match directory.read(store_file(state::StateFile::Services))? {
+    let published_services = match directory.read(store_file(state::StateFile::Services))? {
         Some(bytes) => state::decode_services(&bytes).map_err(|e| unreadable(directory, "services", e))?,
         None => vec![],
     };
@@ -182,7 +182,7 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
         invites,
         records,
         contacts,
-        publications,
+        published_services,
         guests,
         app_records,
         leases,

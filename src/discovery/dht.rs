@@ -139,7 +139,7 @@ impl Actor {
                 GivenUp::Stopped => return,
                 GivenUp::Renewed => pause = RETRY_MIN,
                 GivenUp::CutOff => {
-                    self.tell(State::default());
+                    self.report(State::default());
                     if !self.wait(pause).await {
                         return;
                     }
@@ -194,7 +194,7 @@ impl Actor {
                         entered |= state.bootstrapped;
                         // A new DHT node has no contacts at first. Do not report that as a change.
                         if entered {
-                            self.tell(state);
+                            self.report(state);
                         }
                     }
                     Ok(OperationOutcome::Looked(_, _)) => {}
@@ -232,7 +232,7 @@ impl Actor {
     }
 
     /// Stores the state, and reports it if it has changed.
-    fn tell(&mut self, mut state: State) {
+    fn report(&mut self, mut state: State) {
         state.contacts.truncate(CONTACTS_MAX);
         if !state.contacts.is_empty() {
             self.settings.contacts.clone_from(&state.contacts);

@@ -26,7 +26,7 @@ pub struct Counted {
     /// Responses that the socket did not accept.
     pub send_errors: u64,
     /// Datagrams and connections from sources that may not send queries.
-    pub strangers: u64,
+    pub unauthorized: u64,
     /// Connections above the limit.
     pub connections_refused: u64,
     /// Queries that were forwarded to the host's resolvers or the exit.
@@ -52,7 +52,7 @@ pub(super) struct Counters {
     faulty: AtomicU64,
     truncated: AtomicU64,
     send_errors: AtomicU64,
-    strangers: AtomicU64,
+    unauthorized: AtomicU64,
     connections_refused: AtomicU64,
     forwarded: AtomicU64,
     forward_answered: AtomicU64,
@@ -86,7 +86,7 @@ impl Counters {
     }
 
     pub(super) fn stranger(&self) {
-        count(&self.strangers);
+        count(&self.unauthorized);
     }
 
     pub(super) fn connection_refused(&self) {
@@ -124,7 +124,7 @@ impl Counters {
             faulty: of(&self.faulty),
             truncated: of(&self.truncated),
             send_errors: of(&self.send_errors),
-            strangers: of(&self.strangers),
+            unauthorized: of(&self.unauthorized),
             connections_refused: of(&self.connections_refused),
             forwarded: of(&self.forwarded),
             forward_answered: of(&self.forward_answered),

@@ -210,21 +210,21 @@ impl Forwarder {
             });
             let asked = tokio::time::timeout(*timeout, exchange(upstream, transport, &question, counters));
             match asked.await {
-                Ok(Ok(said)) if !says_no(&said) => {
-                    *answer = said;
+                Ok(Ok(response)) if !says_no(&response) => {
+                    *answer = response;
                     counters.forward_answered();
                     return true;
                 }
-                Ok(Ok(said)) => last = Some(said),
+                Ok(Ok(response)) => last = Some(response),
                 Ok(Err(error)) => tracing::debug!(%upstream, %error, "cannot query an upstream"),
                 Err(_) => tracing::debug!(%upstream, "an upstream does not respond"),
             }
         }
-        let Some(said) = last else {
+        let Some(response) = last else {
             counters.forward_failed();
             return false;
         };
-        *answer = said;
+        *answer = response;
         counters.forward_answered();
         true
     }

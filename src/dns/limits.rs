@@ -23,9 +23,9 @@ pub(super) const TCP_IDLE: Duration = Duration::from_secs(10);
 pub(super) const SOCKET_AGAIN: Duration = Duration::from_millis(200);
 
 /// Queries that may wait for information from other members. Any further query gets SERVFAIL.
-pub(crate) const ASKS_MAX: usize = 256;
+pub(crate) const LOOKUPS_MAX: usize = 256;
 /// Maximum wait for such a query. The control thread replies within 2 s unless it is busy; resolvers retry after 5 s.
-pub(super) const ASK_PATIENCE: Duration = Duration::from_millis(2500);
+pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// Queries forwarded at the same time: each needs a file descriptor.
 pub(super) const FORWARDS_MAX: usize = 128;

@@ -53,8 +53,8 @@
 //! # }
 //! ```
 
-mod ask;
 mod authority;
+mod client;
 mod counters;
 mod domain;
 mod forward;
@@ -80,15 +80,15 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::io::dns::{DnsBindError, bind};
 use server::{Listening, Shared, Sockets};
 
-pub use ask::ask;
+pub use client::ask;
 pub use counters::Counted;
 pub use domain::{Domain, DomainError, loopback_address};
 pub use forward::Forwarding;
-pub(crate) use limits::ASKS_MAX;
+pub(crate) use limits::LOOKUPS_MAX;
 
 /// A query for a service that the zone does not know.
 #[derive(Debug)]
-pub struct Ask {
+pub struct LookupRequest {
     /// The name.
     pub name: wire::Name,
     /// Receives a zone that covers the name, or `None` if no member replied.
@@ -127,24 +127,24 @@ impl Dns {
     ) -> io::Result<Self> {
         // The channel has no receiver, so names that the zone does not know get SERVFAIL.
         let (nobody, _) = mpsc::channel(1);
-        Self::start_asking(zone, domain, addresses, nobody, Forwarding::default())
+        Self::start_with_lookups(zone, domain, addresses, nobody, Forwarding::default())
     }
 
-    /// Like [`Dns::start`], but sends an [`Ask`] for services that the zone does not know, and forwards other names
+    /// Like [`Dns::start`], but sends an [`LookupRequest`] for services that the zone does not know, and forwards other names
     /// according to `forwarding`.
     ///
     /// # Errors
     /// If the runtime or the thread cannot be created.
-    pub fn start_asking(
+    pub fn start_with_lookups(
         zone: Arc<ArcSwap<Zone>>,
         domain: Domain,
         addresses: impl IntoIterator<Item = SocketAddr>,
-        asks: mpsc::Sender<Ask>,
+        lookups: mpsc::Sender<LookupRequest>,
         forwarding: Forwarding,
     ) -> io::Result<Self> {
         let runtime = Builder::new_current_thread().enable_io().enable_time().build()?;
         let (domain, counters) = (Arc::new(domain), Default::default());
-        let shared = Arc::new(Shared { domain, zone, asks, forwarding, counters });
+        let shared = Arc::new(Shared { domain, zone, lookups, forwarding, counters });
         let (listening, to_thread) = watch::channel(Listening::new());
         let (handle, of_thread) = (runtime.handle().clone(), shared.clone());
         let thread = std::thread::Builder::new().name("dns".to_owned());
@@ -189,7 +189,7 @@ impl Dns {
     pub fn port_redirects(&self) -> Vec<PortRedirect> {
         let listening = self.listening.borrow();
         let all = listening.iter().map(|(asked, sockets)| PortRedirect { asked: *asked, port: sockets.port });
-        all.filter(|door| door.port != door.asked.port()).collect()
+        all.filter(|redirect| redirect.port != redirect.asked.port()).collect()
     }
 
     /// The addresses at which names are answered.

@@ -16,13 +16,13 @@ use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet, LocalSet};
 
-use super::Ask;
+use super::LookupRequest;
 use super::authority::Authority;
 use super::counters::Counters;
 use super::domain::Domain;
 use super::forward::{Foreign, Forwarder, Forwarding, foreign};
 use super::limits::{
-    ASK_PATIENCE, ASKS_MAX, FORWARDS_MAX, FORWARDS_PER_SOURCE_MAX, TCP_CONNECTIONS_MAX,
+    FORWARDS_MAX, FORWARDS_PER_SOURCE_MAX, LOOKUP_TIMEOUT, LOOKUPS_MAX, TCP_CONNECTIONS_MAX,
     TCP_CONNECTIONS_PER_SOURCE,
 };
 use super::message::{ResponseSummary, Transport, respond, respond_nowhere, respond_unable, unknown};
@@ -44,7 +44,7 @@ pub(super) struct Sockets {
 pub(super) struct Shared {
     pub(super) domain: Arc<Domain>,
     pub(super) zone: Arc<ArcSwap<Zone>>,
-    pub(super) asks: mpsc::Sender<Ask>,
+    pub(super) lookups: mpsc::Sender<LookupRequest>,
     pub(super) forwarding: Forwarding,
     pub(super) counters: Counters,
 }
@@ -221,7 +221,7 @@ impl Server {
         answer: &mut Vec<u8>,
     ) -> bool {
         let found = match self.waiting.get() {
-            waiting if waiting >= ASKS_MAX => None,
+            waiting if waiting >= LOOKUPS_MAX => None,
             waiting => {
                 self.waiting.set(waiting + 1);
                 let _permit = Waiting(&self.waiting);
@@ -240,8 +240,8 @@ impl Server {
 
     async fn ask(&self, name: wire::Name) -> Option<Arc<Zone>> {
         let (reply, answer) = oneshot::channel();
-        self.shared.asks.try_send(Ask { name, reply }).ok()?;
-        tokio::time::timeout(ASK_PATIENCE, answer).await.ok()?.ok()?
+        self.shared.lookups.try_send(LookupRequest { name, reply }).ok()?;
+        tokio::time::timeout(LOOKUP_TIMEOUT, answer).await.ok()?.ok()?
     }
 
     /// Accepts a connection unless its source is not allowed to send queries or there are too many connections.

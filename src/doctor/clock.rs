@@ -29,7 +29,7 @@ struct Facts {
 }
 
 pub(super) fn check(around: &Inputs) -> Outcome {
-    let peers = around.answers().map_or(vec![], |answers| told(&answers.status));
+    let peers = around.answers().map_or(vec![], |answers| reported_offsets(&answers.status));
     judge(&Facts {
         now_s: clock::unix_s(),
         written_s: written_s(around),
@@ -38,7 +38,7 @@ pub(super) fn check(around: &Inputs) -> Outcome {
     })
 }
 
-fn told(status: &api::StatusReply) -> Vec<(String, i64)> {
+fn reported_offsets(status: &api::StatusReply) -> Vec<(String, i64)> {
     let connected = status.peers.iter().filter(|peer| peer.state() == api::PeerState::Connected);
     connected.filter_map(|peer| Some((peer.name.clone(), peer.clock_ahead_s?))).collect()
 }

@@ -28,14 +28,14 @@ fn judge(reached: &Reached, network: &str, program: &str) -> Outcome {
         // The daemon's messages already contain solutions.
         Reached::Up(answers) => {
             let problems = &answers.status.problems;
-            let told = problems.iter().take(PROBLEMS_MAX).map(|problem| problem.trim_end_matches('.'));
-            let told = told.collect::<Vec<_>>().join("; ");
+            let shown = problems.iter().take(PROBLEMS_MAX).map(|problem| problem.trim_end_matches('.'));
+            let shown = shown.collect::<Vec<_>>().join("; ");
             let more = match problems.len().saturating_sub(PROBLEMS_MAX) {
                 0 => String::new(),
                 more => format!("; and {more} more"),
             };
             Outcome::warning(
-                format!("the daemon reports: {told}{more}"),
+                format!("the daemon reports: {shown}{more}"),
                 format!("follow the advice in the message; `{program} status` shows more"),
             )
         }

@@ -90,9 +90,9 @@ fn judge(facts: &Facts, ruleset: &Ruleset) -> Outcome {
 fn judge_udp<'a>(packet: &dyn Fn(bool) -> Packet<'a>, ruleset: &Ruleset, port: u16) -> Option<Outcome> {
     let (first, later) = (packet(true), packet(false));
     // IPv4 still works without IPv6, so a problem with IPv6 is only a warning.
-    let tell = if first.family == Family::V4 { Outcome::failed } else { Outcome::warning };
+    let severity = if first.family == Family::V4 { Outcome::failed } else { Outcome::warning };
     match (first.direction, ruleset.fate(&first), ruleset.fate(&later)) {
-        (Direction::Input, _, Fate::Dropped(rule)) => Some(tell(
+        (Direction::Input, _, Fate::Dropped(rule)) => Some(severity(
             format!("{rule} drops packets to UDP port {port} ({})", first.family.word()),
             format!("remove it, or add this rule before it: `udp dport {port} accept`"),
         )),
@@ -106,7 +106,7 @@ fn judge_udp<'a>(packet: &dyn Fn(bool) -> Packet<'a>, ruleset: &Ruleset, port: u
             ),
         )),
         (Direction::Output, Fate::Dropped(rule), _) | (Direction::Output, _, Fate::Dropped(rule)) => {
-            Some(tell(
+            Some(severity(
                 format!("{rule} drops packets from UDP port {port} ({})", first.family.word()),
                 format!("remove it, or add this rule before it: `udp sport {port} accept`"),
             ))

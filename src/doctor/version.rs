@@ -31,13 +31,13 @@ struct Facts {
 
 pub(super) fn check(around: &Inputs) -> Outcome {
     let status = around.answers().ok().map(|answers| &answers.status);
-    let told = |peer: &api::Peer| Some((peer.name.clone(), peer.revision_highest?));
+    let revision_of = |peer: &api::Peer| Some((peer.name.clone(), peer.revision_highest?));
     let systemd = Systemd::at(Path::new("/"));
     let unit = (systemd.has_booted() && systemd.has_unit()).then(|| unit_binary(&around.network)).flatten();
     judge(&Facts {
         ours: env!("CARGO_PKG_VERSION"),
         daemon: status.map(|status| status.version.clone()),
-        peers: status.into_iter().flat_map(|status| status.peers.iter().filter_map(told)).collect(),
+        peers: status.into_iter().flat_map(|status| status.peers.iter().filter_map(revision_of)).collect(),
         running: around.daemon.and_then(|(pid, _)| inspect::executable(pid)),
         unit,
         called: std::env::current_exe().ok(),

@@ -98,7 +98,7 @@ impl KillSwitch {
     ///
     /// # Errors
     /// [`ExitError`].
-    pub async fn follow(&mut self, plan: KillSwitchPlan) -> Result<(), ExitError> {
+    pub async fn update(&mut self, plan: KillSwitchPlan) -> Result<(), ExitError> {
         match self.record {
             Some(_) => self.apply(plan).await,
             None => Ok(()),

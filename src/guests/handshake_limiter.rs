@@ -73,7 +73,7 @@ impl HandshakeLimiter {
     /// Checks a handshake message and queues it if it is valid. Its prefix must have budget left. The first MAC proves
     /// that the sender knows our public key. Under load, the second one must prove that the sender receives packets at
     /// its address; if it is missing, we send a cookie reply. Returns `false` if the message was dropped.
-    pub(super) fn knock(&self, message: &[u8], remote: Remote, send: &mut dyn FnMut(Remote, &[u8])) -> bool {
+    pub(super) fn admit(&self, message: &[u8], remote: Remote, send: &mut dyn FnMut(Remote, &[u8])) -> bool {
         let address = remote.address().map(|address| address.ip());
         if address.is_some_and(|ip| !self.budgets.permits(ip)) {
             return false;

@@ -139,7 +139,7 @@ impl Guests {
                 opened.map(|length| (position, length))
             }
             Ok(Packet::HandshakeInit(_) | Packet::HandshakeResponse(_) | Packet::PacketCookieReply(_)) => {
-                self.handshake_limiter.knock(datagram, remote, send).then_some((0, 0))
+                self.handshake_limiter.admit(datagram, remote, send).then_some((0, 0))
             }
             Err(_) => None,
         };

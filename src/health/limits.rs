@@ -9,7 +9,7 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Failures in a row that make a healthy instance unhealthy. A single failure can be caused by a full backlog.
 pub(super) const FAILURES_MAX: u32 = 2;
-/// Checks that run concurrently. Even if every check times out, 64 publications are checked within one interval. A node
+/// Checks that run concurrently. Even if every check times out, 64 services are checked within one interval. A node
 /// may have up to 256 (`OWNER_SERVICES_MAX`); if many of them fail at once, detection takes longer.
 pub(super) const CHECKS_AT_ONCE_MAX: usize = 32;
 /// Verdicts queued for the control thread. If the queue is full, a check task waits before it checks again.

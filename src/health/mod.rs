@@ -1,7 +1,7 @@
-//! Health checks for the services that this node publishes: one task per publication with a health check.
+//! Health checks for the services that this node publishes: one task per service with a health check.
 //!
 //! Checks connect to the node's own mesh addresses, IPv4 first, because that is where peers reach the service. A
-//! service that listens only on 127.0.0.1 is therefore unhealthy. If a publication has a target, the check connects to
+//! service that listens only on 127.0.0.1 is therefore unhealthy. If a service has a target, the check connects to
 //! the target, because our own proxy would accept any connection. Checks always use TCP, even if the service uses UDP.
 //! Results are sent as [`Verdict`]s through a bounded channel, so the control thread never waits for a check.
 //!
@@ -18,7 +18,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use overlay::{HealthCheck, Publication, Target};
+use overlay::{HealthCheck, PublishedService, Target};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, interval, sleep};
@@ -30,13 +30,13 @@ use check::check;
 use judge::Judge;
 use limits::{CHECK_INTERVAL, CHECKS_AT_ONCE_MAX, PHASES, VERDICTS_MAX};
 
-/// Identifies a publication: a node has at most one per name and version.
+/// Identifies a service: a node has at most one per name and version.
 pub type Identity = (Name, Option<Version>);
 
 /// The result of a health check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verdict {
-    /// The publication that was checked.
+    /// The service that was checked.
     pub identity: Identity,
     /// Whether the instance is healthy.
     pub is_healthy: bool,
@@ -96,33 +96,37 @@ impl Checker {
         }
     }
 
-    /// Replaces the set of checked publications. New and changed ones are checked immediately; checks of publications that
-    /// are no longer listed stop. A publication without a target is checked at `addresses`. Must run on a tokio runtime
+    /// Replaces the set of checked services. New and changed ones are checked immediately; checks of services that
+    /// are no longer listed stop. A service without a target is checked at `addresses`. Must run on a tokio runtime
     /// with I/O and time enabled.
-    pub fn keep<'a>(&mut self, publications: impl Iterator<Item = &'a Publication>, addresses: &[IpAddr]) {
+    pub fn keep<'a>(
+        &mut self,
+        published_services: impl Iterator<Item = &'a PublishedService>,
+        addresses: &[IpAddr],
+    ) {
         while self.tasks.try_join_next().is_some() {}
         let mut before = std::mem::take(&mut self.running);
-        for publication in publications.filter(|publication| publication.health != HealthCheck::None) {
-            let identity = (publication.name.clone(), publication.version.clone());
-            let own = |address: &IpAddr| SocketAddr::new(*address, publication.port);
-            let at = match &publication.target {
+        for published in published_services.filter(|published| published.health != HealthCheck::None) {
+            let identity = (published.name.clone(), published.version.clone());
+            let own = |address: &IpAddr| SocketAddr::new(*address, published.port);
+            let at = match &published.target {
                 Some(target) => CheckTarget::Target(target.clone()),
                 None => CheckTarget::Own(addresses.iter().map(own).collect()),
             };
             let running = match before.remove(&identity) {
-                Some(same) if (&same.health, &same.at) == (&publication.health, &at) => same,
+                Some(same) if (&same.health, &same.at) == (&published.health, &at) => same,
                 Some(other) => {
                     other.task.abort();
-                    self.start(&identity, publication.health.clone(), at)
+                    self.start(&identity, published.health.clone(), at)
                 }
-                None => self.start(&identity, publication.health.clone(), at),
+                None => self.start(&identity, published.health.clone(), at),
             };
             self.running.insert(identity, running);
         }
         before.into_values().for_each(|gone| gone.task.abort());
     }
 
-    /// Discards the state of a publication. The next [`Checker::keep`] checks it again immediately.
+    /// Discards the state of a service. The next [`Checker::keep`] checks it again immediately.
     pub fn forget(&mut self, identity: &Identity) {
         if let Some(running) = self.running.remove(identity) {
             running.task.abort();
@@ -142,7 +146,7 @@ impl Checker {
     fn start(&mut self, identity: &Identity, health: HealthCheck, at: CheckTarget) -> Running {
         let number = self.started;
         self.started = number.wrapping_add(1);
-        let course = CheckTask {
+        let check_task = CheckTask {
             identity: identity.clone(),
             health: health.clone(),
             at: at.clone(),
@@ -152,7 +156,7 @@ impl Checker {
             slots: self.slots.clone(),
             verdicts: self.sender.clone(),
         };
-        let task = self.tasks.spawn(course.run());
+        let task = self.tasks.spawn(check_task.run());
         Running { health, at, number, task }
     }
 }
@@ -167,7 +171,7 @@ impl CheckTarget {
     }
 }
 
-/// The check task of one publication.
+/// The check task of one service.
 struct CheckTask {
     identity: Identity,
     health: HealthCheck,
@@ -182,8 +186,8 @@ struct CheckTask {
 impl CheckTask {
     async fn run(self) {
         let mut judge = Judge::default();
-        let mut said = None;
-        self.once(&mut judge, &mut said).await;
+        let mut reported = None;
+        self.once(&mut judge, &mut reported).await;
         sleep(self.interval / PHASES * (self.number % PHASES)).await;
         let mut ticks = interval(self.interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -191,20 +195,20 @@ impl CheckTask {
         ticks.tick().await;
         loop {
             ticks.tick().await;
-            self.once(&mut judge, &mut said).await;
+            self.once(&mut judge, &mut reported).await;
         }
     }
 
     /// Runs one check. Always sends the verdict, even if it has not changed, so that a lost verdict is corrected by the
     /// next one.
-    async fn once(&self, judge: &mut Judge, said: &mut Option<bool>) {
+    async fn once(&self, judge: &mut Judge, reported: &mut Option<bool>) {
         let slot = self.slots.acquire().await.expect("the semaphore is never closed");
         let result = check(&self.health, &self.at, &self.reach).await;
         drop(slot);
         let is_healthy = judge.judge(result.is_ok());
         let (service, check) = (&self.identity.0, &self.health);
         match result {
-            _ if said.replace(is_healthy) == Some(is_healthy) => {}
+            _ if reported.replace(is_healthy) == Some(is_healthy) => {}
             Err(error) if !is_healthy => tracing::warn!(
                 %service, %check, "the service is unhealthy, so other machines do not use it: {error}; {}", self.at.question()
             ),

@@ -17,8 +17,8 @@ use super::*;
 const QUICK: Duration = Duration::from_millis(10);
 const LOCAL: [IpAddr; 1] = [IpAddr::V4(Ipv4Addr::LOCALHOST)];
 
-fn publication(name: &str, port: u16, health: &str) -> Publication {
-    Publication {
+fn published(name: &str, port: u16, health: &str) -> PublishedService {
+    PublishedService {
         name: name.parse().unwrap(),
         version: None,
         protocol: Protocol::Tcp,
@@ -138,7 +138,7 @@ fn a_dead_service_is_detected_within_the_promised_time() {
 #[tokio::test]
 async fn a_service_that_stops_becomes_unhealthy_and_one_that_comes_back_healthy() {
     let (server, address) = listener().await;
-    let web = publication("web", address.port(), "tcp");
+    let web = published("web", address.port(), "tcp");
     let mut checker = Checker::every(QUICK, reach());
     checker.keep([&web].into_iter(), &LOCAL);
     assert_eq!(checker.next().await, verdict("web", true));
@@ -151,8 +151,8 @@ async fn a_service_that_stops_becomes_unhealthy_and_one_that_comes_back_healthy(
 #[tokio::test]
 async fn a_removed_service_is_no_longer_checked() {
     let (_server, address) = listener().await;
-    let [web, db] = ["web", "db"].map(|name| publication(name, address.port(), "tcp"));
-    let unchecked = publication("plain", 9, "none");
+    let [web, db] = ["web", "db"].map(|name| published(name, address.port(), "tcp"));
+    let unchecked = published("plain", 9, "none");
     let mut checker = Checker::every(QUICK, reach());
     checker.keep([&web, &db, &unchecked].into_iter(), &LOCAL);
     let mut seen = BTreeSet::new();
@@ -174,9 +174,9 @@ async fn another_port_and_a_new_publication_are_checked_at_once() {
     drop(closed);
     let (_server, address) = listener().await;
     let mut checker = Checker::every(Duration::from_secs(3600), reach());
-    checker.keep([&publication("web", refused.port(), "tcp")].into_iter(), &LOCAL);
+    checker.keep([&published("web", refused.port(), "tcp")].into_iter(), &LOCAL);
     assert_eq!(checker.next().await, verdict("web", false));
-    let web = publication("web", address.port(), "tcp");
+    let web = published("web", address.port(), "tcp");
     checker.keep([&web].into_iter(), &LOCAL);
     assert_eq!(checker.next().await, verdict("web", true));
     checker.forget(&verdict("web", true).identity);
@@ -189,9 +189,9 @@ async fn of_what_is_passed_on_the_target_is_checked() {
     let (server, address) = listener().await;
     let (closed, refused) = listener().await;
     drop(closed);
-    let [here, there] = [refused, address].map(|target| Publication {
+    let [here, there] = [refused, address].map(|target| PublishedService {
         target: Some(target.to_string().parse().unwrap()),
-        ..publication("printer", address.port(), "tcp")
+        ..published("printer", address.port(), "tcp")
     });
     let mut checker = Checker::every(QUICK, reach());
     checker.keep([&here].into_iter(), &LOCAL);

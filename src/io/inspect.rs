@@ -114,8 +114,8 @@ pub fn free_space(path: &Path) -> io::Result<u64> {
 pub fn is_clock_synchronised() -> Option<bool> {
     let mut state = MaybeUninit::<libc::timex>::zeroed();
     // SAFETY: all zeros is a valid `timex`. Without a mode, the kernel only writes to it, and only during the call.
-    let (said, state) = unsafe { (libc::adjtimex(state.as_mut_ptr()), state.assume_init()) };
-    (said >= 0).then_some(said != libc::TIME_ERROR && state.status & libc::STA_UNSYNC == 0)
+    let (result, state) = unsafe { (libc::adjtimex(state.as_mut_ptr()), state.assume_init()) };
+    (result >= 0).then_some(result != libc::TIME_ERROR && state.status & libc::STA_UNSYNC == 0)
 }
 
 /// The tables of legacy iptables, which `nft` does not show. `None` if we lack permission.

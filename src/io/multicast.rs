@@ -40,7 +40,7 @@ pub struct Interface {
 
 /// A datagram that arrived at the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Heard {
+pub struct ReceivedBeacon {
     /// The sender. An IPv6 address is link-local and includes its scope.
     pub from: SocketAddr,
     /// Index of the interface on which it arrived.
@@ -125,17 +125,17 @@ impl Multicast {
 
     /// Waits for a datagram to the group. Truncates it if it is longer than the buffer. Cancel-safe. Without
     /// interfaces, this waits forever, so call it again after [`Multicast::join`].
-    pub async fn receive(&mut self, buffer: &mut [u8]) -> Heard {
+    pub async fn receive(&mut self, buffer: &mut [u8]) -> ReceivedBeacon {
         poll_fn(|context| self.poll(context, buffer)).await
     }
 
-    fn poll(&mut self, context: &mut Context<'_>, buffer: &mut [u8]) -> Poll<Heard> {
+    fn poll(&mut self, context: &mut Context<'_>, buffer: &mut [u8]) -> Poll<ReceivedBeacon> {
         let behind = self.joined.range(self.first..);
         for (&interface, joined) in behind.chain(self.joined.range(..self.first)) {
             for socket in [&joined.v4, &joined.v6].into_iter().flatten() {
                 if let Poll::Ready((length, from)) = poll_one(socket, context, buffer) {
                     self.first = interface.wrapping_add(1);
-                    return Poll::Ready(Heard { from, interface, length });
+                    return Poll::Ready(ReceivedBeacon { from, interface, length });
                 }
             }
         }

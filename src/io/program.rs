@@ -70,7 +70,7 @@ fn run_within(program: &str, arguments: &[&str], time_max: Duration) -> Result<S
     command.args(arguments).env("PATH", PATH).env("LC_ALL", "C");
     let spawned = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let mut child = spawned.map_err(|error| not_run(program, &error))?;
-    let said = child.stdout.take().map(listen);
+    let stdout_text = child.stdout.take().map(listen);
     let complaint = child.stderr.take().map(listen);
     let deadline = clock::now() + time_max;
     let status = loop {
@@ -85,9 +85,9 @@ fn run_within(program: &str, arguments: &[&str], time_max: Duration) -> Result<S
         }
     };
     let text =
-        |heard: Option<mpsc::Receiver<String>>| heard.and_then(|text| text.recv_timeout(TIME_MAX).ok());
+        |receiver: Option<mpsc::Receiver<String>>| receiver.and_then(|text| text.recv_timeout(TIME_MAX).ok());
     if status.success() {
-        return text(said).ok_or_else(|| format!("{program} printed nothing"));
+        return text(stdout_text).ok_or_else(|| format!("{program} printed nothing"));
     }
     Err(format!("{program} failed: {}", first_words(&text(complaint).unwrap_or_default(), WORDS_LENGTH_MAX)))
 }
@@ -102,14 +102,14 @@ pub fn first_words(complaint: &str, length_max: usize) -> String {
 /// Reads a stream to its end and discards everything beyond the limit, so that the program never blocks on its
 /// output.
 fn listen(mut stream: impl Read + Send + 'static) -> mpsc::Receiver<String> {
-    let (sender, heard) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     thread::spawn(move || {
         let mut bytes = Vec::new();
         let _ended = stream.by_ref().take(OUTPUT_SIZE_MAX).read_to_end(&mut bytes);
         let _ended = io::copy(&mut stream, &mut io::sink());
         let _nobody_waits = sender.send(String::from_utf8_lossy(&bytes).into_owned());
     });
-    heard
+    receiver
 }
 
 #[cfg(test)]

@@ -108,7 +108,7 @@ impl Shared {
     }
 
     /// Sends an event to the owner, and waits if the queue is full. The event is lost if there is no owner.
-    async fn tell(&self, event: StreamEvent) {
+    async fn emit(&self, event: StreamEvent) {
         let _no_owner = self.events.send(event).await;
     }
 }

@@ -7,8 +7,8 @@
 //! segmentation (UDP_SEGMENT) and coalescing (UDP_GRO). By default, the kernel fragments a datagram that is longer
 //! than the path MTU it knows. Callers can forbid fragmentation, or allow it on the whole path.
 
+mod family_socket;
 mod fragmenting;
-mod half;
 mod lane;
 mod pair;
 mod remote;
@@ -22,15 +22,15 @@ use std::os::fd::{AsFd, BorrowedFd};
 use rustix::io::Errno;
 
 use super::epoll::Epoll;
+use family_socket::{FamilySocket, SOCKET_BUFFER_SIZE, is_too_long, send_in_batches};
 use fragmenting::Fragmenting;
-use half::{FamilySocket, SOCKET_BUFFER_SIZE, is_too_long, send_in_batches};
 use pair::Pair;
 use remote::{canonical, is_reachable};
 use spares::Spares;
 
 pub use overlay::SocketId;
 
-pub use half::{ReceiveBuffers, ReceivedSegments, SEGMENT_BATCHES_MAX, SendMode};
+pub use family_socket::{ReceiveBuffers, ReceivedSegments, SEGMENT_BATCHES_MAX, SendMode};
 pub use lane::Lane;
 pub use spares::{SPARE_FIRST, SPARES_MAX};
 

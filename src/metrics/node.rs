@@ -37,7 +37,7 @@ pub struct Observed<'a> {
     /// Completed handshakes.
     pub handshakes: Handshakes,
     /// Counted events.
-    pub tally: &'a EventCounters,
+    pub events: &'a EventCounters,
     /// Counters of the DNS server; `None` if it is disabled.
     pub dns: Option<Counted>,
     /// Counters of proxied services.
@@ -204,26 +204,26 @@ fn traffic(out: &mut Exposition, peers: &[PeerView]) {
 }
 
 fn changes(out: &mut Exposition, observed: &Observed<'_>) {
-    let tally = observed.tally;
+    let events = observed.events;
     let mut family = out.family(
         "hopmesh_connects_total",
         MetricType::Counter,
         "Peers that became connected, by kind of their first path.",
     );
-    tally.connected.each().into_iter().for_each(|(kind, count)| family.sample(&[("kind", kind)], count));
+    events.connected.each().into_iter().for_each(|(kind, count)| family.sample(&[("kind", kind)], count));
     let mut family = out.family(
         "hopmesh_path_changes_total",
         MetricType::Counter,
         "Changes of the path to a connected peer, by kind of the new path.",
     );
-    tally.moved.each().into_iter().for_each(|(kind, count)| family.sample(&[("kind", kind)], count));
+    events.moved.each().into_iter().for_each(|(kind, count)| family.sample(&[("kind", kind)], count));
     let mut family = out.family(
         "hopmesh_disconnects_total",
         MetricType::Counter,
         "Peers that disconnected, by reason: no response (silent), or closed by the peer.",
     );
-    family.sample(&[("reason", "silent")], tally.lost);
-    family.sample(&[("reason", "closed")], tally.closed);
+    family.sample(&[("reason", "silent")], events.lost);
+    family.sample(&[("reason", "closed")], events.closed);
     let mut family = out.family(
         "hopmesh_handshakes_total",
         MetricType::Counter,
@@ -231,14 +231,14 @@ fn changes(out: &mut Exposition, observed: &Observed<'_>) {
     );
     family.sample(&[("outcome", "initiated")], observed.handshakes.initiated);
     family.sample(&[("outcome", "answered")], observed.handshakes.answered);
-    family.sample(&[("outcome", "refused")], tally.refused);
+    family.sample(&[("outcome", "refused")], events.refused);
     out.single(
         "hopmesh_enrolments_total",
         MetricType::Counter,
         "Nodes that joined with an invite of this node.",
-        tally.enrolled,
+        events.enrolled,
     );
-    out.single("hopmesh_revocations_total", MetricType::Counter, "Nodes that were revoked.", tally.revoked);
+    out.single("hopmesh_revocations_total", MetricType::Counter, "Nodes that were revoked.", events.revoked);
 }
 
 fn control(out: &mut Exposition, sent: &TrafficStats) {
@@ -247,13 +247,13 @@ fn control(out: &mut Exposition, sent: &TrafficStats) {
         MetricType::Counter,
         "Control datagrams that the node has sent, by kind.",
     );
-    sent.iter().for_each(|(kind, tally)| family.sample(&[("kind", kind)], tally.datagrams));
+    sent.iter().for_each(|(kind, events)| family.sample(&[("kind", kind)], events.datagrams));
     let mut family = out.family(
         "hopmesh_control_bytes_total",
         MetricType::Counter,
         "UDP payload of these control datagrams in bytes, by kind.",
     );
-    sent.iter().for_each(|(kind, tally)| family.sample(&[("kind", kind)], tally.bytes));
+    sent.iter().for_each(|(kind, events)| family.sample(&[("kind", kind)], events.bytes));
 }
 
 fn registry(out: &mut Exposition, observed: &Observed<'_>) {
@@ -370,7 +370,7 @@ fn dns(out: &mut Exposition, counted: &Counted) {
         "hopmesh_dns_unauthorized_total",
         MetricType::Counter,
         "Queries and connections from unauthorized sources.",
-        counted.strangers,
+        counted.unauthorized,
     );
     out.single(
         "hopmesh_dns_connections_refused_total",

@@ -30,7 +30,7 @@ fn node() -> Node {
         invites: vec![],
         records: vec![],
         contacts: vec![],
-        publications: vec![],
+        published_services: vec![],
         guests: vec![],
         app_records: vec![],
         leases: overlay::state::Leases::default(),
@@ -74,20 +74,20 @@ fn peer(view: &View, number: u64) -> PeerView {
 
 /// The metrics of a node with this number of peers.
 fn text(peers: u64) -> String {
-    let (node, drops, mut tally) = (node(), Drops::default(), EventCounters::default());
+    let (node, drops, mut events) = (node(), Drops::default(), EventCounters::default());
     let mut view = node.view(clock::now());
     view.peers = (0..peers).map(|number| peer(&view, number)).collect();
     drops.count(DropReason::BadMac1);
     let direct = Remote::udp(([192, 0, 2, 1], 7).into());
-    tally.note(&Event::Connected(view.own.node, name("b"), direct));
-    tally.note(&Event::Moved(view.own.node, name("b"), Remote::Circuit(1)));
-    tally.note(&Event::Lost(view.own.node, name("b")));
+    events.note(&Event::Connected(view.own.node, name("b"), direct));
+    events.note(&Event::Moved(view.own.node, name("b"), Remote::Circuit(1)));
+    events.note(&Event::Lost(view.own.node, name("b")));
     render(&Observed {
         view: &view,
         drops: &drops,
         sent: node.sent(),
         handshakes: Handshakes { initiated: 5, answered: 6 },
-        tally: &tally,
+        events: &events,
         dns: Some(Counted { questions: 8, forward_failed: 4, upstream_invalid: 5, ..Counted::default() }),
         proxied_services: ProxyCounts {
             proxied_services: 2,

@@ -137,7 +137,7 @@ impl ProxiedService {
         Self { protocol, port, target, counters, problem: None, served, sockets: BTreeMap::new() }
     }
 
-    /// Whether it matches these properties of a publication.
+    /// Whether it matches these properties of a service.
     pub(super) fn is_for(&self, protocol: Protocol, port: u16, target: &Target) -> bool {
         (self.protocol, self.port, &self.target) == (protocol, port, target)
     }

@@ -33,7 +33,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use overlay::{Publication, Target};
+use overlay::{PublishedService, Target};
 use tokio::sync::Semaphore;
 use wire::Name;
 use wire::service::{Protocol, Version};
@@ -49,7 +49,7 @@ use listening::{ProxiedService, Thread};
 pub use counters::Counted;
 pub use upstream::{DialError, UpstreamDialer};
 
-/// Identifies a publication: its name and version are unique on a node.
+/// Identifies a service: its name and version are unique on a node.
 type Identity = (Name, Option<Version>);
 
 /// Dropped when a socket is closed and its port is free again.
@@ -163,21 +163,21 @@ impl ServiceProxy {
         &self.common.reach
     }
 
-    /// Proxies a publication at these addresses, replacing an earlier one with the same name and version. Does nothing
-    /// for a publication without a target, except for closing the earlier one.
+    /// Proxies a service at these addresses, replacing an earlier one with the same name and version. Does nothing
+    /// for a service without a target, except for closing the earlier one.
     ///
     /// # Errors
     /// [`ProxyError`]. The service may then listen on some of the addresses, or the earlier one may be closed, so the
     /// caller must call [`ServiceProxy::keep`].
-    pub fn open(&mut self, publication: &Publication, addresses: &[IpAddr]) -> Result<(), ProxyError> {
-        let identity = identity(publication);
-        let Some(target) = &publication.target else {
+    pub fn open(&mut self, published: &PublishedService, addresses: &[IpAddr]) -> Result<(), ProxyError> {
+        let identity = identity(published);
+        let Some(target) = &published.target else {
             self.running.remove(&identity);
             return Ok(());
         };
         self.common.reach.set_own(addresses);
         self.common.reach.check(target)?;
-        let (protocol, port) = (publication.protocol, publication.port);
+        let (protocol, port) = (published.protocol, published.port);
         if !self.running.get(&identity).is_some_and(|proxied| proxied.is_for(protocol, port, target)) {
             self.running.remove(&identity);
             if self.running.len() >= PROXIED_SERVICES_MAX {
@@ -194,20 +194,24 @@ impl ServiceProxy {
         proxied.listen(thread, addresses, &self.interfaces)
     }
 
-    /// Proxies exactly these publications at these addresses, and closes all others. Retries those that could not
+    /// Proxies exactly these services at these addresses, and closes all others. Retries those that could not
     /// listen; the reason is in [`ProxiedServiceView::problem`].
-    pub fn keep<'a>(&mut self, publications: impl Iterator<Item = &'a Publication>, addresses: &[IpAddr]) {
-        let wanted: BTreeMap<Identity, &Publication> = publications
-            .filter(|publication| publication.target.is_some())
-            .map(|publication| (identity(publication), publication))
+    pub fn keep<'a>(
+        &mut self,
+        published_services: impl Iterator<Item = &'a PublishedService>,
+        addresses: &[IpAddr],
+    ) {
+        let wanted: BTreeMap<Identity, &PublishedService> = published_services
+            .filter(|published| published.target.is_some())
+            .map(|published| (identity(published), published))
             .collect();
         self.running.retain(|identity, proxied| {
             wanted.get(identity).is_some_and(|wanted| {
                 wanted.target.as_ref().is_some_and(|to| proxied.is_for(wanted.protocol, wanted.port, to))
             })
         });
-        for (identity, publication) in wanted {
-            let problem = self.open(publication, addresses).err().map(|error| error.to_string());
+        for (identity, published) in wanted {
+            let problem = self.open(published, addresses).err().map(|error| error.to_string());
             let Some(proxied) = self.running.get_mut(&identity) else { continue };
             if let Some(problem) =
                 problem.as_ref().filter(|problem| proxied.problem.as_ref() != Some(problem))
@@ -218,7 +222,7 @@ impl ServiceProxy {
         }
     }
 
-    /// Whether a publication is proxied at all of its addresses.
+    /// Whether a service is proxied at all of its addresses.
     #[must_use]
     pub fn is_open(&self, identity: &Identity) -> bool {
         self.running.get(identity).is_some_and(|proxied| proxied.problem.is_none())
@@ -251,6 +255,6 @@ impl ServiceProxy {
     }
 }
 
-fn identity(publication: &Publication) -> Identity {
-    (publication.name.clone(), publication.version.clone())
+fn identity(published: &PublishedService) -> Identity {
+    (published.name.clone(), published.version.clone())
 }

@@ -31,8 +31,8 @@ fn proxied_services() -> ServiceProxy {
     ServiceProxy::by(vec![None], reach(), PATIENCE)
 }
 
-fn service(name: &str, protocol: Protocol, port: u16, target: impl ToString) -> Publication {
-    Publication {
+fn service(name: &str, protocol: Protocol, port: u16, target: impl ToString) -> PublishedService {
+    PublishedService {
         name: name.parse().unwrap(),
         version: None,
         protocol,

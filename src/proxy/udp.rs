@@ -98,10 +98,10 @@ impl Table {
         self.made += 1;
         let client_of =
             Client { address: client, socket: self.socket.clone(), proxied: self.proxied.clone() };
-        let (presence, course) = (self.presence.clone(), client_of.forward_traffic(datagrams));
+        let (presence, forwarding) = (self.presence.clone(), client_of.forward_traffic(datagrams));
         let task = self.tasks.spawn(async move {
             let _here = presence;
-            course.await;
+            forwarding.await;
             (client, number)
         });
         self.known
@@ -152,13 +152,13 @@ impl Client {
         self.proxied.counters.passed();
         common.counters.passed();
         loop {
-            let heard = async {
+            let receive = async {
                 tokio::select! {
                     datagram = datagrams.recv() => self.outwards(&target, datagram).await,
                     readable = target.readable() => readable.is_ok() && self.inwards(&target).await,
                 }
             };
-            if !timeout_at(Instant::now() + common.idle, heard).await.unwrap_or(false) {
+            if !timeout_at(Instant::now() + common.idle, receive).await.unwrap_or(false) {
                 return;
             }
         }

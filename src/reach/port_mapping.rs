@@ -130,10 +130,10 @@ impl PortMapping {
     /// until it knows the network.
     #[must_use]
     pub fn start(params: Params) -> Self {
-        let (network, network_told) = watch::channel(None);
+        let (network, network_updates) = watch::channel(None);
         let (events_out, events) = mpsc::channel(EVENTS_MAX);
         let (closing, closed) = oneshot::channel();
-        let task = tokio::spawn(actor::run(params, network_told, events_out, closed));
+        let task = tokio::spawn(actor::run(params, network_updates, events_out, closed));
         Self { network, events, closing: Some(closing), task }
     }
 

@@ -131,8 +131,8 @@ fn is_whole_request(datagram: &[u8]) -> bool {
 }
 
 fn is_length_right(datagram: &[u8]) -> bool {
-    let told = usize::from(u16::from_be_bytes([datagram[2], datagram[3]]));
-    told.is_multiple_of(4) && told + HEADER_LENGTH == datagram.len()
+    let stated_length = usize::from(u16::from_be_bytes([datagram[2], datagram[3]]));
+    stated_length.is_multiple_of(4) && stated_length + HEADER_LENGTH == datagram.len()
 }
 
 /// Whether this can be the address and port of a single host.

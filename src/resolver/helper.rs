@@ -153,7 +153,7 @@ fn forget_if_undone(path: &Path) -> Result<(), ResolverError> {
 /// left them.
 async fn remove_all(host: &Host, interface: &str) -> Result<(), ResolverError> {
     file::remove_marked(host, interface)?;
-    if network_manager::is_told(host, interface) {
+    if network_manager::is_configured(host, interface) {
         network_manager::undo(host, interface).await?;
     }
     resolvconf::undo(host, &resolvconf::record(interface)).await

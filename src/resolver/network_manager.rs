@@ -55,7 +55,7 @@ pub(super) async fn apply(
 }
 
 /// Whether our settings file for an interface exists.
-pub(super) fn is_told(host: &Host, interface: &str) -> bool {
+pub(super) fn is_configured(host: &Host, interface: &str) -> bool {
     path(host, interface).exists()
 }
 

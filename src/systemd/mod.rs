@@ -47,12 +47,12 @@ pub enum SystemdError {
         source: std::io::Error,
     },
     /// The program returned an error.
-    #[error("`{command}` failed: {said}")]
+    #[error("`{command}` failed: {stderr}")]
     Refused {
         /// The command line.
         command: String,
         /// The first line of its error output.
-        said: String,
+        stderr: String,
     },
     /// The unit did not start.
     #[error("{unit} did not start: see `journalctl --unit {unit} --lines 20`")]
@@ -153,8 +153,8 @@ impl Systemd {
         if output.status.success() {
             return Ok(());
         }
-        let said = first_words(&String::from_utf8_lossy(&output.stderr), WORDS_LENGTH_MAX);
-        Err(SystemdError::Refused { command: format!("{program} {}", arguments.join(" ")), said })
+        let stderr = first_words(&String::from_utf8_lossy(&output.stderr), WORDS_LENGTH_MAX);
+        Err(SystemdError::Refused { command: format!("{program} {}", arguments.join(" ")), stderr })
     }
 }
 

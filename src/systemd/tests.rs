@@ -209,7 +209,7 @@ fn the_unit_is_hardened() {
         assert!(std::env::var_os("CI").is_none(), "systemd-analyze is not installed");
         return;
     };
-    let said = String::from_utf8_lossy(&judged.stdout);
-    assert!(judged.status.success(), "{said}{}", String::from_utf8_lossy(&judged.stderr));
-    assert!(said.contains("Overall exposure level"), "{said}");
+    let stderr = String::from_utf8_lossy(&judged.stdout);
+    assert!(judged.status.success(), "{stderr}{}", String::from_utf8_lossy(&judged.stderr));
+    assert!(stderr.contains("Overall exposure level"), "{stderr}");
 }

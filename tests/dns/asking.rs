@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use hopmesh::dns::{Ask, Dns, Domain, Forwarding};
+use hopmesh::dns::{Dns, Domain, Forwarding, LookupRequest};
 use overlay::Zone;
 use tokio::sync::mpsc;
 
@@ -15,13 +15,13 @@ const SERVFAIL: u8 = 2;
 const NXDOMAIN: u8 = 3;
 
 /// A server that knows only the nodes in its zone, and the lookups that it requests from other nodes.
-fn served() -> (Served, mpsc::Receiver<Ask>) {
+fn served() -> (Served, mpsc::Receiver<LookupRequest>) {
     let (v4, v6) = world::RANGES;
     let zone = Zone { known: wire::Shard::NOTHING, ..world::home() };
     let domain = Domain::new(&zone.network, "internal", v4.parse().unwrap(), v6.parse().unwrap()).unwrap();
     let zone = Arc::new(ArcSwap::from_pointee(zone));
     let (asks, asked) = mpsc::channel(256);
-    let dns = Dns::start_asking(
+    let dns = Dns::start_with_lookups(
         zone.clone(),
         domain,
         ["127.0.0.1:0".parse().unwrap()],

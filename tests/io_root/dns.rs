@@ -99,11 +99,11 @@ fn clients_outside_the_mesh_get_no_answer() {
         // The server has processed the earlier query already.
         stranger.set_nonblocking(true).unwrap();
         assert!(stranger.recv(&mut [0; 512]).is_err());
-        assert_eq!((dns.counted().strangers, dns.counted().questions), (1, 1));
+        assert_eq!((dns.counted().unauthorized, dns.counted().questions), (1, 1));
         let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
         socket.bind(&SocketAddr::from(([192, 0, 2, 9], 0)).into()).unwrap();
         socket.connect(&SocketAddr::from((V4, 53)).into()).unwrap();
         assert_eq!(TcpStream::from(socket).read(&mut [0; 1]).unwrap_or(0), 0);
-        assert_eq!(dns.counted().strangers, 2);
+        assert_eq!(dns.counted().unauthorized, 2);
     });
 }

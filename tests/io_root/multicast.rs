@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use hopmesh::io::multicast::{Heard, Interface, Multicast};
+use hopmesh::io::multicast::{Interface, Multicast, ReceivedBeacon};
 use hopmesh::io::netlink::Netlink;
 
 use crate::namespace::{add_interface, alone_with_netlink, ip};
@@ -26,7 +26,7 @@ fn cable() {
     std::fs::write("/proc/sys/net/ipv4/conf/all/rp_filter", "0").unwrap();
 }
 
-async fn hear(multicast: &mut Multicast) -> (Heard, Vec<u8>) {
+async fn hear(multicast: &mut Multicast) -> (ReceivedBeacon, Vec<u8>) {
     let mut buffer = [0; 2048];
     let heard =
         tokio::time::timeout(PATIENCE, multicast.receive(&mut buffer)).await.expect("a datagram comes");

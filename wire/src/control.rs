@@ -44,7 +44,7 @@ impl ShardReport {
 
     /// The report as a message field, which is omitted if it equals [`ShardReport::ALL`].
     #[must_use]
-    pub fn said(self) -> Option<Self> {
+    pub fn unless_all(self) -> Option<Self> {
         (self != Self::ALL).then_some(self)
     }
 }

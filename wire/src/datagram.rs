@@ -9,8 +9,8 @@ pub use address_record::{
     ADDRESS_RECORD_LENGTH, ASK_LENGTH, AddressRecordMessage, AddressRecordStage, write_address_record,
 };
 
-use crate::gate::{COOKIE_NONCE_LENGTH, Cookie, MAC_LENGTH, MacKeys, SEALED_COOKIE_LENGTH};
-use crate::{InviteId, gate};
+use crate::mac::{COOKIE_NONCE_LENGTH, Cookie, MAC_LENGTH, MacKeys, SEALED_COOKIE_LENGTH};
+use crate::{InviteId, mac};
 
 /// The first byte of each datagram type.
 mod kind {
@@ -154,7 +154,7 @@ pub struct Initiation<'a> {
     /// The Noise message.
     pub noise: &'a [u8],
     /// The MACs and the bytes that they cover.
-    pub gate: HandshakeMacs<'a>,
+    pub macs: HandshakeMacs<'a>,
 }
 
 /// Second message of a session handshake.
@@ -167,7 +167,7 @@ pub struct Response<'a> {
     /// The Noise message.
     pub noise: &'a [u8],
     /// The MACs and the bytes that they cover.
-    pub gate: HandshakeMacs<'a>,
+    pub macs: HandshakeMacs<'a>,
 }
 
 /// The two MACs at the end of a handshake message.
@@ -187,13 +187,13 @@ impl HandshakeMacs<'_> {
     /// Whether `mac1` is valid. Only a sender that knows the network secret and our Noise key can compute it.
     #[must_use]
     pub fn passes(&self, keys: &MacKeys) -> bool {
-        gate::equal(&keys.mac1(self.covered), &self.mac1)
+        mac::equal(&keys.mac1(self.covered), &self.mac1)
     }
 
     /// Whether `mac2` is valid. Only a sender that has received this cookie can compute it.
     #[must_use]
     pub fn shows(&self, cookie: &Cookie) -> bool {
-        gate::equal(&gate::mac(cookie, &[self.covered, &self.mac1]), &self.mac2)
+        mac::equal(&mac::mac(cookie, &[self.covered, &self.mac1]), &self.mac2)
     }
 }
 
@@ -230,7 +230,7 @@ impl CookieReply {
     /// Whether the MAC is valid, which proves that a member created the reply.
     #[must_use]
     pub fn passes(&self, keys: &MacKeys) -> bool {
-        gate::equal(&keys.reply_mac(&self.covered()), &self.mac)
+        mac::equal(&keys.reply_mac(&self.covered()), &self.mac)
     }
 
     fn covered(&self) -> [u8; COOKIE_REPLY_COVERED] {
@@ -273,7 +273,7 @@ impl Enrolment<'_> {
     /// Whether the MAC is valid, which proves that the sender knows the invite's secret.
     #[must_use]
     pub fn passes(&self, key: &[u8; 32]) -> bool {
-        gate::equal(&gate::mac(key, &[self.covered]), &self.mac)
+        mac::equal(&mac::mac(key, &[self.covered]), &self.mac)
     }
 }
 
@@ -346,7 +346,7 @@ impl Sealed {
 
     /// The header of half a sealed packet.
     #[must_use]
-    pub fn half_header(&self, half: Fragment) -> [u8; HEADER_LENGTH] {
+    pub fn fragment_header(&self, half: Fragment) -> [u8; HEADER_LENGTH] {
         self.header(match half {
             Fragment::First => kind::FIRST_HALF,
             Fragment::Second => kind::SECOND_HALF,
@@ -383,20 +383,20 @@ fn parse_initiation(bytes: &[u8]) -> Option<Datagram<'_>> {
     if bytes.len() != INITIATION_LENGTH || bytes[2] != 0 {
         return None;
     }
-    let (covered, gate) = split_macs(bytes)?;
+    let (covered, macs) = split_macs(bytes)?;
     let length = usize::from(u16::from_le_bytes([covered[8], covered[9]]));
     let (noise, padding) = covered[INITIATION_HEADER..].split_at_checked(length)?;
     let zeros = padding.iter().all(|&byte| byte == 0);
-    zeros.then_some(Datagram::Initiation(Initiation { sender: u32_at(bytes, 4)?, noise, gate }))
+    zeros.then_some(Datagram::Initiation(Initiation { sender: u32_at(bytes, 4)?, noise, macs }))
 }
 
 fn parse_response(bytes: &[u8]) -> Option<Datagram<'_>> {
-    let (covered, gate) = split_macs(bytes)?;
+    let (covered, macs) = split_macs(bytes)?;
     if covered.len() < RESPONSE_HEADER || covered[2] != 0 {
         return None;
     }
     let (sender, receiver) = (u32_at(bytes, 4)?, u32_at(bytes, 8)?);
-    Some(Datagram::Response(Response { sender, receiver, noise: &covered[RESPONSE_HEADER..], gate }))
+    Some(Datagram::Response(Response { sender, receiver, noise: &covered[RESPONSE_HEADER..], macs }))
 }
 
 fn parse_cookie_reply(bytes: &[u8]) -> Option<Datagram<'_>> {
@@ -463,7 +463,7 @@ pub fn write_response(sender: u32, receiver: u32, noise: &[u8], keys: &MacKeys) 
 
 fn append_macs(mut bytes: Vec<u8>, keys: &MacKeys, cookie: Option<&Cookie>) -> Vec<u8> {
     bytes.extend(keys.mac1(&bytes));
-    let mac2 = cookie.map_or([0; MAC_LENGTH], |cookie| gate::mac(cookie, &[&bytes]));
+    let mac2 = cookie.map_or([0; MAC_LENGTH], |cookie| mac::mac(cookie, &[&bytes]));
     bytes.extend(mac2);
     bytes
 }
@@ -492,7 +492,7 @@ pub fn write_enrolment(
     if stage == 1 {
         bytes.resize(ENROLMENT_FIRST_LENGTH - MAC_LENGTH, 0);
     }
-    let mac = gate::mac(key, &[&bytes]);
+    let mac = mac::mac(key, &[&bytes]);
     bytes.extend(mac);
     bytes
 }

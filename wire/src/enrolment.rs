@@ -8,7 +8,7 @@
 //! ```
 
 use crate::datagram::{ENROLMENT_HEADER, LABEL_LENGTH, OVERHEAD, SLOW_LENGTH_MAX, TAG_LENGTH};
-use crate::gate::MAC_LENGTH;
+use crate::mac::MAC_LENGTH;
 use crate::{Candidate, InviteId, KeyBinding, Name, NetworkId, NodeId, NoisePublicKey};
 use minicbor::bytes::{ByteArray, ByteVec};
 use minicbor::{Decode, Encode};

@@ -20,14 +20,14 @@ pub enum GossipMessage {
     IHave {
         /// Key hashes and sequences of the records.
         #[n(0)]
-        news: Vec<HaveEntry>,
+        have: Vec<HaveEntry>,
     },
     /// Requests these records, and all new records from now on; at most [`OFFER_MAX`].
     #[n(1)]
     Graft {
         /// Records that were announced but have not arrived.
         #[n(0)]
-        news: Vec<HaveEntry>,
+        have: Vec<HaveEntry>,
     },
     /// The sender receives records from other neighbours. The receiver should only announce them.
     #[n(2)]
@@ -42,10 +42,10 @@ mod tests {
 
     #[test]
     fn messages_read_back_and_the_longest_fits_in_a_datagram() {
-        let news = HaveEntry { key: u64::MAX, sequence: u64::MAX };
-        let news = vec![news; OFFER_MAX];
-        let offer = GossipMessage::IHave { news: news.clone() };
-        for message in [offer, GossipMessage::Graft { news }, GossipMessage::Prune] {
+        let have = HaveEntry { key: u64::MAX, sequence: u64::MAX };
+        let have = vec![have; OFFER_MAX];
+        let offer = GossipMessage::IHave { have: have.clone() };
+        for message in [offer, GossipMessage::Graft { have }, GossipMessage::Prune] {
             let message = Message::Gossip(message);
             let bytes = cbor::encode(&message);
             assert!(bytes.len() + datagram::OVERHEAD <= datagram::SLOW_LENGTH_MAX);

@@ -52,7 +52,7 @@ impl NetworkSecret {
 
     /// The key from which members derive the keys of `mac1` and of cookies.
     #[must_use]
-    pub fn gate_key(&self) -> [u8; 32] {
+    pub fn mac_base_key(&self) -> [u8; 32] {
         derive(&self.bytes, b"hopmesh gate")
     }
 }
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn purposes_have_different_keys_and_debug_shows_none() {
         let secret = NetworkSecret::new(3, [5; 32]);
-        assert_ne!(secret.psk(), secret.gate_key());
+        assert_ne!(secret.psk(), secret.mac_base_key());
         assert_ne!(secret.psk(), NetworkSecret::new(3, [6; 32]).psk());
         assert_eq!(format!("{secret:?}"), "NetworkSecret(epoch 3)");
     }

@@ -13,11 +13,11 @@ use wire::control::{
 };
 use wire::datagram::{self, AddressRecordStage, CookieReply, Datagram, Fragment, Sealed};
 use wire::epoch::EpochMessage;
-use wire::gate::{self, MacKeys};
 use wire::gossip::{GossipMessage, OFFER_MAX};
 use wire::handshake::{InitiationPayload, ResponsePayload, Suite};
 use wire::invite::InviteRole;
-use wire::record::{self, AdvertisedRoute, Content, Holders, Lease, Life, Link, LinkState, Spread};
+use wire::mac::{self, MacKeys};
+use wire::record::{self, AdvertisedRoute, Content, Holders, Lease, Life, Link, LinkState, Propagation};
 use wire::rendezvous::{self, Slot};
 use wire::service::{Protocol, Sharing};
 use wire::view::{SAMPLE_MAX, Sampled, ViewMessage};
@@ -82,7 +82,7 @@ fn candidate(address: &str) -> Candidate {
     Candidate::new(address.parse().unwrap()).unwrap()
 }
 
-fn gate_keys() -> MacKeys {
+fn mac_keys() -> MacKeys {
     MacKeys::of_receiver(&NetworkSecret::new(1, SECRET), &NOISE_KEY)
 }
 
@@ -109,7 +109,7 @@ fn cell(text: &'static str) -> &'static str {
 fn labelled(label: u64) -> Vec<u8> {
     let mut header = [0; datagram::LABEL_LENGTH];
     datagram::write_label(&mut header, label);
-    let response = datagram::write_response(1, 2, b"", &gate_keys());
+    let response = datagram::write_response(1, 2, b"", &mac_keys());
     [&header, &response[..1]].concat()
 }
 
@@ -138,9 +138,9 @@ fn constants_are_those_of_the_code() {
         ("SEALED_ASK_LENGTH", address_record::SEALED_ASK_LENGTH),
         ("ADDRESS_RECORD_CANDIDATES_MAX", address_record::ADDRESS_RECORD_CANDIDATES_MAX),
         ("VALUE_LENGTH_MAX", rendezvous::VALUE_LENGTH_MAX),
-        ("MAC_LENGTH", gate::MAC_LENGTH),
-        ("COOKIE_NONCE_LENGTH", gate::COOKIE_NONCE_LENGTH),
-        ("SEALED_COOKIE_LENGTH", gate::SEALED_COOKIE_LENGTH),
+        ("MAC_LENGTH", mac::MAC_LENGTH),
+        ("COOKIE_NONCE_LENGTH", mac::COOKIE_NONCE_LENGTH),
+        ("SEALED_COOKIE_LENGTH", mac::SEALED_COOKIE_LENGTH),
         ("CHAIN_LENGTH_MAX", credential::CHAIN_LENGTH_MAX),
         ("CLOCK_SKEW_S", credential::CLOCK_SKEW_S as usize),
         ("RECORD_LENGTH_MAX", record::RECORD_LENGTH_MAX),
@@ -196,13 +196,13 @@ fn first_bytes_and_least_lengths_are_those_of_the_code() {
         ("ask", address_record(AddressRecordStage::Ask)),
         ("answer", address_record(AddressRecordStage::Answer)),
         ("beacon", address_record(AddressRecordStage::Beacon)),
-        ("initiation", datagram::write_initiation(1, b"", &gate_keys(), None)),
-        ("response", datagram::write_response(1, 2, b"", &gate_keys())),
+        ("initiation", datagram::write_initiation(1, b"", &mac_keys(), None)),
+        ("response", datagram::write_response(1, 2, b"", &mac_keys())),
         ("cookie reply", datagram::write_cookie_reply(&reply)),
         ("data", with_tag(sealed.data_header())),
         ("unsummed", with_tag(sealed.checksum_offloaded_header())),
-        ("first half", with_tag(sealed.half_header(Fragment::First))),
-        ("second half", with_tag(sealed.half_header(Fragment::Second))),
+        ("first half", with_tag(sealed.fragment_header(Fragment::First))),
+        ("second half", with_tag(sealed.fragment_header(Fragment::Second))),
         ("control", with_tag(sealed.control_header())),
         ("labelled", labelled(2)),
         ("enrolment 1", enrolment(1)),
@@ -231,7 +231,7 @@ fn first_bytes_and_least_lengths_are_those_of_the_code() {
 #[test]
 fn labels_are_those_of_the_code() {
     let network_secret = NetworkSecret::new(1, SECRET);
-    let (gate_key, node) = (network_secret.gate_key(), NodeId(root().verifying_key().to_bytes()));
+    let (mac_base_key, node) = (network_secret.mac_base_key(), NodeId(root().verifying_key().to_bytes()));
     let concat = |label: &str, parts: &[&[u8]]| [label.as_bytes(), &parts.concat()].concat();
     let sha256 = |bytes: &[u8]| ring::digest::digest(&ring::digest::SHA256, bytes).as_ref().to_vec();
     let derived = |secret: &[u8], label: &str| secret::derive(secret, label.as_bytes()).to_vec();
@@ -245,7 +245,7 @@ fn labels_are_those_of_the_code() {
     assert_eq!(derived(&both, label("hybrid psk")), network_secret.hybrid_psk(&[6; 32])[..]);
     let id = derived(&SECRET, label("shared secret id"));
     assert_eq!(id[..4], secret::shared_secret_id(&SECRET).to_le_bytes());
-    assert_eq!(derived(&SECRET, label("gate key")), gate_key);
+    assert_eq!(derived(&SECRET, label("mac base key")), mac_base_key);
     let commitment = Commitment::of(&network(), &network_secret);
     assert_eq!(
         sha256(&concat(label("epoch commitment"), &[&network().0, &[1, 0, 0, 0], &SECRET])),
@@ -283,9 +283,9 @@ fn labels_are_those_of_the_code() {
     assert_eq!(credential::verify_signature(&node.0, &signed, &parts[1]), Ok(()));
     assert_eq!(label("suite 0"), Suite::ChaCha20Poly1305.name());
     assert_eq!(label("suite 1"), Suite::Aes256Gcm.name());
-    gate_labels(label("mac1 key"), label("cookie key"), &gate_key);
-    let reply_key = gate::mac(&gate_key, &[label("cookie reply key").as_bytes()]);
-    assert_eq!(gate::mac(&reply_key, &[b"message"]), gate_keys().reply_mac(b"message"));
+    mac_labels(label("mac1 key"), label("cookie key"), &mac_base_key);
+    let reply_key = mac::mac(&mac_base_key, &[label("cookie reply key").as_bytes()]);
+    assert_eq!(mac::mac(&reply_key, &[b"message"]), mac_keys().reply_mac(b"message"));
     address_record_labels(&label);
     slot_labels(&label);
     position_labels(&label);
@@ -322,17 +322,17 @@ fn open(key: &[u8], bytes: &[u8]) -> Vec<u8> {
 fn address_record_labels(label: &dyn Fn(&str) -> &'static str) {
     let (secret, address_record) = (NetworkSecret::new(1, SECRET), address_record(None));
     let derived = |name| secret::derive(&SECRET, label(name).as_bytes());
-    let text = open(&derived("hint lan key"), &address_record.seal(&SealKey::lan(&secret), [7; 12]));
+    let text = open(&derived("beacon key"), &address_record.seal(&SealKey::lan(&secret), [7; 12]));
     let length = usize::from(u16::from_le_bytes([text[0], text[1]]));
-    assert!(text[2 + length..].iter().all(|byte| *byte == 0), "only zeros behind a hint");
+    assert!(text[2 + length..].iter().all(|byte| *byte == 0), "only zeros behind an address record");
     let parts: Vec<ByteVec> = cbor::decode(&text[2..2 + length]).unwrap();
-    let signed = [label("hint signature").as_bytes(), &network().0, &parts[0]].concat();
+    let signed = [label("address record signature").as_bytes(), &network().0, &parts[0]].concat();
     assert_eq!(credential::verify_signature(&address_record.body().node.0, &signed, &parts[1]), Ok(()));
 
-    let (who_key, nonce) = (derived("hint who key"), [8; 12]);
+    let (who_key, nonce) = (derived("ask key"), [8; 12]);
     let who = SealKey::who(&secret);
     assert_eq!(open(&who_key, &address_record.seal(&who, [7; 12])), text);
-    let answer_key = secret::derive(&who_key, &[label("hint answer key").as_bytes(), &nonce].concat());
+    let answer_key = secret::derive(&who_key, &[label("answer key").as_bytes(), &nonce].concat());
     assert_eq!(open(&answer_key, &address_record.seal(&who.answer_to(&nonce), [7; 12])), text);
 }
 
@@ -343,7 +343,10 @@ fn slot_labels(label: &dyn Fn(&str) -> &'static str) {
         secret::derive(secret, &[label(name).as_bytes(), &parts.concat()].concat())
     };
     for (expected, slot) in [
-        (derived(&SECRET, "slot of hint", &[&day, &a.0]), Slot::of_address_record(&secret, 12_345, &a)),
+        (
+            derived(&SECRET, "slot of address record", &[&day, &a.0]),
+            Slot::of_address_record(&secret, 12_345, &a),
+        ),
         (derived(&INVITE_SECRET, "slot to issuer", &[]), Slot::to_issuer(&INVITE_SECRET)),
         (derived(&INVITE_SECRET, "slot to joiner", &[]), Slot::to_joiner(&INVITE_SECRET)),
     ] {
@@ -357,12 +360,12 @@ fn slot_labels(label: &dyn Fn(&str) -> &'static str) {
     assert_eq!(derived(&SECRET, "rendezvous", &[&day])[..20], rendezvous::rendezvous(&secret, 12_345));
 }
 
-fn gate_labels(mac1_label: &str, cookie_label: &str, gate_key: &[u8; 32]) {
-    let keys = gate_keys();
-    let mac1_key = gate::mac(gate_key, &[mac1_label.as_bytes(), &NOISE_KEY.0]);
-    assert_eq!(gate::mac(&mac1_key, &[b"message"]), keys.mac1(b"message"));
+fn mac_labels(mac1_label: &str, cookie_label: &str, mac_base_key: &[u8; 32]) {
+    let keys = mac_keys();
+    let mac1_key = mac::mac(mac_base_key, &[mac1_label.as_bytes(), &NOISE_KEY.0]);
+    assert_eq!(mac::mac(&mac1_key, &[b"message"]), keys.mac1(b"message"));
     let (cookie, nonce, mac1) = ([8; 16], [9; 16], [10; 16]);
-    let key = secret::derive(gate_key, &[cookie_label.as_bytes(), &NOISE_KEY.0].concat());
+    let key = secret::derive(mac_base_key, &[cookie_label.as_bytes(), &NOISE_KEY.0].concat());
     let key = secret::derive(&key, &nonce);
     let key = ring::aead::UnboundKey::new(&ring::aead::CHACHA20_POLY1305, &key).unwrap();
     let mut sealed = keys.seal_cookie(&cookie, &nonce, &mac1);
@@ -477,8 +480,11 @@ fn example_messages_about_paths() -> Vec<(&'static str, Vec<u8>)> {
         ("call", call(Some(candidate("198.51.100.1:6")), Some(6))),
         ("call, not seen from outside", call(None, None)),
         ("dial back", Message::DialBack { token: 1, port: 2, is_same_port: false }),
-        ("vouch", Message::RelayEnrolment { invite: INVITE, mac_key: [8; 32].into(), open_s: 60 }),
-        ("vouch, taken back", Message::RelayEnrolment { invite: INVITE, mac_key: [0; 32].into(), open_s: 0 }),
+        ("relay enrolment", Message::RelayEnrolment { invite: INVITE, mac_key: [8; 32].into(), open_s: 60 }),
+        (
+            "relay enrolment, taken back",
+            Message::RelayEnrolment { invite: INVITE, mac_key: [0; 32].into(), open_s: 0 },
+        ),
         ("enrolment message", Message::Enrolment { joiner: 1, bytes: vec![2].into() }),
         ("measure (too short)", Message::Measure { token: 1, padding: vec![0; 2].into() }),
         ("measured", Message::Measured { token: 1 }),
@@ -496,7 +502,7 @@ fn example_messages_about_paths() -> Vec<(&'static str, Vec<u8>)> {
 fn example_messages_about_spread() -> Vec<(&'static str, Vec<u8>)> {
     let (node, origin) = (NodeId([6; 32]), NodeId([7; 32]));
     let sample = vec![Sampled { node, age: 3 }];
-    let news = vec![HaveEntry { key: 3, sequence: 4 }];
+    let have = vec![HaveEntry { key: 3, sequence: 4 }];
     let part = Shard::around(ShardKey::of_name("web"), 1);
     let share = ShardReport { part, scope: Shard::NOTHING, known: part };
     let ranges = vec![RangeDigest { prefix: 3, digest: 4 }, RangeDigest { prefix: 15, digest: 300 }];
@@ -508,8 +514,8 @@ fn example_messages_about_spread() -> Vec<(&'static str, Vec<u8>)> {
         ("view: disconnect", Message::View(ViewMessage::Disconnect)),
         ("view: shuffle", Message::View(ViewMessage::Shuffle { origin, ttl: 6, sample: sample.clone() })),
         ("view: shuffle answer", Message::View(ViewMessage::ShuffleAnswer { origin, sample })),
-        ("gossip: offer", Message::Gossip(GossipMessage::IHave { news: news.clone() })),
-        ("gossip: graft", Message::Gossip(GossipMessage::Graft { news })),
+        ("gossip: offer", Message::Gossip(GossipMessage::IHave { have: have.clone() })),
+        ("gossip: graft", Message::Gossip(GossipMessage::Graft { have })),
         ("gossip: prune", Message::Gossip(GossipMessage::Prune)),
         ("digests", Message::Digests { bits: 4, ranges }),
         ("epoch: ask", Message::Epoch(EpochMessage::Ask { commitment: Commitment([6; 32]) })),
@@ -642,9 +648,9 @@ fn rules_of_records_are_those_of_the_code() {
             Holders::Shard(_) => "shard".to_owned(),
         };
         let stored = if rules.is_stored { "yes" } else { "no" };
-        let sent = match rules.spread {
-            Spread::Gossip => "gossip",
-            Spread::Flooding => "at once",
+        let sent = match rules.propagation {
+            Propagation::Gossip => "gossip",
+            Propagation::Flooding => "at once",
         };
         vec![valid, holders, rules.per_owner.to_string(), stored.to_owned(), sent.to_owned()]
     };
@@ -665,7 +671,7 @@ fn examples_are_what_the_code_writes() {
         addresses: vec![candidate("192.0.2.1:5")],
     };
     let node = chain().claims().node;
-    let response = datagram::write_response(1, 2, b"noise", &gate_keys());
+    let response = datagram::write_response(1, 2, b"noise", &mac_keys());
     let data = Sealed { receiver: 0x0102_0304, counter: 5 };
     let mut code: BTreeMap<&str, String> = [
         example_payloads(),
@@ -696,8 +702,8 @@ fn examples_are_what_the_code_writes() {
         ("member record", hex(member_record().bytes())),
         ("revocation by the root", hex(revocation.sign(2, 100, &root(), Some(&root())).unwrap().bytes())),
         ("invite", invite.to_string()),
-        ("hint, sealed for the LAN", hex(&address_record(None).seal(&lan, [6; 12]))),
-        ("hint with stream port 443", hex(&address_record(Some(443)).seal(&lan, [6; 12]))),
+        ("address record, sealed for the LAN", hex(&address_record(None).seal(&lan, [6; 12]))),
+        ("address record with stream port 443", hex(&address_record(Some(443)).seal(&lan, [6; 12]))),
     ]);
     code.extend(decrees().iter().map(|(name, record)| (*name, hex(record.bytes()))));
     code.extend(leases().iter().map(|(name, record)| (*name, hex(record.bytes()))));

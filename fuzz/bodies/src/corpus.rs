@@ -7,18 +7,18 @@ use overlay::state::{
     Contact, IssuedInvite, Leases, encode_app_records, encode_contacts, encode_invites, encode_leases,
     encode_records, encode_services,
 };
-use overlay::{OwnAppRecord, Publication};
+use overlay::{OwnAppRecord, PublishedService};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use wire::address_record::{AddressRecord, AddressRecordBody};
 use wire::control::{CircuitEnd, HaveEntry, Message, RangeDigest, ShardReport};
 use wire::datagram::{self, AddressRecordStage, CookieReply, Fragment, Sealed};
 use wire::epoch::EpochMessage;
-use wire::gate::MacKeys;
 use wire::gossip::GossipMessage;
 use wire::handshake::{InitiationPayload, ResponsePayload, Suite};
 use wire::icmp::{Unreachable, unreachable};
 use wire::invite::InviteRole;
+use wire::mac::MacKeys;
 use wire::record::{AdvertisedRoute, Content, Epoch, Lease, Link, LinkState, Policy, TTL_S_MAX};
 use wire::service::{Protocol, Sharing};
 use wire::view::{Sampled, ViewMessage};
@@ -99,8 +99,8 @@ fn datagrams() -> Vec<Seed> {
         ("data", behind(sealed.data_header(), 84)),
         ("data-keepalive", behind(sealed.data_header(), 16)),
         ("unsummed", behind(sealed.checksum_offloaded_header(), 84)),
-        ("first-half", behind(sealed.half_header(Fragment::First), 84)),
-        ("second-half", behind(sealed.half_header(Fragment::Second), 84)),
+        ("first-half", behind(sealed.fragment_header(Fragment::First), 84)),
+        ("second-half", behind(sealed.fragment_header(Fragment::Second), 84)),
         ("control", behind(sealed.control_header(), 40)),
         ("enrolment-1", enrolment(1, 48)),
         ("enrolment-2", enrolment(2, 96)),
@@ -318,7 +318,7 @@ fn messages() -> Vec<Seed> {
 fn messages_about_spread() -> Vec<Seed> {
     let (node, origin) = (world::node(&world::member()), world::node(&world::admin()));
     let sample = vec![Sampled { node, age: 255 }];
-    let news = vec![HaveEntry { key: u64::MAX, sequence: 3 }];
+    let have = vec![HaveEntry { key: u64::MAX, sequence: 3 }];
     let ranges = vec![RangeDigest { prefix: 0, digest: 1 }, RangeDigest { prefix: 15, digest: u64::MAX }];
     let view = |message| Message::View(message);
     [
@@ -329,8 +329,8 @@ fn messages_about_spread() -> Vec<Seed> {
         ("view-disconnect", view(ViewMessage::Disconnect)),
         ("view-shuffle", view(ViewMessage::Shuffle { origin, ttl: 0, sample: sample.clone() })),
         ("view-shuffle-answer", view(ViewMessage::ShuffleAnswer { origin, sample })),
-        ("news-offer", Message::Gossip(GossipMessage::IHave { news: news.clone() })),
-        ("news-graft", Message::Gossip(GossipMessage::Graft { news })),
+        ("news-offer", Message::Gossip(GossipMessage::IHave { have: have.clone() })),
+        ("news-graft", Message::Gossip(GossipMessage::Graft { have })),
         ("news-prune", Message::Gossip(GossipMessage::Prune)),
         ("epoch-ask", Message::Epoch(EpochMessage::Ask { commitment: Commitment([1; 32]) })),
         ("epoch-secret", Message::Epoch(EpochMessage::Secret { epoch: 2, secret: [3; 32].into() })),
@@ -524,7 +524,7 @@ fn states() -> Vec<Seed> {
         services: Some(vec![name("web")]),
         replaces: None,
     };
-    let publication = Publication {
+    let published = PublishedService {
         name: name("web"),
         version: Some("2".parse().expect("a literal")),
         protocol: Protocol::Tcp,
@@ -550,7 +550,7 @@ fn states() -> Vec<Seed> {
         ("state", "invites", encode_invites(&vec![invite]).to_vec()),
         ("state", "contacts", encode_contacts(&vec![contact]).to_vec()),
         ("state", "records", encode_records(records.iter()).to_vec()),
-        ("state", "services", encode_services(&vec![publication]).to_vec()),
+        ("state", "services", encode_services(&vec![published]).to_vec()),
         ("state", "leases", encode_leases(&leases).to_vec()),
         ("state", "app-records", encode_app_records(&vec![app_record]).to_vec()),
     ]

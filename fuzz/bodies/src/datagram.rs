@@ -5,7 +5,7 @@ use wire::datagram::{
     OVERHEAD, SLOW_LENGTH_MAX, Sealed, write_address_record, write_cookie_reply, write_enrolment,
     write_initiation, write_label, write_response,
 };
-use wire::gate::{MAC_LENGTH, MacKeys};
+use wire::mac::{MAC_LENGTH, MacKeys};
 use wire::{NetworkSecret, NoisePublicKey};
 
 pub(crate) fn datagram(bytes: &[u8]) -> bool {
@@ -21,18 +21,18 @@ pub(crate) fn datagram(bytes: &[u8]) -> bool {
         Datagram::ChecksumOffloaded(sealed) => {
             check_sealed(bytes, sealed, sealed.checksum_offloaded_header())
         }
-        Datagram::Fragment(sealed, half) => check_sealed(bytes, sealed, sealed.half_header(half)),
+        Datagram::Fragment(sealed, half) => check_sealed(bytes, sealed, sealed.fragment_header(half)),
         Datagram::Control(sealed) => check_sealed(bytes, sealed, sealed.control_header()),
         Datagram::Initiation(initiation) => {
             assert_eq!(bytes.len(), INITIATION_LENGTH);
             let written =
-                write_initiation(initiation.sender, initiation.noise, &keys(initiation.gate.mark), None);
-            check_macs(bytes, &written, &initiation.gate, &keys(initiation.gate.mark));
+                write_initiation(initiation.sender, initiation.noise, &keys(initiation.macs.mark), None);
+            check_macs(bytes, &written, &initiation.macs, &keys(initiation.macs.mark));
         }
         Datagram::Response(response) => {
             let written =
-                write_response(response.sender, response.receiver, response.noise, &keys(response.gate.mark));
-            check_macs(bytes, &written, &response.gate, &keys(response.gate.mark));
+                write_response(response.sender, response.receiver, response.noise, &keys(response.macs.mark));
+            check_macs(bytes, &written, &response.macs, &keys(response.macs.mark));
         }
         Datagram::CookieReply(reply) => assert_eq!(write_cookie_reply(&reply), bytes),
         Datagram::Labelled(labelled) => {
@@ -76,10 +76,10 @@ fn check_sealed(bytes: &[u8], sealed: Sealed, header: [u8; HEADER_LENGTH]) {
     assert_eq!(Sealed::parse(bytes), Some(sealed));
 }
 
-fn check_macs(bytes: &[u8], written: &[u8], gate: &HandshakeMacs<'_>, keys: &MacKeys) {
+fn check_macs(bytes: &[u8], written: &[u8], macs: &HandshakeMacs<'_>, keys: &MacKeys) {
     let covered = bytes.len() - 2 * MAC_LENGTH;
-    assert_eq!(gate.covered, &bytes[..covered]);
+    assert_eq!(macs.covered, &bytes[..covered]);
     assert_eq!(bytes[..covered], written[..covered]);
-    assert_eq!([gate.mac1, gate.mac2].concat(), bytes[covered..]);
-    assert_eq!(gate.passes(keys), bytes[covered..][..MAC_LENGTH] == written[covered..][..MAC_LENGTH]);
+    assert_eq!([macs.mac1, macs.mac2].concat(), bytes[covered..]);
+    assert_eq!(macs.passes(keys), bytes[covered..][..MAC_LENGTH] == written[covered..][..MAC_LENGTH]);
 }

@@ -30,8 +30,8 @@ pub(crate) fn state(bytes: &[u8]) -> bool {
     if let Ok(contacts) = decode_contacts(bytes) {
         check(&encode_contacts(&contacts));
     }
-    if let Ok(publications) = decode_services(bytes) {
-        check(&encode_services(&publications));
+    if let Ok(published_services) = decode_services(bytes) {
+        check(&encode_services(&published_services));
     }
     if let Ok(records) = decode_app_records(bytes) {
         check(&encode_app_records(&records));

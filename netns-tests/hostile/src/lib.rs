@@ -275,7 +275,7 @@ fn params(identity: &Identity, network: &Network, contacts: Vec<Contact>) -> Par
         invites: vec![],
         records: vec![],
         contacts,
-        publications: vec![],
+        published_services: vec![],
         guests: vec![],
         app_records: vec![],
         leases: Leases::default(),

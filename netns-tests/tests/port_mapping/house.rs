@@ -6,7 +6,9 @@ use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use hopmesh::reach::port_mapping::{Event, Mapping, Network, Outcome, Params, PortMapping, Protocol, Report};
+use hopmesh::reach::port_mapping::{
+    Event, GatewayLink, Mapping, MappingOutcome, Params, PortMapping, Protocol, Report,
+};
 use netns_tests::{Lab, Machine, Process, Underlay};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::runtime::{Builder, Runtime};
@@ -124,7 +126,7 @@ impl House {
         let lease = Duration::from_secs(lease_s);
         let _runtime = self.runtime.enter();
         let actor = PortMapping::start(Params { port, lease, protocols: protocols.to_vec() });
-        actor.set_network(Some(Network { gateway: GATEWAY, local }));
+        actor.set_network(Some(GatewayLink { gateway: GATEWAY, local }));
         actor
     }
 
@@ -139,7 +141,7 @@ impl House {
             match self.event(actor) {
                 Event::Mapped(mapping) => return mapping,
                 Event::State(report) => {
-                    assert!(!matches!(report.outcome, Outcome::Failed { .. }), "{report}");
+                    assert!(!matches!(report.outcome, MappingOutcome::Failed { .. }), "{report}");
                 }
                 Event::Lost => panic!("the mapping was lost"),
             }
@@ -150,7 +152,7 @@ impl House {
     pub(crate) fn result(&self, actor: &mut PortMapping) -> Report {
         loop {
             if let Event::State(report) = self.event(actor)
-                && report.outcome != Outcome::Asking
+                && report.outcome != MappingOutcome::Asking
             {
                 return report;
             }

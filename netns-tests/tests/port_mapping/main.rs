@@ -14,7 +14,9 @@ mod house;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use hopmesh::io::netlink::Netlink;
-use hopmesh::reach::port_mapping::{Event, Network, Outcome, Params, PortMapping, Protocol, RouterResponse};
+use hopmesh::reach::port_mapping::{
+    Event, GatewayLink, MappingOutcome, Params, PortMapping, Protocol, RouterResponse,
+};
 use netns_tests::{Process, wait_until};
 
 use house::{ADDRESS, ALL_PROTOCOLS, ALLOW, DENY, GATEWAY, HOME, House, OUTSIDE, PATIENCE, PORT, SHORT_S};
@@ -89,7 +91,7 @@ fn a_router_with_only_upnp_is_found_after_the_other_protocols() {
         let _runtime = house.runtime.enter();
         PortMapping::start(Params::new(PORT.try_into().expect("not 0")))
     };
-    actor.set_network(Some(Network { gateway: found.gateway, local: found.local }));
+    actor.set_network(Some(GatewayLink { gateway: found.gateway, local: found.local }));
     let report = house.result(&mut actor);
     let answers = [
         (Protocol::Pcp, RouterResponse::Silent),
@@ -109,7 +111,7 @@ fn refused(parts: &[&str], protocols: &[Protocol]) -> String {
     let mut actor = house.actor(SHORT_S, protocols, HOME);
     let report = house.result(&mut actor);
     let said = report.to_string();
-    assert!(matches!(report.outcome, Outcome::Failed { .. }), "{report:?}");
+    assert!(matches!(report.outcome, MappingOutcome::Failed { .. }), "{report:?}");
     assert_eq!(report.answers.iter().map(|(protocol, _)| *protocol).collect::<Vec<_>>(), protocols);
     let refused = report.answers.iter().all(|(_, answer)| matches!(answer, RouterResponse::Refused(_)));
     let log = || house.daemon.as_ref().map(Process::stderr).unwrap_or_default();

@@ -52,9 +52,9 @@ pub fn inbound(tables: &Tables, datagram: &mut [u8], remote: Remote) -> Inbound 
             }
         }
         Some(Datagram::Response(response)) => {
-            let gate = response.gate;
-            let passes = || tables.mac1_keys.admit(gate.mark, |keys| gate.passes(keys));
-            slow(tables.handshake_limiter.admit_copy(&gate.mac1, passes), datagram, remote)
+            let macs = response.macs;
+            let passes = || tables.mac1_keys.admit(macs.mark, |keys| macs.passes(keys));
+            slow(tables.handshake_limiter.admit_copy(&macs.mac1, passes), datagram, remote)
         }
         Some(Datagram::CookieReply(reply)) => {
             let passes = || tables.mac1_keys.admit(reply.mark, |keys| reply.passes(keys));
@@ -99,7 +99,7 @@ fn inbound_labelled(tables: &Tables, labelled: Labelled, datagram: &mut [u8]) ->
     let is_within = forward.budget.take(inner.len());
     // The first datagram that finds the budget exhausted triggers a refill and is forwarded: after a pause, nobody has
     // refilled it.
-    let notice = (!is_within && forward.budget.tell()).then_some(SlowInput::HopBudgetExhausted);
+    let notice = (!is_within && forward.budget.should_notify()).then_some(SlowInput::HopBudgetExhausted);
     if !is_within && notice.is_none() {
         return Inbound::Drop(DropReason::HopBudget);
     }
@@ -205,7 +205,7 @@ fn admit(
         && notice.is_none()
     {
         // The first packet that finds its sender's exit budget exhausted triggers a refill and is accepted.
-        if !share.sent.tell() {
+        if !share.sent.should_notify() {
             return Inbound::Drop(DropReason::ExitBudget);
         }
         notice = Some((SlowInput::ExitBudgetExhausted { peer: session.peer }, remote));

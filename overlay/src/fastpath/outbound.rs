@@ -113,8 +113,8 @@ fn take_share(tables: &Tables, receiver: usize, parsed: &Packet, length: usize) 
     if !tables.routes.is_exit_traffic(parsed.source) || share.got.take(length) {
         return None;
     }
-    let is_news = share.got.tell();
-    Some(if is_news { Outbound::Stage(receiver) } else { Outbound::Drop(DropReason::ExitBudget) })
+    let is_new = share.got.should_notify();
+    Some(if is_new { Outbound::Stage(receiver) } else { Outbound::Drop(DropReason::ExitBudget) })
 }
 
 /// Finds the peer that owns an address, and the path to it.

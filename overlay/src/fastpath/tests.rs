@@ -255,16 +255,17 @@ fn a_new_address_is_told_once_until_the_node_has_looked() {
     let elsewhere = Remote::udp("198.51.100.1:9".parse().unwrap());
     let inner = packet(pair.a[0], pair.b[0], b"x");
     let session = pair.lab.session(0, 1).unwrap().remote_index;
-    let Inbound::Packet(_, news) = pair.inbound_from(&pair.sealed(PlaintextKind::Data, &inner), elsewhere)
+    let Inbound::Packet(_, slow_input) =
+        pair.inbound_from(&pair.sealed(PlaintextKind::Data, &inner), elsewhere)
     else {
         panic!()
     };
-    let news = news.expect("a new address is news");
-    assert_eq!(news, (SlowInput::Notice { session }, elsewhere));
+    let slow_input = slow_input.expect("a new address is news");
+    assert_eq!(slow_input, (SlowInput::Notice { session }, elsewhere));
     let again = pair.inbound_from(&pair.sealed(PlaintextKind::Data, &inner), elsewhere);
     assert!(matches!(again, Inbound::Packet(_, None)), "{again:?}");
     assert!(matches!(pair.inbound(&pair.sealed(PlaintextKind::Data, &inner)), Inbound::Packet(_, None)));
-    pair.lab.command(1, |node, now| node.handle_slow(news.0, news.1, now));
+    pair.lab.command(1, |node, now| node.handle_slow(slow_input.0, slow_input.1, now));
     let later = pair.inbound_from(&pair.sealed(PlaintextKind::Data, &inner), elsewhere);
     assert!(matches!(later, Inbound::Packet(_, Some(_))), "{later:?}");
 }

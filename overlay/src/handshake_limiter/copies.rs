@@ -5,7 +5,7 @@
 //! copy.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use wire::gate::MAC_LENGTH;
+use wire::mac::MAC_LENGTH;
 
 use crate::limits::COPIES_REMEMBERED;
 

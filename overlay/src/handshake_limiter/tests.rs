@@ -1,7 +1,7 @@
 use super::*;
 use crate::secrets::Secrets;
 use wire::datagram::{Datagram, write_initiation};
-use wire::gate::MacKeys;
+use wire::mac::MacKeys;
 use wire::{NetworkSecret, NoisePublicKey};
 
 const OWN: NoisePublicKey = NoisePublicKey([3; 32]);
@@ -68,7 +68,7 @@ impl Fixture {
         let Some(Datagram::CookieReply(reply)) = Datagram::parse(&reply) else { panic!() };
         let Some(Datagram::Initiation(initiation)) = Datagram::parse(&bytes) else { panic!() };
         assert!(reply.passes(&self.keys[place]) && reply.receiver == initiation.sender);
-        self.keys[place].open_cookie(&reply.sealed, &reply.nonce, &initiation.gate.mac1).unwrap()
+        self.keys[place].open_cookie(&reply.sealed, &reply.nonce, &initiation.macs.mac1).unwrap()
     }
 
     fn pass(&mut self, time: Duration) {
@@ -163,7 +163,7 @@ fn a_replayed_initiation_is_handed_over_a_few_times_and_never_once_it_was_proces
     let mut f = Fixture::new();
     let old = f.make(0, None);
     let Some(Datagram::Initiation(initiation)) = Datagram::parse(&old) else { panic!() };
-    let mac1 = initiation.gate.mac1;
+    let mac1 = initiation.macs.mac1;
     let admitted = |f: &Fixture| {
         let from = |n| format!("198.51.100.{}:{}", n % 250, 1000 + n);
         (0..20_000).filter(|n| f.judge(&old, &from(*n), false) != COPY).count() as u64
@@ -189,7 +189,7 @@ fn a_thousand_replayed_initiations_are_remembered_as_one_is() {
     let all: Vec<_> = (0..1000).map(|_| f.make(0, None)).collect();
     for bytes in &all {
         let Some(Datagram::Initiation(initiation)) = Datagram::parse(bytes) else { panic!() };
-        f.handshake_limiter.note_processed(&initiation.gate.mac1);
+        f.handshake_limiter.note_processed(&initiation.macs.mac1);
     }
     let forgotten = all.iter().filter(|bytes| f.judge(bytes, VICTIM, false) != COPY).count();
     assert!(forgotten <= 10, "{forgotten}");

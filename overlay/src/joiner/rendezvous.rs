@@ -253,8 +253,8 @@ impl Rendezvous {
         let Some(last) = &self.word else {
             return Some(if self.seen.is_empty() { self.entered + SEEN_PATIENCE } else { self.entered });
         };
-        let is_news = last.candidates != candidates || last.is_refused;
-        Some(last.at + if is_news { RENDEZVOUS_PUT_PAUSE } else { JOINER_PUT_AGAIN })
+        let is_new = last.candidates != candidates || last.is_refused;
+        Some(last.at + if is_new { RENDEZVOUS_PUT_PAUSE } else { JOINER_PUT_AGAIN })
     }
 
     fn look_due(&self) -> Option<Instant> {

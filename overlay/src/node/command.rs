@@ -151,7 +151,7 @@ pub struct Selected {
 impl Node {
     /// Prepares for a shutdown: withdraws our service instances, writes the state and sends `Close` to every peer.
     pub fn close(&mut self, now: Instant) {
-        self.with_directory(|directory, _| directory.spread_to_all(), now);
+        self.with_directory(|directory, _| directory.broadcast_to_all(), now);
         self.withdraw_instances(now);
         // Send the withdrawals before the sessions end.
         self.with_directory(|directory, _| directory.run_gossip(now), now);

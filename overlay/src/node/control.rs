@@ -37,7 +37,7 @@ impl Node {
 
     fn consume_find(&mut self, node: NodeId, nonce: u16, name: &LookupName, now: Instant) {
         let holder = match name {
-            LookupName::Service(name) => self.holding(name).map(|holding| holding.holder.node),
+            LookupName::Service(name) => self.ownership(name).map(|ownership| ownership.holder.node),
             LookupName::AppRecord(_) => None,
         };
         self.with_directory(|directory, _| directory.handle_find(node, nonce, name, holder, now), now);

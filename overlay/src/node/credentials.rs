@@ -66,7 +66,7 @@ impl Node {
                 self.with_directory(|directory, context| directory.put(*record, *content, context, now), now);
             }
             MembershipOutput::SendRecord { to, record } => {
-                self.with_directory(|directory, _| directory.tell(&to, &record, None), now);
+                self.with_directory(|directory, _| directory.send_record(&to, &record, None), now);
             }
             MembershipOutput::Write(file) => self.write_file(file, now),
             MembershipOutput::WriteFirst { file, bytes } => {
@@ -86,7 +86,7 @@ impl Node {
             MembershipOutput::CredentialChanged => {
                 self.enter_naming(|naming, around| naming.handle_own_credential(around), now);
             }
-            MembershipOutput::Reviewed { is_admin } => {
+            MembershipOutput::RenewalChecked { is_admin } => {
                 self.naming.look_for_used_up(now);
                 if is_admin {
                     self.enter_naming(|naming, around| naming.refresh_guest_hosts(around, now), now);

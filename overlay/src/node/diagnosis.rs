@@ -224,7 +224,7 @@ impl Node {
         };
         Netcheck {
             profile: self.peering.reachability().profile,
-            observed: self.peering.reachability().told.iter().map(observed).collect(),
+            observed: self.peering.reachability().observed_by.iter().map(observed).collect(),
             reflexive: self.peering.reachability().seen.reflexive(now),
             tcp: works(by_stream),
             anchors: self

@@ -159,7 +159,7 @@ impl Directory {
 
     fn forget_report(&mut self, node: &NodeId) {
         if let Some(peer) = self.peers.get_mut(node) {
-            peer.told = None;
+            peer.reported = None;
         }
     }
 
@@ -214,7 +214,7 @@ impl Directory {
     }
 
     /// Sends a record to a peer if its revision includes records of this kind.
-    pub(super) fn tell(&mut self, to: &NodeId, record: &Record, age_s: Option<u32>) {
+    pub(super) fn send_record(&mut self, to: &NodeId, record: &Record, age_s: Option<u32>) {
         if record.body().kind.revision() <= self.peers.revision_with(to) {
             self.send(to, Message::Record { bytes: record.bytes().to_vec().into(), age_s });
         }

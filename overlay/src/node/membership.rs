@@ -5,7 +5,7 @@
 //! poll_output ─▶ records to publish, messages to send, files to write, events
 //! ```
 //!
-//! * `standing` tells which nodes are members, and whether this one still is. `selection` finds them by name.
+//! * `status` determines which nodes are members, and whether this one still is. `selection` finds them by name.
 //! * `invites` and `signing` carry out an admin's commands, and `credential_renewal` an admin's duties.
 //! * `issuer` admits machines with an invite, and `enrolment_relay` helps those that cannot reach their admin.
 //! * `epoch` replaces the network secret after a revocation.
@@ -30,7 +30,7 @@ mod renaming;
 mod rotation;
 mod selection;
 mod signing;
-mod standing;
+mod status;
 
 pub(super) use context::Context;
 pub(super) use invites::{is_promised, taken};
@@ -38,7 +38,7 @@ pub(super) use output::{MembershipOutput, Step};
 
 use super::WaitReason;
 use crate::drops::DropReason;
-use crate::limits::REVIEW_INTERVAL;
+use crate::limits::RENEWAL_CHECK_INTERVAL;
 use crate::members::Members;
 use crate::state::{IssuedInvite, Network, StateFile, encode_invites};
 use enrolment_relay::EnrolmentRelay;
@@ -68,7 +68,7 @@ pub(super) struct Membership {
     epochs: Epochs,
     wanted_name: Option<WantedName>,
     /// When to review credentials again.
-    next_review: Instant,
+    next_renewal: Instant,
     outputs: VecDeque<MembershipOutput>,
 }
 
@@ -84,7 +84,7 @@ impl Membership {
             relay: EnrolmentRelay::default(),
             epochs: Epochs::default(),
             wanted_name: None,
-            next_review: now + REVIEW_INTERVAL,
+            next_renewal: now + RENEWAL_CHECK_INTERVAL,
             outputs: VecDeque::new(),
         }
     }
@@ -131,7 +131,7 @@ impl Membership {
         self.run_renaming(context, now);
         self.issuing.forget(now);
         self.run_enrolment_relay(context, now);
-        self.run_review(context, now);
+        self.run_renewal(context, now);
     }
 
     /// When to call [`Membership::handle_timeout`], and why.
@@ -141,7 +141,7 @@ impl Membership {
             (self.wanted_name.as_ref().map(WantedName::deadline), WaitReason::Rename),
             (self.issuing.deadline(), WaitReason::Enrolment),
             (self.relay.deadline(), WaitReason::Enrolment),
-            (Some(self.next_review), WaitReason::Review),
+            (Some(self.next_renewal), WaitReason::CredentialRenewal),
         ];
         deadlines.into_iter().filter_map(|(at, reason)| Some((at?, reason))).min_by_key(|(at, _)| *at)
     }

@@ -40,7 +40,7 @@ impl Node {
     #[must_use]
     pub fn mesh(&self) -> MeshView {
         let own = self.own_mesh_node();
-        let told = |(node, state): (&NodeId, &LinkState)| MeshNode {
+        let advertised = |(node, state): (&NodeId, &LinkState)| MeshNode {
             node: *node,
             name: self.name_of(node),
             is_hop: state.is_hop,
@@ -49,7 +49,7 @@ impl Node {
             links: BTreeMap::new(),
         };
         let others = self.peering.topology().states().filter(|(node, _)| **node != own.node);
-        let mut nodes: Vec<MeshNode> = others.map(told).collect();
+        let mut nodes: Vec<MeshNode> = others.map(advertised).collect();
         // Prefer anchors, because they connect the others.
         nodes.sort_by_cached_key(|node| (!node.is_anchor, node.name.clone(), node.node));
         let left_out = nodes.len().saturating_sub(MESH_SHOWN_MAX - 1);
@@ -100,8 +100,8 @@ impl Node {
             shown.iter().filter(|node| **node != own).map(|node| (prefix_of(node), *node)).collect();
         let mut links = BTreeMap::new();
         for (node, state) in self.peering.topology().states().filter(|(node, _)| shown.contains(*node)) {
-            let told = state.links.iter().filter_map(|link| Some((*by_prefix.get(&link.node)?, link)));
-            for (other, link) in told.filter(|(other, _)| other != node && !self.denies(other, node)) {
+            let advertised = state.links.iter().filter_map(|link| Some((*by_prefix.get(&link.node)?, link)));
+            for (other, link) in advertised.filter(|(other, _)| other != node && !self.denies(other, node)) {
                 let round_trip = Duration::from_millis(link.round_trip_ms.into());
                 links.insert((*node.min(&other), *node.max(&other)), round_trip);
             }

@@ -126,7 +126,7 @@ impl Node {
     /// Withdraws all instances of our services at shutdown.
     pub(super) fn withdraw_instances(&mut self, now: Instant) {
         self.enter_naming(|naming, around| naming.withdraw_instances(around), now);
-        self.naming.cancel_review();
+        self.naming.cancel_refresh();
     }
 
     /// Handles a worker's notice: a budget of the peer at this position is used up, or the packet could not be sent for
@@ -138,7 +138,7 @@ impl Node {
     }
 
     /// The owner of a name among services and guests.
-    pub(super) fn holding(&self, name: &Name) -> Option<Ownership<'_>> {
-        self.naming.holding(name, self.membership.members())
+    pub(super) fn ownership(&self, name: &Name) -> Option<Ownership<'_>> {
+        self.naming.ownership(name, self.membership.members())
     }
 }

@@ -33,7 +33,7 @@ pub use routes::{ExitState, ExitView, HostRoutes, RouteRefusal, RouteState, Rout
 pub use services::{NameStatus, PublishError};
 
 use crate::guest::Guest;
-use crate::service::Publication;
+use crate::service::PublishedService;
 use attesting::Attestations;
 use exit_budgets::ExitBudgets;
 use guests::Hosting;
@@ -74,14 +74,14 @@ pub(super) struct Naming {
 impl Naming {
     pub(super) fn new(
         zone: Zone,
-        publications: Vec<Publication>,
+        published_services: Vec<PublishedService>,
         guests: Vec<Guest>,
         exit: ExitParams,
         now: Instant,
     ) -> Self {
         Self {
             services: Services::default(),
-            publishing: PublishedServices::new(publications, now),
+            publishing: PublishedServices::new(published_services, now),
             attestations: Attestations::default(),
             guests: Guests::default(),
             hosting: Hosting::new(guests),

@@ -155,7 +155,7 @@ pub enum WaitReason {
     /// Expire a lease.
     Lease,
     /// Renew a lease of ours.
-    Publication,
+    PublishedService,
     /// Attest a claim, or withdraw an attestation.
     Attestation,
     /// Rebuild the zone.
@@ -175,7 +175,7 @@ pub enum WaitReason {
     /// Time out an enrolment.
     Enrolment,
     /// Renew credentials, as an admin.
-    Review,
+    CredentialRenewal,
     /// Assign guest addresses to a host, as an admin.
     Grant,
 }

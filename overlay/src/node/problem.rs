@@ -171,8 +171,8 @@ impl Node {
     fn names_of_others(&self) -> impl Iterator<Item = String> {
         let mut holders: BTreeMap<NodeId, Vec<Name>> = BTreeMap::new();
         let mut machines = vec![];
-        for (name, standing) in self.naming.name_statuses() {
-            match standing {
+        for (name, name_status) in self.naming.name_statuses() {
+            match name_status {
                 NameStatus::Taken(holder) => holders.entry(holder).or_default().push(name.clone()),
                 NameStatus::NodeName(_) => machines.push(name.clone()),
                 NameStatus::Waiting | NameStatus::Held | NameStatus::Shared(_) => {}

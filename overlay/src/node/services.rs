@@ -3,7 +3,7 @@
 use super::naming::{ExitView, NameStatus, PublishError, RouteView};
 use super::{CommandError, Node, Selected};
 use crate::guest::{GuestRequest, GuestView, HostedGuests};
-use crate::service::Publication;
+use crate::service::PublishedService;
 use ipnet::IpNet;
 use registry::Zone;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ impl Node {
     ///
     /// # Errors
     /// [`PublishError`]; nothing has changed then.
-    pub fn publish(&mut self, publication: Publication, now: Instant) -> Result<(), PublishError> {
-        self.enter_naming(|naming, around| naming.publish(publication, around, now), now)
+    pub fn publish(&mut self, published: PublishedService, now: Instant) -> Result<(), PublishError> {
+        self.enter_naming(|naming, around| naming.publish(published, around, now), now)
     }
 
     /// Like [`Node::publish`], for services from the configuration. They are not written to disk, and if another node
@@ -27,8 +27,12 @@ impl Node {
     ///
     /// # Errors
     /// [`PublishError`]; nothing has changed then.
-    pub fn publish_configured(&mut self, publication: Publication, now: Instant) -> Result<(), PublishError> {
-        self.enter_naming(|naming, around| naming.publish_configured(publication, around, now), now)
+    pub fn publish_configured(
+        &mut self,
+        published: PublishedService,
+        now: Instant,
+    ) -> Result<(), PublishError> {
+        self.enter_naming(|naming, around| naming.publish_configured(published, around, now), now)
     }
 
     /// Withdraws an instance. With the last one this node gives up the name, unless other nodes publish under it.
@@ -50,14 +54,14 @@ impl Node {
     }
 
     /// The services that this node publishes.
-    pub fn publications(&self) -> impl Iterator<Item = &Publication> {
-        self.naming.publications()
+    pub fn published_services(&self) -> impl Iterator<Item = &PublishedService> {
+        self.naming.published_services()
     }
 
     /// Status of a service name that we publish under.
     #[must_use]
-    pub fn standing(&self, name: &Name) -> NameStatus {
-        self.naming.standing(name)
+    pub fn name_status(&self, name: &Name) -> NameStatus {
+        self.naming.name_status(name)
     }
 
     /// The current zone. Changes arrive as [`crate::Output::Zone`].

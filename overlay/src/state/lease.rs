@@ -7,7 +7,7 @@
 use super::StateError;
 use crate::app_record::OwnAppRecord;
 use crate::guest::Guest;
-use crate::service::Publication;
+use crate::service::PublishedService;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use registry::Sequence;
@@ -96,15 +96,15 @@ pub fn decode_leases(bytes: &[u8]) -> Result<Leases, StateError> {
 
 /// Encodes [`super::StateFile::Services`].
 #[must_use]
-pub fn encode_services(publications: &Vec<Publication>) -> Zeroizing<Vec<u8>> {
-    Zeroizing::new(cbor::encode(publications))
+pub fn encode_services(published_services: &Vec<PublishedService>) -> Zeroizing<Vec<u8>> {
+    Zeroizing::new(cbor::encode(published_services))
 }
 
 /// Decodes [`super::StateFile::Services`].
 ///
 /// # Errors
 /// [`StateError::Malformed`].
-pub fn decode_services(bytes: &[u8]) -> Result<Vec<Publication>, StateError> {
+pub fn decode_services(bytes: &[u8]) -> Result<Vec<PublishedService>, StateError> {
     Ok(cbor::decode(bytes)?)
 }
 
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn publications_come_back() {
-        let publication = Publication {
+        let published = PublishedService {
             name: "web".parse().unwrap(),
             version: Some("2".parse().unwrap()),
             protocol: Protocol::Udp,
@@ -156,10 +156,10 @@ mod tests {
             health: "http:/up".parse().unwrap(),
             target: None,
         };
-        let plain = Publication { version: None, sharing: Sharing::Members, ..publication.clone() };
+        let plain = PublishedService { version: None, sharing: Sharing::Members, ..published.clone() };
         let target = Some("printer.office:631".parse().unwrap());
-        let passed_on = Publication { version: Some("3".parse().unwrap()), target, ..publication.clone() };
-        let all = vec![publication, plain, passed_on];
+        let passed_on = PublishedService { version: Some("3".parse().unwrap()), target, ..published.clone() };
+        let all = vec![published, plain, passed_on];
         assert_eq!(decode_services(&encode_services(&all)), Ok(all));
         assert_eq!(decode_services(b"x"), Err(StateError::Malformed));
     }

@@ -30,7 +30,7 @@ impl Entry {
     }
 
     /// A member that a neighbour reported.
-    pub(super) fn heard(node: NodeId, age: u8, source: NodeId) -> Self {
+    pub(super) fn learned(node: NodeId, age: u8, source: NodeId) -> Self {
         Self { node, age, met: None, source: Some(source) }
     }
 

@@ -162,7 +162,7 @@ impl HyParView {
     /// authenticated.
     fn hear(&mut self, node: NodeId, age: u8, source: NodeId, given: &[NodeId]) {
         if node != self.own && !self.active.contains(&node) {
-            self.passive.insert(Entry::heard(node, age, source), given, &mut self.random);
+            self.passive.insert(Entry::learned(node, age, source), given, &mut self.random);
         }
     }
 }

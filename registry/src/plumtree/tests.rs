@@ -10,7 +10,7 @@ fn node(number: u8) -> NodeId {
     NodeId([number; 32])
 }
 
-fn news(key: u64) -> HaveEntry {
+fn have(key: u64) -> HaveEntry {
     HaveEntry { key, sequence: 1 }
 }
 
@@ -42,10 +42,10 @@ fn new_records_go_to_eager_neighbours_and_are_announced_to_the_others() {
     let mut broadcast = with_neighbours(3);
     broadcast.handle_message(node(3), &GossipMessage::Prune, nothing, now);
     for key in [7, 8] {
-        broadcast.handle_new_record(news(key), Some(node(1)), now);
-        assert_eq!(outputs(&mut broadcast, now), [PlumtreeOutput::SendRecord(node(2), news(key))]);
+        broadcast.handle_new_record(have(key), Some(node(1)), now);
+        assert_eq!(outputs(&mut broadcast, now), [PlumtreeOutput::SendRecord(node(2), have(key))]);
     }
-    let offer = GossipMessage::IHave { news: vec![news(7), news(8)] };
+    let offer = GossipMessage::IHave { have: vec![have(7), have(8)] };
     let later = now + OFFER_DELAY;
     assert_eq!(outputs(&mut broadcast, later), [PlumtreeOutput::Send(node(3), offer)]);
     assert_eq!(broadcast.poll_output(later), PlumtreeOutput::Wait(None));
@@ -54,9 +54,9 @@ fn new_records_go_to_eager_neighbours_and_are_announced_to_the_others() {
 #[test]
 fn the_sender_of_a_duplicate_is_pruned_once() {
     let mut broadcast = with_neighbours(2);
-    broadcast.handle_duplicate(&news(7), node(1));
-    broadcast.handle_duplicate(&news(8), node(1));
-    broadcast.handle_duplicate(&news(8), node(9));
+    broadcast.handle_duplicate(&have(7), node(1));
+    broadcast.handle_duplicate(&have(8), node(1));
+    broadcast.handle_duplicate(&have(8), node(9));
     let prune = PlumtreeOutput::Send(node(1), GossipMessage::Prune);
     assert_eq!(outputs(&mut broadcast, beginning()), [prune]);
     assert!(!broadcast.is_eager(&node(1)) && broadcast.is_eager(&node(2)));
@@ -66,12 +66,12 @@ fn the_sender_of_a_duplicate_is_pruned_once() {
 fn a_missing_record_is_requested_from_its_announcers_in_turn() {
     let now = beginning();
     let mut broadcast = with_neighbours(3);
-    let offer = GossipMessage::IHave { news: vec![news(7), news(8)] };
+    let offer = GossipMessage::IHave { have: vec![have(7), have(8)] };
     for from in [2, 3] {
         broadcast.handle_message(node(from), &GossipMessage::Prune, nothing, now);
         broadcast.handle_message(node(from), &offer, |held| held.key == 8, now);
     }
-    let graft = |to| PlumtreeOutput::Send(node(to), GossipMessage::Graft { news: vec![news(7)] });
+    let graft = |to| PlumtreeOutput::Send(node(to), GossipMessage::Graft { have: vec![have(7)] });
     assert_eq!(outputs(&mut broadcast, now), []);
     assert_eq!(outputs(&mut broadcast, now + GRAFT_DELAY), [graft(2)]);
     assert!(broadcast.is_eager(&node(2)) && !broadcast.is_eager(&node(3)));
@@ -85,12 +85,12 @@ fn a_record_that_arrives_in_time_is_not_requested() {
     let now = beginning();
     let mut broadcast = with_neighbours(3);
     let older = HaveEntry { key: 7, sequence: 0 };
-    broadcast.handle_message(node(2), &GossipMessage::IHave { news: vec![older] }, nothing, now);
+    broadcast.handle_message(node(2), &GossipMessage::IHave { have: vec![older] }, nothing, now);
     for (key, from) in [(7, 2), (8, 3), (9, 3)] {
-        broadcast.handle_message(node(from), &GossipMessage::IHave { news: vec![news(key)] }, nothing, now);
+        broadcast.handle_message(node(from), &GossipMessage::IHave { have: vec![have(key)] }, nothing, now);
     }
-    broadcast.handle_new_record(news(7), Some(node(1)), now);
-    broadcast.handle_duplicate(&news(8), node(1));
+    broadcast.handle_new_record(have(7), Some(node(1)), now);
+    broadcast.handle_duplicate(&have(8), node(1));
     broadcast.handle_neighbour_left(&node(3));
     outputs(&mut broadcast, now + OFFER_DELAY);
     assert_eq!(outputs(&mut broadcast, now + GRAFT_DELAY), []);
@@ -101,10 +101,10 @@ fn a_graft_is_answered_with_what_is_here() {
     let now = beginning();
     let mut broadcast = with_neighbours(1);
     broadcast.handle_message(node(1), &GossipMessage::Prune, nothing, now);
-    let graft = GossipMessage::Graft { news: vec![news(7), news(8)] };
+    let graft = GossipMessage::Graft { have: vec![have(7), have(8)] };
     broadcast.handle_message(node(1), &graft, |held| held.key == 8, now);
     broadcast.handle_message(node(2), &graft, |_| true, now);
-    assert_eq!(outputs(&mut broadcast, now), [PlumtreeOutput::SendRecord(node(1), news(8))]);
+    assert_eq!(outputs(&mut broadcast, now), [PlumtreeOutput::SendRecord(node(1), have(8))]);
     assert!(broadcast.is_eager(&node(1)));
 }
 
@@ -113,19 +113,19 @@ fn a_flood_of_offers_is_bounded() {
     let now = beginning();
     let mut broadcast = with_neighbours(2);
     for key in 0..10_000 {
-        broadcast.handle_message(node(1), &GossipMessage::IHave { news: vec![news(key)] }, nothing, now);
+        broadcast.handle_message(node(1), &GossipMessage::IHave { have: vec![have(key)] }, nothing, now);
     }
-    broadcast.handle_message(node(2), &GossipMessage::IHave { news: vec![news(20_000)] }, nothing, now);
-    let many = GossipMessage::IHave { news: vec![news(5); OFFER_MAX + 1] };
+    broadcast.handle_message(node(2), &GossipMessage::IHave { have: vec![have(20_000)] }, nothing, now);
+    let many = GossipMessage::IHave { have: vec![have(5); OFFER_MAX + 1] };
     broadcast.handle_message(node(2), &many, nothing, now);
     assert_eq!(broadcast.missing.len(), MISSING_PER_NEIGHBOUR + 1, "who lies leaves room for others");
     let asked: BTreeSet<NodeId> = outputs(&mut broadcast, now + GRAFT_DELAY)
         .into_iter()
         .map(|output| {
-            let PlumtreeOutput::Send(to, GossipMessage::Graft { news }) = output else {
+            let PlumtreeOutput::Send(to, GossipMessage::Graft { have }) = output else {
                 panic!("{output:?}")
             };
-            assert!(news.len() <= OFFER_MAX);
+            assert!(have.len() <= OFFER_MAX);
             to
         })
         .collect();
@@ -138,11 +138,11 @@ fn a_burst_of_records_is_announced_in_datagrams_that_fit() {
     let mut broadcast = with_neighbours(1);
     broadcast.handle_message(node(1), &GossipMessage::Prune, nothing, now);
     let mut offered = 0;
-    (0..150).for_each(|key| broadcast.handle_new_record(news(key), None, now));
+    (0..150).for_each(|key| broadcast.handle_new_record(have(key), None, now));
     for output in outputs(&mut broadcast, now + OFFER_DELAY) {
-        let PlumtreeOutput::Send(_, GossipMessage::IHave { news }) = output else { panic!("{output:?}") };
-        assert!(news.len() <= OFFER_MAX);
-        offered += news.len();
+        let PlumtreeOutput::Send(_, GossipMessage::IHave { have }) = output else { panic!("{output:?}") };
+        assert!(have.len() <= OFFER_MAX);
+        offered += have.len();
     }
     assert_eq!(offered, 150);
 }

@@ -170,13 +170,13 @@ impl Registry {
         while self.shard_state.total() > self.shard_state.max
             && self.part().depth() < self.shard_state.deepest
         {
-            given_up.extend(self.narrow_to(self.part().depth() + 1));
+            given_up.extend(self.split_to(self.part().depth() + 1));
         }
         given_up
     }
 
     /// Reduces the shard to this depth, as far as permitted. Returns the removed keys.
-    pub fn narrow_to(&mut self, depth: u8) -> Vec<Key> {
+    pub fn split_to(&mut self, depth: u8) -> Vec<Key> {
         let mut given_up = vec![];
         while self.part().depth() < depth.min(self.shard_state.deepest) {
             self.shard_state.part = Shard::around(self.shard_state.position, self.part().depth() + 1);
@@ -230,12 +230,12 @@ impl Registry {
         if !self.part().covers_hash(hash) || !self.is_full() || self.shard_state.keeps(key) {
             return Ok(None);
         }
-        let is_beyond_share = |kind: &Kind| {
+        let is_outside_shard = |kind: &Kind| {
             let count = self.shard_state.counts.get(kind).copied().unwrap_or(0);
             count > 0 && count >= self.shard_state.max * tenths(*kind) / 10
         };
-        let others = self.shard_state.counts.keys().copied().find(is_beyond_share);
-        let kind = if is_beyond_share(&key.kind) { key.kind } else { others.unwrap_or(key.kind) };
+        let others = self.shard_state.counts.keys().copied().find(is_outside_shard);
+        let kind = if is_outside_shard(&key.kind) { key.kind } else { others.unwrap_or(key.kind) };
         let highest = self.highest_in_part(kind).ok_or(RefusalReason::TotalQuota)?;
         if kind != key.kind || *key < highest.0 {
             Ok(Some(highest.1))

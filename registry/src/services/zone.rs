@@ -56,15 +56,15 @@ impl Services {
         zone.guests = around.guests.by_name(credentials);
         let mut chosen = BTreeMap::new();
         for name in self.claimed_names().filter(|name| !zone.nodes.contains_key(*name)) {
-            let Some(holding) = self.holding(name, credentials) else { continue };
-            if holding.is_guest {
+            let Some(ownership) = self.ownership(name, credentials) else { continue };
+            if ownership.is_guest {
                 let guests = zone.guests.get_mut(name).into_iter();
-                guests.for_each(|guests| guests.sort_by_key(|guest| guest.host != holding.holder.node));
+                guests.for_each(|guests| guests.sort_by_key(|guest| guest.host != ownership.holder.node));
                 continue;
             }
-            let mut instances = self.instances(name, holding, around);
+            let mut instances = self.instances(name, ownership, around);
             self.order(name, &mut instances, &mut chosen);
-            let (owner, title) = (holding.holder.node, holding.holder.title());
+            let (owner, title) = (ownership.holder.node, ownership.holder.title());
             zone.services.insert(name.clone(), ZoneService { owner, title, instances });
         }
         self.chosen = chosen;
@@ -81,22 +81,23 @@ impl Services {
         }
         let credentials = |node: &NodeId| around.members.get(node).copied();
         let Some(name) = name else { return zone };
-        let Some(holding) = self.holding(name, credentials).filter(|holding| !holding.is_guest) else {
+        let Some(ownership) = self.ownership(name, credentials).filter(|ownership| !ownership.is_guest)
+        else {
             return zone;
         };
-        let (mut instances, mut chosen) = (self.instances(name, holding, around), BTreeMap::new());
+        let (mut instances, mut chosen) = (self.instances(name, ownership, around), BTreeMap::new());
         self.order(name, &mut instances, &mut chosen);
-        let (owner, title) = (holding.holder.node, holding.holder.title());
+        let (owner, title) = (ownership.holder.node, ownership.holder.title());
         zone.services.insert(name.clone(), ZoneService { owner, title, instances });
         self.chosen.extend(chosen);
         zone
     }
 
     /// The valid instances, nearest first.
-    fn instances(&self, name: &Name, holding: Ownership<'_>, around: ZoneInputs<'_>) -> Vec<Instance> {
+    fn instances(&self, name: &Name, ownership: Ownership<'_>, around: ZoneInputs<'_>) -> Vec<Instance> {
         let offers = self.offers.get(name).into_iter().flatten();
         let instance = |((node, version), offer): (&(NodeId, Option<Version>), &super::Offer)| {
-            let claims = around.members.get(node).filter(|claims| holding.admits(claims, name))?;
+            let claims = around.members.get(node).filter(|claims| ownership.admits(claims, name))?;
             let round_trip = if *node == around.own {
                 Some(Duration::ZERO)
             } else {

@@ -37,7 +37,7 @@ pub struct Traffic {
     /// HyParView messages.
     pub views: u64,
     /// Plumtree messages without records.
-    pub news: u64,
+    pub gossip: u64,
     /// Records.
     pub records: u64,
     /// Number of records.
@@ -54,6 +54,6 @@ impl Traffic {
     /// Total bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        self.views + self.news + self.records + self.handshakes
+        self.views + self.gossip + self.records + self.handshakes
     }
 }

@@ -33,16 +33,16 @@ impl World {
             MachineState::Off => {}
             MachineState::Joining(joining) => joining.joiner.handle_datagram(&bytes, remote, now),
             MachineState::Up(up) => match fastpath::inbound(&up.tables, &mut bytes, remote) {
-                Inbound::Packet(opened, news) => {
-                    if let Some((news, from)) = news {
-                        up.node.handle_slow(news, from, now);
+                Inbound::Packet(opened, update) => {
+                    if let Some((update, from)) = update {
+                        up.node.handle_slow(update, from, now);
                     }
                     let packet = bytes[opened.range].to_vec();
                     self.deliver(machine, &packet);
                 }
-                Inbound::Fragment(packet, news) => {
-                    if let Some((news, from)) = news {
-                        up.node.handle_slow(news, from, now);
+                Inbound::Fragment(packet, update) => {
+                    if let Some((update, from)) = update {
+                        up.node.handle_slow(update, from, now);
                     }
                     if let Some((opened, bytes)) = packet {
                         self.deliver(machine, &bytes[opened.range]);

@@ -2,7 +2,7 @@
 
 use super::World;
 use overlay::state::{Leases, StateFile, decode_leases, decode_services, encode_leases, encode_services};
-use overlay::{HeldView, NameStatus, Publication, PublishError, Zone};
+use overlay::{HeldView, NameStatus, PublishError, PublishedService, Zone};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,9 +12,13 @@ use wire::service::Version;
 
 impl World {
     /// Publishes a service on a machine; `None` if it does not run.
-    pub fn publish(&mut self, machine: usize, publication: Publication) -> Option<Result<(), PublishError>> {
+    pub fn publish(
+        &mut self,
+        machine: usize,
+        published: PublishedService,
+    ) -> Option<Result<(), PublishError>> {
         let now = self.now();
-        let result = self.machines[machine].up()?.node.publish(publication, now);
+        let result = self.machines[machine].up()?.node.publish(published, now);
         self.trace.note(self.at, machine, &format!("publishes: {result:?}"), &[]);
         self.drive(machine);
         Some(result)
@@ -36,14 +40,14 @@ impl World {
 
     /// Lets a malicious machine publish a service regardless of who owns the name. The machine restarts with a forged
     /// claim on its disk, as if it had held the name for a long time.
-    pub fn squat(&mut self, machine: usize, publication: Publication) {
+    pub fn squat(&mut self, machine: usize, published: PublishedService) {
         self.kill(machine);
-        self.trace.note(self.at, machine, &format!("squats on {}", publication.name), &[]);
+        self.trace.note(self.at, machine, &format!("squats on {}", published.name), &[]);
         let written_s = self.unix_s(machine);
         let evil = &mut self.machines[machine];
         let (node, files) = (evil.identity.node(), &mut evil.disk.files);
-        let sharing = publication.sharing.clone();
-        let claim = Content::Claim { node, name: publication.name.clone(), sharing };
+        let sharing = published.sharing.clone();
+        let claim = Content::Claim { node, name: published.name.clone(), sharing };
         // Higher than all sequence numbers that it has signed since its start.
         let sequence = (evil.identity.starts << 32) + (1 << 31);
         let lease = Lease { sequence, not_before_s: written_s, ttl_s: TTL_S_MAX, labels: BTreeMap::new() };
@@ -55,11 +59,11 @@ impl World {
         files.insert(StateFile::Leases, encode_leases(&Leases { written_s, ..leases }).to_vec());
         let written =
             files.get(&StateFile::Services).map(|bytes| decode_services(bytes).expect("a Node wrote it"));
-        let mut publications = written.unwrap_or_default();
-        publications
-            .retain(|other| (&other.name, &other.version) != (&publication.name, &publication.version));
-        publications.push(publication);
-        files.insert(StateFile::Services, encode_services(&publications).to_vec());
+        let mut published_services = written.unwrap_or_default();
+        published_services
+            .retain(|other| (&other.name, &other.version) != (&published.name, &published.version));
+        published_services.push(published);
+        files.insert(StateFile::Services, encode_services(&published_services).to_vec());
         self.start(machine);
     }
 
@@ -97,7 +101,7 @@ impl World {
 
     /// The status of a name that a machine publishes; `None` if the machine does not run.
     #[must_use]
-    pub fn standing(&self, machine: usize, name: &Name) -> Option<NameStatus> {
-        self.machines[machine].node().map(|node| node.standing(name))
+    pub fn name_status(&self, machine: usize, name: &Name) -> Option<NameStatus> {
+        self.machines[machine].node().map(|node| node.name_status(name))
     }
 }

@@ -1,7 +1,7 @@
 //! More services than each machine may hold. Every machine must still find every service.
 
 use super::SECOND;
-use overlay::{HealthCheck, NameStatus, Publication, Sharing, Zone};
+use overlay::{HealthCheck, NameStatus, PublishedService, Sharing, Zone};
 use sim::{World, any_member};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -23,8 +23,8 @@ fn name(machine: usize, n: usize) -> Name {
     format!("service-{machine}-{n}").parse().expect("a label")
 }
 
-fn service(name: Name) -> Publication {
-    Publication {
+fn service(name: Name) -> PublishedService {
+    PublishedService {
         name,
         version: None,
         protocol: Protocol::Tcp,
@@ -154,10 +154,14 @@ mod long {
             world.publish(b, service(contested.clone())).unwrap().unwrap();
             world.run_for(20 * SECOND).unwrap();
             for machine in [a, b] {
-                assert_eq!(world.standing(machine, &contested), Some(NameStatus::Held), "{round} {machine}");
+                assert_eq!(
+                    world.name_status(machine, &contested),
+                    Some(NameStatus::Held),
+                    "{round} {machine}"
+                );
             }
             world.network.heal();
-            let name_statuses = |world: &World| [a, b].map(|machine| world.standing(machine, &contested));
+            let name_statuses = |world: &World| [a, b].map(|machine| world.name_status(machine, &contested));
             let is_settled = |world: &World| name_statuses(world) != [Some(NameStatus::Held); 2];
             let healed = world.at();
             assert!(world.run_until(10 * SECOND, is_settled).unwrap());

@@ -1,7 +1,7 @@
 //! Services in a network whose machines start and stop.
 
 use super::*;
-use overlay::{NameStatus, Publication, Sharing};
+use overlay::{NameStatus, PublishedService, Sharing};
 use sim::names::{self, is_of_one_mind, numbered, picture};
 use sim::{Random, Violation};
 use wire::{Name, NodeId};
@@ -26,8 +26,8 @@ fn all_see(world: &World, instances: &[usize]) -> bool {
     (0..world.machines().len()).filter(|at| world.is_up(*at)).all(|at| seen(world, at) == instances)
 }
 
-fn publish(world: &mut World, machine: usize, publication: Publication) {
-    world.publish(machine, publication).unwrap().unwrap();
+fn publish(world: &mut World, machine: usize, published: PublishedService) {
+    world.publish(machine, published).unwrap().unwrap();
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn lost_messages_do_not_prolong_a_lease() {
 #[test]
 fn a_crashed_publisher_leaves_when_its_lease_ends_and_is_back_after_its_restart() {
     let mut world = network(4, 120 * SECOND);
-    publish(&mut world, 1, Publication { ttl_s: 20, ..numbered("web", 1, Sharing::Owner) });
+    publish(&mut world, 1, PublishedService { ttl_s: 20, ..numbered("web", 1, Sharing::Owner) });
     world.run_for(60 * SECOND).unwrap();
     world.kill(1);
     world.run_for(9 * SECOND).unwrap();
@@ -124,7 +124,7 @@ fn claim_apart(seed: u64) -> Result<Duration, Violation> {
     let healed = world.at();
     let settled = |world: &World| {
         let holders =
-            [first, second].map(|machine| world.standing(machine, &web()) == Some(NameStatus::Held));
+            [first, second].map(|machine| world.name_status(machine, &web()) == Some(NameStatus::Held));
         is_of_one_mind(world) && holders.iter().filter(|holds| **holds).count() == 1
     };
     if !world.run_until(10 * SECOND, settled)? {

@@ -55,7 +55,7 @@ impl<'a> From<&'a api::Service> for Service<'a> {
     fn from(service: &'a api::Service) -> Self {
         Self {
             name: &service.name,
-            owner: said(&service.owner),
+            owner: non_empty(&service.owner),
             owner_id: &service.owner_id,
             title: match service.title() {
                 OwnershipBasis::Unspecified => None,
@@ -91,7 +91,7 @@ impl<'a> From<&'a api::WatchReply> for Change<'a> {
         Self {
             change: change_word(change.kind()),
             service: &change.service,
-            owner: said(&change.owner),
+            owner: non_empty(&change.owner),
             owner_id: &change.owner_id,
             instance: change.instance.as_ref().map(Instance::from),
         }
@@ -118,6 +118,6 @@ fn change_word(kind: ChangeKind) -> &'static str {
     }
 }
 
-fn said(text: &str) -> Option<&str> {
+fn non_empty(text: &str) -> Option<&str> {
     (!text.is_empty()).then_some(text)
 }

@@ -77,7 +77,7 @@ pub(in crate::daemon) fn node(seed: u8) -> Node {
         invites: vec![],
         records: vec![],
         contacts: vec![],
-        publications: vec![],
+        published_services: vec![],
         guests: vec![],
         app_records: vec![],
         leases: overlay::state::Leases::default(),

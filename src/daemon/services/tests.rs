@@ -258,7 +258,7 @@ async fn a_malformed_name_is_not_watched() {
 #[test]
 fn requests_to_publish_become_publications() {
     let plain = api::PublishRequest { name: "Web".to_owned(), port: 80, ..api::PublishRequest::default() };
-    let usual = Publication {
+    let usual = PublishedService {
         name: name("web"),
         version: None,
         protocol: Protocol::Tcp,
@@ -282,7 +282,7 @@ fn requests_to_publish_become_publications() {
         sharing_nodes: nodes.clone(),
         ..plain.clone()
     };
-    let full = Publication {
+    let full = PublishedService {
         version: Some("2".parse().unwrap()),
         protocol: Protocol::Udp,
         labels,
@@ -298,7 +298,7 @@ fn requests_to_publish_become_publications() {
         sharing: api::Sharing::Members.into(),
         ..plain.clone()
     };
-    let passed_on = Publication {
+    let passed_on = PublishedService {
         target: Some("printer.office:80".parse().unwrap()),
         health: HealthCheck::Tcp,
         sharing: Sharing::Members,

@@ -35,10 +35,10 @@ pub(super) struct Watching {
 pub(super) fn stream(watching: Watching, name: Option<Name>, thread: ControlThread) -> Changes {
     let Watching { zone, zones } = watching;
     let nothing = Zone::empty(zone.network.clone(), zone.own);
-    let mut said: VecDeque<_> = replies(&nothing, &zone, name.as_ref()).into();
-    said.push_back(reply(api::ChangeKind::Present, String::new()));
+    let mut queued: VecDeque<_> = replies(&nothing, &zone, name.as_ref()).into();
+    queued.push_back(reply(api::ChangeKind::Present, String::new()));
     let again = tokio::time::interval(ASK_AGAIN);
-    let watcher = Watcher { zone, zones, name, said, thread, again };
+    let watcher = Watcher { zone, zones, name, queued, thread, again };
     Box::pin(unfold(Some(watcher), |watcher| async {
         let mut watcher = watcher?;
         match watcher.next().await {
@@ -50,12 +50,12 @@ pub(super) fn stream(watching: Watching, name: Option<Name>, thread: ControlThre
 
 /// The state of one stream.
 struct Watcher {
-    /// The latest zone whose changes are in `said` or were already sent.
+    /// The latest zone whose changes are in `queued` or were already sent.
     zone: Arc<Zone>,
     zones: broadcast::Receiver<Arc<Zone>>,
     name: Option<Name>,
     /// Changes that were not sent yet: at most the difference between two zones.
-    said: VecDeque<api::WatchReply>,
+    queued: VecDeque<api::WatchReply>,
     /// Looks up a name that only other nodes know, at each tick of `again`.
     thread: ControlThread,
     again: Interval,
@@ -77,7 +77,7 @@ impl Watcher {
 
     async fn next(&mut self) -> Result<api::WatchReply, Status> {
         loop {
-            if let Some(change) = self.said.pop_front() {
+            if let Some(change) = self.queued.pop_front() {
                 return Ok(change);
             }
             let next = tokio::select! {
@@ -93,7 +93,7 @@ impl Watcher {
                     "changes were read too slowly, and some were lost: start the watch again",
                 ),
             })?;
-            self.said = replies(&self.zone, &next, self.name.as_ref()).into();
+            self.queued = replies(&self.zone, &next, self.name.as_ref()).into();
             self.zone = next;
         }
     }

@@ -7,7 +7,7 @@ use overlay::{Instance, OwnershipBasis, Target, Zone, ZoneService};
 use wire::service::{Protocol, Version};
 use wire::{Name, NodeId, Shard};
 
-use super::publication::parse_version;
+use super::request::parse_version;
 use crate::daemon::refusal::{CallError, CallErrorKind, invalid};
 
 /// Targets of this node's proxied services, by name and version.

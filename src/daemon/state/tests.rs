@@ -110,7 +110,7 @@ fn the_state_of_version_0_1_is_read() {
     let counts = [loaded.invites.len(), loaded.records.len(), loaded.contacts.len()];
     assert_eq!(counts, [1, 3, 1], "invites, records, contacts");
     assert_eq!(
-        (loaded.publications.len(), loaded.leases.claims.len()),
+        (loaded.published_services.len(), loaded.leases.claims.len()),
         (1, 2),
         "a claim and its attestation"
     );

@@ -79,13 +79,13 @@ impl Operations {
     /// Reports a command as failed.
     pub(super) fn fail(&self, command: &DhtRequest) {
         match *command {
-            DhtRequest::Put { seed, .. } => self.tell(Event::Ended(Ended::Put { seed, nodes: 0 })),
-            DhtRequest::Get { seed } => self.tell(Event::Ended(Ended::Get { seed, values: 0 })),
+            DhtRequest::Put { seed, .. } => self.report(Event::Ended(Ended::Put { seed, nodes: 0 })),
+            DhtRequest::Get { seed } => self.report(Event::Ended(Ended::Get { seed, values: 0 })),
             DhtRequest::Announce { info_hash, .. } => {
-                self.tell(Event::Ended(Ended::Announce { info_hash, announced: false }));
+                self.report(Event::Ended(Ended::Announce { info_hash, announced: false }));
             }
             DhtRequest::Lookup { info_hash } => {
-                self.tell(Event::Ended(Ended::Lookup { info_hash, addresses: 0 }));
+                self.report(Event::Ended(Ended::Lookup { info_hash, addresses: 0 }));
             }
             DhtRequest::Refresh => {}
         }
@@ -108,7 +108,7 @@ impl Operations {
             }
             DhtRequest::Refresh => return,
         };
-        self.tell(Event::Ended(ended));
+        self.report(Event::Ended(ended));
     }
 
     async fn get(&self, node: &AsyncDht, seed: [u8; 32]) -> usize {
@@ -121,16 +121,16 @@ impl Operations {
                 && bytes.len() <= VALUE_LENGTH_MAX
                 && seen.insert((sequence, bytes.clone()))
             {
-                self.tell(Event::Value { seed, sequence, bytes });
+                self.report(Event::Value { seed, sequence, bytes });
             }
         }
         seen.len()
     }
 
     async fn lookup(&self, node: &AsyncDht, info_hash: [u8; 20]) -> usize {
-        let mut told = node.get_peers(Id::from(info_hash));
+        let mut responses = node.get_peers(Id::from(info_hash));
         let mut seen = BTreeSet::new();
-        while let Some(addresses) = told.next().await {
+        while let Some(addresses) = responses.next().await {
             let mut new = Vec::new();
             for candidate in addresses.into_iter().filter_map(|a| Candidate::new(SocketAddr::V4(a))) {
                 if seen.len() < ADDRESSES_MAX && seen.insert(candidate) {
@@ -138,14 +138,14 @@ impl Operations {
                 }
             }
             if !new.is_empty() {
-                self.tell(Event::Peers { info_hash, addresses: new });
+                self.report(Event::Peers { info_hash, addresses: new });
             }
         }
         seen.len()
     }
 
     /// Never waits for the control thread: losing an event is better than blocking.
-    fn tell(&self, event: Event) {
+    fn report(&self, event: Event) {
         if self.events.try_send(event).is_err() {
             tracing::debug!("an event of the DHT is lost");
         }

@@ -69,7 +69,7 @@ async fn by_udp(upstream: SocketAddr, asked: &[u8], end: usize, counters: &Count
         }
         counters.upstream_invalid();
     }
-    Err(unfit())
+    Err(invalid_response())
 }
 
 async fn by_tcp(upstream: SocketAddr, asked: &[u8], end: usize, counters: &Counters) -> io::Result<Vec<u8>> {
@@ -82,10 +82,10 @@ async fn by_tcp(upstream: SocketAddr, asked: &[u8], end: usize, counters: &Count
         return Ok(answer);
     }
     counters.upstream_invalid();
-    Err(unfit())
+    Err(invalid_response())
 }
 
-fn unfit() -> io::Error {
+fn invalid_response() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "its answers are to other questions")
 }
 

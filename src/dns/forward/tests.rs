@@ -28,7 +28,7 @@ fn server(upstreams: &[&UdpSocket], timeout: Duration) -> (Dns, SocketAddr, Forw
     let zone = Arc::new(ArcSwap::from_pointee(zone));
     let (nobody, _) = mpsc::channel(1);
     let own = ["127.0.0.1:0".parse().unwrap()];
-    let dns = Dns::start_asking(zone, domain, own, nobody, forwarding.clone()).unwrap();
+    let dns = Dns::start_with_lookups(zone, domain, own, nobody, forwarding.clone()).unwrap();
     let address = dns.addresses()[0];
     (dns, address, forwarding)
 }

@@ -59,14 +59,14 @@ fn default_route(message: &RouteMessage) -> Option<Route> {
     }
     let (mut metric, mut interface, mut gateway, mut preferred) = (0, None, None, None);
     for attribute in &message.attributes {
-        if let RouteAttribute::Priority(told) = attribute {
-            metric = *told;
-        } else if let RouteAttribute::Oif(told) = attribute {
-            interface = Some(*told);
-        } else if let RouteAttribute::Gateway(RouteAddress::Inet(told)) = attribute {
-            gateway = Some(*told);
-        } else if let RouteAttribute::PrefSource(RouteAddress::Inet(told)) = attribute {
-            preferred = Some(*told);
+        if let RouteAttribute::Priority(value) = attribute {
+            metric = *value;
+        } else if let RouteAttribute::Oif(value) = attribute {
+            interface = Some(*value);
+        } else if let RouteAttribute::Gateway(RouteAddress::Inet(value)) = attribute {
+            gateway = Some(*value);
+        } else if let RouteAttribute::PrefSource(RouteAddress::Inet(value)) = attribute {
+            preferred = Some(*value);
         }
     }
     Some(Route { metric, interface: interface?, gateway, preferred })

@@ -18,7 +18,7 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Bytes, Error, Message};
 
 use super::admission::Slot;
-use super::limits::{DATAGRAM_LENGTH_MAX, READ_SIZE, UNSENT_MAX, WRITE_SIZE};
+use super::limits::{DATAGRAM_LENGTH_MAX, READ_SIZE, SEND_QUEUE_MAX, WRITE_SIZE};
 use super::outbound::Registered;
 use super::upgrade::{self, UpgradeError};
 use super::{CloseReason, Shared, StreamEvent};
@@ -39,7 +39,7 @@ pub(super) async fn accept(shared: Arc<Shared>, slot: Slot, mut stream: TcpStrea
         Ok(Ok(rest)) => {
             let registered = shared.outbound.register();
             let opened = StreamEvent::Opened { number: registered.number, remote, dialled: false };
-            shared.tell(opened).await;
+            shared.emit(opened).await;
             let websocket = websocket(stream, rest, Role::Server).await;
             carry(&shared, slot, registered, websocket).await;
         }
@@ -64,7 +64,7 @@ pub(super) async fn dial(shared: Arc<Shared>, slot: Slot, registered: Registered
     };
     let reason = match connected {
         Ok(Ok((stream, rest))) => {
-            shared.tell(StreamEvent::Opened { number, remote, dialled: true }).await;
+            shared.emit(StreamEvent::Opened { number, remote, dialled: true }).await;
             let websocket = websocket(stream, rest, Role::Client).await;
             return carry(&shared, slot, registered, websocket).await;
         }
@@ -75,7 +75,7 @@ pub(super) async fn dial(shared: Arc<Shared>, slot: Slot, registered: Registered
         Err(_late) => CloseReason::NoAnswer,
     };
     drop((registered, slot));
-    shared.tell(StreamEvent::Closed { number, reason }).await;
+    shared.emit(StreamEvent::Closed { number, reason }).await;
 }
 
 async fn connect(remote: SocketAddr) -> Result<(TcpStream, Vec<u8>), UpgradeError> {
@@ -91,7 +91,7 @@ async fn connect(remote: SocketAddr) -> Result<(TcpStream, Vec<u8>), UpgradeErro
 /// options too.
 fn prepare(stream: &TcpStream) {
     let _slower = stream.set_nodelay(true);
-    let _more_delay = SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_MAX);
+    let _more_delay = SockRef::from(stream).set_tcp_notsent_lowat(SEND_QUEUE_MAX);
 }
 
 async fn websocket(stream: TcpStream, rest: Vec<u8>, role: Role) -> WebSocketStream<TcpStream> {
@@ -122,7 +122,7 @@ async fn carry(
     };
     drop((registered, slot));
     tracing::debug!(number, %reason, "a stream was closed");
-    shared.tell(StreamEvent::Closed { number, reason }).await;
+    shared.emit(StreamEvent::Closed { number, reason }).await;
 }
 
 /// Passes received datagrams to the control thread. If that is busy, TCP slows the sender down.
@@ -131,7 +131,7 @@ async fn read(shared: &Shared, number: u32, source: &mut Source) -> CloseReason 
         match timeout(shared.timing.idle, source.next()).await {
             // Copy the datagram: it is part of a buffer that is much larger than most datagrams.
             Ok(Some(Ok(Message::Binary(bytes)))) => {
-                shared.tell(StreamEvent::Datagram { number, bytes: bytes.to_vec() }).await;
+                shared.emit(StreamEvent::Datagram { number, bytes: bytes.to_vec() }).await;
             }
             // The library answers pings. Any message shows that the connection is alive.
             Ok(Some(Ok(Message::Ping(_) | Message::Pong(_)))) => {}

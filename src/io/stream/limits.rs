@@ -43,7 +43,7 @@ pub(super) const QUEUE_LENGTH_MAX: usize = 512;
 /// Maximum number of bytes in one connection's queue: 100 ms at 20 Mbit/s. A longer queue would only add delay.
 pub(super) const QUEUE_BYTES_MAX: usize = 256 << 10;
 /// Maximum number of unsent bytes in the kernel, for the same reason.
-pub(super) const UNSENT_MAX: u32 = 64 << 10;
+pub(super) const SEND_QUEUE_MAX: u32 = 64 << 10;
 /// Size of a connection's read buffer in bytes. It is allocated after the upgrade, and grows up to one datagram.
 pub(super) const READ_SIZE: usize = 8 << 10;
 /// Size of a connection's write buffer in bytes.

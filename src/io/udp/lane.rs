@@ -5,7 +5,7 @@ use std::io;
 
 use overlay::SocketId;
 
-use super::half::SOCKET_BUFFER_SIZE;
+use super::family_socket::SOCKET_BUFFER_SIZE;
 use super::pair::Pair;
 use super::{BindError, Family, ReceiveBuffers, Udp};
 use crate::io::epoll::{Epoll, Token};

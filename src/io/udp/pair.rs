@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use rustix::io::Errno;
 
-use super::half::{FamilySocket, Use};
+use super::family_socket::{FamilySocket, Use};
 use super::{BindError, Family};
 
 /// Number of attempts to find a port that is free in both families.

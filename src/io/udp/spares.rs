@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use arc_swap::ArcSwap;
 use overlay::SocketId;
 
-use super::half::{FamilySocket, SOCKET_BUFFER_SIZE, Use};
+use super::family_socket::{FamilySocket, SOCKET_BUFFER_SIZE, Use};
 use super::{BindError, Family};
 use crate::io::epoll::{Epoll, Token};
 

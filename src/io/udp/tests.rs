@@ -71,11 +71,11 @@ fn a_port_in_use_is_named_in_either_family() {
 fn datagrams_of_extreme_lengths_survive() {
     let (a, b) = (Udp::bind(0).unwrap(), Udp::bind(0).unwrap());
     // An ordinary socket, which fragments. Ours would reject datagrams that are longer than the MTU of loopback.
-    let strangers = [
+    let unauthorized = [
         (Family::V4, UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap(), 65_507),
         (Family::V6, UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).unwrap(), 65_527),
     ];
-    for (family, stranger, longest) in strangers {
+    for (family, stranger, longest) in unauthorized {
         for length in [0, 1, 1200, 1472, 9000, 65_488, 65_506, 65_507, longest] {
             let bytes: Vec<u8> = (0..length).map(|i| (i % 251) as u8).collect();
             stranger.send_to(&bytes, loopback(&b, family)).unwrap();

@@ -38,7 +38,7 @@ enum Woken {
 
 struct Actor {
     params: Params,
-    told: watch::Receiver<Option<GatewayLink>>,
+    networks: watch::Receiver<Option<GatewayLink>>,
     events: mpsc::Sender<Event>,
     closed: oneshot::Receiver<()>,
     network: Option<GatewayLink>,
@@ -50,13 +50,13 @@ struct Actor {
 /// Runs until the sender of `closed` is dropped, then releases the mapping.
 pub(super) async fn run(
     params: Params,
-    told: watch::Receiver<Option<GatewayLink>>,
+    networks: watch::Receiver<Option<GatewayLink>>,
     events: mpsc::Sender<Event>,
     closed: oneshot::Receiver<()>,
 ) {
     let mut actor = Actor {
         params,
-        told,
+        networks,
         events,
         closed,
         network: None,
@@ -96,7 +96,7 @@ impl Actor {
         tokio::select! {
             biased;
             _ = &mut self.closed => Woken::End,
-            changed = self.told.changed() => if changed.is_ok() { Woken::GatewayLink } else { Woken::End },
+            changed = self.networks.changed() => if changed.is_ok() { Woken::GatewayLink } else { Woken::End },
             () = sleep_until(deadline) => Woken::Deadline,
         }
     }
@@ -104,7 +104,7 @@ impl Actor {
     /// Handles a reported network. If it has changed, the mapping is lost. If not, checks soon whether the mapping
     /// still exists.
     async fn take_network(&mut self) {
-        let network = *self.told.borrow_and_update();
+        let network = *self.networks.borrow_and_update();
         if network == self.network {
             let at = (self.asked_at + RECHECK_AFTER_MIN).max(clock::now());
             match &mut self.state {
@@ -133,7 +133,7 @@ impl Actor {
         if let ActorState::Mapped { mapping, .. } = std::mem::replace(&mut self.state, idle) {
             tracing::info!("the mapping of {} was lost: {why}", mapping.external);
             self.answers.clear();
-            self.tell(Event::Lost).await;
+            self.emit(Event::Lost).await;
         }
     }
 
@@ -144,18 +144,18 @@ impl Actor {
         if matches!(self.state, ActorState::Idle { .. }) && self.answers.is_empty() {
             self.report(MappingOutcome::Asking).await;
         }
-        let ending = {
+        let end = {
             let asking = attempt(&self.params.protocols, question, &self.state);
             tokio::pin!(asking);
             tokio::select! {
                 biased;
                 came = &mut asking => RequestEnd::Came(came),
                 // The next wait handles the change. If the router has already created a mapping, it expires.
-                () = another(&mut self.told, network) => RequestEnd::GatewayLink,
+                () = another(&mut self.networks, network) => RequestEnd::GatewayLink,
                 _ = &mut self.closed => RequestEnd::Closed(timeout(CLOSE_WAIT, &mut asking).await.ok()),
             }
         };
-        match ending {
+        match end {
             RequestEnd::Came(came) => self.take_result(came).await,
             RequestEnd::GatewayLink => {}
             RequestEnd::Closed(came) => {
@@ -215,18 +215,18 @@ impl Actor {
                 mapping.protocol.as_str()
             );
         }
-        self.tell(Event::Mapped(mapping)).await;
+        self.emit(Event::Mapped(mapping)).await;
         self.report(MappingOutcome::Mapped(mapping)).await;
     }
 
     async fn report(&self, outcome: MappingOutcome) {
         let report = Report { network: self.network, answers: self.answers.clone(), outcome };
         tracing::debug!("port mapping: {report}");
-        self.tell(Event::State(report)).await;
+        self.emit(Event::State(report)).await;
     }
 
     /// Sending only fails while the actor is being closed.
-    async fn tell(&self, event: Event) {
+    async fn emit(&self, event: Event) {
         let _closing = self.events.send(event).await;
     }
 }
@@ -264,12 +264,12 @@ async fn attempt(protocols: &[Protocol], question: Question, state: &ActorState)
     Came { result: Err(RouterResponse::Silent), answers }
 }
 
-/// Waits until the network changes, and leaves the change marked as unseen in `told`.
-async fn another(told: &mut watch::Receiver<Option<GatewayLink>>, network: GatewayLink) {
-    let is_told = told.wait_for(|now| *now != Some(network)).await.is_ok();
-    if !is_told {
+/// Waits until the network changes, and leaves the change marked as unseen in `networks`.
+async fn another(networks: &mut watch::Receiver<Option<GatewayLink>>, network: GatewayLink) {
+    let has_changed = networks.wait_for(|now| *now != Some(network)).await.is_ok();
+    if !has_changed {
         // The sender was dropped, so the actor is about to be closed.
         return std::future::pending().await;
     }
-    told.mark_changed();
+    networks.mark_changed();
 }

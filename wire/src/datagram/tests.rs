@@ -16,10 +16,10 @@ fn an_initiation_reads_back_and_shows_its_cookie() {
     assert_eq!(bytes.len(), INITIATION_LENGTH);
     let Some(Datagram::Initiation(initiation)) = Datagram::parse(&bytes) else { panic!("{bytes:?}") };
     assert_eq!((initiation.sender, initiation.noise), (7, &b"noise"[..]));
-    assert!(initiation.gate.passes(&keys()));
-    assert_eq!(initiation.gate.mark, 4);
-    assert!(initiation.gate.shows(&[9; 16]));
-    assert!(!initiation.gate.shows(&[8; 16]));
+    assert!(initiation.macs.passes(&keys()));
+    assert_eq!(initiation.macs.mark, 4);
+    assert!(initiation.macs.shows(&[9; 16]));
+    assert!(!initiation.macs.shows(&[8; 16]));
 }
 
 #[test]
@@ -29,7 +29,7 @@ fn a_changed_byte_fails_the_mac_check() {
         let mut changed = bytes.clone();
         changed[i] ^= 1;
         let passes = match Datagram::parse(&changed) {
-            Some(Datagram::Initiation(initiation)) => initiation.gate.passes(&keys()),
+            Some(Datagram::Initiation(initiation)) => initiation.macs.passes(&keys()),
             _ => false,
         };
         assert!(!passes, "byte {i}");
@@ -41,8 +41,8 @@ fn responses_cookies_and_enrolments_read_back() {
     let bytes = write_response(1, 2, b"noise", &keys());
     let Some(Datagram::Response(response)) = Datagram::parse(&bytes) else { panic!() };
     assert_eq!((response.sender, response.receiver, response.noise), (1, 2, &b"noise"[..]));
-    assert!(response.gate.passes(&keys()));
-    assert_eq!(response.gate.mark, 4);
+    assert!(response.macs.passes(&keys()));
+    assert_eq!(response.macs.mark, 4);
 
     let reply = CookieReply::new(3, [4; 16], [5; 32], &keys());
     assert_eq!(reply.mark, 4);

@@ -16,7 +16,7 @@ use Authority::{AnyAdmin, AnyMember, Proven};
 use Component::{Applications, Membership, Naming, Peering};
 use Holders::{Everyone, Shard};
 use Life::{Leased, Replaced, Withdrawn};
-use Spread::{Flooding, Gossip};
+use Propagation::{Flooding, Gossip};
 
 /// Maximum number of member records per owner. It needs one.
 pub const OWNER_RECORDS_MAX: usize = 64;
@@ -116,7 +116,7 @@ pub struct Rules {
     /// Whether nodes write the records to disk, their own and those of others.
     pub is_stored: bool,
     /// How new records reach other nodes.
-    pub spread: Spread,
+    pub propagation: Propagation,
     /// The part of a node that applies the records.
     pub component: Component,
 }
@@ -157,7 +157,7 @@ pub enum Holders {
 
 /// How new records of a kind reach other nodes. Anti-entropy replicates those that got lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Spread {
+pub enum Propagation {
     /// Along the broadcast tree.
     Gossip,
     /// At once to every node with a session, because revoked nodes must be kept out everywhere.
@@ -177,7 +177,7 @@ pub enum Component {
     Applications,
 }
 
-type Row = (Kind, Revision, Authority, Life, Holders, usize, bool, Spread, Component);
+type Row = (Kind, Revision, Authority, Life, Holders, usize, bool, Propagation, Component);
 
 const FIRST: Revision = Revision::FIRST;
 const SECOND: Revision = Revision::SECOND;
@@ -213,9 +213,9 @@ impl Kind {
     /// The rules for records of this kind.
     #[must_use]
     pub fn rules(self) -> Rules {
-        let (_, revision, authority, life, holders, per_owner, is_stored, spread, component) =
+        let (_, revision, authority, life, holders, per_owner, is_stored, propagation, component) =
             KINDS[self as usize - 1];
-        Rules { revision, authority, life, holders, per_owner, is_stored, spread, component }
+        Rules { revision, authority, life, holders, per_owner, is_stored, propagation, component }
     }
 
     /// The protocol revision that introduced this kind.

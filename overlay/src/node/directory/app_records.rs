@@ -195,9 +195,10 @@ impl Directory {
     /// Publishes our permanent records as far as other nodes have others, and withdraws those that we no longer have.
     /// Needed after a start, and when a record of ours returns from before our state was lost.
     pub(in crate::node) fn publish_app_records(&mut self, context: &Context<'_>, now: Instant) {
-        let told = self.registry.of_owner(Kind::AppRecord, self.own);
-        let told = told.filter_map(|record| record.body().name.parse().ok());
-        let names: BTreeSet<AppRecordName> = told.chain(self.applications.own_names().cloned()).collect();
+        let published = self.registry.of_owner(Kind::AppRecord, self.own);
+        let published = published.filter_map(|record| record.body().name.parse().ok());
+        let names: BTreeSet<AppRecordName> =
+            published.chain(self.applications.own_names().cloned()).collect();
         names.iter().for_each(|name| self.publish_app_record(name, context, now));
     }
 
@@ -208,14 +209,15 @@ impl Directory {
         }
         let node = self.own;
         let key = key_of_app_record(node, name, false);
-        let told = self.registry.get(&key).filter(|record| !record.is_tombstone()).map(Record::app_value);
+        let published =
+            self.registry.get(&key).filter(|record| !record.is_tombstone()).map(Record::app_value);
         match self.applications.own.get(name) {
-            Some(own) if told != Some(&own[..]) => {
+            Some(own) if published != Some(&own[..]) => {
                 let value = own.to_vec();
                 let content = Content::AppRecord { node, name: name.clone(), value, is_leased: false };
                 self.publish_lease(&content, &key, 0, BTreeMap::new(), context, now);
             }
-            None if told.is_some() => self.withdraw(&key, context, now),
+            None if published.is_some() => self.withdraw(&key, context, now),
             Some(_) | None => {}
         }
         self.lookups.check_own_names(now);

@@ -45,12 +45,12 @@ impl Gossip {
 }
 
 impl PassedOn {
-    fn note(&mut self, news: HaveEntry, record: Record, age: Duration, now: Instant) {
-        if self.known.insert(news.key, news.sequence).is_none() {
-            self.order.push_back(news.key);
+    fn note(&mut self, have: HaveEntry, record: Record, age: Duration, now: Instant) {
+        if self.known.insert(have.key, have.sequence).is_none() {
+            self.order.push_back(have.key);
         }
-        if self.records.insert(news.key, (record, age, now)).is_none() {
-            self.latest.push_back(news.key);
+        if self.records.insert(have.key, (record, age, now)).is_none() {
+            self.latest.push_back(have.key);
         }
         if self.order.len() > PASSED_ON_KNOWN_MAX
             && let Some(oldest) = self.order.pop_front()
@@ -64,8 +64,8 @@ impl PassedOn {
         }
     }
 
-    fn knows(&self, news: &HaveEntry) -> bool {
-        self.known.get(&news.key).is_some_and(|sequence| *sequence >= news.sequence)
+    fn knows(&self, have: &HaveEntry) -> bool {
+        self.known.get(&have.key).is_some_and(|sequence| *sequence >= have.sequence)
     }
 }
 
@@ -82,28 +82,28 @@ impl Directory {
     }
 
     /// Notes a new record that is not forwarded.
-    pub(super) fn keep(&mut self, news: &HaveEntry, now: Instant) {
-        self.gossip.broadcast.handle_kept(news);
+    pub(super) fn keep(&mut self, have: &HaveEntry, now: Instant) {
+        self.gossip.broadcast.handle_kept(have);
         self.gossip.next = Some(now);
     }
 
     /// Forwards a new record.
-    pub(super) fn broadcast(&mut self, news: HaveEntry, from: Option<NodeId>, now: Instant) {
+    pub(super) fn broadcast(&mut self, have: HaveEntry, from: Option<NodeId>, now: Instant) {
         self.take_gossip_neighbours();
-        self.gossip.broadcast.handle_new_record(news, from, now);
+        self.gossip.broadcast.handle_new_record(have, from, now);
         self.gossip.next = Some(now);
     }
 
     /// Sends all further records to every neighbour directly. Called before a shutdown, when neighbours can no longer
     /// request them.
-    pub(in crate::node) fn spread_to_all(&mut self) {
+    pub(in crate::node) fn broadcast_to_all(&mut self) {
         self.take_gossip_neighbours();
         self.gossip.broadcast.send_to_all();
     }
 
     /// Notes a record that we already had.
-    pub(super) fn note_duplicate(&mut self, news: &HaveEntry, from: NodeId, now: Instant) {
-        self.gossip.broadcast.handle_duplicate(news, from);
+    pub(super) fn note_duplicate(&mut self, have: &HaveEntry, from: NodeId, now: Instant) {
+        self.gossip.broadcast.handle_duplicate(have, from);
         self.gossip.next = Some(now);
     }
 
@@ -112,8 +112,8 @@ impl Directory {
         self.take_gossip_neighbours();
         let (registry, passed_on) = (&self.registry, &self.gossip.passed_on);
         // If we hold a record, only its latest version counts, even if we have forwarded others.
-        let is_others = |news: &HaveEntry| registry.by_hashes(&[news.key]).is_empty();
-        let holds = |news: &HaveEntry| registry.holds(news) || (is_others(news) && passed_on.knows(news));
+        let is_others = |have: &HaveEntry| registry.by_hashes(&[have.key]).is_empty();
+        let holds = |have: &HaveEntry| registry.holds(have) || (is_others(have) && passed_on.knows(have));
         self.gossip.broadcast.handle_message(node, message, holds, now);
         self.gossip.next = Some(now);
     }
@@ -126,15 +126,15 @@ impl Directory {
         self.take_gossip_neighbours();
         loop {
             match self.gossip.broadcast.poll_output(now) {
-                PlumtreeOutput::SendRecord(node, news) => {
-                    let Some((record, age_s)) = self.news_of(news.key, now) else {
+                PlumtreeOutput::SendRecord(node, have) => {
+                    let Some((record, age_s)) = self.have_entry_of(have.key, now) else {
                         // The record has expired or was evicted.
                         continue;
                     };
-                    self.tell(&node, &record, age_s);
+                    self.send_record(&node, &record, age_s);
                 }
                 PlumtreeOutput::Send(node, message) => {
-                    if let Some(message) = self.known_news(&node, message) {
+                    if let Some(message) = self.known_entry(&node, message) {
                         self.send(&node, Message::Gossip(message));
                     }
                 }
@@ -147,11 +147,15 @@ impl Directory {
     }
 
     /// Removes records that the peer's revision does not include from a gossip message; `None` if nothing is left.
-    pub(in crate::node) fn known_news(&self, node: &NodeId, message: GossipMessage) -> Option<GossipMessage> {
-        let GossipMessage::IHave { mut news } = message else { return Some(message) };
+    pub(in crate::node) fn known_entry(
+        &self,
+        node: &NodeId,
+        message: GossipMessage,
+    ) -> Option<GossipMessage> {
+        let GossipMessage::IHave { mut have } = message else { return Some(message) };
         let revision = self.peers.revision_with(node);
-        news.retain(|news| self.kind_of_news(news.key).is_some_and(|kind| kind.revision() <= revision));
-        (!news.is_empty()).then_some(GossipMessage::IHave { news })
+        have.retain(|have| self.gossip_kind(have.key).is_some_and(|kind| kind.revision() <= revision));
+        (!have.is_empty()).then_some(GossipMessage::IHave { have })
     }
 
     /// Forwards a new record that other nodes hold, and remembers it to recognize duplicates.
@@ -159,17 +163,17 @@ impl Directory {
         &mut self,
         record: Record,
         age: Duration,
-        news: HaveEntry,
+        have: HaveEntry,
         from: Option<NodeId>,
         now: Instant,
     ) {
-        self.gossip.passed_on.note(news, record, age, now);
-        self.broadcast(news, from, now);
+        self.gossip.passed_on.note(have, record, age, now);
+        self.broadcast(have, from, now);
     }
 
     /// Whether we have already forwarded this record without holding it.
-    pub(super) fn was_passed_on(&self, news: &HaveEntry) -> bool {
-        self.gossip.passed_on.knows(news)
+    pub(super) fn was_passed_on(&self, have: &HaveEntry) -> bool {
+        self.gossip.passed_on.knows(have)
     }
 
     /// Records about a name that we have recently forwarded, with their ages.
@@ -180,12 +184,12 @@ impl Directory {
     }
 
     /// The kind of a record that we hold or have recently forwarded.
-    fn kind_of_news(&self, key: u64) -> Option<Kind> {
+    fn gossip_kind(&self, key: u64) -> Option<Kind> {
         let passed_on = || self.gossip.passed_on.records.get(&key).map(|(record, ..)| record.body().kind);
         self.registry.kind_of(key).or_else(passed_on)
     }
 
-    fn news_of(&self, key: u64, now: Instant) -> Option<(Record, Option<u32>)> {
+    fn have_entry_of(&self, key: u64, now: Instant) -> Option<(Record, Option<u32>)> {
         if let Some(record) = self.registry.by_hashes(&[key]).first() {
             return Some(((*record).clone(), self.age_s(record, now)));
         }

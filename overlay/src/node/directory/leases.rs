@@ -31,8 +31,9 @@ impl Directory {
             Lease { sequence: self.next_sequence(key, now), not_before_s: context.unix_s, ttl_s, labels };
         match content.sign_lease(lease, &self.signing) {
             Ok(record) => {
-                let said = |record: &Record| (record.body().payload.clone(), record.body().labels.clone());
-                let is_equivalent = self.registry.get(key).map(said) == Some(said(&record));
+                let contents =
+                    |record: &Record| (record.body().payload.clone(), record.body().labels.clone());
+                let is_equivalent = self.registry.get(key).map(contents) == Some(contents(&record));
                 self.merge(record, Duration::ZERO, content.clone(), None, context, now);
                 if !is_equivalent {
                     self.check_later(key.lookup_name(), context, now);
@@ -124,7 +125,7 @@ impl Directory {
             }
             if may_sign(&record, context)
                 && !has_expired(&record, context)
-                && self.registry.insert(record.clone(), age + off, now).is_news()
+                && self.registry.insert(record.clone(), age + off, now).is_new()
             {
                 self.lease_changed(record, content, true, now);
             }
@@ -164,7 +165,7 @@ pub(super) fn has_expired(record: &Record, context: &Context<'_>) -> bool {
 
 /// Age of a lease: the age that the peer reports, but at most the time since the signed date plus [`AGE_SLACK`]. If our
 /// clock is behind the owner's, the lease lives slightly longer.
-pub(super) fn believed_age(record: &Record, told_s: Option<u32>, unix_s: u64) -> Duration {
+pub(super) fn believed_age(record: &Record, reported_s: Option<u32>, unix_s: u64) -> Duration {
     let signed = Duration::from_secs(unix_s.saturating_sub(record.body().not_before_s));
-    Duration::from_secs(told_s.unwrap_or(0).into()).min(signed + AGE_SLACK)
+    Duration::from_secs(reported_s.unwrap_or(0).into()).min(signed + AGE_SLACK)
 }

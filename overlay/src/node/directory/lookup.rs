@@ -126,7 +126,7 @@ impl Lookups {
 
     /// Names of application records that a member has answered for. Gossip keeps them up to date.
     pub(super) fn found_app_records(&self) -> impl Iterator<Item = &AppRecordName> {
-        self.names.iter().filter(|(_, sought)| sought.answered.is_some()).filter_map(|(name, _)| match name {
+        self.names.iter().filter(|(_, lookup)| lookup.answered.is_some()).filter_map(|(name, _)| match name {
             LookupName::AppRecord(name) => Some(name),
             LookupName::Service(_) => None,
         })
@@ -139,29 +139,29 @@ impl Directory {
     pub(in crate::node) fn find(&mut self, name: &Name, context: &Context<'_>, now: Instant) -> bool {
         let key = LookupName::from(name);
         if self.knows(name) || self.is_fresh(&key, now) {
-            if let Some(sought) = self.lookups.names.get_mut(&key) {
-                sought.until = sought.until.max(now + FOUND_KEPT);
+            if let Some(lookup) = self.lookups.names.get_mut(&key) {
+                lookup.until = lookup.until.max(now + FOUND_KEPT);
             }
             self.push(DirectoryOutput::Found { name: name.clone(), is_answered: true });
             return true;
         }
         let is_asked = self.start_name_query(&key, context, now);
-        if let (true, Some(sought)) = (is_asked, self.lookups.names.get_mut(&key)) {
-            sought.is_wanted = true;
+        if let (true, Some(lookup)) = (is_asked, self.lookups.names.get_mut(&key)) {
+            lookup.is_wanted = true;
         }
         is_asked
     }
 
     /// Whether the last answer is still fresh.
     pub(super) fn is_fresh(&self, name: &LookupName, now: Instant) -> bool {
-        self.lookups.names.get(name).and_then(|sought| sought.answered).is_some_and(|(at, is_something)| {
+        self.lookups.names.get(name).and_then(|lookup| lookup.answered).is_some_and(|(at, is_something)| {
             now < at + if is_something { FOUND_FRESH } else { NOT_FOUND_FRESH }
         })
     }
 
     /// Whether a member has answered a lookup of this name, or none has answered for [`CLAIM_PATIENCE`].
     pub(in crate::node) fn was_asked(&self, name: &Name, now: Instant) -> bool {
-        let was_asked = |sought: &Lookup| sought.answered.is_some() || now >= sought.began + CLAIM_PATIENCE;
+        let was_asked = |lookup: &Lookup| lookup.answered.is_some() || now >= lookup.began + CLAIM_PATIENCE;
         self.lookups.names.get(&name.into()).is_some_and(was_asked)
     }
 
@@ -173,7 +173,7 @@ impl Directory {
         now: Instant,
     ) -> bool {
         let names = &mut self.lookups.names;
-        let under_way = names.values().filter(|sought| sought.ask.is_some()).count();
+        let under_way = names.values().filter(|lookup| lookup.ask.is_some()).count();
         let is_known = names.contains_key(name);
         if !is_known && names.len() >= FOUND_NAMES_MAX && !self.forget_a_name(context, now) {
             return false;
@@ -182,7 +182,7 @@ impl Directory {
             return false;
         }
         let until = now + FOUND_KEPT;
-        let sought = self.lookups.names.entry(name.clone()).or_insert(Lookup {
+        let lookup = self.lookups.names.entry(name.clone()).or_insert(Lookup {
             ask: None,
             answered: None,
             began: now,
@@ -190,12 +190,12 @@ impl Directory {
             is_wanted: false,
             check: None,
         });
-        sought.until = sought.until.max(until);
-        if sought.ask.is_none() {
+        lookup.until = lookup.until.max(until);
+        if lookup.ask.is_none() {
             if under_way >= ASKS_MAX {
                 return false;
             }
-            sought.ask = Some(Query { began: now, asked: vec![], complete: None });
+            lookup.ask = Some(Query { began: now, asked: vec![], complete: None });
         }
         if !is_known {
             // Gossip that we have forwarded may not have reached the members that we query.
@@ -211,8 +211,8 @@ impl Directory {
 
     /// Makes room by dropping the cached name that would expire first, unless all have queries in progress.
     fn forget_a_name(&mut self, context: &Context<'_>, now: Instant) -> bool {
-        let idle = self.lookups.names.iter().filter(|(_, sought)| sought.ask.is_none());
-        let Some(name) = idle.min_by_key(|(_, sought)| sought.until).map(|(name, _)| name.clone()) else {
+        let idle = self.lookups.names.iter().filter(|(_, lookup)| lookup.ask.is_none());
+        let Some(name) = idle.min_by_key(|(_, lookup)| lookup.until).map(|(name, _)| name.clone()) else {
             return false;
         };
         self.forget_name(&name, context, now);
@@ -244,31 +244,31 @@ impl Directory {
             return;
         }
         let names: Vec<LookupName> = self.lookups.names.keys().cloned().collect();
-        let is_due = |sought: &Lookup| sought.ask.is_none() && sought.check.is_some_and(|at| now >= at);
+        let is_due = |lookup: &Lookup| lookup.ask.is_none() && lookup.check.is_some_and(|at| now >= at);
         for name in &names {
             if self.lookups.names.get(name).is_some_and(is_due)
                 && self.start_name_query(name, context, now)
-                && let Some(sought) = self.lookups.names.get_mut(name)
+                && let Some(lookup) = self.lookups.names.get_mut(name)
             {
-                sought.check = None;
+                lookup.check = None;
             }
             self.go_on_asking(name, context, now);
         }
         let own = self.own_names(context);
-        let over = |(name, sought): &(&LookupName, &Lookup)| {
-            sought.ask.is_none() && now >= sought.until && !own.contains(*name)
+        let over = |(name, lookup): &(&LookupName, &Lookup)| {
+            lookup.ask.is_none() && now >= lookup.until && !own.contains(*name)
         };
         let old: Vec<LookupName> =
             self.lookups.names.iter().filter(over).map(|(name, _)| name.clone()).collect();
         old.iter().for_each(|name| self.forget_name(name, context, now));
-        let end = |sought: &Lookup| match sought.ask {
+        let end = |lookup: &Lookup| match lookup.ask {
             Some(_) => now + FIND_WAIT,
-            None if sought.until > now => sought.until,
+            None if lookup.until > now => lookup.until,
             // One of our own names, which does not expire.
             None => now + FOUND_KEPT,
         };
-        let check = |sought: &Lookup| sought.check.map_or(now + FOUND_KEPT, |at| at.max(now + FIND_WAIT));
-        self.lookups.next = self.lookups.names.values().map(|sought| check(sought).min(end(sought))).min();
+        let check = |lookup: &Lookup| lookup.check.map_or(now + FOUND_KEPT, |at| at.max(now + FIND_WAIT));
+        self.lookups.next = self.lookups.names.values().map(|lookup| check(lookup).min(end(lookup))).min();
     }
 
     /// Schedules a check after we have published a record of a name in another shard. The members that hold the shard
@@ -280,10 +280,10 @@ impl Directory {
         {
             return;
         }
-        if let Some(sought) = self.lookups.names.get_mut(&name) {
+        if let Some(lookup) = self.lookups.names.get_mut(&name) {
             let at = now + CHECK_DELAY;
-            sought.check = Some(at);
-            sought.until = sought.until.max(at + FOUND_KEPT);
+            lookup.check = Some(at);
+            lookup.until = lookup.until.max(at + FOUND_KEPT);
             self.lookups.next = Some(self.lookups.next.map_or(at, |next| next.min(at)));
         }
     }
@@ -318,7 +318,7 @@ impl Directory {
     }
 
     fn go_on_asking(&mut self, name: &LookupName, context: &Context<'_>, now: Instant) {
-        let Some(ask) = self.lookups.names.get(name).and_then(|sought| sought.ask.as_ref()) else {
+        let Some(ask) = self.lookups.names.get(name).and_then(|lookup| lookup.ask.as_ref()) else {
             return;
         };
         let complete = ask.complete().count();
@@ -344,7 +344,7 @@ impl Directory {
             let nonce = self.lookups.nonce;
             let state = LookupState::Answering(vec![]);
             let asked = Queried { node: *node, nonce, since: now, is_sent: false, state };
-            if let Some(ask) = self.lookups.names.get_mut(name).and_then(|sought| sought.ask.as_mut()) {
+            if let Some(ask) = self.lookups.names.get_mut(name).and_then(|lookup| lookup.ask.as_mut()) {
                 ask.asked.push(asked);
             }
             self.push(DirectoryOutput::NeedSession(*node));
@@ -354,7 +354,7 @@ impl Directory {
 
     /// Sends the query to the chosen members that we have a session with by now.
     fn send_finds(&mut self, name: &LookupName) {
-        let Some(ask) = self.lookups.names.get_mut(name).and_then(|sought| sought.ask.as_mut()) else {
+        let Some(ask) = self.lookups.names.get_mut(name).and_then(|lookup| lookup.ask.as_mut()) else {
             return;
         };
         let peers = &self.peers;
@@ -385,12 +385,12 @@ impl Directory {
     ) -> Vec<NodeId> {
         let position = ShardKey::of_name(name.as_str());
         let place = |peer: &DirectoryPeer| {
-            let told = peer.told.filter(|_| peer.is_connected()).map(|(_, share)| share.known);
+            let reported = peer.reported.filter(|_| peer.is_connected()).map(|(_, share)| share.known);
             let is_outdated = peer.revision().is_some_and(|revision| revision < name.revision());
-            let is_ignorant = is_outdated || told.is_some_and(|known| !known.covers(position));
+            let is_ignorant = is_outdated || reported.is_some_and(|known| !known.covers(position));
             let is_offline = peer.connection.state(now) == PeerState::Offline;
             let distance = self.position_of(&peer.node).distance(position);
-            (is_ignorant, is_offline, told.is_none(), distance)
+            (is_ignorant, is_offline, reported.is_none(), distance)
         };
         let others = self.peers.values().filter(|peer| !but.contains(&peer.node));
         let mut others: Vec<_> = others.map(|peer| (place(peer), peer.node)).collect();
@@ -400,13 +400,13 @@ impl Directory {
 
     /// Ends a query: answers the waiting caller, and sends our records to queried members that lack them.
     fn end_ask(&mut self, name: &LookupName, context: &Context<'_>, now: Instant) {
-        let Some(sought) = self.lookups.names.get_mut(name) else { return };
-        let Some(ask) = sought.ask.take() else { return };
+        let Some(lookup) = self.lookups.names.get_mut(name) else { return };
+        let Some(ask) = lookup.ask.take() else { return };
         let has_something = ask.complete().any(|(_, entries)| !entries.is_empty());
         if ask.complete.is_some() {
-            sought.answered = Some((now, has_something));
+            lookup.answered = Some((now, has_something));
         }
-        let is_wanted = std::mem::take(&mut sought.is_wanted);
+        let is_wanted = std::mem::take(&mut lookup.is_wanted);
         self.send_own_leases(name, &ask, context, now);
         let LookupName::Service(name) = name else { return self.applications.handle_change(now) };
         if is_wanted {
@@ -419,7 +419,7 @@ impl Directory {
     fn send_own_leases(&mut self, name: &LookupName, ask: &Query, context: &Context<'_>, now: Instant) {
         let own: Vec<Record> =
             self.registry.of_name(name).filter(|r| r.body().owner == self.own).cloned().collect();
-        let mut is_told = false;
+        let mut has_sent = false;
         for (node, entries) in ask.complete() {
             for record in &own {
                 let knows = |entry: &HaveEntry| {
@@ -428,12 +428,12 @@ impl Directory {
                 // An answer has room for only so many records, so a missing one may be there.
                 if !entries.iter().any(knows) && entries.len() < usize::from(FOUND_MAX) {
                     let age_s = self.age_s(record, now);
-                    self.tell(&node, record, age_s);
-                    is_told = true;
+                    self.send_record(&node, record, age_s);
+                    has_sent = true;
                 }
             }
         }
-        if is_told {
+        if has_sent {
             self.check_later(name.as_str(), context, now);
         }
     }

@@ -107,7 +107,7 @@ impl Directory {
                     self.push(DirectoryOutput::ConnectionsChanged);
                     self.gossip_neighbours_changed(now);
                 }
-                HyParViewOutput::NeedPeers => self.recall(random, now),
+                HyParViewOutput::NeedPeers => self.find_more_peers(random, now),
                 HyParViewOutput::Wait(until) => {
                     self.neighbours.next = until;
                     return;
@@ -128,7 +128,7 @@ impl Directory {
     }
 
     /// Offers random known peers as candidates when HyParView has run out of them.
-    fn recall(&mut self, random: &mut Random, now: Instant) {
+    fn find_more_peers(&mut self, random: &mut Random, now: Instant) {
         let known: Vec<NodeId> = self.peers.values().map(|peer| peer.node).collect();
         for node in random.some_of(known, RECALLED_MAX) {
             self.neighbours.views.handle_known(node, now);

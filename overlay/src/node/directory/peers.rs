@@ -12,7 +12,7 @@ pub(super) struct DirectoryPeer {
     pub(super) node: NodeId,
     pub(super) connection: Connection,
     /// Digest of its records and its shard, as last reported.
-    pub(super) told: Option<(u64, ShardReport)>,
+    pub(super) reported: Option<(u64, ShardReport)>,
     /// When we last sent it a summary.
     pub(super) last_summary: Option<Instant>,
     /// Start of the current second, and the number of records sent since then in reply to its lookups.
@@ -26,7 +26,7 @@ impl DirectoryPeer {
         Self {
             node,
             connection: Connection::default(),
-            told: None,
+            reported: None,
             last_summary: None,
             answers: (None, 0),
             answered: None,

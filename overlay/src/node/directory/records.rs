@@ -10,7 +10,7 @@ use ed25519_dalek::SigningKey;
 use registry::Merge;
 use std::time::{Duration, Instant};
 use wire::control::HaveEntry;
-use wire::record::{Content, Key, Spread};
+use wire::record::{Content, Key, Propagation};
 use wire::{Kind, NodeId, Record};
 use zeroize::Zeroizing;
 
@@ -34,9 +34,9 @@ impl Directory {
         context: &Context<'_>,
         now: Instant,
     ) {
-        if let Some(heard) = self.heard(bytes) {
+        if let Some(parse_have_entry) = self.parse_have_entry(bytes) {
             if let Some(from) = from {
-                self.note_duplicate(&heard, from, now);
+                self.note_duplicate(&parse_have_entry, from, now);
             }
             return;
         }
@@ -53,14 +53,14 @@ impl Directory {
 
     /// Key hash and sequence of a record that we hold, have forwarded or know a newer version of. Many records arrive
     /// more than once, and verifying signatures is most of a node's work, so this comes first.
-    fn heard(&self, bytes: &[u8]) -> Option<HaveEntry> {
+    fn parse_have_entry(&self, bytes: &[u8]) -> Option<HaveEntry> {
         let (key, sequence) = Record::peek(bytes)?;
         if self.registry.is_old(&key, sequence, bytes) {
             return Some(HaveEntry { key: key.hash(), sequence });
         }
         let is_others = key.position().is_some_and(|position| !self.registry.part().covers(position));
-        let news = is_others.then(|| HaveEntry { key: key.hash(), sequence })?;
-        (self.registry.get(&key).is_none() && self.was_passed_on(&news)).then_some(news)
+        let have = is_others.then(|| HaveEntry { key: key.hash(), sequence })?;
+        (self.registry.get(&key).is_none() && self.was_passed_on(&have)).then_some(have)
     }
 
     /// Adds and broadcasts a record that this node has signed.
@@ -90,16 +90,16 @@ impl Directory {
             return self.push(DirectoryOutput::Dropped(DropReason::Record));
         }
         let key = record.key();
-        let news = HaveEntry { key: record.key_hash(), sequence: record.body().sequence };
-        let told = record.clone();
+        let have = HaveEntry { key: record.key_hash(), sequence: record.body().sequence };
+        let copy = record.clone();
         let was_there = self.registry.get(&key).is_some();
         match self.registry.insert(record, age, now) {
             Merge::New | Merge::Replaced => {}
             Merge::Same => return,
-            Merge::Old => return self.send_colliding_record(&key, news.key, from, now),
+            Merge::Old => return self.send_colliding_record(&key, have.key, from, now),
             Merge::OtherShard => {
-                if told.ttl().is_none_or(|ttl| age < ttl) {
-                    self.forward_record(told, age, news, from, now);
+                if copy.ttl().is_none_or(|ttl| age < ttl) {
+                    self.forward_record(copy, age, have, from, now);
                 }
                 return;
             }
@@ -114,23 +114,23 @@ impl Directory {
         if let Some(at) = write_at {
             self.push(DirectoryOutput::Write { file: StateFile::Records, at });
         }
-        let is_flooded = key.kind.rules().spread == Spread::Flooding;
+        let is_flooded = key.kind.rules().propagation == Propagation::Flooding;
         // Admins are trusted with revocations, so these skip the rate limit and are never delayed.
         let is_trusted = !matches!(&content, Content::Revocation { by, .. } if !by.claims().roles.admin);
         let is_limited = !is_flooded || !is_trusted;
         if is_limited && !self.may_forward(key.owner, from, now) {
-            self.keep(&news, now);
+            self.keep(&have, now);
         } else if is_flooded {
-            self.flood_record(&told, from);
+            self.flood_record(&copy, from);
         } else {
-            self.broadcast(news, from, now);
+            self.broadcast(have, from, now);
         }
         if !self.peers.is_alone() {
             self.sync.handle_new_record(now);
         }
         let is_outdated = from.is_some() && key.owner == self.own;
         if key.kind.can_be_withdrawn() {
-            self.lease_changed(told, content, was_there, now);
+            self.lease_changed(copy, content, was_there, now);
             self.fit(context, now);
         } else {
             self.push(DirectoryOutput::Changed(Box::new(content)));
@@ -180,7 +180,7 @@ impl Directory {
         let held = self.registry.by_hashes(&[hash]).first().copied().cloned();
         if let (Some(from), Some(record)) = (from, held.filter(|record| record.key() != *key)) {
             let age_s = self.age_s(&record, now);
-            self.tell(&from, &record, age_s);
+            self.send_record(&from, &record, age_s);
         }
     }
 
@@ -190,7 +190,7 @@ impl Directory {
         let others: Vec<NodeId> =
             self.peers.connected().map(|peer| peer.node).filter(|node| Some(*node) != from).collect();
         for node in others {
-            self.tell(&node, verdict, None);
+            self.send_record(&node, verdict, None);
         }
     }
 
@@ -250,7 +250,7 @@ fn write_at(kind: Kind, from: Option<NodeId>, now: Instant) -> Option<Instant> {
     let rules = kind.rules();
     // A revoked node must stay out, and a node that lacks the secret of an epoch must request it, even if we crash now.
     // Reissued credentials must survive a crash if an admin here was told that they are issued.
-    let is_urgent = rules.spread == Spread::Flooding && (kind != Kind::Reissue || from.is_none());
+    let is_urgent = rules.propagation == Propagation::Flooding && (kind != Kind::Reissue || from.is_none());
     let at = if is_urgent { now } else { now + PERSIST_DELAY };
     (rules.is_stored && !kind.can_be_withdrawn()).then_some(at)
 }

@@ -75,29 +75,29 @@ impl Directory {
     }
 
     /// The digest and the shard report that pings and pongs to a peer contain.
-    fn said_to(&self, node: &NodeId) -> (u64, Option<ShardReport>) {
+    fn summary_for(&self, node: &NodeId) -> (u64, Option<ShardReport>) {
         let part = self.compared_part();
-        let theirs = self.peers.get(node).and_then(|peer| peer.told).map(|(_, share)| share.part);
+        let theirs = self.peers.get(node).and_then(|peer| peer.reported).map(|(_, share)| share.part);
         let scope = theirs.map_or(part, |theirs| part.common(theirs));
         let share = ShardReport { part, scope, known: self.shares.known };
-        (self.registry.digest_in(scope, self.peers.revision_with(node)), share.said())
+        (self.registry.digest_in(scope, self.peers.revision_with(node)), share.unless_all())
     }
 
     /// Builds a ping to a peer.
     pub(in crate::node) fn ping_to(&self, node: &NodeId, token: u64) -> Message {
-        let (digest, share) = self.said_to(node);
+        let (digest, share) = self.summary_for(node);
         Message::Ping { token, digest, share }
     }
 
     /// Builds a pong to a peer.
     pub(in crate::node) fn pong_to(&self, node: &NodeId, token: u64, observed: Option<Candidate>) -> Message {
-        let (digest, share) = self.said_to(node);
+        let (digest, share) = self.summary_for(node);
         Message::Pong { token, digest, observed, share }
     }
 
     /// Whether a peer, by its latest report, has the same records as we have in the shard that both hold.
     pub(super) fn agrees(&self, peer: &DirectoryPeer) -> bool {
-        peer.told.is_some_and(|(digest, share)| {
+        peer.reported.is_some_and(|(digest, share)| {
             let common = self.compared_part().common(share.part);
             let own = || self.registry.digest_in(common, self.peers.revision_with(&peer.node));
             share.scope == common && digest == own()
@@ -111,7 +111,7 @@ impl Directory {
 
     /// Whether the network is sharded, as far as we can see: we or a connected peer hold less than everything.
     pub(super) fn is_sharded(&self) -> bool {
-        let is_part = |peer: &DirectoryPeer| peer.told.is_some_and(|(_, share)| share.part.depth() > 0);
+        let is_part = |peer: &DirectoryPeer| peer.reported.is_some_and(|(_, share)| share.part.depth() > 0);
         self.registry.part() != Shard::WHOLE || self.peers.connected().any(is_part)
     }
 
@@ -151,7 +151,7 @@ impl Directory {
     }
 
     /// Handles a change in a peer's shard report.
-    pub(super) fn note_told(&mut self, before: Option<ShardReport>, share: ShardReport, now: Instant) {
+    pub(super) fn note_report(&mut self, before: Option<ShardReport>, share: ShardReport, now: Instant) {
         if before != Some(share) && (before.is_some() || share != ShardReport::ALL) {
             self.shares.hasten(now);
             self.push(DirectoryOutput::KnownShardChanged);
@@ -266,9 +266,10 @@ impl Directory {
     /// Handles a shard of which records may be missing here.
     fn learn_part(&mut self, context: &Context<'_>, now: Instant) {
         let part = self.registry.part();
-        let told = || self.peers.connected().filter_map(|peer| peer.told).map(|(_, share)| share);
-        let somebody_knows = told().any(|share| part.is_within(share.known));
-        let depths = told().filter(|share| share.known != Shard::NOTHING).map(|share| share.known.depth());
+        let reported = || self.peers.connected().filter_map(|peer| peer.reported).map(|(_, share)| share);
+        let somebody_knows = reported().any(|share| part.is_within(share.known));
+        let depths =
+            reported().filter(|share| share.known != Shard::NOTHING).map(|share| share.known.depth());
         let widest = depths.min();
         let shares = &mut self.shares;
         if shares.known == part {
@@ -288,7 +289,7 @@ impl Directory {
             Some(depth) if self.shares.known == Shard::NOTHING && depth > part.depth() => {
                 self.count_members(context, now);
                 self.keep_own_names(context);
-                let given_up = self.registry.narrow_to(depth);
+                let given_up = self.registry.split_to(depth);
                 self.given_up(given_up, now);
                 self.sync.handle_doubt(now);
             }
@@ -303,7 +304,7 @@ impl Directory {
             }
             // No peer has sent the half that we wanted to add.
             Some(_) if self.shares.known != Shard::NOTHING && now >= self.shares.doubted + HALF_PATIENCE => {
-                let given_up = self.registry.narrow_to(self.shares.known.depth());
+                let given_up = self.registry.split_to(self.shares.known.depth());
                 self.given_up(given_up, now);
             }
             Some(_) | None => {}

@@ -60,7 +60,8 @@ impl Directory {
         // In a sharded network, only peers whose shard overlaps with ours can help.
         let part = self.compared_part();
         let is_near = |peer: &&&DirectoryPeer| {
-            part.depth() > 0 && peer.told.is_none_or(|(_, share)| part.common(share.part) != Shard::NOTHING)
+            part.depth() > 0
+                && peer.reported.is_none_or(|(_, share)| part.common(share.part) != Shard::NOTHING)
         };
         let near: Vec<NodeId> = others.iter().filter(is_near).map(|peer| peer.node).collect();
         // Records of the latest kinds are held only by peers that use the latest revision.
@@ -96,8 +97,8 @@ impl Directory {
         now: Instant,
     ) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
-        let before = peer.told.replace((digest, share)).map(|(_, share)| share);
-        self.note_told(before, share, now);
+        let before = peer.reported.replace((digest, share)).map(|(_, share)| share);
+        self.note_report(before, share, now);
     }
 
     /// Compares a peer's digest with ours for the shard that both hold. If they differ, sends a summary of our records.
@@ -149,7 +150,7 @@ impl Directory {
         let difference = self.registry.compare(from, to, entries, self.peers.revision_with(&node));
         for record in difference.newer {
             let age_s = self.age_s(&record, now);
-            self.tell(&node, &record, age_s);
+            self.send_record(&node, &record, age_s);
         }
         if !difference.wanted.is_empty() {
             self.send(&node, Message::Want { keys: difference.wanted });
@@ -168,7 +169,7 @@ impl Directory {
         let records: Vec<Record> = self.registry.by_hashes(keys).into_iter().cloned().collect();
         for record in records {
             let age_s = self.age_s(&record, now);
-            self.tell(&node, &record, age_s);
+            self.send_record(&node, &record, age_s);
         }
     }
 }

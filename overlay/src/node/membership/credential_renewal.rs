@@ -2,7 +2,7 @@
 //! claim.
 
 use super::{Context, Membership, MembershipOutput, Step};
-use crate::limits::{CREDENTIAL_LIFE_S, REVIEW_INTERVAL};
+use crate::limits::{CREDENTIAL_LIFE_S, RENEWAL_CHECK_INTERVAL};
 use std::collections::BTreeSet;
 use std::time::Instant;
 use wire::NodeId;
@@ -10,20 +10,20 @@ use wire::credential::Claims;
 
 impl Membership {
     /// Runs the periodic review.
-    pub(super) fn run_review(&mut self, context: &mut Context<'_>, now: Instant) {
-        if now < self.next_review {
+    pub(super) fn run_renewal(&mut self, context: &mut Context<'_>, now: Instant) {
+        if now < self.next_renewal {
             return;
         }
         if self.duplicate.is_some() {
             self.announce(context, now);
         }
-        self.next_review = now + REVIEW_INTERVAL;
+        self.next_renewal = now + RENEWAL_CHECK_INTERVAL;
         let is_admin = self.is_admin();
         if is_admin {
             // We may have become an admin since the last review.
-            self.review_epoch(now);
+            self.refresh_epoch(now);
         }
-        self.push(MembershipOutput::Reviewed { is_admin });
+        self.push(MembershipOutput::RenewalChecked { is_admin });
         if is_admin {
             self.push(MembershipOutput::Continue(Step::FindLosers));
         }
@@ -44,8 +44,8 @@ impl Membership {
     /// Finds credentials that expire soon.
     pub(super) fn find_expiring(&mut self, context: &Context<'_>) {
         let ends_soon = |claims: &&Claims| claims.expires_s < context.unix_s + CREDENTIAL_LIFE_S / 3;
-        let ending: Vec<NodeId> = self.members.iter().filter(ends_soon).map(|claims| claims.node).collect();
-        for node in ending {
+        let expiring: Vec<NodeId> = self.members.iter().filter(ends_soon).map(|claims| claims.node).collect();
+        for node in expiring {
             self.push(MembershipOutput::Continue(Step::Renew(node)));
         }
     }

@@ -75,11 +75,11 @@ struct PutThrough {
     unanswered: u8,
 }
 
-/// The state of both sides: `told` is the admin's, the rest is the member's.
+/// The state of both sides: `announced` is the admin's, the rest is the member's.
 #[derive(Default)]
 pub(super) struct EnrolmentRelay {
-    told: BTreeMap<(NodeId, InviteId), InviteAnnouncement>,
-    vouched: Vec<RelayedInvite>,
+    announced: BTreeMap<(NodeId, InviteId), InviteAnnouncement>,
+    relayed: Vec<RelayedInvite>,
     joiners: Vec<PutThrough>,
     second: Option<Instant>,
     in_second: u32,
@@ -88,14 +88,17 @@ pub(super) struct EnrolmentRelay {
 impl EnrolmentRelay {
     /// When to announce an invite again, or to remove expired state.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let told = self.told.values().map(|told| told.until.min(told.at + ENROLMENT_RELAY_INTERVAL));
-        let vouched = self.vouched.iter().map(|vouched| vouched.until);
-        told.chain(vouched).chain(self.joiners.iter().map(|joiner| joiner.since + ENROLMENT_LIFE)).min()
+        let announced = self
+            .announced
+            .values()
+            .map(|announced| announced.until.min(announced.at + ENROLMENT_RELAY_INTERVAL));
+        let relayed = self.relayed.iter().map(|relayed| relayed.until);
+        announced.chain(relayed).chain(self.joiners.iter().map(|joiner| joiner.since + ENROLMENT_LIFE)).min()
     }
 
     /// Whether any member relays for this invite of ours.
-    fn is_told(&self, invite: &InviteId) -> bool {
-        self.told.keys().any(|(_, told)| told == invite)
+    fn is_announced(&self, invite: &InviteId) -> bool {
+        self.announced.keys().any(|(_, announced)| announced == invite)
     }
 }
 
@@ -108,16 +111,16 @@ impl Membership {
 
     fn notify_relaying_members(&mut self, context: &Context<'_>, now: Instant) {
         let open = self.open_invites(context.unix_s);
-        if open.is_empty() && self.relay.told.is_empty() {
+        if open.is_empty() && self.relay.announced.is_empty() {
             return;
         }
         let members = self.relaying_members(context);
         let is_over = |(node, invite): &(NodeId, InviteId)| {
             !members.contains(node) || !open.iter().any(|(id, _)| id == invite)
         };
-        let over: Vec<_> = self.relay.told.keys().filter(|key| is_over(key)).copied().collect();
+        let over: Vec<_> = self.relay.announced.keys().filter(|key| is_over(key)).copied().collect();
         for (node, invite) in over {
-            self.relay.told.remove(&(node, invite));
+            self.relay.announced.remove(&(node, invite));
             self.send(node, Message::RelayEnrolment { invite, mac_key: [0; 32].into(), open_s: 0 });
         }
         for node in members {
@@ -137,18 +140,18 @@ impl Membership {
     ) {
         // After a new handshake, the member may have restarted and forgotten the invite.
         let handshake = context.peers.get(&node).and_then(|peer| peer.last_handshake);
-        let is_due = |told: &InviteAnnouncement| {
-            let is_old = now >= told.until.min(told.at + ENROLMENT_RELAY_INTERVAL);
-            is_old || handshake.is_some_and(|handshake| handshake > told.at)
+        let is_due = |announced: &InviteAnnouncement| {
+            let is_old = now >= announced.until.min(announced.at + ENROLMENT_RELAY_INTERVAL);
+            is_old || handshake.is_some_and(|handshake| handshake > announced.at)
         };
-        if !self.relay.told.get(&(node, invite)).is_none_or(is_due) {
+        if !self.relay.announced.get(&(node, invite)).is_none_or(is_due) {
             return;
         }
         let Some(issued) = self.invites.iter().find(|issued| issued.id == invite) else { return };
         let mac_key = wire::invite::mac_key(&issued.secret).into();
         self.send(node, Message::RelayEnrolment { invite, mac_key, open_s });
         let until = now + Duration::from_secs(open_s);
-        self.relay.told.insert((node, invite), InviteAnnouncement { at: now, until });
+        self.relay.announced.insert((node, invite), InviteAnnouncement { at: now, until });
     }
 
     /// Our open invites with the seconds that they remain open: the latest ones, as many as a member accepts.
@@ -158,7 +161,7 @@ impl Membership {
         }
         let open = self.invites.iter().rev().filter_map(|issued| {
             // A joiner that has just used the invite may have to request its answer again, perhaps through a member.
-            let is_asked = self.relay.is_told(&issued.id)
+            let is_asked = self.relay.is_announced(&issued.id)
                 && self.issuing.lately.iter().any(|enrolment| enrolment.is_of(&issued.id));
             let left_s = if issued.used_by.is_none() { issued.expires_s.saturating_sub(unix_s) } else { 0 };
             let open_s = if is_asked { left_s.max(ENROLMENT_LIFE.as_secs()) } else { left_s };
@@ -175,8 +178,9 @@ impl Membership {
             links.retain(|(node, _)| can_be_dialled(node, context));
         }
         let anchors = context.peers.anchors(context.topology);
-        let is_told = |node: &NodeId| self.relay.told.keys().any(|(told, _)| told == node);
-        links.sort_by_cached_key(|(node, ms)| (!anchors.contains(node), !is_told(node), *ms));
+        let is_announced =
+            |node: &NodeId| self.relay.announced.keys().any(|(announced, _)| announced == node);
+        links.sort_by_cached_key(|(node, ms)| (!anchors.contains(node), !is_announced(node), *ms));
         links.into_iter().map(|(node, _)| node).take(ENROLMENT_RELAYING_MEMBERS_MAX).collect()
     }
 
@@ -230,7 +234,7 @@ impl Membership {
     /// Number of invites that we relay for, and the numbers of their joiners.
     #[cfg(test)]
     pub(in crate::node) fn relays_for(&self) -> (usize, Vec<u64>) {
-        (self.relay.vouched.len(), self.relay.joiners.iter().map(|joiner| joiner.number).collect())
+        (self.relay.relayed.len(), self.relay.joiners.iter().map(|joiner| joiner.number).collect())
     }
 }
 

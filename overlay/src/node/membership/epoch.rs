@@ -36,7 +36,7 @@ pub(super) struct Epochs {
     /// When we create a new secret, if one is needed.
     due: Option<Instant>,
     /// A new secret that is being written to disk.
-    making: Option<PendingEpoch>,
+    pending_epoch: Option<PendingEpoch>,
     /// Since when the current secret is in use.
     begun: Option<Instant>,
     /// The secret that we request from our peers.
@@ -44,7 +44,7 @@ pub(super) struct Epochs {
     /// Since when the latest record counts more revocations than we know.
     overstated: Option<Instant>,
     /// When we last sent the secret to each peer, within [`SECRET_SEND_PAUSE`].
-    told: BTreeMap<NodeId, Instant>,
+    sent_at: BTreeMap<NodeId, Instant>,
 }
 
 /// A new secret that is being written to disk.
@@ -81,8 +81,8 @@ impl Epochs {
 
     /// Notes the ticket of the write that a new secret waits for.
     pub(super) fn handle_ticket(&mut self, ticket: u64) {
-        if let Some(making) = &mut self.making {
-            making.ticket.get_or_insert(ticket);
+        if let Some(pending_epoch) = &mut self.pending_epoch {
+            pending_epoch.ticket.get_or_insert(ticket);
         }
     }
 }
@@ -122,7 +122,7 @@ impl Membership {
         }
         // The old plan did not take the new records into account.
         self.epochs.due = None;
-        self.review_epoch(now);
+        self.refresh_epoch(now);
     }
 
     /// Notes that the next secret must exclude this node, because it was revoked.
@@ -131,12 +131,12 @@ impl Membership {
         while self.epochs.named.len() > EPOCH_NODES_MAX {
             self.epochs.named.pop_last();
         }
-        self.review_epoch(now);
+        self.refresh_epoch(now);
     }
 
     /// Schedules a new secret if one is needed: after revocations that no secret covers yet, or if no peer has the
     /// latest secret.
-    pub(super) fn review_epoch(&mut self, now: Instant) {
+    pub(super) fn refresh_epoch(&mut self, now: Instant) {
         let is_covered = self.members.revocation_count() <= self.epochs.cover();
         if is_covered && self.missing_epoch().is_none() {
             self.epochs.named.clear();
@@ -150,7 +150,7 @@ impl Membership {
             self.epochs.overstated,
         ];
         let lost = since.into_iter().flatten().min().map(|since| since + SECRET_LOST_AFTER);
-        let at = match (self.is_admin() && self.epochs.making.is_none(), is_covered) {
+        let at = match (self.is_admin() && self.epochs.pending_epoch.is_none(), is_covered) {
             (false, _) => None,
             (true, false) => Some(now + EPOCH_PATIENCE),
             (true, true) => lost,
@@ -173,7 +173,7 @@ impl Membership {
     /// Schedules a new secret after we have revoked a node: now, or together with other recent revocations.
     pub(super) fn begin_epoch_soon(&mut self, now: Instant) {
         let at = self.epochs.begun.map_or(now, |begun| begun + EPOCH_PAUSE).max(now);
-        if self.epochs.making.is_none() {
+        if self.epochs.pending_epoch.is_none() {
             self.epochs.due = Some(self.epochs.due.map_or(at, |due| due.min(at)));
         }
     }
@@ -207,7 +207,7 @@ impl Membership {
         let mut network = self.members.network.clone();
         network.secrets.replace(secret.clone(), context.unix_s);
         self.push(MembershipOutput::WriteFirst { file: StateFile::Network, bytes: network.encode() });
-        self.epochs.making = Some(PendingEpoch { ticket: None, secret, epoch });
+        self.epochs.pending_epoch = Some(PendingEpoch { ticket: None, secret, epoch });
     }
 
     /// Whether a node is really revoked. If an admin revokes another admin without the root key, that has no effect.
@@ -224,15 +224,17 @@ impl Membership {
         context: &Context<'_>,
         now: Instant,
     ) {
-        let Some(making) = self.epochs.making.take_if(|making| making.ticket == Some(ticket)) else {
+        let Some(pending_epoch) =
+            self.epochs.pending_epoch.take_if(|pending_epoch| pending_epoch.ticket == Some(ticket))
+        else {
             return;
         };
-        let PendingEpoch { secret, epoch, .. } = making;
+        let PendingEpoch { secret, epoch, .. } = pending_epoch;
         let is_latest = self.epochs.latest.as_ref().is_none_or(|latest| latest.number < epoch.number);
         if !written || !is_latest || self.is_revoked {
             // Another admin was faster, or the write has failed.
             self.push(MembershipOutput::Write(StateFile::Network));
-            self.review_epoch(now);
+            self.refresh_epoch(now);
             let again = now + PERSIST_RETRY;
             self.epochs.due = self.epochs.due.map(|due| due.max(again));
             return;
@@ -290,12 +292,13 @@ impl Membership {
     }
 
     fn send_secret(&mut self, node: NodeId, context: &Context<'_>, now: Instant) {
-        self.epochs.told.retain(|_, at| now < *at + SECRET_SEND_PAUSE);
+        self.epochs.sent_at.retain(|_, at| now < *at + SECRET_SEND_PAUSE);
         let is_peer = context.peers.contains_key(&node);
-        if !is_peer || self.epochs.told.contains_key(&node) || !self.may_have_secret(&node, context.unix_s) {
+        if !is_peer || self.epochs.sent_at.contains_key(&node) || !self.may_have_secret(&node, context.unix_s)
+        {
             return;
         }
-        self.epochs.told.insert(node, now);
+        self.epochs.sent_at.insert(node, now);
         let current = self.members.network.secrets.current();
         let (epoch, secret) = (current.epoch(), (*current.bytes()).into());
         let message = Message::Epoch(EpochMessage::Secret { epoch, secret });
@@ -340,7 +343,7 @@ impl Membership {
         for node in asked {
             self.send(node, message.clone());
         }
-        self.review_epoch(now);
+        self.refresh_epoch(now);
     }
 
     /// Handles a peer's request for the secret, or its answer to ours.

@@ -100,9 +100,9 @@ impl Membership {
         }
         // An admin may delegate a service name that another node uses, but not the name of a node or guest.
         let is_taken = |name: &&Name| {
-            let holding = context.naming.holding(name, &self.members);
+            let ownership = context.naming.ownership(name, &self.members);
             context.naming.named_node(name, &self.members).is_some()
-                || holding.is_some_and(|holding| holding.is_guest)
+                || ownership.is_some_and(|ownership| ownership.is_guest)
         };
         services.iter().find(is_taken).map_or(Ok(()), |name| Err(CommandError::NameTaken(name.clone())))
     }

@@ -27,7 +27,7 @@ use wire::credential::Claims;
 use wire::datagram::write_enrolment;
 use wire::enrolment::{ANSWER_LENGTH_MAX, Answer, Contact, EnrolmentRefusal, FIRST_LENGTH, Request};
 use wire::invite::InviteRole;
-use wire::{Chain, InviteId, KeyBinding, Name, NodeId, NoisePublicKey, cbor, gate};
+use wire::{Chain, InviteId, KeyBinding, Name, NodeId, NoisePublicKey, cbor, mac};
 use zeroize::Zeroizing;
 
 /// An issuer's state for enrolments.
@@ -171,7 +171,7 @@ impl Membership {
             psk: &psk,
         };
         let (way, conversation) = (way.bytes(), message.conversation.to_le_bytes());
-        let half = |label: &[u8]| gate::mac(seed, &[label, &message.invite.0, &conversation, first, &way]);
+        let half = |label: &[u8]| mac::mac(seed, &[label, &message.invite.0, &conversation, first, &way]);
         let mut ephemeral = [0; 32];
         ephemeral[..16].copy_from_slice(&half(b"1"));
         ephemeral[16..].copy_from_slice(&half(b"2"));

@@ -90,7 +90,7 @@ pub(in crate::node) enum MembershipOutput {
     /// This node has a new credential.
     CredentialChanged,
     /// The regular review of names and credentials has begun.
-    Reviewed {
+    RenewalChecked {
         /// Whether this node is an admin.
         is_admin: bool,
     },

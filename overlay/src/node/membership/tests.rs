@@ -271,13 +271,13 @@ fn a_revoked_node_is_reinstated_when_the_admin_that_revoked_it_is_revoked() {
     let mut founder = Bench::founder();
     let mut member = Bench::member_of(&mut founder, "b");
     let (admin, node) = (founder.identity.node(), member.identity.node());
-    let is_news = |outputs: Vec<MembershipOutput>| {
+    let is_new = |outputs: Vec<MembershipOutput>| {
         matches!(outputs[..], [MembershipOutput::RoutesChanged, MembershipOutput::RevocationChanged])
     };
     member.membership.handle_revocation(node, admin, false);
-    assert!(is_news(member.outputs()) && member.membership.is_revoked());
+    assert!(is_new(member.outputs()) && member.membership.is_revoked());
     let refused = member.input(|membership, context, _| membership.revoke("a", context));
     assert_eq!(refused, Err(CommandError::Revoked));
     member.membership.handle_revocation(admin, NodeId([9; 32]), true);
-    assert!(is_news(member.outputs()) && !member.membership.is_revoked());
+    assert!(is_new(member.outputs()) && !member.membership.is_revoked());
 }

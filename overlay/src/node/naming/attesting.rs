@@ -17,7 +17,7 @@ use crate::limits::{
     ATTESTATION_PATIENCE,
 };
 use registry::claim::OwnershipBasis;
-use registry::limits::ATTESTATIONS_PER_CLAIMANT;
+use registry::limits::ATTESTATIONS_PER_CLAIM;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 use wire::record::{Content, Key, key_of_attestation, key_of_claim, key_of_guest};
@@ -33,7 +33,7 @@ pub(super) struct Attestations {
     /// Our attestations whose claim is gone, and since when.
     lapsed: BTreeMap<Name, Instant>,
     /// Our attestations that peers had to send to us.
-    told: BTreeSet<Name>,
+    notified: BTreeSet<Name>,
     next: Option<Instant>,
 }
 
@@ -71,13 +71,13 @@ impl Naming {
     /// ago.
     pub(super) fn handle_own_attestation(&mut self, key: &Key, around: NamingContext<'_>, now: Instant) {
         if let (true, Ok(name)) = (around.is_admin(), key.name.parse()) {
-            self.attestations.told.insert(name);
+            self.attestations.notified.insert(name);
             self.attestations.refresh_attestation(now);
         }
     }
 
     /// If a review is due, withdraws the attestations that no longer apply. New ones follow in the next step.
-    pub(super) fn review_attestations(&mut self, around: NamingContext<'_>, facts: Facts<'_>, now: Instant) {
+    pub(super) fn refresh_attestations(&mut self, around: NamingContext<'_>, facts: Facts<'_>, now: Instant) {
         if self.attestations.next.is_none_or(|at| now < at) {
             return;
         }
@@ -100,14 +100,14 @@ impl Naming {
     fn withdraw_attestations(&mut self, around: NamingContext<'_>, facts: Facts<'_>, now: Instant) {
         let own = around.own().node;
         let mut lapsed = std::mem::take(&mut self.attestations.lapsed);
-        let told = std::mem::take(&mut self.attestations.told);
+        let notified = std::mem::take(&mut self.attestations.notified);
         // Skip names whose records other nodes hold: we cannot tell whether those claims still exist.
         for (name, node) in attestations(around).into_iter().filter(|(name, _)| facts.knows(name)) {
             let is_claimed =
                 self.services.is_claimed_by(&name, &node) || self.services.has_guest(&name, &node);
             let is_living = is_claimed && around.credentials(&node).is_some();
             let is_over = if is_living {
-                told.contains(&name) && self.others_attest(&name, node, around)
+                notified.contains(&name) && self.others_attest(&name, node, around)
             } else if is_given_up(&name, node, around) {
                 true
             } else {
@@ -129,7 +129,7 @@ impl Naming {
     fn others_attest(&self, name: &Name, node: NodeId, around: NamingContext<'_>) -> bool {
         let own = around.own().node;
         let others = |of: &NodeId| around.credentials(of).filter(|claims| claims.node != own);
-        let holder = self.services.holding(name, others).map(|holding| holding.holder);
+        let holder = self.services.ownership(name, others).map(|ownership| ownership.holder);
         holder.is_some_and(|holder| holder.node != node && holder.title() == OwnershipBasis::Attested)
     }
 
@@ -159,29 +159,31 @@ impl Naming {
     /// Claims that hold their name, lack an attestation and may get ours, as many as there is room for.
     fn unattested(&self, around: NamingContext<'_>, facts: Facts<'_>, now: Instant) -> Vec<(Name, NodeId)> {
         let own = around.own().node;
-        let said: BTreeMap<Name, NodeId> = attestations(around).into_iter().collect();
+        let attested: BTreeMap<Name, NodeId> = attestations(around).into_iter().collect();
         let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
-        said.values().for_each(|node| *counts.entry(*node).or_default() += 1);
+        attested.values().for_each(|node| *counts.entry(*node).or_default() += 1);
         let members = || around.members.iter();
         let reserved: BTreeSet<&Name> = members().flat_map(|c| c.services.iter().chain([&c.name])).collect();
         let mut unattested = vec![];
         for name in self.services.claimed_names().filter(|name| !reserved.contains(name) && facts.knows(name))
         {
-            let Some(holding) = self.holding(name, around.members) else { continue };
-            let node = holding.holder.node;
+            let Some(ownership) = self.ownership(name, around.members) else { continue };
+            let node = ownership.holder.node;
             // After a restart, the node that we attested may still have a claim that we have not received yet.
             let may_return = |before: &NodeId| {
                 now < self.started + ATTESTATION_PATIENCE
                     && *before != node
                     && !is_given_up(name, *before, around)
             };
-            if holding.holder.title() != OwnershipBasis::Claimed || said.get(name).is_some_and(may_return) {
+            if ownership.holder.title() != OwnershipBasis::Claimed
+                || attested.get(name).is_some_and(may_return)
+            {
                 continue;
             }
             let key = key_of_attestation(own, name);
             let has_room = around.registry.next_sequence(&key) > 1 || around.registry.has_room(key.kind, own);
             let count = counts.entry(node).or_default();
-            if has_room && *count < ATTESTATIONS_PER_CLAIMANT {
+            if has_room && *count < ATTESTATIONS_PER_CLAIM {
                 *count += 1;
                 unattested.push((name.clone(), node));
             }
@@ -193,11 +195,11 @@ impl Naming {
 /// The names that we have attested, each with the node whose claim it is.
 fn attestations(around: NamingContext<'_>) -> Vec<(Name, NodeId)> {
     let own = around.registry.of_owner(Kind::Attestation, around.own().node);
-    let said = |record: &Record| match record.content(&around.members.id()) {
+    let attested = |record: &Record| match record.content(&around.members.id()) {
         Ok(Content::Attestation { node, name, .. }) => Some((name, node)),
         _ => None,
     };
-    own.filter_map(said).collect()
+    own.filter_map(attested).collect()
 }
 
 /// Whether a node has withdrawn its claim to a name, or is no longer a member.

@@ -57,7 +57,7 @@ impl Naming {
         if let Some(guest) = self.hosting.own.values().find(|guest| guest.key == key) {
             return Err(CommandError::GuestKeyTaken(guest.name.clone()));
         }
-        let requested = address.map(|address| self.guest_wish(address, around)).transpose()?;
+        let requested = address.map(|address| self.requested_guest_address(address, around)).transpose()?;
         self.hosting.own.insert(position, Guest { name, key, ipv4: requested.map(u32::from) });
         self.guests_changed(around);
         Ok(())
@@ -135,8 +135,11 @@ impl Naming {
         for Guest { name, key, ipv4 } in own {
             let record = key_of_guest(host, &name);
             let content = Content::Guest { host, name, key, ipv4: ipv4.map(Ipv4Addr::from) };
-            let said = around.registry.get(&record).and_then(|said| said.content(&around.members.id()).ok());
-            if said.as_ref() != Some(&content) {
+            let published = around
+                .registry
+                .get(&record)
+                .and_then(|published| published.content(&around.members.id()).ok());
+            if published.as_ref() != Some(&content) {
                 self.publish_record(content, record, 0);
             }
         }
@@ -157,7 +160,11 @@ impl Naming {
     }
 
     /// Checks the address that is requested for a guest. An admin may still have to grant it.
-    fn guest_wish(&self, address: IpAddr, around: NamingContext<'_>) -> Result<Ipv4Addr, CommandError> {
+    fn requested_guest_address(
+        &self,
+        address: IpAddr,
+        around: NamingContext<'_>,
+    ) -> Result<Ipv4Addr, CommandError> {
         let IpAddr::V4(requested) = address else {
             return Err(CommandError::Ipv6(address, around.members.range()));
         };
@@ -198,9 +205,9 @@ impl Naming {
         self.hosting.looks.insert(host, now + GRANT_PAUSE);
         let Some(mut claims) = around.credentials(&host).cloned() else { return };
         let mut taken = around.taken();
-        let wishes: Vec<Ipv4Addr> = self.wishes(&claims).collect();
+        let requested_addresses: Vec<Ipv4Addr> = self.requested_addresses(&claims).collect();
         let mut given: Vec<Ipv4Net> = vec![];
-        for requested in wishes {
+        for requested in requested_addresses {
             if !taken.holds(&requested) && routing::range::is_host(claims.ipv4, requested) {
                 given.push(requested.into());
                 taken.blocks.push(requested.into());
@@ -220,13 +227,15 @@ impl Naming {
     fn wants_block(&self, host: &NodeId, around: NamingContext<'_>) -> bool {
         let Some(claims) = around.credentials(host) else { return false };
         let taken = around.taken();
-        self.lacks_addresses(claims) || self.wishes(claims).any(|requested| !taken.holds(&requested))
+        self.lacks_addresses(claims)
+            || self.requested_addresses(claims).any(|requested| !taken.holds(&requested))
     }
 
     /// Addresses that a host's guests request, but that the host may not give yet.
-    fn wishes<'a>(&'a self, claims: &'a Claims) -> impl Iterator<Item = Ipv4Addr> + 'a {
-        let wishes = self.guests.of_host(&claims.node).filter_map(|(_, guest)| guest.ipv4);
-        wishes.filter(|requested| claims.ipv4.contains(requested) && !is_given(claims, requested))
+    fn requested_addresses<'a>(&'a self, claims: &'a Claims) -> impl Iterator<Item = Ipv4Addr> + 'a {
+        let requested_addresses = self.guests.of_host(&claims.node).filter_map(|(_, guest)| guest.ipv4);
+        requested_addresses
+            .filter(|requested| claims.ipv4.contains(requested) && !is_given(claims, requested))
     }
 
     /// Whether a host has more guests without an address than free addresses.

@@ -1,7 +1,7 @@
 //! Ownership of names, whether of nodes, services or guests. A name in use never changes hands.
 //!
 //! Commands and enrolments refuse a name that is in use. If two nodes take the same name while they are disconnected
-//! from each other, all nodes resolve the conflict in the same way, through [`registry::Services::holding`] and
+//! from each other, all nodes resolve the conflict in the same way, through [`registry::Services::ownership`] and
 //! [`registry::Services::outranks_node`]. An admin then renames a node that has lost its name.
 
 use super::Naming;
@@ -21,8 +21,8 @@ impl Naming {
     }
 
     /// The owner of a name among services and guests.
-    pub(in crate::node) fn holding<'a>(&'a self, name: &Name, members: &Members) -> Option<Ownership<'a>> {
-        self.services.holding(name, |node| members.credentials(node))
+    pub(in crate::node) fn ownership<'a>(&'a self, name: &Name, members: &Members) -> Option<Ownership<'a>> {
+        self.services.ownership(name, |node| members.credentials(node))
     }
 
     /// The node that uses a name: as its own name or its former name, for a service or a guest, or because the name is
@@ -35,7 +35,7 @@ impl Naming {
         };
         self.named_node(name, members)
             .or_else(former)
-            .or_else(|| self.holding(name, members).map(|holding| holding.holder.node))
+            .or_else(|| self.ownership(name, members).map(|ownership| ownership.holder.node))
             .or_else(|| delegated().map(|claims| claims.node))
     }
 

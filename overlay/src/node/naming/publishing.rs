@@ -18,7 +18,7 @@ use super::{Facts, Naming, NamingContext, NamingOutput, Step};
 use crate::limits::{CLAIM_LOOK, CLAIM_PATIENCE};
 use crate::node::Event;
 use crate::random::Random;
-use crate::service::Publication;
+use crate::service::PublishedService;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use wire::record::{Content, TTL_S_MAX, key_of_claim, key_of_service};
@@ -27,7 +27,7 @@ use wire::{Kind, Name, NodeId, Record};
 
 /// The services that this node publishes.
 pub(super) struct PublishedServices {
-    pub(super) offered: BTreeMap<(Name, Option<Version>), PublishedService>,
+    pub(super) offered: BTreeMap<(Name, Option<Version>), LocalInstance>,
     /// Names that we claim, with the claim's content and renewal time.
     claimed: BTreeMap<Name, Claimed>,
     name_statuses: BTreeMap<Name, NameStatus>,
@@ -37,8 +37,8 @@ pub(super) struct PublishedServices {
 }
 
 /// A service that this node publishes.
-pub(super) struct PublishedService {
-    pub(super) publication: Publication,
+pub(super) struct LocalInstance {
+    pub(super) published: PublishedService,
     pub(super) is_healthy: bool,
     /// Whether it was published at run time, and is therefore written and restored after a restart.
     pub(super) is_written: bool,
@@ -52,14 +52,14 @@ struct Claimed {
 }
 
 impl PublishedServices {
-    pub(super) fn new(publications: Vec<Publication>, now: Instant) -> Self {
-        let offered = |publication: Publication| {
-            let key = (publication.name.clone(), publication.version.clone());
-            (key, PublishedService { publication, is_healthy: true, is_written: true, renewal: None })
+    pub(super) fn new(published_services: Vec<PublishedService>, now: Instant) -> Self {
+        let offered = |published: PublishedService| {
+            let key = (published.name.clone(), published.version.clone());
+            (key, LocalInstance { published, is_healthy: true, is_written: true, renewal: None })
         };
         Self {
-            next: (!publications.is_empty()).then_some(now),
-            offered: publications.into_iter().map(offered).collect(),
+            next: (!published_services.is_empty()).then_some(now),
+            offered: published_services.into_iter().map(offered).collect(),
             claimed: BTreeMap::new(),
             name_statuses: BTreeMap::new(),
             has_looked_around: false,
@@ -95,10 +95,7 @@ impl PublishedServices {
     }
 
     /// Our instances under a name, by version.
-    fn instances_of(
-        &mut self,
-        name: &Name,
-    ) -> impl Iterator<Item = (Option<&Version>, &mut PublishedService)> {
+    fn instances_of(&mut self, name: &Name) -> impl Iterator<Item = (Option<&Version>, &mut LocalInstance)> {
         let of_name = self.offered.iter_mut().filter(move |((offered, _), _)| offered == name);
         of_name.map(|((_, version), offered)| (version.as_ref(), offered))
     }
@@ -111,13 +108,13 @@ impl PublishedServices {
 
 impl Naming {
     /// Status of a service name that we publish under.
-    pub(in crate::node) fn standing(&self, name: &Name) -> NameStatus {
+    pub(in crate::node) fn name_status(&self, name: &Name) -> NameStatus {
         self.publishing.name_statuses.get(name).copied().unwrap_or(NameStatus::Waiting)
     }
 
     /// Status of all service names that we publish under.
     pub(in crate::node) fn name_statuses(&self) -> impl Iterator<Item = (&Name, NameStatus)> {
-        self.publishing.name_statuses.iter().map(|(name, standing)| (name, *standing))
+        self.publishing.name_statuses.iter().map(|(name, name_status)| (name, *name_status))
     }
 
     /// Schedules reviews and a new zone, because claims, instances or members have changed, ours or others'.
@@ -130,7 +127,7 @@ impl Naming {
     }
 
     /// Begins a review of all names that we publish under or claim, if it is due.
-    pub(super) fn review_services(&mut self, around: NamingContext<'_>, facts: Facts<'_>, now: Instant) {
+    pub(super) fn refresh_services(&mut self, around: NamingContext<'_>, facts: Facts<'_>, now: Instant) {
         if self.publishing.next.is_none_or(|at| now < at) {
             return;
         }
@@ -146,7 +143,7 @@ impl Naming {
         let names = self.publishing.names().into_iter();
         let mut steps: Vec<Step> =
             names.flat_map(|name| [Step::LookUp(name.clone()), Step::Claim(name)]).collect();
-        steps.extend([Step::WithdrawUnwanted, Step::PlanReview]);
+        steps.extend([Step::WithdrawUnwanted, Step::ScheduleRefresh]);
         self.do_next(steps);
     }
 
@@ -160,16 +157,16 @@ impl Naming {
             return NameStatus::NodeName(node);
         }
         let own = around.own();
-        let Some(holding) = self.holding(name, around.members) else { return NameStatus::Waiting };
-        let holder = holding.holder.node;
-        if holding.is_guest {
+        let Some(ownership) = self.ownership(name, around.members) else { return NameStatus::Waiting };
+        let holder = ownership.holder.node;
+        if ownership.is_guest {
             NameStatus::Taken(holder)
         } else if holder == own.node {
             NameStatus::Held
-        } else if own.services.contains(name) && !holding.holder.is_delegated {
+        } else if own.services.contains(name) && !ownership.holder.is_delegated {
             // The name is delegated to us, so we claim it.
             NameStatus::Waiting
-        } else if holding.admits(own, name) {
+        } else if ownership.admits(own, name) {
             NameStatus::Shared(holder)
         } else {
             NameStatus::Taken(holder)
@@ -205,8 +202,8 @@ impl Naming {
     }
 
     fn others_publish_under(&self, name: &Name, around: NamingContext<'_>) -> bool {
-        let others = |holding| self.services.others_under(name, holding, |node| around.credentials(node));
-        self.holding(name, around.members).is_some_and(others)
+        let others = |ownership| self.services.others_under(name, ownership, |node| around.credentials(node));
+        self.ownership(name, around.members).is_some_and(others)
     }
 
     /// Publishes our instances under a name if they count, and notes the status of the name. `status` is `None` if we
@@ -223,8 +220,8 @@ impl Naming {
             self.publishing.name_statuses.remove(name);
             return;
         }
-        let standing = status.unwrap_or_else(|| self.name_status_of(name, around));
-        self.note_name_status(name, standing, around);
+        let name_status = status.unwrap_or_else(|| self.name_status_of(name, around));
+        self.note_name_status(name, name_status, around);
         if status.is_none_or(|status| matches!(status, NameStatus::Shared(_))) {
             self.renew_instances(name, around, random, now);
         } else {
@@ -232,9 +229,9 @@ impl Naming {
         }
     }
 
-    fn note_name_status(&mut self, name: &Name, standing: NameStatus, around: NamingContext<'_>) {
-        let before = self.publishing.name_statuses.insert(name.clone(), standing);
-        match (before, standing) {
+    fn note_name_status(&mut self, name: &Name, name_status: NameStatus, around: NamingContext<'_>) {
+        let before = self.publishing.name_statuses.insert(name.clone(), name_status);
+        match (before, name_status) {
             (before, now) if before == Some(now) => {}
             (Some(NameStatus::Taken(_) | NameStatus::NodeName(_)), NameStatus::Held) => {
                 self.outputs.push_back(NamingOutput::Event(Event::NameWon(name.clone())));
@@ -250,11 +247,11 @@ impl Naming {
     /// Signs our claim to a name if there is none, its content has changed, or its renewal is due.
     fn renew_claim(&mut self, name: &Name, around: NamingContext<'_>, random: &mut Random, now: Instant) {
         let node = around.own().node;
-        let offered = self.publishing.offered.values().find(|o| o.publication.name == *name);
+        let offered = self.publishing.offered.values().find(|o| o.published.name == *name);
         let sharing = match (offered, self.publishing.claimed.get(name)) {
-            (Some(offered), _) => offered.publication.sharing.clone(),
+            (Some(offered), _) => offered.published.sharing.clone(),
             (None, Some(claimed)) => claimed.sharing.clone(),
-            // A claim from before a restart. Its publication is gone, and with it the sharing rules.
+            // A claim from before a restart. Its service is gone, and with it the sharing rules.
             (None, None) => return,
         };
         let is_held = self.services.is_claimed_by(name, &node);
@@ -272,19 +269,19 @@ impl Naming {
     fn renew_instances(&mut self, name: &Name, around: NamingContext<'_>, random: &mut Random, now: Instant) {
         let node = around.own().node;
         for (version, offered) in self.publishing.instances_of(name) {
-            let (publication, ttl_s) = (&offered.publication, offered.publication.ttl_s);
+            let (published, ttl_s) = (&offered.published, offered.published.ttl_s);
             let key = key_of_service(node, name, version);
-            let content = content_of(node, publication, offered.is_healthy);
+            let content = content_of(node, published, offered.is_healthy);
             let says_it = |record: &Record| {
                 let body = record.body();
                 record.content(&around.members.id()).as_ref() == Ok(&content)
-                    && (body.ttl_s, &body.labels) == (ttl_s, &publication.labels)
+                    && (body.ttl_s, &body.labels) == (ttl_s, &published.labels)
             };
             let is_current = offered.renewal.is_some_and(|at| now < at);
             if is_current && around.registry.get(&key).is_some_and(says_it) {
                 continue;
             }
-            let labels = publication.labels.clone();
+            let labels = published.labels.clone();
             offered.renewal = Some(now + renewal_pause(ttl_s, random));
             let publish = NamingOutput::Publish { content: Box::new(content), key, ttl_s, labels };
             self.outputs.push_back(publish);
@@ -308,7 +305,7 @@ impl Naming {
     }
 
     /// Decides when to review all names again.
-    pub(super) fn plan_review(&mut self, facts: Facts<'_>, now: Instant) {
+    pub(super) fn schedule_refresh(&mut self, facts: Facts<'_>, now: Instant) {
         let PublishedServices { offered, claimed, has_looked_around, .. } = &self.publishing;
         let renewals = offered.values().filter_map(|offered| offered.renewal);
         let renewals = renewals.chain(claimed.values().map(|claimed| claimed.renewal));
@@ -325,7 +322,7 @@ impl Naming {
     }
 
     /// Cancels the next review, which would publish the instances again.
-    pub(in crate::node) fn cancel_review(&mut self) {
+    pub(in crate::node) fn cancel_refresh(&mut self) {
         self.publishing.next = None;
     }
 }
@@ -336,8 +333,8 @@ fn renewal_pause(ttl_s: u32, random: &mut Random) -> Duration {
 }
 
 /// The content of an instance's record.
-pub(super) fn content_of(node: NodeId, publication: &Publication, is_healthy: bool) -> Content {
-    let Publication { name, version, protocol, port, .. } = publication;
+pub(super) fn content_of(node: NodeId, published: &PublishedService, is_healthy: bool) -> Content {
+    let PublishedService { name, version, protocol, port, .. } = published;
     Content::Service {
         node,
         name: name.clone(),

@@ -76,7 +76,7 @@ pub(super) struct Subnets {
     accept: Vec<IpNet>,
     /// The state of all approved prefixes.
     judged: BTreeMap<IpNet, RouteState>,
-    told: HostRoutes,
+    emitted: HostRoutes,
     /// Whether any prefix has several routers.
     has_choice: bool,
     next_look: Instant,
@@ -101,7 +101,7 @@ impl Subnets {
             attached: vec![],
             accept: everything.to_vec(),
             judged: BTreeMap::new(),
-            told: HostRoutes::default(),
+            emitted: HostRoutes::default(),
             has_choice: false,
             next_look: now,
         }
@@ -177,8 +177,8 @@ impl Naming {
         let key = Key { kind: Kind::Routes, owner: node, name: String::new() };
         let content = Content::Routes { node, offers: self.subnets.own.clone() };
         let is_equivalent = |record: &Record| record.content(&around.members.id()).as_ref() == Ok(&content);
-        let is_said = around.registry.get(&key).map_or(self.subnets.own.is_empty(), is_equivalent);
-        if !is_said && !around.is_revoked {
+        let is_published = around.registry.get(&key).map_or(self.subnets.own.is_empty(), is_equivalent);
+        if !is_published && !around.is_revoked {
             self.publish_record(content, key, 0);
         }
     }
@@ -214,7 +214,7 @@ impl Naming {
     }
 
     /// Checks which router is nearest, for prefixes with several.
-    pub(super) fn review_routers(&mut self, around: NamingContext<'_>, now: Instant) {
+    pub(super) fn refresh_routers(&mut self, around: NamingContext<'_>, now: Instant) {
         if self.subnets.deadline().is_some_and(|at| now >= at) {
             self.subnets.next_look = now + ROUND_TRIP_INTERVAL;
             let choice = |(prefix, state): (&IpNet, &RouteState)| match state {
@@ -227,7 +227,7 @@ impl Naming {
 
     /// Sends all routes to the host again, whatever it has received before.
     pub(in crate::node) fn resend_routes(&mut self) {
-        self.subnets.told = HostRoutes::default();
+        self.subnets.emitted = HostRoutes::default();
         self.outdate_routes();
     }
 
@@ -240,8 +240,8 @@ impl Naming {
         self.routes_are_old = false;
         let mut changes = RouteChanges { events: self.judge_routes(around), host: None };
         let host = self.host_routes(around);
-        if host != self.subnets.told {
-            self.subnets.told = host.clone();
+        if host != self.subnets.emitted {
+            self.subnets.emitted = host.clone();
             changes.host = Some(host);
         }
         if !around.is_revoked {
@@ -304,7 +304,7 @@ impl Naming {
     fn add_subnets(&self, routes: &mut Routes, around: NamingContext<'_>) {
         let position = |node: &NodeId| around.peers.get(node).map(|peer| peer.position);
         let routers = around.members.routers();
-        let served = self.subnets.told.served.iter();
+        let served = self.subnets.emitted.served.iter();
         routes.served = served.filter(|offer| !offer.is_exit()).map(|offer| offer.prefix).collect();
         self.add_exits(routes, around);
         for (prefix, state) in &self.subnets.judged {

@@ -1,8 +1,8 @@
 //! Services: the commands that publish and withdraw them on this node.
 
-use super::publishing::{PublishedService, content_of};
+use super::publishing::{LocalInstance, content_of};
 use super::{Naming, NamingContext, NamingOutput};
-use crate::service::Publication;
+use crate::service::PublishedService;
 use crate::state::{StateFile, encode_services};
 use ed25519_dalek::SigningKey;
 use std::time::Instant;
@@ -80,12 +80,12 @@ impl Naming {
     /// Publishes an instance of a service, or changes it.
     pub(in crate::node) fn publish(
         &mut self,
-        publication: Publication,
+        published: PublishedService,
         around: NamingContext<'_>,
         now: Instant,
     ) -> Result<(), PublishError> {
-        self.check_publication(&publication, around)?;
-        self.offer(publication, true, now);
+        self.check_service(&published, around)?;
+        self.offer(published, true, now);
         self.outputs.push_back(NamingOutput::Write(StateFile::Services));
         Ok(())
     }
@@ -94,16 +94,16 @@ impl Naming {
     /// their names.
     pub(in crate::node) fn publish_configured(
         &mut self,
-        publication: Publication,
+        published: PublishedService,
         around: NamingContext<'_>,
         now: Instant,
     ) -> Result<(), PublishError> {
-        match self.check_publication(&publication, around) {
+        match self.check_service(&published, around) {
             Ok(())
             | Err(PublishError::Taken { .. } | PublishError::NodeName(_) | PublishError::GuestName(_)) => {}
             Err(error) => return Err(error),
         }
-        self.offer(publication, false, now);
+        self.offer(published, false, now);
         Ok(())
     }
 
@@ -140,35 +140,35 @@ impl Naming {
     }
 
     /// The services that this node publishes.
-    pub(in crate::node) fn publications(&self) -> impl Iterator<Item = &Publication> {
-        self.publishing.offered.values().map(|offered| &offered.publication)
+    pub(in crate::node) fn published_services(&self) -> impl Iterator<Item = &PublishedService> {
+        self.publishing.offered.values().map(|offered| &offered.published)
     }
 
     /// The content of [`StateFile::Services`].
     pub(in crate::node) fn encode_services(&self) -> Zeroizing<Vec<u8>> {
         let written = self.publishing.offered.values().filter(|offered| offered.is_written);
-        encode_services(&written.map(|offered| offered.publication.clone()).collect())
+        encode_services(&written.map(|offered| offered.published.clone()).collect())
     }
 
-    fn offer(&mut self, publication: Publication, is_written: bool, now: Instant) {
+    fn offer(&mut self, published: PublishedService, is_written: bool, now: Instant) {
         for other in self.publishing.offered.values_mut() {
-            if other.publication.name == publication.name {
-                other.publication.sharing.clone_from(&publication.sharing);
+            if other.published.name == published.name {
+                other.published.sharing.clone_from(&published.sharing);
             }
         }
-        let key = (publication.name.clone(), publication.version.clone());
+        let key = (published.name.clone(), published.version.clone());
         let is_healthy = self.publishing.offered.get(&key).is_none_or(|offered| offered.is_healthy);
-        let offered = PublishedService { publication, is_healthy, is_written, renewal: None };
+        let offered = LocalInstance { published, is_healthy, is_written, renewal: None };
         self.publishing.offered.insert(key, offered);
         self.publishing.handle_change(now);
     }
 
-    fn check_publication(
+    fn check_service(
         &self,
-        publication: &Publication,
+        published: &PublishedService,
         around: NamingContext<'_>,
     ) -> Result<(), PublishError> {
-        let Publication { name, version, port, labels, ttl_s, sharing, .. } = publication;
+        let PublishedService { name, version, port, labels, ttl_s, sharing, .. } = published;
         let own = around.own().node;
         if around.is_revoked {
             return Err(PublishError::Revoked);
@@ -186,11 +186,11 @@ impl Naming {
         // Any key will do, because all signatures have the same length.
         let key = SigningKey::from_bytes(&[1; 32]);
         let lease = Lease { sequence: 0, not_before_s: 0, ttl_s: *ttl_s, labels: labels.clone() };
-        if content_of(own, publication, true).sign_lease(lease, &key).is_err() {
+        if content_of(own, published, true).sign_lease(lease, &key).is_err() {
             return Err(PublishError::TooLong);
         }
         self.check_room(name, version.as_ref(), around)?;
-        if self.holding(name, around.members).is_some_and(|holding| holding.is_guest) {
+        if self.ownership(name, around.members).is_some_and(|ownership| ownership.is_guest) {
             return Err(PublishError::GuestName(name.clone()));
         }
         match self.name_status_of(name, around) {

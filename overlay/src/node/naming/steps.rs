@@ -23,7 +23,7 @@ pub(super) enum Step {
     /// Withdraw services and claims that no longer apply.
     WithdrawUnwanted,
     /// Decide when to review the names again.
-    PlanReview,
+    ScheduleRefresh,
     /// Withdraw attestations that no longer apply.
     Attestations,
     /// Attest the claims of other nodes.
@@ -46,7 +46,7 @@ impl Naming {
     /// The next deadline and its reason.
     pub(in crate::node) fn deadline(&self) -> Option<(Instant, WaitReason)> {
         let deadlines = [
-            (self.publishing.deadline(), WaitReason::Publication),
+            (self.publishing.deadline(), WaitReason::PublishedService),
             (self.attestations.deadline(), WaitReason::Attestation),
             (self.zone_deadline(), WaitReason::Zone),
             (self.subnets.deadline(), WaitReason::Routers),
@@ -76,16 +76,16 @@ impl Naming {
             ]);
         }
         match self.steps.pop_front() {
-            Some(Step::Services) => self.review_services(around, facts, now),
+            Some(Step::Services) => self.refresh_services(around, facts, now),
             Some(Step::LookUp(name)) => self.look_up(name),
             Some(Step::Claim(name)) => self.claim(name, around, facts, random, now),
             Some(Step::Offer(name, status)) => self.offer_instances(&name, status, around, random, now),
             Some(Step::WithdrawUnwanted) => self.withdraw_unwanted(around),
-            Some(Step::PlanReview) => self.plan_review(facts, now),
-            Some(Step::Attestations) => self.review_attestations(around, facts, now),
+            Some(Step::ScheduleRefresh) => self.schedule_refresh(facts, now),
+            Some(Step::Attestations) => self.refresh_attestations(around, facts, now),
             Some(Step::Attest) => self.attest_claims(around, facts, now),
-            Some(Step::Zone) => self.review_zone(around, facts, now),
-            Some(Step::Routers) => self.review_routers(around, now),
+            Some(Step::Zone) => self.refresh_zone(around, facts, now),
+            Some(Step::Routers) => self.refresh_routers(around, now),
             Some(Step::ExitBudgets) => self.exit_budgets.handle_timeout(now),
             Some(Step::Grants) => self.begin_grants(now),
             Some(Step::Grant(host)) => self.grant(host, around, now),

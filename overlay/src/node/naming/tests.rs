@@ -30,8 +30,8 @@ fn net(text: &str) -> IpNet {
     text.parse().unwrap()
 }
 
-fn service(text: &str) -> Publication {
-    Publication {
+fn service(text: &str) -> PublishedService {
+    PublishedService {
         name: name(text),
         version: None,
         protocol: Protocol::Tcp,
@@ -170,7 +170,7 @@ impl World {
         let sequence = self.others.registry.next_sequence(key);
         let lease = Lease { sequence, not_before_s: UNIX_S, ttl_s, labels };
         let record = content.sign_lease(lease, &owner.signing).unwrap();
-        assert!(self.others.registry.insert(record.clone(), Duration::ZERO, self.now).is_news());
+        assert!(self.others.registry.insert(record.clone(), Duration::ZERO, self.now).is_new());
         self.enter(|naming, around, now| naming.handle_record(&record, content, around, now));
     }
 
@@ -233,7 +233,7 @@ fn a_node_claims_a_name_and_then_publishes_its_instance() {
     world.run(SECOND);
     assert!(matches!(&world.outputs[1], NamingOutput::LookUp(web) if *web == name("web")));
     assert_eq!(world.published(), [Kind::Claim, Kind::Service]);
-    assert_eq!(world.naming.standing(&name("web")), NameStatus::Held);
+    assert_eq!(world.naming.name_status(&name("web")), NameStatus::Held);
     let web = &world.naming.zone().services[&name("web")];
     assert_eq!((web.owner, web.instances.len()), (world.own.node(), 1));
     world.enter(|naming, around, now| naming.unpublish(&name("web"), None, around, now)).unwrap();
@@ -267,7 +267,7 @@ fn a_name_is_lost_to_the_node_that_it_is_delegated_to_and_comes_back() {
     let b = world.add_member(2, "b", |claims| claims.services = vec![name("web")]);
     world.claim(&b, "web");
     world.run(SECOND);
-    assert_eq!(world.naming.standing(&name("web")), NameStatus::Taken(b.node()));
+    assert_eq!(world.naming.name_status(&name("web")), NameStatus::Taken(b.node()));
     assert!(world.has_reported(&Event::NameLost(name("web"), b.node(), name("b"))));
     let ended = [key_of_claim(b.node(), &name("web"))];
     world.enter(|naming, around, now| naming.handle_ends(&ended, around, now));
@@ -285,9 +285,9 @@ fn an_admin_attests_a_claim_after_a_peer_has_had_the_same_records() {
     world.enter(|naming, around, now| naming.handle_agreement(around, now));
     world.run(10 * SECOND);
     assert_eq!(world.published(), [Kind::Attestation]);
-    let holding = world.naming.holding(&name("web"), &world.others.members).unwrap();
+    let ownership = world.naming.ownership(&name("web"), &world.others.members).unwrap();
     let basis = registry::claim::OwnershipBasis::Attested;
-    assert_eq!((holding.holder.node, holding.holder.title()), (b.node(), basis));
+    assert_eq!((ownership.holder.node, ownership.holder.title()), (b.node(), basis));
 }
 
 #[test]

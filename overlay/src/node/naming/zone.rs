@@ -54,7 +54,7 @@ impl ZoneState {
 
 impl Naming {
     /// Measures round trips and rebuilds the zone, if either is due.
-    pub(super) fn review_zone(&mut self, around: NamingContext<'_>, facts: Facts<'_>, now: Instant) {
+    pub(super) fn refresh_zone(&mut self, around: NamingContext<'_>, facts: Facts<'_>, now: Instant) {
         if self.zone_deadline().is_none_or(|at| now < at) {
             return;
         }

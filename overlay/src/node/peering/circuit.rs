@@ -178,12 +178,12 @@ impl Peering {
     }
 
     /// When to open a circuit to a peer, or to give one up.
-    pub(super) fn seek_deadline(&self, peer: &Peer) -> Option<Instant> {
+    pub(super) fn circuit_setup_deadline(&self, peer: &Peer) -> Option<Instant> {
         let is_needed = peer.is_missing() || peer.paths.is_overdue();
         let is_possible =
             is_needed && !self.has_other_way(peer) && !self.is_opening(peer) && !self.peers.is_alone();
-        let seek = is_possible.then(|| self.circuit_at(peer));
-        seek.into_iter().chain(self.vain_circuit(peer).map(|(_, at)| at)).min()
+        let setup_at = is_possible.then(|| self.circuit_at(peer));
+        setup_at.into_iter().chain(self.vain_circuit(peer).map(|(_, at)| at)).min()
     }
 
     fn is_opening(&self, peer: &Peer) -> bool {
@@ -297,7 +297,7 @@ impl Peering {
                 self.push(PeeringOutput::TablesChanged);
                 self.circuit_opened(peer, label, now);
             }
-            Some(Circuit::Relayed(transit)) if transit.from == from => {
+            Some(Circuit::Relayed(relayed)) if relayed.from == from => {
                 self.relayed_circuit_opened(label, forward, context, now)
             }
             Some(_) => self.count_drop(DropReason::Control),
@@ -338,7 +338,7 @@ impl Peering {
     ) {
         let is_its_own = match self.circuits.table.get(label) {
             Some(Circuit::End(end)) => end.hop == from,
-            Some(Circuit::Relayed(transit)) => transit.from == from,
+            Some(Circuit::Relayed(relayed)) => relayed.from == from,
             None => return,
         };
         if !is_its_own {
@@ -349,7 +349,7 @@ impl Peering {
                 self.note_circuit_failure(&end, reason, now);
                 self.end_is_gone(end.peer, label, now);
             }
-            Some(Circuit::Relayed(transit)) => self.relayed_circuit_is_gone(&transit, reason),
+            Some(Circuit::Relayed(relayed)) => self.relayed_circuit_is_gone(&relayed, reason),
             None => {}
         }
     }
@@ -405,14 +405,14 @@ impl Peering {
         self.forget_observer(&neighbour);
         let by = |(label, circuit): (u64, &Circuit)| match circuit {
             Circuit::End(end) => (end.hop == neighbour).then_some((label, true)),
-            Circuit::Relayed(transit) => (transit.from == neighbour).then_some((label, false)),
+            Circuit::Relayed(relayed) => (relayed.from == neighbour).then_some((label, false)),
         };
         let over: Vec<_> = self.circuits.table.iter().filter_map(by).collect();
         for (label, is_end) in over {
             if is_end {
                 self.close_circuit(label, CircuitEnd::Unreachable, now);
-            } else if let Some(Circuit::Relayed(transit)) = self.circuits.table.remove(label) {
-                self.relayed_circuit_is_gone(&transit, CircuitEnd::Unreachable);
+            } else if let Some(Circuit::Relayed(relayed)) = self.circuits.table.remove(label) {
+                self.relayed_circuit_is_gone(&relayed, CircuitEnd::Unreachable);
             }
         }
     }
@@ -455,6 +455,6 @@ impl Peering {
 pub(super) fn label_of(circuit: &Circuit) -> Option<Label> {
     match circuit {
         Circuit::End(_) => Some(Label::End),
-        Circuit::Relayed(transit) => transit.forward().map(Label::Forward),
+        Circuit::Relayed(relayed) => relayed.forward().map(Label::Forward),
     }
 }

@@ -86,7 +86,7 @@ impl Peering {
                     let is_wanted = |peer: &Peer| peer.is_wanted(now);
                     kept.extend(self.peers.get(&end.peer).is_some_and(is_wanted).then_some(end.hop));
                 }
-                Circuit::Relayed(transit) => _ = kept.insert(transit.from),
+                Circuit::Relayed(relayed) => _ = kept.insert(relayed.from),
             }
         }
         kept

@@ -72,7 +72,7 @@ pub enum AddressRecordSource {
 
 /// Facts from the address records of one node.
 #[derive(Debug, Clone, Copy)]
-struct Heard {
+struct LastReceived {
     /// Time of the latest record, by the clock of the node that made it.
     unix_s: u64,
     /// Since when we send initiations to this node at short intervals.
@@ -86,10 +86,10 @@ pub(super) struct Discovery {
     carriers: Carriers,
     /// In the order of the network secrets that they are derived from.
     lan_keys: Vec<SealKey>,
-    pub(super) gate: Arc<AddressRecordLimiter>,
-    heard: BTreeMap<NodeId, Heard>,
+    pub(super) limiter: Arc<AddressRecordLimiter>,
+    last_received: BTreeMap<NodeId, LastReceived>,
     /// Peers that are known only from an address record, and their deadline to prove membership.
-    strangers: BTreeMap<NodeId, Instant>,
+    unknown_nodes: BTreeMap<NodeId, Instant>,
     rate_limiter: RateLimiter,
     beacons: Beacons,
     asks: asks::Asks,
@@ -112,9 +112,9 @@ impl Discovery {
         Self {
             carriers: Carriers::default(),
             lan_keys: secrets.all().map(SealKey::lan).collect(),
-            gate: Arc::new(AddressRecordLimiter::new(secrets)),
-            heard: BTreeMap::new(),
-            strangers: BTreeMap::new(),
+            limiter: Arc::new(AddressRecordLimiter::new(secrets)),
+            last_received: BTreeMap::new(),
+            unknown_nodes: BTreeMap::new(),
             rate_limiter: RateLimiter::new(now),
             beacons: Beacons::default(),
             asks: asks::Asks::default(),
@@ -133,7 +133,7 @@ impl Peering {
         self.discovery.lan_keys = secrets.all().map(SealKey::lan).collect();
         let who = secrets.all().map(SealKey::who).collect();
         // Answers to the last round still arrive under the old secret.
-        self.change_gate(|gate, _| gate.who = who);
+        self.update_limiter(|limiter, _| limiter.who = who);
         self.discovery.asks.end_round();
         self.discovery.dht.publish_again();
         self.discovery.earlier = earlier::Turn::default();
@@ -215,8 +215,8 @@ impl Peering {
         }
         let known = self.peers.get(&body.node).map(|peer| peer.noise_key);
         let noise_key = chain.map(|chain| chain.claims().noise_key).or(known);
-        let heard = self.discovery.heard.get(&body.node).copied();
-        let latest_s = heard.map_or(0, |heard| heard.unix_s);
+        let last_received = self.discovery.last_received.get(&body.node).copied();
+        let latest_s = last_received.map_or(0, |last_received| last_received.unix_s);
         // A record from a fast clock must not block later records forever.
         let is_old = body.unix_s < latest_s && latest_s <= context.unix_s.saturating_add(CLOCK_SKEW_S);
         if is_old || noise_key.is_some_and(|key| key != body.noise_key) {
@@ -231,8 +231,8 @@ impl Peering {
         let before = peer.paths.targets();
         let kind = if source == AddressRecordSource::Lan { Source::Lan } else { Source::AddressRecord };
         peer.paths.handle_candidates(kind, &candidates);
-        let urgent_since = heard.and_then(|heard| heard.urgent_since);
-        let mut heard = Heard { unix_s: body.unix_s, urgent_since, stream: body.stream };
+        let urgent_since = last_received.and_then(|last_received| last_received.urgent_since);
+        let mut last_received = LastReceived { unix_s: body.unix_s, urgent_since, stream: body.stream };
         if peer.is_connected() {
             try_lan(peer, source, &candidates);
         } else {
@@ -241,8 +241,8 @@ impl Peering {
             } else {
                 ADDRESS_RECORD_URGENT_RETRY * 2
             };
-            if heard.urgent_since.is_none_or(|since| now >= since + pause) {
-                heard.urgent_since = Some(now);
+            if last_received.urgent_since.is_none_or(|since| now >= since + pause) {
+                last_received.urgent_since = Some(now);
                 if body.unix_s > latest_s {
                     peer.paths.handle_sign_of_life(now);
                 }
@@ -252,7 +252,7 @@ impl Peering {
                 peer.reset_backoff(now);
             }
         }
-        self.discovery.heard.insert(body.node, heard);
+        self.discovery.last_received.insert(body.node, last_received);
     }
 
     /// Adds a peer that is known only from an address record. Returns whether the peer exists now.
@@ -263,12 +263,12 @@ impl Peering {
         context: &mut Context<'_>,
         now: Instant,
     ) -> bool {
-        if !is_member && self.discovery.strangers.len() >= ADDRESS_ONLY_PEERS_MAX {
+        if !is_member && self.discovery.unknown_nodes.len() >= ADDRESS_ONLY_PEERS_MAX {
             return false;
         }
         let is_taken = self.ensure_peer(body.node, body.noise_key, context, now).is_some();
         if is_taken && !is_member {
-            self.discovery.strangers.insert(body.node, now + ADDRESS_ONLY_PEER_LIFE);
+            self.discovery.unknown_nodes.insert(body.node, now + ADDRESS_ONLY_PEER_LIFE);
         }
         is_taken
     }
@@ -299,7 +299,7 @@ impl Peering {
 
     /// The port for streams in the node's latest address record.
     pub(super) fn advertised_stream_port(&self, node: &NodeId) -> Option<u16> {
-        self.discovery.heard.get(node)?.stream
+        self.discovery.last_received.get(node)?.stream
     }
 
     fn somebody_is_missing(&self) -> bool {
@@ -308,7 +308,7 @@ impl Peering {
 
     /// Does what is due. It must run before the handshake timers, because it brings initiations forward.
     pub(super) fn run_discovery(&mut self, context: &mut Context<'_>, now: Instant) {
-        self.discovery.gate.make_room();
+        self.discovery.limiter.make_room();
         self.forget_discovered_peers(context, now);
         self.retry_discovered(now);
         if context.membership.is_revoked() {
@@ -339,22 +339,23 @@ impl Peering {
 
     fn forget_discovered_peers(&mut self, context: &Context<'_>, now: Instant) {
         let members = context.members();
-        self.discovery.strangers.retain(|node, _| members.chain(node).is_none());
+        self.discovery.unknown_nodes.retain(|node, _| members.chain(node).is_none());
         let is_over = |(node, until): (&NodeId, &Instant)| (now >= *until).then_some(*node);
-        let over: Vec<NodeId> = self.discovery.strangers.iter().filter_map(is_over).collect();
+        let over: Vec<NodeId> = self.discovery.unknown_nodes.iter().filter_map(is_over).collect();
         for node in over {
-            self.discovery.strangers.remove(&node);
+            self.discovery.unknown_nodes.remove(&node);
             self.forget_peer(&node, now);
         }
         let peers = &self.peers;
-        self.discovery.heard.retain(|node, _| peers.contains_key(node));
+        self.discovery.last_received.retain(|node, _| peers.contains_key(node));
     }
 
     /// Sends initiations at short intervals to nodes with a recent address record: two NATs open for each other only if
     /// both ends send at the same time.
     fn retry_discovered(&mut self, now: Instant) {
-        for (node, heard) in &self.discovery.heard {
-            let is_urgent = heard.urgent_since.is_some_and(|since| now < since + ADDRESS_RECORD_URGENT_TIME);
+        for (node, last_received) in &self.discovery.last_received {
+            let is_urgent =
+                last_received.urgent_since.is_some_and(|since| now < since + ADDRESS_RECORD_URGENT_TIME);
             let is_apart = self.peers.get(node).is_some_and(Peer::is_missing);
             let Some(peer) = (is_urgent && is_apart).then(|| self.peers.get_mut(node)).flatten() else {
                 continue;
@@ -368,12 +369,15 @@ impl Peering {
     }
 
     pub(super) fn discovery_deadline(&self, context: &Context<'_>, now: Instant) -> Option<Instant> {
-        let strangers = self.discovery.strangers.values().min().copied();
+        let unknown_nodes = self.discovery.unknown_nodes.values().min().copied();
         if context.membership.is_revoked() {
-            return strangers;
+            return unknown_nodes;
         }
         let beacon = self.discovery.beacons.due(self.somebody_is_missing());
-        [strangers, beacon, self.asks_deadline(), self.dht_deadline(context, now)].into_iter().flatten().min()
+        [unknown_nodes, beacon, self.asks_deadline(), self.dht_deadline(context, now)]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }
 

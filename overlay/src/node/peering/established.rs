@@ -24,7 +24,7 @@ impl Peering {
         peer.refusal = None;
         peer.paths.handle_handshake(remote, now);
         if !is_rekey {
-            self.report_observed(|_, transit| transit.from == node, context, now);
+            self.report_observed(|_, relayed| relayed.from == node, context, now);
             self.links_changed(now);
         }
         let path = (!is_rekey).then_some(remote);

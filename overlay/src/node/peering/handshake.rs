@@ -19,8 +19,8 @@ use crate::session::{Role, Session};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use wire::datagram::UNPROVED_REPLY_LENGTH_MAX;
-use wire::gate::MAC_LENGTH;
 use wire::handshake::Suite;
+use wire::mac::MAC_LENGTH;
 use wire::{Chain, NodeId, Revision, Revisions};
 
 /// Length of a response without the responder's credential: header, ephemeral key, tag, MACs, and the other payload

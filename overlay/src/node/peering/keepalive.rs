@@ -24,18 +24,18 @@ pub(super) struct Keepalive {
     /// The spare socket's port as the neighbour sees it.
     port: Option<u16>,
     /// The interval that the paths use now.
-    told: Option<Duration>,
+    reported: Option<Duration>,
     next: Instant,
 }
 
 impl Keepalive {
     pub(super) fn new(now: Instant) -> Self {
-        Self { lifetime: Lifetime::new(now), helper: None, token: 0, port: None, told: None, next: now }
+        Self { lifetime: Lifetime::new(now), helper: None, token: 0, port: None, reported: None, next: now }
     }
 
     /// The measured interval; `None` until we know that we are behind a NAT.
     pub(super) fn interval(&self) -> Option<Duration> {
-        self.told
+        self.reported
     }
 }
 
@@ -74,8 +74,8 @@ impl Peering {
             }
         }
         let interval = self.keepalive.lifetime.interval();
-        if self.keepalive.told != Some(interval) {
-            self.keepalive.told = Some(interval);
+        if self.keepalive.reported != Some(interval) {
+            self.keepalive.reported = Some(interval);
             for peer in self.peers.values_mut() {
                 peer.paths.handle_idle_interval(interval);
             }
@@ -89,10 +89,10 @@ impl Peering {
             |node: &NodeId| self.links.topology.state(node).is_some_and(LinkState::may_be_dialled);
         self.peers.links().into_iter().filter(|(node, _)| may_be_dialled(node)).find_map(|(node, _)| {
             let address = self.peers.straight_remote(&node)?.address()?;
-            let is_beyond = self.reachability.told.get(&node).is_some_and(|seen| {
+            let is_outside = self.reachability.observed_by.get(&node).is_some_and(|seen| {
                 !self.reachability.local.iter().any(|local| local.socket_address().ip() == seen.ip())
             });
-            (address.is_ipv4() && is_beyond).then_some((node, address))
+            (address.is_ipv4() && is_outside).then_some((node, address))
         })
     }
 

@@ -120,25 +120,25 @@ impl Peering {
             return;
         }
         let key = Key { kind: Kind::LinkState, owner: self.own, name: String::new() };
-        let told = context
+        let advertised = context
             .directory
             .registry()
             .get(&key)
             .and_then(|record| record.content(&context.members().id()).ok());
-        let told = match &told {
+        let advertised = match &advertised {
             Some(Content::LinkState { state, .. }) => Some(state),
             _ => None,
         };
-        let state = self.own_link_state(told, context);
+        let state = self.own_link_state(advertised, context);
         let is_recent = now < self.links.last + LINK_DETAILS_PAUSE;
-        let is_no_news = |told: &LinkState| {
-            if differs_only_in_time(told, &state) {
-                is_recent || is_equivalent(told, &state)
+        let is_unchanged = |advertised: &LinkState| {
+            if differs_only_in_time(advertised, &state) {
+                is_recent || is_equivalent(advertised, &state)
             } else {
-                is_recent && !self.is_full_mesh() && leads_there_still(told, &state)
+                is_recent && !self.is_full_mesh() && leads_there_still(advertised, &state)
             }
         };
-        if told.is_some_and(is_no_news) {
+        if advertised.is_some_and(is_unchanged) {
             return;
         }
         let is_restless = now < self.links.last + LINK_STATE_REST;
@@ -148,15 +148,16 @@ impl Peering {
         self.push(PeeringOutput::LinkState(state));
     }
 
-    fn own_link_state(&self, told: Option<&LinkState>, context: &Context<'_>) -> LinkState {
+    fn own_link_state(&self, advertised: Option<&LinkState>, context: &Context<'_>) -> LinkState {
         let mut links = self.peers.links();
         links.retain(|(node, _)| self.is_lasting(node, context));
         // Anchors first, because they lead to the other nodes.
         let is_anchor = |node: &NodeId| self.links.topology.state(node).is_some_and(|state| state.is_anchor);
-        let is_told = |node: &NodeId| {
-            told.is_some_and(|told| told.links.iter().any(|link| link.node == prefix_of(node)))
+        let is_advertised = |node: &NodeId| {
+            advertised
+                .is_some_and(|advertised| advertised.links.iter().any(|link| link.node == prefix_of(node)))
         };
-        links.sort_by_cached_key(|(node, ms)| (!is_anchor(node), !is_told(node), *ms));
+        links.sort_by_cached_key(|(node, ms)| (!is_anchor(node), !is_advertised(node), *ms));
         let link = |(node, ms): &(NodeId, u32)| Link {
             node: prefix_of(node),
             round_trip_ms: u16::try_from(*ms).unwrap_or(u16::MAX),
@@ -175,32 +176,34 @@ impl Peering {
 }
 
 /// Whether at most the round trips differ.
-fn differs_only_in_time(told: &LinkState, now: &LinkState) -> bool {
-    differs_only_in_links(told, now)
-        && told.links.iter().map(|link| link.node).eq(now.links.iter().map(|link| link.node))
+fn differs_only_in_time(advertised: &LinkState, now: &LinkState) -> bool {
+    differs_only_in_links(advertised, now)
+        && advertised.links.iter().map(|link| link.node).eq(now.links.iter().map(|link| link.node))
 }
 
-fn differs_only_in_links(told: &LinkState, now: &LinkState) -> bool {
+fn differs_only_in_links(advertised: &LinkState, now: &LinkState) -> bool {
     let rest = |state: &LinkState| LinkState { links: vec![], ..state.clone() };
-    rest(told) == rest(now)
+    rest(advertised) == rest(now)
 }
 
 /// Whether at least half of the advertised links still exist, and at least half of the current links are advertised. In
 /// a large network links change all the time, and each record goes to every node. A node that looks for a route tries
 /// the links in turn, so a few outdated ones do no harm.
-fn leads_there_still(told: &LinkState, now: &LinkState) -> bool {
+fn leads_there_still(advertised: &LinkState, now: &LinkState) -> bool {
     let is_there = |link: &&Link| now.links.iter().any(|other| other.node == link.node);
-    let there = told.links.iter().filter(is_there).count();
-    differs_only_in_links(told, now) && there > 0 && 2 * there >= told.links.len().max(now.links.len())
+    let there = advertised.links.iter().filter(is_there).count();
+    differs_only_in_links(advertised, now)
+        && there > 0
+        && 2 * there >= advertised.links.len().max(now.links.len())
 }
 
 /// Whether the round trips of the same links are roughly unchanged.
-fn is_equivalent(told: &LinkState, now: &LinkState) -> bool {
+fn is_equivalent(advertised: &LinkState, now: &LinkState) -> bool {
     let near = |(a, b): (&Link, &Link)| {
         let difference = a.round_trip_ms.abs_diff(b.round_trip_ms);
         difference <= 10 || difference <= a.round_trip_ms / 2
     };
-    told.links.iter().zip(&now.links).all(near)
+    advertised.links.iter().zip(&now.links).all(near)
 }
 
 #[cfg(test)]
@@ -221,15 +224,15 @@ mod tests {
 
     #[test]
     fn links_are_advertised_again_when_half_have_changed() {
-        let told = state(1..=4);
-        assert!(leads_there_still(&told, &state(3..=6)));
-        assert!(!leads_there_still(&told, &state(4..=7)), "too few are left");
+        let advertised = state(1..=4);
+        assert!(leads_there_still(&advertised, &state(3..=6)));
+        assert!(!leads_there_still(&advertised, &state(4..=7)), "too few are left");
         assert!(
-            leads_there_still(&told, &state(1..=8)) && !leads_there_still(&told, &state(1..=9)),
+            leads_there_still(&advertised, &state(1..=8)) && !leads_there_still(&advertised, &state(1..=9)),
             "too many are new"
         );
-        assert!(!leads_there_still(&state([]), &state([])) && !leads_there_still(&told, &state([])));
-        let anchor = LinkState { is_anchor: true, ..told.clone() };
-        assert!(!leads_there_still(&told, &anchor), "more than links differs");
+        assert!(!leads_there_still(&state([]), &state([])) && !leads_there_still(&advertised, &state([])));
+        let anchor = LinkState { is_anchor: true, ..advertised.clone() };
+        assert!(!leads_there_still(&advertised, &anchor), "more than links differs");
     }
 }

@@ -23,7 +23,7 @@ pub(in crate::node) struct Reachability {
     /// Our external addresses, as other nodes report them.
     pub(in crate::node) seen: Observations,
     /// The latest address that each member reported.
-    pub(in crate::node) told: BTreeMap<NodeId, SocketAddr>,
+    pub(in crate::node) observed_by: BTreeMap<NodeId, SocketAddr>,
     /// The NAT in front of us.
     pub(in crate::node) profile: NatProfile,
     /// Whether members in two different networks could dial us.
@@ -105,7 +105,7 @@ impl Peering {
         }
         // A host with several addresses has several sockets on the main port.
         let is_main_port = socket == SocketId::MAIN || self.is_local(observed);
-        if is_main_port && self.reachability.told.insert(node, observed).is_none() {
+        if is_main_port && self.reachability.observed_by.insert(node, observed).is_none() {
             // The node can be asked to dial back now.
             self.reachability.next_ask = Some(now);
         }
@@ -121,7 +121,7 @@ impl Peering {
         context: &Context<'_>,
         now: Instant,
     ) {
-        let members = self.reachability.told.len();
+        let members = self.reachability.observed_by.len();
         // Servers count only while too few members have reported.
         if members < 2 && !context.is_inside(observed) {
             self.reachability.seen.insert(Observer::Server(server), server, SocketId::MAIN, observed, now);
@@ -156,7 +156,7 @@ impl Peering {
     fn reach_changed(&mut self, context: &Context<'_>, now: Instant) {
         let local: Vec<SocketAddr> = self.reachability.local.iter().map(Candidate::socket_address).collect();
         let mut profile = self.reachability.seen.profile(&local, now);
-        if !profile.translates && self.reachability.told.values().any(|seen| self.is_local(*seen)) {
+        if !profile.translates && self.reachability.observed_by.values().any(|seen| self.is_local(*seen)) {
             // Our address is not translated, so there is no mapping that could depend on the destination.
             profile.mapping = Dependence::EndpointIndependent;
         }
@@ -229,7 +229,7 @@ impl Peering {
         let is_due = |node: &&NodeId| {
             self.reachability.last_asked.get(node).is_none_or(|last| now >= *last + DIAL_BACK_INTERVAL)
         };
-        let due: Vec<NodeId> = self.reachability.told.keys().filter(is_due).copied().collect();
+        let due: Vec<NodeId> = self.reachability.observed_by.keys().filter(is_due).copied().collect();
         let asked: Vec<NodeId> =
             due.iter().filter(|node| self.may_dial_back(node)).take(places).copied().collect();
         if asked.len() < places {
@@ -241,7 +241,7 @@ impl Peering {
         }
         for node in asked {
             self.reachability.last_asked.insert(node, now);
-            let Some(observed) = self.reachability.told.get(&node).copied() else { continue };
+            let Some(observed) = self.reachability.observed_by.get(&node).copied() else { continue };
             let token = context.random.u64();
             self.reachability.asked.insert(token, (node, now));
             self.send(&node, &Message::DialBack { token, port: observed.port(), is_same_port: false }, None);
@@ -269,7 +269,7 @@ impl Peering {
     pub(super) fn forget_observer(&mut self, node: &NodeId) {
         self.reachability.last_asked.remove(node);
         self.reachability.other_ports.remove(node);
-        self.reachability.told.remove(node);
+        self.reachability.observed_by.remove(node);
     }
 
     /// Handles a peer's request to dial back. The peer chooses only the port; the datagram goes to the IP address at

@@ -97,7 +97,7 @@ impl Peering {
     ) -> Result<(), CircuitEnd> {
         // The route begins with `next`.
         let others = wanted.route.get(1..).unwrap_or_default();
-        let of_neighbour = |(_, circuit): &(u64, &Circuit)| matches!(circuit, Circuit::Relayed(transit) if transit.from == from);
+        let of_neighbour = |(_, circuit): &(u64, &Circuit)| matches!(circuit, Circuit::Relayed(relayed) if relayed.from == from);
         let is_full = self.circuits.table.iter().filter(of_neighbour).count() >= TRANSITS_PER_NEIGHBOUR_MAX;
         if !self.hop.params.enabled || is_full {
             return Err(CircuitEnd::Refused);
@@ -112,7 +112,7 @@ impl Peering {
         };
         let (budget_on, budget_back) = (self.hop.budgets.of(from), self.hop.budgets.of(next));
         let ends = (wanted.passed.is_empty(), others.is_empty());
-        let transit = |(from, budget, is_from_end), (next, position), forward, twin| {
+        let relayed = |(from, budget, is_from_end), (next, position), forward, twin| {
             let (carried, seen_bytes, last_used) = (Arc::default(), 0, now);
             Circuit::Relayed(RelayedCircuit {
                 from,
@@ -128,18 +128,18 @@ impl Peering {
             })
         };
         let there = self.circuits.table.insert(
-            transit((from, budget_on, ends.0), (next, position_on), None, 0),
+            relayed((from, budget_on, ends.0), (next, position_on), None, 0),
             first,
             LABELS_MAX,
         );
         let there = there.ok_or(CircuitEnd::Refused)?;
-        let twin = transit((next, budget_back, ends.1), (from, position_back), Some(back), there);
+        let twin = relayed((next, budget_back, ends.1), (from, position_back), Some(back), there);
         let Some(here) = self.circuits.table.insert(twin, second, LABELS_MAX) else {
             self.circuits.table.remove(there);
             return Err(CircuitEnd::Refused);
         };
-        if let Some(Circuit::Relayed(transit)) = self.circuits.table.get_mut(there) {
-            transit.twin = here;
+        if let Some(Circuit::Relayed(relayed)) = self.circuits.table.get_mut(there) {
+            relayed.twin = here;
         }
         self.push(PeeringOutput::TablesChanged);
         let passed = wanted.passed.iter().copied().chain([self.own]).collect();
@@ -162,8 +162,8 @@ impl Peering {
             return;
         };
         let (before, back, there) = (*before, *back, *twin);
-        if let Some(Circuit::Relayed(transit)) = self.circuits.table.get_mut(there) {
-            transit.forward = Some(forward);
+        if let Some(Circuit::Relayed(relayed)) = self.circuits.table.get_mut(there) {
+            relayed.forward = Some(forward);
         }
         // The workers must know the label before a datagram can arrive with it.
         self.push(PeeringOutput::PublishTables);
@@ -180,8 +180,8 @@ impl Peering {
         now: Instant,
     ) {
         let observed = |(label, circuit): (u64, &Circuit)| match circuit {
-            Circuit::Relayed(transit) if transit.is_from_end && is_wanted(label, transit) => {
-                Some((transit.next, transit.forward?, self.observed(&transit.from, context, now)?))
+            Circuit::Relayed(relayed) if relayed.is_from_end && is_wanted(label, relayed) => {
+                Some((relayed.next, relayed.forward?, self.observed(&relayed.from, context, now)?))
             }
             Circuit::Relayed(_) | Circuit::End(_) => None,
         };
@@ -225,11 +225,11 @@ impl Peering {
     }
 
     /// One direction of a circuit was closed, so close the other one.
-    pub(super) fn relayed_circuit_is_gone(&mut self, transit: &RelayedCircuit, reason: CircuitEnd) {
-        self.circuits.table.remove(transit.twin);
+    pub(super) fn relayed_circuit_is_gone(&mut self, relayed: &RelayedCircuit, reason: CircuitEnd) {
+        self.circuits.table.remove(relayed.twin);
         self.push(PeeringOutput::TablesChanged);
-        if let Some(label) = transit.forward {
-            self.send(&transit.next, &Message::CircuitClosed { label, reason }, None);
+        if let Some(label) = relayed.forward {
+            self.send(&relayed.next, &Message::CircuitClosed { label, reason }, None);
         }
     }
 
@@ -259,14 +259,14 @@ impl Peering {
         let labels: Vec<u64> = self.circuits.table.iter().map(|(label, _)| label).collect();
         let mut idle = vec![];
         for label in labels {
-            let Some(Circuit::Relayed(transit)) = self.circuits.table.get_mut(label) else {
+            let Some(Circuit::Relayed(relayed)) = self.circuits.table.get_mut(label) else {
                 continue;
             };
-            let bytes = transit.carried.bytes();
-            if bytes != transit.seen_bytes {
-                (transit.seen_bytes, transit.last_used) = (bytes, now);
+            let bytes = relayed.carried.bytes();
+            if bytes != relayed.seen_bytes {
+                (relayed.seen_bytes, relayed.last_used) = (bytes, now);
             }
-            let (twin, last_used) = (transit.twin, transit.last_used);
+            let (twin, last_used) = (relayed.twin, relayed.last_used);
             let other = match self.circuits.table.get(twin) {
                 Some(Circuit::Relayed(other)) => other.last_used,
                 Some(Circuit::End(_)) | None => last_used,
@@ -276,25 +276,25 @@ impl Peering {
             }
         }
         for label in idle {
-            if let Some(Circuit::Relayed(transit)) = self.circuits.table.remove(label) {
-                let back = match self.circuits.table.get(transit.twin) {
+            if let Some(Circuit::Relayed(relayed)) = self.circuits.table.remove(label) {
+                let back = match self.circuits.table.get(relayed.twin) {
                     Some(Circuit::Relayed(twin)) => twin.forward,
                     Some(Circuit::End(_)) | None => None,
                 };
                 if let Some(label) = back {
                     let reason = CircuitEnd::Done;
-                    self.send(&transit.from, &Message::CircuitClosed { label, reason }, None);
+                    self.send(&relayed.from, &Message::CircuitClosed { label, reason }, None);
                 }
-                self.relayed_circuit_is_gone(&transit, CircuitEnd::Done);
+                self.relayed_circuit_is_gone(&relayed, CircuitEnd::Done);
             }
         }
-        let used: std::collections::BTreeSet<NodeId> = self.transits().map(|transit| transit.from).collect();
+        let used: std::collections::BTreeSet<NodeId> = self.transits().map(|relayed| relayed.from).collect();
         self.hop.budgets.retain(|neighbour| used.contains(neighbour));
     }
 
     fn transits(&self) -> impl Iterator<Item = &RelayedCircuit> {
         self.circuits.table.iter().filter_map(|(_, circuit)| match circuit {
-            Circuit::Relayed(transit) => Some(transit),
+            Circuit::Relayed(relayed) => Some(relayed),
             Circuit::End(_) => None,
         })
     }

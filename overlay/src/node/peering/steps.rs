@@ -207,7 +207,7 @@ impl Peering {
     pub(super) fn path_moved(&mut self, node: NodeId, remote: Remote, context: &Context<'_>, now: Instant) {
         self.push(PeeringOutput::Moved(node, remote));
         self.close_circuits_by(node, now);
-        self.report_observed(|_, transit| transit.from == node, context, now);
+        self.report_observed(|_, relayed| relayed.from == node, context, now);
         self.links_changed(now);
         self.publish_and_release(node);
     }
@@ -238,7 +238,7 @@ impl Peering {
         let path = peer.paths.deadline(now).map(|(at, reason)| (at, WaitReason::Path(reason)));
         let mtu = peer.path_mtu.deadline().map(|at| (at, WaitReason::Mtu));
         let punch = peer.punching.deadline(now).map(|at| (at, WaitReason::Punch));
-        let circuit = self.seek_deadline(peer).map(|at| (at, WaitReason::Circuit));
+        let circuit = self.circuit_setup_deadline(peer).map(|at| (at, WaitReason::Circuit));
         [session, expiry, staged, path, mtu, punch, circuit].into_iter().flatten().min_by_key(|(at, _)| *at)
     }
 }

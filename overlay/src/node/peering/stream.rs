@@ -142,10 +142,10 @@ impl Peering {
         self.dialling.next_dial = now + STREAM_RETRY;
         let mut addresses: Vec<SocketAddr> = vec![];
         for peer in self.peers.missing() {
-            let told = self.stream_port_of(&peer.node);
+            let advertised = self.stream_port_of(&peer.node);
             for candidate in peer.paths.candidates.targets() {
                 let address = candidate.socket_address();
-                for port in told.into_iter().chain([STREAM_PORT, address.port()]) {
+                for port in advertised.into_iter().chain([STREAM_PORT, address.port()]) {
                     let address = SocketAddr::new(address.ip(), port);
                     if !addresses.contains(&address) {
                         addresses.push(address);
@@ -163,8 +163,8 @@ impl Peering {
 
     /// TCP port on which a node accepts streams, from its link state or an address record.
     fn stream_port_of(&self, node: &NodeId) -> Option<u16> {
-        let told = self.links.topology.state(node).and_then(|state| state.stream_port);
-        told.or_else(|| self.advertised_stream_port(node))
+        let advertised = self.links.topology.state(node).and_then(|state| state.stream_port);
+        advertised.or_else(|| self.advertised_stream_port(node))
     }
 
     /// Tries UDP again with peers that are connected over TCP.

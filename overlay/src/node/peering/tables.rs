@@ -36,7 +36,7 @@ impl Peering {
             mac1_keys: self.handshakes.mac1_keys.clone(),
             handshake_limiter: self.handshakes.limiter.clone(),
             response_is_long: self.handshakes.response_is_long(membership.members().own()),
-            address_records: self.discovery.gate.clone(),
+            address_records: self.discovery.limiter.clone(),
             invites: Arc::new(membership.invite_keys().collect()),
         }
     }

@@ -92,8 +92,8 @@ fn a_revoked_node_learns_why_it_gets_no_session() {
     world.machines[0].membership.handle_revocation(node, admin, true);
     world.enter(0, |peering, _, now| peering.forget_peer(&node, now));
     world.run(SECOND);
-    let is_told = |output: &PeeringOutput| matches!(output, PeeringOutput::RefusedBy(by, HandshakeRefusal::Revoked) if *by == admin);
-    assert!(world.had(1, is_told));
+    let is_advertised = |output: &PeeringOutput| matches!(output, PeeringOutput::RefusedBy(by, HandshakeRefusal::Revoked) if *by == admin);
+    assert!(world.had(1, is_advertised));
     assert!(!world.peer(1, 0).is_connected() && world.machines[0].peering.peers().is_empty());
 }
 

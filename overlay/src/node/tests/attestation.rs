@@ -3,9 +3,9 @@
 use super::lab::Lab;
 use super::service::{name, publish, seen, web};
 use crate::state::StateFile;
-use crate::{DropReason, Publication, Sharing};
+use crate::{DropReason, PublishedService, Sharing};
 use registry::claim::OwnershipBasis;
-use registry::limits::{ATTESTATIONS_PER_CLAIMANT, OWNER_CLAIMS_MAX};
+use registry::limits::{ATTESTATIONS_PER_CLAIM, OWNER_CLAIMS_MAX};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use wire::record::{Content, TTL_S_MAX, key_of_attestation, key_of_claim};
@@ -173,7 +173,7 @@ fn the_second_admin_attests_while_the_first_is_offline_and_one_attestation_suffi
     let (a, c, d_id) = (lab.id(0), lab.id(2), lab.id(d));
     assert_eq!(attestations(&lab, 2), [(a, name("web"), c)], "the other has seen that it is done");
     lab.machines[0].is_up = false;
-    let db = Publication { name: name("db"), ..web() };
+    let db = PublishedService { name: name("db"), ..web() };
     publish(&mut lab, 2, db).unwrap();
     lab.run(20 * SECOND);
     lab.restart(0);
@@ -210,7 +210,7 @@ fn of_two_that_admins_have_attested_apart_the_older_admins_holds_the_name() {
 fn a_member_at_its_claim_limit_leaves_room_for_others() {
     let mut lab = lab();
     for n in 0..OWNER_CLAIMS_MAX {
-        let service = Publication { name: name(&format!("a{n}")), ..web() };
+        let service = PublishedService { name: name(&format!("a{n}")), ..web() };
         lab.command(1, |node, now| node.publish(service, now)).unwrap();
     }
     lab.run(30 * SECOND);
@@ -218,7 +218,7 @@ fn a_member_at_its_claim_limit_leaves_room_for_others() {
     lab.run(10 * SECOND);
     assert!(all_see(&lab, 2, OwnershipBasis::Attested));
     let of = |node| attestations(&lab, 0).iter().filter(|(.., of)| *of == node).count();
-    assert_eq!((of(lab.id(1)), of(lab.id(2))), (ATTESTATIONS_PER_CLAIMANT, 1));
+    assert_eq!((of(lab.id(1)), of(lab.id(2))), (ATTESTATIONS_PER_CLAIM, 1));
 }
 
 #[test]

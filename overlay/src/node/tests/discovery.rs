@@ -465,7 +465,7 @@ fn a_joiner_is_heard_on_the_lan() {
     let mut bytes = first.bytes.clone();
     let last = bytes.len() - 1;
     bytes[last] ^= 1;
-    let gate = lab.drops(0, DropReason::BadMac1);
+    let bad_macs = lab.drops(0, DropReason::BadMac1);
     hear(&mut lab, 0, &bytes, "192.0.2.10:7000");
-    assert_eq!(lab.drops(0, DropReason::BadMac1), gate + 1, "without the invite's secret");
+    assert_eq!(lab.drops(0, DropReason::BadMac1), bad_macs + 1, "without the invite's secret");
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use wire::control::Message;
 use wire::datagram::{AddressRecordStage, Datagram, write_initiation};
 use wire::epoch::EpochMessage;
-use wire::gate::MacKeys;
+use wire::mac::MacKeys;
 use wire::record::{Content, Epoch};
 use wire::{Commitment, Kind, NetworkSecret};
 
@@ -456,12 +456,12 @@ fn address_records_work_for_returning_nodes_but_not_for_revoked_ones() {
         let found = lab.sent.iter().find(is_beacon).cloned();
         found.expect("a beacon")
     };
-    let news = beacon(&mut lab, 0);
+    let have = beacon(&mut lab, 0);
     let old_word = {
         let first = lab.command(3, |node, _| node.membership.members().network.secrets.current().clone());
         wire::SealKey::lan(&first)
     };
-    let Some(Datagram::AddressRecord(address_record)) = Datagram::parse(&news.bytes) else { panic!() };
+    let Some(Datagram::AddressRecord(address_record)) = Datagram::parse(&have.bytes) else { panic!() };
     assert!(!old_word.opens(address_record.sealed), "who has the first secret only cannot read it");
     // The member that was away reads nothing either, but is read.
     let c = lab.machines[3].remote;

@@ -221,7 +221,7 @@ fn a_notice_that_is_lost_keeps_nobody_out() {
     let position = lab.machines[EXIT].tables.routes.table.lookup(lab.mesh(2)[0]).unwrap();
     let share = lab.machines[EXIT].tables.routes.share(position).unwrap().clone();
     while share.got.take(LENGTH) {}
-    assert!(share.got.tell(), "and the Node does not hear of it");
+    assert!(share.got.should_notify(), "and the Node does not hear of it");
     send(&mut lab, Way::Back, 2);
     assert_eq!(lab.drops(EXIT, DropReason::ExitBudget), 1);
     lab.run(6 * SECOND);

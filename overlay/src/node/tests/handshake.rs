@@ -8,8 +8,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 use wire::datagram::{Datagram, INITIATION_LENGTH, UNPROVED_REPLY_LENGTH_MAX, write_initiation};
-use wire::gate::{MAC_LENGTH, MacKeys};
 use wire::handshake::{HandshakeRefusal, Suite};
+use wire::mac::{MAC_LENGTH, MacKeys};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -4,7 +4,7 @@ use super::guest::request;
 use super::lab::{Lab, any_member};
 use super::service::{name, publish, web};
 use crate::joiner::JoinError;
-use crate::{CommandError, InviteRequest, Publication, PublishError, Sharing};
+use crate::{CommandError, InviteRequest, PublishError, PublishedService, Sharing};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use wire::enrolment::EnrolmentRefusal;
@@ -38,7 +38,7 @@ fn with_a_phone() -> (Lab, Name) {
 fn no_service_takes_the_name_of_a_guest() {
     let (mut lab, phone) = with_a_phone();
     for at in 0..3 {
-        let refused = publish(&mut lab, at, Publication { name: phone.clone(), ..web() });
+        let refused = publish(&mut lab, at, PublishedService { name: phone.clone(), ..web() });
         assert_eq!(refused, Err(PublishError::GuestName(phone.clone())), "{at}");
     }
     publish_anyway(&mut lab, 1, &phone);

@@ -156,9 +156,9 @@ fn unknown_kinds_are_neither_advertised_nor_accepted() {
     let entry = |record: &Record| HaveEntry { key: record.key_hash(), sequence: record.body().sequence };
     let (known, unknown) = (entry(of(Kind::Member)), entry(of(Kind::Routes)));
     let bytes = of(Kind::Routes).bytes().to_vec();
-    let offer = |news: &[HaveEntry]| GossipMessage::IHave { news: news.to_vec() };
+    let offer = |have: &[HaveEntry]| GossipMessage::IHave { have: have.to_vec() };
     let offered =
-        |to, news: &[HaveEntry]| lab.machines[0].node.directory.known_news(&lab.id(to), offer(news));
+        |to, have: &[HaveEntry]| lab.machines[0].node.directory.known_entry(&lab.id(to), offer(have));
     assert_eq!(offered(1, &[known, unknown]), Some(offer(&[known])));
     assert_eq!(offered(1, &[unknown]), None);
     assert_eq!(offered(2, &[unknown]), Some(offer(&[unknown])));

@@ -2,7 +2,7 @@
 
 use super::lab::{Lab, any_member};
 use crate::state::StateFile;
-use crate::{Event, HealthCheck, InviteRequest, NameStatus, Publication, PublishError, Sharing};
+use crate::{Event, HealthCheck, InviteRequest, NameStatus, PublishError, PublishedService, Sharing};
 use std::time::Duration;
 use wire::record::{LabelError, key_of_service};
 use wire::service::Protocol;
@@ -14,8 +14,8 @@ pub(super) fn name(text: &str) -> Name {
     text.parse().unwrap()
 }
 
-pub(super) fn web() -> Publication {
-    Publication {
+pub(super) fn web() -> PublishedService {
+    PublishedService {
         name: name("web"),
         version: None,
         protocol: Protocol::Tcp,
@@ -28,12 +28,12 @@ pub(super) fn web() -> Publication {
     }
 }
 
-fn shared() -> Publication {
-    Publication { sharing: Sharing::Members, ..web() }
+fn shared() -> PublishedService {
+    PublishedService { sharing: Sharing::Members, ..web() }
 }
 
-pub(super) fn publish(lab: &mut Lab, at: usize, publication: Publication) -> Result<(), PublishError> {
-    lab.command(at, |node, now| node.publish(publication, now))
+pub(super) fn publish(lab: &mut Lab, at: usize, published: PublishedService) -> Result<(), PublishError> {
+    lab.command(at, |node, now| node.publish(published, now))
 }
 
 /// The owner of `web` as a machine sees it, and the nodes with valid instances, in order.
@@ -93,14 +93,14 @@ fn a_taken_name_is_rejected_with_its_owner_named() {
     let taken = PublishError::Taken { name: name("web"), holder: name("b") };
     assert_eq!(publish(&mut lab, 2, web()), Err(taken.clone()));
     assert!(taken.to_string().contains("belongs to b"));
-    assert_eq!(lab.machines[2].node.publications().count(), 0);
+    assert_eq!(lab.machines[2].node.published_services().count(), 0);
     let c = lab.id(2);
-    publish(&mut lab, 1, Publication { sharing: Sharing::Nodes(vec![c]), ..web() }).unwrap();
+    publish(&mut lab, 1, PublishedService { sharing: Sharing::Nodes(vec![c]), ..web() }).unwrap();
     lab.run(SECOND);
     assert_eq!(publish(&mut lab, 0, web()), Err(taken));
     assert_eq!(publish(&mut lab, 2, web()), Ok(()), "it is shared with this one");
     lab.run(SECOND);
-    assert_eq!(lab.machines[2].node.standing(&name("web")), NameStatus::Shared(lab.id(1)));
+    assert_eq!(lab.machines[2].node.name_status(&name("web")), NameStatus::Shared(lab.id(1)));
     let (owner, instances) = seen(&lab, 0).unwrap();
     assert_eq!((owner, instances.len()), (lab.id(1), 2));
 }
@@ -108,26 +108,26 @@ fn a_taken_name_is_rejected_with_its_owner_named() {
 #[test]
 fn an_invalid_service_is_rejected() {
     let mut lab = Lab::with(&["b"]);
-    let mut ask = |publication| publish(&mut lab, 0, publication).unwrap_err();
-    assert_eq!(ask(Publication { name: name("b"), ..web() }), PublishError::NodeName(name("b")));
-    assert_eq!(ask(Publication { port: 0, ..web() }), PublishError::Port);
-    assert_eq!(ask(Publication { ttl_s: 4, ..web() }), PublishError::Ttl);
-    assert_eq!(ask(Publication { ttl_s: 3601, ..web() }), PublishError::Ttl);
+    let mut ask = |published| publish(&mut lab, 0, published).unwrap_err();
+    assert_eq!(ask(PublishedService { name: name("b"), ..web() }), PublishError::NodeName(name("b")));
+    assert_eq!(ask(PublishedService { port: 0, ..web() }), PublishError::Port);
+    assert_eq!(ask(PublishedService { ttl_s: 4, ..web() }), PublishError::Ttl);
+    assert_eq!(ask(PublishedService { ttl_s: 3601, ..web() }), PublishError::Ttl);
     let label = |value: &str| [("k".to_owned(), value.to_owned())].into();
-    let escape = ask(Publication { labels: label("\u{1b}[0m"), ..web() });
+    let escape = ask(PublishedService { labels: label("\u{1b}[0m"), ..web() });
     assert_eq!(escape, PublishError::Label(LabelError::Value("k".to_owned())));
     let many = Sharing::Nodes(vec![NodeId([0; 32]); 25]);
-    assert_eq!(ask(Publication { sharing: many, ..web() }), PublishError::TooManyShared);
+    assert_eq!(ask(PublishedService { sharing: many, ..web() }), PublishError::TooManyShared);
     let long = (0..10).map(|n| (n.to_string(), "x".repeat(150))).collect();
-    assert_eq!(ask(Publication { labels: long, ..web() }), PublishError::TooLong);
+    assert_eq!(ask(PublishedService { labels: long, ..web() }), PublishError::TooLong);
     for n in 0..registry::limits::OWNER_SERVICES_MAX {
-        let service = Publication { name: name(&format!("s{n}")), ..web() };
+        let service = PublishedService { name: name(&format!("s{n}")), ..web() };
         lab.command(0, |node, now| node.publish(service, now)).unwrap();
     }
     assert_eq!(publish(&mut lab, 0, web()), Err(PublishError::TooMany));
     lab.command(0, |node, now| node.unpublish(&name("s0"), None, now)).unwrap();
     assert_eq!(publish(&mut lab, 0, web()), Err(PublishError::TooMany), "its tombstone takes the place");
-    assert_eq!(publish(&mut lab, 0, Publication { name: name("s0"), ..web() }), Ok(()));
+    assert_eq!(publish(&mut lab, 0, PublishedService { name: name("s0"), ..web() }), Ok(()));
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn delegation_takes_a_name_and_its_loser_waits_for_it() {
     let (b, c_id) = (lab.id(1), lab.id(c));
     assert!((0..3).all(|at| seen(&lab, at) == Some((c_id, vec![c_id]))));
     assert!(lab.machines[1].events.contains(&Event::NameLost(name("web"), c_id, name("c"))));
-    assert_eq!(lab.machines[1].node.standing(&name("web")), NameStatus::Taken(c_id));
+    assert_eq!(lab.machines[1].node.name_status(&name("web")), NameStatus::Taken(c_id));
     assert!(lab.view(1).problems.iter().any(|problem| problem.contains("web belongs to c")));
     lab.command(c, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
     lab.run(SECOND);
@@ -152,7 +152,7 @@ fn delegation_takes_a_name_and_its_loser_waits_for_it() {
     assert!(lab.machines[1].events.contains(&Event::NameWon(name("web"))));
     lab.command(0, |node, now| node.delegate("b", vec![name("db")], now)).unwrap();
     lab.run(SECOND);
-    let service = Publication { name: name("db"), ..web() };
+    let service = PublishedService { name: name("db"), ..web() };
     publish(&mut lab, 0, service.clone()).unwrap();
     lab.run(SECOND);
     publish(&mut lab, 1, service).unwrap();
@@ -198,7 +198,7 @@ fn leases_are_renewed_and_a_crashed_publisher_leaves_with_its_own() {
 fn services_are_withdrawn_at_shutdown_and_restored_at_start() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 1, web()).unwrap();
-    let configured = Publication { name: name("db"), ..web() };
+    let configured = PublishedService { name: name("db"), ..web() };
     lab.command(1, |node, now| node.publish_configured(configured, now)).unwrap();
     lab.run(SECOND);
     let b = lab.id(1);
@@ -216,7 +216,7 @@ fn services_are_withdrawn_at_shutdown_and_restored_at_start() {
 #[test]
 fn an_instance_that_was_left_behind_by_a_crash_is_withdrawn() {
     let mut lab = Lab::with(&["b"]);
-    let configured = Publication { ttl_s: 3600, ..web() };
+    let configured = PublishedService { ttl_s: 3600, ..web() };
     lab.command(1, |node, now| node.publish_configured(configured, now)).unwrap();
     lab.run(SECOND);
     assert!(seen(&lab, 0).is_some());
@@ -228,7 +228,7 @@ fn an_instance_that_was_left_behind_by_a_crash_is_withdrawn() {
 #[test]
 fn a_withdrawal_that_reached_nobody_before_a_crash_is_said_again() {
     let mut lab = Lab::with(&["b"]);
-    publish(&mut lab, 1, Publication { ttl_s: 3600, ..web() }).unwrap();
+    publish(&mut lab, 1, PublishedService { ttl_s: 3600, ..web() }).unwrap();
     lab.run(SECOND);
     lab.machines[0].is_up = false;
     lab.command(1, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
@@ -256,7 +256,7 @@ fn a_starting_node_claims_nothing_before_it_has_synchronized() {
     lab.run(20 * SECOND);
     let b = lab.id(1);
     assert_eq!(seen(&lab, 0), Some((b, vec![b])));
-    assert_eq!(lab.machines[0].node.standing(&name("web")), NameStatus::Taken(b));
+    assert_eq!(lab.machines[0].node.name_status(&name("web")), NameStatus::Taken(b));
     lab.command(1, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
     lab.run(SECOND);
     assert_eq!(seen(&lab, 1), Some((lab.id(0), vec![lab.id(0)])), "then its turn has come");

@@ -1,7 +1,7 @@
 //! More services than a node holds: each holds a part, and asks others for the rest.
 
 use super::lab::Lab;
-use crate::{HealthCheck, NameStatus, Publication, Sharing, Zone};
+use crate::{HealthCheck, NameStatus, PublishedService, Sharing, Zone};
 use std::sync::Arc;
 use std::time::Duration;
 use wire::service::Protocol;
@@ -19,8 +19,8 @@ fn name(machine: usize, n: usize) -> Name {
     format!("service-{machine}-{n}").parse().unwrap()
 }
 
-fn service(name: Name, port: u16) -> Publication {
-    Publication {
+fn service(name: Name, port: u16) -> PublishedService {
+    PublishedService {
         name,
         version: None,
         protocol: Protocol::Tcp,
@@ -131,7 +131,7 @@ fn a_name_in_the_part_of_others_is_not_claimed_by_two() {
     // It does not know the owner, so the command succeeds; but it looks the name up before claiming it.
     lab.command(other, |node, now| node.publish(service(taken.clone(), 9), now)).unwrap();
     lab.run(5 * SECOND);
-    assert_eq!(lab.machines[other].node.standing(&taken), NameStatus::Taken(lab.id(5)));
+    assert_eq!(lab.machines[other].node.name_status(&taken), NameStatus::Taken(lab.id(5)));
     let claims = |lab: &Lab, at: usize| {
         let registry = lab.machines[at].node.directory.registry();
         registry.of_kind(Kind::Claim).filter(|record| record.body().name == taken.as_str()).count()
@@ -141,7 +141,7 @@ fn a_name_in_the_part_of_others_is_not_claimed_by_two() {
     let third = (0..MACHINES).find(|at| !lab.machines[*at].node.zone().knows(&free)).unwrap();
     lab.command(third, |node, now| node.publish(service(free.clone(), 9), now)).unwrap();
     lab.run(3 * SECOND);
-    assert_eq!(lab.machines[third].node.standing(&free), NameStatus::Held);
+    assert_eq!(lab.machines[third].node.name_status(&free), NameStatus::Held);
     for at in 0..MACHINES {
         assert!(find(&mut lab, at, &free).unwrap().services.contains_key(&free), "{at}");
     }

@@ -11,8 +11,8 @@ use std::time::Duration;
 use wire::Revisions;
 use wire::control::Message;
 use wire::datagram::{Datagram, write_initiation, write_response};
-use wire::gate::MacKeys;
 use wire::handshake::{HandshakeRefusal, InitiationPayload, ResponsePayload, Suite};
+use wire::mac::MacKeys;
 
 const SECOND: Duration = Duration::from_secs(1);
 

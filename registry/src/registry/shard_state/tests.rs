@@ -89,7 +89,7 @@ fn consume(registry: &mut Registry, message: Message) -> Vec<Message> {
     }
     let Message::Record { bytes, .. } = &message else { panic!("{message:?}") };
     let (merge, _) = take(registry, &Record::verify(bytes).unwrap());
-    assert!(merge.is_news(), "{merge:?}: nobody sends what is not lacking");
+    assert!(merge.is_new(), "{merge:?}: nobody sends what is not lacking");
     vec![]
 }
 
@@ -167,7 +167,7 @@ fn own_and_pinned_records_are_never_evicted() {
     // Records outside the shard are not compared.
     let common = registry.part();
     let mut other = of_node(1, 50, &records);
-    let _ = other.narrow_to(common.depth());
+    let _ = other.split_to(common.depth());
     agree(&mut registry, &mut other);
     assert_eq!(all_in(&registry, common), all_in(&other, common));
     let given_up = registry.release(&kept);
@@ -191,7 +191,7 @@ fn nodes_compare_exactly_what_both_hold() {
     for depths in [(0, 0), (0, 2), (2, 0), (1, 1), (1, 3), (3, 1), (4, 4)] {
         for owners in [(1, 2), (1, 3), (2, 3), (4, 5)] {
             let (mut a, mut b) = (of_node(owners.0, 1000, first), of_node(owners.1, 1000, second));
-            let _ = (a.narrow_to(depths.0), b.narrow_to(depths.1));
+            let _ = (a.split_to(depths.0), b.split_to(depths.1));
             let member = |owner| {
                 let payload = vec![].into();
                 let (kind, name) = (Kind::Member, String::new());
@@ -225,7 +225,7 @@ fn nodes_compare_exactly_what_both_hold() {
 fn nobody_answers_or_asks_for_what_is_beyond_its_part() {
     let records = claims(200);
     let (mut narrow, whole) = (of_node(1, 1000, &records[..100]), of_node(2, 1000, &records));
-    let _ = narrow.narrow_to(2);
+    let _ = narrow.split_to(2);
     // A node that does not know the other's shard yet sends a summary of everything.
     for message in whole.summary(Shard::WHOLE, NEWEST) {
         for answer in consume(&mut narrow, message) {
@@ -304,7 +304,7 @@ fn the_part_grows_when_halves_are_left_to_too_few() {
 #[test]
 fn there_is_room_when_the_other_half_may_well_fit_in() {
     let mut registry = of_node(1, 100, &[]);
-    let _ = registry.narrow_to(1);
+    let _ = registry.split_to(1);
     let in_shard: Vec<Record> =
         claims(200).into_iter().filter(|record| registry.is_in_shard(record.key_hash())).collect();
     for (n, record) in in_shard.iter().enumerate() {
@@ -319,7 +319,7 @@ fn there_is_room_when_the_other_half_may_well_fit_in() {
 #[test]
 fn memory_of_the_part_of_others_is_no_memory() {
     let mut registry = of_node(1, 1000, &[]);
-    let _ = registry.narrow_to(1);
+    let _ = registry.split_to(1);
     for n in 0..50 {
         let sequence = crate::Sequence { key: key_of_claim(node(2), &name(n)), floor: 5 };
         let is_beyond = registry.remember(sequence, now()) == Merge::OtherShard;

@@ -23,7 +23,7 @@ impl Directory {
         now: Instant,
     ) {
         let records =
-            if self.can_answer_for(name) { Some(self.said_about(name, holder, &node)) } else { None };
+            if self.can_answer_for(name) { Some(self.records_about(name, holder, &node)) } else { None };
         let length = records.as_ref().map_or(1, |records| records.len().max(1));
         let Some(peer) = self.peers.get_mut(&node) else { return };
         if !peer.charge_lookup_reply(length as u32, LOOKUP_RECORDS_PER_SECOND, now) {
@@ -48,7 +48,7 @@ impl Directory {
     /// The records of a name that fit into an answer and that the peer's protocol revision knows. Attestations come
     /// first, then claims, then instances: in the opposite order of their kinds. Of each kind, the records of the name's
     /// owner come before others. Withdrawn ones come last.
-    fn said_about(&self, name: &LookupName, holder: Option<NodeId>, to: &NodeId) -> Vec<Record> {
+    fn records_about(&self, name: &LookupName, holder: Option<NodeId>, to: &NodeId) -> Vec<Record> {
         let revision = self.peers.revision_with(to);
         let is_known = |record: &&Record| record.body().kind.revision() <= revision;
         let mut records: Vec<&Record> = self.registry.of_name(name).filter(is_known).collect();
@@ -70,7 +70,7 @@ impl Directory {
         let LookupAnswer { nonce, count, record, age_s } = answer;
         let is_meant = |asked: &&mut Queried| asked.node == node && asked.nonce == nonce;
         let asks =
-            self.lookups.names.iter_mut().filter_map(|(name, sought)| Some((name, sought.ask.as_mut()?)));
+            self.lookups.names.iter_mut().filter_map(|(name, lookup)| Some((name, lookup.ask.as_mut()?)));
         let place = asks.into_iter().find_map(|(name, ask)| {
             let asked = ask.asked.iter_mut().find(is_meant)?;
             Some((name.clone(), asked))
@@ -106,7 +106,7 @@ impl Directory {
             let entry =
                 |record: &Record| HaveEntry { key: record.key_hash(), sequence: record.body().sequence };
             asked.state = LookupState::Complete(records.iter().map(|(record, ..)| entry(record)).collect());
-            if let Some(ask) = self.lookups.names.get_mut(&name).and_then(|sought| sought.ask.as_mut()) {
+            if let Some(ask) = self.lookups.names.get_mut(&name).and_then(|lookup| lookup.ask.as_mut()) {
                 ask.complete.get_or_insert(now);
             }
             for (record, content, age) in records {
@@ -130,7 +130,7 @@ impl Directory {
         }
         let key = record.key();
         let was_there = self.registry.get(&key).is_some();
-        if self.registry.insert(record.clone(), age, now).is_news() {
+        if self.registry.insert(record.clone(), age, now).is_new() {
             self.lease_changed(record, content, was_there, now);
             if key.owner == self.own {
                 self.handle_outdated(key, context, now);

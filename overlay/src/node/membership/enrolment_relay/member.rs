@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use wire::control::Message;
 use wire::datagram::{Datagram, ENROLMENT_FIRST_LENGTH, Enrolment};
 use wire::enrolment::LENGTH_MAX;
-use wire::gate::MAC_LENGTH;
+use wire::mac::MAC_LENGTH;
 use wire::{InviteId, NodeId};
 
 impl Membership {
@@ -26,42 +26,42 @@ impl Membership {
         open_s: u64,
         now: Instant,
     ) {
-        let vouched = &mut self.relay.vouched;
-        let known = vouched.iter().position(|v| v.admin == admin && v.invite == invite);
+        let relayed = &mut self.relay.relayed;
+        let known = relayed.iter().position(|v| v.admin == admin && v.invite == invite);
         if open_s == 0 {
             if let Some(at) = known {
-                vouched.remove(at);
+                relayed.remove(at);
                 self.push(MembershipOutput::InvitesChanged);
             }
             return;
         }
         let until = now + Duration::from_secs(open_s).min(INVITE_LIFE_MAX);
         let is_anothers = self.invites.iter().any(|issued| issued.id == invite)
-            || vouched.iter().any(|v| v.admin != admin && v.invite == invite);
-        let of_admin = vouched.iter().filter(|v| v.admin == admin).count();
-        let is_full = of_admin >= ENROLMENT_RELAYED_PER_ADMIN_MAX || vouched.len() >= ENROLMENT_RELAYED_MAX;
+            || relayed.iter().any(|v| v.admin != admin && v.invite == invite);
+        let of_admin = relayed.iter().filter(|v| v.admin == admin).count();
+        let is_full = of_admin >= ENROLMENT_RELAYED_PER_ADMIN_MAX || relayed.len() >= ENROLMENT_RELAYED_MAX;
         if !is_admin(&self.members, &admin) || is_anothers || (known.is_none() && is_full) {
             return self.count_drop(DropReason::Control);
         }
         let new = RelayedInvite { invite, mac_key, admin, until };
         match known {
-            Some(at) => vouched[at] = new,
-            None => vouched.push(new),
+            Some(at) => relayed[at] = new,
+            None => relayed.push(new),
         }
         self.push(MembershipOutput::InvitesChanged);
     }
 
     pub(super) fn forget_relayed_invites(&mut self, now: Instant) {
-        let EnrolmentRelay { vouched, joiners, .. } = &mut self.relay;
-        if vouched.is_empty() && joiners.is_empty() {
+        let EnrolmentRelay { relayed, joiners, .. } = &mut self.relay;
+        if relayed.is_empty() && joiners.is_empty() {
             return;
         }
-        let before = vouched.len();
-        vouched.retain(|v| now < v.until && !self.is_revoked && is_admin(&self.members, &v.admin));
+        let before = relayed.len();
+        relayed.retain(|v| now < v.until && !self.is_revoked && is_admin(&self.members, &v.admin));
         joiners.retain(|joiner| {
-            now < joiner.since + ENROLMENT_LIFE && vouched.iter().any(|v| v.invite == joiner.invite)
+            now < joiner.since + ENROLMENT_LIFE && relayed.iter().any(|v| v.invite == joiner.invite)
         });
-        if vouched.len() != before {
+        if relayed.len() != before {
             self.push(MembershipOutput::InvitesChanged);
         }
     }
@@ -70,8 +70,8 @@ impl Membership {
     pub(in crate::node::membership) fn relayed_invites(
         &self,
     ) -> impl Iterator<Item = (InviteId, [u8; 32])> + '_ {
-        let vouched = self.relay.vouched.iter().filter(|v| is_admin(&self.members, &v.admin));
-        vouched.map(|v| (v.invite, v.mac_key))
+        let relayed = self.relay.relayed.iter().filter(|v| is_admin(&self.members, &v.admin));
+        relayed.map(|v| (v.invite, v.mac_key))
     }
 
     /// Relays a joiner's datagram to the admin that issued the invite. Its MAC has already been verified.
@@ -83,7 +83,7 @@ impl Membership {
         now: Instant,
     ) -> Option<()> {
         self.forget_relayed_invites(now);
-        let admin = self.relay.vouched.iter().find(|v| v.invite == message.invite)?.admin;
+        let admin = self.relay.relayed.iter().find(|v| v.invite == message.invite)?.admin;
         let is_connected = context.peers.get(&admin)?.is_connected();
         let bytes = [message.covered, &message.mac].concat();
         if !matches!(message.stage, 1 | 3) || !is_connected || bytes.len() > LENGTH_MAX {
@@ -124,7 +124,7 @@ impl Membership {
 
     /// Sends an admin's answer to the joiner.
     fn answer_joiner(&mut self, admin: NodeId, number: u64, message: &Enrolment<'_>) -> Option<()> {
-        let vouched = self.relay.vouched.iter().find(|v| v.invite == message.invite && v.admin == admin)?;
+        let relayed = self.relay.relayed.iter().find(|v| v.invite == message.invite && v.admin == admin)?;
         let is_for = |j: &&mut PutThrough| {
             (j.number, j.invite, j.conversation) == (number, message.invite, message.conversation)
         };
@@ -132,7 +132,7 @@ impl Membership {
         let length = message.covered.len() + MAC_LENGTH;
         // Until the joiner has proved its address, it gets less than it has sent.
         let is_short = message.stage != 2 || length <= ENROLMENT_FIRST_LENGTH / 2;
-        if !is_short || length > LENGTH_MAX || !message.passes(&vouched.mac_key) {
+        if !is_short || length > LENGTH_MAX || !message.passes(&relayed.mac_key) {
             return None;
         }
         joiner.unanswered = joiner.unanswered.checked_sub(1)?;

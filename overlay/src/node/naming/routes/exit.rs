@@ -108,7 +108,7 @@ impl Naming {
     /// Adds to the workers' routes the exit that we use, and the address families for which we are one.
     pub(super) fn add_exits(&self, routes: &mut Routes, around: NamingContext<'_>) {
         routes.network = around.own().network_prefixes().to_vec();
-        routes.is_exit = families(self.subnets.told.served.iter());
+        routes.is_exit = families(self.subnets.emitted.served.iter());
         // If the node is no longer a member, it has no advertised routes.
         let Some(exit) = self.subnets.exit else { return };
         let Some(position) = around.peers.get(&exit).map(|peer| peer.position) else { return };

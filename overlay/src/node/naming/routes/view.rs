@@ -58,7 +58,7 @@ impl Naming {
             .into_iter()
             .map(|(prefix, routers)| RouteView {
                 state: state(&prefix),
-                is_blocked: self.subnets.told.blocked.contains(&prefix),
+                is_blocked: self.subnets.emitted.blocked.contains(&prefix),
                 prefix,
                 routers,
             })

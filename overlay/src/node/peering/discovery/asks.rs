@@ -124,9 +124,9 @@ impl Peering {
         if let Some(before) = before {
             self.discovery.asks.previous = Some(before.answers);
         }
-        self.change_gate(|gate, asks| {
+        self.update_limiter(|limiter, asks| {
             let latest = asks.round.as_ref().map(|round| &round.answers);
-            gate.answers = latest.into_iter().chain(&asks.previous).cloned().collect();
+            limiter.answers = latest.into_iter().chain(&asks.previous).cloned().collect();
         });
         datagram
     }
@@ -164,7 +164,7 @@ impl Peering {
         now: Instant,
     ) -> Option<()> {
         let opens = |key: &&SealKey| key.mark() == message.mark && key.opens(message.sealed);
-        let who = self.discovery.gate.who.iter().find(opens)?.clone();
+        let who = self.discovery.limiter.who.iter().find(opens)?.clone();
         let address_record = AddressRecord::open(&who, &context.members().id(), message.sealed).ok()?;
         let chain = context.members().chain(&address_record.body().node);
         let is_out =
@@ -200,10 +200,10 @@ impl Peering {
     }
 
     /// Changes what workers accept. The change is published before any later output.
-    pub(super) fn change_gate(&mut self, change: impl FnOnce(&mut AddressRecordLimiter, &Asks)) {
-        let mut gate = (*self.discovery.gate).clone();
-        change(&mut gate, &self.discovery.asks);
-        self.discovery.gate = std::sync::Arc::new(gate);
+    pub(super) fn update_limiter(&mut self, change: impl FnOnce(&mut AddressRecordLimiter, &Asks)) {
+        let mut limiter = (*self.discovery.limiter).clone();
+        change(&mut limiter, &self.discovery.asks);
+        self.discovery.limiter = std::sync::Arc::new(limiter);
         self.push(PeeringOutput::PublishTables);
     }
 }

@@ -218,7 +218,7 @@ impl Peering {
         if !policy.state.is_entered {
             return;
         }
-        if self.publication_due(context, now).is_some_and(|at| now >= at) {
+        if self.publish_due(context, now).is_some_and(|at| now >= at) {
             self.publish_address_record(context, now);
         }
         self.run_earlier(context, now);
@@ -236,10 +236,10 @@ impl Peering {
     fn note_missing(&mut self, now: Instant) {
         let is_alone = self.peers.is_alone();
         let Policy { missing, rendezvous, .. } = &mut self.discovery.dht;
-        let (peers, strangers) = (&self.peers, &self.discovery.strangers);
+        let (peers, unknown_nodes) = (&self.peers, &self.discovery.unknown_nodes);
         let is_missing = |node: &NodeId| peers.get(node).is_some_and(Peer::is_missing);
         missing.retain(|node, _| is_missing(node));
-        for peer in peers.missing().filter(|peer| !strangers.contains_key(&peer.node)) {
+        for peer in peers.missing().filter(|peer| !unknown_nodes.contains_key(&peer.node)) {
             missing.entry(peer.node).or_insert_with(|| Pace::after_pause(now));
         }
         if is_alone {
@@ -250,17 +250,17 @@ impl Peering {
     }
 
     /// When to publish our record again: soon if it has changed or was not stored, otherwise late.
-    fn publication_due(&self, context: &Context<'_>, now: Instant) -> Option<Instant> {
+    fn publish_due(&self, context: &Context<'_>, now: Instant) -> Option<Instant> {
         let policy = &self.discovery.dht;
         if policy.candidates.is_empty() {
             return None;
         }
         let Some(last) = &policy.published else { return Some(now) };
-        let is_news = last.candidates != policy.candidates
+        let is_new = last.candidates != policy.candidates
             || last.stream != policy.stream
             || last.day != rendezvous::day(context.unix_s)
             || !last.is_stored;
-        Some(last.at + if is_news { DHT_PUT_PAUSE } else { DHT_PUT_AGAIN })
+        Some(last.at + if is_new { DHT_PUT_PAUSE } else { DHT_PUT_AGAIN })
     }
 
     fn publish_address_record(&mut self, context: &mut Context<'_>, now: Instant) {
@@ -320,7 +320,7 @@ impl Peering {
     /// When to ask DHT nodes for our public address. We need them only while fewer than two members have reported it.
     fn ping_due(&self) -> Option<Instant> {
         let policy = &self.discovery.dht;
-        let is_wanted = !policy.state.contacts.is_empty() && self.reachability.told.len() < 2;
+        let is_wanted = !policy.state.contacts.is_empty() && self.reachability.observed_by.len() < 2;
         policy.next_ping.filter(|_| is_wanted)
     }
 
@@ -330,7 +330,7 @@ impl Peering {
         if servers != self.discovery.dht.servers {
             self.discovery.dht.servers.clone_from(&servers);
             let servers = servers.clone();
-            self.change_gate(|gate, _| gate.servers = servers);
+            self.update_limiter(|limiter, _| limiter.servers = servers);
         }
         self.discovery.dht.pings.clear();
         for server in servers {
@@ -374,7 +374,7 @@ impl Peering {
         let lookup = self.next_lookup().map(|(at, _)| at);
         let rendezvous = policy.rendezvous.map(|pace| pace.next);
         let records = self.rendezvous_deadline(now);
-        let own = [self.publication_due(context, now), self.ping_due(), self.earlier_deadline(context, now)];
+        let own = [self.publish_due(context, now), self.ping_due(), self.earlier_deadline(context, now)];
         [over, lookup, rendezvous, records].into_iter().chain(own).flatten().min()
     }
 }

@@ -59,7 +59,7 @@ struct RendezvousRecord {
     next_opener: Instant,
     until: Instant,
     /// The addresses in our latest answer, and when we published it.
-    told: Option<(Vec<Candidate>, Instant)>,
+    published: Option<(Vec<Candidate>, Instant)>,
 }
 
 impl Rendezvous {
@@ -76,10 +76,10 @@ impl Rendezvous {
 impl RendezvousRecord {
     /// When to publish an answer: now, and again when our addresses change.
     fn answer_due(&self, own: &[Candidate], now: Instant) -> Option<Instant> {
-        match &self.told {
+        match &self.published {
             _ if own.is_empty() => None,
             None => Some(now),
-            Some((told, at)) => (told != own).then_some(*at + RENDEZVOUS_PUT_PAUSE),
+            Some((published, at)) => (published != own).then_some(*at + RENDEZVOUS_PUT_PAUSE),
         }
     }
 
@@ -99,9 +99,9 @@ impl RendezvousPoints {
     /// Notes on how many DHT nodes an answer was stored. If there are none, we publish it again.
     pub(super) fn handle_put(&mut self, seed: &[u8; 32], nodes: u32) {
         let rendezvous = self.0.values_mut().find(|rendezvous| rendezvous.to_joiner.seed() == seed);
-        let told = rendezvous.and_then(|rendezvous| rendezvous.word.as_mut()?.told.as_mut());
-        if let (0, Some((told, _))) = (nodes, told) {
-            told.clear();
+        let published = rendezvous.and_then(|rendezvous| rendezvous.word.as_mut()?.published.as_mut());
+        if let (0, Some((published, _))) = (nodes, published) {
+            published.clear();
         }
     }
 
@@ -150,7 +150,7 @@ impl Peering {
             addresses,
             next_opener: now,
             until: now + OPENERS_TIME,
-            told: None,
+            published: None,
         });
         true
     }
@@ -233,7 +233,7 @@ impl Peering {
         let Some(rendezvous) = self.discovery.rendezvous_points.0.get_mut(invite) else { return };
         let Some(word) = rendezvous.word.as_mut() else { return };
         rendezvous.sequence = unix_s.max(rendezvous.sequence + 1);
-        word.told = Some((own.to_vec(), now));
+        word.published = Some((own.to_vec(), now));
         let key = rendezvous.to_joiner.seal_key().answer_to(&word.nonce);
         let seed = *rendezvous.to_joiner.seed();
         let request =

@@ -13,8 +13,8 @@ use nat::Remote;
 use std::sync::Arc;
 use std::time::Instant;
 use wire::datagram::{CookieReply, Response, write_initiation};
-use wire::gate::{MAC_LENGTH, MacKeys};
 use wire::handshake::{HandshakeRefusal, InitiationPayload, ResponsePayload, Suite};
+use wire::mac::{MAC_LENGTH, MacKeys};
 use wire::record::LinkState;
 use wire::{Chain, NetworkSecret, NodeId, Revision};
 
@@ -118,12 +118,12 @@ impl Peering {
         let Ok(message) = handshake.write(&payload.encode()) else { return };
         let Some(local_index) = self.indices.reserve(node, context.random) else { return };
         let cookie = peer.cookie.filter(|(_, since)| now < *since + COOKIE_LIFE).map(|(cookie, _)| cookie);
-        let gate = MacKeys::of_receiver(secret, &peer.noise_key);
-        let bytes = write_initiation(local_index, &message, &gate, cookie.as_ref());
+        let macs = MacKeys::of_receiver(secret, &peer.noise_key);
+        let bytes = write_initiation(local_index, &message, &macs, cookie.as_ref());
         peer.attempts.push_back(SentInitiation {
             handshake,
             epoch: secret.epoch(),
-            gate,
+            macs,
             psks,
             local_index,
             noise: message,
@@ -292,9 +292,9 @@ impl Peering {
 
     fn note_refusal(&mut self, node: NodeId, refusal: HandshakeRefusal, clock: ClockReading) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
-        let is_news = peer.refusal != Some(refusal);
+        let is_new = peer.refusal != Some(refusal);
         (peer.refusal, peer.clock) = (Some(refusal), Some(clock));
-        if is_news {
+        if is_new {
             self.push(PeeringOutput::RefusedBy(node, refusal));
         }
     }
@@ -310,7 +310,7 @@ impl Peering {
             asked && attempt.local_index == reply.receiver && attempt.cookies < COOKIES_PER_ATTEMPT_MAX
         };
         let opened = peer.attempts.iter_mut().find(ours).and_then(|attempt| {
-            let cookie = attempt.gate.open_cookie(&reply.sealed, &reply.nonce, &attempt.mac1)?;
+            let cookie = attempt.macs.open_cookie(&reply.sealed, &reply.nonce, &attempt.mac1)?;
             Some((cookie, attempt))
         });
         let Some((cookie, attempt)) = opened else { return self.count_drop(DropReason::Handshake) };

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Instant;
 use wire::control::Message;
 use wire::datagram::{INITIATION_LENGTH, Initiation, write_response};
-use wire::gate::MacKeys;
 use wire::handshake::{HandshakeRefusal, InitiationPayload, ResponsePayload, Suite};
+use wire::mac::MacKeys;
 use wire::{Chain, NetworkSecret, NodeId};
 
 impl Peering {
@@ -25,7 +25,7 @@ impl Peering {
         now: Instant,
     ) {
         let Some(place) =
-            self.handshakes.mac1_keys.place(initiation.gate.mark, |keys| initiation.gate.passes(keys))
+            self.handshakes.mac1_keys.place(initiation.macs.mark, |keys| initiation.macs.passes(keys))
         else {
             return self.count_drop(DropReason::BadMac1);
         };
@@ -36,7 +36,7 @@ impl Peering {
         let outcome = self.answer_initiation(initiation, &secret, remote, context, now);
         if outcome != Err(DropReason::NoCircuit) {
             // If a copy arrives over another path, we can still answer that one.
-            self.handshakes.limiter.note_processed(&initiation.gate.mac1);
+            self.handshakes.limiter.note_processed(&initiation.macs.mac1);
         }
         if let Err(reason) = outcome {
             self.count_drop(reason);

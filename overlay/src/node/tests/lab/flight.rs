@@ -82,17 +82,21 @@ impl Lab {
             let machine = &mut self.machines[at];
             let mut bytes = flight.bytes.clone();
             match fastpath::inbound(&machine.tables, &mut bytes, flight.from) {
-                Inbound::Packet(opened, news) => {
+                Inbound::Packet(opened, slow_input) => {
                     let packet = bytes[opened.range].to_vec();
                     match opened.port {
                         Port::Guest(guest) => machine.for_guests.push((guest, packet)),
                         Port::Host => machine.tun.push(packet),
                     }
-                    news.into_iter().for_each(|(news, from)| machine.node.handle_slow(news, from, self.now));
+                    slow_input
+                        .into_iter()
+                        .for_each(|(slow_input, from)| machine.node.handle_slow(slow_input, from, self.now));
                 }
-                Inbound::Fragment(packet, news) => {
+                Inbound::Fragment(packet, slow_input) => {
                     machine.tun.extend(packet.map(|(opened, bytes)| bytes[opened.range].to_vec()));
-                    news.into_iter().for_each(|(news, from)| machine.node.handle_slow(news, from, self.now));
+                    slow_input
+                        .into_iter()
+                        .for_each(|(slow_input, from)| machine.node.handle_slow(slow_input, from, self.now));
                 }
                 Inbound::Slow(input, from) => machine.node.handle_slow(input, from, self.now),
                 Inbound::Forward(to, notice) => {

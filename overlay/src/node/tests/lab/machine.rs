@@ -111,7 +111,7 @@ pub(crate) fn params_of(
         invites: file(StateFile::Invites).map_or(vec![], |bytes| decode_invites(bytes).unwrap()),
         records: file(StateFile::Records).map_or(vec![], |bytes| decode_records(bytes).unwrap()),
         contacts: file(StateFile::Contacts).map_or(vec![], |bytes| decode_contacts(bytes).unwrap()),
-        publications: file(StateFile::Services).map_or(vec![], |bytes| decode_services(bytes).unwrap()),
+        published_services: file(StateFile::Services).map_or(vec![], |bytes| decode_services(bytes).unwrap()),
         guests: file(StateFile::Guests).map_or(vec![], |bytes| decode_guests(bytes).unwrap()),
         app_records: file(StateFile::AppRecords).map_or(vec![], |bytes| decode_app_records(bytes).unwrap()),
         leases: file(StateFile::Leases).map_or_else(Leases::default, |bytes| decode_leases(bytes).unwrap()),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use overlay::{HealthCheck, Publication, Sharing, Target};
+use overlay::{HealthCheck, PublishedService, Sharing, Target};
 use wire::service::Protocol;
 
 use super::{Driver, identity};
@@ -15,64 +15,67 @@ const ANY: &str = "any";
 impl Driver {
     /// Publishes the declared services, in addition to those that were published before the restart. The Node does
     /// not save declared services, and withdraws those of the last run that are not declared again.
-    pub(in crate::daemon) fn declare(&mut self, declared: Vec<config::Service>) {
-        let kept: Vec<(Identity, bool)> =
-            self.node.publications().map(|ours| (identity(ours), ours.health == HealthCheck::None)).collect();
+    pub(in crate::daemon) fn publish_configured(&mut self, configured: Vec<config::Service>) {
+        let kept: Vec<(Identity, bool)> = self
+            .node
+            .published_services()
+            .map(|ours| (identity(ours), ours.health == HealthCheck::None))
+            .collect();
         for ((name, version), is_healthy) in kept {
             self.node.handle_health(&name, version.as_ref(), is_healthy, clock::now());
         }
-        self.declare_each(declared);
+        self.publish_each(configured);
     }
 
     /// Publishes the services that the configuration declares now, and withdraws those that it no longer declares.
-    pub(in crate::daemon) fn redeclare(&mut self, declared: Vec<config::Service>) {
-        let wanted: BTreeSet<Identity> = declared
+    pub(in crate::daemon) fn reconfigure_services(&mut self, configured: Vec<config::Service>) {
+        let wanted: BTreeSet<Identity> = configured
             .iter()
-            .filter_map(|service| publication(service).ok())
-            .map(|(publication, _)| identity(&publication))
+            .filter_map(|service| published(service).ok())
+            .map(|(published, _)| identity(&published))
             .collect();
-        let (kept, gone) = std::mem::take(&mut self.services.declared)
+        let (kept, gone) = std::mem::take(&mut self.services.configured)
             .into_iter()
-            .partition::<BTreeSet<_>, _>(|declared| wanted.contains(declared));
-        self.services.declared = kept;
+            .partition::<BTreeSet<_>, _>(|configured| wanted.contains(configured));
+        self.services.configured = kept;
         for (name, version) in gone {
             // The user may have withdrawn it already.
             let _not_there = self.node.unpublish(&name, version.as_ref(), clock::now());
         }
         self.services.failed.clear();
-        self.declare_each(declared);
+        self.publish_each(configured);
     }
 
     /// Retries services that could not be published, for example because they are shared with a node that was still
     /// unknown.
-    pub(in crate::daemon) fn declare_again(&mut self) {
+    pub(in crate::daemon) fn retry_configured(&mut self) {
         if !self.services.failed.is_empty() {
             let failed = std::mem::take(&mut self.services.failed);
-            self.declare_each(failed.into_iter().map(|(service, _)| service).collect());
+            self.publish_each(failed.into_iter().map(|(service, _)| service).collect());
         }
     }
 
-    fn declare_each(&mut self, services: Vec<config::Service>) {
+    fn publish_each(&mut self, services: Vec<config::Service>) {
         for service in services {
-            let declared = publication(&service).and_then(|(publication, nodes)| {
-                let identity = identity(&publication);
-                self.offer(publication, &nodes, true).map_err(|refusal| refusal.message)?;
-                self.services.declared.insert(identity);
+            let configured = published(&service).and_then(|(published, nodes)| {
+                let identity = identity(&published);
+                self.offer(published, &nodes, true).map_err(|refusal| refusal.message)?;
+                self.services.configured.insert(identity);
                 Ok(())
             });
-            if let Err(error) = declared {
+            if let Err(error) = configured {
                 let problem =
                     format!("Service {} from the configuration is not published: {error}.", service.name);
                 tracing::warn!("{problem}");
                 self.services.failed.push((service, problem));
             }
         }
-        self.look_after_services();
+        self.refresh_services();
     }
 }
 
-/// Converts a declaration to a publication, and lists the nodes that may publish under the same name.
-fn publication(service: &config::Service) -> Result<(Publication, Vec<String>), String> {
+/// Converts a declaration to a service, and lists the nodes that may publish under the same name.
+fn published(service: &config::Service) -> Result<(PublishedService, Vec<String>), String> {
     let (sharing, nodes) = match &service.with[..] {
         [] => (Sharing::Owner, vec![]),
         with if with.iter().any(|node| node == ANY) => (Sharing::Members, vec![]),
@@ -87,7 +90,7 @@ fn publication(service: &config::Service) -> Result<(Publication, Vec<String>), 
         config::Protocol::Tcp => Protocol::Tcp,
         config::Protocol::Udp => Protocol::Udp,
     };
-    let publication = Publication {
+    let published = PublishedService {
         name: service.name.parse().map_err(|error: wire::NameError| error.to_string())?,
         version: version.transpose().map_err(|error: wire::service::VersionError| error.to_string())?,
         protocol,
@@ -101,5 +104,5 @@ fn publication(service: &config::Service) -> Result<(Publication, Vec<String>), 
         },
         target,
     };
-    Ok((publication, nodes))
+    Ok((published, nodes))
 }

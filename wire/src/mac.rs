@@ -47,12 +47,12 @@ impl MacKeys {
     /// Derives the keys for the receiver with this Noise key in the network with this secret.
     #[must_use]
     pub fn of_receiver(secret: &NetworkSecret, receiver: &NoisePublicKey) -> Self {
-        let gate_key = &secret.gate_key();
+        let mac_base_key = &secret.mac_base_key();
         Self {
             mark: secret.mark(),
-            mac1: mac(gate_key, &[b"mac1", &receiver.0]),
-            cookie: crate::secret::derive(gate_key, &[b"cookie", &receiver.0[..]].concat()),
-            reply: mac(gate_key, &[b"cookie reply"]),
+            mac1: mac(mac_base_key, &[b"mac1", &receiver.0]),
+            cookie: crate::secret::derive(mac_base_key, &[b"cookie", &receiver.0[..]].concat()),
+            reply: mac(mac_base_key, &[b"cookie reply"]),
         }
     }
 

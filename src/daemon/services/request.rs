@@ -1,6 +1,6 @@
 //! Parses requests to publish and withdraw services into valid values. The Node decides whether the network allows them.
 
-use overlay::{HealthCheck, Publication, Sharing, Target};
+use overlay::{HealthCheck, PublishedService, Sharing, Target};
 use wire::Name;
 use wire::record::SHARED_NODES_MAX;
 use wire::service::{Protocol, Version};
@@ -11,8 +11,10 @@ use crate::daemon::refusal::{CallError, invalid};
 /// Default TTL in seconds. Records of a crashed node expire within a minute, and renewals cost next to nothing.
 const TTL_S_DEFAULT: u32 = 60;
 
-/// The publication, and the nodes that may also publish under its name, which are not looked up yet.
-pub(super) fn parse_publish(request: api::PublishRequest) -> Result<(Publication, Vec<String>), CallError> {
+/// The service, and the nodes that may also publish under its name, which are not looked up yet.
+pub(super) fn parse_publish(
+    request: api::PublishRequest,
+) -> Result<(PublishedService, Vec<String>), CallError> {
     let (protocol, sharing) = (protocol(request.protocol()), sharing(&request)?);
     let nodes = request.sharing_nodes.into_iter().map(parse_node).collect::<Result<_, _>>()?;
     let port = u16::try_from(request.port).ok().filter(|port| *port != 0);
@@ -21,7 +23,7 @@ pub(super) fn parse_publish(request: api::PublishRequest) -> Result<(Publication
         "" => HealthCheck::usual(protocol, target.as_ref()),
         text => text.parse().map_err(invalid)?,
     };
-    let publication = Publication {
+    let published = PublishedService {
         name: request.name.parse().map_err(invalid)?,
         version: parse_version(request.version.as_deref())?,
         protocol,
@@ -32,7 +34,7 @@ pub(super) fn parse_publish(request: api::PublishRequest) -> Result<(Publication
         health,
         target,
     };
-    Ok((publication, nodes))
+    Ok((published, nodes))
 }
 
 pub(super) fn parse_unpublish(request: &api::UnpublishRequest) -> Result<(Name, Option<Version>), CallError> {

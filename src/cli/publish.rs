@@ -79,15 +79,15 @@ impl Publish {
         let reply = Daemon::reach(context)?
             .ask(ANSWER_TIMEOUT, async |client| client.services().publish(request).await)?;
         if context.json() {
-            let mut said = json!({
+            let mut fields = json!({
                 "name": reply.name,
                 "version": reply.version,
                 "addresses": reply.addresses,
             });
             if let Some(to) = reply.to {
-                said["to"] = to.into();
+                fields["to"] = to.into();
             }
-            return context.print_json(&said);
+            return context.print_json(&fields);
         }
         let version = reply.version.map_or_else(String::new, |version| format!(" version {version}"));
         let to = reply.to.map_or_else(String::new, |to| format!(", proxied to {to}"));
