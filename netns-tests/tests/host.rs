@@ -164,7 +164,8 @@ fn survives_damage(node: &Machine, id: &str) {
                 run.wait_stdout(DEADLINE, |text| text.contains("\"addresses\"").then(|| text.to_owned()));
             match up {
                 Some(text) => {
-                    assert!(text.contains(id), "{name}, damage {kind}: it came up as another: {text}")
+                    assert!(text.contains(id), "{name}, damage {kind}: it came up as another: {text}");
+                    drop(run);
                 }
                 None => drop(refused(run.done(DEADLINE), &[name])),
             }

@@ -4,12 +4,21 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
+use rustix::process::{Pid, test_kill_process};
+
+use super::clock;
 
 /// Name of the lock file inside the state directory.
 pub const LOCK_FILE: &str = "lock";
+/// How long a lock may outlive its daemon. A child that the daemon was just starting shares its lock, sockets and
+/// interface until it executes its own program.
+const ORPHAN_WAIT: Duration = Duration::from_secs(3);
+/// Interval between attempts during that time.
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The right to use a state directory. It ends when this is dropped or the process ends.
 #[derive(Debug)]
@@ -41,13 +50,15 @@ fn pid_text(pid: Option<u32>) -> String {
 }
 
 impl StateLock {
-    /// Acquires the lock of `directory` and writes this process's id into the lock file. Never waits.
+    /// Acquires the lock of `directory` and writes this process's id into the lock file. Waits only if the
+    /// daemon that took the lock has ended.
     ///
     /// # Errors
     /// [`LockError`].
     pub fn acquire(directory: &Path) -> Result<Self, LockError> {
         let path = directory.join(LOCK_FILE);
         let os = |source| LockError::Os { path: path.clone(), source };
+        let deadline = clock::now() + ORPHAN_WAIT;
         loop {
             let mut file = OpenOptions::new()
                 .read(true)
@@ -59,7 +70,14 @@ impl StateLock {
                 .map_err(os)?;
             match flock(&file, FlockOperation::NonBlockingLockExclusive) {
                 Ok(()) => {}
-                Err(Errno::WOULDBLOCK) => return Err(LockError::AlreadyRunning { pid: read_pid(&mut file) }),
+                Err(Errno::WOULDBLOCK) => {
+                    let pid = read_pid(&mut file);
+                    if pid.is_some_and(is_running) || clock::now() >= deadline {
+                        return Err(LockError::AlreadyRunning { pid });
+                    }
+                    std::thread::sleep(RETRY_INTERVAL);
+                    continue;
+                }
                 Err(Errno::INTR) => continue,
                 Err(error) => return Err(os(error.into())),
             }
@@ -76,9 +94,16 @@ impl StateLock {
 
 impl Drop for StateLock {
     fn drop(&mut self) {
-        // Closing the file releases the lock. Emptying it keeps outdated process ids out of error messages.
+        // Closing the file releases the lock. Emptying it shows that this process no longer holds it.
         let _ = self.file.set_len(0);
     }
+}
+
+fn is_running(pid: u32) -> bool {
+    i32::try_from(pid)
+        .ok()
+        .and_then(Pid::from_raw)
+        .is_some_and(|pid| test_kill_process(pid) != Err(Errno::SRCH))
 }
 
 fn is_same_file(file: &File, path: &Path) -> bool {
@@ -102,6 +127,17 @@ fn read_pid(file: &mut File) -> Option<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_child_that_outlives_its_daemon_only_delays_the_next_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let first = StateLock::acquire(directory.path()).unwrap();
+        let inherited = first.file.try_clone().unwrap();
+        let mut child = std::process::Command::new("sleep").arg("0.1").stdin(inherited).spawn().unwrap();
+        drop(first);
+        StateLock::acquire(directory.path()).unwrap();
+        child.wait().unwrap();
+    }
 
     #[test]
     fn the_second_process_learns_the_locks_holder() {
