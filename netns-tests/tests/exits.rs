@@ -4,7 +4,7 @@
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use netns_tests::{
     Capture, DEADLINE, Guest, Internet, Ipv6, LinkConditions, Machine, NatKind, OwnEtc, Plan, Process,
@@ -173,13 +173,16 @@ fn beside_the_mesh(user: &Machine) -> Capture<'_> {
     ))
 }
 
-/// Checks that a capture contains only its end marker.
-fn nothing_in(pcap: &[u8], user: &Machine) {
+/// Checks that nothing was captured until now. Afterwards, `open` lets the end marker pass, and other packets with it.
+fn nothing_in(capture: Capture<'_>, user: &Machine, open: impl FnOnce()) {
+    let opened_s = UNIX_EPOCH.elapsed().expect("the clock is set").as_secs_f64();
+    open();
     let path = user.folder().join("leaks.pcap");
-    fs::write(&path, pcap).expect("the folder is ours");
-    let read = ["tcpdump", "-n", "-e", "-r", path.to_str().expect("plain text"), "not udp port 4"];
-    let leaks = user.run(&read).stdout;
-    assert!(leaks.is_empty(), "this left beside the exit:\n{leaks}");
+    fs::write(&path, capture.stop()).expect("the folder is ours");
+    let read = ["tcpdump", "-tt", "-n", "-e", "-r", path.to_str().expect("plain text"), "not udp port 4"];
+    let packets = user.run(&read).ok();
+    let first_s = packets.split_whitespace().next().map(|time| time.parse::<f64>().expect("a timestamp"));
+    assert!(first_s.is_none_or(|first_s| first_s > opened_s), "this left beside the exit:\n{packets}");
 }
 
 /// Makes all machines exits, and waits until the user knows them.
@@ -275,8 +278,7 @@ fn no_traffic_bypasses_the_exit_whatever_happens() {
     assert!(asked.is_some(), "so many questions were not asked: {}", flood.stderr());
     flood.signal(Signal::TERM);
     let _ended = flood.done(DEADLINE);
-    user.json(&["exit", "use", "none"]);
-    nothing_in(&capture.stop(), user);
+    nothing_in(capture, user, || _ = user.json(&["exit", "use", "none"]));
     assert_eq!(site.sees(user), direct, "and now as before");
     let told = ground.asked.stdout();
     assert!(told.contains("www.example.org") && told.contains("again.example.org"), "the resolver was asked");
@@ -321,7 +323,7 @@ fn a_guest_uses_its_host_or_the_hosts_exit_for_all_traffic() {
         ]);
         assert_eq!(asked.stdout.trim(), "203.0.113.7", "of {}", host.name());
         assert!(ground.asked.stdout().contains(&name));
-        nothing_in(&capture.stop(), &phone);
+        nothing_in(capture, &phone, || ());
     }
 }
 
@@ -426,7 +428,6 @@ fn allowed_local_networks_stay_reachable_except_their_name_servers() {
     assert_eq!(office.code, Some(0));
     let inside = user.run(&["ping", "-c", "1", "-W", "1", "192.168.77.1"]);
     assert_ne!(inside.code, Some(0), "an exit opens its office: {}", inside.stdout);
-    user.json(&["exit", "use", "none"]);
-    nothing_in(&capture.stop(), user);
+    nothing_in(capture, user, || _ = user.json(&["exit", "use", "none"]));
     assert_eq!(page.sees(user)[0], user.underlay4().map(IpAddr::V4));
 }

@@ -37,7 +37,9 @@ fn no_process_argument_contains_the_invite() {
     // Users do not have to pass it as an argument, either.
     c.adopt(c.launch(&[], &["join", "--node-name", "c"], Some(a.invite(&[]).as_bytes())));
     let typed = lab.machine("d").launch(&ON_A_TERMINAL, &["join"], Some(b"nonsense\n")).done(DEADLINE);
-    assert!(typed.stdout.contains("Invite: hopmesh: this is not an invite"), "{typed:?}");
+    // The terminal echoes the input before or after the prompt.
+    let shown = typed.stdout.replace("nonsense\r\n", "");
+    assert!(shown.contains("Invite: hopmesh: this is not an invite"), "{typed:?}");
 }
 
 #[test]
