@@ -4,7 +4,9 @@ use std::fmt::Write as _;
 use std::net::{Ipv4Addr, TcpListener};
 use std::time::Duration;
 
-use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, Process, RESOLVER, cpu_seconds_exact, peer, wait_until};
+use netns_tests::{
+    DEADLINE, Lab, Machine, OwnEtc, Process, RESOLVER, cpu_seconds_exact, peak_rss_kib, peer, wait_until,
+};
 
 /// Within this time, the node must restore settings that another program has changed.
 const PUT_BACK: Duration = Duration::from_secs(10);
@@ -314,8 +316,11 @@ fn route_changes_of_other_programs_cost_almost_no_cpu_time() {
         writeln!(routes, "route add {}.{}.{}.0/24 via {router}", 20 + (n >> 16), n >> 8 & 255, n & 255)
             .expect("a String");
     }
-    a.ip(&routes);
     let pid = a.pid();
+    let memory_kib = peak_rss_kib(pid);
+    a.ip(&routes);
+    // A new address makes the node list the routes.
+    a.ip("address add 192.0.2.200/24 dev eth0");
     wait_until("the node has read all routes", DEADLINE, || {
         let before = cpu_seconds_exact(pid);
         std::thread::sleep(Duration::from_secs(1));
@@ -328,4 +333,6 @@ fn route_changes_of_other_programs_cost_almost_no_cpu_time() {
     }
     let share = (cpu_seconds_exact(pid) - before) / began.elapsed().as_secs_f64();
     assert!(share < 0.05, "{share} of a core while routes of others change");
+    let grown_kib = peak_rss_kib(pid).saturating_sub(memory_kib);
+    assert!(grown_kib < 8000, "the routes of others took {grown_kib} KiB");
 }

@@ -4,9 +4,6 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-use rtnetlink::packet_core::{NetlinkMessage, NetlinkPayload};
-use rtnetlink::packet_route::RouteNetlinkMessage;
-use rtnetlink::packet_route::route::RouteAttribute;
 use rustix::io::Errno;
 use rustix::net::Protocol;
 use rustix::net::netlink::SocketAddrNetlink;
@@ -14,6 +11,8 @@ use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, bind, recv,
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::time::Instant;
+
+use super::route_dump::GatewayRoute;
 
 /// `RTMGRP_*` in linux/rtnetlink.h: links, then addresses, routes and rules of IPv4, then addresses and routes of
 /// IPv6. Each value is one bit, at the group's number minus one. The last three have no such names:
@@ -92,20 +91,7 @@ impl Changes {
 /// Whether a message is about a route via a gateway, except for default routes. Such routes do not affect us, and a
 /// machine that speaks BGP has thousands of changes a minute.
 fn is_route_of_others(notice: &[u8]) -> bool {
-    let Ok(notice) = NetlinkMessage::<RouteNetlinkMessage>::deserialize(notice) else { return false };
-    let NetlinkPayload::InnerMessage(
-        RouteNetlinkMessage::NewRoute(route) | RouteNetlinkMessage::DelRoute(route),
-    ) = notice.payload
-    else {
-        return false;
-    };
-    let is_by_router = |attribute: &RouteAttribute| {
-        matches!(
-            attribute,
-            RouteAttribute::Gateway(_) | RouteAttribute::Via(_) | RouteAttribute::MultiPath(_)
-        )
-    };
-    route.header.destination_prefix_length > 0 && route.attributes.iter().any(is_by_router)
+    GatewayRoute::read(notice).is_some()
 }
 
 #[cfg(test)]
@@ -113,6 +99,8 @@ mod tests {
     use std::net::{IpAddr, Ipv4Addr};
 
     use rtnetlink::RouteMessageBuilder;
+    use rtnetlink::packet_core::NetlinkMessage;
+    use rtnetlink::packet_route::RouteNetlinkMessage;
 
     use super::*;
 

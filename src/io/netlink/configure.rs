@@ -188,7 +188,7 @@ impl Netlink {
             let scope = if prefix.addr().is_ipv4() { RouteScope::Link } else { RouteScope::Universe };
             match self.handle.route().add(builder.scope(scope).build()).execute().await {
                 Ok(()) => {}
-                Err(error) if errno(&error) == Some(Errno::EXIST) => self.expect_route(index, prefix).await?,
+                Err(error) if errno(&error) == Some(Errno::EXIST) => self.expect_route(index, prefix)?,
                 Err(error) if is_ipv6_off(&prefix, &error) => ipv6 = false,
                 Err(error) => return Err(failure(what(), error)),
             }
@@ -197,8 +197,8 @@ impl Netlink {
     }
 
     /// Accepts an existing route if it leads to our interface.
-    async fn expect_route(&self, index: u32, prefix: IpNet) -> Result<(), NetlinkError> {
-        let is_ours = self.dump_routes().await?.iter().any(|route| {
+    fn expect_route(&self, index: u32, prefix: IpNet) -> Result<(), NetlinkError> {
+        let is_ours = self.dump_routes()?.iter().any(|route| {
             destination(route) == Some(prefix) && route.attributes.contains(&RouteAttribute::Oif(index))
         });
         if is_ours { Ok(()) } else { Err(NetlinkError::RouteTaken { prefix }) }

@@ -140,8 +140,7 @@ impl Netlink {
                 }
             }
         }
-        let routes: Vec<_> =
-            self.dump_routes().await?.into_iter().filter(|route| !is_cached(route)).collect();
+        let routes: Vec<_> = self.dump_routes()?.into_iter().filter(|route| !is_cached(route)).collect();
         let (own, others): (Vec<_>, Vec<_>) = routes.into_iter().partition(|route| table_of(route) == table);
         let blocked: Vec<_> =
             own.iter().filter(|r| r.header.kind == RouteType::Unreachable).map(prefix_of).collect();
@@ -166,7 +165,7 @@ impl Netlink {
         let index = self.index(interface).await?;
         let mut missing = content.entries(number);
         let mut stale = vec![];
-        for route in self.dump_routes().await? {
+        for route in self.dump_routes()? {
             let table = table_of(&route);
             if is_cached(&route) || (table != number && !content.has_put(&route)) {
                 continue;
@@ -233,7 +232,7 @@ impl Netlink {
         let index = self.index(interface).await?;
         let tunnels = self.tunnels().await?;
         let (mut routes, mut attached) = (BTreeSet::new(), BTreeSet::new());
-        for route in self.dump_routes().await? {
+        for route in self.dump_routes()? {
             let output = output_of(&route);
             let is_reached = matches!(route.header.kind, RouteType::Unicast | RouteType::Local);
             if output == Some(index) || !is_reached || is_cached(&route) {

@@ -34,7 +34,7 @@ impl Netlink {
     /// # Errors
     /// [`NetlinkError`].
     pub async fn default_gateway(&self) -> Result<Option<DefaultGateway>, NetlinkError> {
-        let routes = self.dump_routes().await?;
+        let routes = self.dump_routes()?;
         // If two routes have the same metric, the kernel uses the first, and so does `min_by_key`.
         let Some(route) = routes.iter().filter_map(default_route).min_by_key(|route| route.metric) else {
             return Ok(None);

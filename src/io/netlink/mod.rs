@@ -7,10 +7,12 @@ mod configure;
 mod diversion;
 mod gateway;
 mod links;
+mod route_dump;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
+use std::os::fd::OwnedFd;
 
 use futures_util::TryStreamExt;
 use ipnet::IpNet;
@@ -36,6 +38,8 @@ pub use gateway::DefaultGateway;
 pub struct Netlink {
     handle: Handle,
     connection: JoinHandle<()>,
+    /// The socket for listing routes.
+    dumps: OwnedFd,
 }
 
 /// An address of this machine.
@@ -92,7 +96,8 @@ impl Netlink {
     /// [`NetlinkError::Unavailable`].
     pub fn open() -> Result<Self, NetlinkError> {
         let (connection, handle, _) = rtnetlink::new_connection().map_err(NetlinkError::Unavailable)?;
-        Ok(Self { handle, connection: tokio::spawn(connection) })
+        let dumps = route_dump::open().map_err(NetlinkError::Unavailable)?;
+        Ok(Self { handle, connection: tokio::spawn(connection), dumps })
     }
 
     /// Subscribes to changes of addresses, links, routes and rules.
@@ -104,14 +109,14 @@ impl Netlink {
     }
 
     /// Every prefix that the machine has a route to or an address in, in all tables, sorted. A new network must not
-    /// overlap with them. Excludes default routes, loopback, link-local and multicast prefixes, from which no network
-    /// is chosen.
+    /// overlap with them. Excludes default routes, loopback, link-local and multicast prefixes, and routes to the internet,
+    /// from which no network is chosen.
     ///
     /// # Errors
     /// [`NetlinkError`].
     pub async fn routes(&self) -> Result<Vec<IpNet>, NetlinkError> {
         let mut prefixes = BTreeSet::new();
-        for route in self.dump_routes().await?.iter().filter(|route| !is_cached(route)) {
+        for route in self.dump_routes()?.iter().filter(|route| !is_cached(route)) {
             if !matches!(route.header.kind, RouteType::Broadcast | RouteType::Anycast | RouteType::Multicast)
             {
                 prefixes.extend(destination(route));
@@ -178,18 +183,25 @@ impl Netlink {
         addresses.map_err(|error| failure("listing the addresses".to_owned(), error))
     }
 
-    async fn dump_routes(&self) -> Result<Vec<RouteMessage>, NetlinkError> {
+    fn dump_routes(&self) -> Result<Vec<RouteMessage>, NetlinkError> {
         let v4 = RouteMessageBuilder::<std::net::Ipv4Addr>::new().build();
         let v6 = RouteMessageBuilder::<std::net::Ipv6Addr>::new().build();
         let mut routes = Vec::new();
         for family in [v4, v6] {
-            let part: Vec<_> = match self.handle.route().get(family).execute().try_collect().await {
+            let part: Vec<_> = match route_dump::dump(&self.dumps, family) {
                 Ok(part) => part,
                 // A kernel without IPv6 has no IPv6 routes.
-                Err(error) if matches!(errno(&error), Some(Errno::OPNOTSUPP | Errno::AFNOSUPPORT)) => {
+                Err(error)
+                    if matches!(
+                        Errno::from_io_error(&error),
+                        Some(Errno::OPNOTSUPP | Errno::AFNOSUPPORT)
+                    ) =>
+                {
                     continue;
                 }
-                Err(error) => return Err(failure("listing the routes".to_owned(), error)),
+                Err(source) => {
+                    return Err(NetlinkError::Os { what: "listing the routes".to_owned(), source });
+                }
             };
             routes.extend(part);
         }

@@ -1,0 +1,103 @@
+//! Lists the machine's routes, except those to other networks of the internet. A router that speaks BGP has a million of
+//! these, so they are recognized without parsing them.
+
+use std::io;
+use std::net::IpAddr;
+use std::os::fd::OwnedFd;
+
+use rtnetlink::packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
+use rtnetlink::packet_route::RouteNetlinkMessage;
+use rtnetlink::packet_route::route::{RouteHeader, RouteMessage};
+use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, recv, send, socket_with};
+use wire::address::is_internet;
+
+/// The kernel puts at most 32 KiB into one datagram of a dump.
+const DATAGRAM_LENGTH_MAX: usize = 32 * 1024;
+/// Length of `nlmsghdr` and `rtmsg` in bytes (rtnetlink(7)). The attributes follow.
+const HEADERS_LENGTH: usize = 16 + 12;
+/// Message types in linux/rtnetlink.h.
+const NEW_ROUTE: u16 = 24;
+const DELETED_ROUTE: u16 = 25;
+/// Attribute types there: `RTA_DST`, and `RTA_GATEWAY`, `RTA_MULTIPATH` and `RTA_VIA`.
+const DESTINATION: u16 = 1;
+const GATEWAY: u16 = 5;
+const MULTIPATH: u16 = 9;
+const VIA: u16 = 18;
+/// A shorter public prefix can contain a private range.
+const PUBLIC_PREFIX_LENGTH_MIN: u8 = 16;
+
+/// A route via a gateway, other than a default route.
+pub(super) struct GatewayRoute {
+    destination: IpAddr,
+    prefix_length: u8,
+    table: u8,
+}
+
+impl GatewayRoute {
+    /// Reads a netlink message. `None` for all other messages and routes.
+    pub(super) fn read(message: &[u8]) -> Option<Self> {
+        let (headers, mut attributes) = message.split_first_chunk::<HEADERS_LENGTH>()?;
+        let (prefix_length, table) = (headers[17], headers[20]);
+        if prefix_length == 0
+            || !matches!(u16::from_ne_bytes([headers[4], headers[5]]), NEW_ROUTE | DELETED_ROUTE)
+        {
+            return None;
+        }
+        // The destination comes before the gateway.
+        let mut destination = None;
+        while let [a, b, c, d, ref value @ ..] = *attributes {
+            let length = u16::from_ne_bytes([a, b]) as usize;
+            match (u16::from_ne_bytes([c, d]), length) {
+                (_, 0..4) => break,
+                (DESTINATION, 8) => destination = Some(IpAddr::from(*value.first_chunk::<4>()?)),
+                (DESTINATION, 20) => destination = Some(IpAddr::from(*value.first_chunk::<16>()?)),
+                (GATEWAY | MULTIPATH | VIA, _) => {
+                    return Some(Self { destination: destination?, prefix_length, table });
+                }
+                _ => {}
+            }
+            attributes = attributes.get(length.next_multiple_of(4)..)?;
+        }
+        None
+    }
+
+    fn leads_to_internet(&self) -> bool {
+        self.table == RouteHeader::RT_TABLE_MAIN
+            && self.prefix_length >= PUBLIC_PREFIX_LENGTH_MIN
+            && is_internet(self.destination)
+    }
+}
+
+/// Opens a socket for [`dump`].
+pub(super) fn open() -> io::Result<OwnedFd> {
+    Ok(socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, None)?)
+}
+
+/// Lists the routes of the request's address family. It never waits: the kernel writes each part while it is read.
+pub(super) fn dump(socket: &OwnedFd, request: RouteMessage) -> io::Result<Vec<RouteMessage>> {
+    let mut request = NetlinkMessage::from(RouteNetlinkMessage::GetRoute(request));
+    request.header.flags = NLM_F_REQUEST | NLM_F_DUMP;
+    request.finalize();
+    let (mut buffer, mut routes) = (vec![0; DATAGRAM_LENGTH_MAX], vec![]);
+    // An earlier dump may have failed halfway.
+    while recv(socket, &mut buffer[..], RecvFlags::DONTWAIT).is_ok() {}
+    request.serialize(&mut buffer[..request.buffer_len()]);
+    send(socket, &buffer[..request.buffer_len()], SendFlags::empty())?;
+    loop {
+        let (length, _) = recv(socket, &mut buffer[..], RecvFlags::DONTWAIT)?;
+        let mut rest = &buffer[..length];
+        while let Some(length) = rest.first_chunk().map(|length| u32::from_ne_bytes(*length).max(4) as usize)
+        {
+            let message = rest.split_off(..length).ok_or(io::ErrorKind::InvalidData)?;
+            if GatewayRoute::read(message).is_some_and(|route| route.leads_to_internet()) {
+                continue;
+            }
+            match NetlinkMessage::deserialize(message).map(|message| message.payload) {
+                Ok(NetlinkPayload::InnerMessage(RouteNetlinkMessage::NewRoute(route))) => routes.push(route),
+                Ok(NetlinkPayload::Done(_)) => return Ok(routes),
+                Ok(NetlinkPayload::Error(error)) => return Err(error.to_io()),
+                Ok(_) | Err(_) => {}
+            }
+        }
+    }
+}
