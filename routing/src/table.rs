@@ -12,17 +12,30 @@ use std::net::IpAddr;
 pub struct RouteTable<T> {
     ipv4: PrefixMap<Ipv4Net, T>,
     ipv6: PrefixMap<Ipv6Net, T>,
+    /// The routes to single addresses again. Most packets use one, and a binary search is much faster than the trie.
+    ipv4_hosts: Hosts<u32, T>,
+    ipv6_hosts: Hosts<u128, T>,
 }
 
 impl<T: Copy> RouteTable<T> {
     /// Creates a table without routes.
     #[must_use]
     pub fn new() -> Self {
-        Self { ipv4: PrefixMap::new(), ipv6: PrefixMap::new() }
+        Self {
+            ipv4: PrefixMap::new(),
+            ipv6: PrefixMap::new(),
+            ipv4_hosts: Hosts(vec![]),
+            ipv6_hosts: Hosts(vec![]),
+        }
     }
 
     /// Adds a route and returns the previous target of the same prefix. Host bits of the prefix are ignored.
     pub fn insert(&mut self, prefix: IpNet, to: T) -> Option<T> {
+        match prefix.addr() {
+            _ if prefix.prefix_len() < prefix.max_prefix_len() => {}
+            IpAddr::V4(address) => self.ipv4_hosts.insert(address.to_bits(), to),
+            IpAddr::V6(address) => self.ipv6_hosts.insert(address.to_bits(), to),
+        }
         match prefix {
             IpNet::V4(prefix) => self.ipv4.insert(prefix, to),
             IpNet::V6(prefix) => self.ipv6.insert(prefix, to),
@@ -35,9 +48,15 @@ impl<T: Copy> RouteTable<T> {
     #[must_use]
     pub fn lookup(&self, address: IpAddr) -> Option<T> {
         match address {
-            IpAddr::V4(address) => self.ipv4.get_lpm(&address.into()).map(|(_, to)| *to),
+            IpAddr::V4(address) => self
+                .ipv4_hosts
+                .get(address.to_bits())
+                .or_else(|| Some(*self.ipv4.get_lpm(&address.into())?.1)),
             IpAddr::V6(address) if address.to_ipv4_mapped().is_some() => None,
-            IpAddr::V6(address) => self.ipv6.get_lpm(&address.into()).map(|(_, to)| *to),
+            IpAddr::V6(address) => self
+                .ipv6_hosts
+                .get(address.to_bits())
+                .or_else(|| Some(*self.ipv6.get_lpm(&address.into())?.1)),
         }
     }
 
@@ -58,6 +77,23 @@ impl<T: Copy> RouteTable<T> {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+}
+
+/// Addresses in ascending order, with their targets.
+#[derive(Clone)]
+struct Hosts<A, T>(Vec<(A, T)>);
+
+impl<A: Copy + Ord, T: Copy> Hosts<A, T> {
+    fn insert(&mut self, address: A, to: T) {
+        match self.0.binary_search_by_key(&address, |host| host.0) {
+            Ok(at) => self.0[at].1 = to,
+            Err(at) => self.0.insert(at, (address, to)),
+        }
+    }
+
+    fn get(&self, address: A) -> Option<T> {
+        self.0.binary_search_by_key(&address, |host| host.0).ok().map(|at| self.0[at].1)
     }
 }
 
