@@ -10,7 +10,7 @@ use std::time::Duration;
 use wire::Kind;
 use wire::record::{Holders, Life, RECORD_LENGTH_MAX, TTL_S_MAX};
 
-pub use wire::record::{KIND_RECORDS_MAX, OWNER_CLAIMS_MAX, OWNER_POLICIES_MAX, OWNER_SERVICES_MAX};
+pub use wire::record::{KIND_RECORDS_MAX, OWNER_CLAIMS_MAX, OWNER_SERVICES_MAX};
 
 /// The resulting maximum of encoded bytes per kind. A node uses about twice as much memory.
 pub const KIND_BYTES_MAX: usize = KIND_RECORDS_MAX * RECORD_LENGTH_MAX;
@@ -152,9 +152,11 @@ pub(crate) const SHUFFLE_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// their views with their own members would otherwise stay apart. The larger they are, the sooner one of their nodes
 /// makes such an attempt.
 pub(crate) const MIX_INTERVAL: Duration = Duration::from_secs(1800);
-/// Initial interval, which doubles with each attempt. A new node may have been accepted by other new nodes that only
+/// Initial interval. A new node may have been accepted by other new nodes that only
 /// know each other.
 pub(crate) const MIX_INTERVAL_MIN: Duration = Duration::from_secs(60);
+/// Growth of the interval after each attempt. An attempt replaces about three links, which all nodes must learn.
+pub(crate) const MIX_INTERVAL_FACTOR: u32 = 8;
 /// How long to wait for the caller to supply a member for such an attempt.
 pub(crate) const MIX_RECALL_TIME: Duration = Duration::from_secs(1);
 /// Minimum average interval between announced joins.

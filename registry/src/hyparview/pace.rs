@@ -1,8 +1,8 @@
 //! Intervals of our own attempts, and limits for actions that other nodes trigger.
 
 use crate::limits::{
-    JOIN_INTERVAL, JOINS_AT_ONCE, MIX_INTERVAL, MIX_INTERVAL_MIN, MIX_RECALL_TIME, PROMOTION_PAUSE,
-    PROMOTION_PAUSE_FEW, PROMOTION_PAUSE_MAX, START_DELAY,
+    JOIN_INTERVAL, JOINS_AT_ONCE, MIX_INTERVAL, MIX_INTERVAL_FACTOR, MIX_INTERVAL_MIN, MIX_RECALL_TIME,
+    PROMOTION_PAUSE, PROMOTION_PAUSE_FEW, PROMOTION_PAUSE_MAX, START_DELAY,
 };
 use crate::random::Random;
 use std::time::{Duration, Instant};
@@ -88,7 +88,7 @@ impl Mixing {
     pub(super) fn take(&mut self, random: &mut Random, now: Instant) -> bool {
         let is_time = std::mem::take(&mut self.is_recalling);
         if is_time {
-            self.interval = (self.interval * 2).min(MIX_INTERVAL);
+            self.interval = (self.interval * MIX_INTERVAL_FACTOR).min(MIX_INTERVAL);
             self.next = now + random.jitter(self.interval);
         }
         is_time

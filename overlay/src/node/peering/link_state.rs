@@ -2,8 +2,9 @@
 
 use super::{Context, Peering, PeeringOutput};
 use crate::limits::{
-    CIRCUIT_RETRY, LINK_DETAILS_PAUSE, LINK_STATE_DELAY, LINK_STATE_INTERVAL, LINK_STATE_INTERVAL_ALONE,
-    LINK_STATE_PAUSE, LINK_STATE_PAUSE_MAX, LINK_STATE_REST, LINKS_ADVERTISED_MAX, ROUTES_LIFE,
+    CIRCUIT_RETRY, FULL_MESH_MAX, LINK_DETAILS_PAUSE, LINK_STATE_DELAY, LINK_STATE_INTERVAL,
+    LINK_STATE_INTERVAL_ALONE, LINK_STATE_PAUSE, LINK_STATE_PAUSE_MAX, LINK_STATE_REST, LINKS_ADVERTISED_MAX,
+    ROUTES_LIFE,
 };
 use crate::peer::Peer;
 use nat::{Route, Topology, prefix_of};
@@ -130,7 +131,9 @@ impl Peering {
             _ => None,
         };
         let state = self.own_link_state(advertised, context);
-        let is_recent = now < self.links.last + LINK_DETAILS_PAUSE;
+        // Every node receives every record, so the pause grows with their number.
+        let factor = self.peers.len().div_ceil(FULL_MESH_MAX).max(1) as u32;
+        let is_recent = now < self.links.last + LINK_DETAILS_PAUSE * factor;
         let is_unchanged = |advertised: &LinkState| {
             if differs_only_in_time(advertised, &state) {
                 is_recent || is_equivalent(advertised, &state)
@@ -188,13 +191,15 @@ fn differs_only_in_links(advertised: &LinkState, now: &LinkState) -> bool {
 
 /// Whether at least half of the advertised links still exist, and at least half of the current links are advertised. In
 /// a large network links change all the time, and each record goes to every node. A node that looks for a route tries
-/// the links in turn, so a few outdated ones do no harm.
+/// the links in turn, so a few outdated ones do no harm. A quarter is enough for a node that rarely needs routes or offers
+/// them: one without a NAT that is not an anchor.
 fn leads_there_still(advertised: &LinkState, now: &LinkState) -> bool {
     let is_there = |link: &&Link| now.links.iter().any(|other| other.node == link.node);
     let there = advertised.links.iter().filter(is_there).count();
+    let parts = if now.may_translate() || now.is_anchor { 2 } else { 4 };
     differs_only_in_links(advertised, now)
         && there > 0
-        && 2 * there >= advertised.links.len().max(now.links.len())
+        && parts * there >= advertised.links.len().max(now.links.len())
 }
 
 /// Whether the round trips of the same links are roughly unchanged.
