@@ -17,6 +17,7 @@ pub mod paths;
 pub mod proxy;
 pub mod reach;
 pub mod redact;
+mod rego;
 pub mod resolver;
 pub mod store;
 pub mod systemd;

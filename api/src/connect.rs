@@ -13,6 +13,7 @@ use crate::generated::exits_client::ExitsClient;
 use crate::generated::guests_client::GuestsClient;
 use crate::generated::identity_client::IdentityClient;
 use crate::generated::membership_client::MembershipClient;
+use crate::generated::policy_client::PolicyClient;
 use crate::generated::records_client::RecordsClient;
 use crate::generated::routes_client::RoutesClient;
 use crate::generated::services_client::ServicesClient;
@@ -41,6 +42,12 @@ impl Client {
     #[must_use]
     pub fn membership(&self) -> MembershipClient<Channel> {
         MembershipClient::new(self.0.clone())
+    }
+
+    /// The access policy, and tags.
+    #[must_use]
+    pub fn policy(&self) -> PolicyClient<Channel> {
+        PolicyClient::new(self.0.clone())
     }
 
     /// Services of all nodes.

@@ -28,6 +28,8 @@ pub struct Program {
 pub enum Permission {
     /// Identify the machine behind a mesh address.
     WhoIs,
+    /// Ask the access policy whether one machine may reach another.
+    Allowed,
     /// List services, and find the instances of one.
     Services,
     /// Follow the changes of services.

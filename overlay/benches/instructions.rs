@@ -31,14 +31,22 @@ const LONGER: u64 = 3;
 /// A name, the number of packets in a round, and a function that runs a number of rounds.
 type Case = (&'static str, u64, fn(u64));
 
-const CASES: [Case; 7] = [
-    ("encrypt 64 bytes", 1, |rounds| seal(64, rounds)),
-    ("encrypt 1420 bytes", 1, |rounds| seal(1420, rounds)),
+const CASES: [Case; 15] = [
+    ("encrypt 64 bytes", 1, |rounds| seal(64, None, rounds)),
+    ("encrypt 1420 bytes", 1, |rounds| seal(1420, None, rounds)),
     ("segment, encrypt a superpacket, per packet", SEGMENTS as u64, superpacket),
-    ("decrypt 64 bytes", 1, |rounds| open(64, rounds)),
-    ("decrypt 1420 bytes", 1, |rounds| open(1420, rounds)),
+    ("decrypt 64 bytes", 1, |rounds| open(64, None, rounds)),
+    ("decrypt 1420 bytes", 1, |rounds| open(1420, None, rounds)),
     ("coalesce a superpacket, per packet", SEGMENTS as u64, merge),
     ("reject a datagram from an unknown sender", 1, refuse),
+    ("encrypt 64 bytes, 1 rule", 1, |rounds| seal(64, Some(1), rounds)),
+    ("encrypt 64 bytes, 100 rules", 1, |rounds| seal(64, Some(100), rounds)),
+    ("encrypt 64 bytes, 1000 rules", 1, |rounds| seal(64, Some(1000), rounds)),
+    ("decrypt 64 bytes, 1 rule", 1, |rounds| open(64, Some(1), rounds)),
+    ("decrypt 64 bytes, 100 rules", 1, |rounds| open(64, Some(100), rounds)),
+    ("decrypt 64 bytes, 1000 rules", 1, |rounds| open(64, Some(1000), rounds)),
+    ("decrypt 64 bytes, new flow, 1 rule", 1, |rounds| open_flows(1, rounds)),
+    ("decrypt 64 bytes, new flow, 1000 rules", 1, |rounds| open_flows(1000, rounds)),
 ];
 
 fn main() -> ExitCode {
@@ -107,8 +115,22 @@ fn report(counted: &[u64]) -> ExitCode {
     verdict
 }
 
-fn seal(length: usize, rounds: u64) {
-    let pair = Pair::connected(Suite::Aes256Gcm);
+/// Two nodes, optionally with an access policy. All rules concern both nodes, and only the last allows the packets.
+fn pair_with(rules: Option<u16>) -> Pair {
+    let mut pair = Pair::connected(Suite::Aes256Gcm);
+    let Some(rules) = rules else { return pair };
+    let all = (1..rules).map(|port| format!("tcp/{port}")).chain(["udp".to_owned()]);
+    let rules: String =
+        all.map(|ports| format!("[[allow]]\nfrom = 'node:a'\nto = 'node:b {ports}'\n")).collect();
+    let files = [(policy::files::RULES.to_owned(), format!("default = 'deny'\n{rules}"))].into();
+    pair.nodes[0].set_policy(&files, vec![], pair.now).expect("the founder is an admin");
+    pair.connect();
+    assert!(!pair.nodes[1].policy().document.allows_all());
+    pair
+}
+
+fn seal(length: usize, rules: Option<u16>, rounds: u64) {
+    let pair = pair_with(rules);
     let (tables, mut batches) = (&pair.tables[0], SegmentBatches::new());
     let mut packet = pair.packet(0, length);
     for _ in 0..rounds {
@@ -129,13 +151,21 @@ fn superpacket(rounds: u64) {
     }
 }
 
+fn open(length: usize, rules: Option<u16>, rounds: u64) {
+    open_from_ports(&pair_with(rules), length, |_| 0, rounds);
+}
+
+fn open_flows(rules: u16, rounds: u64) {
+    open_from_ports(&pair_with(Some(rules)), 64, |round| round as u16, rounds);
+}
+
 /// Both runs encrypt the same number of datagrams, so that encryption does not contribute to the difference.
-fn open(length: usize, rounds: u64) {
-    let pair = Pair::connected(Suite::Aes256Gcm);
+fn open_from_ports(pair: &Pair, length: usize, port: fn(u64) -> u16, rounds: u64) {
     let [sender, receiver] = &pair.tables;
     let (mut packet, mut batches) = (pair.packet(0, length), SegmentBatches::new());
     let mut sealed: Vec<Vec<u8>> = (0..ROUNDS * LONGER)
-        .map(|_| {
+        .map(|round| {
+            packet[20..22].copy_from_slice(&port(round).to_be_bytes());
             outbound(sender, Port::Host, Offload::NONE, &mut packet, &mut batches, &mut |_| {});
             batches.take().remove(0).1
         })

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! outbound   packet → parse → source behind its port? → route → session → fit, segment, encrypt in place → batch of datagrams
-//! inbound    datagram → receiver index → decrypt in place → replay window → parse → source check → coalesce
+//! inbound    datagram → receiver index → decrypt in place → replay window → parse → source check → policy → coalesce
 //! ```
 //!
 //! These are pure functions: no clock, no lock and no allocation per packet, except for packets that arrive in two
@@ -116,6 +116,13 @@ pub enum SlowInput {
         session: u32,
         /// The plaintext.
         message: Vec<u8>,
+    },
+    /// A packet that the access policy has rejected, and whose sender should get an answer.
+    Rejected {
+        /// Index of its session.
+        session: u32,
+        /// The packet.
+        packet: Vec<u8>,
     },
     /// A reply that must return over a circuit, whose hops only the Node knows.
     Answer(Vec<u8>),

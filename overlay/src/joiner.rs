@@ -219,11 +219,11 @@ impl Joiner {
             self.socket = socket;
         }
         let output = match answer {
-            Answer::Accepted { network_name, chain, epoch, secret, contacts } => {
+            Answer::Accepted { network_name, chain, epoch, secret, contacts, policy_number } => {
                 let contacts = self.contacts(*issuer, contacts, remote);
                 self.membership(network_name, &chain, NetworkSecret::new(epoch, secret.into()))
                     .map_or(JoinOutput::Failed(JoinError::Unusable), |network| {
-                        JoinOutput::Done(Box::new(network), contacts)
+                        JoinOutput::Done(Box::new(Network { policy_number, ..network }), contacts)
                     })
             }
             Answer::Refused { refusal } => JoinOutput::Failed(refusal.into()),
@@ -260,7 +260,15 @@ impl Joiner {
         let claims = chain.claims();
         let is_ours = claims.node == self.identity.node() && claims.noise_key == self.identity.noise_key();
         let secrets = Secrets::new(secret);
-        is_ours.then_some(Network { name, chain, secrets, root: None, has_root_copy: false, replaces: None })
+        is_ours.then_some(Network {
+            name,
+            chain,
+            secrets,
+            root: None,
+            has_root_copy: false,
+            replaces: None,
+            policy_number: None,
+        })
     }
 
     /// The remote from which the issuer has replied, while it still processes our request.

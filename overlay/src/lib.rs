@@ -47,9 +47,9 @@ pub use node::{
     AddressRecordSource, AnchorView, AppRecordError, Carriers, CommandError, DhtEvent, DhtRequest, DhtState,
     DhtView, DialStreams, Event, ExitParams, ExitState, ExitView, HeldView, HopParams, HostRoutes,
     InviteRequest, Ipv6View, MeshNode, MeshView, NameStatus, Netcheck, Node, Observed, Output, Params,
-    PathView, PeerView, PortMappingView, PublishError, Reach, RouteRefusal, RouteState, RouteView,
-    RouterView, Selected, Side, Situation, View, WaitReason, WhoIs, Why, WhyAttempt, advise, is_private,
-    nat_words, reason, rough_time,
+    PathView, PeerView, PolicyView, PortMappingView, PublishError, Reach, RegoRequest, RouteRefusal,
+    RouteState, RouteView, RouterView, Selected, Side, Situation, View, WaitReason, WhoIs, Why, WhyAttempt,
+    add_service, advise, is_private, nat_words, reason, rough_time,
 };
 pub use peer::PeerState;
 pub use registry::claim::OwnershipBasis;

@@ -296,6 +296,24 @@ pub const APP_RECORDS_STORED_MAX: usize = 32 << 20;
 pub const APP_RECORDS_PAUSE: Duration = Duration::from_millis(50);
 /// Additional time for each record in the snapshot. Building it takes about a tenth of this.
 pub const APP_RECORDS_PAUSE_PER_RECORD: Duration = Duration::from_micros(10);
+
+/// Number of packets per peer and [`REJECTION_INTERVAL`] that get an answer when the policy rejects them: more than a
+/// browser's parallel connections, and far less than a port scan (RFC 4443 section 2.4 f).
+pub const REJECTIONS_MAX: u32 = 100;
+/// See [`REJECTIONS_MAX`].
+pub const REJECTION_INTERVAL: Duration = Duration::from_secs(1);
+/// New tags raise a credential's serial by this much. They then outrank the renewals and renames that another admin signs
+/// automatically, with the old tags, during a partition.
+pub const TAG_SERIAL_STEP: u64 = 1 << 16;
+/// Time after a start in which forbidden connections are not reset, because their services may not be known yet.
+pub const RESET_DELAY: Duration = Duration::from_secs(10);
+/// How long the rules of a revoked admin stay while the admin that revoked it publishes them again. Anti-entropy
+/// repairs several losses in this time.
+pub const POLICY_HANDOVER: Duration = Duration::from_secs(30);
+/// Maximum number of pairs of machines for which Rego documents are evaluated. Further pairs get no access from them.
+pub const REGO_PAIRS_MAX: usize = 4096;
+/// Maximum number of pairs in one evaluation, so that the first answers apply soon.
+pub const REGO_BATCH_MAX: usize = 256;
 /// Minimum time between two builds of the zone.
 pub const ZONE_PAUSE: Duration = Duration::from_millis(50);
 /// Additional time for each instance in the zone. Building it takes up to 3 µs per instance, a tenth of this.
@@ -420,6 +438,7 @@ pub const LINK_STATE_REST: Duration = Duration::from_secs(8);
 /// Unimportant changes are advertised at most this often, because each record is flooded to all nodes. These are
 /// round-trip times, which vary constantly on Wi-Fi and on busy machines, and in a large network also links, while half
 /// of the advertised ones still exist.
+/// The pause is multiplied by the number of peers divided by [`FULL_MESH_MAX`].
 pub const LINK_DETAILS_PAUSE: Duration = Duration::from_secs(1800);
 /// Links that a node advertises, although a record has room for [`wire::record::LINKS_MAX`]: enough that some of them
 /// last. Links to anchors come first, then links that are already advertised, so that the record rarely changes in a

@@ -54,7 +54,15 @@ pub fn found(
     };
     let chain = Chain::of_root(claims, identity.binding(&network), &root);
     let secrets = Secrets::new(secret);
-    Network { name: network_name, chain, secrets, root: Some(root), has_root_copy: false, replaces: None }
+    Network {
+        name: network_name,
+        chain,
+        secrets,
+        root: Some(root),
+        has_root_copy: false,
+        replaces: None,
+        policy_number: None,
+    }
 }
 
 /// The serial of a node's first credential. The lower bits are random, because two admins may issue credentials in the

@@ -10,23 +10,26 @@
 //!
 //! Bytes, time and a seed go in; bytes and deadlines come out. The Node must never read a clock, draw entropy or do I/O.
 //!
-//! Four components own its state. They are state machines of their own, which can be tested alone: events go in, and they
+//! Five components own its state. They are state machines of their own, which can be tested alone: events go in, and they
 //! return what the Node must do. They never call each other, and other components can only read their state.
 //!
 //! * `peering`: sessions, and paths to other nodes.
 //! * `directory`: records, and how they spread.
 //! * `membership`: credentials, invites, revocations and network secrets.
 //! * `naming`: names, services, guests, and routes to subnets and exits.
+//! * `access`: the access policy, and the workers' filter.
 //!
 //! The modules beside them connect the components. `sessions` drives peering, `replication` the directory, `credentials`
-//! membership, and `names` naming. `control` passes on messages of peers, and `changes` new records. `timers` finds the
+//! membership, `names` naming, and `policies` access.
+//! `control` passes on messages of peers, and `changes` new records. `timers` finds the
 //! next deadline, `snapshot` builds the workers' tables, and `files` writes what must survive a restart.
 //!
 //! The public functions are in `underlay` (addresses, packets and ways to find peers), `administration` (members, invites
-//! and policies), `services` (services, guests and routes) and `programs` (application records and lookups); `command`
+//! and keys), `services` (services, guests and routes) and `programs` (application records and lookups); `command`
 //! contains the errors of commands. `view`, `mesh`, `problem`, `diagnosis` and `whois` describe the state to people, and
 //! change nothing.
 
+mod access;
 mod administration;
 mod budgets;
 mod changes;
@@ -43,6 +46,7 @@ mod names;
 mod naming;
 mod output;
 mod peering;
+mod policies;
 mod problem;
 mod programs;
 mod replication;
@@ -54,6 +58,7 @@ mod underlay;
 mod view;
 mod whois;
 
+pub use access::{PolicyView, RegoRequest, add_service};
 pub use command::{CommandError, InviteRequest, Selected};
 pub use diagnosis::{
     AnchorView, DhtView, Ipv6View, Netcheck, Observed, PathView, PortMappingView, Reach, Side, Situation,
@@ -76,7 +81,7 @@ pub use view::{HeldView, PeerView, View};
 pub use whois::WhoIs;
 
 use crate::app_record::OwnAppRecord;
-use crate::drops::Drops;
+use crate::drops::{DropReason, Drops};
 use crate::fastpath::SlowInput;
 use crate::guest::Guest;
 use crate::identity::Identity;
@@ -84,6 +89,7 @@ use crate::random::Random;
 use crate::sent::{Handshakes, TrafficStats};
 use crate::service::PublishedService;
 use crate::state::{Contact, IssuedInvite, Leases, Network};
+use access::Access;
 use clock::Clock;
 use directory::Directory;
 use files::StateFiles;
@@ -157,6 +163,7 @@ pub struct Node {
     directory: Directory,
     membership: Membership,
     naming: Naming,
+    access: Access,
 }
 
 impl Node {
@@ -183,6 +190,7 @@ impl Node {
             tables: TableState::default(),
             peering,
             directory,
+            access: Access::new(params.network.policy_number, now),
             membership: Membership::new(params.network, params.invites, now),
             naming: Naming::new(zone, params.published_services, params.guests, params.exit, now),
             identity: params.identity,
@@ -204,6 +212,7 @@ impl Node {
         self.enter_naming(|naming, around| naming.publish_guest_records(around), now);
         self.with_directory(|directory, context| directory.publish_app_records(context, now), now);
         self.make_first_zone(now);
+        self.run_access(now);
         for output in std::mem::take(&mut self.outputs) {
             // The caller starts with the current state, but changes must still reach the disk.
             if let Output::Persist { file, .. } = output {
@@ -227,6 +236,12 @@ impl Node {
             }
             SlowInput::HopBudgetExhausted => self.peering.refill_hop_budgets(now),
             SlowInput::ExitBudgetExhausted { peer } => self.refill_exit_budget(peer, now),
+            SlowInput::Rejected { session, packet } => {
+                self.drops.count(DropReason::Policy);
+                if let Some(node) = self.session_used(session, remote, now) {
+                    self.answer_rejected(&node, packet, now);
+                }
+            }
             SlowInput::Notice { session } => {
                 self.session_used(session, remote, now);
             }

@@ -143,6 +143,9 @@ pub struct Network {
     pub has_root_copy: bool,
     /// The former id of this machine, if it replaced its keys without needing an invite. That node must be revoked.
     pub replaces: Option<NodeId>,
+    /// The number of the latest version of the access policy, if there is one. Without that version, the node denies
+    /// everything.
+    pub policy_number: Option<u64>,
 }
 
 #[derive(Encode, Decode)]
@@ -167,6 +170,8 @@ struct NetworkForm {
     has_root_copy: Option<bool>,
     #[n(8)]
     replaces: Option<NodeId>,
+    #[n(9)]
+    policy_number: Option<u64>,
 }
 
 #[derive(Encode, Decode)]
@@ -211,6 +216,7 @@ impl Network {
             earlier: (!earlier.is_empty()).then(|| earlier.iter().map(EarlierForm::of).collect()),
             has_root_copy: self.has_root_copy.then_some(true),
             replaces: self.replaces,
+            policy_number: self.policy_number,
         };
         Zeroizing::new(cbor::encode(&form))
     }
@@ -239,6 +245,7 @@ impl Network {
             root,
             has_root_copy: form.has_root_copy == Some(true),
             replaces: form.replaces,
+            policy_number: form.policy_number,
         })
     }
 }
@@ -277,6 +284,9 @@ pub struct IssuedInvite {
     /// The node that the joiner replaces. The joiner takes over that node's name, addresses and role, and the node is revoked.
     #[n(9)]
     pub replaces: Option<NodeId>,
+    /// The tags that it grants, if any.
+    #[n(10)]
+    pub tags: Option<Vec<Name>>,
 }
 
 impl IssuedInvite {
@@ -406,6 +416,7 @@ mod tests {
             chain: None,
             services: None,
             replaces: None,
+            tags: None,
         };
         let read = decode_invites(&encode_invites(&vec![invite.clone()])).unwrap();
         assert_eq!(read[0].address(), Some(Ipv4Addr::new(10, 7, 0, 9)));

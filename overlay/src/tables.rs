@@ -10,11 +10,12 @@ use crate::mac1_keys::Mac1Keys;
 use crate::session::{PlaintextKind, Session};
 use ipnet::IpNet;
 use nat::{Mtu, Remote};
+use policy::Filter;
 use routing::RouteTable;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use wire::InviteId;
 use wire::address::is_internet;
 use wire::datagram::{HEADER_LENGTH, TAG_LENGTH};
@@ -36,6 +37,8 @@ pub struct PeerShared {
     pub rx_packets: AtomicU64,
     /// Inner packets sent. Each segment of a superpacket counts.
     pub tx_packets: AtomicU64,
+    /// Packets that the policy has rejected since the Node last reset this counter.
+    pub rejections: AtomicU32,
     /// Set by a worker that has notified the Node of a new remote address, and cleared by the Node when it has
     /// processed the notice.
     pub roaming_reported: AtomicBool,
@@ -74,6 +77,8 @@ pub struct PeerRow {
     pub mtu: Mtu,
     /// Counters.
     pub shared: Arc<PeerShared>,
+    /// The access policy; `None` if the peer may send everything.
+    pub filter: Option<Arc<Filter>>,
 }
 
 /// A place on this machine where packets enter and leave the mesh.
@@ -192,6 +197,8 @@ pub struct Tables {
     pub(crate) peers: Vec<Option<PeerRow>>,
     pub(crate) sessions: Vec<Option<Arc<Session>>>,
     pub(crate) labels: Labels,
+    /// The access policy between our own ports; `None` if everything is allowed.
+    pub(crate) local_filter: Option<Arc<Filter>>,
     pub(crate) mac1_keys: Arc<Mac1Keys>,
     pub(crate) handshake_limiter: Arc<HandshakeLimiter>,
     /// Whether our response to an initiation would exceed half of its length. Then the sender needs a cookie first, to

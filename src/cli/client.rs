@@ -122,7 +122,13 @@ impl Line {
         }
     }
 
-    async fn client(&mut self) -> Result<Client, String> {
+    /// Another line to the same daemon. It connects when it is first used.
+    pub(super) fn another(&self) -> Self {
+        Self { socket: self.socket.clone(), network: self.network.clone(), client: None }
+    }
+
+    /// Connects if necessary. The error is a message for the user.
+    pub(super) async fn client(&mut self) -> Result<Client, String> {
         if let Some(client) = &self.client {
             return Ok(client.clone());
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use api::{NatProfile, NetcheckReply, PathKind, Ports, WhyReply};
 use clap::Args;
 
+use super::access;
 use super::client::{ANSWER_TIMEOUT, Daemon};
 use super::context::Context;
 use super::failure::Failure;
@@ -49,12 +50,19 @@ impl Netcheck {
 impl Why {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let request = api::WhyRequest { node: self.node.clone() };
-        let reply = Daemon::reach(context)?
-            .ask(ANSWER_TIMEOUT, async |client| client.diagnosis().why(request).await)?;
+        let mut daemon = Daemon::reach(context)?;
+        let reply = daemon.ask(ANSWER_TIMEOUT, async |client| client.diagnosis().why(request).await)?;
+        let decisions = access::both_directions(&mut daemon, &self.node);
         if context.json() {
-            return context.print_json(&view::Why::from(&reply));
+            let mut why = view::Why::from(&reply);
+            why.access = decisions.iter().map(access::decision_json).collect();
+            return context.print_json(&why);
         }
-        context.print_lines(why_lines(&reply))
+        context.print_lines(why_lines(&reply))?;
+        if !decisions.is_empty() {
+            context.print_lines(["", "Access policy:"])?;
+        }
+        context.print_lines(decisions.iter().flat_map(access::decision_lines))
     }
 }
 

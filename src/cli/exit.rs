@@ -28,7 +28,7 @@ pub(super) struct Exit {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Make this machine an exit for all members, now and after restarts
+    /// Make this machine an exit for other members, now and after restarts
     Offer(Offer),
     /// Stop being an exit
     Withdraw(Withdraw),

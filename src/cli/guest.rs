@@ -16,7 +16,7 @@ use super::failure::Failure;
 use super::text::{self, Table};
 use super::{qr, value, view};
 use crate::io::entropy;
-use configuration::Configuration;
+pub(super) use configuration::Configuration;
 
 /// Timeout for adding a guest. The daemon may have to find an admin first.
 const ADD_TIMEOUT: Duration = Duration::from_secs(15);
@@ -78,10 +78,13 @@ impl Guest {
 
 impl Add {
     fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
-        // Create the key here, so that the secret key exists only in the output.
-        let secret = self.public_key.is_none().then(|| StaticSecret::from(entropy::seed()));
-        let made = secret.as_ref().map(|secret| PublicKey::from(secret).to_bytes());
-        let public_key = self.public_key.or(made).unwrap_or_default();
+        let (secret, public_key) = match self.public_key {
+            Some(public_key) => (None, public_key),
+            None => {
+                let (secret, public_key) = create_keys();
+                (Some(secret), public_key)
+            }
+        };
         let request = api::AddGuestRequest {
             name: self.name,
             public_key: public_key.to_vec(),
@@ -90,7 +93,6 @@ impl Add {
         };
         let reply =
             Daemon::reach(context)?.ask(ADD_TIMEOUT, async |client| client.guests().add(request).await)?;
-        let secret = secret.map(|secret| Zeroizing::new(secret.to_bytes()));
         let configuration = Configuration::new(&reply, secret.as_deref());
         if context.json() {
             return context.print_json(&json!({
@@ -110,6 +112,12 @@ impl Add {
         }
         Ok(())
     }
+}
+
+/// Creates the secret and the public key of a guest. The daemon never sees the secret key: it exists only in the output.
+pub(super) fn create_keys() -> (Zeroizing<[u8; 32]>, [u8; 32]) {
+    let secret = StaticSecret::from(entropy::seed());
+    (Zeroizing::new(secret.to_bytes()), PublicKey::from(&secret).to_bytes())
 }
 
 fn list(context: &mut Context<'_>) -> Result<(), Failure> {

@@ -29,7 +29,7 @@ impl Whois {
         if context.json() {
             let api::WhoIsReply { node, id, roles, tags, services, is_self, guest, host, host_id } = reply;
             return context.print_json(&match guest {
-                Some(guest) => json!({ "guest": guest, "host": host, "host_id": host_id }),
+                Some(guest) => json!({ "guest": guest, "host": host, "host_id": host_id, "tags": tags }),
                 None => json!({
                     "node": node, "id": id, "roles": roles, "tags": tags, "services": services, "is_self": is_self,
                 }),
@@ -46,11 +46,11 @@ fn lines(reply: &api::WhoIsReply) -> Vec<String> {
         row("guest", guest.clone());
         row("host", reply.host.clone());
         row("host id", reply.host_id.clone());
-        return table.lines();
+    } else {
+        row("node", format!("{}{}", reply.node, if reply.is_self { " (this machine)" } else { "" }));
+        row("id", reply.id.clone());
+        row("roles", reply.roles.join(" "));
     }
-    row("node", format!("{}{}", reply.node, if reply.is_self { " (this machine)" } else { "" }));
-    row("id", reply.id.clone());
-    row("roles", reply.roles.join(" "));
     if !reply.tags.is_empty() {
         row("tags", reply.tags.join(" "));
     }

@@ -34,8 +34,11 @@ pub(super) struct Invite {
     /// Service name to reserve for the new machine; can be repeated
     #[arg(long, value_name = "NAME", value_parser = value::label)]
     service: Vec<String>,
+    /// Tag of the new machine, for the access policy; can be repeated
+    #[arg(long, value_name = "TAG", value_parser = value::tag)]
+    tag: Vec<String>,
     /// Machine to replace: the new one gets its name, addresses and role, and the old keys are revoked
-    #[arg(long, value_name = "NODE", value_parser = value::node, conflicts_with_all = ["node_name", "address", "role", "service"])]
+    #[arg(long, value_name = "NODE", value_parser = value::node, conflicts_with_all = ["node_name", "address", "role", "service", "tag"])]
     replace: Option<String>,
 }
 
@@ -103,6 +106,7 @@ impl Invite {
             role: role.into(),
             expires_s: self.expires.as_secs(),
             services: self.service,
+            tags: self.tag,
             replaces: self.replace,
         };
         let reply = Daemon::reach(context)?

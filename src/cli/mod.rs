@@ -4,6 +4,7 @@
 //! arguments. Most commands call the daemon through `client`; `lifecycle` runs it. All output passes through `Context`,
 //! which removes control characters. The exit status is 0 for success, 1 for a failure and 2 for invalid usage.
 
+mod access;
 mod bug_report;
 mod client;
 mod close_exit;
@@ -27,6 +28,7 @@ mod membership;
 mod metrics;
 mod observe;
 mod ping;
+mod policy;
 mod publish;
 mod qr;
 mod record;
@@ -105,6 +107,9 @@ enum Command {
     Assign(membership::Assign),
     Delegate(membership::Delegate),
     Revoke(membership::Revoke),
+    Policy(policy::Policy),
+    Tag(access::Tag),
+    Can(access::Can),
     Recovery(recovery::Recovery),
     RotateKey(rotation::RotateKey),
     Guest(guest::Guest),
@@ -125,6 +130,8 @@ enum Command {
     CloseExit(close_exit::CloseExit),
     #[command(hide = true)]
     SetResolver(set_resolver::SetResolver),
+    #[command(hide = true)]
+    EvalRego(policy::EvalRego),
     DhtNode(dht_node::DhtNode),
     Service(installation::Service),
     Version(completions::Version),
@@ -219,6 +226,9 @@ fn dispatch(command: Command, context: &mut Context<'_>, err: &mut dyn Write) ->
         Command::Assign(command) => command.run(context),
         Command::Delegate(command) => command.run(context),
         Command::Revoke(command) => command.run(context),
+        Command::Policy(command) => command.run(context),
+        Command::Tag(command) => command.run(context),
+        Command::Can(command) => command.run(context),
         Command::Recovery(command) => command.run(context, err),
         Command::RotateKey(command) => command.run(context, err),
         Command::Guest(command) => command.run(context),
@@ -236,6 +246,7 @@ fn dispatch(command: Command, context: &mut Context<'_>, err: &mut dyn Write) ->
         Command::RestoreHost(command) => command.run(context),
         Command::CloseExit(command) => command.run(context),
         Command::SetResolver(command) => command.run(),
+        Command::EvalRego(_) => Ok(crate::rego::serve()?),
         Command::DhtNode(command) => command.run(context),
         Command::Service(command) => command.run(context),
         Command::Version(command) => command.run(context),

@@ -89,13 +89,7 @@ impl Publish {
             }
             return context.print_json(&fields);
         }
-        let version = reply.version.map_or_else(String::new, |version| format!(" version {version}"));
-        let to = reply.to.map_or_else(String::new, |to| format!(", proxied to {to}"));
-        context.print_line(format!(
-            "{}{version} is published at {}{to}",
-            reply.name,
-            reply.addresses.join(" and ")
-        ))
+        context.print_line(published(reply))
     }
 
     fn request(self) -> Result<api::PublishRequest, Failure> {
@@ -142,6 +136,13 @@ impl Unpublish {
         }
         Ok(())
     }
+}
+
+/// Example: `web version 2 is published at 10.7.0.1:80`.
+pub(super) fn published(reply: api::PublishReply) -> String {
+    let version = reply.version.map_or_else(String::new, |version| format!(" version {version}"));
+    let to = reply.to.map_or_else(String::new, |to| format!(", proxied to {to}"));
+    format!("{}{version} is published at {}{to}", reply.name, reply.addresses.join(" and "))
 }
 
 /// Converts pairs to labels. Each key may occur only once.

@@ -1,4 +1,4 @@
-//! Renders an invite as a QR code of half-block characters, for machines with a camera.
+//! Renders QR codes for machines with a camera: in half-block characters, or as modules for the web page.
 
 use qrcode::render::unicode::Dense1x2;
 use qrcode::{EcLevel, QrCode};
@@ -17,6 +17,14 @@ pub(super) fn exact_lines(text: &str) -> Vec<String> {
     };
     let image = code.render().dark_color(Dense1x2::Light).light_color(Dense1x2::Dark).build();
     image.lines().map(str::to_owned).collect()
+}
+
+/// The rows of the QR code and its quiet zone, with `#` for each dark module. Empty if `text` is too long.
+pub(super) fn modules(text: &str) -> Vec<String> {
+    let Ok(code) = QrCode::with_error_correction_level(text, EcLevel::L) else {
+        return Vec::new();
+    };
+    code.render().dark_color('#').light_color(' ').build().lines().map(str::to_owned).collect()
 }
 
 #[cfg(test)]

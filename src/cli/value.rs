@@ -19,6 +19,11 @@ pub(super) fn label(text: &str) -> Result<String, String> {
     text.parse::<wire::Name>().map(|name| name.to_string()).map_err(|error| error.to_string())
 }
 
+/// A tag, also in the form that rules use.
+pub(super) fn tag(text: &str) -> Result<String, String> {
+    label(text.strip_prefix("tag:").unwrap_or(text))
+}
+
 /// A text that identifies a node: a name, a mesh address or a prefix of its ID.
 pub(super) fn node(text: &str) -> Result<String, String> {
     let names = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.:".contains(&byte));

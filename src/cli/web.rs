@@ -1,15 +1,17 @@
-//! `web`: serves a status page to a browser on this machine while the command runs.
+//! `web`: serves a page that shows and manages the network to a browser on this machine.
 //!
 //! The command connects to the daemon through the control socket and listens on a loopback port. The daemon does not
 //! know about the page, and a user who may not control the daemon sees nothing on it. For each request, `serve`
 //! accepts the connection within limits, `auth` authorizes the request, `gather` queries the daemon, and `picture`
-//! creates the JSON response.
+//! creates the JSON response. `action` turns a submitted form into a call to the daemon, and `report` describes the result.
 //!
-//! Must never: change anything. The page is read-only.
+//! Must never: change anything for a request that has only the cookie.
 
+mod action;
 mod auth;
 mod gather;
 mod picture;
+mod report;
 mod serve;
 #[cfg(test)]
 mod tests;
@@ -28,7 +30,7 @@ use super::context::Context;
 use super::failure::Failure;
 use super::live::Interruption;
 
-/// Show the network in a browser on this machine: map, peers, paths between nodes, services
+/// Show and manage the network in a browser on this machine: map, peers, services, invites, policy
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh web\n  hopmesh web --port 8080\n\n\
     Prints a URL that works once, for one browser on this machine, and serves the page until you interrupt it. \

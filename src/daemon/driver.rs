@@ -10,9 +10,11 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use overlay::{DialStreams, Node, Params};
+use overlay::{DialStreams, Node, Params, RegoRequest};
+use policy::RegoResults;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc as channel, oneshot};
+use tokio::task::JoinSet;
 use tokio::time::Interval;
 use wire::credential::Claims;
 
@@ -132,6 +134,8 @@ struct Inputs {
     wall_clock: Interval,
     /// When to notify the service manager, if there is one.
     heartbeat: Option<Interval>,
+    /// The running evaluation of Rego documents, if any.
+    rego: JoinSet<(RegoResults, RegoRequest)>,
 }
 
 impl Inputs {
@@ -155,6 +159,7 @@ impl Inputs {
             resolver: FileWatch::new(Path::new(RESOLV_CONF)).ok(),
             wall_clock: tokio::time::interval(WALL_CLOCK_INTERVAL),
             heartbeat: notifier.interval().map(tokio::time::interval),
+            rego: JoinSet::new(),
         })
     }
 }
@@ -337,6 +342,7 @@ impl Driver {
         self.reopen_proxies();
         self.route_dns_to_exit();
         self.shared.udp.retry_segmentation();
+        self.lifecycle.release_memory(clock::now());
         if self.exit.choice().is_some_and(|choice| choice.allow_lan) {
             // Changes of routes via a gateway are not reported, so read them regularly.
             self.refresh_prefixes(netlink).await;
@@ -358,6 +364,7 @@ impl Driver {
             resolver,
             wall_clock,
             heartbeat,
+            rego,
         } = inputs;
         while self.lifecycle.must_continue(&self.node) {
             let deadlines = [Some(self.lifecycle.deadline()), self.pending.guests_deadline()];
@@ -385,6 +392,9 @@ impl Driver {
                 Ok(()) = firewall.next() => self.keep(&[Part::Firewall], netlink).await,
                 () = changed(resolver) => self.keep(&[Part::Resolver], netlink).await,
                 event = reachability.next() => self.handle_reachability(reachability, event),
+                Some(Ok((results, request))) = rego.join_next() => {
+                    self.run_job(Box::new(move |driver| driver.node.handle_rego(&request, results)));
+                }
                 outcome = self.pending.rotation_answer() => self.finish_rotation(outcome),
                 verdict = self.services.next_verdict() => self.take_verdict(&verdict),
                 _ = wall_clock.tick() => self.handle_wall_clock(netlink).await,
@@ -395,25 +405,34 @@ impl Driver {
                 _ = restart.recv() => self.end(Shutdown::Restart, None),
                 _ = hangup.recv() => self.reload.request(None),
             }
-            self.drain_reachability(reachability);
-            self.host.apply_mtu(netlink).await;
-            self.apply_exit(netlink).await;
-            self.apply_routes(netlink).await;
-            self.run_reload(netlink).await;
-            if self.host.take_address_change() {
-                self.host.readdress(&self.own(), netlink).await;
-                self.dns.readdress(&self.own(), self.files.directory()).await;
-                self.permit_names();
-                self.routes.reapply();
-                self.apply_routes(netlink).await;
-                self.refresh_services();
+            self.apply_changes(netlink, reachability).await;
+            if let Some(request) = self.node.poll_rego() {
+                rego.spawn(async { (crate::rego::evaluate(&request).await, request) });
             }
+        }
+    }
+
+    /// Carries out the changes to the host that the last event has caused.
+    async fn apply_changes(&mut self, netlink: &Netlink, reachability: &mut Reachability) {
+        self.drain_reachability(reachability);
+        self.host.apply_mtu(netlink).await;
+        self.apply_exit(netlink).await;
+        self.apply_routes(netlink).await;
+        self.run_reload(netlink).await;
+        if self.host.take_address_change() {
+            self.host.readdress(&self.own(), netlink).await;
+            self.dns.readdress(&self.own(), self.files.directory()).await;
+            self.permit_names();
+            self.routes.reapply();
+            self.apply_routes(netlink).await;
+            self.refresh_services();
         }
     }
 
     /// Runs a call of the API.
     fn run_job(&mut self, job: Job) {
         self.node.handle_wall_clock(clock::unix_s(), clock::now());
+        self.lifecycle.note_call(clock::now());
         job(self);
         self.drain_outputs();
     }

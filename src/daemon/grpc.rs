@@ -8,6 +8,7 @@ use api::exits_server::{self, ExitsServer};
 use api::guests_server::{self, GuestsServer};
 use api::identity_server::{self, IdentityServer};
 use api::membership_server::{self, MembershipServer};
+use api::policy_server::{self, PolicyServer};
 use api::records_server::{self, RecordsServer};
 use api::routes_server::{self, RoutesServer};
 use api::services_server::{self, ServicesServer};
@@ -27,6 +28,7 @@ pub(super) fn access(path: &str) -> Access {
     let permission = match path {
         "/hopmesh.v1.Membership/CreateRecoveryKey" => return Access::Owner,
         "/hopmesh.v1.Identity/WhoIs" => Permission::WhoIs,
+        "/hopmesh.v1.Policy/Allowed" => Permission::Allowed,
         "/hopmesh.v1.Services/List" | "/hopmesh.v1.Services/Resolve" => Permission::Services,
         "/hopmesh.v1.Services/Watch" => Permission::Watch,
         "/hopmesh.v1.Services/Publish" | "/hopmesh.v1.Services/Unpublish" => Permission::Publish,
@@ -58,6 +60,7 @@ fn answer(thread: ControlThread, caller: &Caller, request: Request<Body>) -> Grp
         guests_server::SERVICE_NAME => GuestsServer::new(thread).call(request),
         identity_server::SERVICE_NAME => IdentityServer::new(thread).call(request),
         membership_server::SERVICE_NAME => MembershipServer::new(thread).call(request),
+        policy_server::SERVICE_NAME => PolicyServer::new(thread).call(request),
         records_server::SERVICE_NAME => {
             RecordsServer::new(Records::new(thread, caller.clone())).call(request)
         }
@@ -83,6 +86,7 @@ mod tests {
         let programs = |permission| of(Access::Program(permission)).len();
         let counts = [
             (Permission::WhoIs, 1),
+            (Permission::Allowed, 1),
             (Permission::Services, 2),
             (Permission::Watch, 1),
             (Permission::Publish, 2),

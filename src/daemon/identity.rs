@@ -46,7 +46,8 @@ fn reply(found: WhoIs, own: NodeId) -> api::WhoIsReply {
             is_self: claims.node == own,
             ..api::WhoIsReply::default()
         },
-        WhoIs::Guest(guest) => api::WhoIsReply {
+        WhoIs::Guest(guest, tags) => api::WhoIsReply {
+            tags: texts(&tags),
             guest: Some(guest.name.to_string()),
             host: guest.host_name.to_string(),
             host_id: guest.host.to_string(),
@@ -94,6 +95,6 @@ mod tests {
             host_id: identity.node().to_string(),
             ..api::WhoIsReply::default()
         };
-        assert_eq!(reply(WhoIs::Guest(guest), identity.node()), expected);
+        assert_eq!(reply(WhoIs::Guest(guest, vec![]), identity.node()), expected);
     }
 }

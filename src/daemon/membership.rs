@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 
 use super::control_thread::ControlThread;
 use super::driver::Driver;
-use super::parse::{parse_address, parse_names, parse_node};
+use super::parse::{parse_address, parse_names, parse_node, parse_tags};
 use super::refusal::{CallError, CallErrorKind, invalid, refusal};
 use crate::io::clock;
 
@@ -103,13 +103,15 @@ fn parse_invite(request: api::InviteRequest) -> Result<InviteRequest, CallError>
         return Err(invalid("an invite can be valid for one second to 30 days"));
     }
     let services = parse_names(&request.services)?;
+    let tags = parse_tags(&request.tags)?;
     let replaces = request.replaces.map(parse_node).transpose()?;
-    if replaces.is_some() && (name.is_some() || address.is_some() || !services.is_empty()) {
+    if replaces.is_some() && (name.is_some() || address.is_some() || !services.is_empty() || !tags.is_empty())
+    {
         return Err(invalid(
-            "a replacement gets the old machine's name, address and services: leave these options out",
+            "a replacement gets the old machine's name, address, services and tags: leave these options out",
         ));
     }
-    Ok(InviteRequest { name, address, role, life, services, replaces })
+    Ok(InviteRequest { name, address, role, life, services, tags, replaces })
 }
 
 fn parse_holders(texts: &[String]) -> Result<Option<[Name; SHARES]>, CallError> {
@@ -178,16 +180,16 @@ impl Driver {
         Ok(reply)
     }
 
-    pub(super) fn answer_written<T>(
+    pub(super) fn answer_written<D, T>(
         &mut self,
-        outcome: Result<Selected, CommandError>,
-        reply: impl FnOnce(Selected) -> T,
+        outcome: Result<D, CommandError>,
+        reply: impl FnOnce(D) -> T,
     ) -> Result<T, CallError> {
         self.files.clear_failure();
         self.drain_outputs();
-        let selected = outcome.map_err(|error| refusal(&error))?;
+        let done = outcome.map_err(|error| refusal(&error))?;
         match self.files.take_failure() {
-            None => Ok(reply(selected)),
+            None => Ok(reply(done)),
             Some(failure) => Err(CallError::new(
                 CallErrorKind::Internal,
                 format!(
@@ -210,10 +212,13 @@ mod tests {
             role: api::Role::Admin.into(),
             expires_s: 60,
             services: vec!["Web".to_owned()],
+            tags: ["b", "a", "B"].map(str::to_owned).to_vec(),
             replaces: None,
         };
-        let InviteRequest { name, address, role, life, services, replaces } = parse_invite(request).unwrap();
+        let InviteRequest { name, address, role, life, services, tags, replaces } =
+            parse_invite(request).unwrap();
         assert_eq!((name, address), ("web-1".parse().ok(), Some(IpAddr::from([10, 7, 0, 9]))));
+        assert_eq!(tags, ["a", "b"].map(|tag| tag.parse().unwrap()));
         assert!(matches!(role, InviteRole::Admin));
         assert_eq!((life, services, replaces), (Duration::from_mins(1), vec!["web".parse().unwrap()], None));
         let replacing = api::InviteRequest {

@@ -37,6 +37,7 @@ mod metrics;
 mod outputs;
 mod parse;
 mod pending;
+mod policy;
 mod progress;
 mod reachability;
 mod records;

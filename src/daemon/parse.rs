@@ -21,6 +21,14 @@ pub(super) fn parse_names(texts: &[String]) -> Result<Vec<Name>, CallError> {
     texts.iter().map(|text| text.parse().map_err(invalid)).collect()
 }
 
+/// Parses tags, in order and without repetitions.
+pub(super) fn parse_tags(texts: &[String]) -> Result<Vec<Name>, CallError> {
+    let mut tags = parse_names(texts)?;
+    tags.sort();
+    tags.dedup();
+    Ok(tags)
+}
+
 pub(super) fn parse_address(text: &str) -> Result<IpAddr, CallError> {
     text.parse().map_err(|_| invalid(format!("{text:?} is not an IP address")))
 }

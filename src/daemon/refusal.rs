@@ -63,7 +63,8 @@ pub(super) fn refusal(error: &CommandError) -> CallError {
         | CommandError::NoSuchRoute(..) => CallErrorKind::NotFound,
         CommandError::Expiry
         | CommandError::TooManyServices
-        | CommandError::Policy
+        | CommandError::PolicyTooLong
+        | CommandError::TooManyTags
         | CommandError::Prefix(_) => CallErrorKind::InvalidArgument,
         CommandError::NotAdmin
         | CommandError::NotRoot
@@ -81,6 +82,10 @@ pub(super) fn refusal(error: &CommandError) -> CallError {
         | CommandError::NoExit(_)
         | CommandError::Oneself(_)
         | CommandError::LastRoot
+        | CommandError::PolicyMissing
+        | CommandError::PolicyAhead
+        | CommandError::NameInPolicy(_)
+        | CommandError::FormerNameInPolicy(_)
         | CommandError::Recovery(_)
         | CommandError::TooManyPings => CallErrorKind::Precondition,
         CommandError::Credential(_) => CallErrorKind::Internal,

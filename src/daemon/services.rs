@@ -100,7 +100,7 @@ impl api::services_server::Services for ControlThread {
 
 impl ControlThread {
     /// Looks up a service on other nodes.
-    async fn find(&self, name: Name) -> Result<Arc<Zone>, Status> {
+    pub(super) async fn find(&self, name: Name) -> Result<Arc<Zone>, Status> {
         self.ask(move |driver, answer| driver.find_place(name, answer)).await
     }
 }

@@ -38,10 +38,11 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The response to a request.
 pub type HttpResponse = Response<Full<Bytes>>;
 
-/// Answers requests until `end`, then closes all connections. Never reads the body of a request.
+/// Answers requests until `end`, then closes all connections. A handler that reads the body of a request
+/// must limit its size.
 pub async fn serve<F>(
     listener: TcpListener,
-    answer: impl Fn(Parts) -> F + Clone + Send + 'static,
+    answer: impl Fn(Parts, Incoming) -> F + Clone + Send + 'static,
     end: impl Future<Output = ()>,
 ) where
     F: Future<Output = HttpResponse> + Send + 'static,
@@ -68,13 +69,13 @@ pub async fn serve<F>(
 
 async fn converse<F: Future<Output = HttpResponse>>(
     stream: TcpStream,
-    answer: impl Fn(Parts) -> F,
+    answer: impl Fn(Parts, Incoming) -> F,
     calls: Calls,
 ) {
     let service = service_fn(move |request: Request<Incoming>| {
         let call = calls.begin();
-        let (parts, _never_read) = request.into_parts();
-        let answering = answer(parts);
+        let (parts, body) = request.into_parts();
+        let answering = answer(parts, body);
         async move {
             let answer = answering.await;
             drop(call);

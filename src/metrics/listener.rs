@@ -63,7 +63,7 @@ pub async fn serve<F>(
     F: Future<Output = Option<String>> + Send + 'static,
 {
     let hosts: Arc<[String]> = hosts(listener.address).into();
-    let answer = move |request: Parts| {
+    let answer = move |request: Parts, _body| {
         let (hosts, scrape) = (hosts.clone(), scrape.clone());
         async move {
             let mut answer = match refusal(&request, &hosts) {

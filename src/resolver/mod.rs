@@ -11,7 +11,7 @@
 //! only what we added.
 //!
 //! ```no_run
-//! # use hopmesh::resolver::{Host, Plan, Resolver, Zone, restore};
+//! # use hopmesh::resolver::{Host, ResolverPlan, Resolver, Zone, restore};
 //! # use hopmesh::store::StateDirectory;
 //! # async fn example(state: &StateDirectory) -> Result<(), hopmesh::resolver::ResolverError> {
 //! let host = Host::default();
@@ -19,7 +19,7 @@
 //! let mut resolver = Resolver::detect(host).await;
 //! let zones = Zone::new("home.internal").into_iter().chain(Zone::reverse("10.77.0.0/16".parse().expect("a prefix")));
 //! let servers = vec!["127.0.0.77".parse().expect("an address"), "10.77.0.1".parse().expect("an address")];
-//! let plan = Plan { interface: "hm0".into(), index: 7, servers, zones: zones.collect(), is_everything: false };
+//! let plan = ResolverPlan { interface: "hm0".into(), index: 7, servers, zones: zones.collect(), is_everything: false };
 //! resolver.apply(&plan, state).await?; // once the DNS server listens and the link is up; again when they change
 //! println!("{}", resolver.describe());
 //! resolver.revert(state).await?; // at the end, while the DNS server still answers

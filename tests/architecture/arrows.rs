@@ -32,25 +32,30 @@ const fn above(name: &'static str, folder: &'static str, may: &'static [&'static
 }
 
 /// All crates of the workspace. Add new crates here first.
-pub(crate) const CRATES: [Crate; 13] = [
+pub(crate) const CRATES: [Crate; 14] = [
     below("hopmesh-wire", "wire", &[]),
     below("hopmesh-nat", "nat", &["hopmesh-wire"]),
     below("hopmesh-routing", "routing", &["hopmesh-wire"]),
     below("hopmesh-registry", "registry", &["hopmesh-wire"]),
+    below("hopmesh-policy", "policy", &["hopmesh-routing", "hopmesh-wire"]),
     below(
         "hopmesh-overlay",
         "overlay",
-        &["hopmesh-nat", "hopmesh-registry", "hopmesh-routing", "hopmesh-wire"],
+        &["hopmesh-nat", "hopmesh-policy", "hopmesh-registry", "hopmesh-routing", "hopmesh-wire"],
     ),
     below("hopmesh-config", "config", &[]),
     below("hopmesh-sim", "sim", &["hopmesh-overlay", "hopmesh-registry", "hopmesh-wire"]),
     below(
         "hopmesh-fuzz-bodies",
         "fuzz/bodies",
-        &["hopmesh-config", "hopmesh-overlay", "hopmesh-registry", "hopmesh-wire"],
+        &["hopmesh-config", "hopmesh-overlay", "hopmesh-policy", "hopmesh-registry", "hopmesh-wire"],
     ),
     above("hopmesh-api", "api", &[]),
-    above("hopmesh", "src", &["hopmesh-api", "hopmesh-config", "hopmesh-overlay", "hopmesh-wire"]),
+    above(
+        "hopmesh",
+        "src",
+        &["hopmesh-api", "hopmesh-config", "hopmesh-overlay", "hopmesh-policy", "hopmesh-wire"],
+    ),
     above(
         "hopmesh-netns-tests",
         "netns-tests",

@@ -93,6 +93,10 @@ pub enum Answer {
         /// issuer connects through them.
         #[n(4)]
         contacts: Vec<Contact>,
+        /// The number of the latest version of the access policy, if there is one. The joiner accepts no packet until it
+        /// has that version.
+        #[n(5)]
+        policy_number: Option<u64>,
     },
     /// The joiner is not a member and cannot become one with this invite.
     #[n(1)]
@@ -119,7 +123,9 @@ pub enum EnrolmentRefusal {
     Expired,
     /// Another node has this name.
     #[n(2)]
-    #[error("the name is taken in this network: choose another with --node-name")]
+    #[error(
+        "the name is taken in this network: choose another with --node-name; a name that the access policy uses must be in the invite"
+    )]
     NameTaken,
     /// The address promised by the invite is taken, or the range is full.
     #[n(3)]
@@ -161,6 +167,7 @@ mod tests {
                 noise_key: NoisePublicKey([6; 32]),
                 candidates: vec![Candidate::new("192.0.2.1:5".parse().unwrap()).unwrap()],
             }],
+            policy_number: Some(u64::MAX),
         };
         for answer in [accepted, Answer::Refused { refusal: EnrolmentRefusal::NameTaken }] {
             assert_eq!(cbor::decode(&cbor::encode(&answer)), Ok(answer));
@@ -191,6 +198,7 @@ mod tests {
             epoch: u32::MAX,
             secret: [4; 32].into(),
             contacts: vec![contact],
+            policy_number: Some(u64::MAX),
         };
         assert!(cbor::encode(&answer).len() <= ANSWER_LENGTH_MAX);
         let sealed = vec![0; ANSWER_NONCE_LENGTH + ANSWER_LENGTH_MAX + TAG_LENGTH];

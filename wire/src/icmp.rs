@@ -10,7 +10,7 @@
 
 use crate::checksum::Sum;
 use crate::packet::{Forbidden, IPV4_HEADER_LENGTH, IPV6_HEADER_LENGTH, Packet, protocol};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
 /// Length of the header of an ICMP error in bytes. It is the same for IPv4 and IPv6.
 const ICMP_HEADER_LENGTH: usize = 8;
@@ -75,11 +75,19 @@ fn answer(offending: &[u8], reporter: IpAddr, ipv4: &Error, ipv6: &Error) -> Opt
     if !may_answer(&packet, offending) {
         return None;
     }
-    match (reporter, packet.source) {
-        (IpAddr::V4(reporter), IpAddr::V4(to)) => Some(ipv4_error(offending, reporter, to, ipv4)),
-        (IpAddr::V6(reporter), IpAddr::V6(to)) => Some(ipv6_error(offending, reporter, to, ipv6)),
-        (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => None,
-    }
+    let (error, protocol, room) = match reporter {
+        IpAddr::V4(_) => (ipv4, protocol::ICMP, IPV4_ERROR_LENGTH_MAX - IPV4_HEADER_LENGTH),
+        IpAddr::V6(_) => (ipv6, protocol::ICMPV6, IPV6_ERROR_LENGTH_MAX - IPV6_HEADER_LENGTH),
+    };
+    let quoted = quote(offending, room);
+    let length = ICMP_HEADER_LENGTH + quoted.len();
+    let mut bytes = ip_header(reporter, packet.source, protocol, length)?;
+    let pseudo_header = match reporter {
+        IpAddr::V4(_) => Sum::default(),
+        IpAddr::V6(_) => Sum::of_pseudo_header(reporter, packet.source, protocol, length),
+    };
+    push_icmp(&mut bytes, error, quoted, pseudo_header);
+    Some(bytes)
 }
 
 /// Applies RFC 1122 section 3.2.2 and RFC 4443 section 2.4 e. Later IPv6 fragments are not answered either, because the
@@ -109,46 +117,40 @@ fn is_icmpv6_information(kind: u8) -> bool {
     kind >= 128 && kind != REDIRECT
 }
 
-fn ipv4_error(offending: &[u8], reporter: Ipv4Addr, to: Ipv4Addr, error: &Error) -> Vec<u8> {
+/// The IP header of a packet that a node creates itself. `None` if the addresses belong to different families, or the
+/// payload is too long.
+#[must_use]
+pub fn ip_header(
+    source: IpAddr,
+    destination: IpAddr,
+    protocol: u8,
+    payload_length: usize,
+) -> Option<Vec<u8>> {
     /// Precedence "internetwork control", as required by RFC 1812 section 4.3.2.5.
     const TYPE_OF_SERVICE: u8 = 0xc0;
     const DONT_FRAGMENT: u8 = 0x40;
-    let quoted = quote(offending, IPV4_ERROR_LENGTH_MAX - IPV4_HEADER_LENGTH);
-    let icmp_length = ICMP_HEADER_LENGTH + quoted.len();
-    let [high, low] = length_field(IPV4_HEADER_LENGTH + icmp_length);
-
-    let mut bytes = Vec::with_capacity(IPV4_HEADER_LENGTH + icmp_length);
-    bytes.extend([0x45, TYPE_OF_SERVICE, high, low, 0, 0, DONT_FRAGMENT, 0]);
-    bytes.extend([HOP_LIMIT, protocol::ICMP, 0, 0]);
-    bytes.extend(reporter.octets());
-    bytes.extend(to.octets());
-    let header_checksum = Sum::default().with(&bytes).checksum();
-    bytes[10..12].copy_from_slice(&header_checksum);
-    push_icmp(&mut bytes, error, quoted, Sum::default());
-    bytes
-}
-
-fn ipv6_error(offending: &[u8], reporter: Ipv6Addr, to: Ipv6Addr, error: &Error) -> Vec<u8> {
-    let quoted = quote(offending, IPV6_ERROR_LENGTH_MAX - IPV6_HEADER_LENGTH);
-    let icmp_length = ICMP_HEADER_LENGTH + quoted.len();
-    let [high, low] = length_field(icmp_length);
-
-    let mut bytes = Vec::with_capacity(IPV6_HEADER_LENGTH + icmp_length);
-    bytes.extend([0x60, 0, 0, 0, high, low, protocol::ICMPV6, HOP_LIMIT]);
-    bytes.extend(reporter.octets());
-    bytes.extend(to.octets());
-    let pseudo_header = Sum::of_pseudo_header(reporter.into(), to.into(), protocol::ICMPV6, icmp_length);
-    push_icmp(&mut bytes, error, quoted, pseudo_header);
-    bytes
+    match (source, destination) {
+        (IpAddr::V4(source), IpAddr::V4(destination)) => {
+            let [high, low] = u16::try_from(IPV4_HEADER_LENGTH + payload_length).ok()?.to_be_bytes();
+            let fields =
+                [0x45, TYPE_OF_SERVICE, high, low, 0, 0, DONT_FRAGMENT, 0, HOP_LIMIT, protocol, 0, 0];
+            let mut bytes = [&fields[..], &source.octets(), &destination.octets()].concat();
+            let checksum = Sum::default().with(&bytes).checksum();
+            bytes[10..12].copy_from_slice(&checksum);
+            Some(bytes)
+        }
+        (IpAddr::V6(source), IpAddr::V6(destination)) => {
+            let [high, low] = u16::try_from(payload_length).ok()?.to_be_bytes();
+            let fields = [0x60, 0, 0, 0, high, low, protocol, HOP_LIMIT];
+            Some([&fields[..], &source.octets(), &destination.octets()].concat())
+        }
+        (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => None,
+    }
 }
 
 /// The part of the offending packet that fits into an error after its ICMP header.
 fn quote(offending: &[u8], room: usize) -> &[u8] {
     &offending[..offending.len().min(room - ICMP_HEADER_LENGTH)]
-}
-
-fn length_field(length: usize) -> [u8; 2] {
-    u16::try_from(length).expect("an error has at most 1280 bytes").to_be_bytes()
 }
 
 /// Appends the ICMP header and the quoted packet. `seed` is the sum of everything else that the checksum covers.

@@ -87,6 +87,10 @@ id! {
     NodeId, 32
 }
 id! {
+    /// SHA-256 of a chunk of the access policy. The id of its first chunk identifies a version.
+    ChunkId, 32
+}
+id! {
     /// The first 16 bytes of SHA-256 over the network's Ed25519 root public key.
     NetworkId, 16
 }

@@ -13,17 +13,23 @@ pub(crate) const IPV4_HEADER_LENGTH: usize = 20;
 pub const IPV6_HEADER_LENGTH: usize = 40;
 /// Maximum number of IPv6 extension headers. Real packets have fewer; the limit bounds the work for one packet.
 const EXTENSION_HEADERS_MAX: usize = 8;
+/// Number of bytes that are read of a quoted packet: enough for the headers of real packets.
+const QUOTE_LENGTH_MAX: usize = 256;
 
 /// IANA protocol numbers that this crate handles.
-pub(crate) mod protocol {
+pub mod protocol {
     pub(crate) const HOP_BY_HOP: u8 = 0;
-    pub(crate) const ICMP: u8 = 1;
-    pub(crate) const TCP: u8 = 6;
-    pub(crate) const UDP: u8 = 17;
+    /// ICMP (RFC 792).
+    pub const ICMP: u8 = 1;
+    /// TCP (RFC 9293).
+    pub const TCP: u8 = 6;
+    /// UDP (RFC 768).
+    pub const UDP: u8 = 17;
     pub(crate) const ROUTING: u8 = 43;
     pub(crate) const FRAGMENT: u8 = 44;
     pub(crate) const AUTHENTICATION: u8 = 51;
-    pub(crate) const ICMPV6: u8 = 58;
+    /// ICMPv6 (RFC 4443).
+    pub const ICMPV6: u8 = 58;
     pub(crate) const NO_NEXT_HEADER: u8 = 59;
     pub(crate) const DESTINATION_OPTIONS: u8 = 60;
 }
@@ -49,7 +55,7 @@ pub struct Packet {
     /// Whether the packet is a fragment.
     pub is_fragment: bool,
     /// Whether the packet is a fragment other than the first. Its payload does not start with a transport header.
-    pub(crate) later_fragment: bool,
+    pub later_fragment: bool,
 }
 
 /// Why a packet is rejected.
@@ -112,6 +118,18 @@ impl Packet {
             Some(version) => Err(PacketError::Version(version)),
             None => Err(PacketError::Truncated),
         }
+    }
+
+    /// Parses the beginning of a packet that an ICMP error quotes. [`Packet::length`] is the length of the quote.
+    #[must_use]
+    pub fn parse_quote(quote: &[u8]) -> Option<Self> {
+        let mut copy = [0; QUOTE_LENGTH_MAX];
+        let length = quote.len().min(QUOTE_LENGTH_MAX);
+        copy[..length].copy_from_slice(&quote[..length]);
+        let (at, stated) =
+            if copy[0] >> 4 == 4 { (2, length) } else { (4, length.checked_sub(IPV6_HEADER_LENGTH)?) };
+        copy[at..at + 2].copy_from_slice(&(stated as u16).to_be_bytes());
+        Self::parse(&copy[..length]).ok()
     }
 
     /// Why this packet must be dropped, whatever the routes are. The destination is checked first, then the source.

@@ -24,14 +24,13 @@ pub use guest::{GRANT_DELAY_S, GUESTS_MAX, key_of_guest};
 pub use kind::{
     Authority, Component, EPOCHS_MAX, Holders, KIND_RECORDS_MAX, Kind, Life, OWNER_APP_LEASES_MAX,
     OWNER_APP_RECORDS_MAX, OWNER_ATTESTATIONS_MAX, OWNER_CLAIMS_MAX, OWNER_EPOCHS_MAX, OWNER_POLICIES_MAX,
-    OWNER_RECORDS_MAX, OWNER_SERVICES_MAX, OWNER_VERDICTS_MAX, POLICIES_MAX, Propagation, Rules,
+    OWNER_RECORDS_MAX, OWNER_SERVICES_MAX, OWNER_VERDICTS_MAX, Propagation, Rules,
 };
 pub use labels::{LABEL_KEY_LENGTH_MAX, LABEL_VALUE_LENGTH_MAX, LABELS_MAX, LabelError, check_labels};
 pub use lease::{
     Lease, SHARED_NODES_MAX, TTL_S_MAX, TTL_S_MIN, key_of_attestation, key_of_claim, key_of_service,
 };
 pub use lookup_name::LookupName;
-pub use policy::{MEDIA_TYPE_LENGTH_MAX, Policy};
 pub use route::{AdvertisedRoute, ROUTE_OFFERS_MAX};
 
 use crate::credential::verify_signature;

@@ -13,6 +13,16 @@ const TCP_LENGTH: usize = 20;
 /// Length of a UDP header in bytes.
 const UDP_LENGTH: usize = 8;
 
+/// Bits in byte 13 of a TCP header.
+pub mod tcp_flag {
+    /// Opens a connection.
+    pub const SYN: u8 = 0x02;
+    /// Aborts a connection.
+    pub const RST: u8 = 0x04;
+    /// The segment acknowledges an earlier one.
+    pub const ACK: u8 = 0x10;
+}
+
 /// The transport protocols whose checksums this crate can compute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TransportKind {

@@ -171,7 +171,9 @@ fn constants_are_those_of_the_code() {
         ("OFFER_MAX", OFFER_MAX),
         ("LINKS_MAX", record::LINKS_MAX),
         ("EPOCH_NODES_MAX", record::EPOCH_NODES_MAX),
-        ("MEDIA_TYPE_LENGTH_MAX", record::MEDIA_TYPE_LENGTH_MAX),
+        ("CHUNK_LENGTH_MAX", wire::policy::CHUNK_LENGTH_MAX),
+        ("CHUNKS_MAX", wire::policy::CHUNKS_MAX),
+        ("FILES_LENGTH_MAX", wire::policy::FILES_LENGTH_MAX),
         ("LABEL_LENGTH", datagram::LABEL_LENGTH),
         ("ROUTE_MAX", ROUTE_MAX),
         ("ENROLMENT_LENGTH_MAX", enrolment::LENGTH_MAX),
@@ -419,6 +421,7 @@ fn example_payloads() -> Vec<(&'static str, Vec<u8>)> {
             noise_key: NOISE_KEY,
             candidates: vec![candidate("192.0.2.1:5")],
         }],
+        policy_number: None,
     };
     let no = enrolment::Answer::Refused { refusal: enrolment::EnrolmentRefusal::NameTaken };
     vec![
@@ -567,15 +570,11 @@ fn decrees() -> [(&'static str, Record); 2] {
         nodes: vec![NodeId([6; 32])],
         revocations: 1,
     };
-    let policy = record::Policy {
-        name: "access".parse().unwrap(),
-        media_type: "application/rego".to_owned(),
-        document: b"package access".to_vec(),
-    };
+    let chunk = wire::policy::PolicyChunk { number: 2, is_first: true, bytes: vec![7; 4].into(), next: None };
     let by = || Box::new(chain());
     [
         ("epoch record", Content::Epoch { epoch, by: by() }),
-        ("policy record", Content::Policy { policy, by: by() }),
+        ("policy record", Content::Policy { chunk, by: by() }),
     ]
     .map(|(name, content)| (name, content.sign(2, 100, &root(), None).unwrap()))
 }

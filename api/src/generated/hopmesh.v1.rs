@@ -3025,7 +3025,7 @@ pub struct WhoIsReply {
     /// versions may add others.
     #[prost(string, repeated, tag = "3")]
     pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Tags that admins have given to the node.
+    /// Tags that admins have given to the node or guest.
     #[prost(string, repeated, tag = "4")]
     pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Service names that admins have reserved for the node.
@@ -3034,7 +3034,7 @@ pub struct WhoIsReply {
     /// Whether it is the node of this daemon.
     #[prost(bool, tag = "6")]
     pub is_self: bool,
-    /// Name of the guest; absent for a node. A guest has no roles, tags or services, whatever its host has.
+    /// Name of the guest; absent for a node. A guest inherits no roles, tags or services from its host.
     #[prost(string, optional, tag = "7")]
     pub guest: ::core::option::Option<::prost::alloc::string::String>,
     /// Name of the node that hosts the guest; empty for a node.
@@ -3369,9 +3369,12 @@ pub struct InviteRequest {
     #[prost(string, repeated, tag = "5")]
     pub services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Name, mesh address or ID prefix of a node to replace. The new node takes over its name, addresses and role, and the
-    /// old node is revoked. If present, node_name, address and services must be empty.
+    /// old node is revoked. If present, node_name, address, services and tags must be empty.
     #[prost(string, optional, tag = "6")]
     pub replaces: ::core::option::Option<::prost::alloc::string::String>,
+    /// Tags of the new node, for the access policy: at most 8 DNS labels.
+    #[prost(string, repeated, tag = "7")]
+    pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// An invite. It is a secret: the first machine that uses it joins the network.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4373,6 +4376,806 @@ pub mod membership_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "hopmesh.v1.Membership";
     impl<T> tonic::server::NamedService for MembershipServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Request for the documents.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetPolicyRequest {
+    /// The beginning of a version's ID from Log; empty for the documents that apply now.
+    #[prost(string, tag = "1")]
+    pub version: ::prost::alloc::string::String,
+}
+/// The documents of the policy.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetPolicyReply {
+    /// Texts by name. "access.toml" is always present: without a policy, it is a template that allows everything. Names that
+    /// end in ".rego" have the media type application/rego.
+    #[prost(btree_map = "string, string", tag = "1")]
+    pub documents: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// Whether an admin has ever set a policy.
+    #[prost(bool, tag = "2")]
+    pub is_set: bool,
+}
+/// A new text for one document.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PolicyChange {
+    /// "access.toml", or a name that ends in ".rego". Empty means "access.toml".
+    #[prost(string, tag = "1")]
+    pub document: ::prost::alloc::string::String,
+    /// The new text. An empty text removes a Rego document.
+    #[prost(string, tag = "2")]
+    pub text: ::prost::alloc::string::String,
+    /// The text from Get that was edited. Changes that other admins have made since then are kept. If absent, `text` replaces
+    /// the document.
+    #[prost(string, optional, tag = "3")]
+    pub base: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// The effect of a change.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PolicyEffect {
+    /// Access that machines gain or lose.
+    #[prost(message, repeated, tag = "1")]
+    pub changes: ::prost::alloc::vec::Vec<AccessChange>,
+    /// Number of further changes that are not listed.
+    #[prost(uint32, tag = "2")]
+    pub changes_omitted: u32,
+    /// Number of expectations in the document.
+    #[prost(uint32, tag = "3")]
+    pub expectations: u32,
+    /// One sentence for each expectation that fails.
+    #[prost(string, repeated, tag = "4")]
+    pub failures: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// One sentence for each probable mistake, such as a tag that no machine has.
+    #[prost(string, repeated, tag = "5")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the documents stay as they are. Set then signs nothing.
+    #[prost(bool, tag = "6")]
+    pub is_unchanged: bool,
+    /// ID of the version that Set has signed; otherwise empty.
+    #[prost(string, tag = "7")]
+    pub version: ::prost::alloc::string::String,
+}
+/// Each of the sources gains or loses the same access to each of the destinations.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AccessChange {
+    /// Whether the access is gained; otherwise it is lost.
+    #[prost(bool, tag = "1")]
+    pub is_gained: bool,
+    /// Names of nodes, guests (phone@ana) and subnets.
+    #[prost(string, repeated, tag = "2")]
+    pub sources: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same, and exits (exit:gateway).
+    #[prost(string, repeated, tag = "3")]
+    pub destinations: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The traffic, for people: "tcp/22,443", "ping", "everything", "everything except tcp/22".
+    #[prost(string, tag = "4")]
+    pub ports: ::prost::alloc::string::String,
+}
+/// Request for the history.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PolicyLogRequest {
+    /// Maximum number of versions; 0 means 20.
+    #[prost(uint32, tag = "1")]
+    pub count: u32,
+}
+/// The history.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PolicyLogReply {
+    /// The versions, latest first. The node has verified their signatures.
+    #[prost(message, repeated, tag = "1")]
+    pub versions: ::prost::alloc::vec::Vec<PolicyVersion>,
+}
+/// One signed change.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PolicyVersion {
+    /// SHA-256 in base32. It covers the documents, the author, the time and the parents.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// IDs of the versions that this one replaced: several if admins had made changes at the same time.
+    #[prost(string, repeated, tag = "2")]
+    pub parents: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether this node lacks one of the parents, so that the history has a gap here.
+    #[prost(bool, tag = "3")]
+    pub follows_gap: bool,
+    /// The name of the admin at that time.
+    #[prost(string, tag = "4")]
+    pub author: ::prost::alloc::string::String,
+    /// The admin's node ID in base32.
+    #[prost(string, tag = "5")]
+    pub author_id: ::prost::alloc::string::String,
+    /// When it was signed, by the admin's clock.
+    #[prost(uint64, tag = "6")]
+    pub signed_unix: u64,
+    /// One line for each difference to the parents. Additions start with "+", removals with "-".
+    #[prost(string, repeated, tag = "7")]
+    pub changes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// A question to the policy.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AllowedRequest {
+    /// Name or address of a node or guest, or an address in a subnet. Empty means this node.
+    #[prost(string, tag = "1")]
+    pub source: ::prost::alloc::string::String,
+    /// The same, the name of a service, or exit:NODE.
+    #[prost(string, tag = "2")]
+    pub destination: ::prost::alloc::string::String,
+    /// The traffic: "443" (TCP), "udp/53", "ping". Empty means the ports of a service, and any traffic otherwise.
+    #[prost(string, tag = "3")]
+    pub port: ::prost::alloc::string::String,
+}
+/// The policy's decision.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AllowedReply {
+    /// Whether the traffic is allowed.
+    #[prost(bool, tag = "1")]
+    pub is_allowed: bool,
+    /// One sentence with the question and the reason for the answer.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+    /// The document that decided; empty if there is none.
+    #[prost(string, tag = "3")]
+    pub document: ::prost::alloc::string::String,
+    /// The line that decided, counted from 1; 0 if there is none.
+    #[prost(uint32, tag = "4")]
+    pub line: u32,
+    /// Further sentences: the closest rule and why it does not match, or an error of a Rego document.
+    #[prost(string, repeated, tag = "5")]
+    pub details: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Request to replace tags.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TagRequest {
+    /// Name or mesh address of a node or guest, or the beginning of a node ID.
+    #[prost(string, tag = "1")]
+    pub machine: ::prost::alloc::string::String,
+    /// All tags that the machine shall have: at most 8 DNS labels.
+    #[prost(string, repeated, tag = "2")]
+    pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The machine and its tags.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TagReply {
+    /// Name of the node or guest.
+    #[prost(string, tag = "1")]
+    pub machine: ::prost::alloc::string::String,
+    /// Its tags now.
+    #[prost(string, repeated, tag = "2")]
+    pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Generated client implementations.
+pub mod policy_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Reads, changes and explains the access policy. Every node holds the whole policy, so any node can answer for any pair
+    /// of machines.
+    #[derive(Debug, Clone)]
+    pub struct PolicyClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl PolicyClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> PolicyClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> PolicyClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            PolicyClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Returns the documents that apply now, or those of an earlier version.
+        pub async fn get(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetPolicyRequest>,
+        ) -> std::result::Result<tonic::Response<super::GetPolicyReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Policy/Get");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Policy", "Get"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Checks a document and returns its effect without changing anything. INVALID_ARGUMENT: the document is malformed; the
+        /// message names the line.
+        pub async fn test(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PolicyChange>,
+        ) -> std::result::Result<tonic::Response<super::PolicyEffect>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Policy/Test");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Policy", "Test"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Like Test, then signs and publishes the change. FAILED_PRECONDITION: an expectation fails, or this node is not an admin.
+        pub async fn set(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PolicyChange>,
+        ) -> std::result::Result<tonic::Response<super::PolicyEffect>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Policy/Set");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Policy", "Set"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the history.
+        pub async fn log(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PolicyLogRequest>,
+        ) -> std::result::Result<tonic::Response<super::PolicyLogReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Policy/Log");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Policy", "Log"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the policy's decision and its reason. NOT_FOUND: the source or the destination does not exist.
+        pub async fn allowed(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AllowedRequest>,
+        ) -> std::result::Result<tonic::Response<super::AllowedReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Policy/Allowed",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Policy", "Allowed"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Replaces the tags of a node or guest. Only admins may do this.
+        pub async fn tag(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TagRequest>,
+        ) -> std::result::Result<tonic::Response<super::TagReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Policy/Tag");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Policy", "Tag"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod policy_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with PolicyServer.
+    #[async_trait]
+    pub trait Policy: std::marker::Send + std::marker::Sync + 'static {
+        /// Returns the documents that apply now, or those of an earlier version.
+        async fn get(
+            &self,
+            request: tonic::Request<super::GetPolicyRequest>,
+        ) -> std::result::Result<tonic::Response<super::GetPolicyReply>, tonic::Status>;
+        /// Checks a document and returns its effect without changing anything. INVALID_ARGUMENT: the document is malformed; the
+        /// message names the line.
+        async fn test(
+            &self,
+            request: tonic::Request<super::PolicyChange>,
+        ) -> std::result::Result<tonic::Response<super::PolicyEffect>, tonic::Status>;
+        /// Like Test, then signs and publishes the change. FAILED_PRECONDITION: an expectation fails, or this node is not an admin.
+        async fn set(
+            &self,
+            request: tonic::Request<super::PolicyChange>,
+        ) -> std::result::Result<tonic::Response<super::PolicyEffect>, tonic::Status>;
+        /// Returns the history.
+        async fn log(
+            &self,
+            request: tonic::Request<super::PolicyLogRequest>,
+        ) -> std::result::Result<tonic::Response<super::PolicyLogReply>, tonic::Status>;
+        /// Returns the policy's decision and its reason. NOT_FOUND: the source or the destination does not exist.
+        async fn allowed(
+            &self,
+            request: tonic::Request<super::AllowedRequest>,
+        ) -> std::result::Result<tonic::Response<super::AllowedReply>, tonic::Status>;
+        /// Replaces the tags of a node or guest. Only admins may do this.
+        async fn tag(
+            &self,
+            request: tonic::Request<super::TagRequest>,
+        ) -> std::result::Result<tonic::Response<super::TagReply>, tonic::Status>;
+    }
+    /// Reads, changes and explains the access policy. Every node holds the whole policy, so any node can answer for any pair
+    /// of machines.
+    #[derive(Debug)]
+    pub struct PolicyServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> PolicyServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for PolicyServer<T>
+    where
+        T: Policy,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/hopmesh.v1.Policy/Get" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetSvc<T: Policy>(pub Arc<T>);
+                    impl<T: Policy> tonic::server::UnaryService<super::GetPolicyRequest>
+                    for GetSvc<T> {
+                        type Response = super::GetPolicyReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetPolicyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Policy>::get(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Policy/Test" => {
+                    #[allow(non_camel_case_types)]
+                    struct TestSvc<T: Policy>(pub Arc<T>);
+                    impl<T: Policy> tonic::server::UnaryService<super::PolicyChange>
+                    for TestSvc<T> {
+                        type Response = super::PolicyEffect;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PolicyChange>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Policy>::test(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TestSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Policy/Set" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetSvc<T: Policy>(pub Arc<T>);
+                    impl<T: Policy> tonic::server::UnaryService<super::PolicyChange>
+                    for SetSvc<T> {
+                        type Response = super::PolicyEffect;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PolicyChange>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Policy>::set(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Policy/Log" => {
+                    #[allow(non_camel_case_types)]
+                    struct LogSvc<T: Policy>(pub Arc<T>);
+                    impl<T: Policy> tonic::server::UnaryService<super::PolicyLogRequest>
+                    for LogSvc<T> {
+                        type Response = super::PolicyLogReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PolicyLogRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Policy>::log(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = LogSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Policy/Allowed" => {
+                    #[allow(non_camel_case_types)]
+                    struct AllowedSvc<T: Policy>(pub Arc<T>);
+                    impl<T: Policy> tonic::server::UnaryService<super::AllowedRequest>
+                    for AllowedSvc<T> {
+                        type Response = super::AllowedReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AllowedRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Policy>::allowed(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AllowedSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Policy/Tag" => {
+                    #[allow(non_camel_case_types)]
+                    struct TagSvc<T: Policy>(pub Arc<T>);
+                    impl<T: Policy> tonic::server::UnaryService<super::TagRequest>
+                    for TagSvc<T> {
+                        type Response = super::TagReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TagRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Policy>::tag(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TagSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for PolicyServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "hopmesh.v1.Policy";
+    impl<T> tonic::server::NamedService for PolicyServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

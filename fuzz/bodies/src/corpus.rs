@@ -19,7 +19,7 @@ use wire::handshake::{InitiationPayload, ResponsePayload, Suite};
 use wire::icmp::{Unreachable, unreachable};
 use wire::invite::InviteRole;
 use wire::mac::MacKeys;
-use wire::record::{AdvertisedRoute, Content, Epoch, Lease, Link, LinkState, Policy, TTL_S_MAX};
+use wire::record::{AdvertisedRoute, Content, Epoch, Lease, Link, LinkState, TTL_S_MAX};
 use wire::service::{Protocol, Sharing};
 use wire::view::{Sampled, ViewMessage};
 use wire::{
@@ -73,6 +73,7 @@ pub fn corpus() -> Vec<Seed> {
         packets(),
         superpackets,
         states(),
+        crate::access::seeds(),
     ]
     .concat()
 }
@@ -195,12 +196,7 @@ fn signed_records() -> Vec<(&'static str, u8, Record)> {
     let (by_the_admin, policy_by) = (Box::new(world::admin_chain()), Box::new(world::admin_chain()));
     let epoch = Epoch { number: 1, commitment: Commitment([1; 32]), nodes: vec![], revocations: 2 };
     let epoch = Content::Epoch { epoch, by: by_the_admin };
-    let policy = Policy {
-        name: "web".parse().expect("a literal"),
-        media_type: "application/rego".to_owned(),
-        document: b"package web".to_vec(),
-    };
-    let policy = Content::Policy { policy, by: policy_by };
+    let policy = Content::Policy { chunk: world::policy_chunk(), by: policy_by };
     let offer = |prefix: &str, behind: Option<&str>| AdvertisedRoute {
         prefix: prefix.parse().expect("a literal"),
         behind: behind.map(|behind| behind.parse().expect("a literal")),
@@ -430,6 +426,7 @@ fn enrolments() -> Vec<Seed> {
             noise_key: NoisePublicKey([5; 32]),
             candidates: candidates(),
         }],
+        policy_number: None,
     };
     let refused = enrolment::Answer::Refused { refusal: enrolment::EnrolmentRefusal::NameTaken };
     vec![
@@ -523,6 +520,7 @@ fn states() -> Vec<Seed> {
         chain: None,
         services: Some(vec![name("web")]),
         replaces: None,
+        tags: None,
     };
     let published = PublishedService {
         name: name("web"),

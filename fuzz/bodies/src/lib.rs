@@ -6,6 +6,7 @@
 //! also encode back to the same bytes, so that nothing has two encodings. Joining and splitting packets must undo each
 //! other.
 
+mod access;
 mod address_record;
 pub mod corpus;
 mod credential;
@@ -26,7 +27,7 @@ mod state;
 pub type Body = fn(&[u8]) -> bool;
 
 /// All targets. The name is that of the file in `fuzz/fuzz_targets` and of the folder in `fuzz/corpus`.
-pub const TARGETS: [(&str, Body); 17] = [
+pub const TARGETS: [(&str, Body); 19] = [
     ("bep5", address_record::bep5),
     ("chain", credential::chain),
     ("claims", credential::claims),
@@ -35,12 +36,14 @@ pub const TARGETS: [(&str, Body); 17] = [
     ("control", message::control),
     ("datagram", datagram::datagram),
     ("enrolment", message::enrolment),
+    ("filter", access::filter),
     ("handshake", message::handshake),
     ("address_record", address_record::address_record),
     ("invite", text::invite),
     ("merge", merge::merge),
     ("name", text::name),
     ("packet", packet::packet),
+    ("policy", access::document),
     ("record", record::record),
     ("split", split::split),
     ("state", state::state),

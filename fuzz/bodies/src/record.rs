@@ -4,7 +4,7 @@ use crate::world;
 use std::collections::BTreeMap;
 use wire::record::{
     APP_RECORD_LENGTH_MAX, Body, CANDIDATES_MAX, Content, EPOCH_NODES_MAX, LABELS_MAX, LINKS_MAX, Lease,
-    MEDIA_TYPE_LENGTH_MAX, NAME_LENGTH_MAX, RECORD_LENGTH_MAX, ROUTE_OFFERS_MAX, SHARED_NODES_MAX, TTL_S_MAX,
+    NAME_LENGTH_MAX, RECORD_LENGTH_MAX, ROUTE_OFFERS_MAX, SHARED_NODES_MAX, TTL_S_MAX,
 };
 use wire::service::Sharing;
 use wire::{Commitment, Kind, Record};
@@ -43,6 +43,7 @@ pub(crate) fn content(bytes: &[u8]) -> bool {
         8 if kind == Kind::Epoch => Commitment([1; 32]).to_string(),
         0 => String::new(),
         8 => world::node(&world::admin()).to_string(),
+        24 if kind == Kind::Policy => world::policy_chunk().record_name(),
         24 if kind.is_of_application() => "web/x".to_owned(),
         24 => "web".to_owned(),
         _ => world::node(&world::member()).to_string(),
@@ -113,9 +114,9 @@ fn judge(record: &Record) -> Option<Content> {
                 u64::from(epoch.number) == record.body().sequence && epoch.nodes.len() <= EPOCH_NODES_MAX
             );
         }
-        Content::Policy { policy, by } => {
+        Content::Policy { chunk, by } => {
             assert!(by.claims().node == owner && by.claims().roles.admin);
-            assert!(policy.media_type.len() <= MEDIA_TYPE_LENGTH_MAX);
+            assert!(chunk.bytes.len() <= wire::policy::CHUNK_LENGTH_MAX);
         }
         Content::Reissue { chain } => assert!(chain.admin().is_none_or(|admin| admin.node == owner)),
     }

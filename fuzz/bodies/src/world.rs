@@ -79,3 +79,9 @@ pub fn member_chain() -> Chain {
     let claims = claims(&member(), 2, false);
     admin_chain().extend(claims, binding(&member()), &admin()).expect("the admin may sign a member")
 }
+
+/// A chunk of the access policy.
+#[must_use]
+pub fn policy_chunk() -> wire::policy::PolicyChunk {
+    wire::policy::PolicyChunk { number: 1, is_first: true, bytes: vec![7; 9].into(), next: None }
+}

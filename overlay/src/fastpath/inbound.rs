@@ -4,7 +4,7 @@ use super::{Inbound, Opened, SlowInput};
 use crate::drops::DropReason;
 use crate::forwarding::Label;
 use crate::handshake_limiter::Verdict;
-use crate::limits::{CONTROL_PER_SECOND, ENROLMENTS_PER_INVITE};
+use crate::limits::{CONTROL_PER_SECOND, ENROLMENTS_PER_INVITE, REJECTIONS_MAX};
 use crate::session::{Session, SessionError};
 use crate::tables::{PeerRow, Port, Tables};
 use nat::Remote;
@@ -192,6 +192,11 @@ fn admit(
         Ok(checked) => checked,
         Err(reason) => return Inbound::Drop(reason),
     };
+    if let Some(filter) = &peer.filter
+        && !filter.accepts(&packet, bytes, move |address| tables.routes.permits(address, session.peer))
+    {
+        return reject(Sender { session, peer }, bytes, notice.is_some(), remote);
+    }
     if peer.mtu.is_measured && is_syn(&packet, bytes) {
         clamp_mss(&packet, bytes, peer.mtu.whole(), !is_checksum_offloaded);
     }
@@ -213,6 +218,16 @@ fn admit(
     peer.shared.rx_bytes.fetch_add(range.len() as u64, Relaxed);
     peer.shared.rx_packets.fetch_add(1, Relaxed);
     Inbound::Packet(Opened { range, packet, transport, is_checksum_offloaded, port }, notice)
+}
+
+/// Passes the first rejected packets of a peer to the Node, which answers them, and drops the others. A notice must reach
+/// the Node in any case.
+#[cold]
+fn reject(Sender { session, peer }: Sender<'_>, packet: &[u8], has_notice: bool, remote: Remote) -> Inbound {
+    if peer.shared.rejections.fetch_add(1, Relaxed) >= REJECTIONS_MAX && !has_notice {
+        return Inbound::Drop(DropReason::Policy);
+    }
+    Inbound::Slow(SlowInput::Rejected { session: session.local_index, packet: packet.to_vec() }, remote)
 }
 
 fn inbound_control(tables: &Tables, sealed: Sealed, datagram: &mut [u8], remote: Remote) -> Inbound {

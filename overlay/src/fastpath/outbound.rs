@@ -8,7 +8,6 @@ use crate::drops::DropReason;
 use crate::session::{PlaintextKind, Session};
 use crate::tables::{PeerRow, PeerShared, Port, Tables};
 use nat::{Mtu, Remote};
-use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use wire::checksum::Sum;
 use wire::datagram::{Fragment, HEADER_LENGTH, OVERHEAD, TAG_LENGTH, WHOLE_LENGTH_MIN};
@@ -48,7 +47,7 @@ pub fn outbound(
     {
         clamp_mss(&parsed, packet, GUEST_MTU, offload.checksum.is_none());
     }
-    let way = match way(tables, from, parsed.destination) {
+    let way = match way(tables, from, &parsed, packet) {
         Ok(way) => way,
         Err(outcome) => return outcome,
     };
@@ -117,22 +116,29 @@ fn take_share(tables: &Tables, receiver: usize, parsed: &Packet, length: usize) 
     Some(if is_new { Outbound::Stage(receiver) } else { Outbound::Drop(DropReason::ExitBudget) })
 }
 
-/// Finds the peer that owns an address, and the path to it.
-fn way(tables: &Tables, from: Port, destination: IpAddr) -> Result<Way<'_>, Outbound> {
+/// Finds the peer that owns the packet's destination, and the path to it. Notes the flow if the peer's replies are filtered.
+#[inline]
+fn way<'a>(tables: &'a Tables, from: Port, parsed: &Packet, packet: &[u8]) -> Result<Way<'a>, Outbound> {
+    let destination = parsed.destination;
     // The kernel has already routed packets from the host, so they never return to it.
     if from != Port::Host && tables.routes.is_behind_host(destination) {
-        return Err(Outbound::Deliver(Port::Host));
+        return Err(deliver(tables, from, Port::Host, parsed, packet));
     }
     let Some(position) = tables.routes.next(destination) else {
         let guest = tables.routes.guests.get(&destination);
         let no_route = Outbound::Unreachable(Unreachable::NoRoute, DropReason::NoRoute);
-        return Err(guest.map_or(no_route, |guest| Outbound::Deliver(Port::Guest(*guest))));
+        return Err(
+            guest.map_or(no_route, |guest| deliver(tables, from, Port::Guest(*guest), parsed, packet))
+        );
     };
-    let Some(PeerRow { session: Some(session), remote: Some(remote), first_hop, mtu, shared }) =
+    let Some(PeerRow { session: Some(session), remote: Some(remote), first_hop, mtu, shared, filter }) =
         tables.peer(position)
     else {
         return Err(Outbound::Stage(position));
     };
+    if let Some(filter) = filter {
+        filter.note_sent(parsed, packet);
+    }
     let in_fragments = mtu.is_narrow;
     let to = match (first_hop, remote) {
         (Some((hop, label)), _) => Destination { remote: *hop, label: Some(*label), in_fragments },
@@ -142,6 +148,18 @@ fn way(tables: &Tables, from: Port, destination: IpAddr) -> Result<Way<'_>, Outb
         }
     };
     Ok(Way { session, to, mtu: *mtu, shared })
+}
+
+/// Applies the access policy to a packet between two of our own ports.
+#[inline(never)]
+fn deliver(tables: &Tables, from: Port, to: Port, parsed: &Packet, packet: &[u8]) -> Outbound {
+    if let Some(filter) = &tables.local_filter {
+        if !filter.accepts(parsed, packet, |address| tables.routes.port(address) == Some(from)) {
+            return Outbound::Unreachable(Unreachable::AdminProhibited, DropReason::Policy);
+        }
+        filter.note_sent(parsed, packet);
+    }
+    Outbound::Deliver(to)
 }
 
 /// Encrypts `count` packets. For each of them, `length` returns the length and `write` writes the content. Returns the

@@ -1,13 +1,11 @@
-//! The public functions for members, invites, keys and policies.
+//! The public functions for members, invites and keys.
 
 use super::{CommandError, InviteRequest, Node, Selected};
 use crate::identity::Identity;
 use crate::state::{Network, StateFile};
 use ipnet::IpNet;
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Instant;
-use wire::record::Policy;
 use wire::recovery::SHARES;
 use wire::{Claims, Invite, InviteId, Name, RecoveryKey};
 
@@ -169,22 +167,6 @@ impl Node {
     pub fn forget_invite(&mut self, id: &InviteId) {
         self.membership.forget_invite(id);
         self.tables.outdate();
-    }
-
-    /// The network's policies by name. The one with the highest sequence applies, whichever admin signed it; of two
-    /// with the same sequence, the one whose record is higher byte by byte. Withdrawn policies are omitted.
-    #[must_use]
-    pub fn policies(&self) -> BTreeMap<Name, Policy> {
-        self.membership.policies(self.directory.registry())
-    }
-
-    /// Signs a policy and replaces the one with the same name. An empty document withdraws it.
-    ///
-    /// # Errors
-    /// [`CommandError::NotAdmin`], [`CommandError::Revoked`], and [`CommandError::Policy`] if the policy is too long
-    /// for a record, its media type is invalid, or the network has no room for more policies.
-    pub fn publish_policy(&mut self, policy: Policy, now: Instant) -> Result<(), CommandError> {
-        self.with_membership(|membership, context| membership.publish_policy(policy, context), now)
     }
 
     /// Copies of the root key for printing: one complete key, or one share for each of three holders.

@@ -25,6 +25,7 @@ impl Node {
                 let by = by.claims().node;
                 self.with_membership(|membership, _| membership.handle_revocation(node, by, by_root), now);
                 if by_root {
+                    self.hand_over_policy(node, by, now);
                     self.reapply_credentials_signed_by(node, now);
                     self.reinstate_revoked_by(&node, now);
                 }
@@ -35,8 +36,7 @@ impl Node {
                 self.learn_chain(*by);
                 self.handle_epoch_records(now);
             }
-            // Keep the admin's credentials, so that its policies can be attributed when it is no longer an admin.
-            Content::Policy { by, .. } => self.learn_chain(*by),
+            Content::Policy { .. } => self.access.outdate_records(now),
             Content::LinkState { node, state } => self.take_link_state(node, state, now),
             Content::Routes { node, offers } => {
                 self.naming.handle_advertised_routes(node, offers, self.membership.members());
@@ -75,8 +75,8 @@ impl Node {
         if names_changed || *must_be_written {
             // Write our own attestations at once. After a crash, the first node that we meet may claim the same name.
             let body = record.body();
-            let is_our_rendezvous = body.kind == Kind::Attestation && body.owner == self.identity.node();
-            let write_at = if is_our_rendezvous { now } else { now + LEASES_DELAY };
+            let is_our_attestation = body.kind == Kind::Attestation && body.owner == self.identity.node();
+            let write_at = if is_our_attestation { now } else { now + LEASES_DELAY };
             self.files.write_by(StateFile::Leases, write_at);
         }
     }
@@ -152,9 +152,8 @@ impl Node {
         announced_candidates(&node, self.peering.peers(), self.directory.registry(), &network)
     }
 
-    /// Deletes the policies and epochs that a node has signed as an admin.
-    fn forget_decrees(&mut self, node: NodeId, now: Instant) {
-        self.directory.forget_owner(Kind::Policy, node);
+    /// Deletes the epochs that a node has signed as an admin.
+    fn forget_epochs(&mut self, node: NodeId, now: Instant) {
         if self.directory.registry().of_owner(Kind::Epoch, node).next().is_some() {
             self.directory.forget_owner(Kind::Epoch, node);
             self.handle_epoch_records(now);
@@ -182,7 +181,7 @@ impl Node {
         self.directory.forget(&Key { kind: Kind::LinkState, owner: node, name: String::new() });
         self.peering.forget_links_of(node);
         self.forget_offers(node, now);
-        self.forget_decrees(node, now);
+        self.forget_epochs(node, now);
         if self.peering.peers().contains_key(&node) {
             self.with_peering(|peering, _| peering.forget_peer(&node, now), now);
             let name = self.name_of(&node);

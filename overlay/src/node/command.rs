@@ -8,7 +8,7 @@ use routing::range::AddressError;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 use wire::control::Message;
-use wire::credential::SERVICES_MAX;
+use wire::credential::{SERVICES_MAX, TAGS_MAX};
 use wire::invite::InviteRole;
 use wire::record::GUESTS_MAX;
 use wire::{CredentialError, Name, NodeId, RecoveryError};
@@ -102,11 +102,28 @@ pub enum CommandError {
     /// Too many overlay pings are under way.
     #[error("{PINGS_MAX} pings are already in progress: wait until they finish")]
     TooManyPings,
-    /// The policy is not valid.
+    /// The policy does not fit into its records.
+    #[error("the policy is too long: combine rules with tags, or shorten the comments")]
+    PolicyTooLong,
+    /// This node does not have the policy.
     #[error(
-        "invalid policy: the document must fit into a record of 1180 bytes together with our credentials, its type must be a media type such as application/rego, and an admin can have at most 64 policies"
+        "this machine has not received the access policy yet: wait until it is connected to another machine, or replace the policy with `hopmesh policy set FILE`"
     )]
-    Policy,
+    PolicyMissing,
+    /// No higher version number is valid yet.
+    #[error("the latest version of the policy is dated in the future: check the clock, and try again")]
+    PolicyAhead,
+    /// A member may not take a name to which rules grant access.
+    #[error(
+        "the access policy has rules for {0}, so an admin must give this name: `hopmesh rename {0} --node NODE`"
+    )]
+    NameInPolicy(Name),
+    /// Another rename would drop a former name that rules still use.
+    #[error("the access policy still calls this machine {0}: change that with `hopmesh policy edit` first")]
+    FormerNameInPolicy(Name),
+    /// More tags than a credential can hold.
+    #[error("a machine can have at most {TAGS_MAX} tags")]
+    TooManyTags,
     /// The root key cannot be recovered.
     #[error(transparent)]
     Recovery(#[from] RecoveryError),
@@ -135,6 +152,8 @@ pub struct InviteRequest {
     pub life: Duration,
     /// Service names that the joiner's credential delegates to it.
     pub services: Vec<Name>,
+    /// The joiner's tags.
+    pub tags: Vec<Name>,
     /// A node that the joiner replaces. It takes over that node's name, addresses, role and everything else.
     pub replaces: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! Membership: credentials, invites, revocations, network secrets and policies.
+//! Membership: credentials, invites, revocations and network secrets.
 //!
 //! ```text
 //! records, messages of peers and joiners, commands of the user ─▶ handle_*, invite, revoke, …
@@ -10,7 +10,7 @@
 //! * `issuer` admits machines with an invite, and `enrolment_relay` helps those that cannot reach their admin.
 //! * `epoch` replaces the network secret after a revocation.
 //! * `rotation`, `renaming` and `recovery` replace a node's keys, its name, and a lost root key.
-//! * `approval` and `policy` sign routes and policies; `counters` limits the numbers that admins share.
+//! * `approval` and `policy` sign routes and tags; `counters` limits the numbers that admins share.
 //!
 //! Membership must not call the other components: `context` contains everything that it reads from them, and `output`
 //! lists its effects.
@@ -45,11 +45,11 @@ use enrolment_relay::EnrolmentRelay;
 use epoch::Epochs;
 use issuer::Issuing;
 use renaming::WantedName;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Instant;
 use wire::control::Message;
 use wire::record::{Content, Key};
-use wire::{InviteId, NodeId};
+use wire::{InviteId, Name, NodeId};
 use zeroize::Zeroizing;
 
 /// The state of membership.
@@ -67,6 +67,8 @@ pub(super) struct Membership {
     relay: EnrolmentRelay,
     epochs: Epochs,
     wanted_name: Option<WantedName>,
+    /// Node names in the rules of the access policy.
+    policy_names: BTreeSet<Name>,
     /// When to review credentials again.
     next_renewal: Instant,
     outputs: VecDeque<MembershipOutput>,
@@ -84,6 +86,7 @@ impl Membership {
             relay: EnrolmentRelay::default(),
             epochs: Epochs::default(),
             wanted_name: None,
+            policy_names: BTreeSet::new(),
             next_renewal: now + RENEWAL_CHECK_INTERVAL,
             outputs: VecDeque::new(),
         }

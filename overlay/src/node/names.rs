@@ -113,6 +113,7 @@ impl Node {
                 }
                 NamingOutput::Zone(zone) => {
                     self.outputs.push_back(Output::Zone(zone));
+                    self.access.outdate_inventory();
                     // Members, their names or our shard may have changed.
                     self.directory.app_records_changed(now);
                 }

@@ -181,7 +181,7 @@ impl Naming {
 
     /// Renews the records of our services, because others may have outdated ones.
     pub(super) fn renew_services(&mut self, now: Instant) {
-        self.publishing.handle_own_rendezvous(now);
+        self.publishing.handle_outdated_record(now);
     }
 
     /// Reviews the services of this node, because it knows more names now.

@@ -166,6 +166,8 @@ pub enum WaitReason {
     Routers,
     /// Refill the budgets of the nodes that use this exit.
     Exit,
+    /// Apply the access policy, or let its flows expire.
+    Policy,
     /// Write state.
     Persist,
     /// Time out an overlay ping.

@@ -29,6 +29,7 @@ impl Node {
         }
         let mut problems: Vec<String> = self.own_dates(now).into_iter().collect();
         problems.extend(self.duplicates(now));
+        problems.extend(self.access.problems());
         problems.extend(self.naming.exit_problem(self.naming_context()));
         problems.extend(silence(peers));
         problems.extend(self.refusals(now));

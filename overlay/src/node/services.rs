@@ -75,7 +75,7 @@ impl Node {
     #[must_use]
     pub fn is_settled(&self) -> bool {
         let is_only_member = self.peering.peers().values().next().is_none();
-        is_only_member || self.naming.is_settled()
+        is_only_member || (self.naming.is_settled() && !self.policy().is_outdated)
     }
 }
 

@@ -34,7 +34,7 @@ impl TableState {
 impl Node {
     /// Whether workers need a new snapshot.
     pub(super) fn tables_are_old(&self) -> bool {
-        self.tables.are_old || self.routes_are_old()
+        self.tables.are_old || self.routes_are_old() || self.access.needs_inventory()
     }
 
     fn routes_are_old(&self) -> bool {
@@ -48,8 +48,10 @@ impl Node {
             self.tables.routes = Arc::new(self.build_routes());
             // Members or their names may have changed.
             self.naming.outdate_zone();
+            self.access.outdate_inventory();
         }
-        let tables = self.peering.tables(self.tables.routes.clone(), &self.membership);
+        let mut tables = self.peering.tables(self.tables.routes.clone(), &self.membership);
+        self.add_filters(&mut tables);
         self.tables.routes_are_old = false;
         self.tables.are_old = false;
         Arc::new(tables)

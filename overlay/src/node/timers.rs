@@ -1,6 +1,6 @@
 //! Deadlines of all components. Each component lists its own timers.
 
-use super::{Node, WaitReason, credentials, files, names, replication, sessions};
+use super::{Node, WaitReason, credentials, files, names, policies, replication, sessions};
 use std::time::Instant;
 
 /// Work that a component does at a deadline.
@@ -19,9 +19,16 @@ pub(super) fn due(at: Option<Instant>, reason: WaitReason) -> Option<(Instant, W
 /// All timers, in the order in which they run. Changes of members and neighbours decide which sessions are needed, and
 /// names depend on all of them, so naming comes after these.
 fn all() -> impl Iterator<Item = &'static Timer> {
-    [credentials::TIMERS, replication::TIMERS, sessions::TIMERS, names::TIMERS, files::TIMERS]
-        .into_iter()
-        .flatten()
+    [
+        credentials::TIMERS,
+        replication::TIMERS,
+        sessions::TIMERS,
+        names::TIMERS,
+        policies::TIMERS,
+        files::TIMERS,
+    ]
+    .into_iter()
+    .flatten()
 }
 
 impl Node {

@@ -2,6 +2,7 @@
 
 use super::Node;
 use crate::guest::GuestView;
+use policy::files::guest_tags;
 use std::net::IpAddr;
 use wire::credential::Claims;
 
@@ -10,8 +11,8 @@ use wire::credential::Claims;
 pub enum WhoIs {
     /// A member, with the claims in its credential.
     Node(Box<Claims>),
-    /// A guest of a member.
-    Guest(GuestView),
+    /// A guest of a member, with its tags.
+    Guest(GuestView, Vec<wire::Name>),
 }
 
 impl Node {
@@ -36,6 +37,8 @@ impl Node {
         let is_it = |guest: &GuestView| {
             guest.addresses.contains(&address) && owner.is_none_or(|owner| owner == guest.host)
         };
-        self.guests().into_iter().find(is_it).map(WhoIs::Guest)
+        let guest = self.guests().into_iter().find(is_it)?;
+        let tags = self.policy().files.as_ref().map(|files| guest_tags(files, &guest.name, &guest.addresses));
+        Some(WhoIs::Guest(guest, tags.unwrap_or_default()))
     }
 }

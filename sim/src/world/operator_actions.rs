@@ -33,6 +33,7 @@ pub fn any_member() -> InviteRequest {
         life,
         services: vec![],
         replaces: None,
+        tags: vec![],
     }
 }
 

@@ -10,24 +10,24 @@ use zeroize::Zeroizing;
 const KEEPALIVE_S: u32 = 25;
 
 /// The data for the configuration of a guest.
-pub(super) struct Configuration<'a> {
+pub(in crate::cli) struct Configuration<'a> {
     reply: &'a api::AddGuestReply,
     secret: Option<&'a [u8; 32]>,
 }
 
 impl<'a> Configuration<'a> {
     /// `secret` is the guest's secret key, if we created it.
-    pub(super) fn new(reply: &'a api::AddGuestReply, secret: Option<&'a [u8; 32]>) -> Self {
+    pub(in crate::cli) fn new(reply: &'a api::AddGuestReply, secret: Option<&'a [u8; 32]>) -> Self {
         Self { reply, secret }
     }
 
     /// Whether the configuration is complete, so that the user need not add anything.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(in crate::cli) fn is_whole(&self) -> bool {
         self.secret.is_some() && !self.reply.endpoints.is_empty()
     }
 
     /// Notes for the user, as comments.
-    pub(super) fn remarks(&self) -> Vec<String> {
+    pub(in crate::cli) fn remarks(&self) -> Vec<String> {
         let name = self.reply.guest.as_ref().map_or("", |guest| guest.name.as_str());
         let mut remarks = vec![];
         if self.secret.is_some() {
@@ -43,7 +43,7 @@ impl<'a> Configuration<'a> {
     }
 
     /// The text of the configuration. Our own daemon provides all values except names, so no other node can inject lines.
-    pub(super) fn text(&self) -> Zeroizing<String> {
+    pub(in crate::cli) fn text(&self) -> Zeroizing<String> {
         let api::AddGuestReply { guest, host_public_key, endpoints, allowed_ips, dns, domain, mtu, .. } =
             self.reply;
         let addresses = guest.iter().flat_map(|guest| &guest.addresses).map(|address| host_prefix(address));

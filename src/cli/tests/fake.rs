@@ -72,8 +72,21 @@ impl FakeDaemon {
         R: Message + Default + 'static,
         A: Message + 'static,
     {
+        self.on_path(&path_of::<R>(), answer)
+    }
+
+    /// Like [`Self::on`], for one of several methods that take the same type of request.
+    pub(in crate::cli) fn on_path<R, A>(
+        self,
+        path: &str,
+        answer: impl FnMut(R) -> Result<A, Status> + Send + 'static,
+    ) -> Self
+    where
+        R: Message + Default + 'static,
+        A: Message + 'static,
+    {
         let answer = Arc::new(Mutex::new(answer));
-        self.answer::<R>(move |request| {
+        self.answer(path, move |request| {
             let answer = Closure(answer.clone());
             Box::pin(async move { Ok(Grpc::new(ProstCodec::<A, R>::default()).unary(answer, request).await) })
         })
@@ -89,7 +102,7 @@ impl FakeDaemon {
         A: Message + 'static,
     {
         let answer = Arc::new(Mutex::new(answer));
-        self.answer::<R>(move |request| {
+        self.answer(&path_of::<R>(), move |request| {
             let answer = Closure(answer.clone());
             Box::pin(async move {
                 Ok(Grpc::new(ProstCodec::<A, R>::default()).server_streaming(answer, request).await)
@@ -97,8 +110,12 @@ impl FakeDaemon {
         })
     }
 
-    fn answer<R>(self, method: impl Fn(Request<Body>) -> GrpcFuture + Send + Sync + 'static) -> Self {
-        self.methods.lock().unwrap().insert(path_of::<R>(), Arc::new(method));
+    fn answer(
+        self,
+        path: &str,
+        method: impl Fn(Request<Body>) -> GrpcFuture + Send + Sync + 'static,
+    ) -> Self {
+        self.methods.lock().unwrap().insert(path.to_owned(), Arc::new(method));
         self
     }
 

@@ -61,7 +61,7 @@ fn programs_can_tell_a_guest_from_its_host() {
         "is_self": false,
     });
     assert_eq!(daemon.run(&["whois", "10.7.0.2", "--json"]).json(), node);
-    let guest = json!({ "guest": "phone", "host": "b", "host_id": "b0b1" });
+    let guest = json!({ "guest": "phone", "host": "b", "host_id": "b0b1", "tags": [] });
     assert_eq!(daemon.run(&["whois", "10.7.0.3", "--json"]).json(), guest);
 }
 

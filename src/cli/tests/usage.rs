@@ -9,7 +9,7 @@ use super::super::{Cli, Command as Parsed};
 use super::{FakeDaemon, assert_sends, hopmesh};
 
 /// Every command with its required arguments.
-const COMMANDS: [&[&str]; 40] = [
+const COMMANDS: [&[&str]; 44] = [
     &["up"],
     &["invite"],
     &["join", "hopmesh1x"],
@@ -28,6 +28,9 @@ const COMMANDS: [&[&str]; 40] = [
     &["assign", "b", "10.7.0.9"],
     &["delegate", "b", "web"],
     &["revoke", "b"],
+    &["policy", "show"],
+    &["tag", "b", "server"],
+    &["can", "a", "b:22"],
     &["recovery", "create"],
     &["rotate-key"],
     &["guest", "list"],
@@ -45,6 +48,7 @@ const COMMANDS: [&[&str]; 40] = [
     &["restore-host"],
     &["close-exit"],
     &["set-resolver"],
+    &["eval-rego"],
     &["dht-node"],
     &["service", "install"],
     &["version"],
@@ -54,7 +58,7 @@ const COMMANDS: [&[&str]; 40] = [
 
 /// Commands that start a daemon or need none. These tests do not run them, because some of them, such as `service`,
 /// change the machine.
-const WITHOUT_DAEMON: [&str; 13] = [
+const WITHOUT_DAEMON: [&str; 14] = [
     "doctor",
     "bug-report",
     "up",
@@ -63,6 +67,7 @@ const WITHOUT_DAEMON: [&str; 13] = [
     "restore-host",
     "close-exit",
     "set-resolver",
+    "eval-rego",
     "dht-node",
     "service",
     "version",
@@ -251,6 +256,7 @@ fn invites() -> ([&'static str; 11], [api::InviteRequest; 3]) {
         expires_s: 7 * 86_400,
         services: vec!["web".to_owned()],
         replaces: None,
+        tags: vec![],
     };
     let replacing = api::InviteRequest { replaces: Some("b".to_owned()), ..plain.clone() };
     let full_words = [

@@ -89,6 +89,9 @@ pub(in crate::cli) struct Why<'a> {
     next_try_s: Option<f64>,
     reason: &'a str,
     advice: &'a [String],
+    /// The decisions of the access policy: to the node, and from it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(in crate::cli) access: Vec<serde_json::Value>,
 }
 
 #[derive(Debug, Serialize)]
@@ -151,6 +154,7 @@ impl<'a> From<&'a api::WhyReply> for Why<'a> {
             attempts: reply.attempts.iter().map(attempt).collect(),
             next_try_s: reply.next_try_s.map(thousandths),
             reason: &reply.reason,
+            access: vec![],
             advice: &reply.advice,
         }
     }

@@ -1,21 +1,28 @@
-//! Authorizes requests for the page. The first browser that presents the token receives a session cookie.
+//! Authorizes requests for the page. The first browser that presents the token receives a cookie and a key.
 //!
 //! Other programs on this machine can connect to a loopback port. So can any web site in a local browser, with a form
 //! or a script, or with a name that resolves to 127.0.0.1 (DNS rebinding). Therefore a request must contain our host
 //! name, must not come from another site, and must carry a secret that only one browser has.
+//!
+//! The cookie only permits viewing, because browsers send it to all ports of 127.0.0.1, including another user's web
+//! server. Actions also require the key. The page keeps it in storage that other ports cannot read.
 
 use std::net::SocketAddr;
 
 use data_encoding::HEXLOWER;
+use hyper::StatusCode;
 use hyper::header::{COOKIE, HeaderName, ORIGIN};
 use hyper::http::request::Parts;
-use hyper::{Method, StatusCode};
 use subtle::ConstantTimeEq;
 
 use crate::io::entropy;
 use crate::io::loopback::{hosts, is_meant};
 
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+/// The header that carries the key.
+const KEY: HeaderName = HeaderName::from_static("hopmesh-key");
+/// The only path that accepts a body.
+const ACTION_PATH: &str = "/action";
 /// Length of a secret in bytes, far beyond what can be guessed.
 const SECRET_LENGTH: usize = 32;
 
@@ -38,12 +45,13 @@ impl Secret {
 /// The resource that a valid request is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Resource {
-    /// Exchange the token for the cookie.
+    /// Exchange the token for the cookie and the key.
     Cookie,
     Page,
     Style,
     Script,
     State,
+    Action,
 }
 
 /// Why a request is rejected.
@@ -53,7 +61,7 @@ pub(super) enum AuthError {
     Host,
     /// Another site sent the request.
     Origin,
-    /// The method is not GET.
+    /// The path requires another method.
     Method,
     /// The token is wrong.
     Token,
@@ -61,6 +69,8 @@ pub(super) enum AuthError {
     Used,
     /// The cookie is missing or wrong.
     Cookie,
+    /// The key is missing or wrong.
+    Key,
     /// The path does not exist.
     Path,
 }
@@ -69,7 +79,7 @@ impl AuthError {
     pub(super) fn status(self) -> StatusCode {
         match self {
             Self::Host => StatusCode::MISDIRECTED_REQUEST,
-            Self::Origin | Self::Token | Self::Used | Self::Cookie => StatusCode::FORBIDDEN,
+            Self::Origin | Self::Token | Self::Used | Self::Cookie | Self::Key => StatusCode::FORBIDDEN,
             Self::Method => StatusCode::METHOD_NOT_ALLOWED,
             Self::Path => StatusCode::NOT_FOUND,
         }
@@ -81,12 +91,13 @@ impl AuthError {
             Self::Origin => {
                 "This request came from another page: open the URL that `hopmesh web` printed directly."
             }
-            Self::Method => "This page is read-only: use GET.",
+            Self::Method => "Wrong method: use POST for actions, and GET for everything else.",
             Self::Token => "Wrong token: open the URL that `hopmesh web` printed.",
             Self::Used => {
                 "This URL works only once and was already used: run `hopmesh web` again for a new one."
             }
             Self::Cookie => "This browser is not authorized: open the URL that `hopmesh web` printed.",
+            Self::Key => "This tab may only view the network: run `hopmesh web` again and open its URL.",
             Self::Path => "Not found.",
         }
     }
@@ -99,6 +110,7 @@ pub(super) struct Auth {
     /// `None` after it was used.
     token: Option<Secret>,
     session: Secret,
+    key: Secret,
 }
 
 impl Auth {
@@ -112,6 +124,7 @@ impl Auth {
             cookie_name: format!("hopmesh-{}", address.port()),
             token: Some(token),
             session: Secret::new(),
+            key: Secret::new(),
         };
         (auth, url)
     }
@@ -121,13 +134,18 @@ impl Auth {
         format!("{}={}; Path=/; HttpOnly; SameSite=Strict", self.cookie_name, self.session.0)
     }
 
+    /// The URL that replaces the one with the token. The key is in the fragment, which browsers never send.
+    pub(super) fn location(&self) -> String {
+        format!("/#key={}", self.key.0)
+    }
+
     /// Authorizes a request. A valid token can be used only once.
     pub(super) fn judge(&mut self, request: &Parts) -> Result<Resource, AuthError> {
         if !is_meant(request, &self.hosts) {
             return Err(AuthError::Host);
         }
         self.check_origin(request)?;
-        if request.method != Method::GET {
+        if request.method != allowed_method(request) {
             return Err(AuthError::Method);
         }
         let query = request.uri.query().unwrap_or_default();
@@ -142,6 +160,8 @@ impl Auth {
             "/page.css" => Ok(Resource::Style),
             "/page.js" => Ok(Resource::Script),
             "/state.json" => Ok(Resource::State),
+            ACTION_PATH if self.has_key(request) => Ok(Resource::Action),
+            ACTION_PATH => Err(AuthError::Key),
             _ => Err(AuthError::Path),
         }
     }
@@ -173,4 +193,13 @@ impl Auth {
             lines.flat_map(|line| line.split(';')).filter_map(|cookie| cookie.trim().split_once('='));
         cookies.any(|(name, value)| name == self.cookie_name && self.session.is(value))
     }
+
+    fn has_key(&self, request: &Parts) -> bool {
+        request.headers.get(KEY).and_then(|key| key.to_str().ok()).is_some_and(|key| self.key.is(key))
+    }
+}
+
+/// The only method that the path of this request accepts.
+pub(super) fn allowed_method(request: &Parts) -> &'static str {
+    if request.uri.path() == ACTION_PATH { "POST" } else { "GET" }
 }

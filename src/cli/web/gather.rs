@@ -49,13 +49,15 @@ impl Gatherer {
         let services =
             line.ask(|client| async move { client.services().list(api::ListServicesRequest {}).await });
         let services = services.await?;
+        let routes =
+            line.ask(|client| async move { client.routes().list(api::ListRoutesRequest {}).await }).await?;
         let mut whys: Vec<WhyReply> = vec![];
         for node in questionable(&status) {
             let request = api::WhyRequest { node };
             // The peer may have been removed in the meantime, so ignore errors.
             whys.extend(line.ask(|client| async move { client.diagnosis().why(request).await }).await);
         }
-        let picture = Picture::new(&status, &mesh, &services, &whys);
+        let picture = Picture::new(&status, &mesh, &services, &routes.routes, &whys);
         serde_json::to_vec(&picture).map_err(|error| format!("cannot encode the state as JSON: {error}"))
     }
 }

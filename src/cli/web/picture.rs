@@ -24,6 +24,7 @@ const TELLING_ALL_MAX: usize = LINKS_ADVERTISED_MAX + 1;
 #[derive(Debug, Serialize)]
 pub(super) struct Picture<'a> {
     status: view::Status<'a>,
+    routes: Vec<serde_json::Value>,
     nodes: Vec<Spot<'a>>,
     /// Number of members that are not on the map.
     left_out: usize,
@@ -70,6 +71,7 @@ impl<'a> Picture<'a> {
         status: &'a StatusReply,
         mesh: &'a MeshReply,
         services: &'a ListServicesReply,
+        routes: &[api::Route],
         whys: &'a [WhyReply],
     ) -> Self {
         let nodes = spots(status, mesh);
@@ -92,6 +94,7 @@ impl<'a> Picture<'a> {
         reach.extend(pairs.into_iter().map(|(from, to)| links.reach(from, to)));
         Self {
             status: view::Status::from(status),
+            routes: routes.iter().map(view::route_json).collect(),
             left_out: known.saturating_sub(nodes.len()),
             nodes,
             reach,

@@ -1,8 +1,13 @@
 //! Tests of the page's HTTP responses, over a real loopback port, with a fake daemon.
 
+mod action;
 mod auth;
 mod browser;
+mod chromium;
+mod forms;
+mod map;
 mod picture;
+mod policy;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -82,6 +87,7 @@ fn daemon_at(directory: tempfile::TempDir) -> FakeDaemon {
         .on(|_: api::StatusRequest| Ok(house()))
         .on(|_: api::MeshRequest| Ok(mesh()))
         .on(|_: api::ListServicesRequest| Ok(services()))
+        .on(|_: api::ListRoutesRequest| Ok(api::ListRoutesReply::default()))
         .on(|request: api::WhyRequest| Ok(why(&request.node)))
 }
 
@@ -129,17 +135,25 @@ impl Site {
         String::from_utf8(answer).unwrap()
     }
 
-    fn get(&self, path: &str, headers: &str) -> Answer {
+    fn get(&self, path: &str, headers: &str) -> HttpResponse {
         let host = format!("127.0.0.1:{}", self.port);
-        Answer::of(&self.talk(format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{headers}\r\n").as_bytes()))
+        HttpResponse::of(
+            &self.talk(format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{headers}\r\n").as_bytes()),
+        )
     }
 
     /// Opens the page with the token and returns the `Cookie` header.
     fn open(&self) -> String {
+        self.secrets().0
+    }
+
+    /// Opens the page with the token and returns the headers with the cookie and with the key.
+    fn secrets(&self) -> (String, String) {
         let answer = self.get(&self.token, "");
-        assert_eq!((answer.status, answer.header("location")), (303, Some("/")), "{answer:?}");
-        let cookie = answer.header("set-cookie").unwrap();
-        format!("Cookie: {}\r\n", cookie.split(';').next().unwrap())
+        assert_eq!(answer.status, 303, "{answer:?}");
+        let cookie = answer.header("set-cookie").unwrap().split(';').next().unwrap();
+        let key = answer.header("location").unwrap().strip_prefix("/#key=").unwrap();
+        (format!("Cookie: {cookie}\r\n"), format!("Hopmesh-Key: {key}\r\n"))
     }
 }
 
@@ -154,13 +168,13 @@ impl Drop for Site {
 }
 
 #[derive(Debug)]
-struct Answer {
+struct HttpResponse {
     status: u16,
     head: String,
     body: String,
 }
 
-impl Answer {
+impl HttpResponse {
     fn of(text: &str) -> Self {
         let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no answer: {text:?}"));
         let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap();
@@ -228,7 +242,7 @@ fn misdirected_cross_origin_and_modifying_requests_are_rejected() {
     let port = site.port;
     let ask =
         |method: &str, host: &str, more: &str| {
-            Answer::of(&site.talk(
+            HttpResponse::of(&site.talk(
                 format!("{method} /state.json HTTP/1.1\r\nHost: {host}\r\n{cookie}{more}\r\n").as_bytes(),
             ))
         };
@@ -242,7 +256,7 @@ fn misdirected_cross_origin_and_modifying_requests_are_rejected() {
     let refused = ask("POST", &ours, "Content-Length: 1000000000\r\n");
     assert_eq!((refused.status, refused.header("allow")), (405, Some("GET")));
     let no_host = site.talk(format!("GET /state.json HTTP/1.0\r\n{cookie}\r\n").as_bytes());
-    assert_eq!(Answer::of(&no_host).status, 421);
+    assert_eq!(HttpResponse::of(&no_host).status, 421);
 }
 
 #[test]

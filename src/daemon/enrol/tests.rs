@@ -41,6 +41,7 @@ impl Issuer {
             life,
             services: vec![],
             replaces: None,
+            tags: vec![],
         };
         let invite = node.invite(&request, clock::now()).unwrap();
         let stop = Arc::new(AtomicBool::new(false));

@@ -1,5 +1,6 @@
 //! Packets between the ports of this machine and the mesh: the host's TUN and the tunnels of `WireGuard` guests.
 
+use std::net::IpAddr;
 use std::ops::Range;
 use std::sync::PoisonError;
 
@@ -8,6 +9,7 @@ use overlay::{DropReason, Port, Remote, Tables};
 use wire::icmp::{self, Unreachable};
 use wire::offload::Offload;
 use wire::packet::Packet;
+use wire::reset::tcp_reset;
 
 use super::{Buffers, Sending, ToNode, Worker};
 use crate::io::clock;
@@ -148,9 +150,14 @@ impl Worker {
     /// source: Linux ignores an ICMP error that arrives from outside with one of the machine's own addresses as its
     /// source.
     pub(super) fn refuse(&self, tables: &Tables, packet: &[u8], reason: Unreachable, sending: &mut Sending) {
-        let report =
-            Packet::parse(packet).ok().and_then(|p| icmp::unreachable(packet, p.destination, reason));
-        self.report(tables, report, sending);
+        let Ok(Packet { source, destination, .. }) = Packet::parse(packet) else { return };
+        let is_rejected = reason == Unreachable::AdminProhibited;
+        // The fast path has already limited the rejections of peers.
+        if is_rejected && matches!(tables.port(source), Some(Port::Guest(_))) && !self.may_report(source) {
+            return;
+        }
+        let reset = is_rejected.then(|| tcp_reset(packet)).flatten();
+        self.report(tables, reset.or_else(|| icmp::unreachable(packet, destination, reason)), sending);
     }
 
     /// Sends an ICMP report to a sender behind one of our ports, or to another member. There are no reports about
@@ -159,15 +166,19 @@ impl Worker {
         let Some(mut report) = report else { return };
         let Ok(Packet { destination, .. }) = Packet::parse(&report) else { return };
         let port = tables.port(destination);
-        if port == Some(Port::Host) && !tables.own_addresses().contains(&destination) {
-            let mut budget = self.shared.report_budget.lock().unwrap_or_else(PoisonError::into_inner);
-            if !budget.take(destination, clock::now()) {
-                return;
-            }
+        if port == Some(Port::Host)
+            && !tables.own_addresses().contains(&destination)
+            && !self.may_report(destination)
+        {
+            return;
         }
         match port {
             Some(port) => self.deliver(tables, port, Offload::NONE, &mut report, sending),
             None => self.send_own(tables, &mut report, sending),
         }
+    }
+
+    fn may_report(&self, to: IpAddr) -> bool {
+        self.shared.report_budget.lock().unwrap_or_else(PoisonError::into_inner).take(to, clock::now())
     }
 }

@@ -13,7 +13,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 /// Maximum number of prefixes in a credential, in addition to the node's own addresses.
 pub const PREFIXES_MAX: usize = 8;
 /// Maximum number of tags in a credential.
-const TAGS_MAX: usize = 8;
+pub const TAGS_MAX: usize = 8;
 /// Number of bits of a serial below the seconds.
 pub const SERIAL_BITS: u32 = 20;
 /// Maximum number of service names delegated in a credential.

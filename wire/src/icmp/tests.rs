@@ -1,6 +1,7 @@
 //! The tests parse each error field by field and verify its checksum with an independent implementation.
 
 use super::*;
+use std::net::{Ipv4Addr, Ipv6Addr};
 
 const REASONS: [(Unreachable, u8, u8); 3] = [
     (Unreachable::NoRoute, 0, 0),

@@ -4,13 +4,14 @@ use super::app::encode_value;
 use super::epoch::{Epoch, EpochPayload};
 use super::guest::GuestPayload;
 use super::lease::{AttestationPayload, ClaimPayload, ServicePayload, split_name};
-use super::policy::{Policy, PolicyPayload};
+use super::policy::PolicyPayload;
 use super::route::{AdvertisedRoute, RoutesPayload};
 use super::{
     AppRecordName, Body, Key, Kind, Lease, Record, RecordError, key_of_app_record, key_of_attestation,
     key_of_claim, key_of_guest, key_of_service,
 };
 use crate::credential::verify_signature;
+use crate::policy::PolicyChunk;
 use crate::service::{Protocol, Sharing, Version};
 use crate::{Candidate, Chain, Dependence, GuestKey, Name, NatProfile, NetworkId, NodeId, cbor};
 use ed25519_dalek::{Signer, SigningKey};
@@ -85,11 +86,11 @@ pub enum Content {
         /// Credentials of the admin that started the epoch.
         by: Box<Chain>,
     },
-    /// A document for all members.
+    /// A part of a version of the access policy.
     Policy {
-        /// The document.
-        policy: Policy,
-        /// Credentials of the admin that signed the policy.
+        /// The part.
+        chunk: PolicyChunk,
+        /// Credentials of the admin that publishes it: the version's author, or the admin that revoked the author.
         by: Box<Chain>,
     },
     /// An attestation that a node was the first to claim a service name.
@@ -240,8 +241,8 @@ impl Content {
             Self::Epoch { epoch, by } => {
                 (Kind::Epoch, epoch.commitment.to_string(), cbor::encode(&EpochPayload::of(epoch, by)))
             }
-            Self::Policy { policy, by } => {
-                (Kind::Policy, policy.name.to_string(), cbor::encode(&PolicyPayload::of(policy, by)))
+            Self::Policy { chunk, by } => {
+                (Kind::Policy, chunk.record_name(), cbor::encode(&PolicyPayload::of(chunk, by)))
             }
             Self::Attestation { by, node, name } => {
                 let payload = AttestationPayload { node: *node };

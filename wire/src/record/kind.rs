@@ -13,7 +13,7 @@ use crate::Revision;
 use minicbor::{Decode, Encode};
 
 use Authority::{AnyAdmin, AnyMember, Proven};
-use Component::{Applications, Membership, Naming, Peering};
+use Component::{Access, Applications, Membership, Naming, Peering};
 use Holders::{Everyone, Shard};
 use Life::{Leased, Replaced, Withdrawn};
 use Propagation::{Flooding, Gossip};
@@ -28,10 +28,8 @@ pub const OWNER_VERDICTS_MAX: usize = 4096;
 pub const OWNER_EPOCHS_MAX: usize = 4;
 /// Maximum number of records for the latest epoch, from admins that started it independently.
 pub const EPOCHS_MAX: usize = 64;
-/// Maximum number of policies that one admin may sign.
-pub const OWNER_POLICIES_MAX: usize = 64;
-/// Maximum number of policies of all admins. Every node holds all of them.
-pub const POLICIES_MAX: usize = 1024;
+/// Maximum number of policy records per admin: some 300 versions of a small policy. New ones displace the oldest.
+pub const OWNER_POLICIES_MAX: usize = 1024;
 /// Maximum number of service instances per owner, including those that ended within the last hour: enough for a machine
 /// full of containers. A withdrawn instance counts for two hours, first as a tombstone and then as a remembered
 /// sequence.
@@ -75,7 +73,7 @@ pub enum Kind {
     /// A new network secret exists.
     #[n(7)]
     Epoch = 7,
-    /// A document for all members.
+    /// A part of a version of the access policy.
     #[n(8)]
     Policy = 8,
     /// An admin attests that a node was the first to claim a service name.
@@ -160,15 +158,17 @@ pub enum Holders {
 pub enum Propagation {
     /// Along the broadcast tree.
     Gossip,
-    /// At once to every node with a session, because revoked nodes must be kept out everywhere.
+    /// At once to every node with a session, because they take access away.
     Flooding,
 }
 
 /// The parts of a node that apply records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Component {
-    /// Credentials, revocations, network secrets and policies.
+    /// Credentials, revocations, and network secrets.
     Membership,
+    /// The access policy.
+    Access,
     /// Paths to other nodes.
     Peering,
     /// Names, services, guests and subnets.
@@ -196,7 +196,7 @@ static KINDS: [Row; 13] = [
     (Kind::Service,     FIRST,   AnyMember, Leased(TTL_S_MAX),              Shard(7),               OWNER_SERVICES_MAX,      false, Gossip,   Naming),
     (Kind::Claim,       FIRST,   AnyMember, Leased(TTL_S_MAX),              Shard(2),               OWNER_CLAIMS_MAX,        true,  Gossip,   Naming),
     (Kind::Epoch,       FIRST,   Proven,    Replaced,                       Everyone(EPOCHS_MAX),   OWNER_EPOCHS_MAX,        true,  Flooding, Membership),
-    (Kind::Policy,      FIRST,   Proven,    Replaced,                       Everyone(POLICIES_MAX), OWNER_POLICIES_MAX,      true,  Gossip,   Membership),
+    (Kind::Policy,      THIRD,   Proven,    Replaced,                       ALL_NODES,              OWNER_POLICIES_MAX,      true,  Flooding, Access),
     (Kind::Attestation, FIRST,   AnyAdmin,  Withdrawn(TTL_S_MAX),           Shard(1),               OWNER_ATTESTATIONS_MAX,  true,  Gossip,   Naming),
     (Kind::Guest,       SECOND,  AnyMember, Withdrawn(TTL_S_MAX),           ALL_NODES,              GUESTS_MAX,              true,  Gossip,   Naming),
     (Kind::Routes,      SECOND,  AnyMember, Replaced,                       ALL_NODES,              1,                       true,  Gossip,   Naming),

@@ -1,5 +1,6 @@
 use super::*;
 use crate::credential::{Claims, Roles};
+use crate::policy::{CHUNK_LENGTH_MAX, PolicyChunk, PolicyVersion, VersionHeader};
 use crate::{Candidate, Chain, Commitment, KeyBinding, NetworkId, NoisePublicKey};
 
 fn claims(network: NetworkId, key: &SigningKey, host: u8, admin: bool) -> Claims {
@@ -166,30 +167,47 @@ fn epochs_come_from_admins_under_their_number_and_the_longest_fits() {
 }
 
 #[test]
-fn policies_come_from_admins_and_are_as_long_as_a_record_has_room() {
+fn policy_records_come_from_admins_and_cannot_be_replaced() {
     let keys = keys();
-    let of = |media_type: &str, document: &[u8], by: &Chain| Content::Policy {
-        policy: Policy {
-            name: "access".parse().unwrap(),
-            media_type: media_type.to_owned(),
-            document: document.to_vec(),
-        },
-        by: Box::new(by.clone()),
-    };
-    for document in [&b""[..], b"package access", &[7; 500]] {
-        let content = of("application/rego", document, &keys.admin_chain);
-        let record = content.sign(4, 1, &keys.admin, None).unwrap();
-        assert_eq!(record.content(&keys.network), Ok(content));
-    }
-    let too_long = of("application/rego", &[7; 1000], &keys.admin_chain);
-    assert_eq!(too_long.sign(4, 1, &keys.admin, None), Err(RecordError::Malformed));
-    for (content, key, error) in [
-        (of("application/rego", b"x", &keys.member_chain), &keys.member, RecordError::Authority),
-        (of("application/rego", b"x", &keys.admin_chain), &keys.member, RecordError::Authority),
-        (of("rego", b"x", &keys.admin_chain), &keys.admin, RecordError::Malformed),
+    let (bytes, next) = (vec![7; CHUNK_LENGTH_MAX].into(), Some(crate::ChunkId([1; 32])));
+    let chunk = PolicyChunk { number: u64::MAX, is_first: true, bytes, next };
+    let of =
+        |chunk: &PolicyChunk, by: &Chain| Content::Policy { chunk: chunk.clone(), by: Box::new(by.clone()) };
+    let record = of(&chunk, &keys.admin_chain).sign(u64::MAX, u64::MAX, &keys.admin, None).unwrap();
+    assert_eq!(record.content(&keys.network), Ok(of(&chunk, &keys.admin_chain)));
+    let longest_chain = crate::credential::CHAIN_LENGTH_MAX / 2;
+    assert!(record.bytes().len() - keys.admin_chain.encode().len() + longest_chain <= RECORD_LENGTH_MAX);
+    for (by, key, sequence, error) in [
+        (&keys.member_chain, &keys.member, u64::MAX, RecordError::Authority),
+        (&keys.admin_chain, &keys.member, u64::MAX, RecordError::Authority),
+        (&keys.admin_chain, &keys.admin, 4, RecordError::Malformed),
     ] {
-        assert_eq!(content.sign(4, 1, key, None).unwrap().content(&keys.network), Err(error));
+        let short = PolicyChunk { bytes: vec![].into(), ..chunk.clone() };
+        assert_eq!(of(&short, by).sign(sequence, 1, key, None).unwrap().content(&keys.network), Err(error));
     }
+    let other =
+        of(&PolicyChunk { next: None, ..chunk }, &keys.admin_chain).sign(u64::MAX, 1, &keys.admin, None);
+    let replacement = Body { name: record.body().name.clone(), ..other.unwrap().body().clone() };
+    assert_eq!(
+        Record::sign(replacement, &keys.admin).unwrap().content(&keys.network),
+        Err(RecordError::Malformed)
+    );
+}
+
+#[test]
+fn a_policy_version_needs_all_chunks_and_the_signature_of_its_admin() {
+    let keys = keys();
+    let files = [("access.toml".to_owned(), format!("{:?}", keys.member_chain.encode()))].into();
+    let assemble = |author: &Chain, key, missing: usize| {
+        let header = VersionHeader { number: 5, signed_s: 5, parents: vec![] };
+        let chunks = PolicyVersion::sign(header, &files, author, key).unwrap();
+        let held = chunks[..chunks.len() - missing].iter().map(|chunk| (chunk.id(), chunk.clone())).collect();
+        PolicyVersion::assemble(chunks[0].id(), &held, &keys.network)?.files()
+    };
+    assert_eq!(assemble(&keys.admin_chain, &keys.admin, 0).as_ref(), Some(&files));
+    assert_eq!(assemble(&keys.admin_chain, &keys.admin, 1), None);
+    assert_eq!(assemble(&keys.admin_chain, &keys.member, 0), None);
+    assert_eq!(assemble(&keys.member_chain, &keys.member, 0), None);
 }
 
 #[test]

@@ -125,7 +125,10 @@ impl Directory {
         } else {
             self.broadcast(have, from, now);
         }
-        if !self.peers.is_alone() {
+        // In a large network, some link always changes, and a comparison costs more than the record. The digests in the
+        // regular probes find a link state that got lost.
+        let is_routine = key.kind == Kind::LinkState && was_there && !self.peers.is_full_mesh();
+        if !self.peers.is_alone() && !is_routine {
             self.sync.handle_new_record(now);
         }
         let is_outdated = from.is_some() && key.owner == self.own;
@@ -241,8 +244,9 @@ impl Directory {
 
 /// Whether a record was signed by an admin that has been revoked.
 fn is_of_former_admin(content: &Content, members: &Members) -> bool {
-    let (Content::Epoch { by, .. } | Content::Policy { by, .. }) = content else { return false };
-    members.is_revoked(by)
+    // The policy must survive an admin that leaves by itself: no other admin may be there to take it over.
+    matches!(content, Content::Policy { by, .. } if members.is_revoked_by_others(&by.claims().node, true))
+        || matches!(content, Content::Epoch { by, .. } if members.is_revoked(by))
 }
 
 /// When a record must be on disk; `None` if it is not stored, or is a lease, which belongs to another file.

@@ -9,7 +9,7 @@ use routing::Taken;
 use routing::range::{AddressError, allocate_ipv4};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
-use wire::credential::SERVICES_MAX;
+use wire::credential::{Claims, SERVICES_MAX, TAGS_MAX};
 use wire::invite::InviteRole;
 use wire::{Invite, InviteId, Name, NodeId};
 
@@ -33,6 +33,7 @@ impl Membership {
             self.must_be_free(name, context)?;
         }
         self.check_delegation(&request.services, context)?;
+        self.check_tags(request, role, context)?;
         let requested = request.address.map(|address| self.requested_ipv4(address)).transpose()?;
         let address = requested.map(|requested| self.free_address(Some(requested), None)).transpose()?;
         let unix_s = context.unix_s;
@@ -51,6 +52,7 @@ impl Membership {
             chain: None,
             services: (!request.services.is_empty()).then(|| request.services.clone()),
             replaces,
+            tags: (!request.tags.is_empty()).then(|| request.tags.clone()),
         };
         self.invites.push(issued.clone());
         self.push(MembershipOutput::InvitesChanged);
@@ -87,6 +89,27 @@ impl Membership {
         let is_admin = self.members.chain(&selected.node).is_some_and(|chain| chain.claims().roles.admin);
         let role = if is_admin { InviteRole::Admin } else { InviteRole::Member };
         Ok((Some(selected.node), role))
+    }
+
+    /// Checks that the tags fit into the joiner's credential, by signing a similar one for this node.
+    fn check_tags(
+        &self,
+        request: &InviteRequest,
+        role: InviteRole,
+        context: &Context<'_>,
+    ) -> Result<(), CommandError> {
+        match request.tags.len() {
+            0 => return Ok(()),
+            1..=TAGS_MAX => {}
+            _ => return Err(CommandError::TooManyTags),
+        }
+        let own = self.members.own();
+        let (tags, services) = (request.tags.clone(), request.services.clone());
+        let mut claims =
+            Claims { tags, services, prefixes: vec![], former_name: None, ..own.claims().clone() };
+        claims.name = request.name.clone().unwrap_or(claims.name);
+        claims.roles.admin = role == InviteRole::Admin;
+        self.sign_claims(claims, own.binding(), context).map(drop)
     }
 
     pub(super) fn check_delegation(

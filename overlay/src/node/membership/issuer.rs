@@ -324,6 +324,7 @@ impl Membership {
         let admin = issued.role == InviteRole::Admin;
         let mut claims = self.new_claims(joiner.node, joiner.noise_key, name, address, admin, context);
         claims.services = issued.services.clone().unwrap_or_default();
+        claims.tags = issued.tags.clone().unwrap_or_default();
         Ok(claims)
     }
 
@@ -358,7 +359,9 @@ impl Membership {
         if let Some(name) = promised {
             return if free(name) { Ok(name.clone()) } else { Err(EnrolmentRefusal::NameTaken) };
         }
-        let free = |name: &Name| free(name) && !is_promised(name, &self.invites);
+        let free = |name: &Name| {
+            free(name) && !is_promised(name, &self.invites) && !self.policy_names.contains(name)
+        };
         if free(&joiner.name) {
             return Ok(joiner.name.clone());
         }
@@ -416,6 +419,7 @@ impl Membership {
             epoch: self.members.network.secrets.current().epoch(),
             secret: (*self.members.network.secrets.current().bytes()).into(),
             contacts: contacts.to_vec(),
+            policy_number: self.members.network.policy_number,
         };
         let mut contacts = self.contacts_for(way, context);
         while cbor::encode(&answer(&contacts)).len() > ANSWER_LENGTH_MAX && contacts.pop().is_some() {}

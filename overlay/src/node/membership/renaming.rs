@@ -47,6 +47,9 @@ impl Membership {
         }
         self.must_be_free_for(&claims, &name, context)?;
         let is_own = claims.node == context.identity.node();
+        if is_own && !self.may_choose(&claims, &name) {
+            return Err(CommandError::NameInPolicy(name));
+        }
         match self.rename_node(&claims, name.clone(), context) {
             Err(CommandError::NotAdmin | CommandError::NotRoot) if is_own && !self.is_revoked => {
                 self.wanted_name =
@@ -68,6 +71,14 @@ impl Membership {
         name: &Name,
         context: &Context<'_>,
     ) -> Result<(), CommandError> {
+        // A credential has room for one former name, and the rules still depend on it.
+        let former = claims
+            .former_name
+            .as_ref()
+            .filter(|former| former.name != *name && context.unix_s < former.until_s);
+        if let Some(former) = former.filter(|former| self.policy_names.contains(&former.name)) {
+            return Err(CommandError::FormerNameInPolicy(former.name.clone()));
+        }
         let was_its_own = claims.former_name.as_ref().is_some_and(|former| former.name == *name);
         let user = context.naming.user_of_name(name, &self.members);
         let is_others = user.is_some_and(|user| user != claims.node);
@@ -95,6 +106,7 @@ impl Membership {
         let unix_s = context.unix_s;
         let is_lately = |former| unix_s < since(former) + RENAME_PAUSE_S;
         if claims.name != name
+            && self.may_choose(&claims, &name)
             && !claims.former_name.as_ref().is_some_and(is_lately)
             && self.must_be_free_for(&claims, &name, context).is_ok()
         {

@@ -17,7 +17,7 @@ impl Membership {
         self.members.own().claims().roles.admin && !self.is_revoked
     }
 
-    pub(super) fn must_be_admin(&self) -> Result<(), CommandError> {
+    pub(in crate::node) fn must_be_admin(&self) -> Result<(), CommandError> {
         if self.is_revoked {
             return Err(CommandError::Revoked);
         }

@@ -134,6 +134,7 @@ fn enrol(bench: &mut Bench) -> Joiner {
         life: HOUR,
         services: vec![],
         replaces: None,
+        tags: vec![],
     };
     let invite = bench.input(|membership, context, _| membership.invite(&request, context)).unwrap();
     let outputs = bench.outputs();

@@ -79,7 +79,7 @@ impl PublishedServices {
     }
 
     /// Renews all records, because a peer still had an outdated one of ours.
-    pub(super) fn handle_own_rendezvous(&mut self, now: Instant) {
+    pub(super) fn handle_outdated_record(&mut self, now: Instant) {
         self.offered.values_mut().for_each(|offered| offered.renewal = None);
         self.claimed.values_mut().for_each(|claimed| claimed.renewal = now);
         self.handle_change(now);

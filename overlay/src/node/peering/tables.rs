@@ -8,7 +8,7 @@ use std::sync::Arc;
 use wire::NodeId;
 
 impl Peering {
-    /// The current tables, with these routes.
+    /// The current tables, with these routes and without the access policy.
     pub(in crate::node) fn tables(&mut self, routes: Arc<Routes>, membership: &Membership) -> Tables {
         self.circuits.table.bring_up_to_date(&mut self.circuits.labels, circuit::label_of);
         let mut longest = None;
@@ -24,12 +24,13 @@ impl Peering {
             if session.is_some() && remote.is_some() {
                 longest = longest.max(Some(mtu.length));
             }
-            Some(PeerRow { session, remote, first_hop, mtu, shared: peer.shared.clone() })
+            Some(PeerRow { session, remote, first_hop, mtu, shared: peer.shared.clone(), filter: None })
         };
         let peers = self.peers.positions().iter().map(row).collect();
         self.mtu.handle_longest(longest);
         Tables {
             routes,
+            local_filter: None,
             peers,
             sessions: self.indices.sessions(),
             labels: self.circuits.labels.clone(),

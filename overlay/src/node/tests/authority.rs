@@ -1,7 +1,7 @@
 //! A second admin that signs what it may not, with its real keys. All other nodes are as they are.
 
 use super::lab::{Lab, UNIX_S};
-use super::policy::{document, policy, publish};
+use super::policy::{document, only, publish};
 use crate::limits::{EPOCH_PAUSE, SECRET_LOST_AFTER};
 use crate::{CommandError, DropReason, GuestRequest, Identity};
 use std::time::Duration;
@@ -287,7 +287,9 @@ fn no_serial_is_the_last() {
 fn no_policy_is_the_last() {
     let mut lab = Lab::with_two_admins();
     let by = Box::new(own_chain(&lab, ADMIN));
-    spread(&mut lab, &Content::Policy { policy: policy("access", "for ever"), by }, u64::MAX);
-    publish(&mut lab, FOUNDER, policy("access", "one")).unwrap();
-    assert_eq!(document(&mut lab, MEMBER, "access").as_deref(), Some("one"));
+    let chunk =
+        wire::policy::PolicyChunk { number: u64::MAX, is_first: true, bytes: vec![].into(), next: None };
+    spread(&mut lab, &Content::Policy { chunk, by }, u64::MAX);
+    publish(&mut lab, FOUNDER, &only(&[])).unwrap();
+    assert_eq!(document(&lab, MEMBER), only(&[]));
 }

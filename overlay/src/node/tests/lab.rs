@@ -83,6 +83,7 @@ pub(crate) fn any_member() -> InviteRequest {
         life,
         services: vec![],
         replaces: None,
+        tags: vec![],
     }
 }
 

@@ -1,107 +1,304 @@
-//! Policies: who may sign them, which one counts, and how they are kept.
+//! The access policy on several nodes: how it spreads, merges and survives, and how it is enforced.
 
-use super::lab::Lab;
-use crate::CommandError;
+use super::lab::{Lab, any_member};
+use crate::limits::{POLICY_HANDOVER, REJECTIONS_MAX};
+use crate::state::StateFile;
+use crate::{CommandError, DropReason, GuestRequest, InviteRequest};
+use policy::files::{self, RULES};
+use policy::{Ports, RegoResult};
 use std::time::Duration;
-use wire::Kind;
-use wire::record::Policy;
+use wire::icmp::Unreachable;
+use wire::record::OWNER_POLICIES_MAX;
+use wire::{GuestKey, Name, SplitMix64};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-pub(super) fn policy(name: &str, document: &str) -> Policy {
-    Policy {
-        name: name.parse().unwrap(),
-        media_type: "application/rego".to_owned(),
-        document: document.as_bytes().to_vec(),
-    }
+/// A document that lets only these sources reach everything.
+pub(super) fn only(sources: &[&str]) -> String {
+    let rules: String =
+        sources.iter().map(|from| format!("[[allow]]\nfrom = {from:?}\nto = 'everyone'\n")).collect();
+    format!("default = \"deny\"\n{rules}")
 }
 
-pub(super) fn publish(lab: &mut Lab, at: usize, policy: Policy) -> Result<(), CommandError> {
-    let outcome = lab.command(at, |node, now| node.publish_policy(policy, now));
-    lab.run(2 * SECOND);
-    outcome
+pub(super) fn publish(lab: &mut Lab, at: usize, text: &str) -> Result<(), CommandError> {
+    publish_file(lab, at, RULES, text)
 }
 
-pub(super) fn document(lab: &mut Lab, at: usize, name: &str) -> Option<String> {
-    let policies = lab.command(at, |node, _| node.policies());
-    policies.get(&name.parse().unwrap()).map(|policy| String::from_utf8(policy.document.clone()).unwrap())
+fn publish_file(lab: &mut Lab, at: usize, name: &str, text: &str) -> Result<(), CommandError> {
+    let policy = lab.machines[at].node.policy().clone();
+    let files = files::with(&policy.files.unwrap_or_default(), name, text);
+    let outcome = lab.command(at, |node, now| node.set_policy(&files, policy.history.heads(), now));
+    lab.run(SECOND);
+    outcome.map(drop)
 }
 
-#[test]
-fn a_policy_reaches_all_nodes_and_survives_a_restart() {
-    let mut lab = Lab::with_two_admins();
-    publish(&mut lab, 0, policy("access", "package access")).unwrap();
-    for at in 0..3 {
-        assert_eq!(document(&mut lab, at, "access").as_deref(), Some("package access"), "{at}");
-    }
-    lab.machines[0].is_up = false;
-    lab.machines[1].is_up = false;
-    lab.restart(2);
-    assert_eq!(document(&mut lab, 2, "access").as_deref(), Some("package access"));
+pub(super) fn document(lab: &Lab, at: usize) -> String {
+    files::rules(lab.machines[at].node.policy().files.as_ref().unwrap()).to_owned()
 }
 
-#[test]
-fn the_latest_counts_whichever_admin_has_signed_it() {
-    let mut lab = Lab::with_two_admins();
-    for (at, text) in [(0, "one"), (1, "two"), (0, "three"), (1, "four")] {
-        publish(&mut lab, at, policy("access", text)).unwrap();
-        for other in 0..3 {
-            assert_eq!(document(&mut lab, other, "access").as_deref(), Some(text), "{other}");
-        }
-    }
-    publish(&mut lab, 0, policy("access", "")).unwrap();
-    assert_eq!(document(&mut lab, 2, "access"), None, "withdrawn");
-    publish(&mut lab, 1, policy("access", "five")).unwrap();
-    assert_eq!(document(&mut lab, 2, "access").as_deref(), Some("five"));
+fn authors(lab: &Lab, at: usize) -> Vec<String> {
+    let versions = lab.machines[at].node.policy().history.versions();
+    versions.iter().map(|version| version.author.claims().name.to_string()).collect()
 }
 
-#[test]
-fn of_two_that_were_signed_apart_all_have_the_same() {
-    let mut lab = Lab::with_two_admins();
-    let alone = lab.machines[1].remote;
+fn reaches(lab: &mut Lab, from: usize, to: usize) -> bool {
+    lab.send(from, to, b"hello");
+    lab.run(SECOND / 2);
+    !lab.received(to).is_empty()
+}
+
+fn isolate(lab: &mut Lab, at: usize) {
+    let alone = lab.machines[at].remote;
     lab.lose = Box::new(move |flight| flight.from == alone || flight.to == alone);
-    publish(&mut lab, 0, policy("access", "one")).unwrap();
-    publish(&mut lab, 1, policy("access", "two")).unwrap();
+}
+
+fn heal(lab: &mut Lab) {
     lab.lose = Box::new(|_| false);
     lab.run(60 * SECOND);
-    let all: Vec<_> = (0..3).map(|at| document(&mut lab, at, "access")).collect();
-    assert!(all[0].is_some() && all.iter().all(|text| *text == all[0]), "{all:?}");
+}
+
+fn name(text: &str) -> Name {
+    text.parse().unwrap()
+}
+
+/// A comment that cannot be compressed below 8 bytes per line.
+fn noise(seed: u64, lines: usize) -> String {
+    let mut random = SplitMix64::new(seed);
+    (0..lines).map(|_| format!("# {:x}\n", random.draw())).collect()
 }
 
 #[test]
-fn members_sign_none_and_those_of_a_revoked_admin_are_forgotten() {
+fn the_receiver_rejects_packets_and_limits_its_answers() {
+    let mut lab = Lab::with(&["b", "c"]);
+    assert_eq!(publish(&mut lab, 1, &only(&[])), Err(CommandError::NotAdmin));
+    publish(&mut lab, 0, &only(&["node:a"])).unwrap();
+    assert!(reaches(&mut lab, 0, 2));
+    let filtered = lab.machines[2].tables.peers.iter().flatten().filter(|row| row.filter.is_some());
+    assert_eq!(filtered.count(), 1, "a peer that may do everything has no filter");
+    for round in 1..=2 {
+        (0..300).for_each(|_| _ = lab.send(1, 2, b"hello"));
+        lab.run(2 * SECOND);
+        assert!(lab.received(2).is_empty());
+        assert_eq!(lab.drops(2, DropReason::Policy), round * 300);
+        let answers =
+            lab.machines[2].unreachable.drain(..).filter(|(_, why)| *why == Unreachable::AdminProhibited);
+        assert_eq!(answers.count(), REJECTIONS_MAX as usize);
+    }
+}
+
+#[test]
+fn a_node_without_the_latest_policy_denies_everything() {
+    let mut lab = Lab::with(&["b"]);
+    publish(&mut lab, 0, &only(&["node:a"])).unwrap();
+    let is_closed = |lab: &Lab, at: usize| {
+        lab.machines[at].tables.peers.iter().flatten().all(|row| row.filter.is_some())
+            && lab.view(at).problems.iter().any(|problem| problem.contains("denies all traffic"))
+    };
+    let joiner = lab.enrol("c");
+    assert!(is_closed(&lab, joiner));
+    lab.run(5 * SECOND);
+    assert!(reaches(&mut lab, 0, joiner) && !reaches(&mut lab, 1, joiner));
+    lab.restart(1);
+    assert_eq!(document(&lab, 1), only(&["node:a"]));
+    lab.machines[1].files.remove(&StateFile::Records);
+    lab.restart(1);
+    assert!(is_closed(&lab, 1));
+    lab.run(30 * SECOND);
+    assert!(reaches(&mut lab, 0, 1));
+}
+
+#[test]
+fn changes_on_both_sides_of_a_partition_are_merged() {
     let mut lab = Lab::with_two_admins();
-    assert_eq!(publish(&mut lab, 2, policy("access", "mine")), Err(CommandError::NotAdmin));
-    publish(&mut lab, 0, policy("access", "one")).unwrap();
-    publish(&mut lab, 1, policy("access", "two")).unwrap();
-    publish(&mut lab, 1, policy("other", "three")).unwrap();
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
-    lab.run(2 * SECOND);
-    for at in [0, 2] {
-        assert_eq!(document(&mut lab, at, "access").as_deref(), Some("one"), "{at}");
-        assert_eq!(document(&mut lab, at, "other"), None);
-        assert_eq!(lab.command(at, |node, _| node.directory.registry().of_kind(Kind::Policy).count()), 1);
-    }
-    // And stay forgotten after a restart.
-    lab.restart(2);
-    assert_eq!(document(&mut lab, 2, "other"), None);
+    let sources =
+        |lab: &Lab, at| ["x", "y", "one", "two"].map(|tag| document(lab, at).contains(&format!("tag:{tag}")));
+    publish(&mut lab, 0, &only(&["tag:x", "tag:y"])).unwrap();
+    isolate(&mut lab, 1);
+    publish(&mut lab, 0, &only(&["tag:y", "tag:one"])).unwrap();
+    publish(&mut lab, 1, &only(&["tag:x", "tag:y", "tag:two"])).unwrap();
+    heal(&mut lab);
+    assert_eq!(sources(&lab, 2), [false, true, true, true]);
+    assert!((0..2).all(|at| document(&lab, at) == document(&lab, 2)));
+    // Both now start from a merge that nobody has signed.
+    isolate(&mut lab, 1);
+    publish(&mut lab, 0, &only(&["tag:y", "tag:one"])).unwrap();
+    publish(&mut lab, 1, &only(&["tag:y", "tag:two"])).unwrap();
+    heal(&mut lab);
+    assert_eq!(sources(&lab, 2), [false, true, false, false]);
+    assert_eq!(authors(&lab, 2).len(), 5);
 }
 
 #[test]
-fn a_policy_above_the_limit_is_rejected_and_changes_nothing() {
-    let mut lab = Lab::new();
-    let refused = [
-        Policy { media_type: "rego".to_owned(), ..policy("access", "one") },
-        policy("access", &"x".repeat(2000)),
-    ];
-    for policy in refused {
-        assert_eq!(publish(&mut lab, 0, policy), Err(CommandError::Policy));
+fn rules_and_history_survive_their_admin() {
+    for is_revoked in [true, false] {
+        let mut lab = Lab::with_two_admins();
+        publish(&mut lab, 0, &only(&["everyone"])).unwrap();
+        publish(&mut lab, 1, &only(&[])).unwrap();
+        if is_revoked {
+            lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+        } else {
+            lab.command(1, |node, now| node.leave(false, now)).unwrap();
+        }
+        lab.run(2 * POLICY_HANDOVER);
+        lab.restart(2);
+        let joiner = lab.enrol("d");
+        lab.run(10 * SECOND);
+        for at in [0, 2, joiner] {
+            assert_eq!(
+                (document(&lab, at), authors(&lab, at)),
+                (only(&[]), vec!["b".to_owned(), "a".to_owned()])
+            );
+        }
     }
-    for n in 0..registry::limits::OWNER_POLICIES_MAX {
-        publish(&mut lab, 0, policy(&format!("p{n}"), "one")).unwrap();
+}
+
+#[test]
+fn the_policy_survives_new_keys_of_the_founder() {
+    let mut lab = Lab::with(&["b"]);
+    publish(&mut lab, 0, &only(&["node:a"])).unwrap();
+    let next = lab.machines[0].node.next_identity([77; 32]);
+    let network = lab.command(0, |node, now| node.successor(&next, now)).unwrap();
+    lab.restart_as(0, next, &network);
+    lab.run(3 * POLICY_HANDOVER);
+    assert!(!reaches(&mut lab, 1, 0) && reaches(&mut lab, 0, 1));
+    assert_eq!(document(&lab, 1), only(&["node:a"]));
+}
+
+#[test]
+fn a_version_that_an_admin_signs_after_its_revocation_is_dropped() {
+    let mut lab = Lab::with_two_admins();
+    publish(&mut lab, 0, &only(&[])).unwrap();
+    isolate(&mut lab, 0);
+    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    publish(&mut lab, 1, &only(&["everyone"])).unwrap();
+    assert_eq!(document(&lab, 2), only(&["everyone"]));
+    heal(&mut lab);
+    assert_eq!([0, 2].map(|at| document(&lab, at)), [only(&[]), only(&[])]);
+    assert!(lab.view(2).problems.iter().any(|problem| problem.contains("were dropped")));
+}
+
+#[test]
+fn a_full_history_drops_its_oldest_versions_without_reviving_rules() {
+    let mut lab = Lab::with_two_admins();
+    assert_eq!(publish(&mut lab, 0, &(only(&[]) + &noise(0, 4000))), Err(CommandError::PolicyTooLong));
+    publish(&mut lab, 1, &only(&["everyone"])).unwrap();
+    let count = OWNER_POLICIES_MAX / 48;
+    for seed in 0..count {
+        let text = only(&[]) + &noise(seed as u64, 2500);
+        publish(&mut lab, 0, &text).unwrap();
+        assert!(document(&lab, 2) == text, "version {seed}");
     }
-    assert_eq!(publish(&mut lab, 0, policy("one-more", "one")), Err(CommandError::Policy));
-    publish(&mut lab, 0, policy("p3", "two")).unwrap();
-    assert_eq!(document(&mut lab, 0, "p3").as_deref(), Some("two"));
-    assert_eq!(document(&mut lab, 0, "access"), None);
+    let history = &lab.machines[2].node.policy().history;
+    assert!(history.versions().iter().any(|version| history.follows_gap(version)));
+}
+
+#[test]
+fn a_member_cannot_take_a_name_that_has_rules() {
+    let mut lab = Lab::with(&["b"]);
+    publish(&mut lab, 0, &only(&["node:boss"])).unwrap();
+    let renamed = lab.command(1, |node, now| node.rename(None, name("boss"), now));
+    assert_eq!(renamed, Err(CommandError::NameInPolicy(name("boss"))));
+    let admin = lab.id(0);
+    lab.command(1, |node, now| {
+        node.send(&admin, &wire::control::Message::Rename { name: name("boss") }, now)
+    });
+    let joiner = lab.enrol("boss");
+    lab.run(3 * SECOND);
+    assert!(!reaches(&mut lab, 1, 0) && !reaches(&mut lab, joiner, 0));
+    for (old, new) in [("b", "boss"), ("boss", "chief")] {
+        lab.command(0, |node, now| node.rename(Some(old), name(new), now)).unwrap();
+        assert!(reaches(&mut lab, 1, 0), "{new}");
+    }
+    assert!(lab.view(0).problems.iter().any(|problem| problem.contains("boss is now called chief")));
+    let again = lab.command(0, |node, now| node.rename(Some("chief"), name("head"), now));
+    assert_eq!(again, Err(CommandError::FormerNameInPolicy(name("boss"))));
+}
+
+#[test]
+fn tags_come_from_admins_and_expectations_follow_them() {
+    let mut lab = Lab::with(&["b"]);
+    let expectation = "[[expect]]\nfrom = 'node:b'\nto = 'node:a'\nis = 'denied'\n";
+    publish(&mut lab, 0, &(only(&["tag:staff"]) + expectation)).unwrap();
+    let invite = lab.invite(0, &InviteRequest { tags: vec![name("staff")], ..any_member() });
+    let applicant = lab.apply(&invite, "c");
+    lab.run(SECOND);
+    let joiner = lab.move_in(applicant);
+    lab.run(3 * SECOND);
+    assert!(reaches(&mut lab, joiner, 0) && !reaches(&mut lab, 1, 0));
+    let fails = |lab: &Lab| lab.view(joiner).problems.iter().any(|problem| problem.contains("expectation"));
+    assert!(!fails(&lab));
+    assert_eq!(
+        lab.command(1, |node, now| node.tag("b", vec![name("staff")], now)),
+        Err(CommandError::NotAdmin)
+    );
+    lab.command(0, |node, now| node.tag("b", vec![name("staff")], now)).unwrap();
+    assert!(reaches(&mut lab, 1, 0) && fails(&lab));
+}
+
+#[test]
+fn another_device_does_not_inherit_the_tags_of_a_guest() {
+    let mut lab = Lab::with(&["b"]);
+    let add = |lab: &mut Lab, key: u8| {
+        let request = GuestRequest { name: name("phone"), key: GuestKey([key; 32]), address: None };
+        lab.command(1, |node, now| node.add_guest(request, now)).unwrap();
+        lab.run(5 * SECOND);
+    };
+    let tags = |lab: &Lab| lab.machines[0].node.inventory().machines[2].tags.clone();
+    add(&mut lab, 1);
+    assert_eq!(lab.command(0, |node, now| node.tag("phone", vec![name("staff")], now)).unwrap(), "phone@b");
+    assert_eq!(tags(&lab), [name("staff")]);
+    lab.command(1, |node, now| node.remove_guest(&name("phone"), now)).unwrap();
+    lab.run(5 * SECOND);
+    add(&mut lab, 2);
+    assert_eq!(tags(&lab), []);
+}
+
+#[test]
+fn an_unreadable_document_denies_everything() {
+    let mut lab = Lab::with(&["b"]);
+    publish(&mut lab, 0, "default = 'allow'\nfrom-a-later-version = 1").unwrap();
+    assert!(!reaches(&mut lab, 0, 1));
+    assert!(lab.view(1).problems.iter().any(|problem| problem.contains("access.toml line 2")));
+}
+
+#[test]
+fn rego_is_evaluated_once_and_senders_wait_for_its_answer() {
+    let mut lab = Lab::with(&["b"]);
+    publish(&mut lab, 0, &only(&[])).unwrap();
+    publish_file(&mut lab, 0, "teams.rego", "package hopmesh").unwrap();
+    let request = lab.machines[1].node.poll_rego().unwrap();
+    assert!(!reaches(&mut lab, 0, 1) && lab.machines[1].unreachable.is_empty());
+    let all = RegoResult { document: "teams.rego".to_owned(), ports: Ok(Ports::all()) };
+    let results = request.pairs.iter().map(|pair| (pair.clone(), all.clone())).collect();
+    lab.command(1, |node, _| node.handle_rego(&request, results));
+    lab.run(300 * SECOND);
+    assert!(reaches(&mut lab, 0, 1));
+    assert_eq!(lab.machines[1].node.poll_rego(), None);
+}
+
+#[test]
+fn revoking_the_author_of_the_only_policy_opens_nothing() {
+    let mut lab = Lab::with_two_admins();
+    isolate(&mut lab, 0);
+    publish(&mut lab, 1, &only(&[])).unwrap();
+    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    heal(&mut lab);
+    assert!(!reaches(&mut lab, 0, 2));
+    assert!(lab.view(2).problems.iter().any(|problem| problem.contains("keeps its last rules")));
+    publish(&mut lab, 0, &only(&["node:a"])).unwrap();
+    assert!(reaches(&mut lab, 0, 2));
+}
+
+#[test]
+fn a_rename_during_a_partition_does_not_bring_a_tag_back() {
+    let mut lab = Lab::with_two_admins();
+    lab.command(0, |node, now| node.tag("c", vec![name("it")], now)).unwrap();
+    lab.run(SECOND);
+    isolate(&mut lab, 0);
+    lab.command(0, |node, now| node.tag("c", vec![], now)).unwrap();
+    for (old, new) in [("c", "d"), ("d", "e")] {
+        lab.command(1, |node, now| node.rename(Some(old), name(new), now)).unwrap();
+    }
+    heal(&mut lab);
+    assert!(lab.machines[1].node.inventory().machines.iter().all(|machine| machine.tags.is_empty()));
 }

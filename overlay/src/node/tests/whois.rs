@@ -35,7 +35,7 @@ fn every_machine_knows_whose_an_address_is() {
         let phone = lab.machines[at].node.guests().remove(0);
         assert_eq!(phone.addresses.len(), 2);
         for address in &phone.addresses {
-            assert_eq!(lab.who_is(at, *address), Some(WhoIs::Guest(phone.clone())), "{address}");
+            assert_eq!(lab.who_is(at, *address), Some(WhoIs::Guest(phone.clone(), vec![])), "{address}");
         }
     }
 }

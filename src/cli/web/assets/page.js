@@ -1,4 +1,5 @@
 // Requests the state repeatedly and updates the page. Data from the network is always inserted as text, never as markup.
+// The server appends the other scripts of this folder to this one.
 "use strict";
 
 const INTERVAL_MS = 2000;
@@ -13,6 +14,12 @@ function element(name, text, className) {
   const made = document.createElement(name);
   if (text !== undefined) made.textContent = text;
   if (className) made.className = className;
+  return made;
+}
+
+function drawn(name, attributes) {
+  const made = document.createElementNS(SVG, name);
+  for (const [attribute, value] of Object.entries(attributes)) made.setAttribute(attribute, value);
   return made;
 }
 
@@ -117,54 +124,6 @@ function leaveOut(id, count, words) {
   byId(id).textContent = `${count} ${words}`;
 }
 
-function drawn(name, attributes) {
-  const made = document.createElementNS(SVG, name);
-  for (const [attribute, value] of Object.entries(attributes)) made.setAttribute(attribute, value);
-  return made;
-}
-
-// Places this node in the middle and the others around it, in two rings if there are many.
-function places(nodes) {
-  const places = new Map();
-  const others = nodes.filter((node) => !node.is_own);
-  others.forEach((node, at) => {
-    const angle = (2 * Math.PI * at) / others.length - Math.PI / 2;
-    const reach = others.length > 16 && at % 2 === 1 ? 0.6 : 1;
-    places.set(node.id, [400 + 330 * reach * Math.cos(angle), 230 + 180 * reach * Math.sin(angle)]);
-  });
-  for (const node of nodes.filter((one) => one.is_own)) places.set(node.id, [400, 230]);
-  return places;
-}
-
-function drawMap(state) {
-  const at = places(state.nodes);
-  const byName = new Map(state.nodes.map((node) => [node.name, node.id]));
-  const own = state.nodes.find((node) => node.is_own)?.id;
-  const layers = { others: drawn("g", { class: "others" }), ours: drawn("g", {}), nodes: drawn("g", {}) };
-  for (const reach of state.reach) {
-    const isOurs = reach.from_id === own;
-    // For relayed paths between other nodes, the lines to and from the hops are enough.
-    if (["none", "unknown"].includes(reach.kind) || (reach.kind === "via" && !isOurs)) continue;
-    const stops = [reach.from_id, ...reach.hops.map((hop) => byName.get(hop)), reach.to_id];
-    const points = stops.map((id) => at.get(id)).filter(Boolean).map((point) => point.join(",")).join(" ");
-    layers[isOurs ? "ours" : "others"].append(drawn("polyline", { points, class: reach.kind }));
-  }
-  for (const node of state.nodes) {
-    const [x, y] = at.get(node.id);
-    const kind = state.reach.find((reach) => reach.from_id === own && reach.to_id === node.id)?.kind ?? "direct";
-    const group = drawn("g", { class: `${kind}${node.is_own ? " own" : ""}` });
-    group.append(drawn("circle", { cx: x, cy: y, r: node.is_anchor ? 12 : 8 }));
-    const label = drawn("text", { x, y: y + 28 });
-    const marks = [kind === "none" && !node.is_own ? node.state : "", node.is_anchor ? "anchor" : ""].filter(Boolean);
-    label.textContent = marks.length ? `${node.name} (${marks.join(", ")})` : node.name;
-    const title = drawn("title", {});
-    title.textContent = node.nat ? `NAT: ${node.nat}` : "Its NAT is not known yet.";
-    group.append(label, title);
-    layers.nodes.append(group);
-  }
-  byId("map").replaceChildren(layers.others, layers.ours, layers.nodes);
-}
-
 // Changes to announce to screen readers: new, changed and removed peers, changed paths, and new problems.
 function news(before, now) {
   const peersBefore = new Map(before.status.peers.map((peer) => [peer.id, peer]));
@@ -190,6 +149,7 @@ function show(state) {
   writeSummary(state);
   writeTables(state);
   drawMap(state);
+  updateForms(state);
   if (previous) tell(news(previous, state));
   previous = state;
 }
@@ -201,11 +161,15 @@ function showAge(sentence) {
   if (sentence && isNew) tell([sentence]);
 }
 
+async function parse(response) {
+  const isJson = response.headers.get("content-type") === "application/json";
+  return isJson ? response.json() : { error: await response.text() };
+}
+
 async function update() {
   try {
     const response = await fetch("/state.json", { cache: "no-store", credentials: "same-origin" });
-    const isJson = response.headers.get("content-type") === "application/json";
-    const answer = isJson ? await response.json() : { error: await response.text() };
+    const answer = await parse(response);
     if (!response.ok) return showAge(`Not up to date: ${answer.error}`);
     show(answer);
     showAge("");

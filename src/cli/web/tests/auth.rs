@@ -136,7 +136,7 @@ fn other_pages_get_nothing_though_the_browser_sends_the_cookie() {
 }
 
 #[test]
-fn nothing_is_taken_but_questions() {
+fn the_page_itself_accepts_only_get() {
     let mut house = House::opened();
     for method in ["POST", "PUT", "DELETE", "OPTIONS", "CONNECT", "HEAD", "BREW"] {
         assert_eq!(house.ask(method, "/", &[HERE]), Err(AuthError::Method), "{method}");

@@ -1,50 +1,23 @@
 //! Tests of the page in a real browser, which `cargo xtask test` installs. Skipped if there is none.
 
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use serde_json::Value;
 
+use super::chromium::{ARGUMENTS, browser};
 use super::{Site, daemon};
 
-/// Names of the browser in Debian, the smaller package first.
-const BROWSERS: [&str; 2] = ["chromium-headless-shell", "chromium"];
 /// Virtual time to run the page, in milliseconds. It allows for several updates.
 const BUDGET_MS: u32 = 6000;
-
-/// The name of an installed browser. Prints a notice if there is none.
-fn browser() -> Option<&'static str> {
-    let runs = |name: &&str| {
-        let version =
-            Command::new(name).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status();
-        version.is_ok_and(|status| status.success())
-    };
-    let found = BROWSERS.into_iter().find(runs);
-    if found.is_none() {
-        assert!(std::env::var_os("CI").is_none(), "no browser is installed to test the page");
-        // Write to standard error directly, because the test harness captures the output of tests.
-        let said = "\nSKIPPED: no browser to test the page: `apt-get install chromium-headless-shell`\n";
-        let _nobody_listens = std::io::stderr().write_all(said.as_bytes());
-    }
-    found
-}
 
 /// Opens a URL in a new browser profile and returns the resulting document.
 fn browse(browser: &str, home: &Path, url: &str) -> String {
     let net_log = home.join("net.json");
     let done = Command::new(browser)
-        // As root, Chromium only runs without its sandbox. The page is our own.
-        .args(["--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--dump-dom"])
-        .args([
-            "--no-first-run",
-            "--disable-background-networking",
-            "--disable-component-update",
-            "--disable-sync",
-        ])
-        // Prevent connections to the servers of the browser's vendor.
-        .arg("--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")
+        .args(ARGUMENTS)
+        .arg("--dump-dom")
         .arg(format!("--virtual-time-budget={BUDGET_MS}"))
         .arg(format!("--user-data-dir={}", home.join("profile").display()))
         .arg(format!("--log-net-log={}", net_log.display()))

@@ -7,7 +7,7 @@ use super::{house, mesh, why};
 
 fn state(status: &api::StatusReply, mesh: &api::MeshReply, whys: &[api::WhyReply]) -> Value {
     let services = api::ListServicesReply { shards: 1, ..<_>::default() };
-    serde_json::to_value(Picture::new(status, mesh, &services, whys)).unwrap()
+    serde_json::to_value(Picture::new(status, mesh, &services, &[], whys)).unwrap()
 }
 
 /// `[from, to, kind, way, why]` for each pair.

@@ -231,7 +231,7 @@ impl World {
                 self.enter(at, |peering, context, now| peering.session_used(session, remote, context, now));
             }
             SlowInput::Answer(bytes) => self.enter(at, |peering, _, _| peering.transmit(remote, bytes)),
-            SlowInput::HopBudgetExhausted => {
+            SlowInput::Rejected { .. } | SlowInput::HopBudgetExhausted => {
                 self.enter(at, |peering, _, now| peering.refill_hop_budgets(now))
             }
             SlowInput::ExitBudgetExhausted { .. } => panic!("nobody is an exit"),

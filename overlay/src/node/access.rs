@@ -1,0 +1,247 @@
+//! Access: the policy that applies on this node, and the workers' filter.
+//!
+//! ```text
+//! handle_records ─▶ history ─▶ files ─▶ document ─┐
+//! handle_inventory, handle_rego ──────────────────┴─▶ filter_for(peer)
+//! ```
+//!
+//! A missing policy **must never** open the node. The number of the latest version is stored with the membership, and a
+//! joiner gets it with its credential. While the records contain only older versions, the node keeps the rules that it
+//! has, or denies everything if it has none.
+
+mod enforcement;
+mod inventory;
+mod rego;
+
+pub(super) use enforcement::Placement;
+pub use inventory::add_service;
+pub(super) use inventory::inventory;
+pub use rego::RegoRequest;
+
+use super::WaitReason;
+use crate::limits::{POLICY_HANDOVER, REJECTION_INTERVAL, RESET_DELAY};
+use crate::random::Random;
+use enforcement::Enforcement;
+use policy::files::{self, RULES};
+use policy::limits::FLOW_AGE_INTERVAL;
+use policy::{Document, Filter, History, RegoResults};
+use registry::Registry;
+use rego::RegoCache;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Instant;
+use wire::policy::PolicyFiles;
+use wire::{Kind, NetworkId, NodeId, Record};
+
+/// The policy of a node at one moment.
+#[derive(Debug, Clone, Default)]
+pub struct PolicyView {
+    /// All versions that the node holds.
+    pub history: Arc<History>,
+    /// The files that apply. `None` if the node is waiting for them and denies everything.
+    pub files: Option<Arc<PolicyFiles>>,
+    /// The rules in them.
+    pub document: Arc<Document>,
+    /// Whether the node knows of a later version than it holds.
+    pub is_outdated: bool,
+}
+
+/// The state of access.
+pub(super) struct Access {
+    policy: PolicyView,
+    /// The highest version number that we know to exist.
+    required: Option<u64>,
+    /// Sentences about files that cannot be parsed or merged, or were dropped.
+    file_problems: Vec<String>,
+    /// `None` until it is needed: most networks have no policy.
+    enforcement: Option<Enforcement>,
+    rego: RegoCache,
+    /// Whether the inventory may have changed.
+    is_inventory_old: bool,
+    /// When to read the records again.
+    records_due: Option<Instant>,
+    /// When to stop waiting for the versions of a revoked admin.
+    handover_ends: Option<Instant>,
+    /// When peers may get answers to rejected packets again.
+    refill_due: Option<Instant>,
+    next_aging: Instant,
+    /// Before this time, forbidden connections are not reset.
+    resets_from: Instant,
+}
+
+impl Access {
+    pub(super) fn new(required: Option<u64>, now: Instant) -> Self {
+        Self {
+            policy: PolicyView::default(),
+            required,
+            file_problems: vec![],
+            enforcement: None,
+            rego: RegoCache::default(),
+            is_inventory_old: true,
+            records_due: Some(now),
+            handover_ends: None,
+            refill_due: None,
+            next_aging: now + FLOW_AGE_INTERVAL,
+            resets_from: now + RESET_DELAY,
+        }
+    }
+
+    pub(super) fn policy(&self) -> &PolicyView {
+        &self.policy
+    }
+
+    /// The number of the latest version, which must survive a restart.
+    pub(super) fn required(&self) -> Option<u64> {
+        self.required
+    }
+
+    /// Notes that policy records have changed.
+    pub(super) fn outdate_records(&mut self, now: Instant) {
+        self.records_due = Some(now);
+    }
+
+    /// Notes that the records of a revoked admin are gone. The admin that revoked it publishes the versions that it
+    /// knew again; any others no longer count.
+    pub(super) fn handle_revoked_records(&mut self, now: Instant) {
+        self.outdate_records(now);
+        self.handover_ends = Some(now + POLICY_HANDOVER);
+    }
+
+    /// Notes that members, guests, services or routes may have changed.
+    pub(super) fn outdate_inventory(&mut self) {
+        self.is_inventory_old = true;
+    }
+
+    /// The next deadline of [`Access::handle_records`] or [`Access::handle_timeout`].
+    pub(super) fn deadline(&self) -> Option<(Instant, WaitReason)> {
+        let aging = self.enforcement.as_ref().map(|_| self.next_aging);
+        let all = [self.records_due, self.handover_ends, self.refill_due, aging];
+        all.into_iter().flatten().min().map(|at| (at, WaitReason::Policy))
+    }
+
+    /// Reads the records if that is due. Returns whether the policy may have changed.
+    pub(super) fn handle_records(&mut self, registry: &Registry, network: &NetworkId, now: Instant) -> bool {
+        let is_handover_over = self.handover_ends.take_if(|at| now >= *at).is_some();
+        let has_new_records = self.records_due.take().is_some();
+        if !has_new_records && !is_handover_over {
+            return false;
+        }
+        let chunks = registry.of_kind(Kind::Policy).filter_map(Record::policy_chunk);
+        let history = Arc::new(self.policy.history.updated(chunks, network));
+        if history == self.policy.history && self.policy.files.is_some() && !is_handover_over {
+            return false;
+        }
+        let (files, conflicts) = history.merged(&history.heads());
+        let latest = history.latest_number();
+        // The rules of a revoked admin may give way to earlier rules, but never to the absence of rules.
+        let is_rollback = latest < self.required && is_handover_over && files.contains_key(RULES);
+        self.policy.history = history;
+        self.policy.is_outdated = latest < self.required && !is_rollback;
+        if self.policy.is_outdated {
+            return false;
+        }
+        if latest != self.required {
+            self.resets_from = now;
+        }
+        self.required = latest;
+        self.apply(files, &conflicts);
+        if is_rollback {
+            self.file_problems.push("A revoked admin's last changes to the access policy were dropped: check `hopmesh policy show`.".to_owned());
+        }
+        true
+    }
+
+    fn apply(&mut self, files: PolicyFiles, conflicts: &[String]) {
+        let conflict = |name| {
+            format!(
+                "Two admins changed {name} at the same time, and only the later change applies: `hopmesh policy log` shows both."
+            )
+        };
+        self.file_problems = conflicts.iter().map(conflict).collect();
+        self.policy.document = Arc::new(Document::parse(files::rules(&files)).unwrap_or_else(|error| {
+            self.file_problems.push(format!(
+                "This machine denies all traffic, because it cannot read the access policy ({RULES} {error}). Upgrade Hopmesh, or run `hopmesh policy edit` as an admin."
+            ));
+            Document::default()
+        }));
+        self.rego.handle_documents(files::rego(&files));
+        self.policy.files = Some(Arc::new(files));
+        self.is_inventory_old = true;
+    }
+
+    /// Ages flows if that is due. Returns whether the peers' budgets for rejections must be refilled.
+    pub(super) fn handle_timeout(&mut self, now: Instant) -> bool {
+        let aging = self.enforcement.as_ref().filter(|_| now >= self.next_aging);
+        if let Some(enforcement) = aging {
+            enforcement.filter.age_flows();
+            self.next_aging = now + FLOW_AGE_INTERVAL;
+            self.rego.retry_failures();
+            // Former names expire.
+            self.is_inventory_old = true;
+        }
+        self.refill_due.take_if(|at| now >= *at).is_some() || aging.is_some()
+    }
+
+    /// Whether [`Access::handle_inventory`] must be called before the next snapshot.
+    pub(super) fn needs_inventory(&self) -> bool {
+        self.is_inventory_old && self.required.is_some()
+    }
+
+    /// Compiles the policy, unless nothing has changed.
+    pub(super) fn handle_inventory(&mut self, placement: Placement, random: &mut Random) {
+        self.is_inventory_old = false;
+        let has_new_results = self.rego.handle_inventory(&placement.inventory);
+        let (before, document) = (self.enforcement.take(), &self.policy.document);
+        self.enforcement = Some(match before {
+            Some(before) if !has_new_results && before.is_for(document, &placement) => before,
+            _ => Enforcement::new(document.clone(), placement, self.rego.results(), before, random),
+        });
+    }
+
+    /// Notes the peers with a session. Rego documents are evaluated for them.
+    pub(super) fn handle_sessions(&mut self, peers: impl FnOnce() -> BTreeSet<NodeId>) {
+        if let Some(enforcement) = self.enforcement.as_ref().filter(|_| !self.policy.document.allows_all()) {
+            self.rego.handle_sessions(peers, enforcement.own(), &enforcement.table);
+        }
+    }
+
+    pub(super) fn poll_rego(&mut self) -> Option<RegoRequest> {
+        self.rego.poll_request()
+    }
+
+    pub(super) fn handle_rego(&mut self, request: &RegoRequest, results: RegoResults) {
+        self.rego.handle_results(request, results);
+        self.is_inventory_old = true;
+    }
+
+    /// The filter for the packets of a peer, or between our own ports. `None` if everything is allowed.
+    pub(super) fn filter_for(&self, node: &NodeId) -> Option<Arc<Filter>> {
+        let enforcement = self.enforcement.as_ref().filter(|_| !self.policy.document.allows_all())?;
+        (!enforcement.unrestricted.contains(node)).then(|| enforcement.filter.clone())
+    }
+
+    /// Notes a rejected packet, and returns whether its sender gets an answer. It gets none while the rejection may be
+    /// temporary, so that it retransmits instead of giving up.
+    pub(super) fn handle_rejection(&mut self, sender: &NodeId, packet: &[u8], now: Instant) -> bool {
+        self.refill_due.get_or_insert(now + REJECTION_INTERVAL);
+        let is_early = now < self.resets_from && wire::reset::tcp_reset(packet).is_some();
+        self.policy.files.is_some() && !self.rego.is_pending(sender) && !is_early
+    }
+
+    /// One sentence for each problem.
+    pub(super) fn problems(&self) -> Vec<String> {
+        let mut problems = self.file_problems.clone();
+        if self.policy.is_outdated {
+            let effect =
+                if self.policy.files.is_some() { "keeps its last rules" } else { "denies all traffic" };
+            problems.push(format!(
+                "This machine lacks the latest access policy and {effect} until another machine sends it. If no machine has it, run `hopmesh policy set FILE` as an admin."
+            ));
+        }
+        problems.extend(self.rego.problem());
+        if let Some(enforcement) = self.enforcement.as_ref().filter(|_| self.required.is_some()) {
+            problems.extend(enforcement.problems.iter().cloned());
+        }
+        problems
+    }
+}

@@ -1,0 +1,116 @@
+//! Decides when Rego documents are evaluated, and keeps their answers. The Node's caller evaluates them.
+
+use crate::limits::{REGO_BATCH_MAX, REGO_PAIRS_MAX};
+use policy::{Inventory, Machine, RegoResults, Table};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use wire::NodeId;
+use wire::policy::PolicyFiles;
+
+/// Questions to the Rego documents.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RegoRequest {
+    /// The documents.
+    pub documents: Arc<PolicyFiles>,
+    /// Sources and destinations.
+    pub pairs: Vec<(Machine, Machine)>,
+}
+
+#[derive(Default)]
+pub(super) struct RegoCache {
+    documents: Arc<PolicyFiles>,
+    /// A pair is evaluated again only if a document or one of the machines changes.
+    results: RegoResults,
+    has_new_results: bool,
+    /// The peers for which `pending` was computed.
+    peers: Option<BTreeSet<NodeId>>,
+    pending: Vec<(Machine, Machine)>,
+    is_evaluating: bool,
+}
+
+impl RegoCache {
+    pub(super) fn results(&self) -> &RegoResults {
+        &self.results
+    }
+
+    pub(super) fn handle_documents(&mut self, documents: PolicyFiles) {
+        if *self.documents != documents {
+            let (documents, is_evaluating) = (Arc::new(documents), self.is_evaluating);
+            *self = Self { documents, is_evaluating, has_new_results: true, ..Self::default() };
+        }
+    }
+
+    /// Forgets machines that have changed. Returns whether there are new results since the last call.
+    pub(super) fn handle_inventory(&mut self, inventory: &Inventory) -> bool {
+        let machines: BTreeSet<&Machine> = inventory.machines.iter().collect();
+        self.results.retain(|(from, to), _| machines.contains(from) && machines.contains(to));
+        self.peers = None;
+        std::mem::take(&mut self.has_new_results)
+    }
+
+    /// Finds the pairs without an answer. Both directions are needed, because replies are checked too.
+    pub(super) fn handle_sessions(
+        &mut self,
+        peers: impl FnOnce() -> BTreeSet<NodeId>,
+        own: NodeId,
+        table: &Table,
+    ) {
+        let peers = (!self.documents.is_empty()).then(peers);
+        let Some(peers) = peers.filter(|peers| self.peers.as_ref() != Some(peers)) else { return };
+        let machines = &table.inventory().machines;
+        let local: Vec<&Machine> = machines.iter().filter(|machine| machine.node == own).collect();
+        // Nodes come before guests, so a member with many guests cannot use up the places of other nodes.
+        let others = machines.iter().filter(|machine| machine.node == own || peers.contains(&machine.node));
+        let pairs =
+            others.flat_map(|other| local.iter().flat_map(move |local| [(other, *local), (*local, other)]));
+        let expected =
+            table.expected_pairs().filter_map(|(from, to)| machines.get(from).zip(machines.get(to)));
+        let wanted = pairs.chain(expected).filter(|(from, to)| from != to).take(REGO_PAIRS_MAX);
+        let wanted: BTreeSet<_> = wanted.map(|(from, to)| (from.clone(), to.clone())).collect();
+        if self.results.len() > REGO_PAIRS_MAX {
+            self.results.retain(|pair, _| wanted.contains(pair));
+        }
+        self.pending = wanted.into_iter().filter(|pair| !self.results.contains_key(pair)).collect();
+        self.peers = Some(peers);
+    }
+
+    /// The next questions. There are none until the previous ones are answered.
+    pub(super) fn poll_request(&mut self) -> Option<RegoRequest> {
+        if self.pending.is_empty() || std::mem::replace(&mut self.is_evaluating, true) {
+            return None;
+        }
+        let pairs = self.pending.iter().take(REGO_BATCH_MAX).cloned().collect();
+        Some(RegoRequest { documents: self.documents.clone(), pairs })
+    }
+
+    pub(super) fn handle_results(&mut self, request: &RegoRequest, results: RegoResults) {
+        self.is_evaluating = false;
+        if request.documents == self.documents {
+            self.pending.retain(|pair| !results.contains_key(pair));
+            self.results.extend(results);
+            self.has_new_results = true;
+        }
+    }
+
+    /// Forgets failures: the machine may only have been short of memory.
+    pub(super) fn retry_failures(&mut self) {
+        self.results.retain(|_, result| result.ports.is_ok());
+    }
+
+    /// Whether an answer about a peer is missing.
+    pub(super) fn is_pending(&self, peer: &NodeId) -> bool {
+        let is_new =
+            !self.documents.is_empty() && self.peers.as_ref().is_none_or(|peers| !peers.contains(peer));
+        is_new || self.pending.iter().any(|(from, to)| from.node == *peer || to.node == *peer)
+    }
+
+    pub(super) fn problem(&self) -> Option<String> {
+        self.results.iter().find_map(|((from, to), result)| {
+            let (error, from, to) = (result.ports.as_ref().err()?, from.label(), to.label());
+            Some(format!(
+                "{} allows nothing from {from} to {to}, because it failed: {error}.",
+                result.document
+            ))
+        })
+    }
+}

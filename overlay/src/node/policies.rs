@@ -1,0 +1,179 @@
+//! Connects access with the other components, and contains the public functions for the access policy.
+
+use super::access::{Placement, PolicyView, RegoRequest, add_service, inventory};
+use super::timers::Timer;
+use super::{CommandError, Node, Output};
+use crate::state::StateFile;
+use crate::tables::Tables;
+use policy::{Inventory, RegoResults, files};
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
+use wire::credential::TAGS_MAX;
+use wire::icmp::Unreachable;
+use wire::policy::{PolicyChunk, PolicyFiles, PolicyVersion, VersionHeader};
+use wire::record::{Content, OWNER_POLICIES_MAX};
+use wire::{ChunkId, Kind, Name, NodeId, Record};
+
+/// The timer of access.
+pub(super) const TIMERS: &[Timer] =
+    &[Timer { next: |node, _| node.access.deadline(), run: Node::run_access }];
+
+impl Node {
+    /// The access policy.
+    #[must_use]
+    pub fn policy(&self) -> &PolicyView {
+        self.access.policy()
+    }
+
+    /// The machines and subnets that rules can name; [`add_service`] adds services.
+    #[must_use]
+    pub fn inventory(&self) -> Inventory {
+        let files = self.policy().files.clone().unwrap_or_default();
+        inventory(self.membership.members(), &self.naming, &files, self.clock.last_set_s())
+    }
+
+    /// Signs and publishes a version of the policy that replaces the versions `parents`. Other versions are merged with
+    /// it. Returns its id.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the policy is unchanged.
+    pub fn set_policy(
+        &mut self,
+        files: &PolicyFiles,
+        parents: Vec<ChunkId>,
+        now: Instant,
+    ) -> Result<ChunkId, CommandError> {
+        let signed_s = self.unix_s(now);
+        self.membership.must_be_admin()?;
+        self.membership.must_know_the_time(signed_s)?;
+        if self.policy().files.is_none() && !files.contains_key(files::RULES) {
+            return Err(CommandError::PolicyMissing);
+        }
+        // All admins share this number, see `Members::is_ahead`.
+        let numbers = self.directory.registry().of_kind(Kind::Policy).map(|record| record.body().sequence);
+        let number =
+            numbers.chain(self.access.required()).map(|it| it.saturating_add(1)).fold(signed_s, u64::max);
+        let header = VersionHeader { number, signed_s, parents };
+        let chunks =
+            PolicyVersion::sign(header, files, self.membership.members().own(), &self.identity.signing);
+        let chunks = chunks.ok_or(CommandError::PolicyTooLong)?;
+        let id = chunks[0].id();
+        self.publish_chunks(chunks, now);
+        self.run_access(now);
+        if self.access.required() == Some(number) { Ok(id) } else { Err(CommandError::PolicyAhead) }
+    }
+
+    /// Replaces the tags of a node or guest. Returns its name.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the state is unchanged.
+    pub fn tag(&mut self, selector: &str, tags: Vec<Name>, now: Instant) -> Result<String, CommandError> {
+        self.membership.must_be_admin()?;
+        if tags.len() > TAGS_MAX {
+            return Err(CommandError::TooManyTags);
+        }
+        let inventory = self.inventory();
+        let machine = inventory.find(selector).map(|at| &inventory.machines[at]);
+        let Some(guest) = machine.filter(|machine| machine.host.is_some() && self.select(selector).is_err())
+        else {
+            let tagged =
+                self.with_membership(|membership, context| membership.tag(selector, tags, context), now);
+            return Ok(tagged?.name.to_string());
+        };
+        if guest.tags != tags {
+            let PolicyView { history, files, .. } = self.policy().clone();
+            let text: String = tags.iter().map(|tag| format!("{tag}\n")).collect();
+            let files = files::with(
+                &files.unwrap_or_default(),
+                &files::of_guest(&guest.name, &guest.addresses),
+                &text,
+            );
+            self.set_policy(&files, history.heads(), now)?;
+        }
+        Ok(guest.label())
+    }
+
+    /// Questions for the Rego documents. Call it after [`Node::poll_output`], and answer with [`Node::handle_rego`].
+    pub fn poll_rego(&mut self) -> Option<RegoRequest> {
+        self.access.poll_rego()
+    }
+
+    /// Handles the results of a request. Each of its pairs must have one.
+    pub fn handle_rego(&mut self, request: &RegoRequest, results: RegoResults) {
+        self.access.handle_rego(request, results);
+    }
+
+    /// Applies new policy records, and does what is due.
+    pub(super) fn run_access(&mut self, now: Instant) {
+        if self.access.handle_records(self.directory.registry(), &self.membership.members().id(), now) {
+            self.tables.outdate();
+            if self.membership.handle_policy(self.access.required(), self.policy().document.node_names()) {
+                // In this order, so that a crash does not leave us waiting for a version that we had.
+                self.write_file(StateFile::Records, now);
+                self.write_file(StateFile::Network, now);
+            }
+        }
+        if self.access.handle_timeout(now) {
+            self.peering.peers().values().for_each(|peer| peer.shared.rejections.store(0, Relaxed));
+        }
+    }
+
+    /// Adds the filters to a new snapshot.
+    pub(super) fn add_filters(&mut self, tables: &mut Tables) {
+        let own = self.identity.node();
+        if self.access.needs_inventory() {
+            let mut inventory = self.inventory();
+            self.policy()
+                .document
+                .services()
+                .for_each(|name| add_service(&mut inventory, self.naming.zone(), name));
+            let (exit, routers) =
+                (self.exit().map_or(own, |exit| exit.node), self.membership.members().routers());
+            self.access.handle_inventory(Placement { inventory, own, exit, routers }, &mut self.random);
+        }
+        let peers = self.peering.peers();
+        self.access.handle_sessions(|| {
+            tables.sessions.iter().flatten().filter_map(|it| peers.at(it.peer)).collect()
+        });
+        tables.local_filter = self.access.filter_for(&own);
+        for (row, node) in tables.peers.iter_mut().zip(peers.positions()) {
+            if let (Some(row), Some(node)) = (row, node) {
+                row.filter = self.access.filter_for(node);
+            }
+        }
+    }
+
+    /// Answers a packet that the filter has rejected.
+    pub(super) fn answer_rejected(&mut self, sender: &NodeId, packet: Vec<u8>, now: Instant) {
+        if self.access.handle_rejection(sender, &packet, now) {
+            self.outputs.push_back(Output::Unreachable { packet, reason: Unreachable::AdminProhibited });
+        }
+    }
+
+    /// Drops the policy records of an admin that the root key has revoked. The admin that revoked it publishes their
+    /// chunks again, so that neither the rules nor their history change.
+    pub(super) fn hand_over_policy(&mut self, admin: NodeId, revoked_by: NodeId, now: Instant) {
+        let records = self.directory.registry().of_owner(Kind::Policy, admin);
+        // The latest come first. Half of our quota stays for our own history.
+        let chunks: Vec<PolicyChunk> =
+            records.filter_map(Record::policy_chunk).take(OWNER_POLICIES_MAX / 2).collect();
+        if chunks.is_empty() {
+            return;
+        }
+        self.directory.forget_owner(Kind::Policy, admin);
+        self.access.handle_revoked_records(now);
+        if revoked_by == self.identity.node() {
+            self.publish_chunks(chunks, now);
+        }
+    }
+
+    fn publish_chunks(&mut self, chunks: Vec<PolicyChunk>, now: Instant) {
+        for chunk in chunks {
+            let (number, by) = (chunk.number, Box::new(self.membership.members().own().clone()));
+            let content = Content::Policy { chunk, by };
+            if let Ok(record) = content.sign(number, self.unix_s(now), &self.identity.signing, None) {
+                self.with_directory(|directory, context| directory.put(record, content, context, now), now);
+            }
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Checks a document against the network: its expectations, probable mistakes, and the effect of a change.
+
+use crate::document::{Section, SectionKind};
+use crate::selector::{Destination, Selector};
+use crate::table::RowSet;
+use crate::{Party, Ports, Question, Table};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The result of [`Table::check`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Findings {
+    /// Number of `[[expect]]` sections that match at least one pair.
+    pub expectations: usize,
+    /// One sentence for each of them that fails.
+    pub failures: Vec<String>,
+    /// One sentence for each probable mistake.
+    pub warnings: Vec<String>,
+}
+
+/// Each of the sources gains or loses the same access to each of the destinations.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AccessChange {
+    /// Whether the access is gained; otherwise it is lost.
+    pub is_gained: bool,
+    /// Names of parties.
+    pub sources: Vec<String>,
+    /// Names of parties.
+    pub destinations: Vec<String>,
+    /// The traffic.
+    pub ports: Ports,
+}
+
+impl Table {
+    /// Runs the document's expectations, and looks for probable mistakes.
+    #[must_use]
+    pub fn check(&self) -> Findings {
+        let failure =
+            |section: &Section| section.pairs().find_map(|(from, to)| self.failure(section, from, to));
+        let mut warnings: Vec<String> = self.outdated_names().collect();
+        if self.document.allows_all && self.document.rules().next().is_some() {
+            warnings.push(r#"the rules have no effect, because the default is "allow""#.to_owned());
+        }
+        warnings.extend(self.rego_errors.values().next().cloned());
+        let mut seen = BTreeSet::new();
+        for section in &self.document.sections {
+            let unmatched = section.selectors().filter(|it| self.matching(it).is_empty() && seen.insert(*it));
+            warnings.extend(
+                unmatched.map(|it| format!("line {}: {it} matches nothing at the moment", section.line)),
+            );
+        }
+        let matches = |selector: &Selector| !self.matching(selector).is_empty();
+        let is_testable =
+            |section: &&Section| section.pairs().any(|(from, to)| matches(from) && matches(&to.selector));
+        Findings {
+            expectations: self.document.expectations().filter(is_testable).count(),
+            failures: self.document.expectations().filter_map(failure).collect(),
+            warnings,
+        }
+    }
+
+    /// One sentence for each renamed node that the rules call by its old name.
+    pub fn outdated_names(&self) -> impl Iterator<Item = String> {
+        let names = self.document.node_names();
+        self.inventory.machines.iter().filter(|machine| machine.host.is_none()).filter_map(move |node| {
+            let former = node.former_name.as_ref().filter(|former| names.contains(former))?;
+            Some(format!(
+                "{former} is now called {}, and rules with the old name will stop matching",
+                node.name
+            ))
+        })
+    }
+
+    /// The pairs of parties that the expectations are about.
+    pub fn expected_pairs(&self) -> impl Iterator<Item = (usize, usize)> {
+        self.document.expectations().flat_map(Section::pairs).flat_map(|(from, to)| {
+            let destinations = self.matching(&to.selector);
+            self.matching(from).iter().flat_map(move |from| destinations.iter().map(move |to| (*from, *to)))
+        })
+    }
+
+    /// Describes a pair of parties for which an expectation fails.
+    fn failure(&self, section: &Section, from: &Selector, to: &Destination) -> Option<String> {
+        let expects_allowed = section.kind == SectionKind::Expect { is_allowed: true };
+        // Two of each group, because a party is never tested against itself.
+        let samples = |parties: &[usize], rows: &[RowSet]| -> Vec<usize> {
+            let groups = groups(parties.iter().copied(), |party| &rows[party]);
+            groups.into_iter().flat_map(|group| group.into_iter().take(2)).collect()
+        };
+        let sources = samples(self.matching(from), &self.as_source);
+        let counterexample = self.resolve(to).into_iter().find_map(|(ports, destinations)| {
+            let destinations = samples(&destinations, &self.as_destination);
+            let pairs = sources.iter().flat_map(|from| destinations.iter().map(move |to| (*from, *to)));
+            pairs.filter(|(from, to)| from != to).find_map(|(from, to)| {
+                if expects_allowed {
+                    return Some(Question { from, to, ports: ports.clone() })
+                        .filter(|it| !self.is_allowed(it));
+                }
+                let open = self.ports(from, to).intersection(ports.as_ref().unwrap_or(&Ports::all()));
+                (!open.is_empty()).then_some(Question { from, to, ports: Some(open) })
+            })
+        })?;
+        let expected = if expects_allowed { "allowed" } else { "denied" };
+        Some(format!(
+            "line {} expects \"{expected}\" for {}",
+            section.line,
+            self.explain(&counterexample).reason
+        ))
+    }
+}
+
+/// The access that parties gain or lose, losses first.
+///
+/// # Panics
+/// If the tables have different parties; see [`Table::compile`].
+#[must_use]
+pub fn compare(before: &Table, after: &Table) -> Vec<AccessChange> {
+    assert_eq!(before.parties, after.parties);
+    let parties = 0..after.parties.len();
+    let senders = parties.clone().filter(|party| !matches!(after.parties[*party], Party::Internet(_)));
+    let sources = groups(senders, |party| (&before.as_source[party], &after.as_source[party]));
+    let destinations = groups(parties, |party| (&before.as_destination[party], &after.as_destination[party]));
+    let mut changes = BTreeMap::<(bool, Ports, BTreeSet<usize>), BTreeSet<usize>>::new();
+    for from in &sources {
+        let mut of_source = BTreeMap::<(bool, Ports), BTreeSet<usize>>::new();
+        for to in &destinations {
+            let (old, new) = (before.ports(from[0], to[0]), after.ports(from[0], to[0]));
+            for change in [(false, old.without(&new)), (true, new.without(&old))] {
+                of_source.entry(change).or_default().extend(to.iter().filter(|to| from[..] != [**to]));
+            }
+        }
+        for ((is_gained, ports), to) in of_source {
+            if !ports.is_empty() && !to.is_empty() {
+                changes.entry((is_gained, ports, to)).or_default().extend(from);
+            }
+        }
+    }
+    let labels = |parties: BTreeSet<usize>| parties.into_iter().map(|party| after.label(party)).collect();
+    let change = |((is_gained, ports, to), from)| AccessChange {
+        is_gained,
+        sources: labels(from),
+        destinations: labels(to),
+        ports,
+    };
+    let mut changes: Vec<AccessChange> = changes.into_iter().map(change).collect();
+    changes.sort_by(|one, other| (one.is_gained, &one.sources).cmp(&(other.is_gained, &other.sources)));
+    changes
+}
+
+/// Groups parties that the rules treat alike, so that the work does not grow with the square of their number.
+fn groups<K: Ord>(parties: impl Iterator<Item = usize>, key: impl Fn(usize) -> K) -> Vec<Vec<usize>> {
+    let mut groups = BTreeMap::<K, Vec<usize>>::new();
+    parties.for_each(|party| groups.entry(key(party)).or_default().push(party));
+    groups.into_values().collect()
+}

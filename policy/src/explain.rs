@@ -1,0 +1,183 @@
+//! Explains a decision: the rule that allows the traffic, or the closest rule and why it does not match.
+
+use crate::document::Section;
+use crate::files::RULES;
+use crate::selector::{Destination, Selector};
+use crate::table::{Origin, Row};
+use crate::{Party, Ports, Table};
+use std::net::IpAddr;
+
+/// Whether one party may reach another.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Question {
+    /// The number of the source.
+    pub from: usize,
+    /// The number of the destination.
+    pub to: usize,
+    /// All of this traffic must be allowed. `None` asks whether any traffic is.
+    pub ports: Option<Ports>,
+}
+
+/// A decision with its reason.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Explanation {
+    /// The decision.
+    pub is_allowed: bool,
+    /// One sentence with the question and the reason.
+    pub reason: String,
+    /// The document that decided, if any.
+    pub document: Option<String>,
+    /// The line that decided, counted from 1.
+    pub line: Option<usize>,
+    /// Further sentences.
+    pub details: Vec<String>,
+}
+
+impl Table {
+    /// Interprets names, addresses or selectors. Returns one question for each pair of parties that they match; there is
+    /// at least one.
+    ///
+    /// # Errors
+    /// A sentence if a text matches nothing.
+    pub fn questions(&self, from: &str, to: &str, ports: Option<&Ports>) -> Result<Vec<Question>, String> {
+        let sources = self.find(from, None)?.into_iter().map(|(_, party)| party);
+        let destinations = self.find(to, ports)?;
+        let of_source = |from| {
+            destinations.iter().map(move |(ports, to)| Question { from, to: *to, ports: ports.clone() })
+        };
+        Ok(sources.flat_map(of_source).collect())
+    }
+
+    fn find(&self, text: &str, ports: Option<&Ports>) -> Result<Vec<(Option<Ports>, usize)>, String> {
+        let address = text.parse::<IpAddr>().ok();
+        if let Some(party) = self.inventory.find(text).or_else(|| self.party_at(address?, None)) {
+            return Ok(vec![(ports.cloned(), party)]);
+        }
+        if address.is_some() {
+            return Err(format!(
+                "no machine or approved subnet has the address {text}: for the internet, write exit:NODE"
+            ));
+        }
+        let destination = text.parse().or_else(|_| format!("service:{text}").parse());
+        let groups = destination.map(|destination| self.resolve(&destination)).unwrap_or_default();
+        let mut found = vec![];
+        for (published, parties) in groups {
+            found.extend(parties.into_iter().map(|party| (ports.or(published.as_ref()).cloned(), party)));
+        }
+        if found.is_empty() {
+            return Err(format!(
+                "{text:?} matches nothing in this network: `hopmesh peers`, `hopmesh guest list` and `hopmesh services` list the names"
+            ));
+        }
+        Ok(found)
+    }
+
+    /// Whether the traffic in a question is allowed.
+    #[must_use]
+    pub fn is_allowed(&self, question: &Question) -> bool {
+        let allowed = self.ports(question.from, question.to);
+        question.from == question.to
+            || question.ports.as_ref().map_or(!allowed.is_empty(), |ports| ports.without(&allowed).is_empty())
+    }
+
+    /// Decides a question and gives the reason.
+    #[must_use]
+    pub fn explain(&self, question: &Question) -> Explanation {
+        let Question { from, to, .. } = *question;
+        let is_allowed = self.is_allowed(question);
+        let ports = question.ports.clone().unwrap_or_else(|| self.ports(from, to));
+        let is_relevant = |row: &&Row| is_allowed && !row.ports.intersection(&ports).is_empty();
+        let mut origins = self.rows(from, to).filter(is_relevant).map(|row| &row.origin);
+        let default_line = self.document.default_line;
+        let (why, document, line) = match origins.next() {
+            _ if from == to => ("this traffic does not enter the mesh".to_owned(), None, None),
+            Some(origin) => self.describe(origin, from),
+            None => {
+                let why = format!("no rule allows it, and the default is deny ({RULES} line {default_line})");
+                (why, Some(RULES.to_owned()), Some(default_line))
+            }
+        };
+        let mut details: Vec<String> =
+            origins.map(|origin| format!("also: {}", self.describe(origin, from).0)).collect();
+        if !is_allowed {
+            details.extend(self.closest_rule(question));
+            details.extend(self.rego_errors.get(&(from, to)).cloned());
+        }
+        let subject = format!("{} → {} {ports}", self.label(from), self.label(to));
+        Explanation { is_allowed, reason: format!("{}: {why}", subject.trim_end()), document, line, details }
+    }
+
+    /// The reason for a row, with its document and line.
+    fn describe(&self, origin: &Origin, from: usize) -> (String, Option<String>, Option<usize>) {
+        match origin {
+            Origin::Default => {
+                let line = self.document.default_line;
+                (format!("the default is allow ({RULES} line {line})"), Some(RULES.to_owned()), Some(line))
+            }
+            Origin::Rule { line, to } => {
+                let rule = self.document.rules().find(|rule| rule.line == *line);
+                let source =
+                    rule.and_then(|rule| self.source_in(rule, from)).expect("the row comes from this rule");
+                (format!("{RULES} line {line} allows {source} → {to}"), Some(RULES.to_owned()), Some(*line))
+            }
+            Origin::GuestDns => ("a guest may always resolve names at its host".to_owned(), None, None),
+            Origin::Rego(document) => (format!("{document} allows it"), Some(document.clone()), None),
+        }
+    }
+
+    fn source_in<'a>(&self, rule: &'a Section, party: usize) -> Option<&'a Selector> {
+        rule.from.iter().find(|selector| self.matching(selector).contains(&party))
+    }
+
+    /// Describes the rule that differs from the question in the fewest of source, destination and ports. Among equals,
+    /// a rule for the right destination is closest.
+    fn closest_rule(&self, question: &Question) -> Option<String> {
+        let all = self.document.rules().flat_map(|rule| rule.to.iter().map(move |to| (rule, to)));
+        let (rule, to, mismatches) =
+            all.map(|(rule, to)| (rule, to, self.mismatches(rule, to, question))).min_by_key(
+                |(_, to, mismatches)| (mismatches.len(), !self.matching(&to.selector).contains(&question.to)),
+            )?;
+        let (line, from) = (rule.line, list(&rule.from, ", "));
+        Some(format!(
+            "closest rule: {RULES} line {line} allows {from} → {}, but {}",
+            to.text,
+            mismatches.join(", and ")
+        ))
+    }
+
+    fn mismatches(&self, rule: &Section, to: &Destination, question: &Question) -> Vec<String> {
+        let mut mismatches = vec![];
+        if self.source_in(rule, question.from).is_none() {
+            mismatches.push(self.is_not(question.from, &rule.from));
+        }
+        let resolved = self.resolve(to).into_iter().find(|(_, parties)| parties.contains(&question.to));
+        if resolved.is_none() {
+            mismatches.push(self.is_not(question.to, std::slice::from_ref(&to.selector)));
+        }
+        let allowed =
+            resolved.map_or_else(|| to.ports.clone(), |(ports, _)| ports).unwrap_or_else(Ports::all);
+        let missing =
+            question.ports.clone().unwrap_or_default().without(&allowed.union(&crate::Traffic::PING.into()));
+        if !missing.is_empty() {
+            mismatches.push(format!("it does not include {missing}"));
+        }
+        mismatches
+    }
+
+    fn is_not(&self, party: usize, selectors: &[Selector]) -> String {
+        if let (Party::Machine(_), [exit @ Selector::Exit(_)]) = (self.parties[party], selectors) {
+            return format!("{exit} is the internet behind an exit, and not a machine");
+        }
+        let sentence = format!("{} does not match {}", self.label(party), list(selectors, " or "));
+        let names_tag = selectors.iter().any(|selector| matches!(selector, Selector::Tag(_)));
+        let (Party::Machine(at), true) = (self.parties[party], names_tag) else { return sentence };
+        match &self.inventory.machines[at].tags[..] {
+            [] => format!("{sentence} (it has no tags)"),
+            tags => format!("{sentence} (its tags: {})", list(tags, ", ")),
+        }
+    }
+}
+
+fn list(items: &[impl ToString], separator: &str) -> String {
+    items.iter().map(ToString::to_string).collect::<Vec<_>>().join(separator)
+}

@@ -1,0 +1,104 @@
+//! The files in a version of the policy: the document with the rules, Rego documents, and the tags of guests.
+//!
+//! A guest has no credential that could carry its tags, so they are signed as part of the policy.
+
+use crate::{Document, merge};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use wire::Name;
+use wire::policy::PolicyFiles;
+
+/// The name of the document with the rules.
+pub const RULES: &str = "access.toml";
+
+/// The document of a network without a policy.
+const TEMPLATE: &str = r#"# With "deny", machines can reach only what a rule allows. `hopmesh policy --help` shows the syntax.
+default = "allow"
+"#;
+
+/// The text of the document with the rules.
+#[must_use]
+pub fn rules(files: &PolicyFiles) -> &str {
+    files.get(RULES).map_or(TEMPLATE, String::as_str)
+}
+
+/// Whether this is the name of a Rego document: letters, digits, `-` and `_`, followed by `.rego`.
+#[must_use]
+pub fn is_rego(name: &str) -> bool {
+    name.strip_suffix(".rego").is_some_and(|stem| stem.replace('_', "-").parse::<Name>().is_ok())
+}
+
+/// The Rego documents.
+#[must_use]
+pub fn rego(files: &PolicyFiles) -> PolicyFiles {
+    files.iter().filter(|(name, _)| is_rego(name)).map(|(name, text)| (name.clone(), text.clone())).collect()
+}
+
+/// The name of the file with a guest's tags. It contains the IPv6 address, which is derived from the host and the guest's
+/// key, so another device under the same name does not inherit the tags.
+#[must_use]
+pub fn of_guest(name: &Name, addresses: &[IpAddr]) -> String {
+    let address = addresses.iter().find(|address| address.is_ipv6());
+    format!("tags of {name} ({})", address.map(ToString::to_string).unwrap_or_default())
+}
+
+/// The tags of a guest.
+#[must_use]
+pub fn guest_tags(files: &PolicyFiles, name: &Name, addresses: &[IpAddr]) -> Vec<Name> {
+    let lines = files.get(&of_guest(name, addresses)).into_iter().flat_map(|text| text.lines());
+    lines.filter_map(|tag| tag.parse().ok()).collect()
+}
+
+/// The files with another text for one of them. An empty text removes the file.
+#[must_use]
+pub fn with(files: &PolicyFiles, name: &str, text: &str) -> PolicyFiles {
+    let mut files = files.clone();
+    files.insert(name.to_owned(), text.to_owned());
+    files.retain(|_, text| !text.is_empty());
+    files
+}
+
+/// Combines two concurrent changes. Also returns the names of files that cannot be merged; for them, `ours` applies.
+#[must_use]
+pub fn merge(base: &PolicyFiles, ours: &PolicyFiles, theirs: &PolicyFiles) -> (PolicyFiles, Vec<String>) {
+    let (mut merged, mut conflicts) = (PolicyFiles::new(), vec![]);
+    for name in names(ours, theirs) {
+        let [old, our, their] = [base, ours, theirs].map(|files| text(files, name));
+        let text = if our == old {
+            their.to_owned()
+        } else if their == old || their == our {
+            our.to_owned()
+        } else if let Some(text) = merge::merge(old, our, their).filter(|_| name == RULES) {
+            text
+        } else {
+            conflicts.push(name.clone());
+            our.to_owned()
+        };
+        merged.extend((!text.is_empty()).then(|| (name.clone(), text)));
+    }
+    (merged, conflicts)
+}
+
+/// One line for each difference. Removals start with `-`, additions with `+`.
+#[must_use]
+pub fn differences(before: &PolicyFiles, after: &PolicyFiles) -> Vec<String> {
+    let mut lines = vec![];
+    for name in names(before, after).into_iter().filter(|name| before.get(*name) != after.get(*name)) {
+        let [old, new] = [before, after].map(|files| match Document::parse(text(files, name)) {
+            Ok(document) if name == RULES => merge::summary(&document),
+            Ok(_) | Err(_) => text(files, name).lines().map(|line| format!("{name}: {line}")).collect(),
+        });
+        lines.extend(old.difference(&new).map(|line| format!("- {line}")));
+        lines.extend(new.difference(&old).map(|line| format!("+ {line}")));
+        lines.extend((old == new).then(|| format!("  {name}: comments or order changed")));
+    }
+    lines
+}
+
+fn names<'a>(one: &'a PolicyFiles, other: &'a PolicyFiles) -> BTreeSet<&'a String> {
+    one.keys().chain(other.keys()).collect()
+}
+
+fn text<'a>(files: &'a PolicyFiles, name: &str) -> &'a str {
+    if name == RULES { rules(files) } else { files.get(name).map_or("", String::as_str) }
+}

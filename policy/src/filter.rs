@@ -1,0 +1,164 @@
+//! The packet filter. Workers share it; it takes no lock, reads no clock and allocates nothing.
+//!
+//! A packet is accepted if a rule allows it, or if it is a reply:
+//!
+//! * **UDP, ping and other protocols:** this side has recently sent a request that a rule allows.
+//! * **TCP:** this side has sent the SYN. Connections must outlive the daemon, so without that memory a segment is also
+//!   accepted if a rule allows the opposite direction, unless the ports show that this side is the server. Such a segment
+//!   cannot open a connection.
+//! * **ICMP errors:** they quote a packet that this side has sent or may send.
+//!
+//! Every packet is judged, so a new policy applies to open connections too. A cache of verdicts makes that cheap.
+
+mod flow;
+mod flow_table;
+mod verdicts;
+
+pub use flow_table::FlowTable;
+
+use crate::{Party, Table, Traffic};
+use flow::{Flow, Role};
+use std::net::IpAddr;
+use std::sync::Arc;
+use verdicts::Verdicts;
+use wire::packet::Packet;
+use wire::packet::protocol::{TCP, UDP};
+
+/// Decides for the packets that arrive at one node.
+pub struct Filter {
+    table: Arc<Table>,
+    /// The internet behind this node, or behind the exit that it uses.
+    internet: Option<usize>,
+    flows: Arc<FlowTable>,
+    /// Inbound flows that are accepted.
+    accepted: Verdicts,
+    /// Outbound flows that need no further note in `flows`.
+    noted: Verdicts,
+}
+
+impl Filter {
+    /// `internet` is a number from [`Table::internet_behind`]. Successive filters share `flows`. `keys` must be secret
+    /// random numbers.
+    #[must_use]
+    pub fn new(table: Arc<Table>, internet: Option<usize>, flows: Arc<FlowTable>, keys: [u64; 6]) -> Self {
+        Self { table, internet, flows, accepted: Verdicts::new(keys), noted: Verdicts::new(keys) }
+    }
+
+    /// Whether a packet may be delivered. The caller has verified its source; `is_senders` tells whether another
+    /// address belongs to the same sender.
+    #[inline]
+    pub fn accepts(&self, packet: &Packet, bytes: &[u8], is_senders: impl Fn(IpAddr) -> bool) -> bool {
+        self.accepted.contains(packet, bytes) || self.judge(packet, bytes, is_senders)
+    }
+
+    /// Notes a packet that this side sends, so that replies to it are accepted.
+    #[inline]
+    pub fn note_sent(&self, packet: &Packet, bytes: &[u8]) {
+        if !self.noted.contains(packet, bytes) {
+            self.note_flow(packet, bytes);
+        }
+    }
+
+    /// Lets idle flows expire. Call it every [`crate::limits::FLOW_AGE_INTERVAL`].
+    pub fn age_flows(&self) {
+        self.flows.age();
+        self.accepted.clear();
+        self.noted.clear();
+    }
+
+    #[cold]
+    fn judge(&self, packet: &Packet, bytes: &[u8], is_senders: impl Fn(IpAddr) -> bool) -> bool {
+        let Some((flow, role)) = Flow::of(packet, bytes) else { return false };
+        let request = flow.reversed();
+        let is_accepted = match role {
+            Role::Request => self.allows(&flow),
+            Role::Reply => self.is_requested(&request),
+            Role::Either => self.allows(&flow) || self.is_requested(&request),
+            Role::Segment => self.allows(&flow) || self.is_our_connection(&request),
+            // A reset reveals nothing and reaches no program, and it must arrive when a connection is forbidden.
+            Role::Reset => {
+                self.is_machine(flow.destination) || self.allows(&flow) || self.is_our_connection(&request)
+            }
+            // The destination discards it unless the first fragment is accepted too.
+            Role::LaterFragment => {
+                self.allows_any(&flow) || (self.allows_any(&request) || self.may_be_service(&request))
+            }
+            Role::Error(quoted) => {
+                quoted.source == flow.destination
+                    && is_senders(quoted.destination)
+                    && (self.flows.was_sent(&quoted)
+                        || self.allows(&quoted)
+                        || self.allows(&quoted.reversed()))
+            }
+        };
+        if is_accepted {
+            self.accepted.insert(packet, bytes);
+            if flow.protocol == TCP && role == Role::Request && flow.reversed().may_be_from_client() {
+                self.flows.note_accepted(&flow);
+            }
+        }
+        is_accepted
+    }
+
+    #[cold]
+    fn note_flow(&self, packet: &Packet, bytes: &[u8]) {
+        match Flow::of(packet, bytes) {
+            Some((flow, Role::Request)) => self.flows.note_sent(&flow),
+            // Our replies to allowed requests must not keep a flow open after its rule is gone.
+            Some((flow, Role::Either)) if !self.allows(&flow.reversed()) => self.flows.note_sent(&flow),
+            _ => {}
+        }
+        self.noted.insert(packet, bytes);
+    }
+
+    /// Without the check of the rules, two forbidden machines could talk by sending to each other at the same time.
+    fn is_requested(&self, request: &Flow) -> bool {
+        self.flows.was_sent(request) && (self.allows(request) || self.may_be_service(request))
+    }
+
+    /// A recorded connection needs no check of the rules: the server's node decides, and no SYN can pose as a reply.
+    fn is_our_connection(&self, request: &Flow) -> bool {
+        self.flows.was_sent(request)
+            || (request.may_be_from_client()
+                && !self.flows.was_accepted(&request.reversed())
+                && (self.allows(request) || self.may_be_service(request)))
+    }
+
+    /// Whether the flow may go to an allowed service whose instances this node does not know. Its receiver knows.
+    fn may_be_service(&self, flow: &Flow) -> bool {
+        [TCP, UDP].contains(&flow.protocol)
+            && self.is_machine(flow.destination)
+            && self.party_at(flow.source).is_some_and(|from| self.table.has_unknown_service[from])
+    }
+
+    fn allows(&self, flow: &Flow) -> bool {
+        self.allows_traffic(flow, flow.traffic())
+    }
+
+    /// Every rule includes ping.
+    fn allows_any(&self, flow: &Flow) -> bool {
+        self.allows_traffic(flow, Traffic::PING)
+    }
+
+    fn allows_traffic(&self, flow: &Flow, traffic: Traffic) -> bool {
+        let parties = self.party_at(flow.source).zip(self.party_at(flow.destination));
+        parties.is_some_and(|(from, to)| self.table.allows(from, to, traffic))
+    }
+
+    fn is_machine(&self, address: IpAddr) -> bool {
+        self.party_at(address).is_some_and(|party| matches!(self.table.parties[party], Party::Machine(_)))
+    }
+
+    fn party_at(&self, address: IpAddr) -> Option<usize> {
+        self.table.party_at(address, self.internet)
+    }
+}
+
+impl std::fmt::Debug for Filter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Filter").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

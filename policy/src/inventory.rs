@@ -1,0 +1,152 @@
+//! The machines, services and subnets of a network, which give the names in rules their meaning.
+
+use crate::selector::Selector;
+use crate::{Ports, Traffic};
+use ipnet::IpNet;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use wire::{Name, NodeId};
+
+/// Everything that rules can name.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Inventory {
+    /// Nodes and guests. If two have the same address, the first owns it.
+    pub machines: Vec<Machine>,
+    /// The instances of services.
+    pub services: BTreeSet<ServicePort>,
+    /// Service names whose instances this node does not know, because other shards hold them.
+    pub unknown_services: BTreeSet<Name>,
+    /// Subnets with an approved router.
+    pub subnets: Vec<IpNet>,
+    /// The network's own prefixes.
+    pub mesh: Vec<IpNet>,
+}
+
+/// A node or a guest.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Machine {
+    /// Its name.
+    pub name: Name,
+    /// The name of its host, if it is a guest.
+    pub host: Option<Name>,
+    /// The node itself, or the guest's host.
+    pub node: NodeId,
+    /// The previous name of that node, while it is still valid.
+    pub former_name: Option<Name>,
+    /// The tags that admins have given it.
+    pub tags: Vec<Name>,
+    /// Its mesh addresses.
+    pub addresses: Vec<IpAddr>,
+    /// Whether it offers to be an exit.
+    pub is_exit: bool,
+}
+
+/// One instance of a service.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ServicePort {
+    /// The node that runs or proxies it.
+    pub node: NodeId,
+    /// The name of the service.
+    pub name: Name,
+    /// Its protocol and port.
+    pub traffic: Traffic,
+}
+
+/// One end of a flow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Party {
+    /// The machine at this position of the [`Inventory`].
+    Machine(usize),
+    /// The hosts in this part of a subnet, except those that belong to a party with a longer prefix.
+    Subnet(IpNet),
+    /// The internet behind the exit at this position of the [`Inventory`].
+    Internet(usize),
+}
+
+impl Machine {
+    /// The name for people: `laptop`, or `phone@laptop` for a guest.
+    #[must_use]
+    pub fn label(&self) -> String {
+        self.host.as_ref().map_or_else(|| self.name.to_string(), |host| format!("{}@{host}", self.name))
+    }
+
+    /// The valid names of the node, or of the guest's host.
+    fn node_names(&self) -> impl Iterator<Item = Option<Name>> {
+        [self.host.as_ref().unwrap_or(&self.name)].into_iter().chain(&self.former_name).cloned().map(Some)
+    }
+}
+
+impl Inventory {
+    /// The position of a node.
+    #[must_use]
+    pub fn position_of(&self, node: NodeId) -> Option<usize> {
+        self.machines.iter().position(|machine| machine.node == node && machine.host.is_none())
+    }
+
+    /// The position of the machine with this label or mesh address, or of the only guest with this name.
+    #[must_use]
+    pub fn find(&self, text: &str) -> Option<usize> {
+        let has_address = |machine: &Machine| text.parse().is_ok_and(|ip| machine.addresses.contains(&ip));
+        let exact = self.machines.iter().position(|machine| machine.label() == text || has_address(machine));
+        let mut named = (0..self.machines.len()).filter(|at| self.machines[*at].name.as_str() == text);
+        exact.or_else(|| named.next().filter(|_| named.next().is_none()))
+    }
+
+    /// All parties in order, if subnets are divided at these prefixes.
+    pub(crate) fn parties(&self, prefixes: impl Iterator<Item = IpNet>) -> Vec<Party> {
+        let inside = prefixes.filter(|prefix| self.subnets.iter().any(|subnet| subnet.contains(prefix)));
+        let subnets: BTreeSet<IpNet> = inside.chain(self.subnets.iter().copied()).collect();
+        let positions = 0..self.machines.len();
+        let exits = positions.clone().filter(|at| self.machines[*at].is_exit).map(Party::Internet);
+        positions.map(Party::Machine).chain(subnets.into_iter().map(Party::Subnet)).chain(exits).collect()
+    }
+
+    /// All selectors that match a party.
+    pub(crate) fn selectors(&self, party: Party) -> Vec<Selector> {
+        let machine = match party {
+            Party::Machine(at) => &self.machines[at],
+            Party::Subnet(prefix) => {
+                return std::iter::successors(Some(prefix), IpNet::supernet).map(Selector::Net).collect();
+            }
+            Party::Internet(at) => {
+                return self.machines[at].node_names().chain([None]).map(Selector::Exit).collect();
+            }
+        };
+        let mut selectors = vec![Selector::Everyone];
+        selectors.extend(machine.tags.iter().cloned().map(Selector::Tag));
+        if machine.host.is_some() {
+            let name = || Some(machine.name.clone());
+            selectors.extend(machine.node_names().map(|host| Selector::Guest { name: name(), host }));
+            selectors
+                .extend(machine.node_names().chain([None]).map(|host| Selector::Guest { name: None, host }));
+        } else {
+            selectors.extend(machine.node_names().chain([None]).map(Selector::Node));
+            selectors
+                .extend(self.services_of(machine).map(|service| Selector::Service(service.name.clone())));
+        }
+        selectors
+    }
+
+    /// The ports on which the machine at a position publishes a service.
+    pub(crate) fn service_ports(&self, at: usize, name: &Name) -> Ports {
+        let instances = self.services_of(&self.machines[at]).filter(|service| service.name == *name);
+        instances.map(|service| service.traffic.into()).collect()
+    }
+
+    /// The instances of services on a machine.
+    fn services_of(&self, machine: &Machine) -> impl Iterator<Item = &ServicePort> {
+        self.services.iter().filter(|service| service.node == machine.node && machine.host.is_none())
+    }
+
+    /// The name of a party for people.
+    pub(crate) fn label(&self, party: Party) -> String {
+        match party {
+            Party::Machine(at) => self.machines[at].label(),
+            Party::Subnet(prefix) if prefix.prefix_len() == prefix.max_prefix_len() => {
+                prefix.addr().to_string()
+            }
+            Party::Subnet(prefix) => prefix.to_string(),
+            Party::Internet(at) => format!("exit:{}", self.machines[at].name),
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! The access policy: which machines may reach what. `docs/policy.md` describes it for operators.
+//!
+//! ```text
+//! records ─▶ History ─▶ files ─▶ Document ─┐            ┌─▶ Filter          decides for each packet
+//!                                          ├─▶ Table ───┼─▶ explain         `hopmesh can`
+//! members, guests, services ─▶ Inventory ──┘            └─▶ check, compare  expectations, and the effect of a change
+//! ```
+//!
+//! Packets, explanations and previews all use the same [`Table`], so they cannot disagree. Rules only allow, so their
+//! order does not matter.
+
+mod check;
+mod document;
+mod explain;
+pub mod files;
+mod filter;
+mod history;
+mod inventory;
+pub mod limits;
+mod merge;
+mod ports;
+mod selector;
+mod table;
+
+pub use check::{AccessChange, Findings, compare};
+pub use document::{Document, DocumentError};
+pub use explain::{Explanation, Question};
+pub use filter::{Filter, FlowTable};
+pub use history::History;
+pub use inventory::{Inventory, Machine, Party, ServicePort};
+pub use ports::{Ports, Traffic};
+pub use table::{RegoResult, RegoResults, Table};
+
+#[cfg(test)]
+mod tests;

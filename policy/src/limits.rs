@@ -1,0 +1,24 @@
+//! Every limit and deadline of this crate, with its reason.
+
+use std::time::Duration;
+
+/// Maximum number of entries in `from` or `to`. Longer lists are easier to read as a tag.
+pub const LIST_LENGTH_MAX: usize = 64;
+/// Maximum number of destinations in all rules. The first packet of a flow may be compared with each of them.
+pub const DESTINATIONS_MAX: usize = 4096;
+/// Maximum number of expectations. Every node checks them after each change.
+pub const EXPECTATIONS_MAX: usize = 1024;
+/// Maximum number of concurrent versions that are merged: more admins than ever edit during one partition.
+pub(crate) const HEADS_MAX: usize = 16;
+
+/// Number of flows whose verdict is remembered, per direction (32 KiB). Other flows only cost a lookup in the rules.
+pub(crate) const VERDICTS_MAX: usize = 4096;
+/// Number of flows in a [`crate::FlowTable`], per kind (128 KiB). A new flow displaces an old one.
+pub(crate) const FLOWS_MAX: usize = 16_384;
+/// How often the owner of a [`crate::Filter`] calls [`crate::Filter::age_flows`].
+pub const FLOW_AGE_INTERVAL: Duration = Duration::from_secs(60);
+/// Number of these intervals after which replies to a UDP flow or ping are no longer accepted: at least two minutes
+/// after the last request, as in a NAT (RFC 4787 section 4.3).
+pub(crate) const FLOW_LIFE_INTERVALS: u64 = 3;
+/// Lowest port that Linux, macOS and Windows assign to clients.
+pub(crate) const EPHEMERAL_PORT_MIN: u16 = 32_768;

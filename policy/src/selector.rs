@@ -1,0 +1,125 @@
+//! The entries of `from` and `to`.
+
+use crate::Ports;
+use ipnet::IpNet;
+use std::fmt;
+use std::net::IpAddr;
+use std::str::FromStr;
+use wire::Name;
+
+/// A set of parties. `None` in place of a name stands for `*`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Selector {
+    /// All nodes and guests.
+    Everyone,
+    Node(Option<Name>),
+    Tag(Name),
+    /// Any member can add a guest under any free name, so a guest's name counts only together with its host.
+    Guest {
+        name: Option<Name>,
+        host: Option<Name>,
+    },
+    /// Hosts behind subnet routers.
+    Net(IpNet),
+    /// The instances of a service. Only a destination.
+    Service(Name),
+    /// The internet behind an exit. Only a destination.
+    Exit(Option<Name>),
+}
+
+/// An entry of `to`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Destination {
+    pub(crate) selector: Selector,
+    /// `None` if the entry names no ports.
+    pub(crate) ports: Option<Ports>,
+    /// The entry as it was written.
+    pub(crate) text: String,
+}
+
+impl Selector {
+    /// Parses an entry of `from`.
+    pub(crate) fn source(text: &str) -> Result<Self, String> {
+        if text.contains(' ') {
+            return Err(format!("{text:?} contains a space: only destinations have ports"));
+        }
+        let selector = text.parse()?;
+        if matches!(selector, Self::Service(_) | Self::Exit(_)) {
+            return Err(format!("{text} can only be a destination: name a node or a tag as the source"));
+        }
+        Ok(selector)
+    }
+
+    /// The node name that this selector depends on.
+    pub(crate) fn node_name(&self) -> Option<&Name> {
+        match self {
+            Self::Node(name) | Self::Guest { host: name, .. } | Self::Exit(name) => name.as_ref(),
+            Self::Everyone | Self::Tag(_) | Self::Net(_) | Self::Service(_) => None,
+        }
+    }
+}
+
+impl FromStr for Selector {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let name = |name: &str| name.parse::<Name>().map_err(|error| format!("{text:?}: {error}"));
+        let pattern = |text: &str| (text != "*").then(|| name(text)).transpose();
+        match text.split_once(':') {
+            None if text == "everyone" || text == "*" => Ok(Self::Everyone),
+            Some(("node", node)) => pattern(node).map(Self::Node),
+            Some(("tag", tag)) => name(tag).map(Self::Tag),
+            Some(("guest", "*")) => Ok(Self::Guest { name: None, host: None }),
+            Some(("guest", guest)) => {
+                let no_host = || format!("{text:?} does not name the guest's host: write {text}@NODE");
+                let (guest, host) = guest.split_once('@').ok_or_else(no_host)?;
+                Ok(Self::Guest { name: pattern(guest)?, host: Some(name(host)?) })
+            }
+            Some(("net", prefix)) => parse_prefix(prefix).map(Self::Net),
+            Some(("service", service)) => name(service).map(Self::Service),
+            Some(("exit", node)) => pattern(node).map(Self::Exit),
+            Some(_) | None => Err(format!(
+                "{text:?} is not understood: write everyone, node:NAME, tag:NAME, guest:NAME@NODE, net:PREFIX, service:NAME or exit:NODE"
+            )),
+        }
+    }
+}
+
+fn parse_prefix(text: &str) -> Result<IpNet, String> {
+    match text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)) {
+        Ok(prefix) if prefix == prefix.trunc() => Ok(prefix),
+        Ok(prefix) => {
+            Err(format!("{text} has host bits: write net:{} or net:{}", prefix.trunc(), prefix.addr()))
+        }
+        Err(_) => Err(format!("{text:?} is not an address or a prefix, such as 192.168.1.0/24")),
+    }
+}
+
+impl fmt::Display for Selector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let pattern = |name: &Option<Name>| name.as_ref().map_or("*", Name::as_str).to_owned();
+        match self {
+            Self::Everyone => f.write_str("everyone"),
+            Self::Node(name) => write!(f, "node:{}", pattern(name)),
+            Self::Tag(tag) => write!(f, "tag:{tag}"),
+            Self::Guest { host: None, .. } => f.write_str("guest:*"),
+            Self::Guest { name, host: Some(host) } => write!(f, "guest:{}@{host}", pattern(name)),
+            Self::Net(prefix) => write!(f, "net:{prefix}"),
+            Self::Service(name) => write!(f, "service:{name}"),
+            Self::Exit(name) => write!(f, "exit:{}", pattern(name)),
+        }
+    }
+}
+
+impl FromStr for Destination {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        let (selector, ports) = match text.split_once(' ') {
+            Some((selector, ports)) => (selector.parse()?, Some(ports.parse()?)),
+            None => (text.parse()?, None),
+        };
+        Ok(Self { selector, ports, text })
+    }
+}

@@ -1,0 +1,265 @@
+//! The compiled policy, which decides for any two parties.
+//!
+//! Each destination of each rule becomes a *row* with ports. Each party has two bit sets: the rows that name it as a
+//! source, and as a destination. Their intersection gives the rows of a pair (Lakshman and Stiliadis, "High-Speed
+//! Policy-based Packet Forwarding Using Efficient Multi-dimensional Range Matching", SIGCOMM 1998).
+//!
+//! Parties are numbered, and the first numbers are the positions of the machines in the inventory.
+
+use crate::selector::{Destination, Selector};
+use crate::{Document, Inventory, Machine, Party, Ports, Traffic};
+use ipnet::IpNet;
+use routing::RouteTable;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use wire::NodeId;
+use wire::packet::protocol::{TCP, UDP};
+
+const DNS_PORT: u16 = 53;
+
+/// The answer of the Rego documents for one source and one destination.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RegoResult {
+    /// The document that defines `data.hopmesh.allow`.
+    pub document: String,
+    /// The allowed traffic, or why the evaluation failed.
+    pub ports: Result<Ports, String>,
+}
+
+/// Answers of the Rego documents, by source and destination.
+pub type RegoResults = BTreeMap<(Machine, Machine), RegoResult>;
+
+/// Traffic that is allowed from some parties to others.
+#[derive(Debug)]
+pub(crate) struct Row {
+    pub(crate) ports: Ports,
+    pub(crate) origin: Origin,
+}
+
+/// Why a row exists.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Origin {
+    Default,
+    /// The rule in this line, with this destination.
+    Rule {
+        line: usize,
+        to: String,
+    },
+    /// Guests resolve names at their host.
+    GuestDns,
+    /// The Rego document with this name.
+    Rego(String),
+}
+
+/// The rows that name one party.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RowSet(Vec<u64>);
+
+impl RowSet {
+    fn insert(&mut self, row: usize) {
+        self.0.resize(self.0.len().max(row / 64 + 1), 0);
+        self.0[row / 64] |= 1 << (row % 64);
+    }
+
+    fn intersection(&self, other: &Self) -> impl Iterator<Item = usize> {
+        self.0.iter().zip(&other.0).enumerate().flat_map(|(word, (ours, theirs))| {
+            let rests = std::iter::successors(Some(ours & theirs), |bits| Some(bits & bits.wrapping_sub(1)));
+            rests.take_while(|bits| *bits != 0).map(move |bits| word * 64 + bits.trailing_zeros() as usize)
+        })
+    }
+}
+
+/// A document, compiled for one inventory.
+#[derive(Debug)]
+pub struct Table {
+    pub(crate) document: Arc<Document>,
+    pub(crate) inventory: Inventory,
+    pub(crate) parties: Vec<Party>,
+    matches: BTreeMap<Selector, Vec<usize>>,
+    /// `None` for mesh addresses that no machine has.
+    addresses: RouteTable<Option<usize>>,
+    rows: Vec<Row>,
+    pub(crate) as_source: Vec<RowSet>,
+    pub(crate) as_destination: Vec<RowSet>,
+    /// Whether a party may use a service whose instances are unknown here.
+    pub(crate) has_unknown_service: Vec<bool>,
+    pub(crate) rego_errors: BTreeMap<(usize, usize), String>,
+}
+
+impl Table {
+    /// Compiles a document. Subnets are divided at the document's prefixes and at `prefixes`, which gives the tables
+    /// of two documents the same parties.
+    #[must_use]
+    pub fn compile(document: Arc<Document>, inventory: Inventory, prefixes: &[IpNet]) -> Self {
+        let parties = inventory.parties(document.prefixes().chain(prefixes.iter().copied()));
+        let mut matches = BTreeMap::<Selector, Vec<usize>>::new();
+        for (number, party) in parties.iter().enumerate() {
+            inventory
+                .selectors(*party)
+                .into_iter()
+                .for_each(|it| matches.entry(it).or_default().push(number));
+        }
+        matches.values_mut().for_each(Vec::dedup);
+        let mut table = Self {
+            addresses: addresses(&inventory, &parties),
+            rows: vec![],
+            as_source: vec![RowSet::default(); parties.len()],
+            as_destination: vec![RowSet::default(); parties.len()],
+            has_unknown_service: vec![false; parties.len()],
+            rego_errors: BTreeMap::new(),
+            document: document.clone(),
+            inventory,
+            parties,
+            matches,
+        };
+        if document.allows_all {
+            let all: Vec<usize> = (0..table.parties.len()).collect();
+            table.add_row(&all, &all, &Ports::all(), Origin::Default);
+            return table;
+        }
+        for rule in document.rules() {
+            let sources: Vec<usize> =
+                rule.from.iter().flat_map(|from| table.matching(from)).copied().collect();
+            rule.to.iter().for_each(|to| table.add_rule(&sources, to, rule.line));
+        }
+        table.add_guest_dns();
+        table
+    }
+
+    /// Adds the answers of Rego documents as rows.
+    #[must_use]
+    pub fn with_rego(mut self, results: &RegoResults) -> Self {
+        let positions: BTreeMap<Machine, usize> = self.inventory.machines.iter().cloned().zip(0..).collect();
+        for ((from, to), RegoResult { document, ports }) in results {
+            let (Some(&from), Some(&to)) = (positions.get(from), positions.get(to)) else { continue };
+            match ports {
+                Ok(ports) => self.add_row(&[from], &[to], ports, Origin::Rego(document.clone())),
+                Err(error) => _ = self.rego_errors.insert((from, to), format!("{document} failed: {error}")),
+            }
+        }
+        self
+    }
+
+    fn add_rule(&mut self, sources: &[usize], to: &Destination, line: usize) {
+        let origin = || Origin::Rule { line, to: to.text.clone() };
+        for (ports, destinations) in self.resolve(to) {
+            self.add_row(sources, &destinations, &ports.unwrap_or_else(Ports::all), origin());
+            // The users of an exit resolve names there.
+            let exit = |party: &usize| {
+                if let Party::Internet(exit) = self.parties[*party] { Some(exit) } else { None }
+            };
+            let exits: Vec<usize> = destinations.iter().filter_map(exit).collect();
+            self.add_row(sources, &exits, &dns(), origin());
+        }
+        if matches!(&to.selector, Selector::Service(name) if self.inventory.unknown_services.contains(name)) {
+            sources.iter().for_each(|source| self.has_unknown_service[*source] = true);
+        }
+    }
+
+    fn add_guest_dns(&mut self) {
+        let mut guests = BTreeMap::<NodeId, Vec<usize>>::new();
+        for guest in self.matching(&Selector::Guest { name: None, host: None }) {
+            guests.entry(self.inventory.machines[*guest].node).or_default().push(*guest);
+        }
+        for (host, guests) in guests {
+            self.add_row(&guests, self.inventory.position_of(host).as_slice(), &dns(), Origin::GuestDns);
+        }
+    }
+
+    fn add_row(&mut self, sources: &[usize], destinations: &[usize], ports: &Ports, origin: Origin) {
+        if sources.is_empty() || destinations.is_empty() || ports.is_empty() {
+            return;
+        }
+        sources.iter().for_each(|party| self.as_source[*party].insert(self.rows.len()));
+        destinations.iter().for_each(|party| self.as_destination[*party].insert(self.rows.len()));
+        self.rows.push(Row { ports: ports.union(&Traffic::PING.into()), origin });
+    }
+
+    /// The inventory that this table was compiled for.
+    #[must_use]
+    pub fn inventory(&self) -> &Inventory {
+        &self.inventory
+    }
+
+    /// All parties, by number.
+    #[must_use]
+    pub fn parties(&self) -> &[Party] {
+        &self.parties
+    }
+
+    /// The number of the internet behind an exit.
+    #[must_use]
+    pub fn internet_behind(&self, exit: NodeId) -> Option<usize> {
+        self.parties.binary_search(&Party::Internet(self.inventory.position_of(exit)?)).ok()
+    }
+
+    /// The number of the party with an address. Addresses outside the mesh and its subnets belong to `internet`.
+    #[must_use]
+    pub fn party_at(&self, address: IpAddr, internet: Option<usize>) -> Option<usize> {
+        self.addresses.lookup(address).unwrap_or(internet)
+    }
+
+    /// Whether one party may send this traffic to another. Allocates nothing.
+    #[must_use]
+    pub fn allows(&self, from: usize, to: usize, traffic: Traffic) -> bool {
+        self.rows(from, to).any(|row| row.ports.contains(traffic))
+    }
+
+    /// Whether a rule allows one party to send everything to another.
+    #[must_use]
+    pub fn allows_all(&self, from: usize, to: usize) -> bool {
+        self.rows(from, to).any(|row| row.ports.is_all())
+    }
+
+    pub(crate) fn ports(&self, from: usize, to: usize) -> Ports {
+        self.rows(from, to).map(|row| row.ports.clone()).collect()
+    }
+
+    pub(crate) fn rows(&self, from: usize, to: usize) -> impl Iterator<Item = &Row> {
+        self.as_source[from].intersection(&self.as_destination[to]).map(|row| &self.rows[row])
+    }
+
+    /// The parties that a selector matches.
+    pub(crate) fn matching(&self, selector: &Selector) -> &[usize] {
+        self.matches.get(selector).map_or(&[], Vec::as_slice)
+    }
+
+    /// The parties of a destination, grouped by their ports: each instance of a service can have another port.
+    pub(crate) fn resolve(&self, to: &Destination) -> BTreeMap<Option<Ports>, Vec<usize>> {
+        let parties = self.matching(&to.selector);
+        let Selector::Service(name) = &to.selector else {
+            return [(to.ports.clone(), parties.to_vec())].into();
+        };
+        let mut groups = BTreeMap::<_, Vec<usize>>::new();
+        for machine in parties {
+            let published = self.inventory.service_ports(*machine, name);
+            let ports = published.intersection(to.ports.as_ref().unwrap_or(&published));
+            if !ports.is_empty() {
+                groups.entry(Some(ports)).or_default().push(*machine);
+            }
+        }
+        groups
+    }
+
+    pub(crate) fn label(&self, party: usize) -> String {
+        self.inventory.label(self.parties[party])
+    }
+}
+
+fn addresses(inventory: &Inventory, parties: &[Party]) -> RouteTable<Option<usize>> {
+    let prefixes = |party: &Party| match party {
+        Party::Machine(at) => inventory.machines[*at].addresses.iter().map(|ip| IpNet::from(*ip)).collect(),
+        Party::Subnet(prefix) => vec![*prefix],
+        Party::Internet(_) => vec![],
+    };
+    // Later entries replace earlier ones.
+    let owned = parties.iter().enumerate().rev();
+    let owned =
+        owned.flat_map(|(number, party)| prefixes(party).into_iter().map(move |it| (it, Some(number))));
+    inventory.mesh.iter().map(|prefix| (*prefix, None)).chain(owned).collect()
+}
+
+fn dns() -> Ports {
+    [TCP, UDP].into_iter().map(|protocol| Traffic::new(protocol, DNS_PORT).into()).collect()
+}

@@ -1,0 +1,64 @@
+//! Tests through the public API, and the network that they share.
+
+mod documents;
+mod examples;
+mod merging;
+mod reference;
+
+use crate::{Document, Explanation, Inventory, Machine, ServicePort, Table, Traffic};
+use std::net::IpAddr;
+use std::sync::Arc;
+use wire::NodeId;
+
+/// Builds a network from lines like `nas server git=3000 exit`: a name (`phone@nas` for a guest), tags, TCP services, and
+/// whether it is an exit. The machine at position N has the addresses 10.7.0.N+1 and fd07::N+1.
+pub(crate) fn network(lines: &[&str]) -> Inventory {
+    let prefixes = |texts: [&str; 2]| texts.map(|text| text.parse().unwrap()).to_vec();
+    let (subnets, mesh) =
+        (prefixes(["192.168.9.0/24", "fd09:0:0:9::/64"]), prefixes(["10.7.0.0/16", "fd07::/48"]));
+    let mut inventory = Inventory { subnets, mesh, ..Inventory::default() };
+    for (number, line) in (1u8..).zip(lines) {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let (name, host) =
+            words[0].split_once('@').map_or((words[0], None), |(name, host)| (name, Some(host)));
+        let node =
+            host.map_or(NodeId([number; 32]), |host| inventory.machines[inventory.find(host).unwrap()].node);
+        for (name, port) in words.iter().filter_map(|word| word.split_once('=')) {
+            let traffic = Traffic::new(6, port.parse().unwrap());
+            inventory.services.insert(ServicePort { node, name: name.parse().unwrap(), traffic });
+        }
+        inventory.machines.push(Machine {
+            name: name.parse().unwrap(),
+            host: host.map(|host| host.parse().unwrap()),
+            node,
+            former_name: None,
+            tags: words[1..]
+                .iter()
+                .filter(|word| **word != "exit")
+                .filter_map(|tag| tag.parse().ok())
+                .collect(),
+            addresses: vec![
+                IpAddr::from([10, 7, 0, number]),
+                IpAddr::from([0xfd07, 0, 0, 0, 0, 0, 0, u16::from(number)]),
+            ],
+            is_exit: words.contains(&"exit"),
+        });
+    }
+    inventory
+}
+
+/// A document that denies everything except these sources and destinations. Rule N starts in line 3 × N + 2.
+pub(crate) fn deny_except(rules: &[(&str, &str)]) -> String {
+    let rules: String =
+        rules.iter().map(|(from, to)| format!("[[allow]]\nfrom = {from:?}\nto = {to:?}\n")).collect();
+    format!("default = \"deny\"\n{rules}")
+}
+
+pub(crate) fn compile(text: &str, inventory: &Inventory) -> Table {
+    Table::compile(Arc::new(Document::parse(text).unwrap()), inventory.clone(), &[])
+}
+
+fn can(table: &Table, from: &str, to: &str, ports: &str) -> Explanation {
+    let ports = (!ports.is_empty()).then(|| ports.parse().unwrap());
+    table.explain(&table.questions(from, to, ports.as_ref()).unwrap()[0])
+}

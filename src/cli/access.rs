@@ -1,0 +1,122 @@
+//! `can` asks the access policy, and `tag` gives machines the tags that its rules name.
+
+use std::net::IpAddr;
+
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::client::{ANSWER_TIMEOUT, Daemon};
+use super::context::Context;
+use super::failure::Failure;
+use super::value;
+
+/// Show whether the access policy lets one machine reach another, and why
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  hopmesh can ana nas:443\n  hopmesh can phone 192.168.1.9:udp/53\n  \
+    hopmesh can ana exit:gateway\n\nThe exit status is 0 for yes and 1 for no.")]
+pub(super) struct Can {
+    /// A node, a guest, an address or tag:NAME
+    from: String,
+    /// The same, a service or exit:NODE; optionally with :443, :udp/53 or :ping
+    #[arg(value_name = "TO[:PORT]")]
+    to: String,
+}
+
+/// Set the tags of a node or guest, in place of those it had
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  hopmesh tag nas server backup\n  hopmesh tag nas --clear")]
+pub(super) struct Tag {
+    /// Name or mesh address of a node or guest, or ID prefix of a node
+    #[arg(value_name = "NODE", value_parser = value::node)]
+    machine: String,
+    /// All tags that the machine shall have
+    #[arg(value_name = "TAG", value_parser = value::tag, required_unless_present = "clear")]
+    tags: Vec<String>,
+    /// Remove all tags
+    #[arg(long, conflicts_with = "tags")]
+    clear: bool,
+}
+
+impl Can {
+    pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
+        let (destination, port) = split_port(&self.to);
+        let reply = allowed(&mut Daemon::reach(context)?, &self.from, destination, port)?;
+        if context.json() {
+            context.print_json(&decision_json(&reply))?;
+        } else {
+            context.print_lines(decision_lines(&reply))?;
+        }
+        if reply.is_allowed { Ok(()) } else { Err(Failure::AlreadyReported) }
+    }
+}
+
+impl Tag {
+    pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
+        let request = api::TagRequest { machine: self.machine, tags: self.tags };
+        let api::TagReply { machine, tags } =
+            Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.policy().tag(request).await)?;
+        match &tags[..] {
+            _ if context.json() => context.print_json(&json!({ "machine": machine, "tags": tags })),
+            [] => context.print_line(format!("{machine} now has no tags")),
+            tags => context.print_line(format!("{machine} is now tagged {}", tags.join(", "))),
+        }
+    }
+}
+
+/// The decisions from this node to another and back. Empty if the daemon has no policy.
+pub(super) fn both_directions(daemon: &mut Daemon, node: &str) -> Vec<api::AllowedReply> {
+    let replies = [("", node), (node, "")].map(|(from, to)| allowed(daemon, from, to, ""));
+    replies.into_iter().flatten().filter(|reply| !reply.document.is_empty()).collect()
+}
+
+fn allowed(daemon: &mut Daemon, from: &str, to: &str, port: &str) -> Result<api::AllowedReply, Failure> {
+    let request =
+        api::AllowedRequest { source: from.to_owned(), destination: to.to_owned(), port: port.to_owned() };
+    Ok(daemon.ask(ANSWER_TIMEOUT, async |client| client.policy().allowed(request).await)?)
+}
+
+pub(super) fn decision_lines(reply: &api::AllowedReply) -> Vec<String> {
+    let first = format!("{}  {}", if reply.is_allowed { "yes" } else { "no " }, reply.reason);
+    [first].into_iter().chain(reply.details.iter().map(|detail| format!("     {detail}"))).collect()
+}
+
+pub(super) fn decision_json(reply: &api::AllowedReply) -> Value {
+    let api::AllowedReply { is_allowed, reason, document, line, details } = reply;
+    let (document, line) =
+        (Some(document).filter(|name| !name.is_empty()), Some(line).filter(|line| **line > 0));
+    json!({ "is_allowed": is_allowed, "reason": reason, "document": document, "line": line, "details": details })
+}
+
+/// Splits `TO[:PORT]`. The colons of an IPv6 address and of `tag:NAME` do not start a port.
+fn split_port(text: &str) -> (&str, &str) {
+    const KINDS: [&str; 6] = ["node", "tag", "guest", "net", "service", "exit"];
+    let bare = text.strip_prefix("net:").unwrap_or(text).trim_matches(['[', ']']);
+    let is_address = bare.parse::<IpAddr>().is_ok() || bare.parse::<ipnet::IpNet>().is_ok();
+    let split = text
+        .rsplit_once(':')
+        .filter(|(to, port)| !is_address && (!KINDS.contains(to) || port.parse::<u16>().is_ok()));
+    let (to, port) = split.unwrap_or((text, ""));
+    (to.trim_matches(['[', ']']), port)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::split_port;
+
+    #[test]
+    fn a_port_is_distinguished_from_other_colons() {
+        for (text, to, port) in [
+            ("nas", "nas", ""),
+            ("nas:443", "nas", "443"),
+            ("nas:udp/53", "nas", "udp/53"),
+            ("exit:gateway", "exit:gateway", ""),
+            ("exit:22", "exit", "22"),
+            ("tag:server:ping", "tag:server", "ping"),
+            ("fd00::22", "fd00::22", ""),
+            ("[fd00::1]:22", "fd00::1", "22"),
+            ("net:fd00::/64", "net:fd00::/64", ""),
+        ] {
+            assert_eq!(split_port(text), (to, port));
+        }
+    }
+}

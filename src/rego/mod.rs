@@ -1,0 +1,155 @@
+//! Evaluates the Rego documents of the access policy, in a child process that has limits on time and memory.
+//!
+//! The child is this program again (`hopmesh eval-rego`). It reads one `Batch` as JSON, and writes one line for each
+//! input. A document **must never** stop the node: if the child dies, the input that it was working on is denied.
+
+#[cfg(feature = "rego")]
+mod engine;
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use overlay::RegoRequest;
+use policy::{Machine, Ports, RegoResult, RegoResults};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::io::AsyncWriteExt;
+use wire::policy::PolicyFiles;
+
+/// Whether this build can evaluate Rego.
+pub(crate) const IS_SUPPORTED: bool = cfg!(feature = "rego");
+/// The error of builds that cannot.
+pub(crate) const UNSUPPORTED: &str =
+    "this build of Hopmesh cannot evaluate Rego: build it with `--features rego`";
+
+/// Processor time for one input, in seconds. Unlike elapsed time, it does not depend on the machine's load.
+const CPU_S_MAX: u64 = 1;
+/// Memory of the child in MiB. Ordinary documents need less than 10.
+const MEMORY_MIB_MAX: u64 = 128;
+/// Maximum lifetime of a child, for many inputs that each stay just below [`CPU_S_MAX`].
+const BATCH_TIME_MAX: Duration = Duration::from_secs(20);
+/// After this many children have died, the remaining inputs of a request are denied without trying.
+const ATTEMPTS_MAX: usize = 3;
+
+/// The input of the child.
+#[derive(Serialize, Deserialize)]
+struct Batch {
+    documents: PolicyFiles,
+    inputs: Vec<Value>,
+}
+
+/// One line of the child's output: the value of `data.hopmesh.allow`, or an error.
+type Line = Result<Value, String>;
+
+/// Evaluates the documents for each pair of the request.
+pub(crate) async fn evaluate(request: &RegoRequest) -> RegoResults {
+    let input = |(from, to): &(Machine, Machine)| json!({ "from": describe(from), "to": describe(to) });
+    let lines = run(&request.documents, &request.pairs.iter().map(input).collect::<Vec<_>>()).await;
+    let is_entry =
+        |text: &str| text.lines().any(|line| line.split_whitespace().take(2).eq(["package", "hopmesh"]));
+    let entries = request.documents.iter().filter(|(_, text)| is_entry(text)).map(|(name, _)| name.clone());
+    let document =
+        entries.reduce(|all, name| format!("{all} or {name}")).unwrap_or_else(|| "Rego".to_owned());
+    let result =
+        |line: Line| RegoResult { document: document.clone(), ports: line.and_then(|value| ports(&value)) };
+    request.pairs.iter().cloned().zip(lines.into_iter().map(result)).collect()
+}
+
+/// Checks the syntax of documents.
+pub(crate) async fn check(documents: &PolicyFiles) -> Result<(), String> {
+    run(documents, &[Value::Null]).await.into_iter().try_for_each(|line| line.map(drop))
+}
+
+/// The main function of the child.
+pub(crate) fn serve() -> anyhow::Result<()> {
+    #[cfg(feature = "rego")]
+    return engine::serve();
+    #[cfg(not(feature = "rego"))]
+    anyhow::bail!(UNSUPPORTED)
+}
+
+fn describe(machine: &Machine) -> Value {
+    json!({
+        "node": machine.node.to_string(),
+        "name": machine.label(),
+        "is_guest": machine.host.is_some(),
+        "tags": machine.tags.iter().map(wire::Name::as_str).collect::<Vec<_>>(),
+    })
+}
+
+/// Returns one line for each input.
+async fn run(documents: &PolicyFiles, inputs: &[Value]) -> Vec<Line> {
+    if !IS_SUPPORTED {
+        return vec![Err(UNSUPPORTED.to_owned()); inputs.len()];
+    }
+    let mut error =
+        format!("it needed more than {CPU_S_MAX} s of processor time or {MEMORY_MIB_MAX} MiB of memory");
+    let mut lines = vec![];
+    for _ in 0..ATTEMPTS_MAX {
+        let Some(rest @ [_, ..]) = inputs.get(lines.len()..) else { break };
+        match run_child(&Batch { documents: documents.clone(), inputs: rest.to_vec() }).await {
+            // The error stands for the input at which the child has died, if there is one.
+            Ok(more) => lines.extend(more.into_iter().chain([Err(error.clone())])),
+            Err(failure) => {
+                error = format!("its evaluation did not finish: {failure}");
+                break;
+            }
+        }
+    }
+    lines.resize(inputs.len(), Err(error));
+    lines
+}
+
+async fn run_child(batch: &Batch) -> std::io::Result<Vec<Line>> {
+    // This path still works after an upgrade has replaced the program's file.
+    let mut command = tokio::process::Command::new("/proc/self/exe");
+    command.arg("eval-rego").env_clear().kill_on_drop(true);
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
+    let exchange = async {
+        let mut input = child.stdin.take().expect("it is a pipe");
+        input.write_all(&serde_json::to_vec(batch)?).await?;
+        drop(input);
+        child.wait_with_output().await
+    };
+    let output = tokio::time::timeout(BATCH_TIME_MAX, exchange).await??;
+    Ok(serde_json::Deserializer::from_slice(&output.stdout).into_iter().map_while(Result::ok).collect())
+}
+
+/// Interprets the value of `allow`: a boolean, or a list of `"tcp/443"` or `{"proto": "tcp", "ports": [443, 443]}`.
+fn ports(value: &Value) -> Result<Ports, String> {
+    #[derive(Deserialize)]
+    #[serde(untagged, deny_unknown_fields)]
+    enum Row {
+        Text(String),
+        Range { proto: String, ports: [u16; 2] },
+    }
+    let of_row = |row| match row {
+        Row::Text(text) => text.parse(),
+        Row::Range { proto, ports: [first, last] } => format!("{proto}/{first}-{last}").parse(),
+    };
+    match (value.as_bool(), Vec::<Row>::deserialize(value)) {
+        (Some(true), _) => Ok(Ports::all()),
+        (Some(false), _) => Ok(Ports::default()),
+        (None, Ok(rows)) => rows.into_iter().map(of_row).collect(),
+        (None, Err(_)) => Err(r#"`allow` must be true, false, or a list such as ["tcp/443"]"#.to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_booleans_and_rows_allow_anything() {
+        let text = |value: Value| ports(&value).map(|ports| ports.to_string());
+        assert_eq!(text(json!(true)).unwrap(), "everything");
+        assert_eq!(text(json!(false)).unwrap(), "");
+        assert_eq!(
+            text(json!(["udp/53", { "proto": "tcp", "ports": [80, 90] }])).unwrap(),
+            "tcp/80-90 udp/53"
+        );
+        for wrong in [json!(1), json!("tcp/80"), json!([{ "proto": "tcp" }]), json!(["tcp/0"]), json!({})] {
+            assert!(text(wrong.clone()).is_err(), "{wrong}");
+        }
+    }
+}
