@@ -1,51 +1,43 @@
 //! `cargo xtask bench`: measures the performance of Hopmesh, alone and compared with other programs. It is not a test.
 
+use std::process::Command;
+
 use crate::package;
 use crate::privilege::Privilege;
-use crate::process::{Failure, announce, build_hopmesh, cargo, run, words};
+use crate::process::{Failure, build_hopmesh, cargo, run};
 
-/// Runs the benchmarks of all crates, then `netns-tests/bench` with these arguments. If the first argument is `flood`,
-/// `guest`, `hop`, `idle`, `start`, `paths` or `names`, runs only that measurement.
+/// Runs the benchmarks of all crates, then compares the tunnels. If the first argument names a measurement (`tunnels`,
+/// `paths`, `names`, or one that `netns-tests/bench --help` lists), runs only that one.
 ///
 /// # Errors
 /// If something cannot be built or run.
 pub(crate) fn run_all(arguments: &[String]) -> Result<(), Failure> {
     let privilege = Privilege::find("measuring in network namespaces")?;
     package::install()?;
-
-    if let Some((program @ ("paths" | "names"), arguments)) =
-        arguments.split_first().map(|(first, rest)| (first.as_str(), rest))
-    {
-        return in_namespaces(program, arguments, privilege);
-    }
-    if arguments.first().is_some_and(|first| first == "hop") {
-        run(&mut cargo([
-            "build",
-            "--locked",
-            "--profile",
-            "dist",
-            "--package",
-            "hopmesh-netns-tests",
-            "--example",
-            "forwarder",
-        ]))?;
-        return in_namespaces("bench", arguments, privilege);
-    }
-    if arguments.first().is_some_and(|first| ["flood", "guest", "idle", "start"].contains(&first.as_str())) {
-        return in_namespaces("bench", arguments, privilege);
-    }
-    let mut alone = cargo(["bench", "--locked", "--workspace", "--exclude", "hopmesh-netns-tests"]);
-    announce(&words(&alone));
-    run(&mut alone)?;
-    in_namespaces("bench", arguments, privilege)
+    let (program, arguments) = match arguments.first().map_or("-", String::as_str) {
+        program @ ("paths" | "names") => (program, &arguments[1..]),
+        "tunnels" => ("bench", &arguments[1..]),
+        "hop" => {
+            run(dist("build").args(["--package", "hopmesh-netns-tests", "--example", "forwarder"]))?;
+            ("bench", arguments)
+        }
+        option if option.starts_with('-') => {
+            run(dist("bench").args(["--workspace", "--exclude", "hopmesh-netns-tests"]))?;
+            ("bench", arguments)
+        }
+        _ => ("bench", arguments),
+    };
+    let binary = build_hopmesh("dist")?;
+    run(dist("build").args(["--package", "hopmesh-netns-tests", "--bin", program]))?;
+    let path = std::env::var("PATH").unwrap_or_default();
+    let path = format!("PATH={}:{path}:/usr/sbin:/sbin", package::newest_wireguard_go().display());
+    // The variables go through `env`, because sudo clears the environment.
+    let mut command = privilege.command("env");
+    command.args(["-u", "RUST_BACKTRACE", &path, &format!("HOPMESH_BIN={}", binary.display())]);
+    run(command.arg(binary.with_file_name(program)).args(arguments))
 }
 
-fn in_namespaces(program: &str, arguments: &[String], privilege: Privilege) -> Result<(), Failure> {
-    let binary = build_hopmesh("dist")?;
-    let mut command =
-        cargo(["run", "--locked", "--profile", "dist", "--package", "hopmesh-netns-tests", "--bin", program]);
-    command.arg("--").args(arguments).env("HOPMESH_BIN", binary);
-    privilege.run_built_as_root(&mut command, "HOPMESH_BIN")?;
-    announce(&words(&command));
-    run(&mut command)
+/// A cargo command with the profile of the Debian package.
+fn dist(action: &str) -> Command {
+    cargo([action, "--locked", "--profile", "dist"])
 }

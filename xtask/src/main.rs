@@ -29,9 +29,11 @@ Usage: cargo xtask COMMAND
                      GROUP is lint, unit, sim, netns or long (thousands of random networks in the
                      simulator, for releases)
   bench [ARGUMENTS]  runs the benchmarks, and compares Hopmesh with other tunnels;
+                     `bench tunnels`: only the comparison;
                      `bench hop`: cost of a hop compared with a plain forwarder;
                      `bench flood`: speed of a node while an attacker replays a handshake;
                      `bench idle`: traffic of idle nodes;
+                     `bench policy`: time until all nodes apply a new access policy;
                      `bench start`: start time of a node;
                      `bench paths`: cost of paths between machines behind NATs;
                      `bench names`: time until a published name resolves everywhere

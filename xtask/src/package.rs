@@ -1,7 +1,7 @@
 //! The Debian packages that the tests and benchmarks need.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::privilege::Privilege;
@@ -72,6 +72,31 @@ const DOWNLOADS: &str = "target/debian";
 pub(crate) fn install() -> Result<(), Failure> {
     install_missing()?;
     download_missing()
+}
+
+/// Unpacks wireguard-go from Debian unstable without installing it, and returns the folder of the program. The version in
+/// Debian 12 lacks segmentation offload and is four times slower. If the download fails, benchmarks use that one.
+pub(crate) fn newest_wireguard_go() -> PathBuf {
+    const SCRIPT: &str = r#"
+        mkdir -p "$0/lists/partial" && cd "$0"
+        mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | head -n 1)
+        echo "deb $mirror sid main" >sid.list
+        sid() {
+            apt-get -qq -o Dir::Etc::sourcelist="$PWD/sid.list" -o Dir::Etc::sourceparts=/dev/null \
+                -o Dir::State::Lists="$PWD/lists" -o Dir::Cache="$PWD" "$@"
+        }
+        sid update
+        sid download wireguard-go
+        dpkg --extract wireguard-go_*.deb .
+    "#;
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/newest");
+    let programs = folder.join("usr/bin");
+    if !programs.join("wireguard-go").exists()
+        && run(Command::new("sh").args(["-ec", SCRIPT]).arg(&folder)).is_err()
+    {
+        println!("Cannot download the newest wireguard-go: comparing with the installed one.");
+    }
+    programs
 }
 
 fn install_missing() -> Result<(), Failure> {

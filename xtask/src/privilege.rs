@@ -1,7 +1,6 @@
 //! Runs commands as root, either directly or through sudo.
 
 use std::ffi::OsStr;
-use std::path::Path;
 use std::process::Command;
 
 use crate::process::{Failure, output};
@@ -44,40 +43,12 @@ impl Privilege {
             }
         }
     }
-
-    /// Configures `cargo run` so that it builds as the user, but runs the program as root. `kept` is the environment
-    /// variable that sudo preserves.
-    pub(crate) fn run_built_as_root(self, command: &mut Command, kept: &str) -> Result<(), Failure> {
-        if self == Self::Root {
-            return Ok(());
-        }
-        let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
-        let told = output(Command::new(Path::new(&rustc)).arg("-vV")).unwrap_or_default();
-        let host = told.lines().find_map(|line| line.strip_prefix("host: "));
-        let host =
-            host.ok_or_else(|| Failure::Failed("the output of `rustc -vV` contains no host".into()))?;
-        command.env(runner_variable(host), format!("sudo --preserve-env={kept}"));
-        Ok(())
-    }
-}
-
-/// The environment variable with cargo's runner for a target.
-fn runner_variable(host: &str) -> String {
-    format!("CARGO_TARGET_{}_RUNNER", host.to_ascii_uppercase().replace(['-', '.'], "_"))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Privilege, runner_variable};
+    use super::Privilege;
     use crate::process::words;
-
-    #[test]
-    fn cargo_finds_the_runner_under_the_name_of_its_target() {
-        assert_eq!(
-            runner_variable("x86_64-unknown-linux-gnu"),
-            "CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER"
-        );
-    }
 
     #[test]
     fn only_a_user_goes_through_sudo() {

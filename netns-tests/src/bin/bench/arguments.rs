@@ -11,6 +11,7 @@ Usage: bench [--rounds N] [--peers A,B,…] [--reference PEER] [--seconds N] [--
        bench flood [--rounds N] [--seconds N] [--write]
        bench guest [--rounds N] [--seconds N] [--write]
        bench idle [--nodes N] [--minutes N] [--write]
+       bench policy [--rounds N] [--write]
        bench start [--rounds N] [--write]
 
   --rounds N        measurements per peer (3)

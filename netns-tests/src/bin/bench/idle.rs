@@ -39,7 +39,8 @@ pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
     if arguments.writes { page::write("idle", &text) } else { Ok(()) }
 }
 
-fn network(lab: &Lab, nodes: usize) -> Vec<Machine> {
+/// Nodes on one segment, called n1, n2 and so on. The first is the founder.
+pub(crate) fn network(lab: &Lab, nodes: usize) -> Vec<Machine> {
     let machines: Vec<Machine> = (1..=nodes).map(|number| lab.machine(&format!("n{number}"))).collect();
     for (place, machine) in machines.iter().enumerate() {
         // Neither is needed here, and both would send DNS queries.

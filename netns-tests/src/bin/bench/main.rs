@@ -19,6 +19,7 @@ mod needs;
 mod page;
 mod pair;
 mod peers;
+mod policy;
 mod round;
 mod start;
 mod table;
@@ -34,7 +35,9 @@ use peers::Peer;
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let (what, words) = match words.split_first() {
-        Some((first, rest)) if ["flood", "guest", "hop", "idle", "start"].contains(&first.as_str()) => {
+        Some((first, rest))
+            if ["flood", "guest", "hop", "idle", "policy", "start"].contains(&first.as_str()) =>
+        {
             (first.clone(), rest.to_vec())
         }
         _ => (String::new(), words),
@@ -53,6 +56,7 @@ fn main() -> ExitCode {
         "guest" => guest::measure(&arguments),
         "hop" => hop::measure(&arguments),
         "idle" => idle::measure(&arguments),
+        "policy" => policy::measure(&arguments),
         "start" => start::measure(arguments.rounds, arguments.writes),
         _ => compare(&arguments),
     };

@@ -32,8 +32,8 @@ pub(crate) type Measure = (&'static str, bool, fn(&Subject<'_>) -> Figures);
 
 /// All measurements in order: those of an idle tunnel come first.
 pub(crate) const ALL: [Measure; 10] = [
-    ("memory idle", false, memory::idle),
     ("idle", false, idle::measure),
+    ("memory idle", false, memory::idle),
     ("ping", true, ping::measure),
     ("tcp", true, tcp::forward),
     ("tcp reverse", true, tcp::reverse),

@@ -5,7 +5,7 @@ use netns_tests::{peak_rss_kib, rss_kib};
 use super::Subject;
 use crate::figure::{Figure, Figures};
 
-/// Resident memory after the start.
+/// Resident memory after the daemons have been idle.
 pub(super) fn idle(subject: &Subject<'_>) -> Figures {
     largest(subject, Figure::RssIdle, rss_kib)
 }

@@ -1,4 +1,4 @@
-//! The reference implementation in userspace. Debian's version does not support segmentation offload yet.
+//! The reference implementation in userspace. `cargo xtask bench` puts its newest version first on the PATH.
 
 use netns_tests::Machine;
 
