@@ -49,6 +49,29 @@ pub(crate) fn cargo<const N: usize>(arguments: [&str; N]) -> Command {
     command
 }
 
+/// Creates a cargo command for all packages with all features. Commands with the same selection share their builds.
+pub(crate) fn workspace<const N: usize>(action: &str, arguments: [&str; N]) -> Command {
+    let mut command = cargo([action, "--locked", "--workspace", "--all-features"]);
+    command.args(arguments);
+    command
+}
+
+/// Runs its arguments so that they give way to every other process at once (`SCHED_IDLE`).
+pub(crate) const WHEN_IDLE: [&str; 3] = ["chrt", "--idle", "0"];
+
+/// The same command under [`WHEN_IDLE`].
+pub(crate) fn when_idle(command: &Command) -> Command {
+    let mut idle = Command::new(WHEN_IDLE[0]);
+    idle.args(&WHEN_IDLE[1..]).arg(command.get_program()).args(command.get_args());
+    for (name, value) in command.get_envs() {
+        match value {
+            Some(value) => idle.env(name, value),
+            None => idle.env_remove(name),
+        };
+    }
+    idle
+}
+
 /// Runs a command and passes its output through.
 ///
 /// # Errors

@@ -4,15 +4,14 @@
 //! therefore compiles most dependencies again, so that a separate `cargo test` for each ring would repeat most of the
 //! work.
 
-use std::collections::VecDeque;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use crate::privilege::Privilege;
-use crate::process::{Failure, announce, cargo, not_started, output, words};
+use crate::process::{Failure, WHEN_IDLE, announce, not_started, output, words, workspace};
 use crate::tally::TestCounts;
 
 /// The environment variables that sudo preserves for test programs.
@@ -41,8 +40,7 @@ pub(crate) struct Built {
 /// # Errors
 /// If the build fails.
 pub(crate) fn build() -> Result<Built, Failure> {
-    let mut command =
-        cargo(["test", "--workspace", "--locked", "--no-run", "--message-format=json-render-diagnostics"]);
+    let mut command = workspace("test", ["--no-run", "--message-format=json-render-diagnostics"]);
     announce(&words(&command));
     let told = output(&mut command).ok_or_else(|| Failure::Failed("cannot build the tests".to_owned()))?;
     Ok(Built::read(&told))
@@ -81,70 +79,78 @@ fn text<'a>(json: &'a str, key: &str) -> Option<&'a str> {
 /// Tests in modules with this name take minutes and rarely fail. Only `cargo xtask test long` runs them.
 pub(crate) const LONG_TESTS: &str = "long::";
 
-/// Programs that share a limit on how many run in parallel.
-pub(crate) struct Lane<'a> {
-    pub(crate) programs: Vec<&'a Program>,
-    pub(crate) at_a_time: usize,
-    pub(crate) privilege: Option<Privilege>,
-    /// Whether the programs only compute, so that they can wait while programs of other lanes need a core.
-    pub(crate) is_patient: bool,
-}
-
 impl Program {
-    /// Runs the program and prints its output at the end, so that the output of parallel programs is not mixed.
-    fn run(&self, lane: &Lane<'_>, hopmesh: &Path) -> ProgramResult {
-        let mut line: Vec<&OsStr> = vec![];
-        if lane.is_patient {
-            line.extend(["nice", "-n", "19"].map(OsStr::new));
+    /// The ring that the program belongs to.
+    pub(crate) fn ring(&self) -> &'static str {
+        match self.folder.file_name().and_then(OsStr::to_str) {
+            Some("netns-tests") => "netns",
+            Some("sim") => "sim",
+            _ => "unit",
         }
-        if let Some(Privilege::Sudo) = lane.privilege {
-            line.extend(["sudo", KEPT, "--"].map(OsStr::new));
-        }
-        line.extend([self.path.as_os_str(), OsStr::new("--skip"), OsStr::new(LONG_TESTS)]);
-        let (program, arguments) = line.split_first().expect("it contains at least the path");
-        let mut command = Command::new(program);
-        command.args(arguments);
-        command.current_dir(&self.folder).env("HOPMESH_BIN", hopmesh).env("CARGO_MANIFEST_DIR", &self.folder);
-        command.env_remove("RUST_BACKTRACE").env_remove("RUST_LIB_BACKTRACE");
-        let began = Instant::now();
-        let done = command.stdin(Stdio::null()).output().map_err(|error| not_started(&command, &error))?;
-        let text = String::from_utf8_lossy(&done.stdout);
-        let mut tally = TestCounts::default();
-        text.lines().for_each(|line| tally.read(line));
-        let folder = self.folder.file_name().unwrap_or_default().to_string_lossy();
-        println!(
-            "\n     Ran {folder}: {} in {} s\n{text}{}",
-            self.name,
-            began.elapsed().as_secs(),
-            String::from_utf8_lossy(&done.stderr)
-        );
-        Ok((tally, done.status.success()))
+    }
+
+    /// Whether its tests use sockets and real time: those of the ring netns, and of the package in the repository's root.
+    /// All others only compute, so the machine's load cannot change their result.
+    pub(crate) fn uses_real_time(&self) -> bool {
+        self.ring() == "netns" || self.folder.join("Cargo.lock").exists()
     }
 }
 
-/// The results that a program printed and whether it succeeded, or why it did not start.
-pub(crate) type ProgramResult = Result<(TestCounts, bool), Failure>;
+/// The result of one program.
+pub(crate) struct ProgramResult<'a> {
+    pub(crate) program: &'a Program,
+    pub(crate) counts: TestCounts,
+    pub(crate) is_success: bool,
+    /// The names of the tests that failed.
+    pub(crate) failed: Vec<String>,
+}
 
-/// Runs the programs of all lanes in parallel, and returns their results.
-pub(crate) fn run_all(lanes: &[Lane<'_>], hopmesh: &Path) -> Vec<(String, ProgramResult)> {
-    let outcomes = Mutex::new(vec![]);
-    std::thread::scope(|scope| {
-        for lane in lanes {
-            let waiting = Arc::new(Mutex::new(lane.programs.iter().collect::<VecDeque<_>>()));
-            for _ in 0..lane.at_a_time {
-                let (waiting, outcomes) = (waiting.clone(), &outcomes);
-                let next = move || waiting.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
-                scope.spawn(move || {
-                    while let Some(program) = next() {
-                        let outcome = program.run(lane, hopmesh);
-                        let mut outcomes = outcomes.lock().unwrap_or_else(PoisonError::into_inner);
-                        outcomes.push((program.name.clone(), outcome));
-                    }
-                });
-            }
-        }
-    });
-    outcomes.into_inner().unwrap_or_else(PoisonError::into_inner)
+/// Runs test programs.
+pub(crate) struct Runner<'a> {
+    pub(crate) hopmesh: &'a Path,
+    pub(crate) privilege: Option<Privilege>,
+}
+
+impl Runner<'_> {
+    /// Runs programs in their order, several at a time.
+    pub(crate) fn run_all<'p>(&self, programs: &[&'p Program], at_a_time: usize) -> Vec<ProgramResult<'p>> {
+        let waiting = Mutex::new(programs.iter());
+        let next = || waiting.lock().unwrap_or_else(PoisonError::into_inner).next();
+        let work = || {
+            std::iter::from_fn(next)
+                .map(|program| self.run(program, ["--skip", LONG_TESTS]))
+                .collect::<Vec<_>>()
+        };
+        std::thread::scope(|scope| {
+            let threads: Vec<_> = (0..at_a_time).map(|_| scope.spawn(work)).collect();
+            threads.into_iter().flat_map(|thread| thread.join().expect("`run` does not panic")).collect()
+        })
+    }
+
+    /// Runs a program and prints its output at the end, so that the output of parallel programs is not mixed.
+    pub(crate) fn run<'p>(&self, program: &'p Program, arguments: [&str; 2]) -> ProgramResult<'p> {
+        let wrapper: &[&str] = match self.privilege {
+            Some(Privilege::Sudo) if program.ring() == "netns" => &["sudo", KEPT, "--"],
+            Some(_) | None if program.uses_real_time() => &["env"],
+            Some(_) | None => &WHEN_IDLE,
+        };
+        let mut command = Command::new(wrapper[0]);
+        command.args(&wrapper[1..]).arg(&program.path).args(arguments).current_dir(&program.folder);
+        command.env("HOPMESH_BIN", self.hopmesh).env("CARGO_MANIFEST_DIR", &program.folder);
+        command.env_remove("RUST_BACKTRACE").env_remove("RUST_LIB_BACKTRACE").stdin(Stdio::null());
+        let began = Instant::now();
+        let (text, errors, is_success) = match command.output() {
+            Ok(done) => (done.stdout, done.stderr, done.status.success()),
+            Err(error) => (vec![], not_started(&command, &error).to_string().into_bytes(), false),
+        };
+        let (text, errors) = (String::from_utf8_lossy(&text), String::from_utf8_lossy(&errors));
+        let folder = program.folder.file_name().unwrap_or_default().to_string_lossy();
+        println!("\n     Ran {folder}: {} in {} s\n{text}{errors}", program.name, began.elapsed().as_secs());
+        let mut counts = TestCounts::default();
+        text.lines().for_each(|line| counts.read(line));
+        let failed = text.lines().filter_map(|line| line.strip_prefix("test ")?.strip_suffix(" ... FAILED"));
+        ProgramResult { program, counts, is_success, failed: failed.map(str::to_owned).collect() }
+    }
 }
 
 #[cfg(test)]

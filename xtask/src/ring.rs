@@ -1,4 +1,4 @@
-//! `cargo xtask test`: the checks that every change must pass, in rings from fast to slow.
+//! `cargo xtask test`: the checks that every change must pass, in four rings.
 //!
 //! 1. lint: formatting, clippy and documentation, with warnings as errors.
 //! 2. unit: tests next to the code.
@@ -10,15 +10,17 @@
 //!
 //! All rings run even if one fails. The last line of the output is the number of passed and failed tests. A step that
 //! fails without naming a test counts as one failure, and so does a ring that ran no test.
+//!
+//! Tests in real time share the cores with other tests. If a few of them fail, each runs alone again. One that then passes
+//! twice counts as passed and is listed as `flaky`. With `long`, every failure is final.
 
-use std::ffi::OsStr;
 use std::process::Command;
 use std::time::Instant;
 
 use crate::package;
 use crate::privilege::Privilege;
-use crate::process::{Failure, announce, cargo, run, run_counting, words};
-use crate::programs::{self, Built, LONG_TESTS, Lane, Program};
+use crate::process::{Failure, announce, cargo, run, run_counting, when_idle, words, workspace};
+use crate::programs::{self, Built, LONG_TESTS, Program, ProgramResult, Runner};
 use crate::quick;
 use crate::tally::TestCounts;
 
@@ -27,6 +29,10 @@ const LONG: &str = "long";
 const QUICK: &str = "quick";
 /// Programs of the ring netns that measure time, and would be disturbed by others on the same cores.
 const TIMED: [&str; 8] = ["faults", "five", "hops", "nat", "nats", "roaming", "rolling", "walk"];
+/// The slowest program, which starts first.
+const SLOWEST: &str = "machines";
+/// With more failures than this, the cause is not the machine's load, and no test runs again.
+const FLAKY_MAX: u64 = 4;
 /// Number of seeds of each kind for `long`, which take half an hour on two cores.
 const LONG_SEEDS: &str = "3000";
 
@@ -36,6 +42,8 @@ struct RingResults {
     tally: TestCounts,
     /// The failed commands and programs.
     failed: Vec<String>,
+    /// Tests that failed beside others, and passed alone.
+    flaky: Vec<String>,
 }
 
 /// Runs the given rings, or all if there are none.
@@ -53,7 +61,7 @@ pub(crate) fn run_rings(names: &[String]) -> Result<(), Failure> {
     let wanted = |ring: &str| names.is_empty() || names.iter().any(|name| name == ring);
     let mut outcome = RingResults::default();
     if names.iter().any(|name| name == QUICK) {
-        outcome.check(&mut cargo(["check", "--locked", "--workspace", "--all-targets"]));
+        outcome.check(&mut workspace("check", ["--all-targets"]));
         quick::tests()?.iter_mut().for_each(|test| outcome.count_any(test));
     }
     // Report missing privileges before the first ring, not before the last.
@@ -61,87 +69,81 @@ pub(crate) fn run_rings(names: &[String]) -> Result<(), Failure> {
     if privilege.is_some() {
         package::install()?;
     }
-    if wanted("lint") {
-        lint(&mut outcome);
-    }
-    let is_wanted = |program: &Program| wanted(ring_of(program));
-    if ["unit", "sim", "netns"].into_iter().any(wanted) {
-        match programs::build() {
-            Ok(built) => run_programs(&built, is_wanted, privilege, &mut outcome),
-            Err(failure) => outcome.fail("cargo test --workspace --no-run".into(), &failure),
+    let built = if ["unit", "sim", "netns"].into_iter().any(wanted) {
+        programs::build()
+    } else {
+        Ok(Built::default())
+    };
+    let built = built.inspect_err(|failure| outcome.fail("the build".into(), failure)).unwrap_or_default();
+    let runner = Runner { hopmesh: &built.hopmesh, privilege };
+    let selected = built.programs.iter().filter(|program| wanted(program.ring())).collect();
+    let results = run_programs(&runner, selected, || {
+        if wanted("lint") {
+            lint(&mut outcome);
         }
+    });
+    for ring in ["unit", "sim", "netns"].into_iter().filter(|ring| wanted(ring)) {
+        let mut of_ring =
+            results.iter().filter(|result| result.program.ring() == ring).map(|result| result.counts);
+        outcome.expect_tests(ring, of_ring.find(|counts| !counts.is_empty()).unwrap_or_default());
+    }
+    let is_long = names.iter().any(|name| name == LONG);
+    let may_repeat = !is_long && results.iter().map(|result| result.counts.failed).sum::<u64>() <= FLAKY_MAX;
+    for mut result in results {
+        if may_repeat && passes_alone(&runner, &result) {
+            outcome.flaky.append(&mut result.failed);
+            result.counts.passed += std::mem::take(&mut result.counts.failed);
+            result.is_success = true;
+        }
+        outcome.add(result.program.name.clone(), result.counts, result.is_success);
     }
     if wanted("unit") {
-        outcome.count(&mut cargo(["test", "--workspace", "--locked", "--no-fail-fast", "--doc"]));
+        outcome.count(&mut workspace("test", ["--no-fail-fast", "--doc"]));
     }
-    if names.iter().any(|name| name == LONG) {
-        outcome.count(&mut cargo(["test", "--workspace", "--locked", "--lib", "--tests", LONG_TESTS]));
-        let mut seeds = cargo(["test", "--workspace", "--locked", "--test", "seeds"]);
-        outcome.count(seeds.env("HOPMESH_SIM_SEEDS", LONG_SEEDS));
+    if is_long {
+        outcome.count(&mut workspace("test", ["--lib", "--tests", LONG_TESTS]));
+        outcome.count(workspace("test", ["--test", "seeds"]).env("HOPMESH_SIM_SEEDS", LONG_SEEDS));
     }
     outcome.report()
 }
 
 fn lint(outcome: &mut RingResults) {
-    outcome.check(&mut cargo(["fmt", "--all", "--check"]));
-    outcome.check(&mut cargo([
-        "clippy",
-        "--locked",
-        "--workspace",
-        "--all-targets",
-        "--",
-        "--deny",
-        "warnings",
-    ]));
-    let mut doc = cargo(["doc", "--locked", "--workspace", "--no-deps"]);
-    outcome.check(doc.env("RUSTDOCFLAGS", "--deny warnings"));
+    outcome.check(&mut when_idle(&cargo(["fmt", "--all", "--check"])));
+    outcome.check(&mut when_idle(&workspace("clippy", ["--all-targets", "--", "--deny", "warnings"])));
+    outcome.check(when_idle(&workspace("doc", ["--no-deps"])).env("RUSTDOCFLAGS", "--deny warnings"));
 }
 
-fn ring_of(program: &Program) -> &'static str {
-    match program.folder.file_name().and_then(OsStr::to_str) {
-        Some("netns-tests") => "netns",
-        Some("sim") => "sim",
-        _ => "unit",
-    }
-}
-
-/// Runs the programs of the selected rings. Programs of the ring netns mostly wait for packets and timeouts, so two run
-/// in parallel, and unit tests and simulations compute in the meantime. Programs that measure time run alone at the end.
-fn run_programs(
-    built: &Built,
-    is_wanted: impl Fn(&Program) -> bool,
-    privilege: Option<Privilege>,
-    outcome: &mut RingResults,
-) {
-    let wanted: Vec<&Program> = built.programs.iter().filter(|program| is_wanted(program)).collect();
-    let (netns, computing): (Vec<_>, Vec<_>) =
-        wanted.into_iter().partition(|program| ring_of(program) == "netns");
+/// Programs in real time mostly wait for packets and timeouts, so three run in parallel, and then those that measure time
+/// one by one. The other programs, and `afterwards`, use the processor time that is left meanwhile.
+fn run_programs<'p>(
+    runner: &Runner<'_>,
+    mut programs: Vec<&'p Program>,
+    afterwards: impl FnOnce(),
+) -> Vec<ProgramResult<'p>> {
+    programs.sort_by_key(|program| program.name != SLOWEST);
+    let (real, computing): (Vec<_>, Vec<_>) =
+        programs.into_iter().partition(|program| program.uses_real_time());
     let (timed, waiting): (Vec<_>, Vec<_>) =
-        netns.into_iter().partition(|program| TIMED.contains(&program.name.as_str()));
-    let computing = Lane { programs: computing, at_a_time: 2, privilege: None, is_patient: true };
-    let waiting = Lane { programs: waiting, at_a_time: 2, privilege, is_patient: false };
-    let timed = Lane { programs: timed, at_a_time: 1, privilege, is_patient: false };
-    for (what, lanes) in
-        [("all tests that do not measure time", vec![computing, waiting]), ("the others", vec![timed])]
-    {
-        if lanes.iter().all(|lane| lane.programs.is_empty()) {
-            continue;
-        }
-        announce(what);
-        let began = Instant::now();
-        let mut all = TestCounts::default();
-        for (name, done) in programs::run_all(&lanes, &built.hopmesh) {
-            match done {
-                Ok((tally, success)) => {
-                    all += tally;
-                    outcome.add(name, tally, success);
-                }
-                Err(failure) => outcome.fail(name, &failure),
-            }
-        }
-        outcome.expect_tests(what, all);
-        end(began);
-    }
+        real.into_iter().partition(|program| TIMED.contains(&program.name.as_str()));
+    std::thread::scope(|scope| {
+        let real = scope.spawn(|| [runner.run_all(&waiting, 3), runner.run_all(&timed, 1)]);
+        let mut results = runner.run_all(&computing, 2);
+        afterwards();
+        results.extend(real.join().expect("the runner does not panic").into_iter().flatten());
+        results
+    })
+}
+
+/// Whether a program in real time has failed tests, and each of them passes twice when nothing else runs.
+fn passes_alone(runner: &Runner<'_>, result: &ProgramResult<'_>) -> bool {
+    let passes = |test: &str| {
+        let again = runner.run(result.program, ["--exact", test]);
+        again.is_success && again.counts.passed > 0
+    };
+    result.program.uses_real_time()
+        && !result.failed.is_empty()
+        && result.failed.len() as u64 == result.counts.failed
+        && result.failed.iter().all(|test| passes(test) && passes(test))
 }
 
 impl RingResults {
@@ -200,6 +202,11 @@ impl RingResults {
     /// Prints the summary. Its last line is the count.
     fn report(self) -> Result<(), Failure> {
         println!();
+        for test in &self.flaky {
+            println!(
+                "flaky: {test} failed beside other tests and passed alone: find the cause in its output above"
+            );
+        }
         for what in &self.failed {
             println!("failed: {what}");
         }

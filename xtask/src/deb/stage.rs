@@ -9,7 +9,7 @@ use super::{Build, unusable};
 use crate::process::{Failure, output, run};
 
 /// Files of the repository that are installed unchanged, with their target paths.
-const FILES: [(&str, &str); 28] = [
+const FILES: [(&str, &str); 29] = [
     ("systemd/hopmesh@.service", "usr/lib/systemd/system/hopmesh@.service"),
     ("systemd/hopmesh-killswitch@.service", "usr/lib/systemd/system/hopmesh-killswitch@.service"),
     ("systemd/hopmesh-resolver.socket", "usr/lib/systemd/system/hopmesh-resolver.socket"),
@@ -30,6 +30,7 @@ const FILES: [(&str, &str); 28] = [
     ("docs/guests.md", "usr/share/doc/hopmesh/docs/guests.md"),
     ("docs/mtu.md", "usr/share/doc/hopmesh/docs/mtu.md"),
     ("docs/paths.md", "usr/share/doc/hopmesh/docs/paths.md"),
+    ("docs/policy.md", "usr/share/doc/hopmesh/docs/policy.md"),
     ("docs/recovery.md", "usr/share/doc/hopmesh/docs/recovery.md"),
     ("docs/registry.md", "usr/share/doc/hopmesh/docs/registry.md"),
     ("docs/routes.md", "usr/share/doc/hopmesh/docs/routes.md"),
