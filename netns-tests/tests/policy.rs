@@ -219,8 +219,8 @@ fn a_change_ends_only_the_connections_that_it_forbids() {
     assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
     server.set_read_timeout(Some(Duration::from_millis(1))).unwrap();
     assert!(server.read(&mut [0]).is_err());
-    // No rule can lock an admin out.
-    set(&a, "access.toml", "default = 'allow'", &[&b]);
+    // No rule can lock an admin out, and a long document fits into a request.
+    set(&a, "access.toml", &format!("default = 'allow'\n{}", "# A comment.\n".repeat(10_000)), &[&b]);
     a.must_ping(up.v4.into());
 }
 

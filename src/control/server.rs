@@ -39,6 +39,8 @@ const CONNECTIONS_MAX: usize = 128;
 const CALLS_MAX: u32 = 16;
 /// Maximum size of a request, in bytes. The largest valid request contains a few names.
 const REQUEST_MAX: usize = 16 * 1024;
+/// The same for methods that only operators may call. An edited policy comes with its previous text.
+const OPERATOR_REQUEST_MAX: usize = 2 * wire::policy::FILES_LENGTH_MAX + REQUEST_MAX;
 /// Pause after a failed accept. The usual cause, a lack of file descriptors, does not pass immediately.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long pending responses may take after the shutdown.
@@ -105,8 +107,10 @@ pub(super) async fn converse(
 ) {
     let counted = service_fn(move |request: Request<Incoming>| {
         let call = calls.begin();
-        let answer: GrpcFuture = match caller.check(access(request.uri().path())) {
-            Ok(()) => answer(&caller, request.map(limited)),
+        let access = access(request.uri().path());
+        let length_max = if access == Access::Operator { OPERATOR_REQUEST_MAX } else { REQUEST_MAX };
+        let answer: GrpcFuture = match caller.check(access) {
+            Ok(()) => answer(&caller, request.map(|body| limited(body, length_max))),
             Err(refusal) => Box::pin(ready(Ok(refusal.into_http()))),
         };
         async move {
@@ -139,10 +143,10 @@ pub(super) async fn converse(
     }
 }
 
-/// The body of a request, which ends with an error after [`REQUEST_MAX`] bytes.
-fn limited(body: Incoming) -> Body {
-    let too_long = || Status::invalid_argument(format!("a request has at most {REQUEST_MAX} bytes"));
-    Body::new(Limited::new(body, REQUEST_MAX).map_err(move |error| match error.is::<LengthLimitError>() {
+/// The body of a request, which ends with an error after `length_max` bytes.
+fn limited(body: Incoming, length_max: usize) -> Body {
+    let too_long = move || Status::invalid_argument(format!("a request has at most {length_max} bytes"));
+    Body::new(Limited::new(body, length_max).map_err(move |error| match error.is::<LengthLimitError>() {
         true => too_long().into(),
         false => error,
     }))
