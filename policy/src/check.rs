@@ -2,7 +2,7 @@
 
 use crate::document::{Section, SectionKind};
 use crate::selector::{Destination, Selector};
-use crate::table::RowSet;
+use crate::table::{Origin, RowSet};
 use crate::{Party, Ports, Question, Table};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,9 +24,9 @@ pub struct AccessChange {
     pub is_gained: bool,
     /// Names of parties.
     pub sources: Vec<String>,
-    /// Names of parties.
+    /// Names of parties, or resources.
     pub destinations: Vec<String>,
-    /// The traffic.
+    /// The traffic; empty for resources.
     pub ports: Ports,
 }
 
@@ -41,14 +41,14 @@ impl Table {
             warnings.push(r#"the rules have no effect, because the default is "allow""#.to_owned());
         }
         warnings.extend(self.rego_errors.values().next().cloned());
+        let matches = |it: &Selector| it.resource().is_some() || !self.matching(it).is_empty();
         let mut seen = BTreeSet::new();
         for section in &self.document.sections {
-            let unmatched = section.selectors().filter(|it| self.matching(it).is_empty() && seen.insert(*it));
+            let unmatched = section.selectors().filter(|it| !matches(it) && seen.insert(*it));
             warnings.extend(
                 unmatched.map(|it| format!("line {}: {it} matches nothing at the moment", section.line)),
             );
         }
-        let matches = |selector: &Selector| !self.matching(selector).is_empty();
         let is_testable =
             |section: &&Section| section.pairs().any(|(from, to)| matches(from) && matches(&to.selector));
         Findings {
@@ -81,16 +81,31 @@ impl Table {
     /// Describes a pair of parties for which an expectation fails.
     fn failure(&self, section: &Section, from: &Selector, to: &Destination) -> Option<String> {
         let expects_allowed = section.kind == SectionKind::Expect { is_allowed: true };
+        let reason = match to.selector.resource() {
+            Some(resource) => self.resource_failure(from, resource, expects_allowed)?,
+            None => self.explain(&self.counterexample(from, to, expects_allowed)?).reason,
+        };
+        let expected = if expects_allowed { "allowed" } else { "denied" };
+        Some(format!("line {} expects \"{expected}\" for {reason}", section.line))
+    }
+
+    fn counterexample(&self, from: &Selector, to: &Destination, expects_allowed: bool) -> Option<Question> {
         // Two of each group, because a party is never tested against itself.
         let samples = |parties: &[usize], rows: &[RowSet]| -> Vec<usize> {
             let groups = groups(parties.iter().copied(), |party| &rows[party]);
             groups.into_iter().flat_map(|group| group.into_iter().take(2)).collect()
         };
         let sources = samples(self.matching(from), &self.as_source);
-        let counterexample = self.resolve(to).into_iter().find_map(|(ports, destinations)| {
+        self.resolve(to).into_iter().find_map(|(ports, destinations)| {
             let destinations = samples(&destinations, &self.as_destination);
             let pairs = sources.iter().flat_map(|from| destinations.iter().map(move |to| (*from, *to)));
             pairs.filter(|(from, to)| from != to).find_map(|(from, to)| {
+                // The links between hubs join all nodes, so they would decide every expectation without ports.
+                if ports.is_none()
+                    && self.rows(from, to).all(|row| matches!(row.origin, Origin::HubLinks { .. }))
+                {
+                    return expects_allowed.then_some(Question { from, to, ports: None });
+                }
                 if expects_allowed {
                     return Some(Question { from, to, ports: ports.clone() })
                         .filter(|it| !self.is_allowed(it));
@@ -98,13 +113,7 @@ impl Table {
                 let open = self.ports(from, to).intersection(ports.as_ref().unwrap_or(&Ports::all()));
                 (!open.is_empty()).then_some(Question { from, to, ports: Some(open) })
             })
-        })?;
-        let expected = if expects_allowed { "allowed" } else { "denied" };
-        Some(format!(
-            "line {} expects \"{expected}\" for {}",
-            section.line,
-            self.explain(&counterexample).reason
-        ))
+        })
     }
 }
 
@@ -142,6 +151,7 @@ pub fn compare(before: &Table, after: &Table) -> Vec<AccessChange> {
         ports,
     };
     let mut changes: Vec<AccessChange> = changes.into_iter().map(change).collect();
+    changes.extend(crate::grants::changes(before, after));
     changes.sort_by(|one, other| (one.is_gained, &one.sources).cmp(&(other.is_gained, &other.sources)));
     changes
 }

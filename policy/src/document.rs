@@ -1,5 +1,6 @@
 //! The TOML document with the rules.
 
+use crate::Resource;
 use crate::limits::{DESTINATIONS_MAX, EXPECTATIONS_MAX, LIST_LENGTH_MAX};
 use crate::selector::{Destination, Selector};
 use ipnet::IpNet;
@@ -124,6 +125,10 @@ impl Section {
         self.from.iter().chain(self.to.iter().map(|destination| &destination.selector))
     }
 
+    pub(crate) fn resources(&self) -> impl Iterator<Item = &Resource> {
+        self.to.iter().filter_map(|destination| destination.selector.resource())
+    }
+
     /// Each source with each destination.
     pub(crate) fn pairs(&self) -> impl Iterator<Item = (&Selector, &Destination)> {
         self.from.iter().flat_map(|from| self.to.iter().map(move |to| (from, to)))
@@ -185,13 +190,15 @@ impl Parser<'_> {
             }
         };
         let end = from.span().end.max(to.span().end).max(is.as_ref().map_or(0, |is| is.span().end));
-        Ok(Section {
+        let section = Section {
             kind,
             from: self.list("from", from, Selector::source)?,
             to: self.list("to", to, str::parse)?,
             line: self.line(start),
             last_line: self.line(end),
-        })
+        };
+        let mistake = section.pairs().find_map(|(from, to)| mismatch(from, to));
+        mistake.map_or(Ok(section), |message| Err(self.error(from.span().start, message)))
     }
 
     fn list<T>(
@@ -221,4 +228,14 @@ impl Parser<'_> {
     fn error(&self, offset: usize, message: impl Into<String>) -> DocumentError {
         DocumentError { line: self.line(offset), message: message.into() }
     }
+}
+
+/// Why a source cannot be combined with a destination.
+fn mismatch(from: &Selector, to: &Destination) -> Option<String> {
+    let why = match (from, to.selector.resource()) {
+        (Selector::User(..), None) => "packets do not show their user",
+        (Selector::Net(_), Some(_)) => "only nodes and guests can use resources",
+        _ => return None,
+    };
+    Some(format!("{from} cannot be a source for {}, because {why}: write separate sections", to.text))
 }

@@ -48,7 +48,11 @@ impl Table {
         Ok(sources.flat_map(of_source).collect())
     }
 
-    fn find(&self, text: &str, ports: Option<&Ports>) -> Result<Vec<(Option<Ports>, usize)>, String> {
+    pub(crate) fn find(
+        &self,
+        text: &str,
+        ports: Option<&Ports>,
+    ) -> Result<Vec<(Option<Ports>, usize)>, String> {
         let address = text.parse::<IpAddr>().ok();
         if let Some(party) = self.inventory.find(text).or_else(|| self.party_at(address?, None)) {
             return Ok(vec![(ports.cloned(), party)]);
@@ -88,14 +92,10 @@ impl Table {
         let ports = question.ports.clone().unwrap_or_else(|| self.ports(from, to));
         let is_relevant = |row: &&Row| is_allowed && !row.ports.intersection(&ports).is_empty();
         let mut origins = self.rows(from, to).filter(is_relevant).map(|row| &row.origin);
-        let default_line = self.document.default_line;
         let (why, document, line) = match origins.next() {
             _ if from == to => ("this traffic does not enter the mesh".to_owned(), None, None),
             Some(origin) => self.describe(origin, from),
-            None => {
-                let why = format!("no rule allows it, and the default is deny ({RULES} line {default_line})");
-                (why, Some(RULES.to_owned()), Some(default_line))
-            }
+            None => self.denial(),
         };
         let mut details: Vec<String> =
             origins.map(|origin| format!("also: {}", self.describe(origin, from).0)).collect();
@@ -107,8 +107,15 @@ impl Table {
         Explanation { is_allowed, reason: format!("{}: {why}", subject.trim_end()), document, line, details }
     }
 
+    /// The reason for a denial, with its document and line.
+    pub(crate) fn denial(&self) -> (String, Option<String>, Option<usize>) {
+        let line = self.document.default_line;
+        let why = format!("no rule allows it, and the default is deny ({RULES} line {line})");
+        (why, Some(RULES.to_owned()), Some(line))
+    }
+
     /// The reason for a row, with its document and line.
-    fn describe(&self, origin: &Origin, from: usize) -> (String, Option<String>, Option<usize>) {
+    pub(crate) fn describe(&self, origin: &Origin, from: usize) -> (String, Option<String>, Option<usize>) {
         match origin {
             Origin::Default => {
                 let line = self.document.default_line;
@@ -121,6 +128,11 @@ impl Table {
                 (format!("{RULES} line {line} allows {source} → {to}"), Some(RULES.to_owned()), Some(*line))
             }
             Origin::GuestDns => ("a guest may always resolve names at its host".to_owned(), None, None),
+            Origin::HubLinks { document, line } => {
+                let place = line.map_or_else(|| document.clone(), |line| format!("{document} line {line}"));
+                let why = format!("{place} grants topics or channels, so the hubs of all nodes may connect");
+                (why, Some(document.clone()), *line)
+            }
             Origin::Rego(document) => (format!("{document} allows it"), Some(document.clone()), None),
         }
     }
@@ -133,16 +145,12 @@ impl Table {
     /// a rule for the right destination is closest.
     fn closest_rule(&self, question: &Question) -> Option<String> {
         let all = self.document.rules().flat_map(|rule| rule.to.iter().map(move |to| (rule, to)));
+        let all = all.filter(|(_, to)| to.selector.resource().is_none());
         let (rule, to, mismatches) =
             all.map(|(rule, to)| (rule, to, self.mismatches(rule, to, question))).min_by_key(
                 |(_, to, mismatches)| (mismatches.len(), !self.matching(&to.selector).contains(&question.to)),
             )?;
-        let (line, from) = (rule.line, list(&rule.from, ", "));
-        Some(format!(
-            "closest rule: {RULES} line {line} allows {from} → {}, but {}",
-            to.text,
-            mismatches.join(", and ")
-        ))
+        Some(closest(rule, &to.text, &mismatches))
     }
 
     fn mismatches(&self, rule: &Section, to: &Destination, question: &Question) -> Vec<String> {
@@ -164,18 +172,24 @@ impl Table {
         mismatches
     }
 
-    fn is_not(&self, party: usize, selectors: &[Selector]) -> String {
+    pub(crate) fn is_not(&self, party: usize, selectors: &[Selector]) -> String {
         if let (Party::Machine(_), [exit @ Selector::Exit(_)]) = (self.parties[party], selectors) {
             return format!("{exit} is the internet behind an exit, and not a machine");
         }
         let sentence = format!("{} does not match {}", self.label(party), list(selectors, " or "));
-        let names_tag = selectors.iter().any(|selector| matches!(selector, Selector::Tag(_)));
+        let names_tag = selectors.iter().any(|selector| matches!(selector.without_user(), Selector::Tag(_)));
         let (Party::Machine(at), true) = (self.parties[party], names_tag) else { return sentence };
         match &self.inventory.machines[at].tags[..] {
             [] => format!("{sentence} (it has no tags)"),
             tags => format!("{sentence} (its tags: {})", list(tags, ", ")),
         }
     }
+}
+
+/// The sentence about the closest rule.
+pub(crate) fn closest(rule: &Section, to: &str, mismatches: &[String]) -> String {
+    let (line, from) = (rule.line, list(&rule.from, ", "));
+    format!("closest rule: {RULES} line {line} allows {from} → {to}, but {}", mismatches.join(", and "))
 }
 
 fn list(items: &[impl ToString], separator: &str) -> String {

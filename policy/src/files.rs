@@ -34,6 +34,12 @@ pub fn rego(files: &PolicyFiles) -> PolicyFiles {
     files.iter().filter(|(name, _)| is_rego(name)).map(|(name, text)| (name.clone(), text.clone())).collect()
 }
 
+/// Whether a Rego document may define `data.hopmesh.grants`. Otherwise no evaluation is spent on grants.
+#[must_use]
+pub fn may_grant(files: &PolicyFiles) -> bool {
+    files.iter().any(|(name, text)| is_rego(name) && text.contains("grants"))
+}
+
 /// The name of the file with a guest's tags. It contains the IPv6 address, which is derived from the host and the guest's
 /// key, so another device under the same name does not inherit the tags.
 #[must_use]

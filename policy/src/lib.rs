@@ -14,11 +14,13 @@ mod document;
 mod explain;
 pub mod files;
 mod filter;
+mod grants;
 mod history;
 mod inventory;
 pub mod limits;
 mod merge;
 mod ports;
+mod resource;
 mod selector;
 mod table;
 
@@ -29,6 +31,8 @@ pub use filter::{Filter, FlowTable};
 pub use history::History;
 pub use inventory::{Inventory, Machine, Party, ServicePort};
 pub use ports::{Ports, Traffic};
+pub use resource::{Grant, Resource};
+pub use selector::split_user;
 pub use table::{RegoResult, RegoResults, Table};
 
 #[cfg(test)]

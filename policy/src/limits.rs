@@ -8,6 +8,8 @@ pub const LIST_LENGTH_MAX: usize = 64;
 pub const DESTINATIONS_MAX: usize = 4096;
 /// Maximum number of expectations. Every node checks them after each change.
 pub const EXPECTATIONS_MAX: usize = 1024;
+/// Maximum length of a resource's name or filter, in bytes. A wildcard covers longer topics.
+pub(crate) const PATTERN_LENGTH_MAX: usize = 256;
 /// Maximum number of concurrent versions that are merged: more admins than ever edit during one partition.
 pub(crate) const HEADS_MAX: usize = 16;
 

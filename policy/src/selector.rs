@@ -1,6 +1,6 @@
 //! The entries of `from` and `to`.
 
-use crate::Ports;
+use crate::{Ports, Resource};
 use ipnet::IpNet;
 use std::fmt;
 use std::net::IpAddr;
@@ -25,6 +25,10 @@ pub(crate) enum Selector {
     Service(Name),
     /// The internet behind an exit. Only a destination.
     Exit(Option<Name>),
+    /// Matches no party. Only a destination.
+    Resource(Resource),
+    /// One local user of some nodes. Only a source, and only for resources.
+    User(Box<Selector>, u32),
 }
 
 /// An entry of `to`.
@@ -40,22 +44,52 @@ pub(crate) struct Destination {
 impl Selector {
     /// Parses an entry of `from`.
     pub(crate) fn source(text: &str) -> Result<Self, String> {
-        if text.contains(' ') {
-            return Err(format!("{text:?} contains a space: only destinations have ports"));
+        let (machines, uid) = split_user(text)?;
+        match (machines.parse()?, uid) {
+            (Self::Service(_) | Self::Exit(_) | Self::Resource(_), _) => {
+                Err(format!("{text} can only be a destination: name a node or a tag as the source"))
+            }
+            (Self::Guest { .. } | Self::Net(_), Some(_)) => {
+                Err(format!("{text:?}: only nodes know their users, so write {machines}"))
+            }
+            (selector, Some(uid)) => Ok(Self::User(Box::new(selector), uid)),
+            (selector, None) => Ok(selector),
         }
-        let selector = text.parse()?;
-        if matches!(selector, Self::Service(_) | Self::Exit(_)) {
-            return Err(format!("{text} can only be a destination: name a node or a tag as the source"));
-        }
-        Ok(selector)
+    }
+
+    pub(crate) fn uid(&self) -> Option<u32> {
+        if let Self::User(_, uid) = self { Some(*uid) } else { None }
+    }
+
+    pub(crate) fn without_user(&self) -> &Self {
+        if let Self::User(machines, _) = self { machines } else { self }
+    }
+
+    pub(crate) fn resource(&self) -> Option<&Resource> {
+        if let Self::Resource(resource) = self { Some(resource) } else { None }
     }
 
     /// The node name that this selector depends on.
     pub(crate) fn node_name(&self) -> Option<&Name> {
         match self {
             Self::Node(name) | Self::Guest { host: name, .. } | Self::Exit(name) => name.as_ref(),
-            Self::Everyone | Self::Tag(_) | Self::Net(_) | Self::Service(_) => None,
+            Self::Everyone | Self::Tag(_) | Self::Net(_) | Self::Service(_) | Self::Resource(_) => None,
+            Self::User(machines, _) => machines.node_name(),
         }
+    }
+}
+
+/// Splits a source such as `node:ana uid/1000` into the machines and the local user.
+///
+/// # Errors
+/// A sentence if anything else follows the machines.
+pub fn split_user(text: &str) -> Result<(&str, Option<u32>), String> {
+    let Some((machines, user)) = text.split_once(' ') else { return Ok((text, None)) };
+    match user.trim().strip_prefix("uid/").and_then(|uid| uid.parse().ok()) {
+        Some(uid) => Ok((machines, Some(uid))),
+        None => Err(format!(
+            "{text:?}: a source can only be followed by a user's number, such as uid/1000; only destinations have ports"
+        )),
     }
 }
 
@@ -78,8 +112,10 @@ impl FromStr for Selector {
             Some(("net", prefix)) => parse_prefix(prefix).map(Self::Net),
             Some(("service", service)) => name(service).map(Self::Service),
             Some(("exit", node)) => pattern(node).map(Self::Exit),
+            Some(_) if Resource::has_kind(text) => text.parse().map(Self::Resource),
             Some(_) | None => Err(format!(
-                "{text:?} is not understood: write everyone, node:NAME, tag:NAME, guest:NAME@NODE, net:PREFIX, service:NAME or exit:NODE"
+                "{text:?} is not understood: write everyone, node:NAME, tag:NAME, guest:NAME@NODE, net:PREFIX, service:NAME, exit:NODE or a resource ({})",
+                Resource::forms()
             )),
         }
     }
@@ -107,6 +143,8 @@ impl fmt::Display for Selector {
             Self::Net(prefix) => write!(f, "net:{prefix}"),
             Self::Service(name) => write!(f, "service:{name}"),
             Self::Exit(name) => write!(f, "exit:{}", pattern(name)),
+            Self::Resource(resource) => resource.fmt(f),
+            Self::User(machines, uid) => write!(f, "{machines} uid/{uid}"),
         }
     }
 }
@@ -115,6 +153,11 @@ impl FromStr for Destination {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        // Spaces can be part of a topic.
+        let text = text.trim();
+        if Resource::has_kind(text) {
+            return Ok(Self { selector: text.parse()?, ports: None, text: text.to_owned() });
+        }
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
         let (selector, ports) = match text.split_once(' ') {
             Some((selector, ports)) => (selector.parse()?, Some(ports.parse()?)),

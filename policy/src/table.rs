@@ -6,8 +6,10 @@
 //!
 //! Parties are numbered, and the first numbers are the positions of the machines in the inventory.
 
+use crate::document::Section;
+use crate::files::RULES;
 use crate::selector::{Destination, Selector};
-use crate::{Document, Inventory, Machine, Party, Ports, Traffic};
+use crate::{Document, Grant, Inventory, Machine, Party, Ports, Traffic};
 use ipnet::IpNet;
 use routing::RouteTable;
 use std::collections::BTreeMap;
@@ -17,14 +19,19 @@ use wire::NodeId;
 use wire::packet::protocol::{TCP, UDP};
 
 const DNS_PORT: u16 = 53;
+/// The TCP port of the links between hubs.
+const HUB_LINK_PORT: u16 = 7883;
 
-/// The answer of the Rego documents for one source and one destination.
+/// The answer of the Rego documents for one source and one destination. A machine that is paired with itself stands for
+/// the question about its grants.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RegoResult {
     /// The document that defines `data.hopmesh.allow`.
     pub document: String,
     /// The allowed traffic, or why the evaluation failed.
     pub ports: Result<Ports, String>,
+    /// The value of `data.hopmesh.grants`, if that was the question.
+    pub grants: Vec<Grant>,
 }
 
 /// Answers of the Rego documents, by source and destination.
@@ -48,6 +55,11 @@ pub(crate) enum Origin {
     },
     /// Guests resolve names at their host.
     GuestDns,
+    /// Hubs connect to each other, because this document grants topics or channels.
+    HubLinks {
+        document: String,
+        line: Option<usize>,
+    },
     /// The Rego document with this name.
     Rego(String),
 }
@@ -85,6 +97,7 @@ pub struct Table {
     /// Whether a party may use a service whose instances are unknown here.
     pub(crate) has_unknown_service: Vec<bool>,
     pub(crate) rego_errors: BTreeMap<(usize, usize), String>,
+    pub(crate) rego_grants: BTreeMap<usize, RegoResult>,
 }
 
 impl Table {
@@ -108,6 +121,7 @@ impl Table {
             as_destination: vec![RowSet::default(); parties.len()],
             has_unknown_service: vec![false; parties.len()],
             rego_errors: BTreeMap::new(),
+            rego_grants: BTreeMap::new(),
             document: document.clone(),
             inventory,
             parties,
@@ -124,6 +138,11 @@ impl Table {
             rule.to.iter().for_each(|to| table.add_rule(&sources, to, rule.line));
         }
         table.add_guest_dns();
+        let uses_hubs =
+            |rule: &&Section| rule.resources().flat_map(|to| to.grants(None)).any(|it| it.uses_hubs());
+        if let Some(rule) = document.rules().find(uses_hubs) {
+            table.add_hub_links(RULES.to_owned(), Some(rule.line));
+        }
         table
     }
 
@@ -131,12 +150,18 @@ impl Table {
     #[must_use]
     pub fn with_rego(mut self, results: &RegoResults) -> Self {
         let positions: BTreeMap<Machine, usize> = self.inventory.machines.iter().cloned().zip(0..).collect();
-        for ((from, to), RegoResult { document, ports }) in results {
+        for ((from, to), result @ RegoResult { document, ports, .. }) in results {
             let (Some(&from), Some(&to)) = (positions.get(from), positions.get(to)) else { continue };
+            if from == to {
+                self.rego_grants.insert(from, result.clone());
+            }
             match ports {
                 Ok(ports) => self.add_row(&[from], &[to], ports, Origin::Rego(document.clone())),
                 Err(error) => _ = self.rego_errors.insert((from, to), format!("{document} failed: {error}")),
             }
+        }
+        if let Some(result) = self.rego_grants.values().find(|it| it.grants.iter().any(Grant::uses_hubs)) {
+            self.add_hub_links(result.document.clone(), None);
         }
         self
     }
@@ -165,6 +190,16 @@ impl Table {
         for (host, guests) in guests {
             self.add_row(&guests, self.inventory.position_of(host).as_slice(), &dns(), Origin::GuestDns);
         }
+    }
+
+    /// Unlike other rows, this one does not include ping.
+    fn add_hub_links(&mut self, document: String, line: Option<usize>) {
+        for node in self.matches.get(&Selector::Node(None)).into_iter().flatten() {
+            self.as_source[*node].insert(self.rows.len());
+            self.as_destination[*node].insert(self.rows.len());
+        }
+        let ports = Traffic::new(TCP, HUB_LINK_PORT).into();
+        self.rows.push(Row { ports, origin: Origin::HubLinks { document, line } });
     }
 
     fn add_row(&mut self, sources: &[usize], destinations: &[usize], ports: &Ports, origin: Origin) {
@@ -220,9 +255,9 @@ impl Table {
         self.as_source[from].intersection(&self.as_destination[to]).map(|row| &self.rows[row])
     }
 
-    /// The parties that a selector matches.
+    /// The parties that a selector matches, in ascending order.
     pub(crate) fn matching(&self, selector: &Selector) -> &[usize] {
-        self.matches.get(selector).map_or(&[], Vec::as_slice)
+        self.matches.get(selector.without_user()).map_or(&[], Vec::as_slice)
     }
 
     /// The parties of a destination, grouped by their ports: each instance of a service can have another port.

@@ -4,6 +4,7 @@ mod documents;
 mod examples;
 mod merging;
 mod reference;
+mod resources;
 
 use crate::{Document, Explanation, Inventory, Machine, ServicePort, Table, Traffic};
 use std::net::IpAddr;

@@ -13,11 +13,12 @@ use super::value;
 /// Show whether the access policy lets one machine reach another, and why
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh can ana nas:443\n  hopmesh can phone 192.168.1.9:udp/53\n  \
-    hopmesh can ana exit:gateway\n\nThe exit status is 0 for yes and 1 for no.")]
+    hopmesh can ana exit:gateway\n  hopmesh can 'ana uid/1000' publish:garden/temperature\n\n\
+    The exit status is 0 for yes and 1 for no.")]
 pub(super) struct Can {
     /// A node, a guest, an address or tag:NAME
     from: String,
-    /// The same, a service or exit:NODE; optionally with :443, :udp/53 or :ping
+    /// The same, a service or exit:NODE; optionally with :443, :udp/53 or :ping. Or a resource, such as topic:FILTER
     #[arg(value_name = "TO[:PORT]")]
     to: String,
 }
@@ -87,9 +88,12 @@ pub(super) fn decision_json(reply: &api::AllowedReply) -> Value {
     json!({ "is_allowed": is_allowed, "reason": reason, "document": document, "line": line, "details": details })
 }
 
-/// Splits `TO[:PORT]`. The colons of an IPv6 address and of `tag:NAME` do not start a port.
+/// Splits `TO[:PORT]`. The colons of an IPv6 address, of `tag:NAME` and of a resource do not start a port.
 fn split_port(text: &str) -> (&str, &str) {
     const KINDS: [&str; 6] = ["node", "tag", "guest", "net", "service", "exit"];
+    if policy::Resource::has_kind(text) {
+        return (text, "");
+    }
     let bare = text.strip_prefix("net:").unwrap_or(text).trim_matches(['[', ']']);
     let is_address = bare.parse::<IpAddr>().is_ok() || bare.parse::<ipnet::IpNet>().is_ok();
     let split = text
@@ -110,6 +114,7 @@ mod tests {
             ("nas:443", "nas", "443"),
             ("nas:udp/53", "nas", "udp/53"),
             ("exit:gateway", "exit:gateway", ""),
+            ("publish:garden/t:1", "publish:garden/t:1", ""),
             ("exit:22", "exit", "22"),
             ("tag:server:ping", "tag:server", "ping"),
             ("fd00::22", "fd00::22", ""),

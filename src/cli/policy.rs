@@ -31,6 +31,9 @@ A policy:
   [[allow]]
   from = ["tag:staff", "node:ana", "guest:phone@ana"]
   to = ["service:git", "tag:server tcp/22,443", "net:10.2.0.0/16 udp/53", "exit:*"]
+  [[allow]]
+  from = ["tag:sensor", "node:ana uid/1000"]
+  to = ["topic:garden/#", "subscribe:weather/+", "channel:server"]
   [[expect]]
   from = "everyone"
   to = "node:ana tcp/22"
@@ -240,7 +243,8 @@ pub(super) fn effect_lines(effect: &api::PolicyEffect) -> Vec<String> {
 fn access_change(change: &api::AccessChange) -> String {
     let verb = if change.is_gained { "gained" } else { "lost" };
     let (sources, destinations) = (change.sources.join(", "), change.destinations.join(", "));
-    format!("Access {verb} from {sources} to {destinations}: {}", change.ports)
+    let colon = if change.ports.is_empty() { "" } else { ": " };
+    format!("Access {verb} from {sources} to {destinations}{colon}{}", change.ports)
 }
 
 fn effect_json(effect: &api::PolicyEffect) -> Value {

@@ -28,7 +28,9 @@ pub(super) fn access(path: &str) -> Access {
     let permission = match path {
         "/hopmesh.v1.Membership/CreateRecoveryKey" => return Access::Owner,
         "/hopmesh.v1.Identity/WhoIs" => Permission::WhoIs,
-        "/hopmesh.v1.Policy/Allowed" => Permission::Allowed,
+        "/hopmesh.v1.Policy/Allowed" | "/hopmesh.v1.Policy/Grants" | "/hopmesh.v1.Policy/Watch" => {
+            Permission::Allowed
+        }
         "/hopmesh.v1.Services/List" | "/hopmesh.v1.Services/Resolve" => Permission::Services,
         "/hopmesh.v1.Services/Watch" => Permission::Watch,
         "/hopmesh.v1.Services/Publish" | "/hopmesh.v1.Services/Unpublish" => Permission::Publish,
@@ -86,7 +88,7 @@ mod tests {
         let programs = |permission| of(Access::Program(permission)).len();
         let counts = [
             (Permission::WhoIs, 1),
-            (Permission::Allowed, 1),
+            (Permission::Allowed, 3),
             (Permission::Services, 2),
             (Permission::Watch, 1),
             (Permission::Publish, 2),

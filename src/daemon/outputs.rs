@@ -29,7 +29,10 @@ impl Driver {
                     (first.0..first.0.saturating_add(count))
                         .for_each(|id| self.shared.udp.close_spare(SocketId(id)));
                 }
-                Output::Publish(tables) => self.shared.tables.store(tables),
+                Output::Publish(tables) => {
+                    self.shared.tables.store(tables);
+                    self.snapshots.publish_grants(&self.node);
+                }
                 Output::Release(packets) => {
                     packets.into_iter().for_each(|packet| self.notify_worker(ToWorker::Released(packet)));
                     woken = true;
@@ -52,6 +55,7 @@ impl Driver {
                 Output::Zone(zone) => {
                     self.services.handle_zone(zone.clone());
                     self.snapshots.publish_zone(zone);
+                    self.snapshots.publish_grants(&self.node);
                 }
                 Output::AppRecords(records) => self.snapshots.publish_app_records(records),
                 Output::Found { name, zone } => self.pending.finish_lookup(name, zone),

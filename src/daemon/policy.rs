@@ -3,6 +3,7 @@
 //! Calls take a copy of the policy from the control thread, and compute on another thread: a policy can be long.
 
 mod change;
+mod grants;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use std::sync::Arc;
 use overlay::limits::REGO_PAIRS_MAX;
 use overlay::{CommandError, PolicyView, RegoRequest, add_service};
 use policy::files::{self, RULES};
-use policy::{History, Inventory, Ports, Question, Table};
+use policy::{Explanation, History, Inventory, Ports, Question, Resource, Table};
 use tonic::{Request, Response, Status};
 use wire::Name;
 use wire::policy::{PolicyFiles, PolicyVersion};
@@ -73,6 +74,9 @@ impl api::policy_server::Policy for ControlThread {
         &self,
         call: Request<api::AllowedRequest>,
     ) -> Result<Response<api::AllowedReply>, Status> {
+        if Resource::has_kind(&call.get_ref().destination) {
+            return self.may_use(call.into_inner()).await.map(Response::new);
+        }
         let api::AllowedRequest { source, destination, port } = call.into_inner();
         let ports = parse_port(&port).map_err(invalid)?;
         let (from, to) = (self.full_name(source).await?, self.full_name(destination).await?);
@@ -87,6 +91,20 @@ impl api::policy_server::Policy for ControlThread {
         let table = with_rego(table, files, pairs).await;
         let is_set = files.contains_key(RULES);
         compute(move || answer(&table, &questions, is_set)).await.map(Response::new)
+    }
+
+    async fn grants(&self, call: Request<api::GrantsRequest>) -> Result<Response<api::GrantsReply>, Status> {
+        self.grants_of(&call.into_inner().machine).await.map(Response::new)
+    }
+
+    type WatchStream = grants::Changes;
+
+    async fn watch(
+        &self,
+        _: Request<api::WatchPolicyRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let tables = self.run(|driver| Ok(driver.snapshots.subscribe_grants(&driver.node))).await?;
+        Ok(Response::new(grants::changes(tables)))
     }
 
     async fn tag(&self, call: Request<api::TagRequest>) -> Result<Response<api::TagReply>, Status> {
@@ -172,16 +190,18 @@ fn parse_port(text: &str) -> Result<Option<Ports>, String> {
     }
 }
 
-/// Adds the answers of the Rego documents for these pairs of parties.
+/// Adds the answers of the Rego documents for these pairs of parties, and for the grants of all machines.
 async fn with_rego(table: Table, files: &PolicyFiles, pairs: BTreeSet<(usize, usize)>) -> Table {
     let documents = Arc::new(files::rego(files));
     if documents.is_empty() {
         return table;
     }
     let machine = |party: usize| table.inventory().machines.get(party).cloned();
+    let grantees = if files::may_grant(files) { REGO_PAIRS_MAX } else { 0 };
     let pairs = pairs
         .into_iter()
         .filter(|(from, to)| from != to)
+        .chain((0..grantees).map(|party| (party, party)))
         .filter_map(|(from, to)| machine(from).zip(machine(to)));
     let request = RegoRequest { documents, pairs: pairs.collect() };
     table.with_rego(&rego::evaluate(&request).await)
@@ -189,13 +209,16 @@ async fn with_rego(table: Table, files: &PolicyFiles, pairs: BTreeSet<(usize, us
 
 /// Explains the first question that is denied, or else the first about two different parties.
 fn answer(table: &Table, questions: &[Question], is_set: bool) -> api::AllowedReply {
+    let first =
+        questions.iter().min_by_key(|question| (table.is_allowed(question), question.from == question.to));
+    reply(table.explain(first.expect("there is at least one question")), is_set)
+}
+
+fn reply(explanation: Explanation, is_set: bool) -> api::AllowedReply {
     if !is_set {
         let reason = "this network has no access policy, so everything is allowed".to_owned();
         return api::AllowedReply { is_allowed: true, reason, ..api::AllowedReply::default() };
     }
-    let first =
-        questions.iter().min_by_key(|question| (table.is_allowed(question), question.from == question.to));
-    let explanation = table.explain(first.expect("there is at least one question"));
     api::AllowedReply {
         is_allowed: explanation.is_allowed,
         reason: explanation.reason,

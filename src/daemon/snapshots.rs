@@ -11,6 +11,8 @@ pub(super) struct Snapshots {
     zone: Arc<ArcSwap<overlay::Zone>>,
     /// The application records that this node holds. Subscribers receive each change.
     app_records: watch::Sender<Arc<overlay::AppRecords>>,
+    /// The policy at the last change of grants. It is kept up to date only while it has subscribers.
+    grants: watch::Sender<Option<Arc<policy::Table>>>,
 }
 
 impl Snapshots {
@@ -18,6 +20,7 @@ impl Snapshots {
         Self {
             zone: Arc::new(ArcSwap::new(node.zone())),
             app_records: watch::Sender::new(node.app_records()),
+            grants: watch::Sender::new(None),
         }
     }
 
@@ -36,6 +39,26 @@ impl Snapshots {
 
     pub(super) fn subscribe_app_records(&self) -> watch::Receiver<Arc<overlay::AppRecords>> {
         self.app_records.subscribe()
+    }
+
+    /// Notifies the subscribers if machines or their grants have changed.
+    pub(super) fn publish_grants(&self, node: &overlay::Node) {
+        let table = (!self.grants.is_closed()).then(|| node.policy_table());
+        self.grants.send_if_modified(|latest| {
+            let is_same =
+                latest.as_ref().zip(table.as_ref()).is_some_and(|(old, new)| old.has_same_grants(new));
+            *latest = table;
+            !is_same
+        });
+    }
+
+    pub(super) fn subscribe_grants(
+        &self,
+        node: &overlay::Node,
+    ) -> watch::Receiver<Option<Arc<policy::Table>>> {
+        let receiver = self.grants.subscribe();
+        self.publish_grants(node);
+        receiver
     }
 
     pub(super) fn app_record_subscribers(&self) -> usize {

@@ -27,7 +27,7 @@ pub(super) fn serve() -> Result<()> {
         extend_cpu_limit()?;
         let line: Line = match &parsed {
             Ok(()) if input.is_null() => Ok(false.into()),
-            Ok(()) => allow(&mut engine, &input).map_err(|error| one_line(&error)),
+            Ok(()) => answer(&mut engine, &input).map_err(|error| one_line(&error)),
             Err(error) => Err(one_line(error)),
         };
         writeln!(stdout(), "{}", serde_json::to_string(&line)?)?;
@@ -35,14 +35,16 @@ pub(super) fn serve() -> Result<()> {
     Ok(())
 }
 
-fn allow(engine: &mut regorus::Engine, input: &Value) -> Result<Value> {
+/// An input without a destination asks for the grants of its source.
+fn answer(engine: &mut regorus::Engine, input: &Value) -> Result<Value> {
+    let rule = if input.get("to").is_some() { "allow" } else { "grants" };
     engine.set_input_json(&input.to_string())?;
-    let results = engine.eval_query("data.hopmesh.allow".to_owned(), false)?.result;
+    let results = engine.eval_query(format!("data.hopmesh.{rule}"), false)?.result;
     let Some(found) = results.first().and_then(|result| result.expressions.first()) else {
         return Ok(false.into());
     };
     let answer = serde_json::to_string(&found.value)?;
-    ensure!(answer.len() <= ANSWER_LENGTH_MAX, "`allow` is longer than {ANSWER_LENGTH_MAX} bytes");
+    ensure!(answer.len() <= ANSWER_LENGTH_MAX, "`{rule}` is longer than {ANSWER_LENGTH_MAX} bytes");
     Ok(serde_json::from_str(&answer)?)
 }
 

@@ -10,7 +10,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use overlay::RegoRequest;
-use policy::{Machine, Ports, RegoResult, RegoResults};
+use policy::{Grant, Machine, Ports, RegoResult, RegoResults, Resource};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
@@ -38,21 +38,35 @@ struct Batch {
     inputs: Vec<Value>,
 }
 
-/// One line of the child's output: the value of `data.hopmesh.allow`, or an error.
+/// One line of the child's output: the value of `data.hopmesh.allow` or `data.hopmesh.grants`, or an error.
 type Line = Result<Value, String>;
 
 /// Evaluates the documents for each pair of the request.
 pub(crate) async fn evaluate(request: &RegoRequest) -> RegoResults {
-    let input = |(from, to): &(Machine, Machine)| json!({ "from": describe(from), "to": describe(to) });
+    let input = |(from, to): &(Machine, Machine)| {
+        if from == to {
+            json!({ "from": describe(from) })
+        } else {
+            json!({ "from": describe(from), "to": describe(to) })
+        }
+    };
     let lines = run(&request.documents, &request.pairs.iter().map(input).collect::<Vec<_>>()).await;
     let is_entry =
         |text: &str| text.lines().any(|line| line.split_whitespace().take(2).eq(["package", "hopmesh"]));
     let entries = request.documents.iter().filter(|(_, text)| is_entry(text)).map(|(name, _)| name.clone());
     let document =
         entries.reduce(|all, name| format!("{all} or {name}")).unwrap_or_else(|| "Rego".to_owned());
-    let result =
-        |line: Line| RegoResult { document: document.clone(), ports: line.and_then(|value| ports(&value)) };
-    request.pairs.iter().cloned().zip(lines.into_iter().map(result)).collect()
+    let result = |(pair, line): (&(Machine, Machine), Line)| {
+        let (ports, grants) = match line {
+            Ok(value) if pair.0 == pair.1 => match grants(&value) {
+                Ok(grants) => (Ok(Ports::default()), grants),
+                Err(error) => (Err(error), vec![]),
+            },
+            line => (line.and_then(|value| ports(&value)), vec![]),
+        };
+        (pair.clone(), RegoResult { document: document.clone(), ports, grants })
+    };
+    request.pairs.iter().zip(lines).map(result).collect()
 }
 
 /// Checks the syntax of documents.
@@ -133,6 +147,29 @@ fn ports(value: &Value) -> Result<Ports, String> {
         (None, Ok(rows)) => rows.into_iter().map(of_row).collect(),
         (None, Err(_)) => Err(r#"`allow` must be true, false, or a list such as ["tcp/443"]"#.to_owned()),
     }
+}
+
+/// Interprets the value of `grants`: `false`, or a list of `"topic:a/#"` or `{"to": "topic:a/#", "uid": 1000}`.
+fn grants(value: &Value) -> Result<Vec<Grant>, String> {
+    #[derive(Deserialize)]
+    #[serde(untagged, deny_unknown_fields)]
+    enum Row {
+        Text(String),
+        ForUser { to: String, uid: u32 },
+    }
+    const MALFORMED: &str = r#"`grants` must be a list such as ["topic:garden/#"]"#;
+    let mut grants = vec![];
+    if value.as_bool() == Some(false) {
+        return Ok(grants);
+    }
+    for row in Vec::<Row>::deserialize(value).map_err(|_| MALFORMED)? {
+        let (to, uid) = match row {
+            Row::Text(to) => (to, None),
+            Row::ForUser { to, uid } => (to, Some(uid)),
+        };
+        grants.extend(to.parse::<Resource>()?.grants(uid));
+    }
+    Ok(grants)
 }
 
 #[cfg(test)]

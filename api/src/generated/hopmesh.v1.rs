@@ -4448,10 +4448,10 @@ pub struct AccessChange {
     /// Names of nodes, guests (phone@ana) and subnets.
     #[prost(string, repeated, tag = "2")]
     pub sources: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The same, and exits (exit:gateway).
+    /// The same, exits (exit:gateway), and resources (publish:garden/#).
     #[prost(string, repeated, tag = "3")]
     pub destinations: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The traffic, for people: "tcp/22,443", "ping", "everything", "everything except tcp/22".
+    /// The traffic, for people: "tcp/22,443", "ping", "everything", "everything except tcp/22". Empty for resources.
     #[prost(string, tag = "4")]
     pub ports: ::prost::alloc::string::String,
 }
@@ -4497,10 +4497,11 @@ pub struct PolicyVersion {
 /// A question to the policy.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AllowedRequest {
-    /// Name or address of a node or guest, or an address in a subnet. Empty means this node.
+    /// Name or address of a node or guest, or an address in a subnet. Empty means this node. For a resource, a local
+    /// user may follow: "ana uid/1000".
     #[prost(string, tag = "1")]
     pub source: ::prost::alloc::string::String,
-    /// The same, the name of a service, or exit:NODE.
+    /// The same, the name of a service, exit:NODE, or a resource such as publish:garden/temperature.
     #[prost(string, tag = "2")]
     pub destination: ::prost::alloc::string::String,
     /// The traffic: "443" (TCP), "udp/53", "ping". Empty means the ports of a service, and any traffic otherwise.
@@ -4526,6 +4527,42 @@ pub struct AllowedReply {
     #[prost(string, repeated, tag = "5")]
     pub details: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+/// Request for the grants of a machine.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GrantsRequest {
+    /// Name, mesh address or node ID of a node or guest. Empty means this node.
+    #[prost(string, tag = "1")]
+    pub machine: ::prost::alloc::string::String,
+}
+/// The grants of a machine.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GrantsReply {
+    /// Everything that it may use. Empty while this node lacks the policy or cannot read it.
+    #[prost(message, repeated, tag = "1")]
+    pub grants: ::prost::alloc::vec::Vec<Grant>,
+    /// Its mesh addresses without prefix length, IPv4 first.
+    #[prost(string, repeated, tag = "2")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Permission for one action on the resources that match a pattern.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Grant {
+    /// "publish", "subscribe", "channel", "wire" or "offer". Callers ignore actions that they do not know.
+    #[prost(string, tag = "1")]
+    pub action: ::prost::alloc::string::String,
+    /// An MQTT topic filter. For actions on names, it is a name, or "#" for all names.
+    #[prost(string, tag = "2")]
+    pub pattern: ::prost::alloc::string::String,
+    /// The only local user of that machine to whom the grant applies; absent for all its users.
+    #[prost(uint32, optional, tag = "3")]
+    pub uid: ::core::option::Option<u32>,
+}
+/// Request for notifications.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchPolicyRequest {}
+/// Earlier replies of Grants may be outdated.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchPolicyReply {}
 /// Request to replace tags.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TagRequest {
@@ -4737,6 +4774,48 @@ pub mod policy_client {
             req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Policy", "Allowed"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the resources that a machine may use. NOT_FOUND: it is neither a node nor a guest of this network.
+        pub async fn grants(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GrantsRequest>,
+        ) -> std::result::Result<tonic::Response<super::GrantsReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Policy/Grants");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Policy", "Grants"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Sends one message at once, and another whenever grants, members, tags or addresses may have changed. Changes that
+        /// happen while the caller is not reading are combined.
+        pub async fn watch(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WatchPolicyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::WatchPolicyReply>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Policy/Watch");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Policy", "Watch"));
+            self.inner.server_streaming(req, path, codec).await
+        }
         /// Replaces the tags of a node or guest. Only admins may do this.
         pub async fn tag(
             &mut self,
@@ -4797,6 +4876,23 @@ pub mod policy_server {
             &self,
             request: tonic::Request<super::AllowedRequest>,
         ) -> std::result::Result<tonic::Response<super::AllowedReply>, tonic::Status>;
+        /// Returns the resources that a machine may use. NOT_FOUND: it is neither a node nor a guest of this network.
+        async fn grants(
+            &self,
+            request: tonic::Request<super::GrantsRequest>,
+        ) -> std::result::Result<tonic::Response<super::GrantsReply>, tonic::Status>;
+        /// Server streaming response type for the Watch method.
+        type WatchStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::WatchPolicyReply, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Sends one message at once, and another whenever grants, members, tags or addresses may have changed. Changes that
+        /// happen while the caller is not reading are combined.
+        async fn watch(
+            &self,
+            request: tonic::Request<super::WatchPolicyRequest>,
+        ) -> std::result::Result<tonic::Response<Self::WatchStream>, tonic::Status>;
         /// Replaces the tags of a node or guest. Only admins may do this.
         async fn tag(
             &self,
@@ -5092,6 +5188,95 @@ pub mod policy_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Policy/Grants" => {
+                    #[allow(non_camel_case_types)]
+                    struct GrantsSvc<T: Policy>(pub Arc<T>);
+                    impl<T: Policy> tonic::server::UnaryService<super::GrantsRequest>
+                    for GrantsSvc<T> {
+                        type Response = super::GrantsReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GrantsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Policy>::grants(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GrantsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Policy/Watch" => {
+                    #[allow(non_camel_case_types)]
+                    struct WatchSvc<T: Policy>(pub Arc<T>);
+                    impl<
+                        T: Policy,
+                    > tonic::server::ServerStreamingService<super::WatchPolicyRequest>
+                    for WatchSvc<T> {
+                        type Response = super::WatchPolicyReply;
+                        type ResponseStream = T::WatchStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WatchPolicyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Policy>::watch(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WatchSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

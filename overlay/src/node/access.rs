@@ -24,7 +24,7 @@ use crate::random::Random;
 use enforcement::Enforcement;
 use policy::files::{self, RULES};
 use policy::limits::FLOW_AGE_INTERVAL;
-use policy::{Document, Filter, History, RegoResults};
+use policy::{Document, Filter, History, RegoResults, Table};
 use registry::Registry;
 use rego::RegoCache;
 use std::collections::BTreeSet;
@@ -88,6 +88,11 @@ impl Access {
 
     pub(super) fn policy(&self) -> &PolicyView {
         &self.policy
+    }
+
+    /// The table of the latest snapshot. `None` if the network has no policy.
+    pub(super) fn table(&self) -> Option<&Arc<Table>> {
+        self.enforcement.as_ref().filter(|_| self.required.is_some()).map(|enforcement| &enforcement.table)
     }
 
     /// The number of the latest version, which must survive a restart.

@@ -5,7 +5,8 @@ use super::timers::Timer;
 use super::{CommandError, Node, Output};
 use crate::state::StateFile;
 use crate::tables::Tables;
-use policy::{Inventory, RegoResults, files};
+use policy::{Inventory, RegoResults, Table, files};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 use wire::credential::TAGS_MAX;
@@ -30,6 +31,14 @@ impl Node {
     pub fn inventory(&self) -> Inventory {
         let files = self.policy().files.clone().unwrap_or_default();
         inventory(self.membership.members(), &self.naming, &files, self.clock.last_set_s())
+    }
+
+    /// The compiled policy, for [`Table::grants`]. It changes only with an [`Output::Publish`] or [`Output::Zone`]. In a
+    /// network without a policy, each call compiles a table that grants everything.
+    #[must_use]
+    pub fn policy_table(&self) -> Arc<Table> {
+        let compile = || Arc::new(Table::compile(self.policy().document.clone(), self.inventory(), &[]));
+        self.access.table().cloned().unwrap_or_else(compile)
     }
 
     /// Signs and publishes a version of the policy that replaces the versions `parents`. Other versions are merged with

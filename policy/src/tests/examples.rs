@@ -57,3 +57,9 @@ fn servers_with_default_deny() {
     ];
     check("### Servers with default deny", &machines, &cases);
 }
+
+#[test]
+fn resources() {
+    let cases = [("pi", "ana", "tcp/7883", true), ("pi", "ana", "tcp/1883", false)];
+    check("## Resources", &["ana", "pi sensor"], &cases);
+}

@@ -1,7 +1,7 @@
 //! Decides when Rego documents are evaluated, and keeps their answers. The Node's caller evaluates them.
 
 use crate::limits::{REGO_BATCH_MAX, REGO_PAIRS_MAX};
-use policy::{Inventory, Machine, RegoResults, Table};
+use policy::{Inventory, Machine, RegoResults, Table, files};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use wire::NodeId;
@@ -12,7 +12,7 @@ use wire::policy::PolicyFiles;
 pub struct RegoRequest {
     /// The documents.
     pub documents: Arc<PolicyFiles>,
-    /// Sources and destinations.
+    /// Sources and destinations. A machine that is paired with itself asks for its grants.
     pub pairs: Vec<(Machine, Machine)>,
 }
 
@@ -66,6 +66,9 @@ impl RegoCache {
         let expected =
             table.expected_pairs().filter_map(|(from, to)| machines.get(from).zip(machines.get(to)));
         let wanted = pairs.chain(expected).filter(|(from, to)| from != to).take(REGO_PAIRS_MAX);
+        // A grant to any machine opens the links between all hubs.
+        let grantees = if files::may_grant(&self.documents) { REGO_PAIRS_MAX } else { 0 };
+        let wanted = wanted.chain(machines.iter().take(grantees).map(|machine| (machine, machine)));
         let wanted: BTreeSet<_> = wanted.map(|(from, to)| (from.clone(), to.clone())).collect();
         if self.results.len() > REGO_PAIRS_MAX {
             self.results.retain(|pair, _| wanted.contains(pair));
@@ -107,10 +110,12 @@ impl RegoCache {
     pub(super) fn problem(&self) -> Option<String> {
         self.results.iter().find_map(|((from, to), result)| {
             let (error, from, to) = (result.ports.as_ref().err()?, from.label(), to.label());
-            Some(format!(
-                "{} allows nothing from {from} to {to}, because it failed: {error}.",
-                result.document
-            ))
+            let effect = if from == to {
+                format!("grants nothing to {from}")
+            } else {
+                format!("allows nothing from {from} to {to}")
+            };
+            Some(format!("{} {effect}, because it failed: {error}.", result.document))
         })
     }
 }

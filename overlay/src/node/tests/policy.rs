@@ -268,7 +268,7 @@ fn rego_is_evaluated_once_and_senders_wait_for_its_answer() {
     publish_file(&mut lab, 0, "teams.rego", "package hopmesh").unwrap();
     let request = lab.machines[1].node.poll_rego().unwrap();
     assert!(!reaches(&mut lab, 0, 1) && lab.machines[1].unreachable.is_empty());
-    let all = RegoResult { document: "teams.rego".to_owned(), ports: Ok(Ports::all()) };
+    let all = RegoResult { document: "teams.rego".to_owned(), ports: Ok(Ports::all()), grants: vec![] };
     let results = request.pairs.iter().map(|pair| (pair.clone(), all.clone())).collect();
     lab.command(1, |node, _| node.handle_rego(&request, results));
     lab.run(300 * SECOND);

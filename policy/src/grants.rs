@@ -1,0 +1,204 @@
+//! Decisions about resources: the grants of a machine, their explanation, expectations, and the effect of a change.
+
+use crate::document::Section;
+use crate::files::RULES;
+use crate::selector::Selector;
+use crate::table::Origin;
+use crate::{AccessChange, Explanation, Grant, Ports, Resource, Table};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A grant, and why a machine has it.
+struct Held<'a> {
+    grant: Grant,
+    cause: Cause<'a>,
+}
+
+#[derive(Clone, Copy)]
+enum Cause<'a> {
+    Default,
+    Rule { line: usize, from: &'a Selector, to: &'a Resource },
+    Rego(&'a str),
+}
+
+impl Table {
+    /// The grants of the machine at a position of the inventory.
+    #[must_use]
+    pub fn grants(&self, machine: usize) -> BTreeSet<Grant> {
+        self.held(machine).into_iter().map(|held| held.grant).collect()
+    }
+
+    /// Whether [`Table::with_rego`] has added an answer about the grants of a machine.
+    #[must_use]
+    pub fn has_rego_grants(&self, machine: usize) -> bool {
+        self.rego_grants.contains_key(&machine)
+    }
+
+    /// Whether both tables have the same machines, and the same reasons for their grants.
+    #[must_use]
+    pub fn has_same_grants(&self, other: &Self) -> bool {
+        self.document == other.document
+            && self.inventory.machines == other.inventory.machines
+            && self.rego_grants == other.rego_grants
+    }
+
+    /// Decides whether the machines that a text matches may use a resource. Explains the first that may not, if any.
+    ///
+    /// # Errors
+    /// A sentence if the text matches nothing.
+    pub fn explain_resource(
+        &self,
+        from: &str,
+        uid: Option<u32>,
+        to: &Resource,
+    ) -> Result<Explanation, String> {
+        let all = self.find(from, None)?.into_iter().map(|(_, party)| self.explain_use(party, uid, to));
+        Ok(all.min_by_key(|it| it.is_allowed).expect("`find` returns at least one party"))
+    }
+
+    /// Describes a machine for which an expectation about a resource fails.
+    pub(crate) fn resource_failure(
+        &self,
+        from: &Selector,
+        to: &Resource,
+        is_allowed: bool,
+    ) -> Option<String> {
+        let wanted: Vec<Grant> = to.grants(from.uid()).collect();
+        let mut machines = self.matching(from).iter().copied().filter(|it| self.is_source(from, *it));
+        machines.find_map(|machine| {
+            if is_allowed {
+                let answer = self.explain_use(machine, from.uid(), to);
+                return (!answer.is_allowed).then_some(answer.reason);
+            }
+            let overlaps = |held: &Held<'_>| wanted.iter().any(|it| it.overlaps(&held.grant));
+            let held = self.held(machine).into_iter().find(overlaps)?;
+            Some(format!("{} → {to}: {}", self.user(machine, from.uid()), self.cause(held.cause, machine).0))
+        })
+    }
+
+    fn held(&self, machine: usize) -> Vec<Held<'_>> {
+        let Some(is_node) = self.inventory.machines.get(machine).map(|it| it.host.is_none()) else {
+            return vec![];
+        };
+        if self.document.allows_all {
+            return Grant::everything().map(|grant| Held { grant, cause: Cause::Default }).collect();
+        }
+        let mut held = vec![];
+        for rule in self.document.rules().filter(|rule| rule.resources().next().is_some()) {
+            for from in rule.from.iter().filter(|from| self.is_source(from, machine)) {
+                for to in rule.resources() {
+                    let cause = Cause::Rule { line: rule.line, from, to };
+                    held.extend(to.grants(from.uid()).map(|grant| Held { grant, cause }));
+                }
+            }
+        }
+        if let Some(result) = self.rego_grants.get(&machine) {
+            let grants = result.grants.iter().filter(|grant| is_node || grant.uid.is_none()).cloned();
+            held.extend(grants.map(|grant| Held { grant, cause: Cause::Rego(&result.document) }));
+        }
+        held
+    }
+
+    /// No node can verify the users of a guest, so a source with a user matches only nodes.
+    fn is_source(&self, from: &Selector, machine: usize) -> bool {
+        self.matching(from).binary_search(&machine).is_ok()
+            && (from.uid().is_none() || self.inventory.machines[machine].host.is_none())
+    }
+
+    fn explain_use(&self, machine: usize, uid: Option<u32>, to: &Resource) -> Explanation {
+        let held = self.held(machine);
+        let cause = |wanted: Grant| match held.iter().find(|held| held.grant.covers(&wanted)) {
+            Some(held) => Ok(self.cause(held.cause, machine)),
+            None => Err(wanted),
+        };
+        let causes: Result<Vec<_>, Grant> = to.grants(uid).map(cause).collect();
+        let is_allowed = causes.is_ok();
+        let ((why, document, line), details) = match causes {
+            Ok(mut causes) => {
+                causes.dedup();
+                (causes.remove(0), causes.iter().map(|(why, ..)| format!("also: {why}")).collect())
+            }
+            Err(_) if machine >= self.inventory.machines.len() => {
+                (("only nodes and guests can use resources".to_owned(), None, None), vec![])
+            }
+            Err(missing) => {
+                let error = self.rego_errors.get(&(machine, machine)).cloned();
+                (self.denial(), self.closest_grant(machine, &missing).into_iter().chain(error).collect())
+            }
+        };
+        let reason = format!("{} → {to}: {why}", self.user(machine, uid));
+        Explanation { is_allowed, reason, document, line, details }
+    }
+
+    fn cause(&self, cause: Cause<'_>, machine: usize) -> (String, Option<String>, Option<usize>) {
+        match cause {
+            Cause::Default => self.describe(&Origin::Default, machine),
+            Cause::Rule { line, from, to } => {
+                (format!("{RULES} line {line} allows {from} → {to}"), Some(RULES.to_owned()), Some(line))
+            }
+            Cause::Rego(document) => self.describe(&Origin::Rego(document.to_owned()), machine),
+        }
+    }
+
+    /// Describes the rule that differs least from a missing grant. Among equals, one for the right resource is closest.
+    fn closest_grant(&self, machine: usize, missing: &Grant) -> Option<String> {
+        let wanted = Grant { uid: None, ..missing.clone() };
+        let rules = self.document.rules().flat_map(|rule| rule.resources().map(move |to| (rule, to)));
+        let candidates = rules.map(|(rule, to)| {
+            let is_other = !to.grants(None).any(|grant| grant.covers(&wanted));
+            let mut mismatches = Vec::from_iter(self.source_mismatch(rule, machine, missing.uid));
+            mismatches.extend(is_other.then(|| format!("it does not include {wanted}")));
+            ((mismatches.len(), is_other), rule, to, mismatches)
+        });
+        let (_, rule, to, mismatches) = candidates.min_by_key(|(distance, ..)| *distance)?;
+        Some(crate::explain::closest(rule, &to.to_string(), &mismatches))
+    }
+
+    fn source_mismatch(&self, rule: &Section, machine: usize, uid: Option<u32>) -> Option<String> {
+        let users: BTreeSet<Option<u32>> =
+            rule.from.iter().filter(|from| self.is_source(from, machine)).map(Selector::uid).collect();
+        if users.is_empty() {
+            return Some(self.is_not(machine, &rule.from));
+        }
+        (!users.contains(&None) && !users.contains(&uid))
+            .then(|| "only for the users that it names".to_owned())
+    }
+
+    fn user(&self, machine: usize, uid: Option<u32>) -> String {
+        uid.map_or_else(|| self.label(machine), |uid| format!("{} uid/{uid}", self.label(machine)))
+    }
+}
+
+/// The resources that machines gain or lose.
+pub(crate) fn changes(before: &Table, after: &Table) -> impl Iterator<Item = AccessChange> {
+    let mut alike = BTreeMap::<_, Vec<usize>>::new();
+    for machine in 0..after.inventory.machines.len() {
+        alike.entry((before.grants(machine), after.grants(machine))).or_default().push(machine);
+    }
+    let mut changes = BTreeMap::<(bool, Vec<String>), BTreeSet<usize>>::new();
+    for ((old, new), machines) in alike {
+        for change in [(false, without(&old, &new)), (true, without(&new, &old))] {
+            changes.entry(change).or_default().extend(&machines);
+        }
+    }
+    changes.retain(|(_, destinations), _| !destinations.is_empty());
+    changes.into_iter().map(|((is_gained, destinations), machines)| AccessChange {
+        is_gained,
+        sources: machines.into_iter().map(|machine| after.label(machine)).collect(),
+        destinations,
+        ports: Ports::default(),
+    })
+}
+
+/// Describes everything that `grants` allow and `others` do not.
+fn without(grants: &BTreeSet<Grant>, others: &BTreeSet<Grant>) -> Vec<String> {
+    let describe = |grant: &Grant| {
+        let shared: Vec<String> =
+            others.iter().filter(|it| it.overlaps(grant)).map(Grant::to_string).collect();
+        if shared.is_empty() { grant.to_string() } else { format!("{grant} (except {})", shared.join(", ")) }
+    };
+    grants
+        .difference(others)
+        .filter(|grant| !others.iter().any(|it| it.covers(grant)))
+        .map(describe)
+        .collect()
+}

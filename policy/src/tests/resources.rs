@@ -1,0 +1,155 @@
+//! Grants of topics, channels and wires.
+
+use super::{can, compile, deny_except, network};
+use crate::files::{self, RULES};
+use crate::{
+    AccessChange, Document, Explanation, Inventory, Ports, RegoResult, Resource, Table, compare, split_user,
+};
+use std::sync::Arc;
+
+const GARDEN: [(&str, &str); 3] = [
+    ("tag:sensor", "publish:garden/+/t"),
+    ("tag:staff uid/1000", "topic:garden/#"),
+    ("node:ana", "channel:*"),
+];
+
+fn machines() -> Inventory {
+    network(&["ana staff", "pi sensor", "nas", "phone@ana staff sensor"])
+}
+
+fn table(rules: &[(&str, &str)]) -> Table {
+    compile(&deny_except(rules), &machines())
+}
+
+fn grants(table: &Table, machine: usize) -> String {
+    table.grants(machine).iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}
+
+fn may(table: &Table, from: &str, to: &str) -> Explanation {
+    let (from, uid) = split_user(from).unwrap();
+    table.explain_resource(from, uid, &to.parse().unwrap()).unwrap()
+}
+
+#[test]
+fn mistakes_are_refused() {
+    for (from, to, words) in [
+        ("*", "topic:", "1 to 256"),
+        ("*", "topic:a/#/b", "one whole level"),
+        ("*", "topic:a+", "one whole level"),
+        ("*", "topic:a/*", "one whole level"),
+        ("*", "topic:a tcp/80", "no ports"),
+        ("*", "channel:+", "one name"),
+        ("*", "topics:a", "topic:FILTER"),
+        ("topic:a", "*", "only be a destination"),
+        ("node:ana uid/0", "node:nas", "do not show their user"),
+        ("node:ana uid/root", "topic:a", "uid/1000"),
+        ("guest:* uid/0", "topic:a", "only nodes know"),
+        ("net:10.0.0.0/8", "topic:a", "only nodes and guests"),
+    ] {
+        let error = Document::parse(&deny_except(&[(from, to)])).unwrap_err();
+        assert!(error.message.contains(words), "{from} → {to}: {error}");
+    }
+}
+
+#[test]
+fn a_machine_has_the_grants_of_its_rules_or_of_the_default() {
+    let of_ana = "channel:*, publish:garden/# for uid/1000, subscribe:garden/# for uid/1000";
+    let all = [0, 1, 2, 3].map(|machine| grants(&table(&GARDEN), machine));
+    assert_eq!(all, [of_ana, "publish:garden/+/t", "", "publish:garden/+/t"]);
+    assert_eq!(grants(&table(&[("*", "*"), ("*", "publish:Living  room")]), 0), "publish:Living  room");
+    let open = compile("default = 'allow'", &machines());
+    assert_eq!(grants(&open, 3), "channel:*, offer:*, publish:#, subscribe:#, wire:*");
+    assert_eq!(grants(&Table::compile(Arc::default(), machines(), &[]), 0), "");
+    let reserved = Document::parse(&deny_except(&[("node:ana uid/0", "wire:db")])).unwrap().node_names();
+    assert_eq!(reserved, ["ana".parse().unwrap()].into());
+}
+
+#[test]
+fn an_answer_names_the_deciding_line_or_the_closest_rule() {
+    let table = table(&GARDEN);
+    assert_eq!(
+        may(&table, "ana uid/1000", "topic:garden").reason,
+        "ana uid/1000 → topic:garden: access.toml line 5 allows tag:staff uid/1000 → topic:garden/#"
+    );
+    for (from, to, why) in [
+        ("ana", "publish:garden/t", "but only for the users that it names"),
+        ("ana uid/0", "publish:garden/t", "but only for the users that it names"),
+        ("pi", "publish:house/t", "but it does not include publish:house/t"),
+        ("nas", "publish:garden/a/t", "but nas does not match tag:sensor (it has no tags)"),
+        ("everyone", "channel:a", "but pi does not match node:ana"),
+    ] {
+        let no = may(&table, from, to);
+        assert!(!no.is_allowed && no.details[0].ends_with(why), "{no:?}");
+    }
+    assert!(!may(&table, "192.168.9.1", "channel:a").is_allowed);
+}
+
+#[test]
+fn topics_and_channels_open_only_the_link_port_between_nodes() {
+    assert_eq!(
+        can(&table(&GARDEN), "nas", "pi", "").reason,
+        "nas → pi tcp/7883: access.toml line 2 grants topics or channels, so the hubs of all nodes may connect"
+    );
+    assert!(!can(&table(&GARDEN), "phone", "pi", "").is_allowed);
+    assert!(!can(&table(&[("*", "wire:*"), ("*", "offer:db")]), "nas", "pi", "").is_allowed);
+}
+
+#[test]
+fn allowed_expects_all_names_and_users_and_denied_expects_none() {
+    for (from, to, is, holds) in [
+        ("tag:sensor", "publish:garden/a/t", "allowed", true),
+        ("tag:sensor", "publish:garden/#", "allowed", false),
+        ("tag:sensor", "topic:garden/a/t", "allowed", false),
+        ("tag:sensor", "topic:+/a/#", "denied", false),
+        ("tag:sensor", "topic:+/a", "denied", true),
+        ("tag:staff uid/1000", "topic:garden/#", "allowed", true),
+        ("node:ana", "topic:garden", "allowed", false),
+        ("node:ana", "topic:garden", "denied", false),
+        ("node:ana uid/0", "topic:#", "denied", true),
+        ("node:ana uid/0", "channel:a", "denied", false),
+        ("node:pi", "node:ana", "denied", true),
+        ("node:pi", "node:ana", "allowed", false),
+        ("node:pi", "node:ana tcp", "denied", false),
+    ] {
+        let text = format!("{}[[expect]]\nfrom = {from:?}\nto = {to:?}\nis = {is:?}", deny_except(&GARDEN));
+        let findings = compile(&text, &machines()).check();
+        let found = (findings.failures.is_empty(), findings.expectations, findings.warnings.len());
+        assert_eq!(found, (holds, 1, 0), "{from} → {to} is {is}: {findings:?}");
+    }
+}
+
+#[test]
+fn a_preview_lists_resources() {
+    let before = table(&[("tag:sensor", "publish:#")]);
+    let after = table(&[("tag:sensor", "publish:a"), ("node:nas uid/0", "offer:db")]);
+    let line = |it: &AccessChange| format!("{} {:?} {:?}", it.is_gained, it.sources, it.destinations);
+    let expected = [
+        r#"false ["pi", "phone@ana"] ["publish:# (except publish:a)"]"#,
+        r#"true ["nas"] ["offer:db for uid/0"]"#,
+    ];
+    assert_eq!(compare(&before, &after).iter().map(line).collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn a_merge_and_the_log_keep_users_and_filters() {
+    let version = |to: &str| {
+        let text = format!("default = 'deny'\n[[allow]]\nfrom = 'node:ana uid/7'\nto = [{to}]\n");
+        [(RULES.to_owned(), text)].into()
+    };
+    let base = version("'topic:a/#', 'wire:*'");
+    let (merged, _) =
+        files::merge(&base, &version("'topic:a/#', 'wire:*', 'channel:b'"), &version("'wire:*'"));
+    let expected = ["- allow node:ana uid/7 → topic:a/#", "+ allow node:ana uid/7 → channel:b"];
+    assert_eq!(files::differences(&base, &merged), expected);
+}
+
+#[test]
+fn rego_adds_grants_and_opens_the_links() {
+    let ana = machines().machines.remove(0);
+    let grants = "channel:a".parse::<Resource>().unwrap().grants(None).collect();
+    let result = RegoResult { document: "a.rego".to_owned(), ports: Ok(Ports::default()), grants };
+    let with = table(&[]).with_rego(&[((ana.clone(), ana), result)].into());
+    assert_eq!(may(&with, "ana", "channel:a").reason, "ana → channel:a: a.rego allows it");
+    assert!(!may(&with, "pi", "channel:a").is_allowed && can(&with, "pi", "nas", "tcp/7883").is_allowed);
+    assert!(!with.has_same_grants(&table(&[])));
+}
