@@ -169,6 +169,7 @@ async fn write(shared: &Shared, registered: &mut Registered, sink: &mut Sink) ->
     }
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "the variants depend on features that other crates enable")]
 fn reason_of(error: &Error) -> CloseReason {
     match error {
         Error::Io(error) if is_end(error) => CloseReason::Ended,
@@ -177,13 +178,7 @@ fn reason_of(error: &Error) -> CloseReason {
         Error::ConnectionClosed
         | Error::AlreadyClosed
         | Error::Protocol(ProtocolError::ResetWithoutClosingHandshake) => CloseReason::Ended,
-        Error::Capacity(_)
-        | Error::Protocol(_)
-        | Error::Utf8(_)
-        | Error::AttackAttempt
-        | Error::WriteBufferFull(_)
-        | Error::Tls(_)
-        | Error::Url(_) => CloseReason::NoDatagrams,
+        _ => CloseReason::NoDatagrams,
     }
 }
 
