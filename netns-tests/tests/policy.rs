@@ -9,7 +9,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use netns_tests::{DEADLINE, Guest, Lab, Machine, Process, hashed_transfer, iperf_server, wait_until};
+use netns_tests::{
+    DEADLINE, Guest, Lab, Machine, Process, hashed_transfer, iperf_server, python, wait_until,
+};
 use serde_json::Value;
 
 const PAGE: &str = include_str!("../../docs/policy.md");
@@ -330,4 +332,51 @@ fn rego_adds_rules_and_denies_when_it_fails() {
         assert!(answer["is_allowed"] == false && answer["details"].to_string().contains(words), "{answer}");
         assert_eq!(open(), [false, false]);
     }
+}
+
+#[test]
+fn a_program_follows_the_grants_of_a_machine() {
+    let lab = Lab::new();
+    let [a, b] = ["a", "b"].map(|name| lab.machine(name));
+    a.up();
+    let [python, socket] =
+        [python().unwrap(), a.state_dir().join("control.sock")].map(|it| it.display().to_string());
+    let protos = concat!(env!("CARGO_MANIFEST_DIR"), "/../api/proto");
+    let watch =
+        |machine| a.start(&[&python, "-c", include_str!("policy/grants.py"), protos, &socket, machine]);
+    let shows = |watcher: &Process, line: &str| {
+        let found =
+            watcher.wait_stdout(3 * DEADLINE, |text| (text.lines().last() == Some(line)).then_some(()));
+        assert!(found.is_some(), "{line}\n{}{}", watcher.stdout(), watcher.stderr());
+    };
+    let by_name = watch("b");
+    shows(&by_name, "NOT_FOUND");
+    let address = b.join(&a.invite(&[])).v4;
+    shows(&by_name, &format!("{address} channel:# offer:# publish:# subscribe:# wire:#"));
+    let status = b.json(&["status"]);
+    let by_id = watch(status["node"]["id"].as_str().unwrap());
+    set(&a, "access.toml", &deny_except(&[("tag:blue uid/0", "wire:*")]), &[&b]);
+    shows(&by_id, &address.to_string());
+    let before = by_id.stdout();
+    a.json(&["publish", "unrelated", "--port", "80"]);
+    a.json(&["tag", "b", "blue"]);
+    shows(&by_id, &format!("{address} wire:#@0"));
+    assert_eq!(by_id.stdout().lines().count(), before.lines().count() + 1, "one message for one change");
+    assert_eq!(["b uid/0", "b"].map(|from| can(&a, from, "wire:db")["is_allowed"] == true), [true, false]);
+    assert_eq!(probe(&a, address.into(), &["tcp/7883"]), [false]);
+
+    set(&a, "teams.rego", example("### Grants in Rego"), &[&b]);
+    shows(
+        &by_id,
+        &format!("{address} channel:backup@0 publish:teams/blue/# subscribe:teams/blue/# wire:#@0"),
+    );
+    assert_eq!(can(&a, "b", "topic:teams/blue/News")["document"], "teams.rego");
+    assert_eq!(can(&a, "a", "b:7883")["is_allowed"], true);
+    let _link = b.start(&["python3", "-m", "http.server", "7883", "--directory", protos]);
+    let url = format!("http://{address}:7883/");
+    wait_until("the link port is open", DEADLINE, || {
+        (a.run(&["curl", "--noproxy", "*", "--max-time", "2", &url]).code == Some(0)).then_some(())
+    });
+    a.json(&["revoke", "b"]);
+    shows(&by_id, "NOT_FOUND");
 }
