@@ -1,0 +1,94 @@
+//! Users and groups of this machine, read from `/etc/passwd` and `/etc/group`.
+//!
+//! NSS sources such as LDAP are not queried: that would require the C library, and a daemon that controls the network
+//! must not wait for a directory server. Their users are authorized by their primary group, or as root.
+
+use std::fs;
+
+/// The contents of the two files.
+#[derive(Debug, Default)]
+pub struct Accounts {
+    passwd: String,
+    group: String,
+}
+
+impl Accounts {
+    /// Reads both files. A file that cannot be read counts as empty, so it authorizes no user.
+    pub fn read() -> Self {
+        let text =
+            |path| fs::read(path).map(|b| String::from_utf8_lossy(&b).into_owned()).unwrap_or_default();
+        Self { passwd: text("/etc/passwd"), group: text("/etc/group") }
+    }
+
+    /// The accounts in these contents of the two files.
+    pub fn from_texts(passwd: &str, group: &str) -> Self {
+        Self { passwd: passwd.to_owned(), group: group.to_owned() }
+    }
+
+    /// The ID of the group `name`.
+    pub fn group_id(&self, name: &str) -> Option<u32> {
+        groups(&self.group).find(|group| group.name == name).map(|group| group.id)
+    }
+
+    /// All names of user `uid`.
+    pub fn names_of(&self, uid: u32) -> Vec<&str> {
+        user_names(&self.passwd, uid).collect()
+    }
+
+    /// The IDs of the groups that list any user name of `uid` as a member.
+    pub fn groups_of(&self, uid: u32) -> Vec<u32> {
+        let names = self.names_of(uid);
+        groups(&self.group)
+            .filter(|group| group.members.split(',').any(|member| names.contains(&member)))
+            .map(|group| group.id)
+            .collect()
+    }
+}
+
+struct Group<'a> {
+    name: &'a str,
+    id: u32,
+    members: &'a str,
+}
+
+/// Parses lines of the form `name:password:id:member,member`. Skips all others.
+fn groups(text: &str) -> impl Iterator<Item = Group<'_>> {
+    text.lines().filter_map(|line| {
+        let mut fields = line.split(':');
+        let (name, _, id, members) = (fields.next()?, fields.next()?, fields.next()?, fields.next()?);
+        Some(Group { name, id: id.parse().ok()?, members })
+    })
+}
+
+/// The names of user `uid`, from lines of the form `name:password:uid:…`. Several names may share a UID.
+fn user_names(text: &str, uid: u32) -> impl Iterator<Item = &str> {
+    text.lines().filter_map(move |line| {
+        let mut fields = line.split(':');
+        let (name, _, id) = (fields.next()?, fields.next()?, fields.next()?);
+        (!name.is_empty() && id.parse() == Ok(uid)).then_some(name)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PASSWD: &str = "root:x:0:0:root:/root:/bin/bash\nada:x:1000:1000::/home/ada:/bin/sh\n\
+        ada2:x:1000:1000::/:/bin/sh\nbob:x:1001:1001::/home/bob:/bin/sh\n:x:1002:1::/:/bin/sh\nbroken\n";
+    const GROUP: &str =
+        "root:x:0:\nhopmesh:x:990:ada,carl\nlab:x:991:bob,ada2\nempty:x:992:\nbad:x:nine:bob\nshort:x\n";
+
+    #[test]
+    fn finds_groups_by_name_and_by_member() {
+        let accounts = Accounts::from_texts(PASSWD, GROUP);
+        assert_eq!(accounts.group_id("hopmesh"), Some(990));
+        assert_eq!(accounts.group_id("hop"), None);
+        assert_eq!(accounts.group_id("bad"), None);
+        assert_eq!(accounts.groups_of(1000), [990, 991], "both names of the user count");
+        assert_eq!(accounts.names_of(1000), ["ada", "ada2"]);
+        assert_eq!(accounts.groups_of(1001), [991]);
+        assert!(accounts.groups_of(1002).is_empty(), "an empty name is no member of groups with no members");
+        assert!(accounts.groups_of(4242).is_empty());
+        assert!(Accounts::default().groups_of(0).is_empty());
+    }
+}

@@ -1,0 +1,121 @@
+//! The socket between a program's commands and its service. It is not a public API.
+//!
+//! A message is a 32-bit big-endian length and JSON. The command sends a request, and the service replies with a
+//! `Result`. After that, the connection may carry anything else.
+
+use std::io::ErrorKind;
+use std::rc::Rc;
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
+use tokio::time::{sleep, timeout};
+
+use crate::limits::{
+    CONTROL_CONNECTIONS_MAX, MESSAGE_MAX, REPLY_TIMEOUT, REQUEST_MAX, REQUEST_TIMEOUT, RETRY,
+};
+use crate::{Accounts, Options, Quota, Socket};
+
+/// Sends a request to the service of `hopmesh-PROGRAM`. Returns the reply and the connection.
+///
+/// # Errors
+/// If the service does not run, or replies with an error.
+pub async fn call<T: DeserializeOwned>(
+    options: &Options,
+    program: &str,
+    request: &impl Serialize,
+) -> Result<(T, UnixStream)> {
+    let (path, unit) = (options.socket(program), format!("hopmesh-{program}@{}", options.network));
+    let mut stream = match UnixStream::connect(&path).await {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) => {
+            bail!("hopmesh-{program} is not running: start it with `systemctl enable --now {unit}`")
+        }
+        result => result.with_context(|| format!("cannot connect to {}", path.display()))?,
+    };
+    let exchange = async {
+        write(&mut stream, request).await?;
+        timeout(REPLY_TIMEOUT, read::<Result<T, String>>(&mut stream, MESSAGE_MAX)).await?
+    };
+    let reply = exchange.await.with_context(|| format!("no reply; see `journalctl -u {unit}`"))?;
+    Ok((reply.map_err(|message| anyhow!(message))?, stream))
+}
+
+/// The command that has sent a request.
+#[derive(Debug)]
+pub struct Caller {
+    /// Its user, according to the kernel.
+    pub uid: u32,
+    /// Its connection.
+    pub stream: UnixStream,
+    is_operator: bool,
+}
+
+/// Calls `answer` for each request, in a task of its own.
+pub async fn serve<T: DeserializeOwned>(socket: &Socket, answer: impl AsyncFn(T, Caller) + 'static) -> ! {
+    let (answer, quota) = (Rc::new(answer), Quota::new(CONTROL_CONNECTIONS_MAX));
+    loop {
+        let Ok(mut caller) = socket.listener.accept().await.and_then(|(stream, _)| Caller::new(stream))
+        else {
+            sleep(RETRY).await;
+            continue;
+        };
+        let (answer, Some(permit)) = (answer.clone(), quota.acquire(caller.uid)) else { continue };
+        tokio::task::spawn_local(async move {
+            let maximum = if caller.is_operator { MESSAGE_MAX } else { REQUEST_MAX };
+            match timeout(REQUEST_TIMEOUT, read(&mut caller.stream, maximum)).await {
+                Ok(Ok(request)) => answer(request, caller).await,
+                Ok(Err(error)) => caller.reply::<()>(Err(error)).await,
+                Err(_silent) => {}
+            }
+            drop(permit);
+        });
+    }
+}
+
+impl Caller {
+    fn new(stream: UnixStream) -> std::io::Result<Self> {
+        let (user, accounts) = (stream.peer_cred()?, Accounts::read());
+        let is_member = |group| user.gid() == group || accounts.groups_of(user.uid()).contains(&group);
+        let is_owner = [0, rustix::process::geteuid().as_raw()].contains(&user.uid());
+        Ok(Self {
+            uid: user.uid(),
+            stream,
+            is_operator: is_owner || accounts.group_id("hopmesh").is_some_and(is_member),
+        })
+    }
+
+    /// Accepts root, the service's own user and members of the group `hopmesh`.
+    ///
+    /// # Errors
+    /// For all other users.
+    pub fn require_operator(&self) -> Result<()> {
+        ensure!(self.is_operator, "this user may not do that: use sudo, or join the group hopmesh");
+        Ok(())
+    }
+
+    /// Sends the reply, if the command still waits for it.
+    pub async fn reply<T: Serialize>(&mut self, reply: Result<T>) {
+        let text = |error: anyhow::Error| match error.downcast_ref::<tonic::Status>() {
+            Some(status) => status.message().to_owned(),
+            None => format!("{error:#}"),
+        };
+        let _gone = timeout(REPLY_TIMEOUT, write(&mut self.stream, &reply.map_err(text))).await;
+    }
+}
+
+async fn write(stream: &mut UnixStream, message: &impl Serialize) -> Result<()> {
+    let json = serde_json::to_vec(message)?;
+    stream.write_u32(json.len().try_into()?).await?;
+    Ok(stream.write_all(&json).await?)
+}
+
+async fn read<T: DeserializeOwned>(stream: &mut UnixStream, maximum: u32) -> Result<T> {
+    let length = stream.read_u32().await?;
+    ensure!(length <= maximum, "the message has more than {maximum} bytes");
+    let mut json = vec![0; length as usize];
+    stream.read_exact(&mut json).await?;
+    serde_json::from_slice(&json)
+        .context("the command and the service have different versions; restart the service")
+}

@@ -1,0 +1,65 @@
+//! The global options that `hopmesh` passes to an external command, and the paths that follow from them.
+
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+
+use crate::{DEFAULT_NETWORK, Paths};
+
+/// The options that select a network and the form of the output.
+#[derive(Debug, Clone, clap::Args)]
+#[command(next_help_heading = "Global options")]
+pub struct Options {
+    /// Name of the network
+    #[arg(long, global = true, value_name = "NAME", default_value = DEFAULT_NETWORK, value_parser = label)]
+    pub network: String,
+    /// State directory of a daemon that does not run as a service
+    #[arg(long, global = true, value_name = "DIR")]
+    pub state_dir: Option<PathBuf>,
+    /// Print JSON for programs
+    #[arg(long, global = true)]
+    pub json: bool,
+    /// The daemon's configuration file, which other programs do not read.
+    #[arg(long = "config", global = true, hide = true)]
+    _config: Option<PathBuf>,
+}
+
+impl Options {
+    /// The daemon's control socket.
+    #[must_use]
+    pub fn daemon_socket(&self) -> PathBuf {
+        Paths::new(Some(&self.network), self.state_dir.as_deref()).socket
+    }
+
+    /// The control socket of `hopmesh-PROGRAM`.
+    #[must_use]
+    pub fn socket(&self, program: &str) -> PathBuf {
+        match &self.state_dir {
+            Some(directory) => directory.join(format!("{program}.sock")),
+            None => format!("/run/hopmesh-{program}/{}.sock", self.network).into(),
+        }
+    }
+
+    /// The private directory of `hopmesh-PROGRAM`.
+    ///
+    /// # Errors
+    /// If it does not exist and cannot be created.
+    pub fn create_directory(&self, program: &str) -> Result<PathBuf> {
+        let path = match &self.state_dir {
+            Some(directory) => directory.join(program),
+            None => format!("/var/lib/hopmesh-{program}/{}", self.network).into(),
+        };
+        let parents = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+        let created = parents.and_then(|()| DirBuilder::new().recursive(true).mode(0o700).create(&path));
+        created
+            .with_context(|| format!("cannot create {}; run this as root or as a service", path.display()))?;
+        Ok(path)
+    }
+}
+
+fn label(text: &str) -> Result<String, &'static str> {
+    let is_valid = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    is_valid.then(|| text.to_owned()).ok_or("use letters, digits and hyphens")
+}

@@ -1,0 +1,182 @@
+//! A daemon's unix socket as a file. It has its final mode from the start, replaces the socket of a dead daemon, and is
+//! removed when the daemon stops.
+
+use std::fs::{self, DirBuilder, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, PermissionsExt};
+use std::os::unix::net::UnixStream as StdStream;
+use std::path::{Path, PathBuf};
+
+use tokio::net::UnixListener;
+
+/// All users may connect, which requires write permission on the socket. The server decides what they may do.
+const SOCKET_MODE: u32 = 0o666;
+/// All users may enter the directory.
+const DIRECTORY_MODE: u32 = 0o755;
+
+/// Why the socket could not be created.
+#[derive(Debug, thiserror::Error)]
+pub enum SocketError {
+    /// Another daemon is listening at this path.
+    #[error("a daemon is already running: {} is in use", .0.display())]
+    InUse(PathBuf),
+    /// The path exists but is not a socket, so we do not remove it.
+    #[error("{} exists but is not a socket: remove it", .0.display())]
+    NotASocket(PathBuf),
+    /// The system returned an error.
+    #[error("cannot create the control socket {}: {error}", path.display())]
+    Os {
+        /// The path of the socket.
+        path: PathBuf,
+        /// The system error.
+        #[source]
+        error: io::Error,
+    },
+}
+
+/// The listening control socket. Dropping it removes the file, unless another socket has replaced it.
+#[derive(Debug)]
+pub struct Socket {
+    /// Accepts the connections.
+    pub listener: UnixListener,
+    path: PathBuf,
+    /// Device and inode numbers, which identify our file.
+    file: (u64, u64),
+}
+
+impl Socket {
+    /// Creates the socket at `path`, and its directory if that does not exist. Replaces a socket on which no process
+    /// listens. Must be called within a tokio runtime.
+    ///
+    /// # Errors
+    ///
+    /// See [`SocketError`].
+    pub fn bind(path: &Path) -> Result<Self, SocketError> {
+        let os = |error| SocketError::Os { path: path.to_owned(), error };
+        check_free(path)?;
+        if let Some(directory) = path.parent() {
+            create_directory(directory).map_err(os)?;
+        }
+        // Bind to a temporary path and rename it, so that the socket never exists with another mode at its final path.
+        let fresh = beside(path);
+        remove_if_there(&fresh).map_err(os)?;
+        let listener = UnixListener::bind(&fresh).map_err(os)?;
+        fs::set_permissions(&fresh, Permissions::from_mode(SOCKET_MODE)).map_err(os)?;
+        let file = identity(&fresh).map_err(os)?;
+        fs::rename(&fresh, path).map_err(os)?;
+        Ok(Self { listener, path: path.to_owned(), file })
+    }
+}
+
+impl Drop for Socket {
+    fn drop(&mut self) {
+        if identity(&self.path).is_ok_and(|file| file == self.file)
+            && let Err(error) = fs::remove_file(&self.path)
+        {
+            tracing::warn!(path = %self.path.display(), %error, "cannot remove the control socket");
+        }
+    }
+}
+
+/// Rejects a path at which a daemon listens, or which is not a socket.
+fn check_free(path: &Path) -> Result<(), SocketError> {
+    match fs::symlink_metadata(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(error) => return Err(SocketError::Os { path: path.to_owned(), error }),
+        Ok(metadata) if !metadata.file_type().is_socket() => {
+            return Err(SocketError::NotASocket(path.to_owned()));
+        }
+        Ok(_) => {}
+    }
+    match StdStream::connect(path) {
+        Ok(_) => Err(SocketError::InUse(path.to_owned())),
+        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(SocketError::Os { path: path.to_owned(), error }),
+    }
+}
+
+fn create_directory(directory: &Path) -> io::Result<()> {
+    if directory.as_os_str().is_empty() || directory.is_dir() {
+        return Ok(());
+    }
+    DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(directory)?;
+    // The umask may have removed permission bits.
+    fs::set_permissions(directory, Permissions::from_mode(DIRECTORY_MODE))
+}
+
+/// Returns `path~`. A single character, because a socket path has at most 108 bytes on Linux.
+fn beside(path: &Path) -> PathBuf {
+    let mut text = path.as_os_str().to_owned();
+    text.push("~");
+    text.into()
+}
+
+fn remove_if_there(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
+}
+
+fn identity(path: &Path) -> io::Result<(u64, u64)> {
+    fs::symlink_metadata(path).map(|metadata| (metadata.dev(), metadata.ino()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn mode(path: &Path) -> u32 {
+        fs::metadata(path).unwrap().mode() & 0o7777
+    }
+
+    #[tokio::test]
+    async fn makes_directory_and_socket_with_their_modes_and_removes_the_socket() {
+        let root = tempfile::tempdir().unwrap();
+        let path = root.path().join("run/home.sock");
+        let socket = Socket::bind(&path).unwrap();
+        assert_eq!(mode(&path), 0o666);
+        assert_eq!(mode(path.parent().unwrap()), 0o755);
+        assert!(!beside(&path).exists());
+        drop(socket);
+        assert!(!path.exists());
+    }
+
+    #[tokio::test]
+    async fn leaves_the_mode_of_a_directory_that_is_there() {
+        let root = tempfile::tempdir().unwrap();
+        fs::set_permissions(root.path(), Permissions::from_mode(0o700)).unwrap();
+        let _socket = Socket::bind(&root.path().join("control.sock")).unwrap();
+        assert_eq!(mode(root.path()), 0o700);
+    }
+
+    #[tokio::test]
+    async fn replaces_the_socket_of_a_dead_daemon_and_no_other() {
+        let root = tempfile::tempdir().unwrap();
+        let path = root.path().join("control.sock");
+        drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
+        drop(std::os::unix::net::UnixListener::bind(beside(&path)).unwrap());
+        let living = Socket::bind(&path).unwrap();
+        let error = Socket::bind(&path).unwrap_err();
+        assert!(matches!(error, SocketError::InUse(_)), "{error}");
+        assert!(error.to_string().starts_with("a daemon is already running"), "{error}");
+        drop(living);
+        fs::write(&path, "precious").unwrap();
+        assert!(matches!(Socket::bind(&path), Err(SocketError::NotASocket(_))));
+        assert_eq!(fs::read(&path).unwrap(), b"precious");
+    }
+
+    #[tokio::test]
+    async fn a_successors_socket_survives_our_end() {
+        let root = tempfile::tempdir().unwrap();
+        let path = root.path().join("control.sock");
+        let first = Socket::bind(&path).unwrap();
+        fs::remove_file(&path).unwrap();
+        let second = Socket::bind(&path).unwrap();
+        drop(first);
+        assert!(path.exists());
+        drop(second);
+        assert!(!path.exists());
+    }
+}
