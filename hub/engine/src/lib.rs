@@ -1,0 +1,108 @@
+//! The interface between the hub's sockets and its two state machines: the MQTT broker and the webmesh switch.
+//!
+//! Both are an [`Engine`]. They see only connections, to programs and to the same engine of other hubs, so the same
+//! code runs in `hopmesh-hub` and in the simulator.
+
+mod grants;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+pub use bytes::Bytes;
+pub use grants::{Action, Grants, covers};
+
+/// Maximum size of a message from a program, in bytes. Camera stills fit; files belong on a TCP connection.
+pub const MESSAGE_MAX: usize = 1 << 20;
+/// Maximum size of a message between hubs, in bytes: a program's message and an envelope.
+pub const LINK_MESSAGE_MAX: usize = MESSAGE_MAX + (64 << 10);
+
+/// A state machine of the hub. After each `handle_*`, call [`Engine::poll_output`] until it returns [`Output::Wait`].
+///
+/// Calls for an unknown or closed connection have no effect.
+pub trait Engine {
+    /// A connection has opened. There is at most one to each hub: an earlier one is closed first.
+    fn handle_open(&mut self, id: ConnectionId, remote: Remote, now: Instant);
+
+    /// One message has arrived. From an MQTT client, these are the next bytes of its stream instead.
+    fn handle_message(&mut self, id: ConnectionId, message: Bytes, now: Instant);
+
+    /// The socket has accepted this many more bytes of [`Output::Send`]. The engine limits the bytes that wait.
+    fn handle_sent(&mut self, id: ConnectionId, bytes: usize, now: Instant);
+
+    /// The access policy has changed the grants of a connection's remote end.
+    fn handle_grants(&mut self, id: ConnectionId, grants: Grants, now: Instant);
+
+    /// A connection has closed or failed. Its last messages may be lost in both directions.
+    fn handle_close(&mut self, id: ConnectionId, now: Instant);
+
+    /// The deadline of [`Output::Wait`] has passed.
+    fn handle_timeout(&mut self, now: Instant);
+
+    /// The next action.
+    fn poll_output(&mut self, now: Instant) -> Output;
+
+    /// Counters and gauges by name, in snake case. Counters of lost messages start with `dropped_`.
+    fn statistics(&self) -> BTreeMap<&'static str, u64>;
+}
+
+/// An action that an [`Engine`] needs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Output {
+    /// Send one message. Messages of a connection arrive in order.
+    Send(ConnectionId, Bytes),
+    /// Stop reading, so that the sender sees back-pressure. Messages that were already read still arrive.
+    Pause(ConnectionId),
+    /// Read again.
+    Resume(ConnectionId),
+    /// Send the waiting messages and close. The engine has already forgotten the connection.
+    Close(ConnectionId),
+    /// Store a value for [`Start::stored`], or delete it. All changes between two `Wait`s are written as a whole, and
+    /// before any message of the same round is sent.
+    Store {
+        /// Chosen by the engine.
+        key: Bytes,
+        /// `None` deletes the key.
+        value: Option<Bytes>,
+    },
+    /// Nothing more to do until the next input, or until this deadline.
+    Wait(Option<Instant>),
+}
+
+/// The inputs of an engine's constructor.
+#[derive(Debug, Clone)]
+pub struct Start {
+    /// The node that this hub runs on.
+    pub node: NodeId,
+    /// A random number that differs at each start.
+    pub seed: u64,
+    /// The wall clock at the start, since 1970. Clocks of different machines may disagree.
+    pub unix: Duration,
+    /// The values of [`Output::Store`] from earlier runs. After a power failure, the last second may be missing.
+    pub stored: BTreeMap<Bytes, Bytes>,
+}
+
+/// The handle of a connection. It is never used twice in one run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ConnectionId(pub u64);
+
+/// The ID of a node in base32, as the daemon's API prints it.
+pub type NodeId = String;
+
+/// The authenticated remote end of a connection.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Remote {
+    /// Its identity.
+    pub identity: Identity,
+    /// Its permissions. A hub has those of all users of its machine.
+    pub grants: Grants,
+}
+
+/// The identity of a [`Remote`].
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Identity {
+    /// The hub of another node.
+    Hub(NodeId),
+    /// A program. For the broker, this is its owner: `uid:1000`, `node:ID` or `guest:NAME@ID`. For the switch, it is
+    /// the name that its token was made for.
+    Program(String),
+}

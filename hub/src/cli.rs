@@ -1,0 +1,8 @@
+//! The command lines.
+
+mod hub;
+mod mqtt;
+mod topic;
+
+pub use hub::HubCommand;
+pub use topic::TopicCommand;

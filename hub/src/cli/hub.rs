@@ -1,0 +1,105 @@
+//! `hopmesh hub`.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use clap::{Parser, Subcommand};
+use program::control::call;
+use program::{Options, print_line};
+use serde_json::json;
+
+use crate::commands::{Request, Status};
+use crate::service::{self, Settings};
+use crate::{PROGRAM, origin};
+
+/// Channels and topics between programs on different machines
+#[derive(Debug, Parser)]
+#[command(bin_name = "hopmesh hub", version)]
+#[command(
+    after_help = "Example:\n  systemctl enable --now hopmesh-hub@home\n  hopmesh hub token dashboard\n\nSee also `hopmesh topic`."
+)]
+pub struct HubCommand {
+    #[command(subcommand)]
+    action: Action,
+    #[command(flatten)]
+    options: Options,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Show the other hubs, the names of programs, and counters
+    Status,
+    /// Register a program's name for this machine, and print its secret URL
+    Token {
+        /// Name of the program's webmesh node
+        name: String,
+        /// Origin of web pages that may use the URL, besides those from localhost
+        #[arg(long = "origin", value_name = "URL", value_parser = origin::parse)]
+        origins: Vec<String>,
+    },
+    /// Invalidate a program's URL, disconnect it, and release its name
+    Revoke {
+        /// Name of the program
+        name: String,
+    },
+    /// Run the hub in the foreground
+    #[command(after_help = "The service reads these variables from /etc/hopmesh/hub-NETWORK.env.")]
+    Run(Settings),
+}
+
+impl HubCommand {
+    /// Runs the command.
+    ///
+    /// # Errors
+    /// A sentence for the user.
+    pub async fn run(self) -> Result<()> {
+        let options = &self.options;
+        let (json, text) = match self.action {
+            Action::Run(settings) => return service::run(options, settings).await,
+            Action::Status => {
+                let (status, _) = call(options, PROGRAM, &Request::Status).await?;
+                (json!(status), describe(&status))
+            }
+            Action::Token { name, origins } => {
+                let (url, _) =
+                    call(options, PROGRAM, &Request::Token { name: name.clone(), origins }).await?;
+                (json!({ "name": name, "url": url }), url)
+            }
+            Action::Revoke { name } => {
+                call::<()>(options, PROGRAM, &Request::Revoke { name: name.clone() }).await?;
+                (json!({ "revoked": name }), format!("Revoked {name}."))
+            }
+        };
+        print_line(if options.json { json.to_string() } else { text })
+    }
+}
+
+fn describe(status: &Status) -> String {
+    let list = |items: Vec<String>| if items.is_empty() { "none".to_owned() } else { items.join(", ") };
+    let counters = |counters: &BTreeMap<String, u64>| {
+        let used = counters.iter().filter(|(_, value)| **value > 0);
+        list(used.map(|(name, value)| format!("{} {value}", name.replace('_', " "))).collect())
+    };
+    let hubs = status
+        .hubs
+        .iter()
+        .map(|hub| format!("{}{}", hub.node, if hub.is_linked { "" } else { " (no link)" }));
+    let names = status.names.iter().map(|name| {
+        format!("{} on {}{}", name.name, name.node, if name.is_connected { " (connected)" } else { "" })
+    });
+    let mut lines = vec![
+        format!(
+            "listening  mqtt://127.0.0.1:{}, ws://127.0.0.1:{}/mqtt",
+            status.mqtt_port, status.websocket_port
+        ),
+        format!("other hubs {}", list(hubs.collect())),
+        format!("names      {}", list(names.collect())),
+        format!("topics     {}", counters(&status.topics)),
+        format!("channels   {}", counters(&status.channels)),
+    ];
+    lines.extend(
+        status.refused.iter().map(|(refusal, count)| format!("refused    {count} × {}", refusal.sentence())),
+    );
+    lines.extend(status.problems.iter().map(|problem| format!("problem    {problem}")));
+    lines.join("\n")
+}

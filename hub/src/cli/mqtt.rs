@@ -1,0 +1,160 @@
+//! An MQTT 5 client on the hub's control socket.
+
+use std::collections::VecDeque;
+
+use anyhow::{Result, anyhow, bail, ensure};
+use mqtt_protocol_core::mqtt::connection::Event;
+use mqtt_protocol_core::mqtt::packet::v5_0::{Connect, Publish, Subscribe};
+use mqtt_protocol_core::mqtt::packet::{Packet, Qos, SubEntry, SubOpts};
+use mqtt_protocol_core::mqtt::prelude::*;
+use mqtt_protocol_core::mqtt::result_code::MqttError;
+use mqtt_protocol_core::mqtt::{Connection, Version, common::Cursor, role};
+use program::Options;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::UnixStream;
+
+use crate::PROGRAM;
+use crate::commands::Request;
+
+/// Reason codes (MQTT 5, section 2.4). All from the first one upward are failures.
+const FAILURE: u8 = 0x80;
+const NOT_AUTHORIZED: u8 = 0x87;
+const FILTER_INVALID: u8 = 0x8F;
+const QUOTA_EXCEEDED: u8 = 0x97;
+
+pub(super) struct Client {
+    stream: BufReader<UnixStream>,
+    connection: Connection<role::Client>,
+    /// Messages that have arrived.
+    messages: VecDeque<Publish>,
+    /// The reason code that has completed the current request.
+    reply: Option<u8>,
+}
+
+impl Client {
+    pub(super) async fn connect(options: &Options) -> Result<Self> {
+        let ((), stream) = program::control::call(options, PROGRAM, &Request::Mqtt).await?;
+        let mut connection = Connection::new(Version::V5_0);
+        connection.set_auto_pub_response(true);
+        let mut client =
+            Self { stream: BufReader::new(stream), connection, messages: VecDeque::new(), reply: None };
+        let code =
+            client.request(Connect::builder().clean_start(true).build().map_err(failure)?.into()).await?;
+        ensure!(
+            code < FAILURE,
+            "the hub refuses the connection with reason code {code:#x}: see `hopmesh hub status`"
+        );
+        Ok(client)
+    }
+
+    /// With QoS 1 and 2, returns when the hub has acknowledged the message.
+    pub(super) async fn publish(
+        &mut self,
+        topic: &str,
+        payload: Vec<u8>,
+        qos: Qos,
+        retain: bool,
+    ) -> Result<()> {
+        let publish =
+            Publish::builder().topic_name(topic).map_err(failure)?.qos(qos).retain(retain).payload(payload);
+        if qos == Qos::AtMostOnce {
+            return self.send(publish.build().map_err(failure)?.into()).await;
+        }
+        let id = self.connection.acquire_packet_id().map_err(failure)?;
+        check(self.request(publish.packet_id(id).build().map_err(failure)?.into()).await?, "publish", topic)
+    }
+
+    pub(super) async fn subscribe(&mut self, filter: &str, qos: Qos) -> Result<()> {
+        let entry = SubEntry::new(filter, SubOpts::new().set_qos(qos)).map_err(failure)?;
+        let id = self.connection.acquire_packet_id().map_err(failure)?;
+        let subscribe = Subscribe::builder().packet_id(id).entries(vec![entry]).build().map_err(failure)?;
+        check(self.request(subscribe.into()).await?, "subscribe", filter)
+    }
+
+    pub(super) async fn next_message(&mut self) -> Result<Publish> {
+        loop {
+            match self.messages.pop_front() {
+                Some(message) => return Ok(message),
+                None => self.receive().await?,
+            }
+        }
+    }
+
+    async fn request(&mut self, packet: Packet) -> Result<u8> {
+        self.send(packet).await?;
+        loop {
+            match self.reply.take() {
+                Some(code) => return Ok(code),
+                None => self.receive().await?,
+            }
+        }
+    }
+
+    async fn send(&mut self, packet: Packet) -> Result<()> {
+        let events = self.connection.send(packet);
+        self.handle_events(events).await
+    }
+
+    async fn receive(&mut self) -> Result<()> {
+        let bytes = self.stream.fill_buf().await?;
+        ensure!(!bytes.is_empty(), "the hub has closed the connection: see `hopmesh hub status`");
+        let mut cursor = Cursor::new(bytes);
+        let (events, consumed) = (self.connection.recv(&mut cursor), cursor.position() as usize);
+        self.stream.consume(consumed);
+        self.handle_events(events).await
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "a client without keepalive needs no timers")]
+    async fn handle_events(&mut self, events: Vec<Event>) -> Result<()> {
+        for event in events {
+            match event {
+                Event::RequestSendPacket { packet, .. } => {
+                    self.stream.write_all(&packet.to_continuous_buffer()).await?
+                }
+                Event::NotifyPacketReceived(Packet::V5_0Publish(message)) => self.messages.push_back(message),
+                Event::NotifyPacketReceived(packet) => self.reply = reason_code(&packet),
+                Event::NotifyError(error) => return Err(failure(error)),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other packets complete no request")]
+fn reason_code(packet: &Packet) -> Option<u8> {
+    match packet {
+        Packet::V5_0Connack(reply) => Some(reply.reason_code() as u8),
+        Packet::V5_0Suback(reply) => reply.reason_codes().first().map(|code| *code as u8),
+        Packet::V5_0Puback(reply) => Some(reply.reason_code().map_or(0, |code| code as u8)),
+        Packet::V5_0Pubrec(reply) => {
+            reply.reason_code().map(|code| code as u8).filter(|code| *code >= FAILURE)
+        }
+        Packet::V5_0Pubcomp(_) => Some(0),
+        Packet::V5_0Disconnect(reply) => {
+            reply.reason_code().map(|code| code as u8).filter(|code| *code >= FAILURE)
+        }
+        _ => None,
+    }
+}
+
+fn check(code: u8, action: &str, topic: &str) -> Result<()> {
+    match code {
+        ..FAILURE => Ok(()),
+        NOT_AUTHORIZED => bail!(
+            "the access policy does not allow this: an admin can add \"{action}:{topic}\" with `hopmesh policy edit`"
+        ),
+        FILTER_INVALID => {
+            bail!("{topic:?} is not a topic filter: + replaces a whole level, and # must be the last one")
+        }
+        QUOTA_EXCEEDED => bail!("the hub has reached a limit: see `hopmesh hub status`"),
+        _ => bail!("the hub refuses to {action} to {topic:?}, with MQTT reason code {code:#x}"),
+    }
+}
+
+fn failure(error: MqttError) -> anyhow::Error {
+    if error == MqttError::PacketTooLarge {
+        return anyhow!("the message and its topic must be smaller than {} bytes", engine::MESSAGE_MAX);
+    }
+    anyhow!("this is not valid in MQTT ({error}): check the topic")
+}

@@ -1,0 +1,167 @@
+//! `hopmesh topic`.
+
+use std::collections::BTreeMap;
+use std::io::IsTerminal;
+
+use anyhow::{Result, ensure};
+use clap::{Args, Parser, Subcommand};
+use data_encoding::BASE64;
+use engine::MESSAGE_MAX;
+use mqtt_protocol_core::mqtt::packet::Qos;
+use program::control::call;
+use program::{Options, print_line};
+use serde_json::json;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
+
+use super::mqtt::Client;
+use crate::PROGRAM;
+use crate::commands::{Request, Topic};
+
+/// Publish and receive MQTT messages in shell scripts
+#[derive(Debug, Parser)]
+#[command(bin_name = "hopmesh topic", version)]
+#[command(
+    after_help = "Example:\n  hopmesh topic subscribe 'garden/#'\n  hopmesh topic publish garden/temperature 21.5"
+)]
+pub struct TopicCommand {
+    #[command(subcommand)]
+    action: Action,
+    #[command(flatten)]
+    options: Options,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    Publish(Publish),
+    Subscribe(Subscribe),
+    /// List the network's retained topics and subscribed filters
+    List {
+        /// Topic filter
+        #[arg(default_value = "#")]
+        filter: String,
+    },
+}
+
+/// Send a message to the subscribers on all machines
+#[derive(Debug, Args)]
+struct Publish {
+    /// Topic, such as garden/temperature
+    topic: String,
+    /// Payload (default: standard input)
+    #[arg(allow_negative_numbers = true)]
+    message: Option<String>,
+    /// Send each line of standard input as a message
+    #[arg(long, conflicts_with = "message")]
+    lines: bool,
+    /// Keep the message for later subscribers; an empty message deletes it
+    #[arg(long)]
+    retain: bool,
+    /// Quality of service: 0, 1 or 2
+    #[arg(long, default_value = "1", value_parser = qos)]
+    qos: Qos,
+}
+
+/// Print the payload of each message, one per line
+#[derive(Debug, Args)]
+struct Subscribe {
+    /// Topic filter: + matches one level, # all remaining ones
+    filter: String,
+    /// Exit after this many messages
+    #[arg(long, value_name = "N")]
+    count: Option<u64>,
+    /// Print the topic before each payload
+    #[arg(long, short)]
+    verbose: bool,
+    /// Quality of service: 0, 1 or 2
+    #[arg(long, default_value = "1", value_parser = qos)]
+    qos: Qos,
+}
+
+impl TopicCommand {
+    /// Runs the command.
+    ///
+    /// # Errors
+    /// A sentence for the user.
+    pub async fn run(self) -> Result<()> {
+        let client = Client::connect(&self.options).await?;
+        match self.action {
+            Action::Publish(publish) => publish.run(client).await,
+            Action::Subscribe(subscribe) => subscribe.run(client, self.options.json).await,
+            Action::List { filter } => list(client, &self.options, &filter).await,
+        }
+    }
+}
+
+impl Publish {
+    async fn run(self, mut client: Client) -> Result<()> {
+        ensure!(!self.topic.is_empty() && !self.topic.contains(['+', '#']), "name one topic, without + or #");
+        let mut send = async |payload| client.publish(&self.topic, payload, self.qos, self.retain).await;
+        if let Some(message) = self.message {
+            return send(message.into()).await;
+        }
+        // A payload that reaches this limit is too large for the hub, so none is sent in part.
+        let mut input = BufReader::new(tokio::io::stdin()).take(MESSAGE_MAX as u64);
+        let mut payload = vec![];
+        if !self.lines {
+            input.read_to_end(&mut payload).await?;
+            return send(payload).await;
+        }
+        while input.read_until(b'\n', &mut payload).await? > 0 {
+            payload.pop_if(|last| *last == b'\n');
+            send(std::mem::take(&mut payload)).await?;
+            input.set_limit(MESSAGE_MAX as u64);
+        }
+        Ok(())
+    }
+}
+
+impl Subscribe {
+    async fn run(self, mut client: Client, is_json: bool) -> Result<()> {
+        client.subscribe(&self.filter, self.qos).await?;
+        let is_terminal = std::io::stdout().is_terminal();
+        for _ in 0..self.count.unwrap_or(u64::MAX) {
+            let message = client.next_message().await?;
+            let (topic, payload) = (message.topic_name(), message.payload().as_slice());
+            if is_json {
+                let (text, base64) = (str::from_utf8(payload).ok(), BASE64.encode(payload));
+                print_line(json!({ "topic": topic, "payload": text, "payload_base64": base64, "is_retained": message.retain() }).to_string())?;
+                continue;
+            }
+            let line =
+                if self.verbose { [topic.as_bytes(), b" ", payload].concat() } else { payload.to_vec() };
+            print_line(if is_terminal { printable(&String::from_utf8_lossy(&line)).into() } else { line })?;
+        }
+        Ok(())
+    }
+}
+
+/// The hub fetches retained messages only for a subscription. Subscribers are counted before ours exists.
+async fn list(mut client: Client, options: &Options, filter: &str) -> Result<()> {
+    let request = Request::Topics { filter: filter.to_owned() };
+    let (before, _) = call::<Vec<Topic>>(options, PROGRAM, &request).await?;
+    let subscribers: BTreeMap<_, _> =
+        before.into_iter().map(|topic| (topic.name, topic.subscribers)).collect();
+    client.subscribe(filter, Qos::AtMostOnce).await?;
+    let (mut topics, _) = call::<Vec<Topic>>(options, PROGRAM, &request).await?;
+    topics.retain_mut(|topic| {
+        topic.subscribers = subscribers.get(&topic.name).copied().unwrap_or(0);
+        topic.subscribers > 0 || topic.retained_bytes.is_some()
+    });
+    if options.json {
+        return print_line(json!({ "topics": topics }).to_string());
+    }
+    print_line("RETAINED  SUBSCRIBERS  TOPIC")?;
+    topics.iter().try_for_each(|topic| {
+        let retained = topic.retained_bytes.map_or("-".to_owned(), |bytes| format!("{bytes} B"));
+        print_line(format!("{retained:>8}  {:>11}  {}", topic.subscribers, printable(&topic.name)))
+    })
+}
+
+/// Text from the network must not control the terminal.
+fn printable(text: &str) -> String {
+    text.replace(|character: char| character.is_control() && !matches!(character, '\n' | '\t'), "\u{fffd}")
+}
+
+fn qos(text: &str) -> Result<Qos, &'static str> {
+    text.parse::<u8>().ok().and_then(|level| level.try_into().ok()).ok_or("use 0, 1 or 2")
+}

@@ -1,0 +1,133 @@
+//! Accepts programs: MQTT over TCP, and MQTT or webmesh over WebSocket.
+
+use std::future::ready;
+
+use engine::{Bytes, Identity, MESSAGE_MAX};
+use futures_util::{SinkExt, TryStreamExt};
+use hyper::StatusCode;
+use hyper::header::{HeaderValue, ORIGIN, SEC_WEBSOCKET_PROTOCOL};
+use program::Permit;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio_tungstenite::tungstenite::handshake::server::{ErrorResponse, Request, Response};
+use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
+use tokio_tungstenite::tungstenite::{self, Message};
+use tokio_util::codec::{BytesCodec, Framed};
+
+use crate::access::Subject;
+use crate::limits::{CLIENT_KEEPALIVE, CLIENT_KEEPALIVE_RETRIES, HANDSHAKE_TIMEOUT, WEBSOCKET_BUFFER};
+use crate::origin;
+use crate::service::Hub;
+
+/// The engine that a WebSocket is for.
+enum Route {
+    Topics,
+    Channels { name: String },
+}
+
+/// Why a connection was refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Refusal {
+    Unidentified,
+    Quota,
+    Token,
+    Origin,
+    NameInUse,
+}
+
+impl Refusal {
+    pub(crate) fn sentence(self) -> &'static str {
+        match self {
+            Self::Unidentified => {
+                "the client is neither a local user nor a machine of the network: add it as a node or guest"
+            }
+            Self::Quota => "this user or machine has too many connections: close some",
+            Self::Token => "the URL is not valid: use /mqtt, or the URL from `hopmesh hub token NAME`",
+            Self::Origin => "the page's origin is not allowed: add it with --origin",
+            Self::NameInUse => {
+                "a program with this name is already connected: give each program its own token"
+            }
+        }
+    }
+}
+
+pub(crate) async fn accept_mqtt(hub: &Hub, stream: TcpStream) {
+    if let Some((subject, _permit)) = admit(hub, &stream).await {
+        serve_mqtt(hub, &subject, stream).await;
+    }
+}
+
+pub(crate) async fn serve_mqtt(hub: &Hub, subject: &Subject, stream: impl AsyncRead + AsyncWrite) {
+    hub.topics
+        .serve(Identity::Program(subject.owner()), subject, Framed::new(stream, BytesCodec::new()))
+        .await;
+}
+
+#[expect(clippy::result_large_err, reason = "the library defines the result of the callback")]
+pub(crate) async fn accept_websocket(hub: &Hub, stream: TcpStream) {
+    let Some((subject, _permit)) = admit(hub, &stream).await else { return };
+    // The webmesh package retries after a refused upgrade, but hangs if an open socket closes before the first reply.
+    if hub.access.grants(&subject).await.is_err() {
+        return;
+    }
+    let mut chosen = None;
+    let check = |request: &Request, mut response: Response| {
+        let route = chosen.insert(route(hub, request).map_err(|refusal| refuse(hub, refusal))?);
+        if matches!(route, Route::Topics) && request.headers().contains_key(SEC_WEBSOCKET_PROTOCOL) {
+            response.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("mqtt"));
+        }
+        Ok(response)
+    };
+    let config = WebSocketConfig::default()
+        .read_buffer_size(WEBSOCKET_BUFFER)
+        .write_buffer_size(WEBSOCKET_BUFFER)
+        .max_frame_size(Some(MESSAGE_MAX))
+        .max_message_size(Some(MESSAGE_MAX));
+    let handshake = tokio_tungstenite::accept_hdr_async_with_config(stream, check, Some(config));
+    let Ok(Ok(socket)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await else { return };
+    let socket = socket
+        .with(|message: Bytes| ready(Ok::<_, tungstenite::Error>(Message::Binary(message))))
+        .try_filter(|message| ready(message.is_binary() || message.is_text()));
+    match chosen {
+        Some(Route::Topics) => hub.topics.serve(Identity::Program(subject.owner()), &subject, socket).await,
+        Some(Route::Channels { name }) => hub.channels.serve(Identity::Program(name), &subject, socket).await,
+        None => {}
+    }
+}
+
+async fn admit(hub: &Hub, stream: &TcpStream) -> Option<(Subject, Permit)> {
+    let keepalive = TcpKeepalive::new().with_time(CLIENT_KEEPALIVE).with_interval(CLIENT_KEEPALIVE);
+    SockRef::from(stream).set_tcp_keepalive(&keepalive.with_retries(CLIENT_KEEPALIVE_RETRIES)).ok()?;
+    let admitted = hub.access.identify(stream).await.or(Err(Refusal::Unidentified)).and_then(|subject| {
+        hub.clients.acquire(subject.owner()).map(|permit| (subject, permit)).ok_or(Refusal::Quota)
+    });
+    admitted.inspect_err(|refusal| hub.count(*refusal)).ok()
+}
+
+fn route(hub: &Hub, request: &Request) -> Result<Route, Refusal> {
+    // Only browsers send the header, and pages cannot change it.
+    let is_from = |allowed: &[String]| {
+        request.headers().get(ORIGIN).is_none_or(|origin| origin::is_allowed(origin.as_bytes(), allowed))
+    };
+    let path = request.uri().path().trim_matches('/');
+    if matches!(path, "" | "mqtt") {
+        return is_from(&hub.settings.origins).then_some(Route::Topics).ok_or(Refusal::Origin);
+    }
+    let (name, origins) = hub.names.authenticate(path).ok_or(Refusal::Token)?;
+    if !is_from(&origins) && !is_from(&hub.settings.origins) {
+        return Err(Refusal::Origin);
+    }
+    if hub.channels.with(|switch, _| switch.is_connected(&name)) {
+        return Err(Refusal::NameInUse);
+    }
+    Ok(Route::Channels { name })
+}
+
+fn refuse(hub: &Hub, refusal: Refusal) -> ErrorResponse {
+    hub.count(refusal);
+    let mut response = ErrorResponse::new(Some(format!("{}\n", refusal.sentence())));
+    *response.status_mut() = StatusCode::FORBIDDEN;
+    response
+}

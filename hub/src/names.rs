@@ -1,0 +1,223 @@
+//! The names of programs, their owners, and the tokens for this machine's names.
+//!
+//! A machine claims a name with the permanent record `hub/name/NAME`, whose value is the time in milliseconds since
+//! 1970, in decimal. A hub keeps the first owner that it has seen until that record is deleted, so a later claim cannot
+//! take a name, whatever time it states. The time only decides between claims that a hub sees together.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::{Context, Result, bail, ensure};
+use data_encoding::HEXLOWER;
+use engine::NodeId;
+use program::{Node, Records};
+use serde::{Deserialize, Serialize};
+use subtle::ConstantTimeEq;
+use tokio::sync::{Mutex, watch};
+
+use crate::journal::Journal;
+use crate::limits::{NAME_MAX, NAME_SETTLE, NAMES_MAX};
+
+const PREFIX: &str = "hub/name/";
+/// The journal's only key.
+const KEY: &[u8] = b"names";
+
+pub(crate) struct Names {
+    node: Node,
+    records: watch::Receiver<Records>,
+    stored: RefCell<Stored>,
+    journal: RefCell<Journal>,
+    /// Held during a registration or revocation.
+    changing: Mutex<()>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Stored {
+    owners: BTreeMap<String, NodeId>,
+    tokens: BTreeMap<String, Token>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Token {
+    secret: String,
+    origins: Vec<String>,
+}
+
+/// One machine's claim to a name. Claims to the same name sort by precedence.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Claim {
+    pub(crate) name: String,
+    unix_ms: u64,
+    pub(crate) node_id: NodeId,
+    pub(crate) node: String,
+}
+
+impl Names {
+    pub(crate) async fn open(path: &Path, node: Node) -> Result<Self> {
+        let (journal, entries) = Journal::open(path)?;
+        let stored =
+            entries.get(KEY).map_or_else(|| Ok(Stored::default()), |json| serde_json::from_slice(json));
+        let stored = stored
+            .with_context(|| format!("{} is from a newer version; update hopmesh-hub", path.display()))?;
+        let records = node.records(PREFIX).await?;
+        Ok(Self { node, records, stored: stored.into(), journal: journal.into(), changing: Mutex::new(()) })
+    }
+
+    /// Claims a name for this machine, and returns its secret. Repeating it returns the same secret, and adds origins.
+    pub(crate) async fn register(&self, name: &str, origins: Vec<String>) -> Result<String> {
+        ensure!(
+            is_valid(name),
+            "a name has up to {NAME_MAX} letters, digits, '.', '_' and '-', starts with a letter or digit, and is not \"ws\""
+        );
+        let _changing = self.changing.lock().await;
+        match self.owner(name) {
+            Some(owner) if owner.node_id == self.node.id => {}
+            Some(owner) => bail!(taken(&owner)),
+            None => self.claim(name).await?,
+        }
+        let secret = {
+            let tokens = &mut self.stored.borrow_mut().tokens;
+            let new = || Token { secret: HEXLOWER.encode(&program::random::<16>()), origins: vec![] };
+            let token = tokens.entry(name.to_owned()).or_insert_with(new);
+            token.origins.retain(|origin| !origins.contains(origin));
+            token.origins.extend(origins);
+            token.secret.clone()
+        };
+        self.save().await.map(|()| secret)
+    }
+
+    /// Invalidates a token and releases its name.
+    pub(crate) async fn revoke(&self, name: &str) -> Result<()> {
+        let _changing = self.changing.lock().await;
+        let is_ours = self.claims().iter().any(|claim| claim.name == name && claim.node_id == self.node.id);
+        ensure!(is_ours, "this machine has no token for {name:?}: `hopmesh hub status` lists the names");
+        self.release(name).await?;
+        self.stored.borrow_mut().tokens.remove(name);
+        self.save().await
+    }
+
+    /// The name that a secret is for, and the origins of the pages that may use it.
+    pub(crate) fn authenticate(&self, secret: &str) -> Option<(String, Vec<String>)> {
+        let stored = self.stored.borrow();
+        let (name, token) = stored
+            .tokens
+            .iter()
+            .find(|(_, token)| token.secret.as_bytes().ct_eq(secret.as_bytes()).into())?;
+        (stored.owners.get(name) == Some(&self.node.id)).then(|| (name.clone(), token.origins.clone()))
+    }
+
+    /// Calls `apply` with the owners of all names, now and after each change.
+    pub(crate) async fn follow(&self, apply: impl Fn(BTreeMap<String, NodeId>)) -> Result<()> {
+        let mut records = self.records.clone();
+        loop {
+            let owners = choose_owners(self.claims(), &self.stored.borrow().owners);
+            apply(owners.clone());
+            if std::mem::replace(&mut self.stored.borrow_mut().owners, owners.clone()) != owners {
+                self.save().await?;
+            }
+            records.changed().await?;
+        }
+    }
+
+    /// All claims, sorted.
+    pub(crate) fn claims(&self) -> Vec<Claim> {
+        let claim = |record: &api::Record| {
+            let name = record.name.strip_prefix(PREFIX).filter(|name| is_valid(name))?.to_owned();
+            let unix_ms = str::from_utf8(&record.value).ok()?.parse().ok()?;
+            Some(Claim { name, unix_ms, node_id: record.owner_id.clone(), node: record.owner.clone() })
+        };
+        let mut claims: Vec<Claim> = self.records.borrow().values().filter_map(claim).collect();
+        claims.sort();
+        claims
+    }
+
+    pub(crate) fn is_owner(&self, claim: &Claim) -> bool {
+        self.stored.borrow().owners.get(&claim.name) == Some(&claim.node_id)
+    }
+
+    fn owner(&self, name: &str) -> Option<Claim> {
+        self.claims().into_iter().find(|claim| claim.name == name && self.is_owner(claim))
+    }
+
+    async fn claim(&self, name: &str) -> Result<()> {
+        let own = self.claims().iter().filter(|claim| claim.node_id == self.node.id).count();
+        ensure!(
+            own < NAMES_MAX,
+            "this machine has {NAMES_MAX} names: release one with `hopmesh hub revoke NAME`"
+        );
+        let value = program::unix_time().as_millis().to_string().into();
+        self.node
+            .client()?
+            .records()
+            .put(api::PutRecordRequest { name: format!("{PREFIX}{name}"), value, ttl_s: None })
+            .await?;
+        tokio::time::sleep(NAME_SETTLE).await;
+        if let Some(first) = self.claims().into_iter().find(|claim| claim.name == name)
+            && first.node_id != self.node.id
+        {
+            self.release(name).await?;
+            bail!(taken(&first));
+        }
+        Ok(())
+    }
+
+    /// Returns when this hub has seen the deletion, so that the next command starts from it.
+    async fn release(&self, name: &str) -> Result<()> {
+        let key = (format!("{PREFIX}{name}"), self.node.id.clone());
+        self.node.client()?.records().delete(api::DeleteRecordRequest { name: key.0.clone() }).await?;
+        self.records.clone().wait_for(|records| !records.contains_key(&key)).await?;
+        Ok(())
+    }
+
+    async fn save(&self) -> Result<()> {
+        let sync = {
+            let mut journal = self.journal.borrow_mut();
+            journal.set(KEY, Some(&serde_json::to_vec(&self.stored)?));
+            journal.commit()?;
+            journal.sync()
+        };
+        sync.await
+    }
+}
+
+fn choose_owners(claims: Vec<Claim>, previous: &BTreeMap<String, NodeId>) -> BTreeMap<String, NodeId> {
+    let mut owners = BTreeMap::new();
+    for claim in claims {
+        if !owners.contains_key(&claim.name) || previous.get(&claim.name) == Some(&claim.node_id) {
+            owners.insert(claim.name, claim.node_id);
+        }
+    }
+    owners
+}
+
+/// The webmesh package uses "ws" for the hub, and "-" for all programs.
+fn is_valid(name: &str) -> bool {
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+    is_plain && name.starts_with(char::is_alphanumeric) && name.len() <= NAME_MAX && name != "ws"
+}
+
+fn taken(Claim { name, node, .. }: &Claim) -> String {
+    format!(
+        "the name {name} belongs to the machine {node}: choose another, or run `hopmesh hub revoke {name}` there"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backdated_claim_does_not_take_a_name() {
+        let claim = |node: &str, unix_ms| Claim {
+            name: "shop".into(),
+            unix_ms,
+            node_id: node.into(),
+            node: node.into(),
+        };
+        let first = choose_owners(vec![claim("honest", 5), claim("late", 6)], &BTreeMap::new());
+        assert_eq!(first["shop"], "honest");
+        assert_eq!(choose_owners(vec![claim("liar", 1), claim("honest", 5)], &first), first);
+        assert_eq!(choose_owners(vec![claim("late", 6)], &first)["shop"], "late");
+    }
+}

@@ -1,0 +1,90 @@
+//! Runs `hopmesh-hub` next to the node of a machine.
+
+use rustix::process::Signal;
+use serde_json::Value;
+
+use crate::{DEADLINE, Machine, Process, wait_until};
+
+/// A running hub. Dropping it kills it.
+pub struct Hub<'m> {
+    machine: &'m Machine,
+    process: Process,
+}
+
+impl<'m> Hub<'m> {
+    /// Starts a hub with the default options, and waits until it listens.
+    #[must_use]
+    pub fn start(machine: &'m Machine) -> Self {
+        Self::start_with(machine, &[])
+    }
+
+    /// Like [`Hub::start`], with options for `hub run`.
+    ///
+    /// # Panics
+    /// If it does not start.
+    #[must_use]
+    pub fn start_with(machine: &'m Machine, options: &[&str]) -> Self {
+        let process = machine.launch(&[], &[&["hub", "run"], options].concat(), None);
+        let ready = process.wait_stderr(DEADLINE, |log| log.contains("the hub is ready").then_some(()));
+        assert!(ready.is_some(), "the hub of {} did not start: {}", machine.name(), process.stderr());
+        Self { machine, process }
+    }
+
+    /// Starts a hub on each machine, and waits until all of them are linked.
+    #[must_use]
+    pub fn linked<const N: usize>(machines: [&'m Machine; N]) -> [Self; N] {
+        let hubs = machines.map(Self::start);
+        hubs.iter().for_each(|hub| hub.await_links(N - 1));
+        hubs
+    }
+
+    /// Waits until the hub has links to exactly `count` others.
+    pub fn await_links(&self, count: usize) {
+        wait_until(&format!("the hub of {} has {count} links", self.machine.name()), DEADLINE, || {
+            let status = self.status();
+            let linked = status["hubs"].as_array()?.iter().filter(|hub| hub["is_linked"] == true);
+            (linked.count() == count).then_some(())
+        });
+    }
+
+    /// Kills the hub with SIGKILL.
+    pub fn kill(&mut self) {
+        self.process.signal(Signal::KILL);
+        wait_until("the hub has ended", DEADLINE, || (!self.process.runs()).then_some(()));
+    }
+
+    /// Kills the hub and starts it again with the default options.
+    pub fn restart(&mut self) {
+        self.kill();
+        *self = Self::start(self.machine);
+    }
+
+    /// The URL for the program with this name.
+    ///
+    /// # Panics
+    /// If the name is refused.
+    #[must_use]
+    pub fn token(&self, name: &str) -> String {
+        self.machine.json(&["hub", "token", name])["url"].as_str().expect("a token has a URL").to_owned()
+    }
+
+    /// The output of `hub status --json`. The engines' statistics are in `topics` and `channels`.
+    #[must_use]
+    pub fn status(&self) -> Value {
+        self.machine.json(&["hub", "status"])
+    }
+
+    /// The process ID.
+    #[must_use]
+    pub fn pid(&self) -> u32 {
+        self.process.pid()
+    }
+}
+
+impl Drop for Hub<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("-- hub of {}\n{}", self.machine.name(), self.process.stderr());
+        }
+    }
+}
