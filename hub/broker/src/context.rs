@@ -1,0 +1,127 @@
+//! The state that all parts of the broker need: the clock, the timer, counters, and outputs that wait to be polled.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem::take;
+
+use engine::{ConnectionId, Output};
+use minicbor::Encode;
+
+use crate::limits::{BATCH, SOCKET_WINDOW, TIMER_STEP, Time};
+use crate::peer::PeerId;
+use crate::session::SessionId;
+use crate::store::Key;
+
+#[derive(Default)]
+pub(crate) struct Context {
+    pub now: Time,
+    pub deadline: Option<Time>,
+    pub outputs: VecDeque<Output>,
+    pub counters: BTreeMap<&'static str, u64>,
+    pub sockets: BTreeMap<ConnectionId, Socket>,
+    /// The connection whose input is being handled. A full queue pauses it.
+    pub source: Option<ConnectionId>,
+    /// The queues that may have something to send.
+    pub ready: BTreeSet<Receiver>,
+    /// The size of all queues.
+    pub queued: usize,
+    /// The last result of [`Context::next_serial`].
+    pub serial: u64,
+    /// Set by each [`Context::store`].
+    pub has_stored: bool,
+    written: Vec<ConnectionId>,
+}
+
+/// The owner of a queue.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Receiver {
+    Session(SessionId),
+    Peer(PeerId),
+}
+
+#[derive(Default)]
+pub(crate) struct Socket {
+    /// `None` until a client has sent CONNECT.
+    pub receiver: Option<Receiver>,
+    /// The bytes of [`Output::Send`] that the socket has not accepted yet.
+    pub unsent: usize,
+    /// The number of queues that this connection waits for.
+    pub pauses: usize,
+    buffer: Vec<u8>,
+}
+
+impl Context {
+    /// A number that is higher than all earlier and all stored ones.
+    pub(crate) fn next_serial(&mut self) -> u64 {
+        self.serial += 1;
+        self.serial
+    }
+
+    /// Whether a deadline has passed. If not, the timer is set for it.
+    pub(crate) fn is_due(&mut self, deadline: Time) -> bool {
+        if deadline > self.now {
+            self.wake_after(deadline - self.now);
+        }
+        deadline <= self.now
+    }
+
+    /// Sets the timer, and returns the deadline.
+    pub(crate) fn wake_after(&mut self, delay: Time) -> Time {
+        let rounded = (self.now + delay).next_multiple_of(TIMER_STEP);
+        self.deadline = Some(self.deadline.map_or(rounded, |earlier| earlier.min(rounded)));
+        self.now + delay
+    }
+
+    pub(crate) fn count(&mut self, counter: &'static str) {
+        *self.counters.entry(counter).or_default() += 1;
+    }
+
+    pub(crate) fn store(&mut self, key: Key<'_>, value: impl Encode<()>) {
+        self.has_stored = true;
+        self.outputs.push_back(Output::Store { key: encode(key), value: Some(encode(value)) });
+    }
+
+    pub(crate) fn delete(&mut self, key: Key<'_>) {
+        self.outputs.push_back(Output::Store { key: encode(key), value: None });
+    }
+
+    pub(crate) fn has_room(&self, id: ConnectionId) -> bool {
+        self.unsent(id) < SOCKET_WINDOW
+    }
+
+    pub(crate) fn unsent(&self, id: ConnectionId) -> usize {
+        self.sockets.get(&id).map_or(0, |socket| socket.unsent + socket.buffer.len())
+    }
+
+    /// The next write to an open connection.
+    pub(crate) fn buffer(&mut self, id: ConnectionId) -> &mut Vec<u8> {
+        let socket =
+            self.sockets.get_mut(&id).expect("sessions and peers are detached before their socket closes");
+        if socket.buffer.len() >= BATCH {
+            self.outputs.extend(socket.flush(id));
+        } else if socket.buffer.is_empty() {
+            self.written.push(id);
+        }
+        &mut socket.buffer
+    }
+
+    pub(crate) fn flush(&mut self) {
+        self.outputs.extend(self.written.drain(..).filter_map(|id| self.sockets.get_mut(&id)?.flush(id)));
+    }
+
+    pub(crate) fn close(&mut self, id: ConnectionId) {
+        if let Some(mut socket) = self.sockets.remove(&id) {
+            self.outputs.extend(socket.flush(id).into_iter().chain([Output::Close(id)]));
+        }
+    }
+}
+
+impl Socket {
+    fn flush(&mut self, id: ConnectionId) -> Option<Output> {
+        self.unsent += self.buffer.len();
+        (!self.buffer.is_empty()).then(|| Output::Send(id, take(&mut self.buffer).into()))
+    }
+}
+
+fn encode(value: impl Encode<()>) -> engine::Bytes {
+    minicbor::to_vec(value).expect("writing to a vector cannot fail").into()
+}

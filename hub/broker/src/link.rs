@@ -1,0 +1,235 @@
+//! A link to another hub: its start, the frames that arrive on it, and the time after its end.
+
+use std::mem::take;
+
+use engine::{Action, ConnectionId, Grants, NodeId};
+use minicbor::{Decoder, decode};
+
+use crate::context::Receiver;
+use crate::frame::{Frame, Interest, Item, Outcome};
+use crate::limits::{JOB_GRACE, LINK_GRACE, LINK_UNSENT_MAX, PEER_MEMORY, SUBSCRIPTIONS_MAX, Time};
+use crate::peer::{Absence, Link, Peer, PeerId, Record};
+use crate::retained::Entry;
+use crate::route::Source;
+use crate::shared::{Job, Ticket};
+use crate::store::Key;
+use crate::{Broker, filter};
+
+impl Broker {
+    pub(crate) fn open_link(&mut self, connection: ConnectionId, node: NodeId, grants: Grants) {
+        let known = self.peers.values().find(|peer| peer.record.node == node);
+        let id = known.map_or_else(|| self.context.next_serial(), |peer| peer.id);
+        self.peers
+            .entry(id)
+            .or_insert_with(|| Peer::new(id, Record { node, ..Record::default() }, self.seed));
+        self.close_link(id);
+        let (peer, context) = self.peer(id);
+        (peer.link, peer.absence) = (Some(Link::new(connection)), None);
+        context.sockets.entry(connection).or_default().receiver = Some(Receiver::Peer(id));
+        self.greet(id, grants);
+    }
+
+    /// Applies a peer's grants, and sends all filters. The peer answers with its retained messages.
+    pub(crate) fn greet(&mut self, id: PeerId, grants: Grants) {
+        let (peer, context) = self.peer(id);
+        let barrier = context.next_serial();
+        if let Some(link) = &mut peer.link {
+            link.greeting = Some(barrier);
+            link.needs_scan |= peer.record.grants != grants;
+        }
+        peer.record.grants = grants;
+        context.store(Key::Peer(id), &peer.record);
+        context.ready.insert(Receiver::Peer(id));
+
+        let peer = &self.peers[&id];
+        peer.send(&Frame::Hello(peer.epoch), &mut self.context);
+        for (filter, _) in self.index.iter().filter(|(_, subscribers)| !subscribers.sessions.is_empty()) {
+            peer.advertise(filter, self.interest(filter), &mut self.context);
+        }
+        peer.send(&Frame::Barrier(barrier), &mut self.context);
+        let is_denied = |entry: &Entry| !peer.record.grants.allows(Action::Publish, &entry.message.topic);
+        self.retained.remove_from(&peer.record.node, is_denied, &mut self.context);
+    }
+
+    pub(crate) fn read_link(&mut self, id: PeerId, bytes: &[u8]) {
+        self.context.has_stored = false;
+        let result = self.read_frames(id, bytes);
+        let (peer, context) = self.peer(id);
+        // A resent message can only be a duplicate after a restart if its first copy was stored.
+        if context.has_stored {
+            context.store(Key::Peer(id), &peer.record);
+        }
+        if peer.backlog.is_overrun() {
+            peer.rewind(|_| false, context);
+            self.close_link(id);
+            self.abandon_jobs(id, u64::MAX);
+        } else if result.is_err() {
+            context.count("protocol_errors");
+            self.close_link(id);
+        }
+    }
+
+    fn read_frames(&mut self, id: PeerId, bytes: &[u8]) -> Result<(), decode::Error> {
+        let mut decoder = Decoder::new(bytes);
+        let (sent, mut ack) = (decoder.u64()?, None);
+        while decoder.position() < bytes.len() {
+            let (peer, context) = self.peer(id);
+            match decoder.decode()? {
+                Frame::Hello(epoch) => self.handle_hello(id, epoch),
+                Frame::Interest(filter, interest) => self.handle_interest(id, filter, interest),
+                Frame::Barrier(barrier) => self.handle_barrier(id, barrier),
+                Frame::Ack(sequence) => peer.handle_ack(sequence, context),
+                Frame::Item(sequence, item) => {
+                    ack = item.is_reliable().then_some(Frame::Ack(sequence)).or(ack);
+                    if sequence > peer.record.received {
+                        peer.record.received = sequence;
+                        self.handle_item(id, sequence, item, sent);
+                    }
+                }
+            }
+        }
+        ack.iter().for_each(|ack| self.peers[&id].send(ack, &mut self.context));
+        self.context.ready.insert(Receiver::Peer(id));
+        Ok(())
+    }
+
+    fn handle_hello(&mut self, id: PeerId, epoch: u64) {
+        let (peer, _) = self.peer(id);
+        peer.link.iter_mut().for_each(|link| link.outdated.clone_from(&peer.filters));
+        if peer.record.epoch != epoch {
+            (peer.record.epoch, peer.record.received) = (epoch, 0);
+            let first_pending = peer.first_pending();
+            self.abandon_jobs(id, first_pending);
+        }
+    }
+
+    pub(crate) fn handle_interest(&mut self, id: PeerId, filter: &str, interest: Interest) {
+        let Some(peer) = self.peers.get_mut(&id).filter(|_| filter::is_filter(filter)) else { return };
+        if interest.sessions == 0 {
+            return self.remove_interest(id, filter);
+        }
+        if peer.filters.len() >= SUBSCRIPTIONS_MAX && !peer.filters.contains(filter) {
+            return self.context.count("subscriptions_refused");
+        }
+        let is_new = peer.filters.insert(filter.into());
+        self.index.update(filter, |subscribers| subscribers.peers.insert(id, interest));
+        self.have_groups_changed |= filter::is_shared(filter);
+        let Some(link) = &mut peer.link else { return };
+        if is_new {
+            self.context.store(Key::Interest(id, filter), interest);
+        }
+        if (link.outdated.remove(filter) || is_new) && !filter::is_shared(filter) {
+            link.scans.insert(filter.into(), String::new());
+        }
+    }
+
+    fn remove_interest(&mut self, id: PeerId, filter: &str) {
+        let (peer, context) = self.peer(id);
+        if peer.filters.remove(filter) {
+            peer.link.iter_mut().for_each(|link| drop(link.scans.remove(filter)));
+            context.delete(Key::Interest(id, filter));
+            self.index.update(filter, |subscribers| subscribers.peers.remove(&id));
+        }
+    }
+
+    fn handle_barrier(&mut self, id: PeerId, barrier: u64) {
+        let Some(link) = &mut self.peer(id).0.link else { return };
+        link.barrier = Some(barrier);
+        take(&mut link.outdated).iter().for_each(|filter| self.remove_interest(id, filter));
+    }
+
+    fn handle_item(&mut self, id: PeerId, sequence: u64, item: Item, sent: Time) {
+        let (record, now) = (&self.peers[&id].record, self.context.now);
+        let ticket =
+            matches!(item, Item::Job(..)).then(|| Ticket(id, item.is_reliable().then_some(sequence)));
+        if item.message().is_some_and(|message| !record.grants.allows(Action::Publish, &message.topic)) {
+            self.context.count("dropped_not_authorized");
+            return self.settle(ticket, Outcome::Refused);
+        }
+        match item {
+            Item::Publish(message, None) => self.route(&message.rebase(sent, now), Source::Hub),
+            Item::Publish(message, Some(clock)) => {
+                self.merge(Entry::received(message, &record.node, clock, sent, now))
+            }
+            Item::Retained(message, clock) => {
+                self.merge(Entry {
+                    is_fetched: true,
+                    ..Entry::received(message, &record.node, clock, sent, now)
+                });
+            }
+            Item::Confirm(barrier) => self.handle_confirm(id, barrier),
+            Item::Job(message, group, may_wait)
+                if filter::is_shared(&group) && filter::matches(&group, &message.topic) =>
+            {
+                self.dispatch(&message.rebase(sent, now), Job { may_wait, ..Job::new(group, ticket) });
+            }
+            Item::Job(..) => self.context.count("protocol_errors"),
+            Item::Outcome(sequence, outcome) => self.handle_outcome(id, sequence, outcome),
+        }
+    }
+
+    /// Delivers another hub's retained message, so that the last one that subscribers receive is the newest.
+    fn merge(&mut self, entry: Entry) {
+        if !entry.is_fetched {
+            self.route(&entry.message, Source::Hub);
+        }
+        if let Some(correction) = self.retained.merge(entry, &self.index, &mut self.context) {
+            self.route(&correction, Source::Retained);
+        }
+    }
+
+    fn handle_confirm(&mut self, id: PeerId, barrier: u64) {
+        let Some(Peer { link: Some(link), record, .. }) = self.peers.get_mut(&id) else { return };
+        link.confirmed = barrier;
+        if let Some(greeting) = link.greeting.take_if(|greeting| *greeting <= barrier) {
+            self.retained.mark_stale(&record.node, greeting, &mut self.context);
+        }
+        self.answer_requests();
+    }
+
+    pub(crate) fn flush_link(&mut self, id: PeerId) {
+        let Some(peer) = self.peers.get_mut(&id) else { return };
+        if peer.link.as_ref().is_some_and(|link| self.context.unsent(link.connection) > LINK_UNSENT_MAX) {
+            return self.close_link(id);
+        }
+        for sequence in peer.flush(&self.retained, &mut self.context) {
+            self.handle_outcome(id, sequence, Outcome::Refused);
+        }
+    }
+
+    pub(crate) fn close_link(&mut self, id: PeerId) {
+        let (peer, context) = self.peer(id);
+        let Some(link) = peer.link.take() else { return };
+        peer.absence = Some((context.now, Absence::Short));
+        peer.rewind(Item::is_reliable, context);
+        context.close(link.connection);
+        context.wake_after(JOB_GRACE);
+        self.answer_requests();
+    }
+
+    pub(crate) fn expire_peer(&mut self, id: PeerId) {
+        while let Some((since, absence)) = self.peers.get(&id).and_then(|peer| peer.absence) {
+            let (peer, context) = self.peer(id);
+            match absence {
+                Absence::Short if context.is_due(since + JOB_GRACE) => {
+                    peer.absence = Some((since, Absence::Long));
+                    self.have_groups_changed = true;
+                }
+                Absence::Long if context.is_due(since + LINK_GRACE) => {
+                    peer.absence = Some((since, Absence::Gone));
+                    peer.rewind(|_| false, context);
+                    peer.start_epoch(peer.epoch ^ context.next_serial().reverse_bits());
+                    peer.filters.clone().iter().for_each(|filter| self.remove_interest(id, filter));
+                    self.abandon_jobs(id, u64::MAX);
+                    self.retained.mark_stale(&self.peers[&id].record.node, u64::MAX, &mut self.context);
+                }
+                Absence::Gone if context.is_due(since + PEER_MEMORY) => {
+                    peer.rewind(|_| false, context);
+                    context.delete(Key::Peer(id));
+                    self.peers.remove(&id);
+                }
+                Absence::Short | Absence::Long | Absence::Gone => return,
+            }
+        }
+    }
+}

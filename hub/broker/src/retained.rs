@@ -1,0 +1,215 @@
+//! Retained messages. For each topic, the highest pair of clock and node ID wins; an empty payload is a tombstone.
+//!
+//! A hub keeps the messages that its own clients published, and sends only those to other hubs. It keeps a copy of
+//! another hub's message only while a subscription keeps that copy up to date.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use engine::NodeId;
+use minicbor::{Decode, Encode};
+
+use crate::context::Context;
+use crate::filter::{self, Index};
+use crate::limits::{CLOCK_SKEW_MAX, EVICTION_INTERVAL, ORIGIN_RETAINED_MAX, RETAINED_MAX, Time};
+use crate::message::Message;
+use crate::store::Key;
+
+#[derive(Default)]
+pub(crate) struct Retained {
+    node: NodeId,
+    entries: BTreeMap<String, Entry>,
+    /// The size of the entries, by origin.
+    sizes: BTreeMap<NodeId, usize>,
+    next_eviction: Time,
+}
+
+#[derive(Encode, Decode)]
+pub(crate) struct Entry {
+    #[n(0)]
+    pub message: Message,
+    #[n(1)]
+    pub origin: NodeId,
+    /// A hybrid clock: the time of publication, but later than the value that it replaced.
+    #[n(2)]
+    pub clock: Time,
+    /// The clock as the origin sent it, to recognise a repetition.
+    #[n(3)]
+    pub version: Time,
+    /// Whether the origin is gone or no longer has the message. The entry then only serves to detect changes.
+    #[n(4)]
+    pub is_stale: bool,
+    /// Whether the message arrived on request, and not when it was published.
+    #[cbor(skip)]
+    pub is_fetched: bool,
+    /// The serial at its arrival.
+    #[cbor(skip)]
+    pub serial: u64,
+    /// The serial at its last repetition.
+    #[cbor(skip)]
+    pub repeated: u64,
+}
+
+impl Entry {
+    fn new(message: Message, origin: &str, clock: Time) -> Self {
+        let origin = origin.into();
+        Self {
+            message,
+            origin,
+            clock,
+            version: clock,
+            is_stale: false,
+            is_fetched: false,
+            serial: 0,
+            repeated: 0,
+        }
+    }
+
+    /// An entry from a hub whose clock showed `sent`. If that clock is wrong, only the age of the message counts.
+    pub(crate) fn received(message: Message, origin: &str, version: Time, sent: Time, now: Time) -> Self {
+        let is_wrong = sent.abs_diff(now) > CLOCK_SKEW_MAX;
+        let clock = if is_wrong { version.saturating_add(now).saturating_sub(sent) } else { version };
+        Self { version, ..Self::new(message.rebase(sent, now), origin, clock.min(now + CLOCK_SKEW_MAX)) }
+    }
+
+    /// Whether new subscribers receive the message.
+    pub(crate) fn is_current(&self, now: Time) -> bool {
+        !self.is_stale && !self.message.payload.is_empty() && !self.message.is_expired(now)
+    }
+}
+
+impl Retained {
+    pub(crate) fn new(node: NodeId) -> Self {
+        Self { node, ..Self::default() }
+    }
+
+    pub(crate) fn is_own(&self, entry: &Entry) -> bool {
+        entry.origin == self.node
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.values()
+    }
+
+    /// The entries that match a filter, in the order of their topics, starting after a topic.
+    pub(crate) fn matching<'a>(&'a self, filter: &str, after: &str) -> impl Iterator<Item = &'a Entry> {
+        let prefix = filter::prefix(filter);
+        let start = if after < prefix { Bound::Included(prefix) } else { Bound::Excluded(after) };
+        let entries = self.entries.range::<str, _>((start, Bound::Unbounded));
+        let near = entries.take_while(move |(topic, _)| topic.starts_with(prefix));
+        near.filter(move |(topic, _)| filter::matches(filter, topic)).map(|(_, entry)| entry)
+    }
+
+    /// Retains a client's message. Returns its clock, or `None` if there is no room.
+    pub(crate) fn publish(&mut self, message: &Message, context: &mut Context) -> Option<Time> {
+        let clock = self.entries.get(&message.topic).map_or(0, |entry| entry.clock + 1).max(context.now);
+        self.insert(Entry::new(message.clone(), &self.node, clock), context).then_some(clock)
+    }
+
+    /// Keeps another hub's entry if it wins. Returns the message that subscribers need to be up to date, if any.
+    pub(crate) fn merge(&mut self, entry: Entry, index: &Index, context: &mut Context) -> Option<Message> {
+        let mut is_news = entry.is_current(context.now);
+        if let Some(held) = self.entries.get_mut(&entry.message.topic) {
+            if held.origin == entry.origin
+                && held.version == entry.version
+                && entry.is_fetched
+                && !held.is_stale
+            {
+                held.repeated = context.next_serial();
+                return None;
+            }
+            // The messages of one origin arrive in order, so its last one is its newest.
+            if held.origin != entry.origin && (held.clock, &held.origin) > (entry.clock, &entry.origin) {
+                return (!entry.is_fetched && !held.is_stale).then(|| held.message.clone());
+            }
+            is_news |= !held.message.payload.is_empty();
+        }
+        let (message, is_fetched) = (entry.message.clone(), entry.is_fetched);
+        if !index.is_followed(&message.topic) || !self.insert(entry, context) {
+            self.remove(&message.topic, context);
+        }
+        (is_fetched && is_news).then_some(message)
+    }
+
+    fn insert(&mut self, mut entry: Entry, context: &mut Context) -> bool {
+        if !self.fits(&entry) && context.now >= self.next_eviction {
+            self.next_eviction = context.now + EVICTION_INTERVAL;
+            let (now, node) = (context.now, self.node.clone());
+            // Another hub must not be able to evict our tombstones.
+            self.remove_where(
+                |held| !held.is_current(now) && (held.origin != node || entry.origin == node),
+                context,
+            );
+        }
+        if !self.fits(&entry) {
+            context.count("dropped_retained_full");
+            return false;
+        }
+        entry.serial = context.next_serial();
+        context.store(Key::Retained(&entry.message.topic), &entry);
+        self.restore(entry);
+        true
+    }
+
+    /// Our own messages have their share whatever other hubs send.
+    fn fits(&self, entry: &Entry) -> bool {
+        let replaced = self.entries.get(&entry.message.topic).filter(|held| held.origin == entry.origin);
+        let growth = entry.message.size().saturating_sub(replaced.map_or(0, |held| held.message.size()));
+        let copies = self.sizes.iter().filter(|(origin, _)| **origin != self.node).map(|(_, size)| size);
+        self.sizes.get(&entry.origin).unwrap_or(&0) + growth <= ORIGIN_RETAINED_MAX
+            && (self.is_own(entry) || copies.sum::<usize>() + growth <= RETAINED_MAX - ORIGIN_RETAINED_MAX)
+    }
+
+    pub(crate) fn restore(&mut self, entry: Entry) {
+        *self.sizes.entry(entry.origin.clone()).or_default() += entry.message.size();
+        if let Some(replaced) = self.entries.insert(entry.message.topic.clone(), entry) {
+            self.release(replaced);
+        }
+    }
+
+    /// Withholds the entries that their origin has not sent since a serial.
+    pub(crate) fn mark_stale(&mut self, origin: &str, since: u64, context: &mut Context) {
+        for (topic, entry) in &mut self.entries {
+            if entry.origin == origin && entry.serial.max(entry.repeated) < since && !entry.is_stale {
+                entry.is_stale = true;
+                context.store(Key::Retained(topic), &*entry);
+            }
+        }
+    }
+
+    /// Removes the copies that only a removed filter kept up to date.
+    pub(crate) fn prune(&mut self, filter: &str, index: &Index, context: &mut Context) {
+        let copies =
+            self.matching(filter, "").filter(|entry| !self.is_own(entry)).map(|entry| &entry.message.topic);
+        for topic in copies.filter(|topic| !index.is_followed(topic)).cloned().collect::<Vec<_>>() {
+            self.remove(&topic, context);
+        }
+    }
+
+    pub(crate) fn remove_from(
+        &mut self,
+        origin: &str,
+        select: impl Fn(&Entry) -> bool,
+        context: &mut Context,
+    ) {
+        self.remove_where(|entry| entry.origin == origin && select(entry), context);
+    }
+
+    fn remove_where(&mut self, select: impl Fn(&Entry) -> bool, context: &mut Context) {
+        let selected: Vec<_> =
+            self.iter().filter(|entry| select(entry)).map(|entry| entry.message.clone()).collect();
+        selected.iter().for_each(|message| self.remove(&message.topic, context));
+    }
+
+    fn remove(&mut self, topic: &str, context: &mut Context) {
+        if let Some(entry) = self.entries.remove(topic) {
+            context.delete(Key::Retained(topic));
+            self.release(entry);
+        }
+    }
+
+    fn release(&mut self, entry: Entry) {
+        *self.sizes.entry(entry.origin).or_default() -= entry.message.size();
+        self.sizes.retain(|_, size| *size > 0);
+    }
+}

@@ -1,0 +1,274 @@
+//! A client's session, and its queue of messages.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem::take;
+
+use engine::{Action, ConnectionId, Grants};
+use minicbor::{Decode, Encode};
+use mqtt_protocol_core::mqtt::packet::FixedHeader;
+
+use crate::backlog::Backlog;
+use crate::context::{Context, Receiver};
+use crate::limits::{SESSION_PATIENCE, Time};
+use crate::message::Message;
+use crate::packet::Dialect;
+use crate::reply::SUCCESS;
+use crate::retained::Retained;
+use crate::shared::{Job, Ticket};
+use crate::store::Key;
+use crate::subscription::{Replay, Subscription};
+
+pub(crate) type SessionId = u64;
+
+#[derive(Default)]
+pub(crate) struct Session {
+    pub id: SessionId,
+    pub record: Record,
+    pub connection: Option<(ConnectionId, Dialect)>,
+    pub filters: BTreeSet<String>,
+    /// The subscriptions that still have retained messages to receive, by filter.
+    pub replays: BTreeMap<String, Replay>,
+    /// The IDs of QoS 2 messages from the client that wait for PUBREL.
+    pub unreleased: BTreeSet<u16>,
+    /// The size of `queue` and `in_flight`.
+    pub backlog: Backlog,
+    pub queue: VecDeque<Delivery>,
+    /// Whether the session is in the store. A session that starts without an expiry interval never is.
+    pub is_stored: bool,
+    in_flight: BTreeMap<u16, Delivery>,
+    last_packet_id: u16,
+}
+
+/// The part of a session that changes only with its connection.
+#[derive(Default, Encode, Decode)]
+pub(crate) struct Record {
+    #[n(0)]
+    pub owner: String,
+    #[n(1)]
+    pub client_id: String,
+    #[cbor(n(2), with = "crate::store::grants")]
+    pub grants: Grants,
+    /// MQTT's value for "never" is 136 years, so it needs no special case.
+    #[n(3)]
+    pub expiry_s: u32,
+    #[n(4)]
+    pub will: Option<Will>,
+    #[n(5)]
+    pub disconnected: Option<Time>,
+}
+
+#[derive(Encode, Decode)]
+pub(crate) struct Will {
+    /// Its expiry counts from time 0.
+    #[n(0)]
+    pub message: Message,
+    #[n(1)]
+    pub delay_s: u32,
+}
+
+/// A message on its way to one session.
+#[derive(Encode, Decode)]
+pub(crate) struct Delivery {
+    #[n(0)]
+    pub serial: u64,
+    #[n(1)]
+    pub message: Message,
+    #[n(2)]
+    pub qos: u8,
+    #[n(3)]
+    pub retain: bool,
+    #[n(4)]
+    pub identifiers: Vec<u32>,
+    /// 0 until the message is sent.
+    #[n(5)]
+    pub packet_id: u16,
+    /// Whether the client has sent PUBREC.
+    #[n(6)]
+    pub is_received: bool,
+    #[n(7)]
+    pub job: Option<Box<Job>>,
+}
+
+impl Delivery {
+    pub(crate) fn new(message: &Message, subscription: &Subscription) -> Self {
+        Self {
+            serial: 0,
+            message: message.clone(),
+            qos: message.qos.min(subscription.qos),
+            retain: message.retain && subscription.retain_as_published,
+            identifiers: subscription.identifier.into_iter().collect(),
+            packet_id: 0,
+            is_received: false,
+            job: None,
+        }
+    }
+
+    /// Adds another matching subscription of the same session.
+    pub(crate) fn merge(&mut self, subscription: &Subscription) {
+        self.qos = self.qos.max(self.message.qos.min(subscription.qos));
+        self.retain |= self.message.retain && subscription.retain_as_published;
+        self.identifiers.extend(subscription.identifier);
+    }
+}
+
+impl Session {
+    pub(crate) fn new(id: SessionId, record: Record, is_stored: bool) -> Self {
+        Self { id, record, is_stored, ..Self::default() }
+    }
+
+    pub(crate) fn store(&self, key: Key<'_>, value: impl Encode<()>, context: &mut Context) {
+        if self.is_stored {
+            context.store(key, value);
+        }
+    }
+
+    pub(crate) fn delete(&self, key: Key<'_>, context: &mut Context) {
+        if self.is_stored {
+            context.delete(key);
+        }
+    }
+
+    pub(crate) fn may_receive(&self, message: &Message) -> bool {
+        self.record.grants.allows(Action::Subscribe, &message.topic)
+    }
+
+    pub(crate) fn enqueue(&mut self, mut delivery: Delivery, context: &mut Context) {
+        if self.connection.is_none() && delivery.qos == 0 {
+            return context.count("dropped_offline");
+        }
+        if self.backlog.is_full(context) {
+            return context.count("dropped_queue_full");
+        }
+        delivery.serial = context.next_serial();
+        self.backlog.add(delivery.message.size(), context);
+        if delivery.qos > 0 {
+            self.store(Key::Delivery(self.id, delivery.serial), &delivery, context);
+        }
+        self.queue.push_back(delivery);
+        if let Some((connection, _)) = self.connection {
+            self.backlog.push_back(connection, SESSION_PATIENCE, context);
+            context.ready.insert(Receiver::Session(self.id));
+        }
+    }
+
+    /// Sends as much as the client and its socket accept. Returns the tickets of the jobs that this has finished.
+    pub(crate) fn flush(&mut self, retained: &Retained, context: &mut Context) -> Vec<Ticket> {
+        let mut finished = vec![];
+        let Some((connection, dialect)) = self.connection else { return finished };
+        while context.has_room(connection) {
+            self.replay(retained, context);
+            let has_window = self.in_flight.len() < dialect.in_flight_max.into();
+            let Some(mut delivery) = self.queue.pop_front_if(|next| has_window || next.qos == 0) else {
+                break;
+            };
+            let result = self.send(&mut delivery, connection, dialect, context);
+            context.count(result.err().unwrap_or("messages_delivered"));
+            if result.is_ok() && delivery.qos > 0 {
+                self.store_progress(&delivery, context);
+                self.in_flight.insert(delivery.packet_id, delivery);
+            } else {
+                self.forget(&delivery, context);
+                finished.extend(delivery.job.and_then(|job| job.ticket));
+            }
+        }
+        if self.queue.is_empty() {
+            self.queue.shrink_to(dialect.in_flight_max.into());
+        }
+        finished
+    }
+
+    /// Refills an empty queue with one retained message, so that any number of them fits.
+    fn replay(&mut self, retained: &Retained, context: &mut Context) {
+        while self.queue.is_empty()
+            && !self.backlog.is_full(context)
+            && let Some((filter, mut replay)) = self.replays.pop_first()
+        {
+            let Some(delivery) = replay.next(&filter, retained, context.now) else { continue };
+            self.replays.insert(filter, replay);
+            if self.may_receive(&delivery.message) {
+                self.enqueue(delivery, context);
+            }
+        }
+    }
+
+    /// The error is the counter for the dropped message.
+    fn send(
+        &mut self,
+        delivery: &mut Delivery,
+        to: ConnectionId,
+        dialect: Dialect,
+        context: &mut Context,
+    ) -> Result<(), &'static str> {
+        let (is_duplicate, now) = (delivery.packet_id != 0, context.now);
+        if delivery.is_received {
+            dialect.acknowledge(context.buffer(to), FixedHeader::Pubrel, delivery.packet_id, SUCCESS);
+            return Ok(());
+        }
+        if !self.may_receive(&delivery.message) {
+            return Err("dropped_not_authorized");
+        }
+        if !is_duplicate && delivery.message.is_expired(now) {
+            return Err("dropped_expired");
+        }
+        while delivery.qos > 0
+            && (delivery.packet_id == 0 || self.in_flight.contains_key(&delivery.packet_id))
+        {
+            self.last_packet_id = self.last_packet_id.wrapping_add(1);
+            delivery.packet_id = self.last_packet_id;
+        }
+        if dialect.publish(context.buffer(to), delivery, is_duplicate, now) {
+            Ok(())
+        } else {
+            Err("dropped_too_large")
+        }
+    }
+
+    /// Handles a PUBREC.
+    pub(crate) fn handle_received(&mut self, packet_id: u16, context: &mut Context) {
+        let delivery = self.in_flight.get_mut(&packet_id).filter(|delivery| delivery.qos == 2);
+        let Some((delivery, (connection, dialect))) = delivery.zip(self.connection) else { return };
+        delivery.is_received = true;
+        self.store_progress(&self.in_flight[&packet_id], context);
+        dialect.acknowledge(context.buffer(connection), FixedHeader::Pubrel, packet_id, SUCCESS);
+    }
+
+    /// Handles the last acknowledgement of a message. Returns its ticket if it is another hub's job.
+    pub(crate) fn handle_completed(&mut self, packet_id: u16, context: &mut Context) -> Option<Ticket> {
+        let delivery = self.in_flight.remove(&packet_id)?;
+        self.forget(&delivery, context);
+        context.ready.insert(Receiver::Session(self.id));
+        delivery.job?.ticket
+    }
+
+    /// Ends the connection. Unacknowledged messages return to the queue in their original order.
+    pub(crate) fn detach(&mut self, context: &mut Context) {
+        self.connection = None;
+        self.record.disconnected.get_or_insert(context.now);
+        self.store(Key::Session(self.id), &self.record, context);
+        self.queue.extend(take(&mut self.in_flight).into_values());
+        self.queue.make_contiguous().sort_by_key(|delivery| delivery.serial);
+    }
+
+    /// Removes the queued deliveries that `select` accepts.
+    pub(crate) fn extract(
+        &mut self,
+        select: impl FnMut(&Delivery) -> bool,
+        context: &mut Context,
+    ) -> VecDeque<Delivery> {
+        let (selected, rest) = take(&mut self.queue).into_iter().partition(select);
+        self.queue = rest;
+        selected.iter().for_each(|delivery| self.forget(delivery, context));
+        selected
+    }
+
+    fn store_progress(&self, delivery: &Delivery, context: &mut Context) {
+        self.store(Key::Delivery(self.id, delivery.serial), delivery, context);
+    }
+
+    fn forget(&mut self, delivery: &Delivery, context: &mut Context) {
+        self.backlog.remove(delivery.message.size(), context);
+        if delivery.qos > 0 {
+            self.delete(Key::Delivery(self.id, delivery.serial), context);
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! Shared subscriptions. A message for a group is a job, which one member in the whole mesh receives.
+//!
+//! The publisher's hub selects the member. If that is on another hub, it keeps the job until that hub reports an
+//! [`Outcome`]. Jobs never travel via a third hub, so the receiver can always check the publisher's grants.
+
+use std::collections::BTreeSet;
+
+use minicbor::{Decode, Encode};
+
+use crate::Broker;
+use crate::context::Receiver;
+use crate::frame::{Item, Outcome};
+use crate::message::Message;
+use crate::peer::{Absence, PeerId};
+use crate::session::Delivery;
+
+#[derive(Encode, Decode)]
+pub(crate) struct Job {
+    /// The whole filter, `$share/GROUP/PATTERN`.
+    #[n(0)]
+    pub group: String,
+    /// `None` at the publisher's hub.
+    #[n(1)]
+    pub ticket: Option<Ticket>,
+    /// Whether a disconnected member may get the job. False if the publisher's hub expected a connected one here.
+    #[n(2)]
+    pub may_wait: bool,
+    /// The hubs that have refused this job: once for connected members, and twice for all.
+    #[cbor(skip)]
+    pub refused_by: Vec<PeerId>,
+}
+
+/// The hub that a job came from, and its sequence number. A job with QoS 0 has none, because nobody keeps it.
+#[derive(Clone, Copy, Encode, Decode)]
+pub(crate) struct Ticket(#[n(0)] pub PeerId, #[n(1)] pub Option<u64>);
+
+impl Job {
+    pub(crate) fn new(group: String, ticket: Option<Ticket>) -> Self {
+        Self { group, ticket, may_wait: true, refused_by: vec![] }
+    }
+}
+
+impl Broker {
+    /// Gives a job to the next connected member, or else queues it for a disconnected one.
+    pub(crate) fn dispatch(&mut self, message: &Message, job: Job) {
+        let mut members = self.members(message, &job, true);
+        let must_wait = members.is_empty();
+        if must_wait && job.may_wait {
+            members = self.members(message, &job, false);
+        }
+        match self.select(&job.group, &members) {
+            Some(Receiver::Session(id)) => {
+                let Some(subscribers) = self.index.get(&job.group) else { return };
+                let delivery =
+                    Delivery { job: Some(job.into()), ..Delivery::new(message, &subscribers.sessions[&id]) };
+                let (session, context) = self.session(id);
+                session.enqueue(delivery, context);
+            }
+            Some(Receiver::Peer(id)) => {
+                let (peer, context) = self.peer(id);
+                peer.assign(message, job, must_wait, context);
+            }
+            None if matches!(job.ticket, Some(Ticket(_, Some(_)))) => {
+                self.settle(job.ticket, Outcome::Refused)
+            }
+            None => self.context.count("dropped_no_member"),
+        }
+    }
+
+    /// The receivers that can take a job, each with the number of members that it stands for.
+    fn members(&self, message: &Message, job: &Job, must_be_connected: bool) -> Vec<(Receiver, usize)> {
+        let Some(subscribers) = self.index.get(&job.group) else { return vec![] };
+        let sessions = subscribers.sessions.iter().filter_map(|(id, subscription)| {
+            let session = &self.sessions[id];
+            let is_there = session.connection.is_some() || (!must_be_connected && subscription.qos > 0);
+            (is_there && session.may_receive(message) && !session.backlog.is_full(&self.context))
+                .then_some((Receiver::Session(*id), 1))
+        });
+        let has_refused =
+            |id| job.refused_by.iter().filter(|hub| *hub == id).count() > usize::from(!must_be_connected);
+        let peers = subscribers.peers.iter().filter(|(id, _)| job.ticket.is_none() && !has_refused(*id));
+        let peers = peers.filter_map(|(id, interest)| {
+            let peer = &self.peers[id];
+            let is_there = !must_be_connected || (peer.link.is_some() && interest.connected > 0);
+            (is_there && peer.may_receive(message) && peer.takes_jobs(&self.context))
+                .then_some((Receiver::Peer(*id), interest.connected.max(1).into()))
+        });
+        sessions.chain(peers).collect()
+    }
+
+    fn select(&mut self, group: &str, members: &[(Receiver, usize)]) -> Option<Receiver> {
+        let turn = self.index.update(group, |subscribers| {
+            subscribers.turn = subscribers.turn.wrapping_add(1);
+            subscribers.turn
+        });
+        let position = turn.checked_rem(members.iter().map(|(_, count)| count).sum())?;
+        members.iter().flat_map(|(receiver, count)| std::iter::repeat_n(*receiver, *count)).nth(position)
+    }
+
+    /// Reports the outcome of a job to the hub that it came from.
+    pub(crate) fn settle(&mut self, ticket: Option<Ticket>, outcome: Outcome) {
+        if let Some(Ticket(id, Some(sequence))) = ticket
+            && let Some(peer) = self.peers.get_mut(&id)
+        {
+            peer.enqueue(Item::Outcome(sequence, outcome), &mut self.context);
+        }
+    }
+
+    /// Moves jobs from disconnected sessions and lost hubs to connected members.
+    pub(crate) fn rebalance(&mut self) {
+        let away = self.sessions.values().filter(|session| session.connection.is_none());
+        for id in away.map(|session| session.id).collect::<Vec<_>>() {
+            let movable = self.sessions[&id].queue.iter().filter(|delivery| self.can_move(delivery));
+            let serials: BTreeSet<_> = movable.map(|delivery| delivery.serial).collect();
+            if !serials.is_empty() {
+                let (session, context) = self.session(id);
+                let deliveries = session.extract(|delivery| serials.contains(&delivery.serial), context);
+                deliveries.into_iter().for_each(|delivery| self.reassign(delivery));
+            }
+        }
+        let lost = self.peers.values().filter(|peer| matches!(peer.absence, Some((_, Absence::Long))));
+        let jobs = lost.flat_map(|peer| peer.jobs.iter().map(|(sequence, job)| (peer.id, *sequence, job)));
+        let movable = jobs.filter(|(_, _, (message, job))| {
+            message.qos == 1 && !self.members(message, job, true).is_empty()
+        });
+        for (id, sequence) in movable.map(|(id, sequence, _)| (id, sequence)).collect::<Vec<_>>() {
+            self.handle_outcome(id, sequence, Outcome::Returned);
+        }
+    }
+
+    fn can_move(&self, delivery: &Delivery) -> bool {
+        let Some(job) = delivery.job.as_ref().filter(|_| !is_bound(delivery)) else { return false };
+        let is_returnable =
+            job.ticket.is_some_and(|ticket| self.is_kept(ticket)) && self.has_connected_member(&job.group);
+        is_returnable || !self.members(&delivery.message, job, true).is_empty()
+    }
+
+    /// Whether the hub that a job came from is reachable and still has the job.
+    fn is_kept(&self, Ticket(id, sequence): Ticket) -> bool {
+        let peer = self.peers.get(&id).filter(|peer| peer.link.is_some());
+        peer.zip(sequence)
+            .is_some_and(|(peer, sequence)| (peer.record.epoch..=peer.record.received).contains(&sequence))
+    }
+
+    fn has_connected_member(&self, group: &str) -> bool {
+        let mut peers = self.index.get(group).into_iter().flat_map(|subscribers| &subscribers.peers);
+        peers.any(|(id, interest)| interest.connected > 0 && self.peers[id].link.is_some())
+    }
+
+    /// Finds another member for a delivery that its session will not complete.
+    pub(crate) fn reassign(&mut self, mut delivery: Delivery) {
+        match delivery.job.take() {
+            None => self.context.count("dropped_session_ended"),
+            Some(job) if is_bound(&delivery) => self.settle(job.ticket, Outcome::Finished),
+            Some(job) if job.ticket.is_some() && self.members(&delivery.message, &job, true).is_empty() => {
+                self.settle(job.ticket, Outcome::Returned);
+            }
+            Some(job) => self.dispatch(&delivery.message, *job),
+        }
+    }
+
+    pub(crate) fn handle_outcome(&mut self, id: PeerId, sequence: u64, outcome: Outcome) {
+        let (peer, context) = self.peer(id);
+        let Some((message, mut job)) = peer.recall(sequence, context) else { return };
+        job.refused_by.extend((outcome == Outcome::Refused).then_some(id));
+        if outcome != Outcome::Finished {
+            self.dispatch(&message, job);
+        }
+    }
+
+    /// Takes back the jobs below a sequence number from a hub that will never report their outcome.
+    pub(crate) fn abandon_jobs(&mut self, id: PeerId, below: u64) {
+        let jobs =
+            self.peers[&id].jobs.range(..below).map(|(sequence, (message, _))| (*sequence, message.qos));
+        for (sequence, qos) in jobs.collect::<Vec<_>>() {
+            self.handle_outcome(id, sequence, if qos == 1 { Outcome::Returned } else { Outcome::Finished });
+        }
+    }
+}
+
+/// Whether the member may have received the message with QoS 2. No other member may then (MQTT 5, section 4.8.2).
+fn is_bound(delivery: &Delivery) -> bool {
+    delivery.qos == 2 && delivery.packet_id != 0
+}

@@ -1,0 +1,107 @@
+//! The state that survives a restart. Keys and values are CBOR.
+
+use std::collections::BTreeMap;
+
+use engine::{Bytes, Output};
+use minicbor::{Decode, Encode, decode};
+
+use crate::Broker;
+use crate::peer::{Absence, Peer, PeerId};
+use crate::retained::Entry;
+use crate::session::{self, Delivery, Session, SessionId};
+
+/// Encoded keys sort by their variant's number, so sessions and peers are restored before their parts.
+#[derive(Clone, Copy, Encode, Decode)]
+pub(crate) enum Key<'a> {
+    #[n(0)]
+    Session(#[n(0)] SessionId),
+    #[n(1)]
+    Subscription(#[n(0)] SessionId, #[b(1)] &'a str),
+    #[n(2)]
+    Delivery(#[n(0)] SessionId, #[n(1)] u64),
+    #[n(3)]
+    Unreleased(#[n(0)] SessionId, #[n(1)] u16),
+    #[n(4)]
+    Peer(#[n(0)] PeerId),
+    /// With a peer's filters, messages are queued for it before its link is back.
+    #[n(5)]
+    Interest(#[n(0)] PeerId, #[b(1)] &'a str),
+    #[n(6)]
+    Retained(#[b(0)] &'a str),
+}
+
+impl Broker {
+    pub(crate) fn restore(&mut self, stored: BTreeMap<Bytes, Bytes>) {
+        for (key, value) in stored {
+            if self.restore_value(&key, &value).is_none() {
+                self.context.outputs.push_back(Output::Store { key, value: None });
+            }
+        }
+        self.sessions.values_mut().for_each(|session| session.detach(&mut self.context));
+        self.expire();
+    }
+
+    /// Returns `None` if the value is unreadable or no longer needed.
+    fn restore_value(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
+        let key = decode(key).ok()?;
+        if let Key::Session(serial) | Key::Delivery(_, serial) | Key::Peer(serial) = key {
+            self.context.serial = self.context.serial.max(serial);
+        }
+        match key {
+            Key::Session(id) => {
+                let mut record: session::Record = decode(value).ok()?;
+                // The clock may have been set back.
+                record.disconnected = record.disconnected.map(|since| since.min(self.context.now));
+                self.owners
+                    .entry(record.owner.clone())
+                    .or_default()
+                    .sessions
+                    .insert(record.client_id.clone(), id);
+                self.sessions.insert(id, Session::new(id, record, true));
+            }
+            Key::Subscription(id, filter) => {
+                self.add_subscription(self.sessions.get(&id)?.id, filter, decode(value).ok()?)
+            }
+            Key::Delivery(id, _) => {
+                let (session, delivery) = (self.sessions.get_mut(&id)?, decode::<Delivery>(value).ok()?);
+                session.backlog.add(delivery.message.size(), &mut self.context);
+                session.queue.push_back(delivery);
+            }
+            Key::Unreleased(id, packet_id) => self.sessions.get_mut(&id)?.unreleased.extend([packet_id]),
+            Key::Peer(id) => {
+                let peer = self.peers.entry(id).or_insert(Peer::new(id, decode(value).ok()?, self.seed));
+                peer.absence = Some((self.context.now, Absence::Short));
+            }
+            Key::Interest(id, filter) => {
+                self.handle_interest(self.peers.get(&id)?.id, filter, decode(value).ok()?)
+            }
+            Key::Retained(topic) => {
+                let is_needed = |entry: &Entry| self.retained.is_own(entry) || self.index.is_followed(topic);
+                self.retained.restore(decode(value).ok().filter(is_needed)?);
+            }
+        }
+        Some(())
+    }
+}
+
+/// Encodes grants as two lists of patterns: for publishing and for subscribing.
+pub(crate) mod grants {
+    use engine::{Action, Grants};
+    use minicbor::decode::{self, Decoder};
+    use minicbor::encode::{self, Encoder};
+
+    const ACTIONS: [Action; 2] = [Action::Publish, Action::Subscribe];
+
+    pub(crate) fn encode<C, W: encode::Write>(
+        grants: &Grants,
+        to: &mut Encoder<W>,
+        _: &mut C,
+    ) -> Result<(), encode::Error<W::Error>> {
+        to.encode(ACTIONS.map(|action| grants.patterns(action).collect::<Vec<_>>()))?.ok()
+    }
+
+    pub(crate) fn decode<C>(from: &mut Decoder<'_>, _: &mut C) -> Result<Grants, decode::Error> {
+        let lists = ACTIONS.into_iter().zip(from.decode::<[Vec<String>; 2]>()?);
+        Ok(Grants(lists.flat_map(|(action, patterns)| std::iter::repeat(action).zip(patterns)).collect()))
+    }
+}

@@ -1,0 +1,234 @@
+//! SUBSCRIBE and UNSUBSCRIBE.
+//!
+//! 1. The subscription enters the index and receives new messages at once.
+//! 2. The other hubs receive the filter and a barrier. They send their retained messages, then confirm the barrier.
+//! 3. After all confirmations or a timeout, the client receives SUBACK and then a replay of the retained messages.
+
+use engine::{Action, ConnectionId};
+use minicbor::{Decode, Encode};
+use mqtt_protocol_core::mqtt::packet::{RetainHandling, SubEntry};
+use mqtt_protocol_core::mqtt::result_code::{SubackReasonCode, UnsubackReasonCode};
+
+use crate::client::Client;
+use crate::context::Receiver;
+use crate::frame::{Frame, Interest};
+use crate::limits::{OWNER_SUBSCRIPTIONS_MAX, SUBSCRIBE_TIMEOUT, SUBSCRIPTIONS_MAX, Time};
+use crate::packet::Reason;
+use crate::retained::Retained;
+use crate::session::{Delivery, SessionId};
+use crate::store::Key;
+use crate::{Broker, filter};
+
+#[derive(Clone, Copy, Encode, Decode)]
+pub(crate) struct Subscription {
+    #[n(0)]
+    pub qos: u8,
+    #[n(1)]
+    pub no_local: bool,
+    #[n(2)]
+    pub retain_as_published: bool,
+    #[n(3)]
+    pub wants_retained: bool,
+    #[n(4)]
+    pub identifier: Option<u32>,
+    #[cbor(skip)]
+    pub awaits_replay: bool,
+}
+
+/// The SUBSCRIBE packets that wait for other hubs.
+#[derive(Default)]
+pub(crate) struct Requests {
+    queue: std::collections::VecDeque<Request>,
+    /// The number of filters in the queue.
+    filters: usize,
+}
+
+struct Request {
+    barrier: u64,
+    deadline: Time,
+    connection: ConnectionId,
+    session: SessionId,
+    packet_id: u16,
+    codes: Vec<u8>,
+    /// The filters that get a replay.
+    replays: Vec<String>,
+}
+
+/// The progress of a new subscription through the retained messages.
+pub(crate) struct Replay {
+    subscription: Subscription,
+    last_topic: String,
+    /// The serial from which the subscription has received published messages directly.
+    subscribed: u64,
+    /// The serial from which it has also received fetched ones directly.
+    started: u64,
+}
+
+impl Replay {
+    pub(crate) fn next(&mut self, filter: &str, retained: &Retained, now: Time) -> Option<Delivery> {
+        let entry = retained.matching(filter, &self.last_topic).find(|entry| {
+            entry.is_current(now)
+                && entry.serial < if entry.is_fetched { self.started } else { self.subscribed }
+        })?;
+        self.last_topic.clone_from(&entry.message.topic);
+        Some(Delivery { retain: true, ..Delivery::new(&entry.message, &self.subscription) })
+    }
+}
+
+impl Broker {
+    pub(crate) fn subscribe(
+        &mut self,
+        client: &Client,
+        session: SessionId,
+        packet_id: u16,
+        entries: &[SubEntry],
+        identifier: Option<u32>,
+    ) -> Result<(), Reason> {
+        if entries.iter().any(|entry| entry.sub_opts().nl() && filter::is_shared(entry.topic_filter())) {
+            return Err(Reason::ProtocolError);
+        }
+        let (mut codes, mut replays) = (vec![], vec![]);
+        for entry in entries {
+            let (filter, options) = (entry.topic_filter(), entry.sub_opts());
+            let earlier = self.index.get(filter).and_then(|subscribers| subscribers.sessions.get(&session));
+            if let Some(refusal) = self.refusal(session, filter, earlier.is_none()) {
+                self.context.count("subscriptions_refused");
+                codes.push(refusal as u8);
+                continue;
+            }
+            let wants_retained =
+                options.rh() != RetainHandling::DoNotSendRetained && !filter::is_shared(filter);
+            let is_new = earlier.is_none_or(|earlier| earlier.awaits_replay);
+            let awaits_replay = wants_retained && (is_new || options.rh() == RetainHandling::SendRetained);
+            let (qos, no_local, retain_as_published) = (options.qos() as u8, options.nl(), options.rap());
+            let subscription = Subscription {
+                qos,
+                no_local,
+                retain_as_published,
+                wants_retained,
+                identifier,
+                awaits_replay,
+            };
+            self.sessions[&session].store(
+                Key::Subscription(session, filter),
+                subscription,
+                &mut self.context,
+            );
+            self.add_subscription(session, filter, subscription);
+            codes.push(qos);
+            replays.extend(awaits_replay.then(|| filter.to_owned()));
+        }
+        let (barrier, deadline) = (self.context.next_serial(), self.context.now + SUBSCRIBE_TIMEOUT);
+        self.peers.values().for_each(|peer| peer.send(&Frame::Barrier(barrier), &mut self.context));
+        self.requests.filters += codes.len();
+        self.requests.queue.push_back(Request {
+            barrier,
+            deadline,
+            connection: client.id,
+            session,
+            packet_id,
+            codes,
+            replays,
+        });
+        self.answer_requests();
+        Ok(())
+    }
+
+    fn refusal(&self, session: SessionId, filter: &str, is_new: bool) -> Option<SubackReasonCode> {
+        let record = &self.sessions[&session].record;
+        let is_full = self.owners[&record.owner].subscriptions >= OWNER_SUBSCRIPTIONS_MAX
+            || self.subscriptions() >= SUBSCRIPTIONS_MAX;
+        if !filter::is_filter(filter) {
+            Some(SubackReasonCode::TopicFilterInvalid)
+        } else if !filter::overlaps(&record.grants, Action::Subscribe, filter) {
+            Some(SubackReasonCode::NotAuthorized)
+        } else {
+            (is_new && is_full).then_some(SubackReasonCode::QuotaExceeded)
+        }
+    }
+
+    pub(crate) fn subscriptions(&self) -> usize {
+        self.owners.values().map(|owner| owner.subscriptions).sum()
+    }
+
+    pub(crate) fn add_subscription(&mut self, id: SessionId, filter: &str, subscription: Subscription) {
+        let Some(session) = self.sessions.get_mut(&id) else { return };
+        self.index.update(filter, |subscribers| subscribers.sessions.insert(id, subscription));
+        if session.filters.insert(filter.into()) {
+            self.owners.entry(session.record.owner.clone()).or_default().subscriptions += 1;
+            self.advertise(filter);
+        }
+    }
+
+    /// Sends the SUBACKs that no longer have to wait.
+    pub(crate) fn answer_requests(&mut self) {
+        while let Some(&Request { barrier, deadline, .. }) = self.requests.queue.front() {
+            let links = self.peers.values_mut().filter_map(|peer| peer.link.as_mut());
+            for link in links.filter(|link| link.confirmed < barrier && link.confirmed >= link.missed) {
+                if self.requests.filters <= SUBSCRIPTIONS_MAX && !self.context.is_due(deadline) {
+                    return;
+                }
+                link.missed = barrier;
+            }
+            if let Some(request) = self.requests.queue.pop_front() {
+                self.answer(request);
+            }
+        }
+    }
+
+    fn answer(&mut self, request: Request) {
+        self.requests.filters -= request.codes.len();
+        let Some(session) = self.sessions.get_mut(&request.session) else { return };
+        if let Some((id, dialect)) = session.connection.filter(|(id, _)| *id == request.connection) {
+            dialect.subscribed(self.context.buffer(id), request.packet_id, &request.codes);
+        }
+        let (subscribed, started) = (request.barrier, self.context.next_serial());
+        for filter in request.replays {
+            let replay = self.index.update(&filter, |subscribers| {
+                let subscription = subscribers.sessions.get_mut(&session.id)?;
+                subscription.awaits_replay = false;
+                Some(Replay { subscription: *subscription, last_topic: String::new(), subscribed, started })
+            });
+            session.replays.extend(replay.map(|replay| (filter, replay)));
+        }
+        self.context.ready.insert(Receiver::Session(session.id));
+    }
+
+    pub(crate) fn unsubscribe(&mut self, id: SessionId, filter: &str) -> UnsubackReasonCode {
+        let (session, context) = self.session(id);
+        if !session.filters.remove(filter) {
+            return UnsubackReasonCode::NoSubscriptionExisted;
+        }
+        session.replays.remove(filter);
+        session.delete(Key::Subscription(id, filter), context);
+        let owner = session.record.owner.clone();
+        self.owners.entry(owner).or_default().subscriptions -= 1;
+        self.index.update(filter, |subscribers| subscribers.sessions.remove(&id));
+        self.advertise(filter);
+        self.retained.prune(filter, &self.index, &mut self.context);
+        UnsubackReasonCode::Success
+    }
+
+    /// Advertises the shared subscriptions of a session that has connected or disconnected.
+    pub(crate) fn advertise_groups(&mut self, id: SessionId) {
+        let groups = self.sessions[&id].filters.iter().filter(|filter| filter::is_shared(filter));
+        for group in groups.cloned().collect::<Vec<_>>() {
+            self.advertise(&group);
+        }
+    }
+
+    fn advertise(&mut self, filter: &str) {
+        let interest = self.interest(filter);
+        self.peers.values().for_each(|peer| peer.advertise(filter, interest, &mut self.context));
+        self.have_groups_changed |= filter::is_shared(filter);
+    }
+
+    pub(crate) fn interest(&self, filter: &str) -> Interest {
+        let Some(subscribers) = self.index.get(filter) else { return Interest::default() };
+        let connected = subscribers
+            .sessions
+            .keys()
+            .filter(|id| filter::is_shared(filter) && self.sessions[id].connection.is_some());
+        Interest { sessions: subscribers.sessions.len() as u16, connected: connected.count() as u16 }
+    }
+}
