@@ -13,7 +13,6 @@ mod guests;
 pub mod health;
 pub mod io;
 pub mod metrics;
-pub mod paths;
 pub mod proxy;
 pub mod reach;
 pub mod redact;

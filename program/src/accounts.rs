@@ -20,11 +20,6 @@ impl Accounts {
         Self { passwd: text("/etc/passwd"), group: text("/etc/group") }
     }
 
-    /// The accounts in these contents of the two files.
-    pub fn from_texts(passwd: &str, group: &str) -> Self {
-        Self { passwd: passwd.to_owned(), group: group.to_owned() }
-    }
-
     /// The ID of the group `name`.
     pub fn group_id(&self, name: &str) -> Option<u32> {
         groups(&self.group).find(|group| group.name == name).map(|group| group.id)
@@ -80,7 +75,7 @@ mod tests {
 
     #[test]
     fn finds_groups_by_name_and_by_member() {
-        let accounts = Accounts::from_texts(PASSWD, GROUP);
+        let accounts = Accounts { passwd: PASSWD.into(), group: GROUP.into() };
         assert_eq!(accounts.group_id("hopmesh"), Some(990));
         assert_eq!(accounts.group_id("hop"), None);
         assert_eq!(accounts.group_id("bad"), None);

@@ -2,12 +2,12 @@
 
 use std::io::{self, Write};
 
+use program::{DEFAULT_NETWORK, Paths};
 use serde::Serialize;
 
 use super::Global;
 use super::failure::Failure;
 use super::text;
-use crate::paths::{DEFAULT_NETWORK, Paths};
 
 /// The context of one command.
 pub(super) struct Context<'w> {

@@ -19,7 +19,9 @@ const PREFIX: &str = "hopmesh-";
 /// The directories to search, in order.
 pub(super) fn folders() -> Vec<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).chain([LIBEXEC.into()]).collect()
+    // In a checkout, cargo builds all programs into one directory.
+    let beside = std::env::current_exe().ok().and_then(|own| own.parent().map(Path::to_owned));
+    std::env::split_paths(&path).chain([LIBEXEC.into()]).chain(beside).collect()
 }
 
 /// The program that provides the command `name`, if it is installed.

@@ -7,6 +7,7 @@
 
 use std::path::Path;
 
+use program::Paths;
 use wire::Invite;
 
 use super::client::{ANSWER_TIMEOUT, Daemon};
@@ -15,7 +16,6 @@ use super::failure::Failure;
 use super::lifecycle::{announce, params, show};
 use crate::daemon::{self, FIRST_INVITE_LIFE, Launch, Ready};
 use crate::io::host;
-use crate::paths::Paths;
 use crate::store::StateDirectory;
 use crate::systemd::{Systemd, SystemdError, unit};
 

@@ -4,11 +4,11 @@
 //! authorized before its request is parsed.
 
 use config::Permission;
+use program::Accounts;
 use tokio::net::UnixStream;
 use tonic::Status;
 
 use super::GROUP;
-use super::accounts::Accounts;
 use super::programs::{FOLDERS, Permissions, permissions_of};
 
 /// The callers that a method accepts.

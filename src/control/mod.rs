@@ -2,24 +2,21 @@
 //!
 //! Must never: make decisions about the network, or access the Node. One call takes these steps:
 //!
-//! 1. [`Socket::bind`] creates the socket, to which every user can connect;
+//! 1. [`program::Socket::bind`] creates the socket, to which every user can connect;
 //! 2. [`serve`] accepts connections, limits them per user, and closes idle ones of users with too many;
 //! 3. `authorization` decides by the user and the path of the method, before the request is parsed. `programs` reads
 //!    what packages have declared for the users of their programs;
 //! 4. the daemon's service answers.
 
-mod accounts;
 mod authorization;
 mod programs;
 mod server;
-mod socket;
 #[cfg(test)]
 mod tests;
 
 pub use authorization::{Access, Caller};
 pub use programs::problems;
 pub use server::{GrpcFuture, serve};
-pub use socket::{Socket, SocketError};
 
 /// Members of this group may control daemons without being root.
 pub const GROUP: &str = "hopmesh";

@@ -14,6 +14,7 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use program::Socket;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -23,7 +24,6 @@ use tonic::body::Body;
 use tonic::codegen::BoxFuture;
 
 use super::authorization::{Access, Caller};
-use super::socket::Socket;
 use crate::io::connections::{Calls, Connections};
 
 /// The response to one request, as the servers that tonic generates return it.

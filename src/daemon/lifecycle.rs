@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use overlay::{InviteRequest, Node};
+use program::Notifier;
 use tonic::{Request, Response, Status};
 use wire::invite::InviteRole;
 
@@ -14,7 +15,6 @@ use super::driver::Driver;
 use super::files::StateFiles;
 use super::refusal::refusal;
 use super::{FIRST_INVITE_LIFE, Ready};
-use crate::io::notify::Notifier;
 use crate::io::{clock, memory};
 
 /// Maximum time that a start waits for the records of another member. After this, a machine without a network is ready

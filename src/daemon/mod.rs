@@ -64,12 +64,12 @@ use std::time::Duration;
 
 use anyhow::Context;
 use overlay::state::StateFile;
+use program::Paths;
 use tokio::runtime::{Builder, Runtime};
 
 use self::lifecycle::Shutdown;
 use crate::forwarding;
 use crate::io::host;
-use crate::paths::Paths;
 use crate::resolver::{Host, restore};
 use crate::store::StateDirectory;
 

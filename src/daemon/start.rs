@@ -6,6 +6,8 @@
 use anyhow::{Context, Result, anyhow, bail};
 use overlay::state::{Contact, Network, StateFile};
 use overlay::{Identity, choose_ipv4_range, found};
+use program::Paths;
+use program::Socket;
 use std::net::SocketAddr;
 use wire::handshake::Suite;
 use wire::{Invite, Name};
@@ -15,13 +17,11 @@ use super::enrol::{DhtWay, Joined, Ways};
 use super::exit::Exit;
 use super::state::{self, Loaded};
 use super::{Launch, LaunchParams, Progress, Source, dns, enrol, paths_of, routes, worker};
-use crate::control::Socket;
 use crate::io::multicast::Asker;
 use crate::io::netlink::Netlink;
 use crate::io::tun::{NAME_LENGTH_MAX, Tun};
 use crate::io::udp::{BindError, Udp};
 use crate::io::{clock, entropy, host};
-use crate::paths::Paths;
 use crate::store::StateDirectory;
 
 /// The first UDP port to try. A second network on the same machine gets another one.
@@ -173,7 +173,7 @@ fn network_name(params: &LaunchParams, loaded: Option<&Loaded>, invite: Option<&
     let known = loaded.map(|loaded| &loaded.network.name).or(invite.map(|invite| &invite.network_name));
     match known {
         Some(name) => Ok(name.clone()),
-        None => Ok(params.network.as_deref().unwrap_or(crate::paths::DEFAULT_NETWORK).parse()?),
+        None => Ok(params.network.as_deref().unwrap_or(program::DEFAULT_NETWORK).parse()?),
     }
 }
 

@@ -2,11 +2,11 @@
 //! ends the process.
 
 use overlay::{PeerState, View};
+use program::Notifier;
 use tokio::time::Interval;
 
 use super::driver::Driver;
 use crate::io::clock;
-use crate::io::notify::Notifier;
 
 impl Driver {
     /// Sends the node's state with the notification `send`, if a service manager is listening.

@@ -18,7 +18,6 @@ pub mod memory;
 pub mod multicast;
 pub mod netlink;
 pub mod nftables;
-pub mod notify;
 pub mod poll;
 pub mod program;
 pub mod proxy;

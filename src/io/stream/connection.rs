@@ -169,7 +169,10 @@ async fn write(shared: &Shared, registered: &mut Registered, sink: &mut Sink) ->
     }
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the variants depend on features that other crates enable")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the variants depend on features that other crates enable"
+)]
 fn reason_of(error: &Error) -> CloseReason {
     match error {
         Error::Io(error) if is_end(error) => CloseReason::Ended,
