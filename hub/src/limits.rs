@@ -43,5 +43,5 @@ pub(crate) const JOURNAL_SLACK: u64 = 4 << 20;
 pub(crate) const NAME_MAX: usize = 100;
 /// Names of one machine. It may have 256 records, and one announces the hub.
 pub(crate) const NAMES_MAX: usize = 255;
-/// Time for a simultaneous registration on another machine to arrive. Gossip usually takes 0.1 s.
-pub(crate) const NAME_SETTLE: Duration = Duration::from_millis(500);
+/// Time for a simultaneous registration on another machine to arrive. Gossip takes 1.7 s at the 99th percentile.
+pub(crate) const NAME_SETTLE: Duration = Duration::from_secs(2);

@@ -32,7 +32,7 @@ const fn above(name: &'static str, folder: &'static str, may: &'static [&'static
 }
 
 /// All crates of the workspace. Add new crates here first.
-pub(crate) const CRATES: [Crate; 14] = [
+pub(crate) const CRATES: [Crate; 20] = [
     below("hopmesh-wire", "wire", &[]),
     below("hopmesh-nat", "nat", &["hopmesh-wire"]),
     below("hopmesh-routing", "routing", &["hopmesh-wire"]),
@@ -51,10 +51,27 @@ pub(crate) const CRATES: [Crate; 14] = [
         &["hopmesh-config", "hopmesh-overlay", "hopmesh-policy", "hopmesh-registry", "hopmesh-wire"],
     ),
     above("hopmesh-api", "api", &[]),
+    above("hopmesh-program", "program", &["hopmesh-api"]),
+    below("hopmesh-hub-engine", "hub/engine", &[]),
+    below("hopmesh-hub-broker", "hub/broker", &["hopmesh-hub-engine"]),
+    below("hopmesh-hub-switch", "hub/switch", &["hopmesh-hub-engine"]),
+    below("hopmesh-hub-sim", "sim/hub", &["hopmesh-hub-broker", "hopmesh-hub-engine", "hopmesh-hub-switch"]),
+    above(
+        "hopmesh-hub",
+        "hub",
+        &["hopmesh-api", "hopmesh-hub-broker", "hopmesh-hub-engine", "hopmesh-hub-switch", "hopmesh-program"],
+    ),
     above(
         "hopmesh",
         "src",
-        &["hopmesh-api", "hopmesh-config", "hopmesh-overlay", "hopmesh-policy", "hopmesh-wire"],
+        &[
+            "hopmesh-api",
+            "hopmesh-config",
+            "hopmesh-overlay",
+            "hopmesh-policy",
+            "hopmesh-program",
+            "hopmesh-wire",
+        ],
     ),
     above(
         "hopmesh-netns-tests",

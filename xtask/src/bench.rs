@@ -4,7 +4,7 @@ use std::process::Command;
 
 use crate::package;
 use crate::privilege::Privilege;
-use crate::process::{Failure, build_hopmesh, cargo, run};
+use crate::process::{Failure, build_hopmesh, build_programs, cargo, run};
 
 /// Runs the benchmarks of all crates, then compares the tunnels. If the first argument names a measurement (`tunnels`,
 /// `paths`, `names`, or one that `netns-tests/bench --help` lists), runs only that one.
@@ -17,6 +17,10 @@ pub(crate) fn run_all(arguments: &[String]) -> Result<(), Failure> {
     let (program, arguments) = match arguments.first().map_or("-", String::as_str) {
         program @ ("paths" | "names") => (program, &arguments[1..]),
         "tunnels" => ("bench", &arguments[1..]),
+        "topics" => {
+            build_programs("hopmesh-hub", "dist")?;
+            ("bench", arguments)
+        }
         "hop" => {
             run(dist("build").args(["--package", "hopmesh-netns-tests", "--example", "forwarder"]))?;
             ("bench", arguments)

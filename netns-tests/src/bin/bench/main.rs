@@ -23,6 +23,7 @@ mod policy;
 mod round;
 mod start;
 mod table;
+mod topics;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
@@ -36,7 +37,7 @@ fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let (what, words) = match words.split_first() {
         Some((first, rest))
-            if ["flood", "guest", "hop", "idle", "policy", "start"].contains(&first.as_str()) =>
+            if ["flood", "guest", "hop", "idle", "policy", "start", "topics"].contains(&first.as_str()) =>
         {
             (first.clone(), rest.to_vec())
         }
@@ -58,6 +59,7 @@ fn main() -> ExitCode {
         "idle" => idle::measure(&arguments),
         "policy" => policy::measure(&arguments),
         "start" => start::measure(arguments.rounds, arguments.writes),
+        "topics" => topics::measure(&arguments),
         _ => compare(&arguments),
     };
     match done {

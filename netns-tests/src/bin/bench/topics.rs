@@ -1,0 +1,187 @@
+//! `bench topics`: compares the hub with mosquitto on one machine, and with bridged mosquitto brokers on two. The bridge
+//! runs through the same mesh. One publisher sends to one subscriber, with MQTT 3.1.1.
+
+use std::io::{BufReader, Read, Write};
+use std::net::{Ipv4Addr, TcpStream};
+use std::time::{Duration, Instant};
+
+use netns_tests::{
+    DEADLINE, Hub, Lab, Machine, Process, cpu_seconds_exact, median, quantile, rss_kib, wait_until,
+};
+
+use crate::arguments::Arguments;
+use crate::{host, page};
+
+const HUB_PORT: u16 = 1883;
+const MOSQUITTO_PORT: u16 = 1884;
+const PAYLOAD: [u8; 64] = [0; 64];
+/// Messages in one write. Two bursts are under way at a time, which is below both brokers' queue limits.
+const BURST: u16 = 200;
+const LATENCY_SAMPLES: usize = 2000;
+
+/// The first bytes of packets (MQTT 3.1.1, section 2.2).
+const CONNECT: u8 = 0x10;
+const PUBLISH: u8 = 0x30;
+const PUBACK: u8 = 0x40;
+const SUBSCRIBE: u8 = 0x82;
+
+/// Messages per second, p50 and p99 in µs, and CPU time per message in µs.
+type Figures = [f64; 4];
+
+/// Prints the table.
+///
+/// # Errors
+/// Returns an error message if the page cannot be written.
+pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
+    let lab = Lab::new();
+    let (a, _, b, joined) = lab.pair();
+    let hubs = Hub::linked([&a, &b]);
+    let idle_mb = rss_kib(hubs[0].pid()) as f64 * 1024.0 / 1e6;
+    let bridge = format!("connection b\naddress {}:{MOSQUITTO_PORT}\ntopic 2 out 1\n", joined.v4);
+    let brokers = [mosquitto(&b, ""), mosquitto(&a, &bridge)];
+    brokers[0].wait_stderr(DEADLINE, |log| log.find("New bridge connected")).expect("the bridge connects");
+    let contenders =
+        [(HUB_PORT, hubs.each_ref().map(Hub::pid)), (MOSQUITTO_PORT, brokers.each_ref().map(Process::pid))];
+
+    let mut text =
+        "| machines | QoS | messages/s | p50, µs | p99, µs | CPU, µs/message |\n|---|---|---|---|---|---|\n"
+            .to_owned();
+    for (topic, to, qos) in [(b'1', &a, 0), (b'1', &a, 1), (b'2', &b, 0), (b'2', &b, 1)] {
+        let duration = Duration::from_secs(arguments.seconds.into());
+        let round =
+            |_| contenders.map(|(port, pids)| Flow::open([&a, to], port, topic, qos).measure(pids, duration));
+        let rounds: Vec<[Figures; 2]> = (0..arguments.rounds).map(round).collect();
+        text += &format!("| {} | {qos} |", char::from(topic));
+        for (figure, digits) in [0, 0, 0, 1].into_iter().enumerate() {
+            let [hub, other] = [0, 1]
+                .map(|which| median(&rounds.iter().map(|round| round[which][figure]).collect::<Vec<_>>()));
+            text += &format!(" {hub:.digits$} / {other:.digits$} (× {:.2}) |", hub / other);
+        }
+        text += "\n";
+    }
+    text += &format!(
+        "\nHub / mosquitto, medians of {} rounds. The idle hub used {idle_mb:.1} MB. {}\n",
+        arguments.rounds,
+        host::machine()
+    );
+    println!("{text}");
+    if arguments.writes { page::write("topics", &text) } else { Ok(()) }
+}
+
+/// By default, mosquitto delays small writes and has only 20 messages in flight, which would favour the hub.
+fn mosquitto(machine: &Machine, bridge: &str) -> Process {
+    let path = machine.folder().join("mosquitto.conf");
+    let settings = "user root\nallow_anonymous true\nset_tcp_nodelay true\nmax_inflight_messages 1000";
+    std::fs::write(&path, format!("{settings}\nlistener {MOSQUITTO_PORT}\n{bridge}"))
+        .expect("the folder is ours");
+    let process = machine.start(&["mosquitto", "-c", &path.to_string_lossy()]);
+    let running = process.wait_stderr(DEADLINE, |log| log.find(" running"));
+    assert!(running.is_some(), "this needs the Debian package mosquitto: {}", process.stderr());
+    process
+}
+
+/// A publisher and a subscriber of one topic.
+struct Flow {
+    publisher: Client,
+    subscriber: Client,
+    topic: u8,
+    qos: u8,
+    last_id: u16,
+}
+
+impl Flow {
+    fn open(machines: [&Machine; 2], port: u16, topic: u8, qos: u8) -> Self {
+        let [publisher, mut subscriber] = machines.map(|machine| Client::connect(machine, port));
+        subscriber.queue(SUBSCRIBE, &[&[0, 1, 0, 1, topic, qos]]);
+        subscriber.read();
+        Self { publisher, subscriber, topic, qos, last_id: 0 }
+    }
+
+    fn measure(mut self, pids: [u32; 2], duration: Duration) -> Figures {
+        let one = |_| {
+            let began = Instant::now();
+            self.send(1);
+            self.receive(1);
+            began.elapsed().as_secs_f64() * 1e6
+        };
+        let latencies: Vec<f64> = (0..LATENCY_SAMPLES).map(one).collect();
+        let cpu = || pids.map(cpu_seconds_exact).iter().sum::<f64>();
+        let (began, cpu_before, mut count) = (Instant::now(), cpu(), f64::from(BURST));
+        self.send(BURST);
+        while began.elapsed() < duration {
+            self.send(BURST);
+            self.receive(BURST);
+            count += f64::from(BURST);
+        }
+        self.receive(BURST);
+        [
+            count / began.elapsed().as_secs_f64(),
+            median(&latencies),
+            quantile(&latencies, 0.99),
+            (cpu() - cpu_before) / count * 1e6,
+        ]
+    }
+
+    fn send(&mut self, count: u16) {
+        for _ in 0..count {
+            self.last_id = self.last_id % u16::MAX + 1;
+            let id = &self.last_id.to_be_bytes()[..2 * usize::from(self.qos)];
+            self.publisher.queue(PUBLISH | self.qos << 1, &[&[0, 1, self.topic], id, &PAYLOAD]);
+        }
+        self.publisher.flush();
+    }
+
+    /// With QoS 1, a message is complete when the publisher has its acknowledgement too.
+    fn receive(&mut self, count: u16) {
+        for _ in 0..count {
+            let body = self.subscriber.read();
+            if self.qos == 1 {
+                self.subscriber.queue(PUBACK, &[&body[3..5]]);
+            }
+        }
+        self.subscriber.flush();
+        (0..count * u16::from(self.qos)).for_each(|_| drop(self.publisher.read()));
+    }
+}
+
+/// A client for packets below 128 bytes. A library would take more time than the brokers.
+struct Client {
+    stream: BufReader<TcpStream>,
+    queued: Vec<u8>,
+}
+
+impl Client {
+    fn connect(machine: &Machine, port: u16) -> Self {
+        let stream = wait_until("the broker listens", DEADLINE, || {
+            machine.enter(|| TcpStream::connect((Ipv4Addr::LOCALHOST, port))).ok()
+        });
+        stream.set_nodelay(true).and_then(|()| stream.set_read_timeout(Some(DEADLINE))).expect("it is open");
+        let mut client = Self { stream: BufReader::with_capacity(1 << 16, stream), queued: vec![] };
+        // A clean session, without keepalive or client ID.
+        client.queue(CONNECT, &[b"\0\x04MQTT\x04\x02\0\0\0\0"]);
+        assert_eq!(client.read(), [0, 0], "the broker has refused the client");
+        client
+    }
+
+    fn queue(&mut self, first: u8, parts: &[&[u8]]) {
+        self.queued.extend([first, parts.iter().map(|part| part.len() as u8).sum()]);
+        parts.iter().for_each(|part| self.queued.extend_from_slice(part));
+    }
+
+    fn flush(&mut self) {
+        self.stream.get_mut().write_all(&self.queued).expect("the broker reads");
+        self.queued.clear();
+    }
+
+    /// The body of the next packet.
+    fn read(&mut self) -> Vec<u8> {
+        if self.stream.buffer().is_empty() {
+            self.flush();
+        }
+        let mut header = [0; 2];
+        self.stream.read_exact(&mut header).expect("no message is lost");
+        let mut body = vec![0; header[1].into()];
+        self.stream.read_exact(&mut body).expect("the packet is complete");
+        body
+    }
+}
