@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use netns_tests::{Booted, DEADLINE, Lab, Rng, debian, hopmesh, not_run, wait_until};
@@ -34,11 +33,7 @@ fn snapshot(machine: &Booted) -> Vec<String> {
 
 /// Two packages with the binary under test, the second with a later version number.
 fn packages(folder: &Path) -> [PathBuf; 2] {
-    static BUILDING: Mutex<()> = Mutex::new(());
-    let _alone = BUILDING.lock().unwrap_or_else(PoisonError::into_inner);
-    let [first, later] = ["first.deb", "later.deb"].map(|name| folder.join(name));
-    let built = build(&hopmesh());
-    std::fs::copy(&built, &first).unwrap_or_else(|error| panic!("{}: {error}", built.display()));
+    let (first, later) = (build("hopmesh", folder), folder.join("later.deb"));
     let script = r#"dpkg-deb --raw-extract "$1" "$3/tree" && sed -i 's/^Version: .*/&+later/' "$3/tree/DEBIAN/control" \
         && dpkg-deb --root-owner-group -Zgzip -z1 --build "$3/tree" "$2" && rm -r "$3/tree""#;
     let mut rename = Command::new("sh");
@@ -47,10 +42,12 @@ fn packages(folder: &Path) -> [PathBuf; 2] {
     [first, later]
 }
 
-/// Builds the package. The last line of the output is its path.
-fn build(binary: &Path) -> PathBuf {
+/// Builds a package in a folder. The last line of the output is its path.
+fn build(package: &str, folder: &Path) -> PathBuf {
     let mut build = Command::new(std::env::var_os("CARGO").expect("cargo runs the tests"));
-    build.args(["run", "--quiet", "--package", "xtask", "--", "deb", "--binary"]).arg(binary);
+    build.args(["run", "--quiet", "--package", "xtask", "--", "deb", package, "--binary"]).arg(hopmesh());
+    // A good compression of a debug binary takes a minute.
+    build.arg("--output").arg(folder.join("packages")).env("DPKG_DEB_COMPRESSOR_LEVEL", "1");
     let built = build.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("..")).output();
     let built = built.expect("cargo was there a moment ago");
     let said = String::from_utf8_lossy(&built.stdout).into_owned();
@@ -127,15 +124,70 @@ fn two_machines_work_unattended_after_installation() {
         let _ = machine.shell("apt-get purge --yes hopmesh");
     }
     for (machine, before) in machines.iter().zip(&before) {
-        let after = snapshot(machine);
-        for ((line, before), after) in HOST.iter().zip(before).zip(&after) {
-            let left: Vec<&str> = after.lines().filter(|line| !before.lines().any(|l| l == *line)).collect();
-            let lost: Vec<&str> = before.lines().filter(|line| !after.lines().any(|l| l == *line)).collect();
-            assert!(lost.is_empty(), "`{line}` has lost {lost:?}");
-            // The user and the group remain, so that their IDs are not reused (docs/service.md).
-            assert!(left.iter().all(|line| line.starts_with("hopmesh:x:")), "`{line}` has kept {left:?}");
-        }
+        only_the_user_is_left(machine, before, "hopmesh");
     }
+}
+
+/// Compares a machine with its snapshot from before a package was installed.
+fn only_the_user_is_left(machine: &Booted, before: &[String], user: &str) {
+    for ((line, before), after) in HOST.iter().zip(before).zip(&snapshot(machine)) {
+        let left: Vec<&str> = after.lines().filter(|line| !before.lines().any(|l| l == *line)).collect();
+        let lost: Vec<&str> = before.lines().filter(|line| !after.lines().any(|l| l == *line)).collect();
+        assert!(lost.is_empty(), "`{line}` has lost {lost:?}");
+        // The user and the group remain, so that their IDs are not reused (docs/service.md).
+        assert!(
+            left.iter().all(|line| line.starts_with(&format!("{user}:x:"))),
+            "`{line}` has kept {left:?}"
+        );
+    }
+}
+
+#[test]
+fn the_hub_is_installed_runs_and_is_purged() {
+    let debian = match debian() {
+        Ok(tree) => tree,
+        Err(why) => return not_run("machines that boot", &why),
+    };
+    let lab = Lab::new();
+    let net = lab.machine("ada");
+    let mut ada = Booted::start(&net, &debian);
+    for package in ["hopmesh", "hopmesh-hub"] {
+        ada.put(&build(package, net.folder()), &format!("root/{package}.deb"));
+    }
+    install(&ada, "hopmesh.deb");
+    ada.shell("mkdir -p /etc/hopmesh && echo HOPMESH_HUB_WEBSOCKET_PORT=8099 > /etc/hopmesh/hub-home.env");
+    ada.shell("hopmesh up --node-name ada && systemctl stop hopmesh@home");
+    let before = snapshot(&ada);
+    ada.shell("systemctl start hopmesh@home");
+    install(&ada, "hopmesh-hub.deb");
+    assert_eq!(ada.shell("systemctl list-units --all --plain --no-legend 'hopmesh-hub*'"), "");
+
+    ada.shell("systemctl enable --now hopmesh-hub@home");
+    ada.shell("hopmesh topic publish garden/t 21.5 --retain --qos 1");
+    assert!(ada.shell("hopmesh hub token server").contains("ws://127.0.0.1:8099/"));
+    ada.reboot();
+    let retained = ada.shell("runuser -u nobody -- hopmesh topic subscribe 'garden/#' --count 1");
+    assert!(retained.contains("21.5"), "{retained}");
+    the_hub_outlives_the_node_and_knows_local_users(&ada);
+
+    ada.shell("apt-get purge --yes hopmesh-hub && systemctl stop hopmesh@home");
+    only_the_user_is_left(&ada, &before, "hopmesh-hub");
+}
+
+fn the_hub_outlives_the_node_and_knows_local_users(machine: &Booted) {
+    let process = || machine.shell("systemctl show --property MainPID hopmesh-hub@home");
+    let before = process();
+    machine.shell("systemctl restart hopmesh@home");
+    let policy = r#"default = "deny"\n[[allow]]\nfrom = "node:ada uid/65534"\nto = "topic:#"\n"#;
+    machine.shell(&format!("printf '{policy}' | hopmesh policy set -"));
+    let may_publish = |user| {
+        let line = format!("runuser -u {user} -- hopmesh topic publish garden/t 22 --qos 1");
+        machine.run(&["sh", "-c", &line]).code == Some(0)
+    };
+    wait_until("only the user in the policy may publish", DEADLINE, || {
+        (["daemon", "nobody"].map(may_publish) == [false, true]).then_some(())
+    });
+    assert_eq!(process(), before);
 }
 
 /// Sets up a typical home server: nginx, dnsmasq on port 53 of every address, and a container bridge that

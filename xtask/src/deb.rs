@@ -1,23 +1,32 @@
-//! `cargo xtask deb`: builds the Debian package with `dpkg-deb` and other tools of the base system.
+//! `cargo xtask deb`: builds the Debian packages with `dpkg-deb` and other tools of the base system.
 //!
 //! `stage` creates the tree of installed files, and `control` writes the metadata for dpkg. The maintainer scripts are
 //! in `xtask/debian`. They must never start a node, open a port or join a network.
 
+mod add_on;
 mod control;
 mod stage;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::process::{Failure, build_hopmesh, output, run, target_directory};
+use crate::process::{Failure, build_programs, output, run, target_directory};
+use add_on::{ADD_ONS, AddOn};
+
+/// The name of the node's package, crate and program.
+const NODE: &str = "hopmesh";
 
 /// The inputs and outputs of a build.
 struct Build {
+    /// The name of the package.
+    name: &'static str,
+    /// `None` for the package of the node.
+    add_on: Option<&'static AddOn>,
     /// The root folder of the repository.
     checkout: PathBuf,
     /// The folder with the content of the package.
     tree: PathBuf,
-    /// The `hopmesh` binary.
+    /// The `hopmesh` binary. The programs of add-ons are in the same folder.
     binary: PathBuf,
     /// The version of the workspace.
     version: &'static str,
@@ -33,8 +42,8 @@ struct Time {
     words: String,
 }
 
-/// Builds the package and prints its path. `--profile dev` builds faster, for experiments. `--binary FILE` uses an
-/// existing program.
+/// Builds the named packages, or all, and prints their paths. `--profile dev` builds faster, for experiments.
+/// `--binary FILE` uses an existing `hopmesh` and the programs beside it. `--output FOLDER` replaces `target/package`.
 ///
 /// # Errors
 /// If the build fails, or if `dpkg-deb` is not installed.
@@ -43,25 +52,68 @@ pub(crate) fn build(arguments: &[String]) -> Result<(), Failure> {
     if !tried.is_ok_and(|status| status.success()) {
         return Err(Failure::Failed("dpkg-deb is not installed: build the package on Debian".into()));
     }
-    let binary = match arguments {
-        [] => build_hopmesh("dist")?,
-        [option, profile] if option == "--profile" => build_hopmesh(profile)?,
-        [option, file] if option == "--binary" => PathBuf::from(file),
-        _ => return Err(Failure::Usage("use `deb`, `deb --profile PROFILE` or `deb --binary FILE`".into())),
+    let all = || [(NODE, None)].into_iter().chain(ADD_ONS.iter().map(|add_on| (add_on.name, Some(add_on))));
+    let usage = || {
+        let names = all().map(|(name, _)| name).collect::<Vec<_>>().join("] [");
+        Failure::Usage(format!("use `deb [{names}] [--profile PROFILE | --binary FILE] [--output FOLDER]`"))
     };
-    let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let folder = target_directory()?.join("package");
-    let tree = folder.join("hopmesh");
-    let time = Time::of_last_commit(&checkout)?;
-    let build = Build { checkout, tree, binary, version: env!("CARGO_PKG_VERSION"), time };
-    stage::all(&build)?;
-    let architecture = control::all(&build)?;
-    let package = folder.join(format!("hopmesh_{}_{architecture}.deb", build.version));
-    let mut pack = Command::new("dpkg-deb");
-    pack.args(["--build", "--root-owner-group"]).arg(&build.tree).arg(&package);
-    run(pack.env("SOURCE_DATE_EPOCH", &build.time.unix_s).stdout(Stdio::null()))?;
-    println!("{}", package.display());
+    let (mut packages, mut profile, mut binary, mut folder) = (vec![], "dist", None, None);
+    let mut words = arguments.iter().map(String::as_str);
+    while let Some(word) = words.next() {
+        match word {
+            "--profile" => profile = words.next().ok_or_else(usage)?,
+            "--binary" => binary = Some(words.next().ok_or_else(usage)?),
+            "--output" => folder = Some(words.next().ok_or_else(usage)?),
+            _ => packages.push(all().find(|(name, _)| *name == word).ok_or_else(usage)?),
+        }
+    }
+    if packages.is_empty() {
+        packages.extend(all());
+    }
+    let folder = match folder {
+        Some(folder) => folder.into(),
+        None => target_directory()?.join("package"),
+    };
+    for (name, add_on) in packages {
+        let binary = match binary {
+            Some(file) => file.into(),
+            None => build_programs(name, profile)?.join(NODE),
+        };
+        let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let (tree, time) = (folder.join(name), Time::of_last_commit(&checkout)?);
+        Build { name, add_on, checkout, tree, binary, version: env!("CARGO_PKG_VERSION"), time }.pack()?;
+    }
     Ok(())
+}
+
+impl Build {
+    fn pack(&self) -> Result<(), Failure> {
+        stage::all(self)?;
+        let architecture = control::all(self)?;
+        let package = self.tree.with_file_name(format!("{}_{}_{architecture}.deb", self.name, self.version));
+        let mut pack = Command::new("dpkg-deb");
+        pack.args(["--build", "--root-owner-group"]).arg(&self.tree).arg(&package);
+        run(pack.env("SOURCE_DATE_EPOCH", &self.time.unix_s).stdout(Stdio::null()))?;
+        println!("{}", package.display());
+        Ok(())
+    }
+
+    /// The binaries of the package, with their target paths.
+    fn programs(&self) -> Vec<(PathBuf, String)> {
+        let Some(add_on) = self.add_on else { return vec![(self.binary.clone(), format!("usr/bin/{NODE}"))] };
+        add_on
+            .programs
+            .iter()
+            .map(|name| (self.binary.with_file_name(name), format!("usr/bin/{name}")))
+            .collect()
+    }
+
+    /// Reads a file in `xtask/debian`, and fills in the name and version of the package.
+    fn template(&self, file: &str) -> Result<String, Failure> {
+        let path = self.checkout.join("xtask/debian").join(file);
+        let text = std::fs::read_to_string(&path).map_err(|error| unusable(&path, &error))?;
+        Ok(text.replace("@PACKAGE@", self.name).replace("@VERSION@", self.version))
+    }
 }
 
 impl Time {

@@ -37,7 +37,7 @@ Usage: cargo xtask COMMAND
                      `bench start`: start time of a node;
                      `bench paths`: cost of paths between machines behind NATs;
                      `bench names`: time until a published name resolves everywhere
-  deb [--profile P]  builds the Debian package and prints its path; the default for P is `dist`
+  deb [PACKAGE...]   builds the Debian packages and prints their paths; `--profile dev` is faster
 
 Example: cargo xtask up --network home
 ";

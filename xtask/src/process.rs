@@ -114,9 +114,17 @@ pub(crate) fn output(command: &mut Command) -> Option<String> {
 /// # Errors
 /// If the build fails.
 pub(crate) fn build_hopmesh(profile: &str) -> Result<PathBuf, Failure> {
-    run(&mut cargo(["build", "--locked", "--package", "hopmesh", "--bin", "hopmesh", "--profile", profile]))?;
+    Ok(build_programs("hopmesh", profile)?.join("hopmesh"))
+}
+
+/// Builds the binaries of a crate with a cargo profile and returns their folder.
+///
+/// # Errors
+/// If the build fails.
+pub(crate) fn build_programs(package: &str, profile: &str) -> Result<PathBuf, Failure> {
+    run(&mut cargo(["build", "--locked", "--package", package, "--bins", "--profile", profile]))?;
     let folder = if profile == "dev" { "debug" } else { profile };
-    Ok(target_directory()?.join(folder).join("hopmesh"))
+    Ok(target_directory()?.join(folder))
 }
 
 /// Prints the beginning of a step.

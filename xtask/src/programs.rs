@@ -40,7 +40,11 @@ pub(crate) struct Built {
 /// # Errors
 /// If the build fails.
 pub(crate) fn build() -> Result<Built, Failure> {
-    let mut command = workspace("test", ["--no-run", "--message-format=json-render-diagnostics"]);
+    // `cargo test --no-run` would omit the binaries of packages without integration tests.
+    let mut command = workspace(
+        "build",
+        ["--profile=test", "--bins", "--tests", "--examples", "--message-format=json-render-diagnostics"],
+    );
     announce(&words(&command));
     let told = output(&mut command).ok_or_else(|| Failure::Failed("cannot build the tests".to_owned()))?;
     Ok(Built::read(&told))

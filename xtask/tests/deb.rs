@@ -4,19 +4,24 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-/// The package, which is built once with the `hopmesh` binary in the same target directory.
+/// The package of the node.
 fn package() -> Option<PathBuf> {
-    static PACKAGE: OnceLock<Option<PathBuf>> = OnceLock::new();
-    PACKAGE.get_or_init(build).clone()
+    packages().first().cloned()
 }
 
-fn build() -> Option<PathBuf> {
+/// All packages, which are built once with the binaries in the same target directory.
+fn packages() -> &'static [PathBuf] {
+    static PACKAGES: OnceLock<Vec<PathBuf>> = OnceLock::new();
+    PACKAGES.get_or_init(build)
+}
+
+fn build() -> Vec<PathBuf> {
     let xtask = Path::new(env!("CARGO_BIN_EXE_xtask"));
     let hopmesh = xtask.with_file_name("hopmesh");
     let has_dpkg = Command::new("dpkg-deb").arg("--version").output().is_ok_and(|done| done.status.success());
     if !has_dpkg || !hopmesh.is_file() {
         not_run("dpkg-deb is not installed, or hopmesh was not built");
-        return None;
+        return vec![];
     }
     let mut deb = Command::new(xtask);
     // A good compression of the debug binary takes a minute.
@@ -24,7 +29,7 @@ fn build() -> Option<PathBuf> {
     let done = deb.output().expect("xtask was built");
     let said = String::from_utf8_lossy(&done.stdout);
     assert!(done.status.success(), "{said}{}", String::from_utf8_lossy(&done.stderr));
-    Some(PathBuf::from(said.lines().last().expect("the path of the package")))
+    said.lines().map(PathBuf::from).collect()
 }
 
 /// Skips a test because a tool is missing. In CI, where all tools are installed, this is a failure.
@@ -40,7 +45,7 @@ fn dpkg_deb(arguments: &[&str], package: &Path) -> String {
 }
 
 #[test]
-fn the_package_has_what_a_machine_needs_and_its_scripts_start_nothing() {
+fn the_package_has_what_a_machine_needs() {
     let Some(package) = package() else { return };
     let contents = dpkg_deb(&["--contents"], &package);
     for (mode, path) in [
@@ -65,6 +70,7 @@ fn the_package_has_what_a_machine_needs_and_its_scripts_start_nothing() {
         let line = line.unwrap_or_else(|| panic!("{path} is missing:\n{contents}"));
         assert!(line.starts_with(&format!("{mode} root/root")), "{line}");
     }
+    let contents: String = packages().iter().map(|package| dpkg_deb(&["--contents"], package)).collect();
     assert!(contents.lines().all(|line| line.contains(" root/root ")), "{contents}");
     assert!(!contents.contains("/etc/"), "nothing is configured:\n{contents}");
     let docs =
@@ -76,18 +82,22 @@ fn the_package_has_what_a_machine_needs_and_its_scripts_start_nothing() {
     let control = dpkg_deb(&["--field"], &package);
     assert!(control.contains("Package: hopmesh\n"), "{control}");
     assert!(!control.contains('@') || control.matches('@').count() == 1, "but the maintainer's: {control}");
+}
 
-    let scripts = package.with_file_name("hopmesh").join("DEBIAN");
-    for script in ["postinst", "prerm", "postrm"] {
-        let text = std::fs::read_to_string(scripts.join(script)).expect("a script of the package");
+#[test]
+fn the_scripts_start_nothing() {
+    let tree =
+        |package: &PathBuf| package.with_file_name(dpkg_deb(&["--show", "--showformat=${Package}"], package));
+    let scripts = |tree: PathBuf| ["postinst", "prerm", "postrm"].map(|name| tree.join("DEBIAN").join(name));
+    for script in packages().iter().map(tree).flat_map(scripts) {
+        let text = std::fs::read_to_string(&script).expect("a script of the package");
         for word in ["enable", "start ", "hopmesh up", "hopmesh join"] {
             let says =
                 |line: &&str| !line.starts_with('#') && !line.contains("try-restart") && line.contains(word);
-            assert_eq!(text.lines().find(says), None, "{script}");
+            assert_eq!(text.lines().find(says), None, "{script:?}");
         }
-        let checked =
-            Command::new("sh").arg("-n").arg(scripts.join(script)).status().expect("there is a shell");
-        assert!(checked.success(), "{script}");
+        let checked = Command::new("sh").arg("-n").arg(&script).status().expect("there is a shell");
+        assert!(checked.success(), "{script:?}");
     }
 }
 
@@ -104,23 +114,29 @@ fn where_it_is(program: &str, arguments: &[&str], path: &Path) -> Option<(bool, 
 
 #[test]
 fn lintian_finds_no_error() {
-    let Some(package) = package() else { return };
-    // CI runs as root, which lintian rejects by default.
-    let Some((_, said)) = where_it_is("lintian", &["--allow-root", "--no-tag-display-limit"], &package)
-    else {
-        return;
-    };
-    let errors: Vec<&str> = said.lines().filter(|line| line.starts_with("E:")).collect();
-    assert!(errors.is_empty(), "{said}");
-    assert!(!said.contains("internal error"), "{said}");
+    for package in packages() {
+        // CI runs as root, which lintian rejects by default.
+        let Some((_, said)) = where_it_is("lintian", &["--allow-root", "--no-tag-display-limit"], package)
+        else {
+            return;
+        };
+        let errors: Vec<&str> = said.lines().filter(|line| line.starts_with("E:")).collect();
+        assert!(errors.is_empty(), "{said}");
+        assert!(!said.contains("internal error"), "{said}");
+    }
 }
 
 #[test]
 fn the_units_are_hardly_exposed() {
     // The threshold in tenths. `systemd-analyze` fails above it.
     let words = ["security", "--offline=true", "--no-pager", "--threshold=20"];
-    for unit in ["hopmesh@.service", "hopmesh-killswitch@.service"] {
-        let unit = Path::new(env!("CARGO_MANIFEST_DIR")).join("../systemd").join(unit);
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../systemd");
+    let files = folder.read_dir().expect("it is there").map(|entry| entry.expect("readable").path());
+    // The resolver's helper needs root.
+    let is_confined = |file: &PathBuf| {
+        file.extension().is_some_and(|it| it == "service") && !file.ends_with("hopmesh-resolver@.service")
+    };
+    for unit in files.filter(is_confined) {
         if let Some((succeeded, said)) = where_it_is("systemd-analyze", &words, &unit) {
             assert!(succeeded, "{said}");
         }

@@ -9,11 +9,7 @@ use super::{Build, stage, unusable};
 use crate::process::{Failure, output};
 
 /// The maintainer scripts.
-const SCRIPTS: [(&str, &str); 3] = [
-    ("postinst", include_str!("../../debian/postinst")),
-    ("prerm", include_str!("../../debian/prerm")),
-    ("postrm", include_str!("../../debian/postrm")),
-];
+const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 /// The unit of installed sizes, in bytes.
 const SIZE_UNIT: u64 = 1024;
 /// The common prefix of the C library's symbol versions.
@@ -24,16 +20,25 @@ pub(super) fn all(build: &Build) -> Result<String, Failure> {
     let architecture = output(Command::new("dpkg").arg("--print-architecture"))
         .map(|told| told.trim().to_owned())
         .ok_or_else(|| Failure::Failed("dpkg does not report this machine's architecture".into()))?;
-    let program = fs::read(&build.binary).map_err(|error| unusable(&build.binary, &error))?;
+    let mut programs = vec![];
+    for path in build.programs().into_iter().map(|(_, to)| build.tree.join(to)) {
+        programs.extend(fs::read(&path).map_err(|error| unusable(&path, &error))?);
+    }
     let size = installed_size(&build.tree).map_err(|error| unusable(&build.tree, &error))?;
     put_sums(build)?;
-    let control = include_str!("../../debian/control")
-        .replace("@VERSION@", build.version)
+    let templates = if build.add_on.is_some() { "add-on" } else { "." };
+    let control = build
+        .template(&format!("{templates}/control"))?
+        .replace(
+            "@DESCRIPTION@",
+            &build.add_on.map(|add_on| add_on.description.join("\n ")).unwrap_or_default(),
+        )
         .replace("@ARCHITECTURE@", &architecture)
         .replace("@SIZE@", &size.to_string())
-        .replace("@LIBC@", &libc_version(&program));
+        .replace("@LIBC@", &libc_version(&programs));
     stage::put(build, "DEBIAN/control", control.as_bytes())?;
-    for (name, script) in SCRIPTS {
+    for name in SCRIPTS {
+        let script = build.template(&format!("{templates}/{name}"))?;
         let path = build.tree.join("DEBIAN").join(name);
         stage::put(build, &format!("DEBIAN/{name}"), script.as_bytes())?;
         let os = |error| unusable(&path, &error);

@@ -8,8 +8,8 @@ use std::process::{Command, Stdio};
 use super::{Build, unusable};
 use crate::process::{Failure, output, run};
 
-/// Files of the repository that are installed unchanged, with their target paths.
-const FILES: [(&str, &str); 29] = [
+/// Files of the repository that the node's package installs unchanged, with their target paths.
+const FILES: &[(&str, &str)] = &[
     ("systemd/hopmesh@.service", "usr/lib/systemd/system/hopmesh@.service"),
     ("systemd/hopmesh-killswitch@.service", "usr/lib/systemd/system/hopmesh-killswitch@.service"),
     ("systemd/hopmesh-resolver.socket", "usr/lib/systemd/system/hopmesh-resolver.socket"),
@@ -38,7 +38,6 @@ const FILES: [(&str, &str); 29] = [
     ("docs/web.md", "usr/share/doc/hopmesh/docs/web.md"),
     ("docs/metrics.md", "usr/share/doc/hopmesh/docs/metrics.md"),
     ("docs/grafana/hopmesh.json", "usr/share/doc/hopmesh/docs/grafana/hopmesh.json"),
-    ("xtask/debian/copyright", "usr/share/doc/hopmesh/copyright"),
 ];
 /// The target paths of the shell completions.
 const COMPLETIONS: [(&str, &str); 3] = [
@@ -46,32 +45,39 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("zsh", "usr/share/zsh/vendor-completions/_hopmesh"),
     ("fish", "usr/share/fish/vendor_completions.d/hopmesh.fish"),
 ];
-const PROGRAM: &str = "usr/bin/hopmesh";
 const MANUAL: &str = "usr/share/man/man1";
-const CHANGELOG: &str = "usr/share/doc/hopmesh/changelog";
 
 /// Creates the complete tree, replacing an existing one.
 pub(super) fn all(build: &Build) -> Result<(), Failure> {
     if build.tree.exists() {
         fs::remove_dir_all(&build.tree).map_err(|error| unusable(&build.tree, &error))?;
     }
-    program(build)?;
-    for (from, to) in FILES {
-        let from = build.checkout.join(from);
-        let text = fs::read(&from).map_err(|error| unusable(&from, &error))?;
-        put(build, to, &text)?;
+    build.programs().iter().try_for_each(|(from, to)| program(build, from, to))?;
+    match build.add_on {
+        Some(add_on) => add_on.files().iter().try_for_each(|(from, to)| copy(build, from, to))?,
+        None => node_files(build)?,
     }
+    copy(build, "xtask/debian/copyright", &format!("usr/share/doc/{}/copyright", build.name))?;
+    let changelog = format!("usr/share/doc/{}/changelog", build.name);
+    put(build, &changelog, build.template("changelog")?.replace("@DATE@", &build.time.words).as_bytes())?;
+    compress(&build.tree.join(changelog))?;
+    directories_for_all(&build.tree)
+}
+
+fn node_files(build: &Build) -> Result<(), Failure> {
+    FILES.iter().try_for_each(|(from, to)| copy(build, from, to))?;
     for (shell, to) in COMPLETIONS {
         let script = output(Command::new(&build.binary).args(["completions", shell]));
         let script = script.ok_or_else(|| Failure::Failed(format!("no completions for {shell}")))?;
         put(build, to, script.as_bytes())?;
     }
-    manual(build)?;
-    let changelog = include_str!("../../debian/changelog");
-    let changelog = changelog.replace("@VERSION@", build.version).replace("@DATE@", &build.time.words);
-    put(build, CHANGELOG, changelog.as_bytes())?;
-    compress(&build.tree.join(CHANGELOG))?;
-    directories_for_all(&build.tree)
+    manual(build)
+}
+
+/// Installs a file of the repository.
+fn copy(build: &Build, from: &str, to: &str) -> Result<(), Failure> {
+    let from = build.checkout.join(from);
+    put(build, to, &fs::read(&from).map_err(|error| unusable(&from, &error))?)
 }
 
 /// Writes a file that all users can read.
@@ -83,10 +89,10 @@ pub(super) fn put(build: &Build, to: &str, content: &[u8]) -> Result<(), Failure
     written.map_err(|error| unusable(&path, &error))
 }
 
-fn program(build: &Build) -> Result<(), Failure> {
-    let content = fs::read(&build.binary).map_err(|error| unusable(&build.binary, &error))?;
-    put(build, PROGRAM, &content)?;
-    let path = build.tree.join(PROGRAM);
+fn program(build: &Build, from: &Path, to: &str) -> Result<(), Failure> {
+    let content = fs::read(from).map_err(|error| unusable(from, &error))?;
+    put(build, to, &content)?;
+    let path = build.tree.join(to);
     run(Command::new("strip").args(["--strip-unneeded", "--remove-section=.comment"]).arg(&path))?;
     fs::set_permissions(&path, Permissions::from_mode(0o755)).map_err(|error| unusable(&path, &error))
 }
