@@ -31,7 +31,7 @@ pub fn python() -> Result<PathBuf, String> {
     Ok(python)
 }
 
-fn run(command: &mut Command) -> Result<(), String> {
+pub(crate) fn run(command: &mut Command) -> Result<(), String> {
     let done = command.output().map_err(|error| format!("cannot run {command:?}: {error}"))?;
     if done.status.success() {
         return Ok(());
