@@ -27,9 +27,13 @@ pub(crate) enum Frame<'a> {
     /// An item with its sequence number. Numbers increase, with gaps; the receiver ignores those that do not.
     #[n(3)]
     Item(#[n(0)] u64, #[n(1)] Item),
-    /// Acknowledges all items up to a sequence number. With 0, it only probes the link.
+    /// Acknowledges all items up to a sequence number.
     #[n(4)]
     Ack(#[n(0)] u64),
+    /// The sender waits for outcomes. The receiver returns the jobs that a connected member elsewhere can take: one
+    /// may have connected while they were on their way.
+    #[n(5)]
+    Probe,
 }
 
 #[derive(Clone, Copy, Default, Encode, Decode)]

@@ -78,6 +78,7 @@ impl Broker {
                 Frame::Hello(epoch) => self.handle_hello(id, epoch),
                 Frame::Interest(filter, interest) => self.handle_interest(id, filter, interest),
                 Frame::Barrier(barrier) => self.handle_barrier(id, barrier),
+                Frame::Probe => self.have_groups_changed = true,
                 Frame::Ack(sequence) => peer.handle_ack(sequence, context),
                 Frame::Item(sequence, item) => {
                     ack = item.is_reliable().then_some(Frame::Ack(sequence)).or(ack);
@@ -98,9 +99,10 @@ impl Broker {
         peer.link.iter_mut().for_each(|link| link.outdated.clone_from(&peer.filters));
         if peer.record.epoch != epoch {
             (peer.record.epoch, peer.record.received) = (epoch, 0);
-            let first_pending = peer.first_pending();
-            self.abandon_jobs(id, first_pending);
+            let first_fresh = peer.first_fresh;
+            self.abandon_jobs(id, first_fresh);
         }
+        self.have_groups_changed = true;
     }
 
     pub(crate) fn handle_interest(&mut self, id: PeerId, filter: &str, interest: Interest) {

@@ -31,6 +31,8 @@ pub(crate) struct Peer {
     pub epoch: u64,
     /// The size of `queue` and `unacknowledged`.
     pub backlog: Backlog,
+    /// The sequence number from which no earlier link has carried an item.
+    pub first_fresh: u64,
     job_backlog: Backlog,
     queue: VecDeque<(u64, Item)>,
     unacknowledged: VecDeque<(u64, Item)>,
@@ -99,7 +101,7 @@ impl Peer {
 
     /// Starts far from earlier sequence numbers, so that an old outcome matches no new job.
     pub(crate) fn start_epoch(&mut self, random: u64) {
-        (self.epoch, self.sequence) = (random / 2, random / 2);
+        [self.epoch, self.sequence, self.first_fresh] = [random / 2; 3];
     }
 
     pub(crate) fn may_receive(&self, message: &Message) -> bool {
@@ -134,8 +136,10 @@ impl Peer {
         self.offer(Item::Job(message.clone(), job.group.clone(), may_wait), context);
         if message.qos > 0 {
             self.job_backlog.add(message.size(), context);
+            if self.jobs.is_empty() {
+                self.next_probe = context.wake_after(JOB_PROBE_INTERVAL);
+            }
             self.jobs.insert(self.sequence, (message.clone(), job));
-            self.next_probe = context.wake_after(JOB_PROBE_INTERVAL);
         }
     }
 
@@ -227,21 +231,18 @@ impl Peer {
         }
     }
 
-    /// The lowest sequence number that the peer may still receive.
-    pub(crate) fn first_pending(&self) -> u64 {
-        self.unacknowledged.front().or(self.queue.front()).map_or(u64::MAX, |(sequence, _)| *sequence)
-    }
-
     pub(crate) fn handle_timeout(&mut self, context: &mut Context) {
         self.backlog.handle_timeout(context);
         if !self.jobs.is_empty() && context.is_due(self.next_probe) {
-            self.send(&Frame::Ack(0), context);
+            self.send(&Frame::Probe, context);
             self.next_probe = context.wake_after(JOB_PROBE_INTERVAL);
         }
     }
 
     /// Keeps the items that `keep` accepts for the next link, and drops the others.
     pub(crate) fn rewind(&mut self, keep: impl Fn(&Item) -> bool, context: &mut Context) {
+        let first_unsent = self.queue.front().map_or(self.sequence + 1, |(sequence, _)| *sequence);
+        self.first_fresh = self.first_fresh.max(first_unsent);
         for (sequence, item) in take(&mut self.unacknowledged).into_iter().chain(take(&mut self.queue)) {
             if keep(&item) {
                 self.queue.push_back((sequence, item));

@@ -25,7 +25,7 @@ pub(crate) struct Job {
     /// Whether a disconnected member may get the job. False if the publisher's hub expected a connected one here.
     #[n(2)]
     pub may_wait: bool,
-    /// The hubs that have refused this job: once for connected members, and twice for all.
+    /// The hubs that have refused this job since it last waited: once for connected members, and twice for all.
     #[cbor(skip)]
     pub refused_by: Vec<PeerId>,
 }
@@ -42,7 +42,7 @@ impl Job {
 
 impl Broker {
     /// Gives a job to the next connected member, or else queues it for a disconnected one.
-    pub(crate) fn dispatch(&mut self, message: &Message, job: Job) {
+    pub(crate) fn dispatch(&mut self, message: &Message, mut job: Job) {
         let mut members = self.members(message, &job, true);
         let must_wait = members.is_empty();
         if must_wait && job.may_wait {
@@ -50,6 +50,7 @@ impl Broker {
         }
         match self.select(&job.group, &members) {
             Some(Receiver::Session(id)) => {
+                job.refused_by.clear();
                 let Some(subscribers) = self.index.get(&job.group) else { return };
                 let delivery =
                     Delivery { job: Some(job.into()), ..Delivery::new(message, &subscribers.sessions[&id]) };
@@ -58,6 +59,9 @@ impl Broker {
             }
             Some(Receiver::Peer(id)) => {
                 let (peer, context) = self.peer(id);
+                if peer.link.is_none() {
+                    job.refused_by.clear();
+                }
                 peer.assign(message, job, must_wait, context);
             }
             None if matches!(job.ticket, Some(Ticket(_, Some(_)))) => {
@@ -130,16 +134,15 @@ impl Broker {
 
     fn can_move(&self, delivery: &Delivery) -> bool {
         let Some(job) = delivery.job.as_ref().filter(|_| !is_bound(delivery)) else { return false };
-        let is_returnable =
-            job.ticket.is_some_and(|ticket| self.is_kept(ticket)) && self.has_connected_member(&job.group);
+        let is_returnable = self.is_kept(job) && self.has_connected_member(&job.group);
         is_returnable || !self.members(&delivery.message, job, true).is_empty()
     }
 
     /// Whether the hub that a job came from is reachable and still has the job.
-    fn is_kept(&self, Ticket(id, sequence): Ticket) -> bool {
+    fn is_kept(&self, job: &Job) -> bool {
+        let Some(Ticket(id, Some(sequence))) = job.ticket else { return false };
         let peer = self.peers.get(&id).filter(|peer| peer.link.is_some());
-        peer.zip(sequence)
-            .is_some_and(|(peer, sequence)| (peer.record.epoch..=peer.record.received).contains(&sequence))
+        peer.is_some_and(|peer| (peer.record.epoch..=peer.record.received).contains(&sequence))
     }
 
     fn has_connected_member(&self, group: &str) -> bool {
@@ -152,20 +155,22 @@ impl Broker {
         match delivery.job.take() {
             None => self.context.count("dropped_session_ended"),
             Some(job) if is_bound(&delivery) => self.settle(job.ticket, Outcome::Finished),
-            Some(job) if job.ticket.is_some() && self.members(&delivery.message, &job, true).is_empty() => {
+            Some(job) if self.is_kept(&job) && self.members(&delivery.message, &job, true).is_empty() => {
                 self.settle(job.ticket, Outcome::Returned);
             }
-            Some(job) => self.dispatch(&delivery.message, *job),
+            Some(job) => self.dispatch(&delivery.message, Job { may_wait: true, ..*job }),
         }
     }
 
     pub(crate) fn handle_outcome(&mut self, id: PeerId, sequence: u64, outcome: Outcome) {
         let (peer, context) = self.peer(id);
         let Some((message, mut job)) = peer.recall(sequence, context) else { return };
-        job.refused_by.extend((outcome == Outcome::Refused).then_some(id));
-        if outcome != Outcome::Finished {
-            self.dispatch(&message, job);
+        match outcome {
+            Outcome::Finished => return,
+            Outcome::Returned => job.refused_by.clear(),
+            Outcome::Refused => job.refused_by.push(id),
         }
+        self.dispatch(&message, job);
     }
 
     /// Takes back the jobs below a sequence number from a hub that will never report their outcome.
