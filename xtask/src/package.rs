@@ -8,7 +8,7 @@ use crate::privilege::Privilege;
 use crate::process::{Failure, announce, run};
 
 /// Packages for `netns-tests` and for tests with other projects' programs, in addition to Debian's base system.
-const PACKAGES: [&str; 35] = [
+const PACKAGES: [&str; 37] = [
     "bind9-dnsutils",
     // A browser without a user interface, for the tests of `hopmesh web`: 64 MB.
     "chromium-headless-shell",
@@ -40,12 +40,14 @@ const PACKAGES: [&str; 35] = [
     "man-db",
     // Contains only the program. The package `miniupnpd` would also start it as a service.
     "miniupnpd-nftables",
+    "mosquitto-clients",
     "netcat-openbsd",
     "nftables",
     // Debian has no package with only the program. On a host with systemd, disable the unit if port 80 must stay free.
     "nginx-light",
     "procps",
     "python3-libtorrent",
+    "python3-paho-mqtt",
     // The tests install a gRPC client for Python.
     "python3-venv",
     "strace",

@@ -1,0 +1,134 @@
+//! Delivery across failures, and the limits of queues.
+
+use engine::Grants;
+
+use crate::client::{Client, NOTHING, SECOND, counter, mesh, numbers, packet, text};
+
+#[test]
+fn links_carry_only_subscribed_messages() {
+    let mesh = &mut mesh(3, 0);
+    let (publisher, subscriber) = (Client::clean(mesh, 0), Client::clean(mesh, 1).subscribe(mesh, "a/+"));
+    subscriber.subscribe(mesh, "a/#");
+    publisher.publish(mesh, "a/b", "once", 1);
+    assert_eq!(subscriber.collect(mesh), ["once"]);
+    mesh.close(subscriber.0);
+    mesh.run(SECOND);
+    let before = mesh.link_bytes();
+    publisher.retain(mesh, "a/b", "unwanted");
+    mesh.run(86_400 * SECOND);
+    assert_eq!(mesh.link_bytes(), before);
+}
+
+#[test]
+fn messages_arrive_once_and_in_order_while_links_fail_and_the_receiving_hub_restarts() {
+    for seed in 0..30 {
+        let mesh = &mut mesh(2, seed);
+        let publisher = Client::clean(mesh, 0);
+        let (mut subscriber, mut received) =
+            (Client::connect(mesh, 1, "uid:0", "s").subscribe(mesh, "t"), vec![]);
+        for number in numbers(300) {
+            publisher.publish(mesh, "t", &number, 1 + seed as u8 % 2);
+            mesh.run(SECOND / 200);
+            match mesh.below(30) {
+                0 | 1 => mesh.cut(0, 1),
+                2..8 => mesh.heal(),
+                8..12 => received.extend(subscriber.read(mesh)),
+                12 => {
+                    mesh.restart(1);
+                    subscriber = Client::connect(mesh, 1, "uid:0", "s");
+                }
+                _ => {}
+            }
+        }
+        mesh.heal();
+        received.extend(subscriber.collect(mesh));
+        assert_eq!(received, numbers(300), "seed {seed}");
+        assert_eq!([0, 1].map(|hub| counter(mesh, hub, "queued_bytes")), [0, 0], "seed {seed}");
+    }
+}
+
+#[test]
+fn messages_wait_ten_minutes_for_a_hub() {
+    for (seconds, expected) in [(599, &["during", "after"][..]), (601, &["after"]), (9999, &["after"])] {
+        let mesh = &mut mesh(2, 0);
+        let (publisher, subscriber) = (Client::clean(mesh, 0), Client::clean(mesh, 1).subscribe(mesh, "t"));
+        mesh.cut(0, 1);
+        publisher.publish(mesh, "t", "during", 1);
+        mesh.run(seconds * SECOND);
+        mesh.heal();
+        mesh.run(SECOND);
+        publisher.publish(mesh, "t", "after", 1);
+        assert_eq!(subscriber.collect(mesh), expected);
+        assert_eq!(counter(mesh, 0, "dropped_hub_unreachable"), 2 - expected.len() as u64);
+    }
+}
+
+#[test]
+fn a_restart_of_the_publishing_hub_loses_only_its_queue() {
+    let mesh = &mut mesh(2, 0);
+    let subscriber = Client::clean(mesh, 1).subscribe(mesh, "t");
+    Client::clean(mesh, 0).publish(mesh, "t", "queued", 1);
+    mesh.restart(0);
+    Client::clean(mesh, 0).publish(mesh, "t", "before the link", 1);
+    mesh.heal();
+    assert_eq!(subscriber.collect(mesh), ["before the link"]);
+}
+
+#[test]
+fn a_repeated_qos_2_message_is_delivered_once_even_after_a_restart() {
+    let mesh = &mut mesh(1, 0);
+    Client::connect(mesh, 0, "uid:0", "s").subscribe(mesh, "t");
+    for _ in 0..2 {
+        let publisher = Client::connect(mesh, 0, "uid:0", "p");
+        mesh.send(publisher.0, packet(0x3c, &[&text("t"), &[0, 7], b"once"]));
+        mesh.restart(0);
+    }
+    assert_eq!(Client::connect(mesh, 0, "uid:0", "s").read(mesh), ["once"]);
+}
+
+#[test]
+fn a_suback_waits_for_other_hubs_but_not_for_ever() {
+    let mesh = &mut mesh(2, 0);
+    let subscriber = Client::clean(mesh, 1);
+    subscriber.read(mesh);
+    for (delay, expected_tenths) in [(SECOND / 2, 10..=15), (60 * SECOND, 30..=31), (60 * SECOND, 0..=0)] {
+        mesh.delay = delay;
+        subscriber.request(mesh, "t");
+        let mut tenths = 0;
+        while subscriber.packets(mesh).is_empty() && tenths < 100 {
+            mesh.run(SECOND / 10);
+            tenths += 1;
+        }
+        assert!(expected_tenths.contains(&tenths), "{tenths}");
+    }
+}
+
+#[test]
+fn a_burst_pauses_its_publisher_and_only_a_slow_subscriber_loses_messages() {
+    for hub in [0, 1] {
+        let mesh = &mut mesh(2, 0);
+        let [_slow, fast] = [(); 2].map(|()| Client::clean(mesh, hub).subscribe(mesh, "t"));
+        let publisher = Client::clean(mesh, 0);
+        (0..2000).for_each(|_| publisher.publish(mesh, "t", &"x".repeat(10_000), 1));
+        assert!(mesh.is_paused(publisher.0));
+        assert_eq!((0..4).map(|_| fast.collect(mesh).len()).sum::<usize>(), 2000);
+        assert!(!mesh.is_paused(publisher.0));
+        assert!(counter(mesh, hub, "dropped_queue_full") > 1000);
+        assert!(counter(mesh, hub, "queued_bytes") < 9 << 20);
+    }
+}
+
+#[test]
+fn silent_clients_are_disconnected_and_their_wills_cross_the_mesh() {
+    let mesh = &mut mesh(2, 0);
+    let subscriber = Client::clean(mesh, 1).subscribe(mesh, "will");
+    let [mute, sleepy] = [(); 2].map(|()| mesh.connect(0, "uid:0", Grants::all()));
+    for byte in packet(0x10, &[b"\0\x04MQTT\x04\x06\0\x14", &text(""), &text("will"), &text("gone")]) {
+        mesh.send(sleepy, vec![byte]);
+    }
+    mesh.run(28 * SECOND);
+    assert!(mesh.is_closed(mute));
+    assert_eq!(subscriber.collect(mesh), NOTHING);
+    mesh.run(SECOND);
+    assert_eq!(subscriber.collect(mesh), ["gone"]);
+}
