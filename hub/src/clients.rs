@@ -41,7 +41,7 @@ impl Refusal {
     pub(crate) fn sentence(self) -> &'static str {
         match self {
             Self::Unidentified => {
-                "the client is neither a local user nor a machine of the network: add it as a node or guest"
+                "the client cannot be identified: it must be local, a node or a guest, and wait for CONNACK before it closes"
             }
             Self::Quota => "this user or machine has too many connections: close some",
             Self::Token => "the URL is not valid: use /mqtt, or the URL from `hopmesh hub token NAME`",

@@ -123,7 +123,7 @@ fn status(hub: &Hub) -> Status {
             status.names.push(Name { name, node, is_connected });
         } else {
             status.problems.push(format!(
-                "{node} also claims the name {name}: run `hopmesh hub revoke {name}` on one of the machines"
+                "{node} and another machine both claim the name {name}: run `hopmesh hub revoke {name}` on one of the machines"
             ));
         }
     }

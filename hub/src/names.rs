@@ -2,7 +2,8 @@
 //!
 //! A machine claims a name with the permanent record `hub/name/NAME`, whose value is the time in milliseconds since
 //! 1970, in decimal. A hub keeps the first owner that it has seen until that record is deleted, so a later claim cannot
-//! take a name, whatever time it states. The time only decides between claims that a hub sees together.
+//! take a name, whatever time it states. A hub that first sees several claims accepts none. The time only tells
+//! two hubs that register at the same moment which of them must withdraw.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -182,13 +183,12 @@ impl Names {
 }
 
 fn choose_owners(claims: Vec<Claim>, previous: &BTreeMap<String, NodeId>) -> BTreeMap<String, NodeId> {
-    let mut owners = BTreeMap::new();
-    for claim in claims {
-        if !owners.contains_key(&claim.name) || previous.get(&claim.name) == Some(&claim.node_id) {
-            owners.insert(claim.name, claim.node_id);
-        }
-    }
-    owners
+    let owners =
+        claims.chunk_by(|first, second| first.name == second.name).filter_map(|rivals| match rivals {
+            [only] => Some(only),
+            _ => rivals.iter().find(|claim| previous.get(&claim.name) == Some(&claim.node_id)),
+        });
+    owners.map(|claim| (claim.name.clone(), claim.node_id.clone())).collect()
 }
 
 /// The webmesh package uses "ws" for the hub, and "-" for all programs.
@@ -215,7 +215,8 @@ mod tests {
             node_id: node.into(),
             node: node.into(),
         };
-        let first = choose_owners(vec![claim("honest", 5), claim("late", 6)], &BTreeMap::new());
+        assert!(choose_owners(vec![claim("liar", 1), claim("honest", 5)], &BTreeMap::new()).is_empty());
+        let first = choose_owners(vec![claim("honest", 5)], &BTreeMap::new());
         assert_eq!(first["shop"], "honest");
         assert_eq!(choose_owners(vec![claim("liar", 1), claim("honest", 5)], &first), first);
         assert_eq!(choose_owners(vec![claim("late", 6)], &first)["shop"], "late");
