@@ -13,7 +13,8 @@ use crate::arguments::Arguments;
 use crate::{host, page};
 
 const HUB_PORT: u16 = 1883;
-const MOSQUITTO_PORT: u16 = 1884;
+/// Ports, and `set_tcp_nodelay`. One setting has the lower latency and the other the higher throughput; the better counts.
+const MOSQUITTO: [(u16, bool); 2] = [(1884, true), (1885, false)];
 const PAYLOAD: [u8; 64] = [0; 64];
 /// Messages in one write. Two bursts are under way at a time, which is below both brokers' queue limits.
 const BURST: u16 = 200;
@@ -37,11 +38,18 @@ pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
     let (a, _, b, joined) = lab.pair();
     let hubs = Hub::linked([&a, &b]);
     let idle_mb = rss_kib(hubs[0].pid()) as f64 * 1024.0 / 1e6;
-    let bridge = format!("connection b\naddress {}:{MOSQUITTO_PORT}\ntopic 2 out 1\n", joined.v4);
-    let brokers = [mosquitto(&b, ""), mosquitto(&a, &bridge)];
-    brokers[0].wait_stderr(DEADLINE, |log| log.find("New bridge connected")).expect("the bridge connects");
-    let contenders =
-        [(HUB_PORT, hubs.each_ref().map(Hub::pid)), (MOSQUITTO_PORT, brokers.each_ref().map(Process::pid))];
+    let bridged = MOSQUITTO.map(|(port, is_nodelay)| {
+        let settings = format!("set_tcp_nodelay {is_nodelay}\nlistener {port}\n");
+        let bridge = format!("{settings}connection b\naddress {}:{port}\ntopic 2 out 1\n", joined.v4);
+        let brokers = [mosquitto(&b, &settings), mosquitto(&a, &bridge)];
+        brokers[0]
+            .wait_stderr(DEADLINE, |log| log.find("New bridge connected"))
+            .expect("the bridge connects");
+        (port, brokers)
+    });
+    let [first, second] =
+        bridged.each_ref().map(|(port, brokers)| (*port, brokers.each_ref().map(Process::pid)));
+    let contenders = [(HUB_PORT, hubs.each_ref().map(Hub::pid)), first, second];
 
     let mut text =
         "| machines | QoS | messages/s | p50, µs | p99, µs | CPU, µs/message |\n|---|---|---|---|---|---|\n"
@@ -50,11 +58,12 @@ pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
         let duration = Duration::from_secs(arguments.seconds.into());
         let round =
             |_| contenders.map(|(port, pids)| Flow::open([&a, to], port, topic, qos).measure(pids, duration));
-        let rounds: Vec<[Figures; 2]> = (0..arguments.rounds).map(round).collect();
+        let rounds: Vec<[Figures; 3]> = (0..arguments.rounds).map(round).collect();
         text += &format!("| {} | {qos} |", char::from(topic));
         for (figure, digits) in [0, 0, 0, 1].into_iter().enumerate() {
-            let [hub, other] = [0, 1]
+            let [hub, first, second] = [0, 1, 2]
                 .map(|which| median(&rounds.iter().map(|round| round[which][figure]).collect::<Vec<_>>()));
+            let other = if figure == 0 { first.max(second) } else { first.min(second) };
             text += &format!(" {hub:.digits$} / {other:.digits$} (× {:.2}) |", hub / other);
         }
         text += "\n";
@@ -68,12 +77,11 @@ pub(crate) fn measure(arguments: &Arguments) -> Result<(), String> {
     if arguments.writes { page::write("topics", &text) } else { Ok(()) }
 }
 
-/// By default, mosquitto delays small writes and has only 20 messages in flight, which would favour the hub.
-fn mosquitto(machine: &Machine, bridge: &str) -> Process {
+/// By default, mosquitto has only 20 messages in flight, which would favour the hub.
+fn mosquitto(machine: &Machine, settings: &str) -> Process {
     let path = machine.folder().join("mosquitto.conf");
-    let settings = "user root\nallow_anonymous true\nset_tcp_nodelay true\nmax_inflight_messages 1000";
-    std::fs::write(&path, format!("{settings}\nlistener {MOSQUITTO_PORT}\n{bridge}"))
-        .expect("the folder is ours");
+    let common = "user root\nallow_anonymous true\nmax_inflight_messages 1000";
+    std::fs::write(&path, format!("{common}\n{settings}")).expect("the folder is ours");
     let process = machine.start(&["mosquitto", "-c", &path.to_string_lossy()]);
     let running = process.wait_stderr(DEADLINE, |log| log.find(" running"));
     assert!(running.is_some(), "this needs the Debian package mosquitto: {}", process.stderr());
@@ -104,7 +112,9 @@ impl Flow {
             self.receive(1);
             began.elapsed().as_secs_f64() * 1e6
         };
-        let latencies: Vec<f64> = (0..LATENCY_SAMPLES).map(one).collect();
+        let until = Instant::now() + duration;
+        let latencies: Vec<f64> =
+            (0..LATENCY_SAMPLES).take_while(|_| Instant::now() < until).map(one).collect();
         let cpu = || pids.map(cpu_seconds_exact).iter().sum::<f64>();
         let (began, cpu_before, mut count) = (Instant::now(), cpu(), f64::from(BURST));
         self.send(BURST);
