@@ -1,6 +1,7 @@
 //! Connects to a running daemon through its unix socket.
 
 use std::io;
+use std::os::fd::OwnedFd;
 use std::path::Path;
 
 use hyper_util::rt::TokioIo;
@@ -17,13 +18,15 @@ use crate::generated::policy_client::PolicyClient;
 use crate::generated::records_client::RecordsClient;
 use crate::generated::routes_client::RoutesClient;
 use crate::generated::services_client::ServicesClient;
+use crate::generated::wires_client::WiresClient;
+use crate::{DescriptorStream, Descriptors};
 
 /// A client of the daemon behind one socket, with a client for each of its services.
 ///
 /// The client is bound to one connection. After that connection closes, calls fail with `UNAVAILABLE` and never reach
 /// another daemon that listens on the same socket by then.
 #[derive(Debug, Clone)]
-pub struct Client(Channel);
+pub struct Client(Channel, Descriptors);
 
 impl Client {
     /// The state of the node, its metrics and its connectivity.
@@ -80,6 +83,18 @@ impl Client {
         ExitsClient::new(self.0.clone())
     }
 
+    /// Virtual wires.
+    #[must_use]
+    pub fn wires(&self) -> WiresClient<Channel> {
+        WiresClient::new(self.0.clone())
+    }
+
+    /// Sends a descriptor with the next request, and returns the number by which that request can name it.
+    #[must_use]
+    pub fn send_descriptor(&self, descriptor: OwnedFd) -> u64 {
+        self.1.send(descriptor)
+    }
+
     /// The daemon itself.
     #[must_use]
     pub fn daemon(&self) -> DaemonClient<Channel> {
@@ -110,7 +125,8 @@ const AUTHORITY: &str = "http://hopmesh";
 ///
 /// See [`ConnectError`].
 pub async fn connect(path: &Path) -> Result<Client, ConnectError> {
-    let stream = UnixStream::connect(path).await.map_err(refused)?;
+    let stream = DescriptorStream::new(UnixStream::connect(path).await.map_err(refused)?, 0);
+    let descriptors = stream.descriptors();
     let mut once = Some(TokioIo::new(stream));
     let connector = tower::service_fn(move |_| {
         let stream = once.take().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected));
@@ -120,7 +136,7 @@ pub async fn connect(path: &Path) -> Result<Client, ConnectError> {
         .connect_with_connector(connector)
         .await
         .map_err(|e| ConnectError::Os(io::Error::other(e)))?;
-    Ok(Client(channel))
+    Ok(Client(channel, descriptors))
 }
 
 fn refused(error: io::Error) -> ConnectError {

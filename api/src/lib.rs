@@ -7,6 +7,7 @@
 //! `UPDATE=1 cargo test -p hopmesh-api`.
 
 mod connect;
+mod descriptors;
 
 #[expect(
     clippy::too_many_lines,
@@ -20,4 +21,5 @@ mod generated {
 }
 
 pub use connect::{Client, ConnectError, connect};
+pub use descriptors::{DescriptorStream, Descriptors};
 pub use generated::*;

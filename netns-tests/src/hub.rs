@@ -1,14 +1,13 @@
 //! Runs `hopmesh-hub` next to the node of a machine.
 
-use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::{DEADLINE, Machine, Process, wait_until};
+use crate::{AddOn, DEADLINE, Machine, wait_until};
 
 /// A running hub. Dropping it kills it.
 pub struct Hub<'m> {
     machine: &'m Machine,
-    process: Process,
+    service: AddOn<'m>,
 }
 
 impl<'m> Hub<'m> {
@@ -24,10 +23,7 @@ impl<'m> Hub<'m> {
     /// If it does not start.
     #[must_use]
     pub fn start_with(machine: &'m Machine, options: &[&str]) -> Self {
-        let process = machine.launch(&[], &[&["hub", "run"], options].concat(), None);
-        let ready = process.wait_stderr(DEADLINE, |log| log.contains("the hub is ready").then_some(()));
-        assert!(ready.is_some(), "the hub of {} did not start: {}", machine.name(), process.stderr());
-        Self { machine, process }
+        Self { machine, service: AddOn::start(machine, &[], &[&["hub", "run"], options].concat()) }
     }
 
     /// Starts a hub on each machine, and waits until all of them are linked.
@@ -49,14 +45,12 @@ impl<'m> Hub<'m> {
 
     /// Kills the hub with SIGKILL.
     pub fn kill(&mut self) {
-        self.process.signal(Signal::KILL);
-        wait_until("the hub has ended", DEADLINE, || (!self.process.runs()).then_some(()));
+        self.service.kill();
     }
 
-    /// Kills the hub and starts it again with the default options.
+    /// Kills the hub and starts it again.
     pub fn restart(&mut self) {
-        self.kill();
-        *self = Self::start(self.machine);
+        self.service.restart();
     }
 
     /// The URL for the program with this name.
@@ -77,14 +71,6 @@ impl<'m> Hub<'m> {
     /// The process ID.
     #[must_use]
     pub fn pid(&self) -> u32 {
-        self.process.pid()
-    }
-}
-
-impl Drop for Hub<'_> {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            eprintln!("-- hub of {}\n{}", self.machine.name(), self.process.stderr());
-        }
+        self.service.process.pid()
     }
 }

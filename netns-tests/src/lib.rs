@@ -10,6 +10,7 @@
 //!
 //! Must never: change the host's own network namespace, or signal a process that it did not start.
 
+mod add_on;
 mod binary;
 mod booted;
 mod capture;
@@ -27,12 +28,14 @@ mod meter;
 mod nat_kind;
 mod node;
 mod npm;
+mod nsm;
 mod observe;
 mod office;
 mod own_clock;
 mod own_dht;
 mod own_disk;
 mod own_etc;
+pub mod package;
 mod path;
 mod ping;
 mod preconditions;
@@ -48,6 +51,7 @@ mod wire;
 
 use std::time::{Duration, Instant};
 
+pub use add_on::AddOn;
 pub use binary::hopmesh;
 pub use booted::{Booted, debian};
 pub use capture::{Capture, captured_udp};
@@ -64,6 +68,7 @@ pub use meter::{cpu_seconds, cpu_seconds_exact, median, peak_rss_kib, quantile, 
 pub use nat_kind::NatKind;
 pub use node::{DEADLINE, Up, drops, peer};
 pub use npm::npm;
+pub use nsm::Nsm;
 pub use observe::{Dependence, Observed, Outside, Ports, gets_in, heard_until, hears, mapping};
 pub use office::Office;
 pub use own_clock::OwnClock;

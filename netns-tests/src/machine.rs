@@ -14,6 +14,8 @@ use crate::{Done, LinkConditions, Process, Router, Underlay, Wire};
 
 /// Timeout for commands. The slowest transfers a gigabyte through a debug build on a busy machine.
 const COMMAND: Duration = Duration::from_secs(180);
+/// The host number of a container until its `eth0` is deleted. No machine has it.
+const CONTAINER_NUMBER: u32 = 240;
 
 /// A machine in a lab. Dropping it stops its daemon and removes it.
 pub struct Machine {
@@ -56,6 +58,15 @@ impl Machine {
             wire: RefCell::new(wire),
             namespace,
         }
+    }
+
+    /// A namespace with only `lo`, like a new container on this machine. It has no underlay.
+    #[must_use]
+    pub fn container(&self, name: &str) -> Self {
+        let segment = Arc::clone(&self.plug.borrow().segment);
+        let container = Self::new(name, &segment, CONTAINER_NUMBER, Underlay::V4, None);
+        container.ip("link del eth0");
+        container
     }
 
     pub(crate) fn roaming_to(self, segment: Arc<Segment>) -> Self {

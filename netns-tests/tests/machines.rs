@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use netns_tests::{Booted, DEADLINE, Lab, Rng, debian, hopmesh, not_run, wait_until};
+use netns_tests::package::{HOST, build, install, only_the_user_is_left, snapshot};
+use netns_tests::{Booted, DEADLINE, Lab, Rng, debian, not_run, wait_until};
 
 /// Maximum time until a node has its sessions again after its unit has been started, on a busy machine.
 const BACK: Duration = Duration::from_secs(5);
@@ -13,23 +14,6 @@ const KILLS: usize = 8;
 /// Maximum pause before the next kill in milliseconds. The unit waits one second before a restart, so the kill hits a
 /// node that is waiting, starting or running.
 const LIFE_MAX_MS: usize = 1600;
-/// Everything that the package or a node could leave on a host. Each line of shell prints one kind.
-const HOST: [&str; 9] = [
-    "ip -brief address",
-    "ip route show table all; ip -6 route show table all; ip rule",
-    "nft list ruleset",
-    "cat /proc/sys/net/ipv4/ip_forward",
-    "ls -l /etc/resolv.conf; cat /etc/resolv.conf; resolvectl domain; resolvectl dns",
-    "cat /etc/passwd /etc/group",
-    "find /etc /usr /var/lib /run -name '*hopmesh*' | sort",
-    "ls /etc/systemd/system /etc/systemd/system/*.wants; systemctl list-units --all --plain --no-legend 'hopmesh*'",
-    "ss --no-header --tcp --udp --listening --numeric | sort",
-];
-
-/// The state of the host, with one text for each entry of [`HOST`].
-fn snapshot(machine: &Booted) -> Vec<String> {
-    HOST.iter().map(|line| machine.shell(line)).collect()
-}
 
 /// Two packages with the binary under test, the second with a later version number.
 fn packages(folder: &Path) -> [PathBuf; 2] {
@@ -40,25 +24,6 @@ fn packages(folder: &Path) -> [PathBuf; 2] {
     let renamed = rename.args(["-c", script, "sh"]).args([&first, &later]).arg(folder).output();
     assert!(renamed.is_ok_and(|output| output.status.success()), "dpkg-deb changes a version");
     [first, later]
-}
-
-/// Builds a package in a folder. The last line of the output is its path.
-fn build(package: &str, folder: &Path) -> PathBuf {
-    let mut build = Command::new(std::env::var_os("CARGO").expect("cargo runs the tests"));
-    build.args(["run", "--quiet", "--package", "xtask", "--", "deb", package, "--binary"]).arg(hopmesh());
-    // A good compression of a debug binary takes a minute.
-    build.arg("--output").arg(folder.join("packages")).env("DPKG_DEB_COMPRESSOR_LEVEL", "1");
-    let built = build.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("..")).output();
-    let built = built.expect("cargo was there a moment ago");
-    let said = String::from_utf8_lossy(&built.stdout).into_owned();
-    assert!(built.status.success(), "{said}{}", String::from_utf8_lossy(&built.stderr));
-    PathBuf::from(said.lines().last().expect("`xtask deb` prints the path"))
-}
-
-/// Installs a package, including downgrades.
-fn install(machine: &Booted, package: &str) {
-    machine
-        .shell(&format!("apt-get install --yes --no-install-recommends --allow-downgrades /root/{package}"));
 }
 
 /// Waits until `machine` can fetch the service's page by name, using the host's own resolver. Returns how long that
@@ -125,20 +90,6 @@ fn two_machines_work_unattended_after_installation() {
     }
     for (machine, before) in machines.iter().zip(&before) {
         only_the_user_is_left(machine, before, "hopmesh");
-    }
-}
-
-/// Compares a machine with its snapshot from before a package was installed.
-fn only_the_user_is_left(machine: &Booted, before: &[String], user: &str) {
-    for ((line, before), after) in HOST.iter().zip(before).zip(&snapshot(machine)) {
-        let left: Vec<&str> = after.lines().filter(|line| !before.lines().any(|l| l == *line)).collect();
-        let lost: Vec<&str> = before.lines().filter(|line| !after.lines().any(|l| l == *line)).collect();
-        assert!(lost.is_empty(), "`{line}` has lost {lost:?}");
-        // The user and the group remain, so that their IDs are not reused (docs/service.md).
-        assert!(
-            left.iter().all(|line| line.starts_with(&format!("{user}:x:"))),
-            "`{line}` has kept {left:?}"
-        );
     }
 }
 

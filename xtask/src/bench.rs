@@ -18,7 +18,7 @@ pub(crate) fn run_all(arguments: &[String]) -> Result<(), Failure> {
         program @ ("paths" | "names") => (program, &arguments[1..]),
         "tunnels" => ("bench", &arguments[1..]),
         "topics" => {
-            build_programs("hopmesh-hub", "dist")?;
+            build_programs(&["hopmesh-hub"], "dist")?;
             ("bench", arguments)
         }
         "hop" => {

@@ -77,7 +77,7 @@ pub(crate) fn build(arguments: &[String]) -> Result<(), Failure> {
     for (name, add_on) in packages {
         let binary = match binary {
             Some(file) => file.into(),
-            None => build_programs(name, profile)?.join(NODE),
+            None => build_programs(add_on.map_or(&[NODE], |add_on| add_on.crates), profile)?.join(NODE),
         };
         let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let (tree, time) = (folder.join(name), Time::of_last_commit(&checkout)?);
@@ -108,10 +108,15 @@ impl Build {
             .collect()
     }
 
-    /// Reads a file in `xtask/debian`, and fills in the name and version of the package.
+    /// Reads a file in `xtask/debian`, and fills in the name, version, units and dependencies of the package.
     fn template(&self, file: &str) -> Result<String, Failure> {
         let path = self.checkout.join("xtask/debian").join(file);
         let text = std::fs::read_to_string(&path).map_err(|error| unusable(&path, &error))?;
+        let (units, depends) =
+            self.add_on.map_or((&[][..], &[][..]), |add_on| (add_on.units, add_on.depends));
+        let units: String = units.iter().map(|unit| format!(" '{}'", unit.replace('@', "@*"))).collect();
+        let depends: String = depends.iter().map(|package| format!(", {package}")).collect();
+        let text = text.replace("@UNITS@", &units).replace("@DEPENDS@", &depends);
         Ok(text.replace("@PACKAGE@", self.name).replace("@VERSION@", self.version))
     }
 }

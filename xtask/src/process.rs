@@ -114,15 +114,16 @@ pub(crate) fn output(command: &mut Command) -> Option<String> {
 /// # Errors
 /// If the build fails.
 pub(crate) fn build_hopmesh(profile: &str) -> Result<PathBuf, Failure> {
-    Ok(build_programs("hopmesh", profile)?.join("hopmesh"))
+    Ok(build_programs(&["hopmesh"], profile)?.join("hopmesh"))
 }
 
-/// Builds the binaries of a crate with a cargo profile and returns their folder.
+/// Builds the binaries of crates with a cargo profile and returns their folder.
 ///
 /// # Errors
 /// If the build fails.
-pub(crate) fn build_programs(package: &str, profile: &str) -> Result<PathBuf, Failure> {
-    run(&mut cargo(["build", "--locked", "--package", package, "--bins", "--profile", profile]))?;
+pub(crate) fn build_programs(packages: &[&str], profile: &str) -> Result<PathBuf, Failure> {
+    let packages = packages.iter().flat_map(|package| ["--package", package]);
+    run(cargo(["build", "--locked", "--bins", "--profile", profile]).args(packages))?;
     let folder = if profile == "dev" { "debug" } else { profile };
     Ok(target_directory()?.join(folder))
 }

@@ -132,9 +132,10 @@ fn the_units_are_hardly_exposed() {
     let words = ["security", "--offline=true", "--no-pager", "--threshold=20"];
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../systemd");
     let files = folder.read_dir().expect("it is there").map(|entry| entry.expect("readable").path());
-    // The resolver's helper needs root.
+    let need_root = ["hopmesh-resolver@.service", "hopmesh-wire-helper.service"];
     let is_confined = |file: &PathBuf| {
-        file.extension().is_some_and(|it| it == "service") && !file.ends_with("hopmesh-resolver@.service")
+        file.extension().is_some_and(|it| it == "service")
+            && !need_root.iter().any(|unit| file.ends_with(unit))
     };
     for unit in files.filter(is_confined) {
         if let Some((succeeded, said)) = where_it_is("systemd-analyze", &words, &unit) {

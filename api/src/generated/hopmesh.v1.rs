@@ -7817,3 +7817,836 @@ pub mod services_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// Request to open an end.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OpenWireRequest {
+    /// Name of the end on this node, chosen by the caller: up to 64 letters, digits, dots and hyphens.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// Its purpose.
+    #[prost(enumeration = "WireRole", tag = "2")]
+    pub role: i32,
+    /// Name of the network service; for a guest, the guest's name.
+    #[prost(string, tag = "3")]
+    pub service: ::prost::alloc::string::String,
+    /// Node ID of the other end in base32, which may be this node. Empty for a guest.
+    #[prost(string, tag = "4")]
+    pub peer_id: ::prost::alloc::string::String,
+    /// Identifies the wire between the two nodes: random, below 2^31, and the same at both ends. 0 for a guest.
+    #[prost(uint32, tag = "5")]
+    pub number: u32,
+    /// Whether it carries Ethernet frames between TAP devices, and not IP packets between TUN devices.
+    #[prost(bool, tag = "6")]
+    pub is_ethernet: bool,
+    /// The end closes if it is not renewed for this time, from 1 to 86400.
+    #[prost(uint32, tag = "7")]
+    pub lease_s: u32,
+}
+/// One end of a wire.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Wire {
+    /// The request that has opened it.
+    #[prost(message, optional, tag = "1")]
+    pub request: ::core::option::Option<OpenWireRequest>,
+    /// Name of the other end's node; empty for a guest.
+    #[prost(string, tag = "2")]
+    pub peer: ::prost::alloc::string::String,
+    /// The MTU for the device on the current path, in bytes. If the path narrows, senders of longer packets are notified.
+    #[prost(uint32, tag = "3")]
+    pub mtu: u32,
+    /// Name of the device; empty until Attach.
+    #[prost(string, tag = "4")]
+    pub interface: ::prost::alloc::string::String,
+    /// The value from Attach.
+    #[prost(bytes = "vec", tag = "5")]
+    pub context: ::prost::alloc::vec::Vec<u8>,
+    /// Bytes written to the device.
+    #[prost(uint64, tag = "6")]
+    pub rx_bytes: u64,
+    /// Bytes read from the device and sent.
+    #[prost(uint64, tag = "7")]
+    pub tx_bytes: u64,
+    /// Packets written to the device.
+    #[prost(uint64, tag = "8")]
+    pub rx_packets: u64,
+    /// Packets read from the device and sent.
+    #[prost(uint64, tag = "9")]
+    pub tx_packets: u64,
+    /// For a guest: its mesh addresses without prefix length, IPv4 first.
+    #[prost(string, repeated, tag = "10")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// For a guest: the prefixes of the mesh and its subnets.
+    #[prost(string, repeated, tag = "11")]
+    pub routes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// For a guest: addresses of this node's DNS server.
+    #[prost(string, repeated, tag = "12")]
+    pub dns: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// For a guest: the domain of the mesh names.
+    #[prost(string, tag = "13")]
+    pub domain: ::prost::alloc::string::String,
+}
+/// Request to give an end its device.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AttachWireRequest {
+    /// ID of the end.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// Position of the device among the descriptors that this connection has sent with SCM_RIGHTS (unix(7)), counted from
+    /// 0. It must have the flags IFF_NO_PI and IFF_VNET_HDR. Absent: only the context changes.
+    #[prost(uint64, optional, tag = "2")]
+    pub descriptor: ::core::option::Option<u64>,
+    /// Up to 8 KiB that the node keeps for the caller, so that the caller can continue after its own restart.
+    #[prost(bytes = "vec", tag = "3")]
+    pub context: ::prost::alloc::vec::Vec<u8>,
+}
+/// Request to renew leases.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RenewWiresRequest {
+    /// IDs of the ends.
+    #[prost(string, repeated, tag = "1")]
+    pub ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The leases are renewed.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RenewWiresReply {
+    /// The IDs that do not exist.
+    #[prost(string, repeated, tag = "1")]
+    pub unknown: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Request to close an end.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CloseWireRequest {
+    /// ID of the end.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+}
+/// The end is closed.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CloseWireReply {}
+/// Request for a list of ends.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListWiresRequest {
+    /// ID of one end; empty for all.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+}
+/// Request to watch ends.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchWiresRequest {}
+/// A change of an end.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WireChange {
+    /// The end after the change, or its last state; absent when the initial list is complete.
+    #[prost(message, optional, tag = "1")]
+    pub wire: ::core::option::Option<Wire>,
+    /// Why the end has closed, as a sentence; absent while it is open.
+    #[prost(string, optional, tag = "2")]
+    pub closed: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// The purpose of an end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum WireRole {
+    /// Unknown.
+    Unspecified = 0,
+    /// It uses a network service.
+    Client = 1,
+    /// It provides one.
+    Endpoint = 2,
+    /// Its other end is the mesh itself. The device is a guest of this node, with a name and mesh addresses.
+    Guest = 3,
+}
+impl WireRole {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "WIRE_ROLE_UNSPECIFIED",
+            Self::Client => "WIRE_ROLE_CLIENT",
+            Self::Endpoint => "WIRE_ROLE_ENDPOINT",
+            Self::Guest => "WIRE_ROLE_GUEST",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "WIRE_ROLE_UNSPECIFIED" => Some(Self::Unspecified),
+            "WIRE_ROLE_CLIENT" => Some(Self::Client),
+            "WIRE_ROLE_ENDPOINT" => Some(Self::Endpoint),
+            "WIRE_ROLE_GUEST" => Some(Self::Guest),
+            _ => None,
+        }
+    }
+}
+/// Generated client implementations.
+pub mod wires_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Carries packets between two TUN or TAP devices, on this machine or on two. The node does not look at their addresses.
+    ///
+    /// A program opens each end on that end's own node, so no other machine can create anything here. Choosing the endpoint
+    /// and agreeing on the number are the program's tasks. An end is closed when its lease expires, its device is deleted,
+    /// its peer leaves the network, or the access policy no longer grants wire:SERVICE to the client's node and offer:SERVICE
+    /// to the endpoint's node. Under systemd, attached ends survive a restart of the daemon.
+    ///
+    /// The user of a program sees and changes only its own ends.
+    #[derive(Debug, Clone)]
+    pub struct WiresClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl WiresClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> WiresClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> WiresClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            WiresClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Opens an end, which carries nothing until Attach. ALREADY_EXISTS: the ID is in use, or the number with this peer and
+        /// role. PERMISSION_DENIED: the policy forbids the wire. RESOURCE_EXHAUSTED: this node has too many.
+        pub async fn open(
+            &mut self,
+            request: impl tonic::IntoRequest<super::OpenWireRequest>,
+        ) -> std::result::Result<tonic::Response<super::Wire>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Wires/Open");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Wires", "Open"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Gives an end its device, or replaces the device.
+        pub async fn attach(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AttachWireRequest>,
+        ) -> std::result::Result<tonic::Response<super::Wire>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Wires/Attach");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Wires", "Attach"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Starts the leases of ends again.
+        pub async fn renew(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RenewWiresRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RenewWiresReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Wires/Renew");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Wires", "Renew"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Closes an end and its descriptor, which deletes the device. Closing an unknown end succeeds.
+        pub async fn close(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CloseWireRequest>,
+        ) -> std::result::Result<tonic::Response<super::CloseWireReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Wires/Close");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Wires", "Close"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the ends with their current counters.
+        pub async fn list(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListWiresRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::Wire>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Wires/List");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Wires", "List"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Streams the current ends, then one message without a wire, then every change except those of counters and leases.
+        pub async fn watch(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WatchWiresRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::WireChange>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Wires/Watch");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Wires", "Watch"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod wires_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with WiresServer.
+    #[async_trait]
+    pub trait Wires: std::marker::Send + std::marker::Sync + 'static {
+        /// Opens an end, which carries nothing until Attach. ALREADY_EXISTS: the ID is in use, or the number with this peer and
+        /// role. PERMISSION_DENIED: the policy forbids the wire. RESOURCE_EXHAUSTED: this node has too many.
+        async fn open(
+            &self,
+            request: tonic::Request<super::OpenWireRequest>,
+        ) -> std::result::Result<tonic::Response<super::Wire>, tonic::Status>;
+        /// Gives an end its device, or replaces the device.
+        async fn attach(
+            &self,
+            request: tonic::Request<super::AttachWireRequest>,
+        ) -> std::result::Result<tonic::Response<super::Wire>, tonic::Status>;
+        /// Starts the leases of ends again.
+        async fn renew(
+            &self,
+            request: tonic::Request<super::RenewWiresRequest>,
+        ) -> std::result::Result<tonic::Response<super::RenewWiresReply>, tonic::Status>;
+        /// Closes an end and its descriptor, which deletes the device. Closing an unknown end succeeds.
+        async fn close(
+            &self,
+            request: tonic::Request<super::CloseWireRequest>,
+        ) -> std::result::Result<tonic::Response<super::CloseWireReply>, tonic::Status>;
+        /// Server streaming response type for the List method.
+        type ListStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::Wire, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Returns the ends with their current counters.
+        async fn list(
+            &self,
+            request: tonic::Request<super::ListWiresRequest>,
+        ) -> std::result::Result<tonic::Response<Self::ListStream>, tonic::Status>;
+        /// Server streaming response type for the Watch method.
+        type WatchStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::WireChange, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Streams the current ends, then one message without a wire, then every change except those of counters and leases.
+        async fn watch(
+            &self,
+            request: tonic::Request<super::WatchWiresRequest>,
+        ) -> std::result::Result<tonic::Response<Self::WatchStream>, tonic::Status>;
+    }
+    /// Carries packets between two TUN or TAP devices, on this machine or on two. The node does not look at their addresses.
+    ///
+    /// A program opens each end on that end's own node, so no other machine can create anything here. Choosing the endpoint
+    /// and agreeing on the number are the program's tasks. An end is closed when its lease expires, its device is deleted,
+    /// its peer leaves the network, or the access policy no longer grants wire:SERVICE to the client's node and offer:SERVICE
+    /// to the endpoint's node. Under systemd, attached ends survive a restart of the daemon.
+    ///
+    /// The user of a program sees and changes only its own ends.
+    #[derive(Debug)]
+    pub struct WiresServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> WiresServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for WiresServer<T>
+    where
+        T: Wires,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/hopmesh.v1.Wires/Open" => {
+                    #[allow(non_camel_case_types)]
+                    struct OpenSvc<T: Wires>(pub Arc<T>);
+                    impl<T: Wires> tonic::server::UnaryService<super::OpenWireRequest>
+                    for OpenSvc<T> {
+                        type Response = super::Wire;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::OpenWireRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Wires>::open(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = OpenSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Wires/Attach" => {
+                    #[allow(non_camel_case_types)]
+                    struct AttachSvc<T: Wires>(pub Arc<T>);
+                    impl<T: Wires> tonic::server::UnaryService<super::AttachWireRequest>
+                    for AttachSvc<T> {
+                        type Response = super::Wire;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AttachWireRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Wires>::attach(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AttachSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Wires/Renew" => {
+                    #[allow(non_camel_case_types)]
+                    struct RenewSvc<T: Wires>(pub Arc<T>);
+                    impl<T: Wires> tonic::server::UnaryService<super::RenewWiresRequest>
+                    for RenewSvc<T> {
+                        type Response = super::RenewWiresReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RenewWiresRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Wires>::renew(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RenewSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Wires/Close" => {
+                    #[allow(non_camel_case_types)]
+                    struct CloseSvc<T: Wires>(pub Arc<T>);
+                    impl<T: Wires> tonic::server::UnaryService<super::CloseWireRequest>
+                    for CloseSvc<T> {
+                        type Response = super::CloseWireReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CloseWireRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Wires>::close(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CloseSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Wires/List" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListSvc<T: Wires>(pub Arc<T>);
+                    impl<
+                        T: Wires,
+                    > tonic::server::ServerStreamingService<super::ListWiresRequest>
+                    for ListSvc<T> {
+                        type Response = super::Wire;
+                        type ResponseStream = T::ListStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListWiresRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Wires>::list(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Wires/Watch" => {
+                    #[allow(non_camel_case_types)]
+                    struct WatchSvc<T: Wires>(pub Arc<T>);
+                    impl<
+                        T: Wires,
+                    > tonic::server::ServerStreamingService<super::WatchWiresRequest>
+                    for WatchSvc<T> {
+                        type Response = super::WireChange;
+                        type ResponseStream = T::WatchStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WatchWiresRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Wires>::watch(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WatchSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for WiresServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "hopmesh.v1.Wires";
+    impl<T> tonic::server::NamedService for WiresServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}

@@ -1,25 +1,49 @@
 //! The packages of the programs that run beside a node.
 //!
-//! The add-on `NAME` is a row of [`ADD_ONS`], the crate `NAME`, and three files in `systemd/`: `NAME@.service`,
+//! The add-on `NAME` is a row of [`ADD_ONS`] and three files in `systemd/`: `NAME@.service`,
 //! `sysusers.d/NAME.conf` and `callers/NAME.toml`. A purge removes `/var/lib/NAME` and `/run/NAME`.
 
 /// All add-ons.
-pub(super) const ADD_ONS: &[AddOn] = &[AddOn {
-    name: "hopmesh-hub",
-    programs: &["hopmesh-hub", "hopmesh-topic"],
-    docs: &["hub.md", "topics.md"],
-    description: &[
-        "channels and MQTT topics for programs in a Hopmesh network",
-        "The hub on each machine serves its local programs and browsers, and exchanges",
-        "their messages with the other hubs. There is no central broker.",
-    ],
-}];
+pub(super) const ADD_ONS: &[AddOn] = &[
+    AddOn {
+        name: "hopmesh-hub",
+        crates: &["hopmesh-hub"],
+        programs: &["hopmesh-hub", "hopmesh-topic"],
+        units: &[],
+        depends: &[],
+        docs: &["hub.md", "topics.md"],
+        description: &[
+            "channels and MQTT topics for programs in a Hopmesh network",
+            "The hub on each machine serves its local programs and browsers, and exchanges",
+            "their messages with the other hubs. There is no central broker.",
+        ],
+    },
+    AddOn {
+        name: "hopmesh-nsm",
+        crates: &["hopmesh-nsm", "hopmesh-wire-cli", "hopmesh-wire-helper"],
+        programs: &["hopmesh-nsm", "hopmesh-wire", "hopmesh-wire-helper"],
+        units: &["hopmesh-wire-helper.socket", "hopmesh-wire-helper.service"],
+        depends: &["iproute2", "nftables"],
+        docs: &["wires.md", "nsm.md"],
+        description: &[
+            "network services over virtual wires in a Hopmesh network",
+            "A container or namespace asks for a network service by name, and gets an",
+            "interface that leads to it. The API is that of Network Service Mesh.",
+        ],
+    },
+];
 
 /// One package.
 pub(super) struct AddOn {
-    /// The name of the package, its crate, its unit and its user.
+    /// The name of the package, its unit and its user.
     pub(super) name: &'static str,
-    /// The binaries of the crate that are installed.
+    /// The crates that contain its programs.
+    pub(super) crates: &'static [&'static str],
+    /// Further units in `systemd/`.
+    pub(super) units: &'static [&'static str],
+    /// Packages that it needs besides the node.
+    pub(super) depends: &'static [&'static str],
+    /// The binaries that are installed.
     pub(super) programs: &'static [&'static str],
     /// Its pages in `docs/`. They are installed beside those of the node, so that the links between them work.
     docs: &'static [&'static str],
@@ -37,6 +61,7 @@ impl AddOn {
             (format!("systemd/sysusers.d/{name}.conf"), format!("usr/lib/sysusers.d/{name}.conf")),
             (format!("systemd/callers/{name}.toml"), format!("usr/lib/hopmesh/callers/{name}.toml")),
         ];
-        files.into_iter().chain(self.docs.iter().map(page)).collect()
+        let unit = |unit| (format!("systemd/{unit}"), format!("usr/lib/systemd/system/{unit}"));
+        files.into_iter().chain(self.units.iter().map(unit)).chain(self.docs.iter().map(page)).collect()
     }
 }

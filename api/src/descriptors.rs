@@ -1,0 +1,190 @@
+//! Passes file descriptors beside the bytes of a unix stream (SCM_RIGHTS, unix(7)).
+//!
+//! Each descriptor travels with one byte of the next write, as in Go's grpcfd. So it arrives before any message that was
+//! written after it, whatever protocol runs on the stream.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io::{self, IoSlice, IoSliceMut};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd, OwnedFd};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, ready};
+
+use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, ReturnFlags};
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
+use tokio::net::UnixStream;
+
+/// A unix stream that sends and receives [`Descriptors`].
+#[derive(Debug)]
+pub struct DescriptorStream {
+    stream: UnixStream,
+    descriptors: Descriptors,
+    received_max: usize,
+}
+
+/// The descriptors of one stream. Each direction numbers them from 0. They are closed with the stream.
+#[derive(Debug, Clone, Default)]
+pub struct Descriptors(Arc<Mutex<Queues>>);
+
+#[derive(Debug, Default)]
+struct Queues {
+    outbound: VecDeque<OwnedFd>,
+    sent: u64,
+    inbound: BTreeMap<u64, OwnedFd>,
+    received: u64,
+    is_closed: bool,
+}
+
+impl Descriptors {
+    /// Sends a descriptor with the next write, and returns its number.
+    pub fn send(&self, descriptor: OwnedFd) -> u64 {
+        let mut queues = self.lock();
+        if !queues.is_closed {
+            queues.outbound.push_back(descriptor);
+        }
+        queues.sent += 1;
+        queues.sent - 1
+    }
+
+    /// Takes the received descriptor with this number.
+    #[must_use]
+    pub fn take(&self, number: u64) -> Option<OwnedFd> {
+        self.lock().inbound.remove(&number)
+    }
+
+    /// Takes the oldest received descriptor that `is_wanted` accepts.
+    pub fn take_where(&self, is_wanted: impl Fn(&OwnedFd) -> bool) -> Option<OwnedFd> {
+        self.lock()
+            .inbound
+            .extract_if(.., |_, descriptor| is_wanted(descriptor))
+            .next()
+            .map(|(_, found)| found)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Queues> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl DescriptorStream {
+    /// Keeps the latest `received_max` descriptors that were not taken, and closes older ones.
+    #[must_use]
+    pub fn new(stream: UnixStream, received_max: usize) -> Self {
+        Self { stream, descriptors: Descriptors::default(), received_max }
+    }
+
+    /// A handle that stays usable when another layer owns the stream.
+    #[must_use]
+    pub fn descriptors(&self) -> Descriptors {
+        self.descriptors.clone()
+    }
+
+    fn receive(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+        let mut control = RecvAncillaryBuffer::new(&mut space);
+        let message = rustix::net::recvmsg(
+            &self.stream,
+            &mut [IoSliceMut::new(buffer)],
+            &mut control,
+            RecvFlags::CMSG_CLOEXEC,
+        )?;
+        // After a lost descriptor, all later numbers would name the wrong one.
+        if message.flags.contains(ReturnFlags::CTRUNC) {
+            return Err(io::Error::other("cannot receive a descriptor: raise the limit of open files"));
+        }
+        for rights in control.drain() {
+            let RecvAncillaryMessage::ScmRights(descriptors) = rights else { continue };
+            let queues = &mut *self.descriptors.lock();
+            for descriptor in descriptors {
+                queues.inbound.insert(queues.received, descriptor);
+                queues.received += 1;
+                if queues.inbound.len() > self.received_max {
+                    queues.inbound.pop_first();
+                }
+            }
+        }
+        Ok(message.bytes)
+    }
+
+    fn send(&self, bytes: &[u8]) -> io::Result<usize> {
+        let outbound = &mut self.descriptors.lock().outbound;
+        let (Some(descriptor), Some(byte)) = (outbound.front(), bytes.get(..1)) else {
+            return Ok(rustix::net::send(&self.stream, bytes, SendFlags::NOSIGNAL)?);
+        };
+        let (rights, mut space) =
+            ([descriptor.as_fd()], [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);
+        let mut control = SendAncillaryBuffer::new(&mut space);
+        control.push(SendAncillaryMessage::ScmRights(&rights));
+        let sent =
+            rustix::net::sendmsg(&self.stream, &[IoSlice::new(byte)], &mut control, SendFlags::NOSIGNAL)?;
+        outbound.pop_front();
+        Ok(sent)
+    }
+}
+
+impl AsyncRead for DescriptorStream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        loop {
+            ready!(self.stream.poll_read_ready(context))?;
+            match self.stream.try_io(Interest::READABLE, || self.receive(buffer.initialize_unfilled())) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                result => return Poll::Ready(result.map(|length| buffer.advance(length))),
+            }
+        }
+    }
+}
+
+impl AsyncWrite for DescriptorStream {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        loop {
+            ready!(self.stream.poll_write_ready(context))?;
+            match self.stream.try_io(Interest::WRITABLE, || self.send(bytes)) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                result => return Poll::Ready(result),
+            }
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+impl Drop for DescriptorStream {
+    fn drop(&mut self) {
+        *self.descriptors.lock() = Queues { is_closed: true, ..Queues::default() };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs::File;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    #[tokio::test]
+    async fn descriptors_arrive_by_number_and_only_the_latest_are_kept() {
+        let (near, far) = UnixStream::pair().unwrap();
+        let (mut near, mut far) = (DescriptorStream::new(near, 0), DescriptorStream::new(far, 2));
+        for length in 0..3 {
+            let file = tempfile::tempfile().unwrap();
+            file.set_len(length).unwrap();
+            assert_eq!(near.descriptors().send(file.into()), length);
+        }
+        near.write_u64(7).await.unwrap();
+        assert_eq!(far.read_u64().await.unwrap(), 7);
+        let length =
+            |number| far.descriptors().take(number).map(|file| File::from(file).metadata().unwrap().len());
+        assert_eq!([0, 2, 1, 1].map(length), [None, Some(2), Some(1), None]);
+    }
+}

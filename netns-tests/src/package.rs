@@ -1,0 +1,57 @@
+//! Our Debian packages on a [`Booted`] machine.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::{Booted, hopmesh};
+
+/// Everything that the package or a node could leave on a host. Each line of shell prints one kind.
+pub const HOST: [&str; 9] = [
+    "ip -brief address",
+    "ip route show table all; ip -6 route show table all; ip rule",
+    "nft list ruleset",
+    "cat /proc/sys/net/ipv4/ip_forward",
+    "ls -l /etc/resolv.conf; cat /etc/resolv.conf; resolvectl domain; resolvectl dns",
+    "cat /etc/passwd /etc/group",
+    "find /etc /usr /var/lib /run -name '*hopmesh*' | sort",
+    "ls /etc/systemd/system /etc/systemd/system/*.wants; systemctl list-units --all --plain --no-legend 'hopmesh*'",
+    "ss --no-header --tcp --udp --listening --numeric | sort",
+];
+
+/// The state of the host, with one text for each entry of [`HOST`].
+pub fn snapshot(machine: &Booted) -> Vec<String> {
+    HOST.iter().map(|line| machine.shell(line)).collect()
+}
+
+/// Builds a package in a folder, from the binaries under test.
+pub fn build(package: &str, folder: &Path) -> PathBuf {
+    let mut build = Command::new(hopmesh().with_file_name("xtask"));
+    build.args(["deb", package, "--binary"]).arg(hopmesh());
+    // A good compression of a debug binary takes a minute.
+    build.arg("--output").arg(folder.join("packages")).env("DPKG_DEB_COMPRESSOR_LEVEL", "1");
+    let built = build.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("..")).output();
+    let built = built.expect("`cargo xtask test` has built xtask");
+    let said = String::from_utf8_lossy(&built.stdout).into_owned();
+    assert!(built.status.success(), "{said}{}", String::from_utf8_lossy(&built.stderr));
+    PathBuf::from(said.lines().last().expect("`xtask deb` prints the path"))
+}
+
+/// Installs a package, including downgrades.
+pub fn install(machine: &Booted, package: &str) {
+    machine
+        .shell(&format!("apt-get install --yes --no-install-recommends --allow-downgrades /root/{package}"));
+}
+
+/// Compares a machine with its snapshot from before a package was installed.
+pub fn only_the_user_is_left(machine: &Booted, before: &[String], user: &str) {
+    for ((line, before), after) in HOST.iter().zip(before).zip(&snapshot(machine)) {
+        let left: Vec<&str> = after.lines().filter(|line| !before.lines().any(|l| l == *line)).collect();
+        let lost: Vec<&str> = before.lines().filter(|line| !after.lines().any(|l| l == *line)).collect();
+        assert!(lost.is_empty(), "`{line}` has lost {lost:?}");
+        // The user and the group remain, so that their IDs are not reused (docs/service.md).
+        assert!(
+            left.iter().all(|line| line.starts_with(&format!("{user}:x:"))),
+            "`{line}` has kept {left:?}"
+        );
+    }
+}

@@ -1,0 +1,93 @@
+//! The root helper of wires, called from Python.
+
+use netns_tests::{AddOn, DEADLINE, Lab, Machine, Process, as_nobody, wait_until};
+use serde_json::{Value, json};
+
+/// Prints the reply, and holds the device until it is deleted.
+const CLIENT: &str = r#"
+import os, socket, sys
+path, namespace, plan = sys.argv[1:]
+helper, namespace = socket.socket(socket.AF_UNIX), os.open(namespace, os.O_PATH)
+helper.connect(path)
+socket.send_fds(helper, [plan.encode()], [namespace])
+os.close(namespace)
+helper.shutdown(socket.SHUT_WR)
+first, devices, _, _ = socket.recv_fds(helper, 1, 1)
+print(first.decode() + helper.makefile().read(), flush=True)
+while devices:
+    os.read(devices[0], 65536)
+"#;
+
+fn start(machine: &Machine) -> AddOn<'_> {
+    std::fs::create_dir(machine.state_dir()).expect("the folder is ours");
+    AddOn::start(machine, &["unshare", "--net"], &["wire-helper"])
+}
+
+fn call(machine: &Machine, namespace: &str, plan: &Value) -> (String, Process) {
+    let socket = machine.state_dir().join("wire-helper.sock");
+    let client =
+        machine.start(&["python3", "-c", CLIENT, &socket.to_string_lossy(), namespace, &plan.to_string()]);
+    let reply = client.wait_stdout(DEADLINE, |text| text.strip_suffix('\n').map(str::to_owned));
+    (reply.unwrap_or_else(|| panic!("{}", client.stderr())), client)
+}
+
+fn plan(name: &str, uid: u32) -> Value {
+    let routes =
+        json!([{ "prefix": "0.0.0.0/0", "via": "10.1.0.1" }, { "prefix": "fd02::/64", "via": "fd01::1" }]);
+    json!({
+        "uid": uid, "name": name, "is_ethernet": true, "mtu": 1300, "mac": [2, 0, 0, 0, 0, 1],
+        "addresses": ["10.1.0.2/32", "fd01::2/128"], "routes": routes, "neighbours": [["10.1.0.1", [2, 0, 0, 0, 0, 2]]],
+        "rules": [{ "from": "10.1.0.2/32", "protocol": 6, "destination_ports": [80, 81], "routes": routes }],
+    })
+}
+
+fn path(machine: &Machine) -> String {
+    format!("/run/netns/{}", machine.namespace())
+}
+
+#[test]
+fn a_device_follows_its_plan_and_ends_with_its_descriptor_or_its_namespace() {
+    let lab = Lab::new();
+    let host = lab.machine("a");
+    let (_helper, container) = (start(&host), host.container("c"));
+    let state =
+        || container.run(&["sh", "-c", "ip address; ip route; ip -6 route; ip neighbour; ip rule"]).ok();
+    let before = state();
+    let clients = ["w0", "w1"].map(|name| call(&host, &path(&container), &plan(name, 0)));
+    assert!(clients.iter().all(|(reply, _)| reply.contains("Ok")), "{} {}", clients[0].0, clients[1].0);
+    for words in [
+        "mtu 1300",
+        "02:00:00:00:00:01",
+        "default via 10.1.0.1 dev w1",
+        "fd02::/64 via",
+        "PERMANENT",
+        "dport 80-81",
+    ] {
+        assert!(state().contains(words), "{words}: {}", state());
+    }
+    assert!(call(&host, &path(&container), &plan("w0", 0)).0.contains("choose another name"));
+    drop(clients);
+    call(&host, &path(&container), &Value::Null);
+    assert_eq!(state(), before);
+
+    let (_, mut client) = call(&host, &path(&container), &plan("w0", 0));
+    drop(container);
+    wait_until("the device has ended with the namespace", DEADLINE, || (!client.runs()).then_some(()));
+}
+
+#[test]
+fn a_user_gets_a_device_only_in_a_namespace_of_its_own() {
+    let lab = Lab::new();
+    let host = lab.machine("a");
+    let _helper = start(&host);
+    assert!(call(&host, &path(&host), &plan("w0", 65534)).0.contains("does not own"));
+    assert!(call(&host, "/dev/null", &plan("w0", 0)).0.contains("not a network namespace"));
+    assert!(call(&host, "/proc/self/ns/mnt", &plan("w0", 0)).0.contains("cannot enter"));
+
+    let rootless = host
+        .start(&[&as_nobody()[..], &["unshare", "-rn", "sh", "-c", "echo ready; exec sleep 600"]].concat());
+    assert!(rootless.wait_stdout(DEADLINE, |text| text.find("ready")).is_some(), "{}", rootless.stderr());
+    let namespace = format!("/proc/{}/ns/net", rootless.pid());
+    assert!(call(&host, &namespace, &plan("w0", 1)).0.contains("does not own"));
+    assert_eq!(call(&host, &namespace, &plan("w0", 65534)).0, r#"{"Ok":null}"#);
+}

@@ -1,0 +1,130 @@
+//! Creates a device here, moves it into the namespace, and configures it there.
+//!
+//! A TUN descriptor keeps the namespace alive in which it was opened. If that were the workload's, a container that has
+//! ended would keep its wire.
+
+use std::fs::{self, File};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+
+use anyhow::{Context, Result, anyhow, ensure};
+use futures_util::TryStreamExt;
+use rtnetlink::packet_route::address::AddressHeaderFlags;
+use rtnetlink::{Handle, LinkUnspec};
+use rustix::thread::{LinkNameSpaceType, Uid, move_into_link_name_space, set_thread_res_uid};
+use socket2::{Domain, Socket, Type};
+use tokio::task::JoinSet;
+use tun_rs::{DeviceBuilder, Layer};
+
+use crate::{Plan, routes};
+
+/// The type of the file system of namespaces (statfs(2)).
+const NSFS_MAGIC: rustix::fs::FsWord = 0x6e73_6673;
+/// IFNAMSIZ without the terminating zero.
+const NAME_MAX: usize = 15;
+const PING_GROUPS: &str = "/proc/sys/net/ipv4/ping_group_range";
+
+/// Without a plan, only removes old rules.
+pub(crate) async fn create(namespace: &OwnedFd, plan: Option<&Plan>) -> Result<Option<OwnedFd>> {
+    // Opening any other file as root could have effects, or block.
+    ensure!(
+        rustix::fs::fstatfs(namespace)?.f_type == NSFS_MAGIC,
+        "the descriptor is not a network namespace"
+    );
+    let namespace = File::open(format!("/proc/self/fd/{}", namespace.as_raw_fd()))?;
+    // A netlink socket keeps its namespace alive too. These tasks own the sockets, and end with this function.
+    let mut tasks = JoinSet::new();
+    let there = inside(&namespace, || connect(&mut tasks))?;
+    let Some(plan) = plan else { return routes::remove_rules(&there).await.map(|()| None) };
+
+    inside(&namespace, || require_owner(plan.uid))?;
+    there.link().set(LinkUnspec::new_with_name("lo").up().build()).execute().await?;
+    let name = &plan.name;
+    ensure!(
+        is_name(name),
+        "{name:?} is not an interface name: use 1 to {NAME_MAX} letters, digits, '.', '_' and '-'"
+    );
+    ensure!(
+        index(&there, name).await.is_none(),
+        "the namespace already has an interface {name}: choose another name"
+    );
+
+    let layer = if plan.is_ethernet { Layer::L2 } else { Layer::L3 };
+    let builder = DeviceBuilder::new().name("hm-new%d").layer(layer).offload(true).inherit_enable_state();
+    let device = builder.build_sync().context("cannot create a device; is /dev/net/tun available?")?;
+    let moved = LinkUnspec::new_with_index(device.if_index()?).setns_by_fd(namespace.as_raw_fd()).name(name);
+    connect(&mut tasks)?.link().set(moved.build()).execute().await.context("cannot move the device")?;
+    configure(&there, plan).await.with_context(|| format!("cannot configure {name}"))?;
+    // Containers often have a read-only /proc/sys. The wire works without this.
+    let _read_only = inside(&namespace, allow_ping);
+    Ok(Some(device.as_fd().try_clone_to_owned()?))
+}
+
+async fn configure(netlink: &Handle, plan: &Plan) -> Result<()> {
+    let device = index(netlink, &plan.name).await.context("it has disappeared")?;
+    let mut link = LinkUnspec::new_with_index(device).mtu(plan.mtu.into()).up();
+    if let Some(mac) = plan.mac.filter(|_| plan.is_ethernet) {
+        link = link.address(mac.into());
+    }
+    if let Some(bridge) = &plan.bridge {
+        link = link.controller(
+            index(netlink, bridge).await.with_context(|| format!("there is no bridge {bridge:?}"))?,
+        );
+    }
+    netlink.link().set(link.build()).execute().await?;
+    for address in &plan.addresses {
+        let mut request = netlink.address().add(device, address.addr(), address.prefix_len()).replace();
+        // Duplicate address detection would delay the first packet by a second.
+        request.message_mut().header.flags |= AddressHeaderFlags::Nodad;
+        request.execute().await.with_context(|| format!("address {address}"))?;
+    }
+    for (address, mac) in plan.neighbours.iter().filter(|_| plan.is_ethernet) {
+        netlink.neighbours().add(device, *address).link_layer_address(mac).replace().execute().await?;
+    }
+    routes::add(netlink, device, plan).await
+}
+
+/// Gives this thread the user's rights for good, and tries something that needs a capability in the namespace.
+fn require_owner(uid: u32) -> Result<()> {
+    // For the kernel, this ID means "unchanged".
+    ensure!(uid != u32::MAX, "there is no user {uid}");
+    let user = Uid::from_raw(uid);
+    set_thread_res_uid(user, user, user)?;
+    let is_owner = Socket::new(Domain::IPV4, Type::DGRAM, None)?.set_mark(1).is_ok();
+    ensure!(is_owner, "user {uid} does not own this network namespace: use sudo, or join the group hopmesh");
+    Ok(())
+}
+
+/// Runs `work` on a new thread in the namespace.
+fn inside<T: Send>(namespace: &File, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+    let runtime = tokio::runtime::Handle::current();
+    let run = || {
+        move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))
+            .context("cannot enter the network namespace")?;
+        let _entered = runtime.enter();
+        work()
+    };
+    std::thread::scope(|scope| scope.spawn(run).join()).map_err(|_| anyhow!("the helper has failed"))?
+}
+
+fn connect(tasks: &mut JoinSet<()>) -> Result<Handle> {
+    let (connection, handle, _) = rtnetlink::new_connection()?;
+    tasks.spawn(connection);
+    Ok(handle)
+}
+
+async fn index(netlink: &Handle, name: &str) -> Option<u32> {
+    Some(netlink.link().get().match_name(name.to_owned()).execute().try_next().await.ok()??.header.index)
+}
+
+/// NSM's client checks its wire with ping sockets, which a new namespace allows to no group.
+fn allow_ping() -> Result<()> {
+    if fs::read_to_string(PING_GROUPS)?.split_whitespace().eq(["1", "0"]) {
+        fs::write(PING_GROUPS, format!("0 {}", i32::MAX))?;
+    }
+    Ok(())
+}
+
+fn is_name(name: &str) -> bool {
+    (1..=NAME_MAX).contains(&name.len())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+}
