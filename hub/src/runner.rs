@@ -126,6 +126,7 @@ impl<E: Engine> Runner<E> {
     /// Calls the engine, then carries out its outputs.
     pub(crate) fn with<T>(&self, call: impl FnOnce(&mut E, Instant) -> T) -> T {
         let (state, now) = (&mut *self.state.borrow_mut(), Instant::now());
+        state.engine.set_wall_clock(program::unix_time(), now);
         let result = call(&mut state.engine, now);
         if let Some(deadline) = state.collect_outputs(now)
             && state.timer.is_none_or(|timer| deadline < timer)
@@ -153,6 +154,8 @@ impl<E: Engine> Runner<E> {
             if timeout_at(timer.into(), self.rescheduled.notified()).await.is_err() {
                 self.state.borrow_mut().timer = None;
                 self.with(E::handle_timeout);
+                // An engine with more work is due again at once. Sockets get their turn first.
+                tokio::task::yield_now().await;
             }
         }
     }

@@ -51,6 +51,7 @@ fn mistakes_get_an_error_with_the_solution() {
     let hub = Hub::start(&a);
     assert_fails(&a, &["hub", "run"], "already running");
     assert_fails(&a, &["topic", "publish", "a/#", "x"], "without + or #");
+    assert_fails(&a, &["topic", "publish", "a\tb", "x", "--qos", "0"], "control characters");
     assert_fails(&a, &["topic", "subscribe", "a/#/b"], "must be the last");
     assert_fails(&a, &["hub", "token", "two words"], "letters, digits");
     assert_fails(&a, &["hub", "revoke", "shop"], "no token");

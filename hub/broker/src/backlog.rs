@@ -2,18 +2,25 @@
 //!
 //! A burst pauses its publishers until the queue has drained. A receiver that misses the deadline for this is slow: it
 //! pauses nobody until its queue is empty again, and loses the messages that do not fit.
+//! The times for which it alone delays other receivers add up, so short pauses cannot throttle those for ever.
 
 use std::collections::BTreeSet;
 
 use engine::{ConnectionId, Output};
 
 use crate::context::Context;
-use crate::limits::{QUEUE_MAX, QUEUE_PAUSE, QUEUE_RESERVE, QUEUE_RESUME, QUEUES_MAX, Time};
+use crate::limits::{
+    PATIENCE_RENEWAL, QUEUE_MAX, QUEUE_PAUSE, QUEUE_RESERVE, QUEUE_RESUME, QUEUES_MAX, Time,
+};
 
 #[derive(Default)]
 pub(crate) struct Backlog {
     size: usize,
     state: State,
+    /// The time for which only this queue has delayed other receivers.
+    delay: Time,
+    /// The time at which `delay` is forgotten.
+    renewal: Time,
 }
 
 #[derive(Default)]
@@ -22,14 +29,21 @@ enum State {
     Flowing,
     Draining {
         deadline: Time,
+        delays_others: bool,
         paused: BTreeSet<ConnectionId>,
     },
     Slow,
 }
 
 impl Backlog {
-    pub(crate) fn is_full(&self, context: &Context) -> bool {
-        self.size >= if context.queued < QUEUES_MAX { QUEUE_MAX } else { QUEUE_RESERVE }
+    /// Whether a message fits. A connected receiver with an empty queue takes any, whatever the others have queued.
+    pub(crate) fn fits(&self, size: usize, is_connected: bool, context: &Context) -> bool {
+        let limit = if context.queued + size <= QUEUES_MAX { QUEUE_MAX } else { QUEUE_RESERVE };
+        self.size + size <= limit || (is_connected && self.size == 0)
+    }
+
+    pub(crate) fn is_slow(&self) -> bool {
+        matches!(self.state, State::Slow)
     }
 
     /// Whether the queue has grown well beyond its limit, through entries that cannot be dropped.
@@ -49,13 +63,25 @@ impl Backlog {
             return;
         };
         if matches!(self.state, State::Flowing) {
-            self.state = State::Draining { deadline: context.wake_after(patience), paused: BTreeSet::new() };
+            if context.now >= self.renewal {
+                self.delay = 0;
+            }
+            let delays_others = context.audience > 1;
+            self.state = match patience.saturating_sub(if delays_others { self.delay } else { 0 }) {
+                0 => State::Slow,
+                left => State::Draining {
+                    deadline: context.wake_after(left),
+                    delays_others,
+                    paused: BTreeSet::new(),
+                },
+            };
         }
         if let State::Draining { paused, .. } = &mut self.state
             && let Some(socket) = context.sockets.get_mut(&source)
             && paused.insert(source)
         {
             socket.pauses += 1;
+            socket.pauses_changed = context.now;
             context.outputs.extend((socket.pauses == 1).then_some(Output::Pause(source)));
         }
     }
@@ -75,11 +101,22 @@ impl Backlog {
     }
 
     fn resume(&mut self, next: State, context: &mut Context) {
-        let State::Draining { paused, .. } = std::mem::replace(&mut self.state, next) else { return };
+        let State::Draining { paused, delays_others, .. } = std::mem::replace(&mut self.state, next) else {
+            return;
+        };
+        let mut delay = 0;
         for id in paused {
             let Some(socket) = context.sockets.get_mut(&id) else { continue };
             socket.pauses -= 1;
+            if delays_others && socket.pauses == 0 {
+                delay = delay.max(context.now - socket.pauses_changed);
+            }
+            socket.pauses_changed = context.now;
             context.outputs.extend((socket.pauses == 0).then_some(Output::Resume(id)));
         }
+        if self.delay == 0 {
+            self.renewal = context.now + PATIENCE_RENEWAL;
+        }
+        self.delay += delay;
     }
 }

@@ -11,8 +11,8 @@ use crate::Broker;
 use crate::context::{Context, Receiver};
 use crate::frame::Outcome;
 use crate::limits::{
-    ALIASES_MAX, CLIENT_UNSENT_MAX, CONNECT_TIMEOUT, IN_FLIGHT_MAX, NAME_MAX, OWNER_SESSIONS_MAX, SECOND,
-    SESSIONS_MAX, Time,
+    ALIASES_MAX, CLIENT_UNSENT_MAX, CONNECT_TIMEOUT, IN_FLIGHT_MAX, NAME_MAX, OWNER_SESSIONS_MAX,
+    OWNER_WILLS_MAX, SECOND, SESSIONS_MAX, Time, WILLS_MAX,
 };
 use crate::message::{Content, Message};
 use crate::packet::{self, Connect, Dialect, Packet, Reason};
@@ -142,6 +142,7 @@ impl Broker {
         let is_full = owned >= OWNER_SESSIONS_MAX || self.sessions.len() >= SESSIONS_MAX;
         let needs_id = !connect.dialect.is_v5 && !connect.is_clean;
         let will = connect.will.as_ref().map(|will| &will.message);
+        let earlier = self.find_session(&client.owner, &connect.client_id);
         if connect.wants_authentication {
             Err(ConnectReasonCode::BadAuthenticationMethod)
         } else if connect.client_id.len() > NAME_MAX || (needs_id && connect.client_id.is_empty()) {
@@ -150,11 +151,20 @@ impl Broker {
             Err(ConnectReasonCode::TopicNameInvalid)
         } else if will.is_some_and(|will| !client.grants.allows(Action::Publish, &will.topic)) {
             Err(ConnectReasonCode::NotAuthorized)
-        } else if is_full && self.find_session(&client.owner, &connect.client_id).is_none() {
+        } else if (is_full && earlier.is_none())
+            || will.is_some_and(|will| !self.fits_will(will, &client.owner, earlier))
+        {
             Err(ConnectReasonCode::QuotaExceeded)
         } else {
             Ok(())
         }
+    }
+
+    fn fits_will(&self, will: &Message, owner: &str, replaced: Option<SessionId>) -> bool {
+        let others = self.sessions.values().filter(|session| Some(session.id) != replaced);
+        let size = |session: &Session| session.record.will.as_ref().map_or(0, |will| will.message.size());
+        let owned: usize = others.clone().filter(|session| session.record.owner == owner).map(size).sum();
+        owned + will.size() <= OWNER_WILLS_MAX && others.map(size).sum::<usize>() + will.size() <= WILLS_MAX
     }
 
     /// Disconnects an earlier client with the same ID. Returns its session if that continues.
@@ -234,7 +244,7 @@ impl Broker {
             2 if client.dialect.is_v5 && unreleased.len() >= IN_FLIGHT_MAX.into() => {
                 return Err(Reason::ReceiveMaximumExceeded);
             }
-            _ => self.publish(session_id, message),
+            _ => self.publish(session_id, message, client.dialect.is_v5 && qos > 0),
         };
         let (session, context) = self.session(session_id);
         if qos == 2 && code == PubackReasonCode::Success {
@@ -268,7 +278,7 @@ impl Broker {
         let is_expired = is_due(session.record.expiry_s);
         if let Some(will) = session.record.will.take_if(|will| is_expired || is_due(will.delay_s)) {
             session.store(Key::Session(id), &session.record, &mut self.context);
-            self.publish(id, will.message);
+            self.publish(id, will.message, false);
         }
         if is_expired {
             self.end_session(id);

@@ -14,6 +14,12 @@ use crate::store::Key;
 #[derive(Default)]
 pub(crate) struct Context {
     pub now: Time,
+    /// The sum of the wall clock's jumps since the start. Deadlines ignore them.
+    pub clock_step: i64,
+    /// The queues whose search for retained messages continues in the next round.
+    pub deferred: BTreeSet<Receiver>,
+    /// The connected receivers of the current message that are not slow.
+    pub audience: usize,
     pub deadline: Option<Time>,
     pub outputs: VecDeque<Output>,
     pub counters: BTreeMap<&'static str, u64>,
@@ -46,10 +52,17 @@ pub(crate) struct Socket {
     pub unsent: usize,
     /// The number of queues that this connection waits for.
     pub pauses: usize,
+    /// The last change of `pauses`.
+    pub pauses_changed: Time,
     buffer: Vec<u8>,
 }
 
 impl Context {
+    /// The clock for retained messages and for other hubs.
+    pub(crate) fn wall_clock(&self) -> Time {
+        self.now.saturating_add_signed(self.clock_step)
+    }
+
     /// A number that is higher than all earlier and all stored ones.
     pub(crate) fn next_serial(&mut self) -> u64 {
         self.serial += 1;

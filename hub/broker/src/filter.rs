@@ -89,7 +89,9 @@ fn split_shared(filter: &str) -> Option<(&str, &str)> {
     filter.strip_prefix("$share/")?.split_once('/')
 }
 
-pub(crate) fn is_topic(topic: &str) -> bool {
+/// Whether the broker accepts this name in a PUBLISH.
+#[must_use]
+pub fn is_topic(topic: &str) -> bool {
     (1..=NAME_MAX).contains(&topic.len()) && !topic.contains(['+', '#']) && is_text(topic)
 }
 

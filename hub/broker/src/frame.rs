@@ -88,6 +88,16 @@ impl Item {
         }
     }
 
+    /// See [`Message::rebase`].
+    pub(crate) fn rebase(mut self, then: Time, now: Time) -> Self {
+        if then != now
+            && let Self::Publish(message, _) | Self::Retained(message, _) | Self::Job(message, ..) = &mut self
+        {
+            *message = message.clone().rebase(then, now);
+        }
+        self
+    }
+
     /// Whether the item is acknowledged, and resent on the next link if necessary.
     pub(crate) fn is_reliable(&self) -> bool {
         match self {

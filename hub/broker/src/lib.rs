@@ -35,9 +35,10 @@ use engine::{Action, Bytes, ConnectionId, Engine, Grants, Identity, Output, Remo
 
 use crate::client::{Client, Owner};
 use crate::context::{Context, Receiver};
+pub use crate::filter::is_topic;
 use crate::filter::{Index, Subscribers};
 use crate::frame::Outcome;
-use crate::limits::Time;
+use crate::limits::{CLOCK_STEP_MIN, Time};
 use crate::packet::Reason;
 use crate::peer::{Peer, PeerId};
 use crate::retained::Retained;
@@ -126,6 +127,7 @@ impl Broker {
     fn expire(&mut self) {
         let context = &mut self.context;
         context.deadline = None;
+        self.retained.start_round(&self.index, context);
         let silent =
             self.clients.iter_mut().filter_map(|(id, client)| client.is_timed_out(context).then_some(*id));
         for id in silent.collect::<Vec<_>>() {
@@ -234,6 +236,14 @@ impl Engine for Broker {
     fn handle_timeout(&mut self, now: Instant) {
         self.set_clock(now);
         self.expire();
+    }
+
+    fn set_wall_clock(&mut self, unix: Duration, now: Instant) {
+        self.set_clock(now);
+        let unix = unix.as_micros() as Time;
+        if unix.abs_diff(self.context.wall_clock()) >= CLOCK_STEP_MIN {
+            self.context.clock_step = unix.wrapping_sub(self.context.now).cast_signed();
+        }
     }
 
     fn poll_output(&mut self, _: Instant) -> Output {

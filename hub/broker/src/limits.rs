@@ -56,7 +56,7 @@ pub(crate) const QUEUE_RESERVE: usize = 64 << 10;
 pub(crate) const RETAINED_MAX: usize = 64 << 20;
 /// Size of the retained messages from one hub, including this one. It holds 15,000 discovery messages.
 pub(crate) const ORIGIN_RETAINED_MAX: usize = RETAINED_MAX / 4;
-/// Shortest interval between searches for tombstones to evict. Each reads all retained messages.
+/// Shortest interval between searches for tombstones or expired messages. Each reads a whole store or queue.
 pub(crate) const EVICTION_INTERVAL: Time = SECOND;
 
 /// Size at which a write is cut off. With one more message, it still fits into [`engine::LINK_MESSAGE_MAX`].
@@ -67,3 +67,18 @@ pub(crate) const SOCKET_WINDOW: usize = 4 * BATCH;
 pub(crate) const CLIENT_UNSENT_MAX: usize = 2 * engine::MESSAGE_MAX;
 /// Unsent data at which a link is closed. All filters fit, because a new link sends them at once.
 pub(crate) const LINK_UNSENT_MAX: usize = SUBSCRIPTIONS_MAX * NAME_MAX + QUEUE_MAX;
+
+/// Retained topics that are compared with filters before other connections get a turn. This takes milliseconds.
+pub(crate) const SCAN_ROUND: usize = 20_000;
+/// Size of the retained messages of one owner, so that it cannot lock out the others.
+pub(crate) const OWNER_RETAINED_MAX: usize = ORIGIN_RETAINED_MAX / 4 * 3;
+/// Size of the filters of another hub. Real ones average less than 128 bytes.
+pub(crate) const PEER_FILTERS_MAX: usize = SUBSCRIPTIONS_MAX * 128;
+/// Size of the wills of a hub. Real ones have a few bytes; this allows 4 KiB for each session.
+pub(crate) const WILLS_MAX: usize = 16 << 20;
+/// Size of the wills of one owner, so that it cannot lock out the others.
+pub(crate) const OWNER_WILLS_MAX: usize = WILLS_MAX / 4;
+/// Time after which a receiver may delay the others again. A slow subscriber then costs them 2.5% of their time.
+pub(crate) const PATIENCE_RENEWAL: Time = 10 * SECOND;
+/// Smallest jump of the wall clock that is followed. Less is noise from reading two clocks.
+pub(crate) const CLOCK_STEP_MIN: Time = SECOND / 100;

@@ -7,7 +7,9 @@ use minicbor::{Decoder, decode};
 
 use crate::context::Receiver;
 use crate::frame::{Frame, Interest, Item, Outcome};
-use crate::limits::{JOB_GRACE, LINK_GRACE, LINK_UNSENT_MAX, PEER_MEMORY, SUBSCRIPTIONS_MAX, Time};
+use crate::limits::{
+    JOB_GRACE, LINK_GRACE, LINK_UNSENT_MAX, PEER_FILTERS_MAX, PEER_MEMORY, SUBSCRIPTIONS_MAX, Time,
+};
 use crate::peer::{Absence, Link, Peer, PeerId, Record};
 use crate::retained::Entry;
 use crate::route::Source;
@@ -96,7 +98,8 @@ impl Broker {
 
     fn handle_hello(&mut self, id: PeerId, epoch: u64) {
         let (peer, _) = self.peer(id);
-        peer.link.iter_mut().for_each(|link| link.outdated.clone_from(&peer.filters));
+        peer.link.iter_mut().for_each(|link| link.is_listing = true);
+        peer.hellos += 1;
         if peer.record.epoch != epoch {
             (peer.record.epoch, peer.record.received) = (epoch, 0);
             let first_fresh = peer.first_fresh;
@@ -110,24 +113,28 @@ impl Broker {
         if interest.sessions == 0 {
             return self.remove_interest(id, filter);
         }
-        if peer.filters.len() >= SUBSCRIPTIONS_MAX && !peer.filters.contains(filter) {
+        let is_new = !peer.filters.contains_key(filter);
+        let bytes = peer.filter_bytes + if is_new { filter.len() } else { 0 };
+        if is_new && (peer.filters.len() >= SUBSCRIPTIONS_MAX || bytes > PEER_FILTERS_MAX) {
             return self.context.count("subscriptions_refused");
         }
-        let is_new = peer.filters.insert(filter.into());
+        peer.filter_bytes = bytes;
+        let is_repeated = peer.filters.insert(filter.into(), peer.hellos) == Some(peer.hellos);
         self.index.update(filter, |subscribers| subscribers.peers.insert(id, interest));
         self.have_groups_changed |= filter::is_shared(filter);
         let Some(link) = &mut peer.link else { return };
         if is_new {
             self.context.store(Key::Interest(id, filter), interest);
         }
-        if (link.outdated.remove(filter) || is_new) && !filter::is_shared(filter) {
+        if !is_repeated && peer.record.gets_retained(filter) {
             link.scans.insert(filter.into(), String::new());
         }
     }
 
     fn remove_interest(&mut self, id: PeerId, filter: &str) {
         let (peer, context) = self.peer(id);
-        if peer.filters.remove(filter) {
+        if peer.filters.remove(filter).is_some() {
+            peer.filter_bytes -= filter.len();
             peer.link.iter_mut().for_each(|link| drop(link.scans.remove(filter)));
             context.delete(Key::Interest(id, filter));
             self.index.update(filter, |subscribers| subscribers.peers.remove(&id));
@@ -135,9 +142,14 @@ impl Broker {
     }
 
     fn handle_barrier(&mut self, id: PeerId, barrier: u64) {
-        let Some(link) = &mut self.peer(id).0.link else { return };
+        let Peer { link: Some(link), filters, hellos, .. } = self.peer(id).0 else { return };
         link.barrier = Some(barrier);
-        take(&mut link.outdated).iter().for_each(|filter| self.remove_interest(id, filter));
+        if take(&mut link.is_listing) {
+            let outdated = filters.iter().filter(|(_, hello)| **hello != *hellos);
+            for filter in outdated.map(|(filter, _)| filter.clone()).collect::<Vec<_>>() {
+                self.remove_interest(id, &filter);
+            }
+        }
     }
 
     fn handle_item(&mut self, id: PeerId, sequence: u64, item: Item, sent: Time) {
@@ -151,12 +163,12 @@ impl Broker {
         match item {
             Item::Publish(message, None) => self.route(&message.rebase(sent, now), Source::Hub),
             Item::Publish(message, Some(clock)) => {
-                self.merge(Entry::received(message, &record.node, clock, sent, now))
+                self.merge(Entry::received(message, &record.node, clock, sent, &self.context))
             }
             Item::Retained(message, clock) => {
                 self.merge(Entry {
                     is_fetched: true,
-                    ..Entry::received(message, &record.node, clock, sent, now)
+                    ..Entry::received(message, &record.node, clock, sent, &self.context)
                 });
             }
             Item::Confirm(barrier) => self.handle_confirm(id, barrier),
@@ -221,7 +233,7 @@ impl Broker {
                     peer.absence = Some((since, Absence::Gone));
                     peer.rewind(|_| false, context);
                     peer.start_epoch(peer.epoch ^ context.next_serial().reverse_bits());
-                    peer.filters.clone().iter().for_each(|filter| self.remove_interest(id, filter));
+                    peer.filters.clone().keys().for_each(|filter| self.remove_interest(id, filter));
                     self.abandon_jobs(id, u64::MAX);
                     self.retained.mark_stale(&self.peers[&id].record.node, u64::MAX, &mut self.context);
                 }

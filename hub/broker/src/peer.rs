@@ -14,6 +14,7 @@ use crate::limits::{BATCH, IN_FLIGHT_MAX, JOB_PROBE_INTERVAL, LINK_PATIENCE, LIN
 use crate::message::Message;
 use crate::retained::Retained;
 use crate::shared::Job;
+use crate::store::Key;
 
 pub(crate) type PeerId = u64;
 
@@ -24,7 +25,12 @@ pub(crate) struct Peer {
     pub link: Option<Link>,
     /// The time since which there is no link.
     pub absence: Option<(Time, Absence)>,
-    pub filters: BTreeSet<String>,
+    /// Each filter, with the value of `hellos` when the peer last sent it.
+    pub filters: BTreeMap<String, u64>,
+    pub filter_bytes: usize,
+    pub hellos: u64,
+    /// The sequence numbers of the queued items that are in the store.
+    stored: BTreeSet<u64>,
     /// The jobs without an outcome, by sequence number.
     pub jobs: BTreeMap<u64, (Message, Job)>,
     /// Our epoch towards this hub.
@@ -73,8 +79,8 @@ pub(crate) struct Link {
     pub confirmed: u64,
     /// A barrier that timed out. No SUBACK waits for the peer until it confirms this one.
     pub missed: u64,
-    /// The filters that the peer has not repeated since its `Hello`.
-    pub outdated: BTreeSet<String>,
+    /// Whether the peer is between its `Hello` and the barrier that ends its filters.
+    pub is_listing: bool,
     /// The filters whose retained messages we still have to send, each with the last topic sent.
     pub scans: BTreeMap<String, String>,
     /// The peer's barrier, to confirm after the scans.
@@ -85,10 +91,17 @@ pub(crate) struct Link {
     scanned: u64,
 }
 
+impl Record {
+    pub(crate) fn gets_retained(&self, filter: &str) -> bool {
+        !filter::is_shared(filter) && filter::overlaps(&self.grants, Action::Subscribe, filter)
+    }
+}
+
 impl Link {
     pub(crate) fn new(connection: ConnectionId) -> Self {
-        let (greeting, confirmed, missed, outdated, scans, barrier, needs_scan, scanned) = Default::default();
-        Self { connection, greeting, confirmed, missed, outdated, scans, barrier, needs_scan, scanned }
+        let (greeting, confirmed, missed, is_listing, scans, barrier, needs_scan, scanned) =
+            Default::default();
+        Self { connection, greeting, confirmed, missed, is_listing, scans, barrier, needs_scan, scanned }
     }
 }
 
@@ -117,7 +130,7 @@ impl Peer {
 
     /// Sends a frame ahead of the queue, if there is a link.
     pub(crate) fn send(&self, frame: &Frame<'_>, context: &mut Context) {
-        let (Some(link), now) = (&self.link, context.now) else { return };
+        let (Some(link), now) = (&self.link, context.wall_clock()) else { return };
         if context.unsent(link.connection) > LINK_UNSENT_MAX {
             // The next flush closes the link.
             context.ready.insert(Receiver::Peer(self.id));
@@ -127,11 +140,13 @@ impl Peer {
         header.and_then(|()| minicbor::encode(frame, buffer)).expect("writing to a vector cannot fail");
     }
 
-    pub(crate) fn takes_jobs(&self, context: &Context) -> bool {
-        !self.backlog.is_full(context) && !self.job_backlog.is_full(context)
+    pub(crate) fn takes_job(&self, message: &Message, context: &Context) -> bool {
+        [&self.backlog, &self.job_backlog]
+            .iter()
+            .all(|backlog| backlog.fits(message.size(), self.link.is_some(), context))
     }
 
-    /// Queues a job for a peer that [takes jobs](Peer::takes_jobs).
+    /// Queues a job for a peer that [takes it](Peer::takes_job).
     pub(crate) fn assign(&mut self, message: &Message, job: Job, may_wait: bool, context: &mut Context) {
         self.offer(Item::Job(message.clone(), job.group.clone(), may_wait), context);
         if message.qos > 0 {
@@ -152,7 +167,7 @@ impl Peer {
     pub(crate) fn offer(&mut self, item: Item, context: &mut Context) {
         if self.link.is_none() && !item.is_reliable() {
             context.count("dropped_hub_unreachable");
-        } else if self.backlog.is_full(context) {
+        } else if !self.backlog.fits(item.size(), self.link.is_some(), context) {
             context.count("dropped_link_queue_full");
             self.link
                 .iter_mut()
@@ -164,11 +179,28 @@ impl Peer {
 
     pub(crate) fn enqueue(&mut self, item: Item, context: &mut Context) {
         self.sequence += 1;
+        self.store(self.sequence, &item, context);
         self.backlog.add(item.size(), context);
         self.queue.push_back((self.sequence, item));
         if let Some(link) = &self.link {
             self.backlog.push_back(link.connection, LINK_PATIENCE, context);
             context.ready.insert(Receiver::Peer(self.id));
+        }
+    }
+
+    /// Stores a message that waits for a link. A restart renumbers it, so one with QoS 2 must never have been sent.
+    fn store(&mut self, sequence: u64, item: &Item, context: &mut Context) {
+        if let (None, Item::Publish(message, _)) = (&self.link, item)
+            && (message.qos == 1 || sequence >= self.first_fresh)
+            && self.stored.insert(sequence)
+        {
+            context.store(Key::Queued(self.id, sequence), item);
+        }
+    }
+
+    fn delete(&mut self, sequence: u64, context: &mut Context) {
+        if self.stored.remove(&sequence) {
+            context.delete(Key::Queued(self.id, sequence));
         }
     }
 
@@ -181,13 +213,17 @@ impl Peer {
                 self.queue.shrink_to(IN_FLIGHT_MAX.into());
                 break;
             };
+            self.delete(sequence, context);
             let is_recalled =
                 matches!(item, Item::Job(..)) && item.is_reliable() && !self.jobs.contains_key(&sequence);
             if item.message().is_some_and(|message| !self.may_receive(message)) {
                 context.count("dropped_not_authorized");
                 refused.push(sequence);
             } else if !is_recalled {
-                self.send(&Frame::Item(sequence, item.clone()), context);
+                self.send(
+                    &Frame::Item(sequence, item.clone().rebase(context.now, context.wall_clock())),
+                    context,
+                );
                 if item.is_reliable() {
                     self.unacknowledged.push_back((sequence, item));
                     continue;
@@ -203,13 +239,18 @@ impl Peer {
         let next = self.queue.front().map_or(u64::MAX, |(sequence, _)| *sequence);
         let Some(link) = self.link.as_mut().filter(|link| link.scanned < next) else { return };
         if link.scans.is_empty() && take(&mut link.needs_scan) {
-            let filters = self.filters.iter().filter(|filter| !filter::is_shared(filter));
+            let filters = self.filters.keys().filter(|filter| self.record.gets_retained(filter));
             link.scans.extend(filters.map(|filter| (filter.clone(), String::new())));
         }
         let (mut items, mut size) = (vec![], 0);
         while size < BATCH
             && let Some((filter, last_topic)) = link.scans.pop_first()
         {
+            if !retained.may_scan(context) {
+                link.scans.insert(filter, last_topic);
+                context.deferred.insert(Receiver::Peer(self.id));
+                break;
+            }
             let entry = retained.matching(&filter, &last_topic).find(|entry| {
                 retained.is_own(entry) && self.record.grants.allows(Action::Subscribe, &entry.message.topic)
             });
@@ -245,10 +286,12 @@ impl Peer {
         self.first_fresh = self.first_fresh.max(first_unsent);
         for (sequence, item) in take(&mut self.unacknowledged).into_iter().chain(take(&mut self.queue)) {
             if keep(&item) {
+                self.store(sequence, &item, context);
                 self.queue.push_back((sequence, item));
                 continue;
             }
             self.backlog.remove(item.size(), context);
+            self.delete(sequence, context);
             if matches!(item, Item::Publish(..) | Item::Job(..)) {
                 context.count("dropped_hub_unreachable");
             }

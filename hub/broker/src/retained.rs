@@ -3,7 +3,8 @@
 //! A hub keeps the messages that its own clients published, and sends only those to other hubs. It keeps a copy of
 //! another hub's message only while a subscription keeps that copy up to date.
 
-use std::collections::BTreeMap;
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use engine::NodeId;
@@ -11,7 +12,10 @@ use minicbor::{Decode, Encode};
 
 use crate::context::Context;
 use crate::filter::{self, Index};
-use crate::limits::{CLOCK_SKEW_MAX, EVICTION_INTERVAL, ORIGIN_RETAINED_MAX, RETAINED_MAX, Time};
+use crate::limits::{
+    CLOCK_SKEW_MAX, EVICTION_INTERVAL, ORIGIN_RETAINED_MAX, OWNER_RETAINED_MAX, RETAINED_MAX, SCAN_ROUND,
+    SUBSCRIPTIONS_MAX, Time,
+};
 use crate::message::Message;
 use crate::store::Key;
 
@@ -22,6 +26,12 @@ pub(crate) struct Retained {
     /// The size of the entries, by origin.
     sizes: BTreeMap<NodeId, usize>,
     next_eviction: Time,
+    /// The size of our own entries, by owner.
+    shares: BTreeMap<String, usize>,
+    /// The entries that were compared with a filter in this round.
+    visited: Cell<usize>,
+    /// The removed filters whose copies are still here.
+    unpruned: BTreeSet<String>,
 }
 
 #[derive(Encode, Decode)]
@@ -39,6 +49,9 @@ pub(crate) struct Entry {
     /// Whether the origin is gone or no longer has the message. The entry then only serves to detect changes.
     #[n(4)]
     pub is_stale: bool,
+    /// The publisher, if it is a client of this hub.
+    #[n(5)]
+    pub owner: Option<String>,
     /// Whether the message arrived on request, and not when it was published.
     #[cbor(skip)]
     pub is_fetched: bool,
@@ -59,6 +72,7 @@ impl Entry {
             clock,
             version: clock,
             is_stale: false,
+            owner: None,
             is_fetched: false,
             serial: 0,
             repeated: 0,
@@ -66,10 +80,29 @@ impl Entry {
     }
 
     /// An entry from a hub whose clock showed `sent`. If that clock is wrong, only the age of the message counts.
-    pub(crate) fn received(message: Message, origin: &str, version: Time, sent: Time, now: Time) -> Self {
+    pub(crate) fn received(
+        message: Message,
+        origin: &str,
+        version: Time,
+        sent: Time,
+        context: &Context,
+    ) -> Self {
+        let now = context.wall_clock();
         let is_wrong = sent.abs_diff(now) > CLOCK_SKEW_MAX;
         let clock = if is_wrong { version.saturating_add(now).saturating_sub(sent) } else { version };
-        Self { version, ..Self::new(message.rebase(sent, now), origin, clock.min(now + CLOCK_SKEW_MAX)) }
+        Self {
+            version,
+            ..Self::new(message.rebase(sent, context.now), origin, clock.min(now + CLOCK_SKEW_MAX))
+        }
+    }
+
+    fn repeats(&self, held: &Self) -> bool {
+        self.is_fetched && !held.is_stale && self.origin == held.origin && self.version == held.version
+    }
+
+    /// The messages of one origin arrive in order, so its last one is its newest.
+    fn loses_to(&self, held: &Self) -> bool {
+        self.origin != held.origin && (self.clock, &self.origin) < (held.clock, &held.origin)
     }
 
     /// Whether new subscribers receive the message.
@@ -97,30 +130,49 @@ impl Retained {
         let start = if after < prefix { Bound::Included(prefix) } else { Bound::Excluded(after) };
         let entries = self.entries.range::<str, _>((start, Bound::Unbounded));
         let near = entries.take_while(move |(topic, _)| topic.starts_with(prefix));
-        near.filter(move |(topic, _)| filter::matches(filter, topic)).map(|(_, entry)| entry)
+        near.inspect(|_| self.visited.set(self.visited.get() + 1))
+            .filter(move |(topic, _)| filter::matches(filter, topic))
+            .map(|(_, entry)| entry)
+    }
+
+    /// Whether this round has time for another search. If not, the timer is set for the next round.
+    pub(crate) fn may_scan(&self, context: &mut Context) -> bool {
+        let has_time = self.visited.get() < SCAN_ROUND;
+        if !has_time {
+            context.deadline = Some(context.now);
+        }
+        has_time
+    }
+
+    pub(crate) fn start_round(&mut self, index: &Index, context: &mut Context) {
+        self.visited.set(0);
+        context.ready.append(&mut context.deferred);
+        while self.may_scan(context)
+            && let Some(filter) = self.unpruned.pop_first()
+        {
+            self.prune(&filter, index, context);
+        }
     }
 
     /// Retains a client's message. Returns its clock, or `None` if there is no room.
-    pub(crate) fn publish(&mut self, message: &Message, context: &mut Context) -> Option<Time> {
-        let clock = self.entries.get(&message.topic).map_or(0, |entry| entry.clock + 1).max(context.now);
-        self.insert(Entry::new(message.clone(), &self.node, clock), context).then_some(clock)
+    pub(crate) fn publish(&mut self, message: &Message, owner: &str, context: &mut Context) -> Option<Time> {
+        let clock =
+            self.entries.get(&message.topic).map_or(0, |entry| entry.clock + 1).max(context.wall_clock());
+        let entry = Entry { owner: Some(owner.into()), ..Entry::new(message.clone(), &self.node, clock) };
+        self.insert(entry, context).then_some(clock)
     }
 
     /// Keeps another hub's entry if it wins. Returns the message that subscribers need to be up to date, if any.
     pub(crate) fn merge(&mut self, entry: Entry, index: &Index, context: &mut Context) -> Option<Message> {
         let mut is_news = entry.is_current(context.now);
         if let Some(held) = self.entries.get_mut(&entry.message.topic) {
-            if held.origin == entry.origin
-                && held.version == entry.version
-                && entry.is_fetched
-                && !held.is_stale
-            {
+            if entry.repeats(held) {
                 held.repeated = context.next_serial();
                 return None;
             }
-            // The messages of one origin arrive in order, so its last one is its newest.
-            if held.origin != entry.origin && (held.clock, &held.origin) > (entry.clock, &entry.origin) {
-                return (!entry.is_fetched && !held.is_stale).then(|| held.message.clone());
+            if entry.loses_to(held) {
+                let needs_correction = !entry.is_fetched && !held.is_stale;
+                return needs_correction.then(|| held.message.clone());
             }
             is_news |= !held.message.payload.is_empty();
         }
@@ -156,11 +208,17 @@ impl Retained {
         let replaced = self.entries.get(&entry.message.topic).filter(|held| held.origin == entry.origin);
         let growth = entry.message.size().saturating_sub(replaced.map_or(0, |held| held.message.size()));
         let copies = self.sizes.iter().filter(|(origin, _)| **origin != self.node).map(|(_, size)| size);
-        self.sizes.get(&entry.origin).unwrap_or(&0) + growth <= ORIGIN_RETAINED_MAX
+        let share = entry.owner.as_ref().and_then(|owner| self.shares.get(owner)).unwrap_or(&0);
+        let freed = replaced.filter(|held| held.owner == entry.owner).map_or(0, |held| held.message.size());
+        share + entry.message.size() <= OWNER_RETAINED_MAX + freed
+            && self.sizes.get(&entry.origin).unwrap_or(&0) + growth <= ORIGIN_RETAINED_MAX
             && (self.is_own(entry) || copies.sum::<usize>() + growth <= RETAINED_MAX - ORIGIN_RETAINED_MAX)
     }
 
     pub(crate) fn restore(&mut self, entry: Entry) {
+        if let Some(owner) = &entry.owner {
+            *self.shares.entry(owner.clone()).or_default() += entry.message.size();
+        }
         *self.sizes.entry(entry.origin.clone()).or_default() += entry.message.size();
         if let Some(replaced) = self.entries.insert(entry.message.topic.clone(), entry) {
             self.release(replaced);
@@ -179,6 +237,10 @@ impl Retained {
 
     /// Removes the copies that only a removed filter kept up to date.
     pub(crate) fn prune(&mut self, filter: &str, index: &Index, context: &mut Context) {
+        if !self.may_scan(context) && self.unpruned.len() < SUBSCRIPTIONS_MAX {
+            self.unpruned.insert(filter.into());
+            return;
+        }
         let copies =
             self.matching(filter, "").filter(|entry| !self.is_own(entry)).map(|entry| &entry.message.topic);
         for topic in copies.filter(|topic| !index.is_followed(topic)).cloned().collect::<Vec<_>>() {
@@ -209,6 +271,10 @@ impl Retained {
     }
 
     fn release(&mut self, entry: Entry) {
+        if let Some(owner) = entry.owner {
+            *self.shares.entry(owner).or_default() -= entry.message.size();
+            self.shares.retain(|_, size| *size > 0);
+        }
         *self.sizes.entry(entry.origin).or_default() -= entry.message.size();
         self.sizes.retain(|_, size| *size > 0);
     }

@@ -23,14 +23,22 @@ pub(crate) enum Source {
 
 impl Broker {
     /// Publishes a client's message or will, whose expiry counts from time 0.
-    pub(crate) fn publish(&mut self, session: SessionId, message: Message) -> PubackReasonCode {
+    /// One that cannot be retained still reaches subscribers, unless the client `learns_result`.
+    pub(crate) fn publish(
+        &mut self,
+        session: SessionId,
+        message: Message,
+        learns_result: bool,
+    ) -> PubackReasonCode {
         if !self.sessions[&session].record.grants.allows(Action::Publish, &message.topic) {
             self.context.count("dropped_not_authorized");
             return PubackReasonCode::NotAuthorized;
         }
         let message = message.rebase(0, self.context.now);
-        let clock = if message.retain { self.retained.publish(&message, &mut self.context) } else { None };
-        if message.retain && clock.is_none() {
+        let owner = &self.sessions[&session].record.owner;
+        let clock =
+            if message.retain { self.retained.publish(&message, owner, &mut self.context) } else { None };
+        if message.retain && clock.is_none() && learns_result {
             return PubackReasonCode::QuotaExceeded;
         }
         self.context.count("messages_published");
@@ -53,6 +61,16 @@ impl Broker {
             }));
         }
         matched.sort_by_key(|(id, _)| **id);
+        peers.retain(|id| matches!(source, Source::Client(..)) && self.peers[id].may_receive(message));
+        peers.sort_unstable();
+        peers.dedup();
+        let sessions =
+            matched.chunk_by(|first, second| first.0 == second.0).map(|same| &self.sessions[same[0].0]);
+        let sessions =
+            sessions.filter(|session| session.connection.is_some() && session.may_receive(message));
+        let hubs = peers.iter().map(|id| &self.peers[id]).filter(|peer| peer.link.is_some());
+        let backlogs = sessions.map(|session| &session.backlog).chain(hubs.map(|peer| &peer.backlog));
+        self.context.audience = backlogs.filter(|backlog| !backlog.is_slow()).count();
         for overlapping in matched.chunk_by(|first, second| first.0 == second.0) {
             let (id, first) = overlapping[0];
             let Some(session) = self.sessions.get_mut(id).filter(|session| session.may_receive(message))
@@ -65,15 +83,15 @@ impl Broker {
             session.enqueue(delivery, &mut self.context);
         }
 
-        let Source::Client(_, clock) = source else { return };
-        peers.sort_unstable();
-        peers.dedup();
+        let Source::Client(_, clock) = source else {
+            self.context.audience = 0;
+            return;
+        };
         for id in peers {
             let (peer, context) = self.peer(id);
-            if peer.may_receive(message) {
-                peer.offer(Item::Publish(message.clone(), clock), context);
-            }
+            peer.offer(Item::Publish(message.clone(), clock), context);
         }
+        self.context.audience = 0;
         for group in groups {
             self.dispatch(message, Job::new(group, None));
         }

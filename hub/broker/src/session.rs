@@ -9,7 +9,7 @@ use mqtt_protocol_core::mqtt::packet::FixedHeader;
 
 use crate::backlog::Backlog;
 use crate::context::{Context, Receiver};
-use crate::limits::{SESSION_PATIENCE, Time};
+use crate::limits::{EVICTION_INTERVAL, SESSION_PATIENCE, Time};
 use crate::message::Message;
 use crate::packet::Dialect;
 use crate::reply::SUCCESS;
@@ -37,6 +37,7 @@ pub(crate) struct Session {
     pub is_stored: bool,
     in_flight: BTreeMap<u16, Delivery>,
     last_packet_id: u16,
+    next_eviction: Time,
 }
 
 /// The part of a session that changes only with its connection.
@@ -103,6 +104,10 @@ impl Delivery {
         }
     }
 
+    pub(crate) fn size(&self) -> usize {
+        self.message.size() + size_of_val(self.identifiers.as_slice())
+    }
+
     /// Adds another matching subscription of the same session.
     pub(crate) fn merge(&mut self, subscription: &Subscription) {
         self.qos = self.qos.max(self.message.qos.min(subscription.qos));
@@ -132,15 +137,35 @@ impl Session {
         self.record.grants.allows(Action::Subscribe, &message.topic)
     }
 
-    pub(crate) fn enqueue(&mut self, mut delivery: Delivery, context: &mut Context) {
+    pub(crate) fn fits(&self, delivery: &Delivery, context: &Context) -> bool {
+        self.backlog.fits(delivery.size(), self.connection.is_some(), context)
+    }
+
+    /// Drops expired messages, except those that the client or another hub waits to complete.
+    fn evict(&mut self, context: &mut Context) {
+        let now = context.now;
+        self.next_eviction = now + EVICTION_INTERVAL;
+        let is_useless =
+            |held: &Delivery| held.message.is_expired(now) && held.packet_id == 0 && held.job.is_none();
+        self.extract(is_useless, context).iter().for_each(|_| context.count("dropped_expired"));
+    }
+
+    pub(crate) fn enqueue(&mut self, delivery: Delivery, context: &mut Context) {
         if self.connection.is_none() && delivery.qos == 0 {
             return context.count("dropped_offline");
         }
-        if self.backlog.is_full(context) {
+        if !self.fits(&delivery, context) && context.now >= self.next_eviction {
+            self.evict(context);
+        }
+        if !self.fits(&delivery, context) {
             return context.count("dropped_queue_full");
         }
+        self.push(delivery, context);
+    }
+
+    fn push(&mut self, mut delivery: Delivery, context: &mut Context) {
         delivery.serial = context.next_serial();
-        self.backlog.add(delivery.message.size(), context);
+        self.backlog.add(delivery.size(), context);
         if delivery.qos > 0 {
             self.store(Key::Delivery(self.id, delivery.serial), &delivery, context);
         }
@@ -180,13 +205,18 @@ impl Session {
     /// Refills an empty queue with one retained message, so that any number of them fits.
     fn replay(&mut self, retained: &Retained, context: &mut Context) {
         while self.queue.is_empty()
-            && !self.backlog.is_full(context)
+            && self.backlog.fits(0, true, context)
             && let Some((filter, mut replay)) = self.replays.pop_first()
         {
+            if !retained.may_scan(context) {
+                self.replays.insert(filter, replay);
+                context.deferred.insert(Receiver::Session(self.id));
+                break;
+            }
             let Some(delivery) = replay.next(&filter, retained, context.now) else { continue };
             self.replays.insert(filter, replay);
             if self.may_receive(&delivery.message) {
-                self.enqueue(delivery, context);
+                self.push(delivery, context);
             }
         }
     }
@@ -266,7 +296,7 @@ impl Session {
     }
 
     fn forget(&mut self, delivery: &Delivery, context: &mut Context) {
-        self.backlog.remove(delivery.message.size(), context);
+        self.backlog.remove(delivery.size(), context);
         if delivery.qos > 0 {
             self.delete(Key::Delivery(self.id, delivery.serial), context);
         }

@@ -3,7 +3,7 @@
 //! The publisher's hub selects the member. If that is on another hub, it keeps the job until that hub reports an
 //! [`Outcome`]. Jobs never travel via a third hub, so the receiver can always check the publisher's grants.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minicbor::{Decode, Encode};
 
@@ -25,9 +25,15 @@ pub(crate) struct Job {
     /// Whether a disconnected member may get the job. False if the publisher's hub expected a connected one here.
     #[n(2)]
     pub may_wait: bool,
-    /// The hubs that have refused this job since it last waited: once for connected members, and twice for all.
+    /// The hubs that have refused this job since it last waited.
     #[cbor(skip)]
-    pub refused_by: Vec<PeerId>,
+    pub refused_by: BTreeMap<PeerId, Refusal>,
+}
+
+/// The members for which a hub has refused a job.
+pub(crate) enum Refusal {
+    Connected,
+    All,
 }
 
 /// The hub that a job came from, and its sequence number. A job with QoS 0 has none, because nobody keeps it.
@@ -36,7 +42,7 @@ pub(crate) struct Ticket(#[n(0)] pub PeerId, #[n(1)] pub Option<u64>);
 
 impl Job {
     pub(crate) fn new(group: String, ticket: Option<Ticket>) -> Self {
-        Self { group, ticket, may_wait: true, refused_by: vec![] }
+        Self { group, ticket, may_wait: true, refused_by: BTreeMap::new() }
     }
 }
 
@@ -77,16 +83,21 @@ impl Broker {
         let sessions = subscribers.sessions.iter().filter_map(|(id, subscription)| {
             let session = &self.sessions[id];
             let is_there = session.connection.is_some() || (!must_be_connected && subscription.qos > 0);
-            (is_there && session.may_receive(message) && !session.backlog.is_full(&self.context))
-                .then_some((Receiver::Session(*id), 1))
+            (is_there
+                && session.may_receive(message)
+                && session.fits(&Delivery::new(message, subscription), &self.context))
+            .then_some((Receiver::Session(*id), 1))
         });
-        let has_refused =
-            |id| job.refused_by.iter().filter(|hub| *hub == id).count() > usize::from(!must_be_connected);
+        let has_refused = |id| match job.refused_by.get(id) {
+            None => false,
+            Some(Refusal::Connected) => must_be_connected,
+            Some(Refusal::All) => true,
+        };
         let peers = subscribers.peers.iter().filter(|(id, _)| job.ticket.is_none() && !has_refused(*id));
         let peers = peers.filter_map(|(id, interest)| {
             let peer = &self.peers[id];
             let is_there = !must_be_connected || (peer.link.is_some() && interest.connected > 0);
-            (is_there && peer.may_receive(message) && peer.takes_jobs(&self.context))
+            (is_there && peer.may_receive(message) && peer.takes_job(message, &self.context))
                 .then_some((Receiver::Peer(*id), interest.connected.max(1).into()))
         });
         sessions.chain(peers).collect()
@@ -168,7 +179,12 @@ impl Broker {
         match outcome {
             Outcome::Finished => return,
             Outcome::Returned => job.refused_by.clear(),
-            Outcome::Refused => job.refused_by.push(id),
+            Outcome::Refused => {
+                job.refused_by
+                    .entry(id)
+                    .and_modify(|refusal| *refusal = Refusal::All)
+                    .or_insert(Refusal::Connected);
+            }
         }
         self.dispatch(&message, job);
     }

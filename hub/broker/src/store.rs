@@ -28,6 +28,9 @@ pub(crate) enum Key<'a> {
     Interest(#[n(0)] PeerId, #[b(1)] &'a str),
     #[n(6)]
     Retained(#[b(0)] &'a str),
+    /// A message that waits for a link, by sequence number.
+    #[n(7)]
+    Queued(#[n(0)] PeerId, #[n(1)] u64),
 }
 
 impl Broker {
@@ -64,7 +67,7 @@ impl Broker {
             }
             Key::Delivery(id, _) => {
                 let (session, delivery) = (self.sessions.get_mut(&id)?, decode::<Delivery>(value).ok()?);
-                session.backlog.add(delivery.message.size(), &mut self.context);
+                session.backlog.add(delivery.size(), &mut self.context);
                 session.queue.push_back(delivery);
             }
             Key::Unreleased(id, packet_id) => self.sessions.get_mut(&id)?.unreleased.extend([packet_id]),
@@ -74,6 +77,10 @@ impl Broker {
             }
             Key::Interest(id, filter) => {
                 self.handle_interest(self.peers.get(&id)?.id, filter, decode(value).ok()?)
+            }
+            Key::Queued(id, _) => {
+                self.context.delete(key);
+                self.peers.get_mut(&id)?.enqueue(decode(value).ok()?, &mut self.context);
             }
             Key::Retained(topic) => {
                 let is_needed = |entry: &Entry| self.retained.is_own(entry) || self.index.is_followed(topic);

@@ -164,12 +164,15 @@ impl Broker {
     pub(crate) fn answer_requests(&mut self) {
         while let Some(&Request { barrier, deadline, .. }) = self.requests.queue.front() {
             let links = self.peers.values_mut().filter_map(|peer| peer.link.as_mut());
-            for link in links.filter(|link| link.confirmed < barrier && link.confirmed >= link.missed) {
-                if self.requests.filters <= SUBSCRIPTIONS_MAX && !self.context.is_due(deadline) {
-                    return;
-                }
-                link.missed = barrier;
+            let awaited: Vec<_> =
+                links.filter(|link| (link.missed..barrier).contains(&link.confirmed)).collect();
+            if !awaited.is_empty()
+                && self.requests.filters <= SUBSCRIPTIONS_MAX
+                && !self.context.is_due(deadline)
+            {
+                return;
             }
+            awaited.into_iter().for_each(|link| link.missed = barrier);
             if let Some(request) = self.requests.queue.pop_front() {
                 self.answer(request);
             }

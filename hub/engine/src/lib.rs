@@ -38,6 +38,9 @@ pub trait Engine {
     /// The deadline of [`Output::Wait`] has passed.
     fn handle_timeout(&mut self, now: Instant);
 
+    /// Reports the wall clock, which jumps after a suspend or a correction. This causes no output.
+    fn set_wall_clock(&mut self, _unix: Duration, _now: Instant) {}
+
     /// The next action.
     fn poll_output(&mut self, now: Instant) -> Output;
 

@@ -94,7 +94,10 @@ impl TopicCommand {
 
 impl Publish {
     async fn run(self, mut client: Client) -> Result<()> {
-        ensure!(!self.topic.is_empty() && !self.topic.contains(['+', '#']), "name one topic, without + or #");
+        ensure!(
+            broker::is_topic(&self.topic),
+            "name one topic, without + or # or control characters, of at most 1,024 bytes"
+        );
         let mut send = async |payload| client.publish(&self.topic, payload, self.qos, self.retain).await;
         if let Some(message) = self.message {
             return send(message.into()).await;

@@ -6,6 +6,8 @@ mod client;
 mod delivery;
 #[path = "topics/hostile.rs"]
 mod hostile;
+#[path = "topics/limits.rs"]
+mod limits;
 #[path = "topics/retained.rs"]
 mod retained;
 #[path = "topics/shared.rs"]

@@ -64,7 +64,7 @@ fn messages_wait_ten_minutes_for_a_hub() {
 }
 
 #[test]
-fn a_restart_of_the_publishing_hub_loses_only_its_queue() {
+fn a_restart_of_the_publishing_hub_loses_only_messages_in_transit() {
     let mesh = &mut mesh(2, 0);
     let subscriber = Client::clean(mesh, 1).subscribe(mesh, "t");
     Client::clean(mesh, 0).publish(mesh, "t", "queued", 1);
@@ -131,4 +131,20 @@ fn silent_clients_are_disconnected_and_their_wills_cross_the_mesh() {
     assert_eq!(subscriber.collect(mesh), NOTHING);
     mesh.run(SECOND);
     assert_eq!(subscriber.collect(mesh), ["gone"]);
+}
+
+#[test]
+fn the_queue_for_an_unlinked_hub_survives_restarts() {
+    let mesh = &mut mesh(2, 0);
+    let subscriber = Client::clean(mesh, 1).subscribe(mesh, "t");
+    for (number, qos) in numbers(3).iter().zip([1, 2, 1]) {
+        Client::clean(mesh, 0).publish(mesh, "t", number, qos);
+        mesh.cut(0, 1);
+        mesh.restart(0);
+    }
+    for expected in [numbers(3), vec![]] {
+        mesh.heal();
+        assert_eq!(subscriber.collect(mesh), expected);
+        mesh.restart(0);
+    }
 }

@@ -74,8 +74,9 @@ fn a_clock_far_in_the_future_does_not_pin_a_topic() {
 #[test]
 fn more_retained_messages_than_fit_a_queue_reach_a_new_subscriber() {
     let mesh = &mut mesh(2, 0);
-    let publisher = Client::clean(mesh, 0);
-    (0..6000).for_each(|number| publisher.retain(mesh, &format!("t/{number}"), &"x".repeat(3000)));
+    let publishers = ["uid:1", "uid:2"].map(|owner| Client::connect(mesh, 0, owner, ""));
+    (0..6000)
+        .for_each(|number| publishers[number % 2].retain(mesh, &format!("t/{number}"), &"x".repeat(3000)));
     let kept = 6000 - counter(mesh, 0, "dropped_retained_full") as usize;
     assert!((5000..6000).contains(&kept), "{kept}");
     mesh.restart(0);
@@ -103,4 +104,16 @@ fn the_list_has_retained_topics_and_the_filters_of_the_mesh() {
         assert_eq!(broker.topics("a/#", &Grants::all()), [topic("a/+", None, 2), topic("a/b", Some(2), 0)]);
         assert_eq!(broker.topics("#", &Grants::default()), []);
     });
+}
+
+#[test]
+fn the_newer_value_wins_after_a_clock_has_jumped() {
+    let mesh = &mut mesh(2, 0);
+    for (hub, seconds, value) in [(1, 1_800_000_001, "old"), (0, 1_800_000_031, "new")] {
+        // Only the wall clock advances, as in a suspend. A tie would go to hub 1.
+        let unix = seconds * SECOND;
+        mesh.with(hub, |broker, now| engine::Engine::set_wall_clock(broker, unix, now));
+        Client::clean(mesh, hub).retain(mesh, "t", value);
+    }
+    assert_eq!(Client::clean(mesh, 0).subscribe(mesh, "t").collect(mesh), ["new"]);
 }
