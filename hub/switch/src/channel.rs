@@ -51,6 +51,9 @@ struct Record {
     /// The last inbound message that the program has acknowledged.
     #[n(4)]
     delivered: Position,
+    /// The last known node of the other end.
+    #[n(5)]
+    node: Option<NodeId>,
 }
 
 /// The program at one end.
@@ -130,8 +133,10 @@ impl Channel {
         self.node = None;
         let Some((program, node)) = directory.resolve(&self.address.remote) else { return };
         self.node = Some(node.clone());
-        if self.record.peer.as_ref().is_some_and(|peer| peer.program != *program) {
-            // Another program now has a worker of this name. It must not get the messages for the earlier one.
+        let has_moved = self.record.node.as_ref().is_some_and(|earlier| earlier != node);
+        self.update(ports, |record| record.node = Some(node.clone()));
+        if has_moved || self.record.peer.as_ref().is_some_and(|peer| peer.program != *program) {
+            // Another program or machine now has this name. It must not get the messages for the earlier one.
             self.discard_queue(ports);
             self.update(ports, |record| (record.peer, record.own.is_granted) = (None, false));
         }

@@ -205,6 +205,17 @@ fn no_program_or_hub_can_take_the_name_of_another() {
 }
 
 #[test]
+fn the_next_owner_of_a_name_gets_no_earlier_messages() {
+    let mut world = World::new(0);
+    let [ana, _] = world.open("ana", "bob");
+    world.mesh.cut(0, 1);
+    world.send(ana, &["private"]);
+    let owners = [("ana".into(), node(0)), ("bob".into(), node(2))];
+    world.mesh.with(0, |switch, now| switch.handle_owners(owners.into(), now));
+    assert_eq!(["dropped_undeliverable", "queued_bytes"].map(|name| world.counter(0, name)), [1, 0]);
+}
+
+#[test]
 fn damaged_frames_and_link_messages_do_not_affect_a_channel() {
     let mut world = World::new(0);
     let cat = world.start("cat", "bob");
