@@ -1,0 +1,36 @@
+//! The messages, identities and transport of Network Service Mesh (NSM).
+//!
+//! [`serve`] and [`dial`] carry gRPC over unix sockets, with mutual TLS or in plaintext, and identify the other process
+//! as a [`Peer`]. [`inode`] passes descriptors, and [`path`] creates and checks tokens. The [`Authority`] issues the
+//! certificates, which programs fetch from [`serve_workloads`]. This crate knows nothing about wires or other machines.
+//!
+//! After a change to the files in `proto`, run `UPDATE=1 cargo test -p hopmesh-nsm-protocol`.
+
+mod authority;
+mod client;
+#[expect(
+    clippy::too_many_lines,
+    clippy::allow_attributes,
+    clippy::allow_attributes_without_reason,
+    missing_docs,
+    unused_qualifications,
+    reason = "generated from the files in `proto`"
+)]
+mod generated;
+pub mod inode;
+mod limits;
+pub mod path;
+mod peer;
+mod server;
+mod tls;
+mod token;
+mod workload;
+
+pub use authority::Authority;
+pub use client::{Dialled, dial, dial_descriptor};
+pub use generated::*;
+pub use limits::TOKEN_LIFETIME;
+pub use peer::{Peer, denied};
+pub use prost_types::Timestamp;
+pub use server::{Services, serve};
+pub use workload::serve_workloads;
