@@ -77,7 +77,7 @@ impl Authority {
     pub(crate) fn key_of(&self, uid: u32) -> Result<KeyPair> {
         let path = self.directory.join(format!("uid-{uid}"));
         if !path.exists() && self.directory.read_dir()?.count() >= STORED_KEYS_MAX {
-            return Ok(KeyPair::generate()?);
+            return Ok(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?);
         }
         stored_key(&path)
     }
@@ -136,7 +136,8 @@ fn stored_key(path: &Path) -> Result<KeyPair> {
 }
 
 fn create_key(path: &Path) -> Result<Vec<u8>> {
-    let (key, temporary) = (KeyPair::generate()?.serialize_der(), path.with_extension("new"));
+    let (key, temporary) =
+        (KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?.serialize_der(), path.with_extension("new"));
     let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
     file.write_all(&key)?;
     file.sync_all()?;

@@ -31,6 +31,7 @@ impl Tls {
     ) -> Result<Self> {
         let (mut roots, key) = (RootCertStore::empty(), PrivateKeyDer::Pkcs8(key.serialize_der().into()));
         roots.add(root.clone())?;
+        #[expect(deprecated, reason = "it lacks post-quantum key exchange, but these connections are local")]
         let ring = Arc::new(rustls::crypto::ring::default_provider());
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), ring.clone()).build()?;
         let mut server = ServerConfig::builder_with_provider(ring.clone())
