@@ -1,0 +1,235 @@
+//! Answers the manager's requests for wires. Clients may be hostile: no address or route is copied from a request.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Write;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
+use ipnet::IpNet;
+use protocol::connection::Connection;
+use protocol::connectioncontext::{ConnectionContext, DnsConfig, DnsContext, IpContext, Route};
+use protocol::networkservice::NetworkServiceRequest;
+use protocol::networkservice::network_service_server::{NetworkService, NetworkServiceServer};
+use protocol::{Peer, Services, path};
+use tokio::net::UnixListener;
+use tokio::sync::{mpsc, oneshot};
+use tonic::{Request, Response, Status};
+
+use crate::dns::{Resolver, is_label};
+use crate::hop::Hops;
+use crate::limits::{CALL_TIMEOUT, INTERFACE_GRACE, NAMESPACE_POLL, UNSEEN_WIRE_TIMEOUT, WIRES_MAX};
+use crate::manager::{self, Map, PREVIOUS_ADDRESSES};
+use crate::namespace::Namespace;
+use crate::pool::{Claim, Pool};
+
+pub(crate) struct Endpoint {
+    name: String,
+    namespace: Namespace,
+    kind: Kind,
+    /// By the manager's ID.
+    wires: RefCell<BTreeMap<String, Wire>>,
+}
+
+pub(crate) enum Kind {
+    Routed(Addressing),
+    Bridge(String),
+    PassThrough(Hops),
+}
+
+/// The configuration that clients receive.
+pub(crate) struct Addressing {
+    pub(crate) pool: Rc<RefCell<Pool>>,
+    pub(crate) routes: Vec<IpNet>,
+    pub(crate) resolver: Option<Resolver>,
+    /// The file that stores the leases, and its lock.
+    pub(crate) file: Option<(PathBuf, File)>,
+}
+
+struct Wire {
+    interface: String,
+    /// The wire ends if its interface is missing at this time.
+    expires: Instant,
+}
+
+impl Endpoint {
+    pub(crate) fn new(name: &str, namespace: Namespace, kind: Kind) -> Rc<Self> {
+        Rc::new(Self { name: name.into(), namespace, kind, wires: RefCell::default() })
+    }
+
+    pub(crate) async fn serve(self: &Rc<Self>, listener: &UnixListener) {
+        let (sender, mut calls) = mpsc::channel(1);
+        let mut server = std::pin::pin!(protocol::serve(
+            listener,
+            None,
+            Services::default().with(NetworkServiceServer::new(Handler(sender)))
+        ));
+        let mut checks = tokio::time::interval(NAMESPACE_POLL);
+        checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                _ = &mut server => {}
+                _ = checks.tick(), if !self.wires.borrow().is_empty() => self.expire(Instant::now()),
+                Some(call) = calls.recv() => match call {
+                    Call::Close(id) => self.close(&id),
+                    Call::Request(manager, connection, reply) => {
+                        let (endpoint, interface) = (self.clone(), self.admit(&connection.id));
+                        tokio::task::spawn_local(async move {
+                            let _gone = reply.send(async { endpoint.answer(&manager, *connection, interface?).await }.await);
+                        });
+                    }
+                },
+            }
+        }
+    }
+
+    /// Returns the name of the wire's interface.
+    fn admit(&self, id: &str) -> Result<String> {
+        let (mut wires, expires) = (self.wires.borrow_mut(), Instant::now() + CALL_TIMEOUT);
+        ensure!(wires.len() < WIRES_MAX || wires.contains_key(id), "the service has too many clients");
+        let wire = wires
+            .entry(id.into())
+            .or_insert_with(|| Wire { interface: format!("hw-{}", crate::new_id()), expires });
+        wire.expires = expires;
+        Ok(wire.interface.clone())
+    }
+
+    async fn answer(
+        &self,
+        manager: &Peer,
+        mut connection: Connection,
+        interface: String,
+    ) -> Result<Connection> {
+        let mut parameters = Map::from([("name".into(), interface.clone())]);
+        let granted = match &self.kind {
+            Kind::Routed(addressing) => addressing.grant(&connection)?,
+            Kind::Bridge(bridge) => {
+                parameters.insert("bridge".into(), bridge.clone());
+                ConnectionContext::default()
+            }
+            Kind::PassThrough(hops) => hops.extend(&connection, &interface, &mut parameters).await?,
+        };
+        let ConnectionContext { extra_context, mtu, .. } = connection.context.take().unwrap_or_default();
+        connection.context = Some(ConnectionContext {
+            extra_context,
+            mtu: if granted.mtu == 0 { mtu } else { granted.mtu },
+            ..granted
+        });
+        path::enter(&self.name, manager, &Default::default(), &mut connection)?;
+        path::leave(&mut connection);
+        connection.mechanism = Some(manager::mechanism(manager, &self.namespace, parameters)?);
+        Ok(connection)
+    }
+
+    /// A killed manager sends no Close, and its wires may live on. The interface is the proof that a wire exists.
+    fn expire(&self, now: Instant) {
+        let (interfaces, mut ended) = (self.namespace.interfaces(), vec![]);
+        for (id, wire) in self.wires.borrow_mut().iter_mut() {
+            match &interfaces {
+                Ok(all) if all.contains_key(&wire.interface) => wire.expires = now + INTERFACE_GRACE,
+                Ok(_) if now < wire.expires => {}
+                Err(_) if now < wire.expires + UNSEEN_WIRE_TIMEOUT => {}
+                _ => ended.push(id.clone()),
+            }
+        }
+        ended.iter().for_each(|id| self.close(id));
+        if let (Kind::PassThrough(hops), Ok(interfaces)) = (&self.kind, &interfaces) {
+            hops.check(interfaces);
+        }
+    }
+
+    fn close(&self, id: &str) {
+        let Some(wire) = self.wires.borrow_mut().remove(id) else { return };
+        match &self.kind {
+            Kind::Routed(addressing) => addressing.pool.borrow_mut().release(id),
+            Kind::PassThrough(hops) => hops.close(&wire.interface),
+            Kind::Bridge(_) => {}
+        }
+    }
+}
+
+impl Addressing {
+    fn grant(&self, request: &Connection) -> Result<ConnectionContext> {
+        let domain =
+            if let Some(Resolver::Clients(domain, _)) = &self.resolver { Some(domain) } else { None };
+        let (ip, name) =
+            (manager::ip_context(request), domain.and(request.labels.get("name")).map(String::as_str));
+        ensure!(name.is_none_or(is_label), "use lower-case letters, digits and hyphens in the label `name`");
+        let requested = ip
+            .src_ip_addrs
+            .iter()
+            .map(String::as_str)
+            .chain(manager::extra(request, PREVIOUS_ADDRESSES).splitn(2, ' '));
+        let claim = Claim {
+            wire: &request.id,
+            client: &manager::client(request),
+            name,
+            requested: requested.flat_map(str::parse).map(|address: IpNet| address.addr()).collect(),
+            excluded: ip.excluded_prefixes.iter().flat_map(|text| text.parse()).collect(),
+        };
+        let lease = self.pool.borrow_mut().lease(&claim, program::unix_time())?;
+        let texts = |addresses: &[IpAddr]| {
+            addresses.iter().map(|&one| IpNet::from(one).to_string()).collect::<Vec<_>>()
+        };
+        if texts(&lease.addresses) != ip.src_ip_addrs {
+            self.store().context("the service cannot store its leases")?;
+        }
+        let ip_context = Some(IpContext {
+            src_ip_addrs: texts(&lease.addresses),
+            dst_ip_addrs: texts(&lease.gateways),
+            src_routes: self
+                .routes
+                .iter()
+                .map(|route| Route { prefix: route.to_string(), ..Default::default() })
+                .collect(),
+            ..Default::default()
+        });
+        let config = |_| DnsConfig {
+            dns_server_ips: vec![lease.gateways[0].to_string()],
+            search_domains: Vec::from_iter(domain.cloned()),
+        };
+        let dns_context = Some(DnsContext { configs: self.resolver.iter().map(config).collect() });
+        Ok(ConnectionContext { ip_context, dns_context, ..Default::default() })
+    }
+
+    fn store(&self) -> Result<()> {
+        let Some((path, _lock)) = &self.file else { return Ok(()) };
+        let new = path.with_extension("new");
+        let mut file = File::create(&new)?;
+        file.write_all(&serde_json::to_vec(self.pool.borrow().leases())?)?;
+        file.sync_data()?;
+        Ok(fs::rename(new, path)?)
+    }
+}
+
+enum Call {
+    Request(Peer, Box<Connection>, oneshot::Sender<Result<Connection>>),
+    Close(String),
+}
+
+/// Passes calls to the [`Endpoint`], because tonic's handlers must be `Send`.
+struct Handler(mpsc::Sender<Call>);
+
+#[tonic::async_trait]
+impl NetworkService for Handler {
+    async fn request(&self, request: Request<NetworkServiceRequest>) -> Result<Response<Connection>, Status> {
+        let (reply, answer) = oneshot::channel();
+        let call = Call::Request(
+            Peer::of(&request)?,
+            request.into_inner().connection.unwrap_or_default().into(),
+            reply,
+        );
+        let _ended = self.0.send(call).await;
+        let answer = answer.await.map_err(|_| Status::unavailable("the offer has ended"))?;
+        answer.map(Response::new).map_err(|error| Status::failed_precondition(crate::sentence(&error)))
+    }
+
+    async fn close(&self, request: Request<Connection>) -> Result<Response<()>, Status> {
+        let _ended = self.0.send(Call::Close(request.into_inner().id)).await;
+        Ok(Response::new(()))
+    }
+}

@@ -1,0 +1,179 @@
+//! Connects the private router of `--exit` to the internet.
+//!
+//! ```text
+//! wires ──▶ router: filter, masquerade ── veth ──▶ host: filter, masquerade ──▶ interfaces with a default route
+//! ```
+//!
+//! The host never sees the clients' addresses, so they may overlap with its own. The destinations are filtered in the
+//! router, where a reload of the host's firewall cannot remove the rules.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use ipnet::IpNet;
+use serde_json::Value;
+
+use crate::limits::UPLINK_POLL;
+use crate::namespace::{Namespace, Undo};
+
+/// The daemon's packet mark. Where Hopmesh has turned forwarding on, only packets with this mark are forwarded.
+const MARK: u32 = 0x484d;
+
+/// The prefixes that do not belong to the internet (RFC 6890). For IPv6, that is everything outside 2000::/3.
+pub(crate) fn private() -> impl Iterator<Item = IpNet> {
+    "0.0.0.0/8 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 169.254.0.0/16 172.16.0.0/12 192.0.0.0/24 192.168.0.0/16 \
+     224.0.0.0/3 ::/3 4000::/2 8000::/1"
+        .split(' ')
+        .flat_map(str::parse)
+}
+
+/// Halves of the address space, which take precedence over a client's default route whatever their metric.
+pub(crate) fn routes() -> impl Iterator<Item = IpNet> {
+    ["0.0.0.0/1", "128.0.0.0/1", "::/1", "8000::/1"].into_iter().flat_map(str::parse)
+}
+
+pub(crate) struct Exit {
+    host: Namespace,
+    router: Namespace,
+    /// Name of both the interface and the nftables table on the host.
+    name: String,
+    /// The forwarding switches of uplinks that were off.
+    turned_on: BTreeSet<String>,
+    /// The rules in the router and on the host.
+    applied: [String; 2],
+    undo: Undo,
+}
+
+impl Exit {
+    pub(crate) fn start(host: Namespace, router: Namespace) -> Result<Self> {
+        let [a, b, c] = program::random();
+        let (name, mut undo) = (format!("hm-exit{a:02x}{b:02x}{c:02x}"), host.enter(|| Undo::new(&[]))?);
+        undo.push(&format!("ip link delete {name}; nft delete table inet {name}"))?;
+        host.ip(&format!("link add {name} up type veth peer name uplink netns {}", router.path().display()))?;
+        router.ip("link set uplink up")?;
+        // Clouds have their own services above 169.254.128.0.
+        let mut links = vec![([0, 1].map(|end| format!("169.254.{}.{}", a % 127 + 1, b & !1 | end)), "31")];
+        if host.has_ipv6() {
+            links.push(([2, 3].map(|end| format!("fd68:6d65:{a:x}:{b:x}{c:02x}::{end}")), "127 nodad"));
+            // Neighbour discovery for forwarded packets needs a link-local address, and the automatic one comes late.
+            host.ip(&format!("address add fe80::2/64 dev {name} nodad"))?;
+            router.ip("address add fe80::3/64 dev uplink nodad")?;
+        }
+        for ([outer, inner], length) in links {
+            host.ip(&format!("address add {outer}/{length} dev {name}"))?;
+            router.ip(&format!("address add {inner}/{length} dev uplink\nroute add default via {outer}"))?;
+        }
+        let mut exit =
+            Self { host, router, name, turned_on: BTreeSet::new(), applied: Default::default(), undo };
+        exit.update()?;
+        Ok(exit)
+    }
+
+    /// Follows the host's networks. Ends only with an error, because old rules may allow too much.
+    pub(crate) async fn follow(mut self) -> Result<()> {
+        loop {
+            tokio::time::sleep(UPLINK_POLL).await;
+            self.update()?;
+        }
+    }
+
+    fn update(&mut self) -> Result<()> {
+        let (name, mut forward, mut others, mut switches) =
+            (self.name.clone(), String::new(), String::new(), vec![]);
+        for (flag, family, switch) in [("-4", "ipv4", "forwarding"), ("-6", "ipv6", "force_forwarding")] {
+            let (all, own) =
+                (format!("{family}/conf/all/forwarding"), format!("{family}/conf/{name}/{switch}"));
+            let is_router = self.host.switch(&all) == Some(true);
+            for uplink in self.uplinks(flag)? {
+                forward += &format!(
+                    "iifname {name} oifname \"{uplink}\" meta nfproto {family} meta mark set {MARK} accept\n"
+                );
+                if is_router {
+                    continue;
+                }
+                let switch = format!("{family}/conf/{uplink}/{switch}");
+                if self.host.switch(&switch) == Some(false) && self.turned_on.insert(switch.clone()) {
+                    self.undo.push(&format!("cd /proc/sys/net; grep -q 1 {all} || echo 0 > {switch}"))?;
+                }
+                switches.extend([switch, own.clone()]);
+            }
+            let turned_on = self.turned_on.iter().filter(|switch| !is_router && switch.starts_with(family));
+            for uplink in turned_on.filter_map(|switch| switch.split('/').nth(2)) {
+                others += &format!("iifname \"{uplink}\" meta nfproto {family} meta mark != {MARK} drop\n");
+            }
+        }
+        let rules = [router_rules(self.local_prefixes()?), host_rules(&name, &forward, &others)];
+        if rules != self.applied || self.host.nft(&format!("list table inet {name}")).is_err() {
+            self.router.nft(&rules[0])?;
+            self.host.nft(&rules[1])?;
+            self.applied = rules;
+        }
+        let mut off = switches.iter().filter(|switch| self.host.switch(switch) == Some(false));
+        off.try_for_each(|switch| self.host.turn_on(switch))
+    }
+
+    /// The interfaces with a default route in the main table, which the mesh never has.
+    fn uplinks(&self, family: &str) -> Result<BTreeSet<String>> {
+        let routes = String::from_utf8(self.host.run("ip", &[family, "route", "show", "default"], "")?)?;
+        let names = routes.split(" dev ").skip(1).filter_map(|rest| rest.split_whitespace().next());
+        Ok(names.filter(|name| crate::is_plain(name)).map(Into::into).collect())
+    }
+
+    /// The subnets of the host's interfaces. With DHCPv6, an address has the length 128 although its LAN is a /64.
+    fn local_prefixes(&self) -> Result<Vec<IpNet>> {
+        let links: Vec<Value> = serde_json::from_slice(&self.host.run("ip", &["-json", "address"], "")?)?;
+        let prefix = |info: &Value| {
+            IpNet::new(info["local"].as_str()?.parse().ok()?, info["prefixlen"].as_u64()?.min(64) as u8).ok()
+        };
+        Ok(links
+            .iter()
+            .filter_map(|link| link["addr_info"].as_array())
+            .flatten()
+            .filter_map(prefix)
+            .collect())
+    }
+}
+
+fn router_rules(mut closed: Vec<IpNet>) -> String {
+    closed.extend(private());
+    let rule = |prefix: IpNet| {
+        let family = if prefix.addr().is_ipv4() { "ip" } else { "ip6" };
+        format!("{family} daddr {prefix} reject with icmpx admin-prohibited\n")
+    };
+    let closed: String = IpNet::aggregate(&closed).into_iter().map(rule).collect();
+    format!(
+        "table inet exit; delete table inet exit; table inet exit {{
+            chain forward {{
+                type filter hook forward priority filter; policy drop
+                iifname uplink ct state established,related accept
+                {closed}
+                iifname != uplink oifname uplink ct state new,established,related accept
+            }}
+            chain translate {{ type nat hook postrouting priority srcnat; oifname uplink masquerade; }}
+        }}"
+    )
+}
+
+fn host_rules(name: &str, forward: &str, others: &str) -> String {
+    format!(
+        "table inet {name}; delete table inet {name}; table inet {name} {{
+            chain input {{
+                type filter hook input priority filter
+                icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert }} accept
+                iifname {name} drop
+            }}
+            chain forward {{
+                type filter hook forward priority filter
+                {forward}
+                oifname {name} ct state established,related meta mark set {MARK} accept
+                iifname {name} drop
+                oifname {name} drop
+            }}
+            chain others {{
+                type filter hook forward priority filter + 10
+                {others}
+            }}
+            chain translate {{ type nat hook postrouting priority srcnat; iifname {name} masquerade; }}
+        }}"
+    )
+}

@@ -1,0 +1,226 @@
+//! `hopmesh wire list`, `watch` and `close`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context, Result, bail, ensure};
+use program::{Options, print_line};
+use protocol::Dialled;
+use protocol::connection::{Connection, ConnectionEventType, State};
+use serde::Serialize;
+use serde_json::json;
+
+use crate::agent::Agent;
+use crate::manager::{self, extra};
+use crate::printable;
+
+/// One end of a wire, as the commands print it.
+#[derive(Default, Clone, PartialEq, Serialize)]
+pub(crate) struct Wire {
+    id: String,
+    service: String,
+    role: String,
+    state: &'static str,
+    interface: String,
+    addresses: Vec<String>,
+    peer_addresses: Vec<String>,
+    /// The machine at the other end.
+    node: String,
+    endpoint: String,
+    payload: String,
+    mtu: u32,
+    dns: Vec<String>,
+}
+
+impl From<&Connection> for Wire {
+    fn from(connection: &Connection) -> Self {
+        let (ip, role) = (manager::ip_context(connection), extra(connection, "hopmesh/role"));
+        let (addresses, peer_addresses) = if role == "endpoint" {
+            (ip.dst_ip_addrs, ip.src_ip_addrs)
+        } else {
+            (ip.src_ip_addrs, ip.dst_ip_addrs)
+        };
+        let first = connection.path.as_ref().and_then(|path| path.path_segments.first());
+        let context = connection.context.clone().unwrap_or_default();
+        Self {
+            id: first.map_or(&connection.id, |segment| &segment.id).clone(),
+            service: connection.network_service.clone(),
+            role: role.into(),
+            state: if connection.state() == State::Down { "down" } else { "up" },
+            interface: connection
+                .mechanism
+                .as_ref()
+                .and_then(|one| one.parameters.get("name").cloned())
+                .unwrap_or_default(),
+            addresses,
+            peer_addresses,
+            node: extra(connection, "hopmesh/node").into(),
+            endpoint: connection.network_service_endpoint_name.clone(),
+            payload: connection.payload.clone(),
+            mtu: context.mtu,
+            dns: context
+                .dns_context
+                .into_iter()
+                .flat_map(|dns| dns.configs)
+                .flat_map(|one| one.dns_server_ips)
+                .collect(),
+        }
+    }
+}
+
+impl Wire {
+    pub(crate) fn summary(&self) -> String {
+        let Self { id, service, interface, endpoint, node, .. } = self;
+        let ends =
+            self.addresses.iter().enumerate().map(|(index, own)| match self.peer_addresses.get(index) {
+                Some(peer) => format!(", {own} to {peer}"),
+                None => format!(", {own}"),
+            });
+        let place = if node.is_empty() { String::new() } else { format!(" (endpoint {endpoint} on {node})") };
+        printable(&format!(
+            "Connected to {service}{place}: wire {id}, interface {interface}{}",
+            ends.collect::<String>()
+        ))
+    }
+
+    fn row(&self) -> [String; 7] {
+        [
+            &self.id,
+            &self.service,
+            &self.role,
+            self.state,
+            &self.interface,
+            &self.node,
+            &self.addresses.join(" "),
+        ]
+        .map(printable)
+    }
+}
+
+pub(crate) async fn list(options: &Options) -> Result<()> {
+    let manager = manager::dial(options).await?;
+    let mut wires: Vec<_> = connections(&manager).await?.iter().map(Wire::from).collect();
+    for Agent { id, service, interface, .. } in Agent::all(options) {
+        if let Some(interface) = interface.filter(|_| wires.iter().all(|wire| wire.id != id)) {
+            wires.push(Wire {
+                id,
+                service,
+                interface,
+                role: "client".into(),
+                state: "down",
+                ..Wire::default()
+            });
+        }
+    }
+    let (mut found, mut services) = (manager::find(&manager, "", false).await?, BTreeSet::new());
+    while let Some(reply) = found.message().await? {
+        let mut endpoint = reply.network_service_endpoint.unwrap_or_default();
+        for service in endpoint.network_service_names {
+            let labels = endpoint.network_service_labels.remove(&service).unwrap_or_default().labels;
+            services.insert((service, endpoint.name.clone(), labels));
+        }
+    }
+    if options.json {
+        let services = services.iter().map(
+            |(name, endpoint, labels)| json!({ "service": name, "endpoint": endpoint, "labels": labels }),
+        );
+        return print_line(json!({ "wires": wires, "services": services.collect::<Vec<_>>() }).to_string());
+    }
+    let head = ["WIRE", "SERVICE", "ROLE", "STATE", "INTERFACE", "NODE", "ADDRESSES"];
+    table(head, wires.iter().map(Wire::row).collect(), "This machine has no wires.")?;
+    print_line("")?;
+    let rows = services.iter().map(|(service, endpoint, labels)| {
+        let labels: String = labels.iter().map(|(key, value)| format!("{key}={value} ")).collect();
+        [service, endpoint, labels.as_str()].map(printable)
+    });
+    table(
+        ["SERVICE", "ENDPOINT", "LABELS"],
+        rows.collect(),
+        "The network has no services: add one with `hopmesh wire offer`.",
+    )
+}
+
+pub(crate) async fn watch(options: &Options) -> Result<()> {
+    let manager = manager::dial(options).await?;
+    let (mut events, mut known) = (manager::monitor(&manager, "").await?, BTreeMap::new());
+    while let Ok(Some(event)) = events.message().await {
+        for (id, connection) in &event.connections {
+            let mut wire = Wire::from(connection);
+            if event.r#type() == ConnectionEventType::Delete {
+                known.remove(id);
+                wire.state = "closed";
+            } else if known.insert(id.clone(), wire.clone()).as_ref() == Some(&wire) {
+                continue;
+            }
+            print_line(if options.json { serde_json::to_string(&wire)? } else { wire.row().join("  ") })?;
+        }
+    }
+    bail!("hopmesh-nsm has stopped")
+}
+
+/// Ends our own agents even if the manager does not run. The manager closes the wires of other programs.
+pub(crate) async fn close(options: &Options, name: &str) -> Result<()> {
+    let mut agents = Agent::all(options);
+    agents.retain(|agent| {
+        agent.id == name || agent.service == name || agent.interface.as_deref() == Some(name)
+    });
+    let manager = match manager::dial(options).await {
+        Err(error) if agents.is_empty() => return Err(error),
+        manager => manager.ok(),
+    };
+    let all = if let Some(manager) = &manager { connections(manager).await? } else { vec![] };
+    let mut wires: Vec<_> = all.into_iter().map(|connection| (Wire::from(&connection), connection)).collect();
+    wires.retain(|(wire, _)| [&*wire.id, &wire.service, &wire.interface].contains(&name));
+    let named = agents
+        .iter()
+        .map(|agent| (&agent.id, &agent.service))
+        .chain(wires.iter().map(|(wire, _)| (&wire.id, &wire.service)));
+    let named: BTreeMap<_, _> = named.collect();
+    let ids = printable(&named.keys().map(|id| id.as_str()).collect::<Vec<_>>().join(", "));
+    ensure!(
+        !named.is_empty(),
+        "this user has no wire or offer {name} on this machine: see `hopmesh wire list`"
+    );
+    ensure!(
+        named.len() == 1 || named.values().all(|service| *service == name),
+        "{name} is ambiguous: use one of the IDs {ids}"
+    );
+    for agent in &agents {
+        agent.stop(options).await?;
+    }
+    for (wire, connection) in &wires {
+        if let Some(manager) = manager
+            .as_ref()
+            .filter(|_| agents.iter().all(|agent| agent.id != wire.id && agent.id != wire.endpoint))
+        {
+            manager::close(manager, Connection { id: connection.id.clone(), ..Default::default() }).await?;
+        }
+    }
+    print_line(if options.json {
+        json!({ "closed": Vec::from_iter(named.keys()) }).to_string()
+    } else {
+        format!("Closed {ids}.")
+    })
+}
+
+async fn connections(manager: &Dialled) -> Result<Vec<Connection>> {
+    let event = manager::monitor(manager, "").await?.message().await?.context("hopmesh-nsm has stopped")?;
+    Ok(event.connections.into_values().collect())
+}
+
+fn table<const N: usize>(head: [&str; N], mut rows: Vec<[String; N]>, if_empty: &str) -> Result<()> {
+    if rows.is_empty() {
+        return print_line(if_empty);
+    }
+    rows.insert(0, head.map(Into::into));
+    let widths: [_; N] =
+        std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
+    rows.iter().try_for_each(|row| {
+        print_line(
+            row.iter()
+                .zip(widths)
+                .map(|(cell, width)| format!("{cell:width$}  "))
+                .collect::<String>()
+                .trim_end(),
+        )
+    })
+}

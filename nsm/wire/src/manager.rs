@@ -1,0 +1,100 @@
+//! Calls to the manager, and the conventions that Hopmesh adds to the NSM API.
+
+use anyhow::{Context, Result};
+use program::Options;
+use protocol::connection::monitor_connection_client::MonitorConnectionClient;
+use protocol::connection::{Connection, ConnectionEvent, Mechanism, MonitorScopeSelector, PathSegment};
+use protocol::connectioncontext::IpContext;
+use protocol::networkservice::network_service_client::NetworkServiceClient;
+use protocol::registry::network_service_endpoint_registry_client::NetworkServiceEndpointRegistryClient;
+use protocol::registry::{
+    NetworkServiceEndpoint, NetworkServiceEndpointQuery, NetworkServiceEndpointResponse,
+};
+use protocol::{Dialled, Peer, inode};
+use tonic::{Response, Status, Streaming};
+
+use crate::limits::{CALL_TIMEOUT, IDENTITY_MAX};
+use crate::namespace::Namespace;
+
+/// Labels, or the parameters of a mechanism.
+pub(crate) type Map = std::collections::BTreeMap<String, String>;
+
+/// The key in the extra context for the addresses that a client had before. The manager removes them from the IP context,
+/// because stock endpoints accept those unchecked.
+pub(crate) const PREVIOUS_ADDRESSES: &str = "previous-addresses";
+
+/// The key in the extra context for the client of a pass-through endpoint.
+pub(crate) const ON_BEHALF_OF: &str = "on-behalf-of";
+
+pub(crate) async fn dial(options: &Options) -> Result<Dialled> {
+    protocol::dial(&options.socket("nsm")).await.with_context(|| {
+        format!(
+            "cannot reach hopmesh-nsm; start it with `systemctl enable --now hopmesh-nsm@{}`",
+            options.network
+        )
+    })
+}
+
+pub(crate) async fn call<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T> {
+    Ok(tokio::time::timeout(CALL_TIMEOUT, call)
+        .await
+        .context("hopmesh-nsm does not answer; see its log")??
+        .into_inner())
+}
+
+/// Adds the missing grant to a refusal, whose text NSM prescribes.
+pub(crate) fn explain(error: anyhow::Error, action: &str, service: &str) -> anyhow::Error {
+    match error.downcast_ref::<Status>().filter(|status| status.code() == tonic::Code::PermissionDenied) {
+        Some(status) => {
+            anyhow::anyhow!("{}: check that the access policy grants {action}:{service}", status.message())
+        }
+        None => error,
+    }
+}
+
+/// The events of one wire, or of all if `id` is empty.
+pub(crate) async fn monitor(manager: &Dialled, id: &str) -> Result<Streaming<ConnectionEvent>> {
+    let path_segments = vec![PathSegment { id: id.into(), ..Default::default() }];
+    let selector = MonitorScopeSelector { path_segments, ..Default::default() };
+    call(
+        MonitorConnectionClient::new(manager.channel.clone())
+            .max_decoding_message_size(usize::MAX)
+            .monitor_connections(selector),
+    )
+    .await
+}
+
+pub(crate) async fn close(manager: &Dialled, connection: Connection) -> Result<()> {
+    call(NetworkServiceClient::new(manager.channel.clone()).close(connection)).await
+}
+
+/// One endpoint, or all if `name` is empty.
+pub(crate) async fn find(
+    manager: &Dialled,
+    name: &str,
+    watch: bool,
+) -> Result<Streaming<NetworkServiceEndpointResponse>> {
+    let network_service_endpoint = Some(NetworkServiceEndpoint { name: name.into(), ..Default::default() });
+    let query = NetworkServiceEndpointQuery { network_service_endpoint, watch };
+    call(NetworkServiceEndpointRegistryClient::new(manager.channel.clone()).find(query)).await
+}
+
+/// Sends the namespace to the manager, and describes an interface in it.
+pub(crate) fn mechanism(manager: &Peer, namespace: &Namespace, mut parameters: Map) -> Result<Mechanism> {
+    parameters.insert(inode::PARAMETER.into(), inode::send(&manager.descriptors, namespace.open()?)?);
+    Ok(Mechanism { cls: "LOCAL".into(), r#type: "KERNEL".into(), parameters })
+}
+
+/// A value of the extra context, or an empty one.
+pub(crate) fn extra<'a>(connection: &'a Connection, key: &str) -> &'a str {
+    connection.context.as_ref().and_then(|context| context.extra_context.get(key)).map_or("", String::as_str)
+}
+
+/// The owner of names and addresses. It starts with the verified identity, so a false rest cannot impersonate others.
+pub(crate) fn client(request: &Connection) -> String {
+    format!("{} {:.IDENTITY_MAX$}", extra(request, "hopmesh/client"), extra(request, ON_BEHALF_OF))
+}
+
+pub(crate) fn ip_context(connection: &Connection) -> IpContext {
+    connection.context.as_ref().and_then(|context| context.ip_context.clone()).unwrap_or_default()
+}

@@ -1,0 +1,202 @@
+//! A network namespace, known by its path so that the agent does not keep it alive, and the programs that run in it.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{Read, Write};
+use std::os::fd::{AsFd, AsRawFd};
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::rc::Rc;
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+
+use crate::limits::NAMESPACE_POLL;
+
+const OWN: &str = "/proc/self/ns/net";
+
+/// The options that select a namespace.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Target {
+    /// Network namespace: a name from `ip netns`, or a path [default: that of this command]
+    #[arg(long, value_name = "NAME|PATH", group = "namespace")]
+    netns: Option<PathBuf>,
+    /// Use the network namespace of a running podman or docker container
+    #[arg(long, value_name = "ID", group = "namespace")]
+    container: Option<String>,
+}
+
+impl Target {
+    pub(crate) fn find(&self) -> Result<Namespace> {
+        match (&self.netns, &self.container) {
+            (Some(path), _) if path.components().count() > 1 => Namespace::at(path.clone()),
+            (Some(name), _) => Namespace::at(Path::new("/run/netns").join(name)),
+            (None, Some(id)) => Namespace::at(format!("/proc/{}/ns/net", container_pid(id)?).into()),
+            (None, None) => Namespace::at(OWN.into()),
+        }
+    }
+
+    /// The name or path that the user has given.
+    pub(crate) fn name(&self) -> Option<&str> {
+        self.container.as_deref().or_else(|| self.netns.as_ref()?.to_str())
+    }
+}
+
+fn container_pid(id: &str) -> Result<u32> {
+    for engine in ["podman", "docker"] {
+        let output = Command::new(engine)
+            .args(["container", "inspect", "--format", "{{.State.Pid}}", "--", id])
+            .output();
+        match output.ok().and_then(|output| String::from_utf8_lossy(&output.stdout).trim().parse().ok()) {
+            Some(0) => bail!("the container {id} is not running: start it with `{engine} start {id}`"),
+            Some(pid) => return Ok(pid),
+            None => {}
+        }
+    }
+    bail!("neither podman nor docker has a container {id} for this user: see `podman ps`")
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Namespace {
+    path: PathBuf,
+    inode: u64,
+    /// The only reference to a private namespace.
+    _private: Option<Rc<File>>,
+}
+
+impl Namespace {
+    fn at(path: PathBuf) -> Result<Self> {
+        let missing = || format!("cannot find the network namespace {}; see `ip netns list`", path.display());
+        let metadata = fs::metadata(&path).with_context(missing)?;
+        ensure!(metadata.dev() == fs::metadata(OWN)?.dev(), missing());
+        Ok(Self { inode: metadata.ino(), path, _private: None })
+    }
+
+    /// Creates a namespace that ends with this process.
+    pub(crate) fn private() -> Result<Self> {
+        let mut command = Command::new("unshare");
+        command.args(["--net", "sh", "-c", "echo; read line"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = command.spawn().context("cannot run unshare; install util-linux")?;
+        let started = child.stdout.take().context("no pipe")?.read_exact(&mut [0]);
+        let file = started.and_then(|()| File::open(format!("/proc/{}/ns/net", child.id())));
+        child.wait()?;
+        let file = file.ok().context("cannot create a network namespace: run this as root")?;
+        let path = format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd());
+        Ok(Self { _private: Some(Rc::new(file)), ..Self::at(path.into())? })
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Fails if the path now leads to another namespace.
+    pub(crate) fn open(&self) -> Result<File> {
+        let file = File::open(&self.path).with_context(|| format!("cannot open {}", self.path.display()))?;
+        ensure!(file.metadata()?.ino() == self.inode, "the network namespace has ended");
+        Ok(file)
+    }
+
+    /// Waits until the namespace is deleted or its container stops.
+    pub(crate) async fn ended(&self) {
+        while fs::metadata(&self.path).is_ok_and(|metadata| metadata.ino() == self.inode) {
+            tokio::time::sleep(NAMESPACE_POLL).await;
+        }
+        tracing::info!("the network namespace has ended");
+    }
+
+    /// Runs `work` in the namespace. Its sockets and child processes stay there.
+    pub(crate) fn enter<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+        if self.path == Path::new(OWN) {
+            return work();
+        }
+        let (file, runtime) = (self.open()?, tokio::runtime::Handle::current());
+        let run = || {
+            move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))
+                .context("cannot enter the network namespace; run this as root")?;
+            let _entered = runtime.enter();
+            work()
+        };
+        std::thread::scope(|scope| scope.spawn(run).join()).map_err(|_| anyhow!("a thread has failed"))?
+    }
+
+    /// The index of each interface.
+    pub(crate) fn interfaces(&self) -> Result<BTreeMap<String, u32>> {
+        self.enter(|| {
+            let all = nix::net::if_::if_nameindex()?;
+            Ok(all.iter().map(|one| (one.name().to_string_lossy().into_owned(), one.index())).collect())
+        })
+    }
+
+    /// Reads a file below `/proc/sys/net`.
+    pub(crate) fn switch(&self, name: &str) -> Option<bool> {
+        self.enter(|| Ok(fs::read_to_string(format!("/proc/sys/net/{name}"))?.trim() != "0")).ok()
+    }
+
+    pub(crate) fn turn_on(&self, name: &str) -> Result<()> {
+        let path = format!("/proc/sys/net/{name}");
+        self.enter(|| fs::write(&path, "1").with_context(|| format!("cannot set {path}")))
+    }
+
+    pub(crate) fn has_ipv6(&self) -> bool {
+        self.switch("ipv6/conf/default/disable_ipv6") == Some(false)
+    }
+
+    pub(crate) fn turn_on_forwarding(&self) -> Result<()> {
+        self.turn_on("ipv4/conf/all/forwarding")?;
+        if self.has_ipv6() { self.turn_on("ipv6/conf/all/forwarding") } else { Ok(()) }
+    }
+
+    /// Runs one `ip` command for each line.
+    pub(crate) fn ip(&self, lines: &str) -> Result<()> {
+        self.run("ip", &["-batch", "-"], lines).map(drop)
+    }
+
+    pub(crate) fn nft(&self, rules: &str) -> Result<()> {
+        self.run("nft", &["-f", "-"], rules).map(drop)
+    }
+
+    /// Runs a short program, and returns its output.
+    pub(crate) fn run(&self, program: &str, arguments: &[&str], input: &str) -> Result<Vec<u8>> {
+        self.enter(|| {
+            let mut command = Command::new(program);
+            command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+            let mut child = command
+                .spawn()
+                .with_context(|| format!("cannot run {program}; install iproute2 and nftables"))?;
+            child.stdin.take().context("no pipe")?.write_all(input.as_bytes())?;
+            let output = child.wait_with_output()?;
+            ensure!(output.status.success(), "{program}: {}", String::from_utf8_lossy(&output.stderr).trim());
+            Ok(output.stdout)
+        })
+    }
+}
+
+/// Shell commands that run when this value is dropped or the agent is killed, the latest first.
+///
+/// A waiting shell collects them until its input closes. Unlike a table with nftables' `flags owner`, it can turn
+/// forwarding off before it removes the rules that restrict forwarding.
+pub(crate) struct Undo(Child);
+
+impl Undo {
+    /// The commands can use `arguments` as `$1` and so on.
+    pub(crate) fn new(arguments: &[&std::ffi::OsStr]) -> Result<Self> {
+        let script =
+            r#"trap '' HUP INT TERM; all=:; while read -r one; do all="$one; $all"; done; eval "$all""#;
+        let mut command = Command::new("sh");
+        command.args(["-c", script, "hopmesh-wire-undo"]).args(arguments).process_group(0);
+        Ok(Self(command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?))
+    }
+
+    /// Call this before the change.
+    pub(crate) fn push(&mut self, command: &str) -> Result<()> {
+        Ok(writeln!(self.0.stdin.as_mut().context("no pipe")?, "{command}")?)
+    }
+}
+
+impl Drop for Undo {
+    fn drop(&mut self) {
+        let _already_ended = self.0.wait();
+    }
+}

@@ -1,0 +1,215 @@
+//! `hopmesh wire offer`: prepares the namespace for the kind of service, and registers an endpoint.
+
+use std::cell::RefCell;
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use anyhow::{Context, Result, ensure};
+use ipnet::IpNet;
+use program::Options;
+use protocol::registry::{Destination, Match, NetworkService};
+use serde_json::json;
+
+use crate::agent::{self, Agent};
+use crate::dns::Resolver;
+use crate::endpoint::{Addressing, Endpoint, Kind};
+use crate::exit::{self, Exit};
+use crate::hop::Hops;
+use crate::limits::HOPS_MAX;
+use crate::manager::Map;
+use crate::namespace::{Namespace, Target};
+use crate::pool::Pool;
+use crate::registration::Registration;
+
+/// The label of the endpoint at the end of a chain.
+const LAST_HOP: (&str, &str) = ("hop", "last");
+
+/// Each wire has a route only to its client, so the reverse path proves the source address.
+const SOURCE_CHECK: &str = r#"table inet sources {
+    chain check { type filter hook prerouting priority raw; iifname "hw-*" fib saddr . iif oif missing drop; }
+}"#;
+
+#[derive(clap::Args)]
+pub(crate) struct Offer {
+    /// Name of the service
+    service: String,
+    /// A label by which the service's matches select this endpoint
+    #[arg(long, value_name = "KEY=VALUE", value_parser = crate::label)]
+    label: Vec<(String, String)>,
+    /// The endpoint gets the first address of this prefix, and each client another; repeat it for IPv4 and IPv6
+    #[arg(long, value_name = "PREFIX")]
+    addresses: Vec<IpNet>,
+    /// A prefix that clients route through the wire
+    #[arg(long, value_name = "PREFIX", conflicts_with = "kind")]
+    route: Vec<IpNet>,
+    #[command(flatten)]
+    target: Target,
+    /// Carry Ethernet frames instead of IP packets
+    #[arg(long, conflicts_with = "kind")]
+    ethernet: bool,
+    /// Provide this machine's internet access
+    #[arg(long, group = "kind")]
+    exit: bool,
+    /// Add each wire to this bridge; clients configure their addresses as on the LAN
+    #[arg(long, group = "kind", value_name = "BRIDGE", conflicts_with = "addresses")]
+    bridge: Option<String>,
+    /// Connect all clients in one private network, with names and stable addresses
+    #[arg(long, group = "kind", conflicts_with = "namespace")]
+    vl3: bool,
+    /// Lead each wire through a --pass-through endpoint with this label first; repeat it for a chain
+    #[arg(long, value_name = "KEY=VALUE", value_parser = crate::label)]
+    through: Vec<(String, String)>,
+    /// Be a hop of the service: forward its wires through the namespace
+    #[arg(long, group = "kind", requires_all = ["label", "namespace"], conflicts_with_all = ["addresses", "through"])]
+    pass_through: bool,
+    /// Do not go into the background
+    #[arg(long)]
+    pub(crate) foreground: bool,
+}
+
+impl Offer {
+    pub(crate) async fn run(&self, options: &Options) -> Result<()> {
+        self.check()?;
+        let (target, name) = (self.target.find()?, format!("{:.40}-{}", self.service, crate::new_id()));
+        let _entry = Agent::new(&name, &self.service, None).enter(options)?;
+        let namespace = if self.exit || self.vl3 { router()? } else { target.clone() };
+        let kind = self.kind(options, &namespace)?;
+        let exit = self.exit.then(|| Exit::start(target.clone(), namespace.clone())).transpose()?;
+        let endpoint = Endpoint::new(&name, namespace, kind);
+        let (registration, listener) =
+            Registration::new(options, &name, &self.service, self.labels(), self.definition())?;
+        let register = async {
+            registration
+                .register()
+                .await
+                .map_err(|error| crate::manager::explain(error, "offer", &self.service))?;
+            let text = format!("Offering {} as the endpoint {name}.", self.service);
+            agent::ready(options, &text, json!({ "service": self.service, "endpoint": name }))?;
+            registration.keep().await
+        };
+        let result = program::serve(async {
+            tokio::select! {
+                result = register => result,
+                () = endpoint.serve(&listener) => Ok(()),
+                () = target.ended() => Ok(()),
+                Some(result) = async { Some(exit?.follow().await) } => result,
+            }
+        })
+        .await;
+        drop(listener);
+        registration.unregister().await;
+        result
+    }
+
+    fn check(&self) -> Result<()> {
+        ensure!(crate::is_plain(&self.service), "use letters, digits and hyphens in the name of a service");
+        for (index, prefix) in self.addresses.iter().enumerate() {
+            ensure!(
+                prefix.prefix_len() < prefix.max_prefix_len(),
+                "{prefix} has no address for a client: use a shorter prefix"
+            );
+            let is_first =
+                self.addresses[..index].iter().all(|other| other.addr().is_ipv4() != prefix.addr().is_ipv4());
+            ensure!(is_first, "use --addresses at most once for IPv4 and once for IPv6");
+        }
+        ensure!(self.through.len() <= HOPS_MAX, "use --through at most {HOPS_MAX} times");
+        for (index, hop @ (key, value)) in self.through.iter().enumerate() {
+            let is_unique = !self.through[..index].contains(hop) && self.labels().get(key) != Some(value);
+            ensure!(is_unique, "{key}={value} selects two steps of the chain: give each its own label");
+        }
+        Ok(())
+    }
+
+    fn kind(&self, options: &Options, namespace: &Namespace) -> Result<Kind> {
+        if self.pass_through {
+            return Ok(Kind::PassThrough(Hops::new(options, namespace, self.labels())?));
+        }
+        if let Some(bridge) = &self.bridge {
+            let is_missing = namespace.interfaces().is_ok_and(|all| !all.contains_key(bridge));
+            ensure!(!is_missing, "there is no bridge {bridge}: see `ip link show type bridge`");
+            return Ok(Kind::Bridge(bridge.clone()));
+        }
+        let (prefixes, file) =
+            (self.prefixes(namespace), self.vl3.then(|| self.lease_file(options)).transpose()?);
+        let leases = match file.as_ref().filter(|(path, _)| path.exists()) {
+            Some((path, _)) => serde_json::from_slice(&fs::read(path)?).with_context(|| {
+                format!("{} is damaged; delete it to give all clients new addresses", path.display())
+            })?,
+            None => vec![],
+        };
+        let pool = Rc::new(RefCell::new(Pool::new(prefixes.clone(), leases)));
+        let (routes, resolver) = if self.vl3 {
+            let domain = format!("{}.wire.internal", self.service.to_lowercase());
+            (prefixes.clone(), Some(Resolver::Clients(domain, pool.clone())))
+        } else if self.exit {
+            let has_address =
+                |route: &IpNet| prefixes.iter().any(|own| own.addr().is_ipv4() == route.addr().is_ipv4());
+            (exit::routes().filter(has_address).collect(), Some(Resolver::Internet))
+        } else {
+            (self.route.clone(), None)
+        };
+        if let Some(resolver) = resolver.clone() {
+            resolver.start(namespace, prefixes[0].addr())?;
+        }
+        Ok(Kind::Routed(Addressing { pool, routes, resolver, file }))
+    }
+
+    /// The default prefixes follow from the service's name, so that they are stable and rarely equal another service's.
+    fn prefixes(&self, namespace: &Namespace) -> Vec<IpNet> {
+        if !self.addresses.is_empty() {
+            return self.addresses.iter().map(IpNet::trunc).collect();
+        }
+        let hash =
+            self.service.bytes().fold(0_u16, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
+        let v4 = format!("10.{}.{}.0/20", 128 + hash % 128, hash / 128 % 16 * 16);
+        let v6 =
+            ((self.exit || self.vl3) && namespace.has_ipv6()).then(|| format!("fd68:6d77:{hash:x}::/64"));
+        [v4].into_iter().chain(v6).flat_map(|text| text.parse()).collect()
+    }
+
+    /// The path of the stored leases, and the lock on them.
+    fn lease_file(&self, options: &Options) -> Result<(PathBuf, File)> {
+        let path = options.create_directory("wire")?.join(format!("{}.leases", self.service));
+        let lock = File::create(path.with_extension("lock"))?;
+        ensure!(
+            lock.try_lock().is_ok(),
+            "this machine already offers {0}: end that with `hopmesh wire close {0}`",
+            self.service
+        );
+        Ok((path, lock))
+    }
+
+    fn labels(&self) -> Map {
+        let last = (!self.through.is_empty()).then(|| (LAST_HOP.0.into(), LAST_HOP.1.into()));
+        self.label.iter().cloned().chain(last).collect()
+    }
+
+    /// Each hop leads to the next one, and every other client to the first. No match falls through.
+    fn definition(&self) -> Option<NetworkService> {
+        let hops = || self.through.iter().map(|label| Map::from([label.clone()]));
+        let last = (!self.through.is_empty()).then(|| Map::from([(LAST_HOP.0.into(), LAST_HOP.1.into())]));
+        let step = |(source_selector, destination_selector)| Match {
+            source_selector,
+            routes: vec![Destination { destination_selector, weight: 0 }],
+            ..Default::default()
+        };
+        let mut matches: Vec<_> =
+            [Map::new()].into_iter().chain(hops()).zip(hops().chain(last)).map(step).collect();
+        matches.reverse();
+        let payload = if self.ethernet || self.bridge.is_some() { "ETHERNET" } else { "IP" }.into();
+        (!self.pass_through).then(|| NetworkService {
+            name: self.service.clone(),
+            payload,
+            matches,
+            path_ids: vec![],
+        })
+    }
+}
+
+fn router() -> Result<Namespace> {
+    let router = Namespace::private()?;
+    router.nft(SOURCE_CHECK)?;
+    router.turn_on_forwarding()?;
+    Ok(router)
+}
