@@ -42,6 +42,8 @@ pub enum Permission {
     Status,
     /// Read the metrics of the node.
     Metrics,
+    /// Open wires, and see and change the program's own.
+    Wires,
 }
 
 /// The name in the file.

@@ -18,6 +18,7 @@ mod inbound;
 mod outbound;
 mod segment_batch;
 mod segmenter;
+mod virtual_wire;
 
 pub use coalescer::{Coalescer, Joins, RUN_MAX, Written};
 pub use guest::{GUEST_MTU, for_guest, sum};
@@ -25,6 +26,7 @@ pub use inbound::inbound;
 pub use outbound::{complete, outbound, whole_packets};
 pub use segment_batch::{SegmentBatch, SegmentBatches};
 pub use segmenter::Segmenter;
+pub use virtual_wire::outbound_wire;
 
 use crate::drops::DropReason;
 use crate::tables::Port;
@@ -65,6 +67,8 @@ pub struct Opened {
     pub is_checksum_offloaded: bool,
     /// Where it leaves the mesh.
     pub port: Port,
+    /// Length of the Ethernet header before its range, in bytes; 0 except on a wire.
+    pub link: u8,
 }
 
 impl Opened {
@@ -79,6 +83,7 @@ impl Opened {
             transport: Transport::of(&packet, bytes),
             is_checksum_offloaded: false,
             port,
+            link: 0,
         })
     }
 }

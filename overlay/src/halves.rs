@@ -11,6 +11,8 @@ const WAITING_MAX: usize = 16;
 
 /// A half that waits for the other one.
 struct Waiting {
+    /// The port of its wire; `None` for the mesh.
+    port: Option<u32>,
     /// Counter of the first half.
     first: u64,
     half: Fragment,
@@ -24,13 +26,20 @@ pub(crate) struct Halves(Mutex<VecDeque<Waiting>>);
 impl Halves {
     /// Adds a half that was decrypted with this counter, and returns the packet if the other half was waiting. Each
     /// counter may be used only once.
-    pub(crate) fn join(&self, half: Fragment, counter: u64, bytes: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn join(
+        &self,
+        port: Option<u32>,
+        half: Fragment,
+        counter: u64,
+        bytes: &[u8],
+    ) -> Option<Vec<u8>> {
         let first = match half {
             Fragment::First => counter,
             Fragment::Second => counter.checked_sub(1)?,
         };
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let other = waiting.iter().position(|other| other.first == first && other.half != half);
+        let other =
+            waiting.iter().position(|other| (other.port, other.first) == (port, first) && other.half != half);
         if let Some(other) = other.and_then(|position| waiting.remove(position)) {
             return Some(match half {
                 Fragment::First => [bytes, &other.bytes].concat(),
@@ -40,7 +49,7 @@ impl Halves {
         if waiting.len() == WAITING_MAX {
             waiting.pop_front();
         }
-        waiting.push_back(Waiting { first, half, bytes: bytes.to_vec() });
+        waiting.push_back(Waiting { port, first, half, bytes: bytes.to_vec() });
         None
     }
 }
@@ -52,21 +61,21 @@ mod tests {
     #[test]
     fn parts_are_joined_in_whatever_order_they_come() {
         let halves = Halves::default();
-        assert_eq!(halves.join(Fragment::First, 7, b"ab"), None);
-        assert_eq!(halves.join(Fragment::Second, 20, b"z"), None);
-        assert_eq!(halves.join(Fragment::Second, 8, b"c"), Some(b"abc".to_vec()));
-        assert_eq!(halves.join(Fragment::First, 19, b"xy"), Some(b"xyz".to_vec()));
+        assert_eq!(halves.join(None, Fragment::First, 7, b"ab"), None);
+        assert_eq!(halves.join(None, Fragment::Second, 20, b"z"), None);
+        assert_eq!(halves.join(None, Fragment::Second, 8, b"c"), Some(b"abc".to_vec()));
+        assert_eq!(halves.join(None, Fragment::First, 19, b"xy"), Some(b"xyz".to_vec()));
         assert!(halves.0.lock().unwrap().is_empty());
     }
 
     #[test]
     fn parts_of_different_packets_stay_apart() {
         let halves = Halves::default();
-        assert_eq!(halves.join(Fragment::First, 7, b"a"), None);
+        assert_eq!(halves.join(None, Fragment::First, 7, b"a"), None);
         for (half, counter) in
             [(Fragment::Second, 7), (Fragment::First, 8), (Fragment::Second, 9 + 1), (Fragment::Second, 0)]
         {
-            assert_eq!(halves.join(half, counter, b"b"), None, "{half:?} {counter}");
+            assert_eq!(halves.join(None, half, counter, b"b"), None, "{half:?} {counter}");
         }
     }
 
@@ -74,11 +83,11 @@ mod tests {
     fn few_wait() {
         let halves = Halves::default();
         for number in 0..=WAITING_MAX as u64 {
-            assert_eq!(halves.join(Fragment::First, number * 2, b"a"), None);
+            assert_eq!(halves.join(None, Fragment::First, number * 2, b"a"), None);
         }
         assert_eq!(halves.0.lock().unwrap().len(), WAITING_MAX);
-        assert_eq!(halves.join(Fragment::Second, 1, b"b"), None, "the oldest is gone");
+        assert_eq!(halves.join(None, Fragment::Second, 1, b"b"), None, "the oldest is gone");
         let last = WAITING_MAX as u64 * 2 + 1;
-        assert_eq!(halves.join(Fragment::Second, last, b"b"), Some(b"ab".to_vec()));
+        assert_eq!(halves.join(None, Fragment::Second, last, b"b"), Some(b"ab".to_vec()));
     }
 }

@@ -34,6 +34,7 @@ pub mod session;
 pub mod state;
 mod tables;
 mod target;
+mod wires;
 
 pub use app_record::{AppRecord, AppRecords, OwnAppRecord};
 pub use drops::{DropReason, Drops};
@@ -64,3 +65,4 @@ pub use service::PublishedService;
 pub use tables::{ByFamily, PeerRow, PeerShared, Port, Routes, Tables};
 pub use target::{Host, Target, TargetError, machine_address};
 pub use wire::service::Sharing;
+pub use wires::{WireEnd, WirePath};

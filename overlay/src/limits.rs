@@ -38,6 +38,9 @@ pub const OFFLINE_AFTER: Duration = Duration::from_secs(10);
 /// A response is accepted for this long after its initiation, even if the next initiation has been sent.
 pub const HANDSHAKE_LIFE: Duration = Duration::from_secs(5);
 
+/// MTU of a wire whose ends are both on this node, in bytes: that of Ethernet, which the networks behind it expect.
+pub const LOCAL_WIRE_MTU: u16 = 1500;
+
 /// A packet waits this long for a session; then its sender receives an ICMP "host unreachable".
 pub const STAGED_LIFE: Duration = Duration::from_secs(3);
 /// Staged packets for one peer; the oldest is dropped first.

@@ -25,7 +25,7 @@
 //! next deadline, `snapshot` builds the workers' tables, and `files` writes what must survive a restart.
 //!
 //! The public functions are in `underlay` (addresses, packets and ways to find peers), `administration` (members, invites
-//! and keys), `services` (services, guests and routes) and `programs` (application records and lookups); `command`
+//! and keys), `services` (services, guests and routes), `wires` and `programs` (application records and lookups); `command`
 //! contains the errors of commands. `view`, `mesh`, `problem`, `diagnosis` and `whois` describe the state to people, and
 //! change nothing.
 
@@ -57,6 +57,7 @@ mod timers;
 mod underlay;
 mod view;
 mod whois;
+mod wires;
 
 pub use access::{PolicyView, RegoRequest, add_service};
 pub use command::{CommandError, InviteRequest, Selected};

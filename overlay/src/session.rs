@@ -135,9 +135,6 @@ impl Session {
         kind: PlaintextKind,
         buffer: &mut [u8],
     ) -> Result<(), SessionError> {
-        if buffer.len() < OVERHEAD {
-            return Err(SessionError::Malformed);
-        }
         let sealed = Sealed { receiver: self.remote_index, counter };
         let header = match kind {
             PlaintextKind::Data => sealed.data_header(),
@@ -145,6 +142,20 @@ impl Session {
             PlaintextKind::Fragment(half) => sealed.fragment_header(half),
             PlaintextKind::Control => sealed.control_header(),
         };
+        self.seal_with_header(counter, header, buffer)
+    }
+
+    /// Like [`Session::seal_under`], with an encoded header that contains the counter.
+    #[inline]
+    pub(crate) fn seal_with_header(
+        &self,
+        counter: u64,
+        header: [u8; HEADER_LENGTH],
+        buffer: &mut [u8],
+    ) -> Result<(), SessionError> {
+        if buffer.len() < OVERHEAD {
+            return Err(SessionError::Malformed);
+        }
         let (head, rest) = buffer.split_at_mut(HEADER_LENGTH);
         head.copy_from_slice(&header);
         let (body, tag) = rest.split_at_mut(rest.len() - TAG_LENGTH);
@@ -178,9 +189,15 @@ impl Session {
     }
 
     /// Adds one half of a packet that was decrypted with this counter. Returns the packet if the other half had already
-    /// arrived.
-    pub(crate) fn join(&self, half: Fragment, counter: u64, bytes: &[u8]) -> Option<Vec<u8>> {
-        self.halves.join(half, counter, bytes)
+    /// arrived for the same wire's port, or for the mesh.
+    pub(crate) fn join(
+        &self,
+        port: Option<u32>,
+        half: Fragment,
+        counter: u64,
+        bytes: &[u8],
+    ) -> Option<Vec<u8>> {
+        self.halves.join(port, half, counter, bytes)
     }
 
     /// Notes that the peer has used the session. Returns true the first time.

@@ -8,6 +8,7 @@ use crate::forwarding::{ExitShare, Labels};
 use crate::handshake_limiter::HandshakeLimiter;
 use crate::mac1_keys::Mac1Keys;
 use crate::session::{PlaintextKind, Session};
+use crate::wires::{WireEnds, WireRoute};
 use ipnet::IpNet;
 use nat::{Mtu, Remote};
 use policy::Filter;
@@ -16,9 +17,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
-use wire::InviteId;
 use wire::address::is_internet;
 use wire::datagram::{HEADER_LENGTH, TAG_LENGTH};
+use wire::{InviteId, NodeId};
 
 /// Bits of a session index that hold its position in the table. The others are random, so that a guessed index or one
 /// of a previous session does not match.
@@ -79,6 +80,8 @@ pub struct PeerRow {
     pub shared: Arc<PeerShared>,
     /// The access policy; `None` if the peer may send everything.
     pub filter: Option<Arc<Filter>>,
+    /// Our ends of the wires to the peer.
+    pub(crate) wires: Option<WireEnds>,
 }
 
 /// A place on this machine where packets enter and leave the mesh.
@@ -86,8 +89,10 @@ pub struct PeerRow {
 pub enum Port {
     /// The TUN: local programs, and the subnets and the internet behind this machine.
     Host,
-    /// The tunnel of the guest at this position.
+    /// The tunnel or device of the guest at this position.
     Guest(u32),
+    /// The device of a wire, by the number from [`crate::Node::open_wire`]. No address is behind it.
+    Wire(u32),
 }
 
 /// One value for IPv4 and one for IPv6.
@@ -197,6 +202,8 @@ pub struct Tables {
     pub(crate) peers: Vec<Option<PeerRow>>,
     pub(crate) sessions: Vec<Option<Arc<Session>>>,
     pub(crate) labels: Labels,
+    /// The nodes to which we have wires.
+    pub(crate) wires: BTreeMap<NodeId, WireRoute>,
     /// The access policy between our own ports; `None` if everything is allowed.
     pub(crate) local_filter: Option<Arc<Filter>>,
     pub(crate) mac1_keys: Arc<Mac1Keys>,

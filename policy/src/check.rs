@@ -100,9 +100,9 @@ impl Table {
             let destinations = samples(&destinations, &self.as_destination);
             let pairs = sources.iter().flat_map(|from| destinations.iter().map(move |to| (*from, *to)));
             pairs.filter(|(from, to)| from != to).find_map(|(from, to)| {
-                // The links between hubs join all nodes, so they would decide every expectation without ports.
+                // The links between programs join all nodes, so they would decide every expectation without ports.
                 if ports.is_none()
-                    && self.rows(from, to).all(|row| matches!(row.origin, Origin::HubLinks { .. }))
+                    && self.rows(from, to).all(|row| matches!(row.origin, Origin::Links { .. }))
                 {
                     return expects_allowed.then_some(Question { from, to, ports: None });
                 }

@@ -128,9 +128,12 @@ impl Table {
                 (format!("{RULES} line {line} allows {source} → {to}"), Some(RULES.to_owned()), Some(*line))
             }
             Origin::GuestDns => ("a guest may always resolve names at its host".to_owned(), None, None),
-            Origin::HubLinks { document, line } => {
+            Origin::Links { links, document, line } => {
                 let place = line.map_or_else(|| document.clone(), |line| format!("{document} line {line}"));
-                let why = format!("{place} grants topics or channels, so the hubs of all nodes may connect");
+                let why = format!(
+                    "{place} grants {}, so the {} of all nodes may connect",
+                    links.resources, links.programs
+                );
                 (why, Some(document.clone()), *line)
             }
             Origin::Rego(document) => (format!("{document} allows it"), Some(document.clone()), None),

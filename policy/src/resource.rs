@@ -8,14 +8,27 @@ use std::str::FromStr;
 /// The pattern that matches every name.
 const ALL: &str = "#";
 
+/// The connections between the programs that serve a kind of resource.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Links {
+    /// Their TCP port.
+    pub(crate) port: u16,
+    pub(crate) programs: &'static str,
+    pub(crate) resources: &'static str,
+}
+
+const HUBS: Links = Links { port: 7883, programs: "hubs", resources: "topics or channels" };
+const MANAGERS: Links = Links { port: 7884, programs: "wire managers", resources: "network services" };
+pub(crate) const LINKS: [&Links; 2] = [&HUBS, &MANAGERS];
+
 /// All kinds of resources. Each action is also a kind.
 static KINDS: &[Kind] = &[
-    Kind { word: "topic", actions: &["publish", "subscribe"], syntax: Syntax::Filter, uses_hubs: true },
-    Kind { word: "publish", actions: &["publish"], syntax: Syntax::Filter, uses_hubs: true },
-    Kind { word: "subscribe", actions: &["subscribe"], syntax: Syntax::Filter, uses_hubs: true },
-    Kind { word: "channel", actions: &["channel"], syntax: Syntax::Word, uses_hubs: true },
-    Kind { word: "wire", actions: &["wire"], syntax: Syntax::Word, uses_hubs: false },
-    Kind { word: "offer", actions: &["offer"], syntax: Syntax::Word, uses_hubs: false },
+    Kind { word: "topic", actions: &["publish", "subscribe"], syntax: Syntax::Filter, links: &HUBS },
+    Kind { word: "publish", actions: &["publish"], syntax: Syntax::Filter, links: &HUBS },
+    Kind { word: "subscribe", actions: &["subscribe"], syntax: Syntax::Filter, links: &HUBS },
+    Kind { word: "channel", actions: &["channel"], syntax: Syntax::Word, links: &HUBS },
+    Kind { word: "wire", actions: &["wire"], syntax: Syntax::Word, links: &MANAGERS },
+    Kind { word: "offer", actions: &["offer"], syntax: Syntax::Word, links: &MANAGERS },
 ];
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,8 +37,8 @@ struct Kind {
     word: &'static str,
     actions: &'static [&'static str],
     syntax: Syntax,
-    /// Whether a grant opens the port of the links between hubs.
-    uses_hubs: bool,
+    /// The links that a grant opens.
+    links: &'static Links,
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -164,8 +177,8 @@ impl Grant {
         }
     }
 
-    pub(crate) fn uses_hubs(&self) -> bool {
-        Kind::named(self.action).is_some_and(|kind| kind.uses_hubs)
+    pub(crate) fn uses(&self, links: &Links) -> bool {
+        Kind::named(self.action).is_some_and(|kind| kind.links == links)
     }
 }
 

@@ -8,6 +8,7 @@
 
 use crate::document::Section;
 use crate::files::RULES;
+use crate::resource::{LINKS, Links};
 use crate::selector::{Destination, Selector};
 use crate::{Document, Grant, Inventory, Machine, Party, Ports, Traffic};
 use ipnet::IpNet;
@@ -19,8 +20,6 @@ use wire::NodeId;
 use wire::packet::protocol::{TCP, UDP};
 
 const DNS_PORT: u16 = 53;
-/// The TCP port of the links between hubs.
-const HUB_LINK_PORT: u16 = 7883;
 
 /// The answer of the Rego documents for one source and one destination. A machine that is paired with itself stands for
 /// the question about its grants.
@@ -55,8 +54,9 @@ pub(crate) enum Origin {
     },
     /// Guests resolve names at their host.
     GuestDns,
-    /// Hubs connect to each other, because this document grants topics or channels.
-    HubLinks {
+    /// Programs connect to each other, because this document grants their resources.
+    Links {
+        links: &'static Links,
         document: String,
         line: Option<usize>,
     },
@@ -138,10 +138,12 @@ impl Table {
             rule.to.iter().for_each(|to| table.add_rule(&sources, to, rule.line));
         }
         table.add_guest_dns();
-        let uses_hubs =
-            |rule: &&Section| rule.resources().flat_map(|to| to.grants(None)).any(|it| it.uses_hubs());
-        if let Some(rule) = document.rules().find(uses_hubs) {
-            table.add_hub_links(RULES.to_owned(), Some(rule.line));
+        for links in LINKS {
+            let uses =
+                |rule: &&Section| rule.resources().flat_map(|to| to.grants(None)).any(|it| it.uses(links));
+            if let Some(rule) = document.rules().find(uses) {
+                table.add_links(links, RULES.to_owned(), Some(rule.line));
+            }
         }
         table
     }
@@ -160,8 +162,11 @@ impl Table {
                 Err(error) => _ = self.rego_errors.insert((from, to), format!("{document} failed: {error}")),
             }
         }
-        if let Some(result) = self.rego_grants.values().find(|it| it.grants.iter().any(Grant::uses_hubs)) {
-            self.add_hub_links(result.document.clone(), None);
+        for links in LINKS {
+            let uses = |result: &&RegoResult| result.grants.iter().any(|it| it.uses(links));
+            if let Some(result) = self.rego_grants.values().find(uses) {
+                self.add_links(links, result.document.clone(), None);
+            }
         }
         self
     }
@@ -193,13 +198,13 @@ impl Table {
     }
 
     /// Unlike other rows, this one does not include ping.
-    fn add_hub_links(&mut self, document: String, line: Option<usize>) {
+    fn add_links(&mut self, links: &'static Links, document: String, line: Option<usize>) {
         for node in self.matches.get(&Selector::Node(None)).into_iter().flatten() {
             self.as_source[*node].insert(self.rows.len());
             self.as_destination[*node].insert(self.rows.len());
         }
-        let ports = Traffic::new(TCP, HUB_LINK_PORT).into();
-        self.rows.push(Row { ports, origin: Origin::HubLinks { document, line } });
+        let ports = Traffic::new(TCP, links.port).into();
+        self.rows.push(Row { ports, origin: Origin::Links { links, document, line } });
     }
 
     fn add_row(&mut self, sources: &[usize], destinations: &[usize], ports: &Ports, origin: Origin) {

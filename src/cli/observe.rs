@@ -179,6 +179,9 @@ fn summary(reply: &StatusReply) -> Vec<String> {
     if !reply.guests.is_empty() {
         row("guests", guest_counts(&reply.guests));
     }
+    if !reply.wires.is_empty() {
+        row("wires", wire_counts(&reply.wires));
+    }
     if !reply.drops.is_empty() {
         row("drops", drops(reply));
     }
@@ -233,6 +236,21 @@ fn peer_counts(peers: &[Peer]) -> String {
         .map(|(count, word)| format!("{count} {word}"))
         .collect();
     if phrases.is_empty() { "none yet".to_owned() } else { phrases.join(", ") }
+}
+
+/// The number of wires for each service, such as `2 to office, 5 serving internet`.
+fn wire_counts(groups: &[api::WireGroup]) -> String {
+    let mut counts = std::collections::BTreeMap::new();
+    for group in groups {
+        let kind = match group.role.as_str() {
+            "guest" => ("to", "mesh"),
+            "endpoint" => ("serving", group.service.as_str()),
+            _ => ("to", group.service.as_str()),
+        };
+        *counts.entry(kind).or_insert(0) += group.count;
+    }
+    let parts = counts.iter().map(|((word, service), count)| format!("{count} {word} {service}"));
+    parts.collect::<Vec<_>>().join(", ")
 }
 
 /// Example: `2 on this machine, 1 connected; 3 on others`.

@@ -34,6 +34,9 @@ pub(super) struct Status<'a> {
     /// WireGuard clients of all nodes. Omitted if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     guests: Vec<Guest<'a>>,
+    /// The ends of wires on this node, by service, role and peer. Omitted if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    wires: Vec<WireGroup<'a>>,
     /// Omitted if this machine does not proxy services of other hosts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     proxied_services: Vec<ProxiedService<'a>>,
@@ -50,6 +53,17 @@ pub(super) struct Status<'a> {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_root_key_only_here: bool,
     problems: &'a [String],
+}
+
+/// The ends of wires that have the same service, role and peer.
+#[derive(Debug, Serialize)]
+struct WireGroup<'a> {
+    service: &'a str,
+    role: &'a str,
+    peer: &'a str,
+    count: u32,
+    rx_bytes: u64,
+    tx_bytes: u64,
 }
 
 /// A WireGuard client.
@@ -211,6 +225,7 @@ impl<'a> From<&'a api::StatusReply> for Status<'a> {
                 is_complete: held.is_complete,
             }),
             guests: reply.guests.iter().map(Guest::from).collect(),
+            wires: reply.wires.iter().map(WireGroup::from).collect(),
             proxied_services: reply.proxied_services.iter().map(ProxiedService::from).collect(),
             exit: reply.exit.as_ref().map(exit_json),
             allow_lan: reply.allow_lan,
@@ -218,6 +233,13 @@ impl<'a> From<&'a api::StatusReply> for Status<'a> {
             is_root_key_only_here: reply.is_root_key_only_here,
             problems: &reply.problems,
         }
+    }
+}
+
+impl<'a> From<&'a api::WireGroup> for WireGroup<'a> {
+    fn from(group: &'a api::WireGroup) -> Self {
+        let api::WireGroup { ref service, ref role, ref peer, count, rx_bytes, tx_bytes } = *group;
+        Self { service, role, peer, count, rx_bytes, tx_bytes }
     }
 }
 

@@ -62,6 +62,12 @@ impl Caller {
         self.uid == Some(0)
     }
 
+    /// The user ID of a program, which sees only its own objects. `None` for callers who control the daemon.
+    #[must_use]
+    pub fn program(&self) -> Option<u32> {
+        matches!(self.rights, Rights::Program(_)).then(|| self.uid.unwrap_or(u32::MAX))
+    }
+
     /// Returns `PERMISSION_DENIED` with an explanation, unless the caller may call a method with this access.
     pub(super) fn check(&self, access: Access) -> Result<(), Status> {
         let refusal = match (&self.rights, access) {

@@ -8,6 +8,8 @@ use std::future::{Future, ready};
 use std::pin::pin;
 use std::time::Duration;
 
+use api::DescriptorStream;
+use config::Permission;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
@@ -41,6 +43,12 @@ const CALLS_MAX: u32 = 16;
 const REQUEST_MAX: usize = 16 * 1024;
 /// The same for methods that only operators may call. An edited policy comes with its previous text.
 const OPERATOR_REQUEST_MAX: usize = 2 * wire::policy::FILES_LENGTH_MAX + REQUEST_MAX;
+/// The same for wires: one request can renew all of them.
+const WIRES_REQUEST_MAX: usize = 1 << 20;
+/// Descriptors of a connection that wait for their calls. A client sends them before the calls get their turn.
+const DESCRIPTORS_MAX: usize = 1024;
+/// The only callers whose descriptors are kept.
+const WIRES: Access = Access::Program(Permission::Wires);
 /// Pause after a failed accept. The usual cause, a lack of file descriptors, does not pass immediately.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long pending responses may take after the shutdown.
@@ -105,10 +113,17 @@ pub(super) async fn converse(
     mut closed: watch::Receiver<()>,
     calls: Calls,
 ) {
-    let counted = service_fn(move |request: Request<Incoming>| {
+    let stream = DescriptorStream::new(stream, caller.check(WIRES).map_or(0, |()| DESCRIPTORS_MAX));
+    let descriptors = stream.descriptors();
+    let counted = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(descriptors.clone());
         let call = calls.begin();
         let access = access(request.uri().path());
-        let length_max = if access == Access::Operator { OPERATOR_REQUEST_MAX } else { REQUEST_MAX };
+        let length_max = match access {
+            Access::Operator => OPERATOR_REQUEST_MAX,
+            WIRES => WIRES_REQUEST_MAX,
+            Access::Owner | Access::Program(_) => REQUEST_MAX,
+        };
         let answer: GrpcFuture = match caller.check(access) {
             Ok(()) => answer(&caller, request.map(|body| limited(body, length_max))),
             Err(refusal) => Box::pin(ready(Ok(refusal.into_http()))),

@@ -83,6 +83,7 @@ impl Driver {
             problems: self.problems(&view),
             names: self.dns.view(),
             guests: self.guest_views(),
+            wires: self.wires.groups(),
             proxied_services: self.services.proxy_views().map(status::proxied_service).collect(),
             exits: self.exits(),
         };

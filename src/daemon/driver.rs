@@ -39,10 +39,12 @@ use super::start::{Started, quick_suites};
 use super::state::{self, Loaded};
 use super::supervisor::beat;
 use super::upkeep::Part;
+use super::wires::Wires;
 use super::worker::{RELEASED_MAX, SLOW_MAX, Shared, ToNode, ToWorker, WorkerPool};
 use crate::control;
 use crate::dns::{LOOKUPS_MAX, LookupRequest};
 use crate::guests::{GuestThread, Guests};
+use crate::io::descriptor_store::Inherited;
 use crate::io::netlink::{Changes, Netlink};
 use crate::io::nftables;
 use crate::io::watch::FileWatch;
@@ -95,6 +97,8 @@ pub(super) struct Driver {
     pub(super) routes: Routes,
     /// The exit that this machine uses, and the kill switch.
     pub(super) exit: Exit,
+    /// The ends of virtual wires.
+    pub(super) wires: Wires,
     pub(super) telemetry: Telemetry,
     /// The configuration, and everything needed to reload it.
     pub(super) reload: Reload,
@@ -165,7 +169,11 @@ impl Inputs {
 }
 
 /// Runs a node until it shuts down.
-pub(super) async fn run(started: Started, on_ready: impl FnOnce(&Ready)) -> Result<Shutdown> {
+pub(super) async fn run(
+    started: Started,
+    inherited: Inherited,
+    on_ready: impl FnOnce(&Ready),
+) -> Result<Shutdown> {
     let Started { paths, directory, loaded, is_new, udp, tun, netlink, socket, settings, source, exit } =
         started;
     let guest_key = loaded.identity.guest_key();
@@ -202,6 +210,7 @@ pub(super) async fn run(started: Started, on_ready: impl FnOnce(&Ready)) -> Resu
         GuestThread::start(guests, guest_datagrams, places, move |remote, bytes| shared.send(remote, bytes))?;
     let worker_pool = WorkerPool::start(tun, &driver.shared, &to_node, from_node)?;
     drop(to_node);
+    driver.restore_wires(inherited);
     driver.publish_configured(settings.service);
     let (stop_server, stopped) = oneshot::channel::<()>();
     let server = tokio::spawn(control::serve(socket, grpc::access, grpc::services(sender), async move {
@@ -219,14 +228,7 @@ pub(super) async fn run(started: Started, on_ready: impl FnOnce(&Ready)) -> Resu
     }
     let shutdown = driver.lifecycle.announce_shutdown();
     reachability.close().await;
-    // Restores the host's resolver while our DNS server can still answer.
-    driver.dns.close(driver.files.directory()).await;
-    let is_restart = matches!(shutdown, Shutdown::Restart | Shutdown::Again);
-    driver.routes.close(&netlink, driver.files.directory(), is_restart).await;
-    if shutdown == Shutdown::Leave {
-        driver.exit.leave(driver.files.directory()).await;
-    }
-    driver.keep_guest_places();
+    driver.tear_down(&netlink, shutdown).await;
     guest_thread.stop();
     let outcome = driver.finish(worker_pool);
     drop(stop_server);
@@ -293,6 +295,7 @@ impl Driver {
         Self {
             pending: Pending::default(),
             files: StateFiles::new(directory),
+            wires: Wires::new(shared.devices.clone()),
             shared: Arc::new(shared),
             to_worker,
             host: HostInterface::new(interface, settings),
@@ -333,6 +336,19 @@ impl Driver {
         Ok(())
     }
 
+    /// Undoes the changes to the machine, except for those that must outlast a restart.
+    async fn tear_down(&mut self, netlink: &Netlink, shutdown: Shutdown) {
+        // Restores the host's resolver while our DNS server can still answer.
+        self.dns.close(self.files.directory()).await;
+        let is_restart = matches!(shutdown, Shutdown::Restart | Shutdown::Again);
+        self.routes.close(netlink, self.files.directory(), is_restart).await;
+        if shutdown == Shutdown::Leave {
+            self.exit.leave(self.files.directory()).await;
+        }
+        self.keep_guest_places();
+        self.wires.finish(shutdown).await;
+    }
+
     /// Does what is due at regular intervals.
     async fn handle_wall_clock(&mut self, netlink: &Netlink) {
         self.node.handle_wall_clock(clock::unix_s(), clock::now());
@@ -367,7 +383,8 @@ impl Driver {
             rego,
         } = inputs;
         while self.lifecycle.must_continue(&self.node) {
-            let deadlines = [Some(self.lifecycle.deadline()), self.pending.guests_deadline()];
+            let deadlines =
+                [Some(self.lifecycle.deadline()), self.pending.guests_deadline(), self.wires.deadline()];
             let deadline = deadlines.into_iter().flatten().min().unwrap_or_else(clock::now).into();
             tokio::select! {
                 message = from_worker.recv() => match message {
@@ -452,6 +469,7 @@ impl Driver {
                     self.shared.too_long_reported.store(false, Relaxed);
                     self.node.handle_too_long(remote, clock::now());
                 }
+                ToNode::DeviceGone(port) => self.wires.handle_device_gone(port, &mut self.node),
                 ToNode::Packet(position, packet) => self.node.handle_packet(position, packet, clock::now()),
             }
         }
@@ -469,6 +487,10 @@ impl Driver {
 
     /// Ends the main loop. `reply` is sent after the node has shut down.
     pub(super) fn end(&mut self, shutdown: Shutdown, reply: Option<ReplySender<()>>) {
+        if shutdown != Shutdown::Restart {
+            // While sessions exist, so that the names of guests disappear on other nodes.
+            self.wires.close_all(&mut self.node);
+        }
         self.drain_outputs();
         self.node.close(clock::now());
         self.drain_outputs();

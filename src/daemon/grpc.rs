@@ -12,6 +12,7 @@ use api::policy_server::{self, PolicyServer};
 use api::records_server::{self, RecordsServer};
 use api::routes_server::{self, RoutesServer};
 use api::services_server::{self, ServicesServer};
+use api::wires_server::{self, WiresServer};
 use config::Permission;
 use hyper::Request;
 use tokio::sync::mpsc;
@@ -21,6 +22,7 @@ use tonic::codegen::Service as _;
 
 use super::control_thread::{ControlThread, Job};
 use super::records::Records;
+use super::wires::WireService;
 use crate::control::{Access, Caller, GrpcFuture};
 
 /// The access rule for the method at `path`. Programs can get permissions only for the methods that are named here.
@@ -39,6 +41,12 @@ pub(super) fn access(path: &str) -> Access {
         | "/hopmesh.v1.Records/Get"
         | "/hopmesh.v1.Records/List"
         | "/hopmesh.v1.Records/Watch" => Permission::Records,
+        "/hopmesh.v1.Wires/Open"
+        | "/hopmesh.v1.Wires/Attach"
+        | "/hopmesh.v1.Wires/Renew"
+        | "/hopmesh.v1.Wires/Close"
+        | "/hopmesh.v1.Wires/List"
+        | "/hopmesh.v1.Wires/Watch" => Permission::Wires,
         "/hopmesh.v1.Diagnosis/Status" => Permission::Status,
         "/hopmesh.v1.Diagnosis/Metrics" => Permission::Metrics,
         _ => return Access::Operator,
@@ -68,6 +76,7 @@ fn answer(thread: ControlThread, caller: &Caller, request: Request<Body>) -> Grp
         }
         routes_server::SERVICE_NAME => RoutesServer::new(thread).call(request),
         services_server::SERVICE_NAME => ServicesServer::new(thread).call(request),
+        wires_server::SERVICE_NAME => WiresServer::new(WireService::new(thread, caller)).call(request),
         _ => Box::pin(ready(Ok(Status::unimplemented("this daemon has no such service").into_http()))),
     }
 }
@@ -95,6 +104,7 @@ mod tests {
             (Permission::Records, 5),
             (Permission::Status, 1),
             (Permission::Metrics, 1),
+            (Permission::Wires, 6),
         ];
         for (permission, count) in counts {
             assert_eq!(programs(permission), count, "{permission}");

@@ -21,9 +21,19 @@ use crate::io::clock;
 
 /// How long a command waits for a new guest's address. A running admin assigns one within a second; if that admin
 /// fails, another one does so `GRANT_DELAY_S` later.
-const ADDRESS_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const ADDRESS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The port on which programs query DNS.
 const DNS_PORT: u16 = 53;
+
+/// The settings that all guests of this machine share.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct GuestNetwork {
+    /// The prefixes of the mesh and its subnets.
+    pub(super) routes: Vec<String>,
+    /// Addresses of our DNS server.
+    pub(super) dns: Vec<String>,
+    pub(super) domain: String,
+}
 
 /// A command that waits for a new guest's address.
 pub(super) struct NewGuest {
@@ -108,7 +118,9 @@ impl Driver {
     /// Updates the guests of this machine: opens and closes tunnels, and permits their DNS queries for names outside
     /// the mesh.
     pub(super) fn set_guests(&mut self, hosted: &HostedGuests) {
-        self.shared.guests.set(hosted);
+        let mut tunnels = hosted.clone();
+        tunnels.retain(|position, _| !self.wires.has_guest(*position));
+        self.shared.guests.set(&tunnels);
         self.permit_names();
     }
 
@@ -192,22 +204,11 @@ impl Driver {
         let own = self.own();
         let host = own.name.to_string();
         let addresses = guest.v4.map(IpAddr::V4).into_iter().chain([IpAddr::V6(guest.v6)]);
-        let names = self.dns.view();
-        let listen = names.iter().flat_map(|names| &names.listen);
-        let answered: Vec<SocketAddr> = listen.filter_map(|address| address.parse().ok()).collect();
-        let mesh = diagnosis::addresses(&own);
-        let is_answered = |address: &&String| {
-            answered.iter().any(|a| a.port() == DNS_PORT && a.ip().to_string() == **address)
-        };
-        let dns: Vec<String> = mesh.iter().filter(is_answered).cloned().collect();
         let (endpoints, warning) = self.endpoints();
-        let mesh_prefixes = own.network_prefixes().map(|prefix| prefix.to_string());
-        // The guest reaches the same subnets as this machine, through this machine.
-        let reached = |view: &RouteView| matches!(view.state, RouteState::Active(_) | RouteState::Serving);
-        let subnets = self.node.routes().into_iter().filter(reached).map(|view| view.prefix.to_string());
+        let GuestNetwork { routes, dns, domain } = self.guest_network();
         let allowed_ips = match is_full {
             true => everything().map(|any| any.to_string()).to_vec(),
-            false => mesh_prefixes.into_iter().chain(subnets).collect(),
+            false => routes,
         };
         api::AddGuestReply {
             guest: Some(api::Guest {
@@ -221,11 +222,29 @@ impl Driver {
             host_public_key: self.shared.guests.public_key().0.to_vec(),
             endpoints,
             allowed_ips,
-            domain: names.filter(|_| !dns.is_empty()).map_or_else(String::new, |names| names.domain),
+            domain,
             dns,
             mtu: GUEST_MTU.into(),
             warning,
         }
+    }
+
+    pub(super) fn guest_network(&self) -> GuestNetwork {
+        let own = self.own();
+        let names = self.dns.view();
+        let listen = names.iter().flat_map(|names| &names.listen);
+        let answered: Vec<SocketAddr> = listen.filter_map(|address| address.parse().ok()).collect();
+        let mesh = diagnosis::addresses(&own);
+        let is_answered = |address: &&String| {
+            answered.iter().any(|a| a.port() == DNS_PORT && a.ip().to_string() == **address)
+        };
+        let dns: Vec<String> = mesh.iter().filter(is_answered).cloned().collect();
+        let mesh_prefixes = own.network_prefixes().map(|prefix| prefix.to_string());
+        // The guest reaches the same subnets as this machine, through this machine.
+        let reached = |view: &RouteView| matches!(view.state, RouteState::Active(_) | RouteState::Serving);
+        let subnets = self.node.routes().into_iter().filter(reached).map(|view| view.prefix.to_string());
+        let domain = names.filter(|_| !dns.is_empty()).map_or_else(String::new, |names| names.domain);
+        GuestNetwork { routes: mesh_prefixes.into_iter().chain(subnets).collect(), dns, domain }
     }
 
     /// The addresses at which this machine can be dialled, best first, and a warning if they may not work.

@@ -103,6 +103,7 @@ impl Driver {
             events: &self.telemetry.events,
             dns: self.dns.counted(),
             proxied_services: self.services.proxy_counts(),
+            wires: self.wires.counts(),
             services: self.node.zone().services.len(),
             problems: view.problems.len() + self.problems(&view).len(),
             mtu: self.host.mtu(),

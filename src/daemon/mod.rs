@@ -14,7 +14,7 @@
 //! [`run`] calls `start` (locks, sockets, TUN, membership), starts the workers, and then stays in `driver`.
 //!
 //! `grpc` lists the services of the API. Each subject has a file that implements its service, from parsing the request to
-//! building the reply: `diagnosis`, `identity`, `membership`, `services`, `records`, `guests`, `routes`, `exit` and
+//! building the reply: `diagnosis`, `identity`, `membership`, `services`, `records`, `guests`, `wires`, `routes`, `exit` and
 //! `lifecycle`. `control_thread` explains how a call reaches the driver.
 
 mod control_thread;
@@ -52,6 +52,7 @@ mod start;
 mod state;
 mod supervisor;
 mod upkeep;
+mod wires;
 mod worker;
 
 pub use progress::Progress;
@@ -69,6 +70,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use self::lifecycle::Shutdown;
 use crate::forwarding;
+use crate::io::descriptor_store::{self, Inherited};
 use crate::io::host;
 use crate::resolver::{Host, restore};
 use crate::store::StateDirectory;
@@ -152,15 +154,16 @@ pub fn run(
     on_ready: impl FnOnce(&Ready),
 ) -> anyhow::Result<()> {
     let again = Again::of(&params);
+    let inherited = descriptor_store::inherit();
     let mut shutdown = to_its_end(async {
         let started = start::start(params, on_progress).await?;
-        driver::run(started, on_ready).await
+        driver::run(started, inherited, on_ready).await
     })?;
     // Use a new runtime each time, so that tasks of the previous run end with it.
     while shutdown == Shutdown::Again {
         shutdown = to_its_end(async {
             let started = start::start(again.params(), on_progress).await?;
-            driver::run(started, |_| {}).await
+            driver::run(started, Inherited::new(), |_| {}).await
         })?;
     }
     Ok(())

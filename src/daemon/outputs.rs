@@ -31,6 +31,7 @@ impl Driver {
                 }
                 Output::Publish(tables) => {
                     self.shared.tables.store(tables);
+                    self.wires.outdate();
                     self.snapshots.publish_grants(&self.node);
                 }
                 Output::Release(packets) => {
@@ -63,6 +64,7 @@ impl Driver {
                     self.telemetry.count(&event);
                     events::log(&event);
                 }
+                Output::Wait(..) if self.review_wires() => {}
                 Output::Wait(deadline, _) => {
                     self.lifecycle.set_deadline(deadline);
                     break;

@@ -18,6 +18,10 @@ pub(super) enum CallErrorKind {
     InvalidArgument,
     /// The node or service does not exist.
     NotFound,
+    /// The name or number is in use.
+    Exists,
+    /// The access policy forbids it.
+    Denied,
     /// The current state, or the role of this node, does not permit the call.
     Precondition,
     /// No response arrived in time.
@@ -40,6 +44,8 @@ impl From<CallError> for tonic::Status {
         let code = match refusal.kind {
             CallErrorKind::InvalidArgument => tonic::Code::InvalidArgument,
             CallErrorKind::NotFound => tonic::Code::NotFound,
+            CallErrorKind::Exists => tonic::Code::AlreadyExists,
+            CallErrorKind::Denied => tonic::Code::PermissionDenied,
             CallErrorKind::Precondition => tonic::Code::FailedPrecondition,
             CallErrorKind::Timeout => tonic::Code::DeadlineExceeded,
             CallErrorKind::Exhausted => tonic::Code::ResourceExhausted,

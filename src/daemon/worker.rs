@@ -15,6 +15,7 @@
 mod inbound;
 mod outbound;
 mod ports;
+mod wires;
 mod worker_pool;
 
 use std::io;
@@ -30,6 +31,7 @@ use overlay::{DropReason, Drops, Node, Remote, SocketId, Tables};
 use wire::icmp::Unreachable;
 use wire::offload::OFFLOAD_LENGTH;
 
+use super::wires::Devices;
 use crate::guests::{Guests, Scratch};
 use crate::io::clock;
 use crate::io::poll::{Poll, Ready, Wake};
@@ -44,8 +46,8 @@ pub(super) use worker_pool::{WorkerPool, count, queues};
 pub(super) const SLOW_MAX: usize = 512;
 /// Maximum number of packets that wait for the first worker: many times the number that one peer stages.
 pub(super) const RELEASED_MAX: usize = 4096;
-/// Maximum length of a packet or superpacket.
-const PACKET_LENGTH_MAX: usize = 65_535;
+/// Maximum length of a packet or superpacket, with the Ethernet header of a wire.
+const PACKET_LENGTH_MAX: usize = 65_535 + wire::frame::LINK_LENGTH_MAX;
 /// Usual number of datagrams in a batch. Buffers grow if there are more.
 const BATCH_USUAL: usize = SEGMENT_BATCHES_MAX * RUN_MAX;
 
@@ -60,6 +62,8 @@ pub(super) enum ToNode {
     Packet(usize, Vec<u8>),
     /// Datagrams to this remote had to be fragmented.
     TooLong(Remote),
+    /// The device of the wire with this port was deleted.
+    DeviceGone(u32),
 }
 
 /// A message from the Node to the first worker.
@@ -85,6 +89,8 @@ pub(super) struct Shared {
     pub(super) asks_stun: bool,
     /// The WireGuard guests of this machine.
     pub(super) guests: Arc<Guests>,
+    /// The devices of wires.
+    pub(super) devices: Arc<Devices>,
     /// Limits how many STUN requests we answer.
     pub(super) stun_budget: Mutex<Budget>,
     /// Limits the ICMP errors for other machines behind this one (RFC 4443 section 2.4 f).
@@ -111,6 +117,7 @@ impl Shared {
             streams,
             too_long_reported: AtomicBool::new(false),
             guests,
+            devices: Arc::new(Devices::new(count(settings.interface.workers).get())?),
             asks_stun: !settings.stun.servers.is_empty(),
             stun_budget: Mutex::new(Budget::new(clock::now())),
             report_budget: Mutex::new(Budget::new(clock::now())),
@@ -224,6 +231,7 @@ impl Worker {
             Lane::First(_) => Poll::new(Some(&self.tun), &self.shared.udp, wake)?,
             Lane::Further { lane, .. } => Poll::new_on_lane(&self.tun, lane, wake)?,
         };
+        poll.add_devices(self.shared.devices.join(self.lane.number()))?;
         loop {
             let ready = poll.wait(None)?;
             if self.shared.stop.load(Relaxed) {
@@ -240,6 +248,9 @@ impl Worker {
         }
         if ready.tun {
             self.drain_tun(tables, buffers)?;
+        }
+        if ready.devices {
+            self.drain_devices(buffers);
         }
         for (family, is_ready) in [(Family::V4, ready.udp_v4), (Family::V6, ready.udp_v6)] {
             if is_ready {

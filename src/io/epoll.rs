@@ -23,6 +23,8 @@ pub(super) enum Token {
     Tun,
     /// The `Wake` of the sleeping thread.
     Wake,
+    /// The set with the devices of wires.
+    Devices,
     /// One of the UDP sockets.
     Udp(SocketId, Family),
 }
@@ -30,12 +32,14 @@ pub(super) enum Token {
 /// Larger than any value that a socket's id and family bit can have.
 const TUN: u64 = 1 << 32;
 const WAKE: u64 = 2 << 32;
+const DEVICES: u64 = 3 << 32;
 
 impl Token {
     fn to_u64(self) -> u64 {
         match self {
             Self::Tun => TUN,
             Self::Wake => WAKE,
+            Self::Devices => DEVICES,
             Self::Udp(SocketId(id), family) => u64::from(id) << 1 | u64::from(family == Family::V6),
         }
     }
@@ -44,6 +48,7 @@ impl Token {
         match data {
             TUN => Self::Tun,
             WAKE => Self::Wake,
+            DEVICES => Self::Devices,
             udp => {
                 let id = u16::try_from(udp >> 1).expect("only what `to_u64` gave is in a set");
                 Self::Udp(SocketId(id), if udp & 1 == 1 { Family::V6 } else { Family::V4 })
@@ -125,7 +130,7 @@ mod tests {
     fn each_token_comes_back_as_itself() {
         let sockets = [0, 1, 2, 301, u16::MAX].map(SocketId);
         let udp = sockets.into_iter().flat_map(|id| [Family::V4, Family::V6].map(|f| Token::Udp(id, f)));
-        for token in [Token::Tun, Token::Wake].into_iter().chain(udp) {
+        for token in [Token::Tun, Token::Wake, Token::Devices].into_iter().chain(udp) {
             assert_eq!(Token::from_u64(token.to_u64()), token);
         }
     }

@@ -11,8 +11,8 @@ use rustix::process::{
 
 /// The file that contains the machine's name.
 const HOSTNAME: &str = "/proc/sys/kernel/hostname";
-/// The number of descriptors that we want.
-const DESCRIPTORS: u64 = 4096;
+/// The number of descriptors that we want. Wires can use half of them.
+const DESCRIPTORS: u64 = 16_384;
 /// Maximum length of a DNS label in bytes (RFC 1035).
 const LABEL_LENGTH_MAX: usize = 63;
 
@@ -75,8 +75,7 @@ pub fn protect_memory() -> io::Result<()> {
     Ok(())
 }
 
-/// Raises the limit of open descriptors, as far as permitted. The usual 1024 would suffice for everything that we
-/// limit, but not for those that libraries open or that were inherited.
+/// Raises the limit of open descriptors, as far as permitted.
 pub fn raise_descriptor_limit() {
     let limit = getrlimit(Resource::Nofile);
     let wanted = limit.maximum.map_or(DESCRIPTORS, |maximum| maximum.min(DESCRIPTORS));

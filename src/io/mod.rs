@@ -6,6 +6,8 @@
 pub mod clock;
 pub(crate) mod connection_limit;
 pub mod connections;
+pub mod descriptor_store;
+pub mod device;
 pub mod dns;
 pub mod entropy;
 mod epoll;

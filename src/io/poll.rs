@@ -12,13 +12,14 @@ use std::time::Duration;
 use overlay::SocketId;
 use rustix::event::{EventfdFlags, eventfd};
 
+use super::device::DeviceSet;
 use super::epoll::{Epoll, Events, Token};
 use super::tun::Tun;
 use super::udp::{Family, Lane, SPARES_MAX, Udp};
 
-/// Space for the TUN, the wake, the main and test sockets in both families, and [`SPARES_MAX`] spares, so that one
+/// Space for the TUN, wires, the wake, the main and test sockets in both families, and [`SPARES_MAX`] spares, so that one
 /// wait can report them all.
-const EVENTS_MAX: usize = SPARES_MAX + 6;
+const EVENTS_MAX: usize = SPARES_MAX + 7;
 
 /// Ends another thread's wait. If that thread is awake, its next wait ends at once. Several wakes count as one.
 #[derive(Debug)]
@@ -52,6 +53,8 @@ impl Wake {
 pub struct Ready<'a> {
     /// The TUN has a packet from this machine.
     pub tun: bool,
+    /// The device of a wire has a packet.
+    pub devices: bool,
     /// The main IPv4 socket has a datagram.
     pub udp_v4: bool,
     /// The main IPv6 socket has a datagram.
@@ -100,6 +103,14 @@ impl<'a> Poll<'a> {
         Ok(poll)
     }
 
+    /// Also waits for these devices, as long as their set exists.
+    ///
+    /// # Errors
+    /// When the kernel has no memory for it.
+    pub fn add_devices(&self, devices: &DeviceSet) -> io::Result<()> {
+        self.epoll.add(devices, Token::Devices)
+    }
+
     /// Sleeps until something is readable or `timeout` has passed. Without a timeout, this may take forever.
     ///
     /// # Errors
@@ -109,6 +120,7 @@ impl<'a> Poll<'a> {
         others.clear();
         self.epoll.wait(&mut self.events, timeout, |token| match token {
             Token::Tun => ready.tun = true,
+            Token::Devices => ready.devices = true,
             Token::Wake => ready.wake = true,
             Token::Udp(SocketId::MAIN, Family::V4) => ready.udp_v4 = true,
             Token::Udp(SocketId::MAIN, Family::V6) => ready.udp_v6 = true,

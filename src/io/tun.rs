@@ -8,12 +8,11 @@
 //! the kernel refuses offload, packets are read and written one by one, and [`Tun::offloads`] says so.
 
 use std::fmt;
-use std::io::{self, IoSlice};
+use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 
-use overlay::fastpath::RUN_MAX;
 use rustix::io::Errno;
 use tun_rs::{DeviceBuilder, DeviceBuilderGuard, SyncDevice};
 use wire::offload::{OFFLOAD_LENGTH, Offload};
@@ -149,27 +148,16 @@ impl Tun {
         if self.offloads() == Offloads::None {
             return Ok((Offload::NONE, self.device.recv(&mut buffer[OFFLOAD_LENGTH..])?));
         }
-        let read = self.device.recv(buffer)?;
-        let header = buffer[..read].first_chunk().and_then(|header| Offload::parse(header).ok());
-        Ok(header.map_or((Offload::NONE, 0), |offload| (offload, read - OFFLOAD_LENGTH)))
+        super::device::read(self.as_fd(), buffer)
     }
 
-    /// Writes one packet or superpacket, which is composed of up to [`RUN_MAX`] parts. Returns the number of bytes
+    /// Writes one packet or superpacket, which is composed of up to `RUN_MAX` parts. Returns the number of bytes
     /// written. Without offload support, it must be a single complete packet.
     ///
     /// # Errors
     /// Any error of the kernel: `InvalidInput` if this is not an IP packet, EIO while the interface is down.
     pub fn send<'a>(&self, offload: Offload, parts: impl Iterator<Item = &'a [u8]>) -> io::Result<usize> {
-        let header = offload.encode();
-        let mut slices = [IoSlice::new(&[]); RUN_MAX + 1];
-        let begin = usize::from(self.offloads() == Offloads::None);
-        slices[0] = IoSlice::new(&header);
-        let mut end = 1;
-        for (slice, part) in slices[1..].iter_mut().zip(parts) {
-            *slice = IoSlice::new(part);
-            end += 1;
-        }
-        self.device.send_vectored(&slices[begin..end])
+        super::device::write(self.as_fd(), (self.offloads() != Offloads::None).then_some(offload), parts)
     }
 
     /// The name of the interface.

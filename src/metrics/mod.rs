@@ -11,8 +11,8 @@ mod exposition;
 mod listener;
 mod node;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub use event_counters::EventCounters;
 pub use listener::{Listener, ListenerError, serve};
-pub use node::{Observed, PEERS_MAX, ProxyCounts, render};
+pub use node::{Observed, PEERS_MAX, ProxyCounts, WireCounts, render};

@@ -25,6 +25,17 @@ pub struct ProxyCounts {
     pub counted: proxy::Counted,
 }
 
+/// Counters of wires.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct WireCounts {
+    /// Open ends.
+    pub ends: usize,
+    /// Bytes written to their devices since the start.
+    pub rx_bytes: u64,
+    /// Bytes read from their devices and sent since the start.
+    pub tx_bytes: u64,
+}
+
 /// The state of a node at the time of a scrape.
 #[derive(Debug)]
 pub struct Observed<'a> {
@@ -42,6 +53,8 @@ pub struct Observed<'a> {
     pub dns: Option<Counted>,
     /// Counters of proxied services.
     pub proxied_services: ProxyCounts,
+    /// Counters of wires.
+    pub wires: WireCounts,
     /// Services with a name in the network.
     pub services: usize,
     /// Problems that `hopmesh status` reports.
@@ -69,6 +82,7 @@ pub fn render(observed: &Observed<'_>) -> String {
     observed.drops.all().for_each(|(reason, count)| drops.sample(&[("reason", reason)], count));
     registry(&mut out, observed);
     proxied_services(&mut out, observed);
+    wires(&mut out, observed.wires);
     if let Some(counted) = &observed.dns {
         dns(&mut out, counted);
     }
@@ -103,6 +117,14 @@ fn node(out: &mut Exposition, observed: &Observed<'_>) {
         "Number of the epoch whose network secret is in use.",
         view.epoch,
     );
+}
+
+fn wires(out: &mut Exposition, counts: WireCounts) {
+    out.single("hopmesh_wires", MetricType::Gauge, "Open ends of wires on this node.", counts.ends);
+    let help = "Bytes that left or entered wires on this node.";
+    let mut bytes = out.family("hopmesh_wire_bytes_total", MetricType::Counter, help);
+    bytes.sample(&[("direction", "received")], counts.rx_bytes);
+    bytes.sample(&[("direction", "sent")], counts.tx_bytes);
 }
 
 fn state_of(state: PeerState) -> &'static str {

@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use wire::Name;
 
-use super::{EventCounters, Listener, Observed, PEERS_MAX, ProxyCounts, render, serve};
+use super::{EventCounters, Listener, Observed, PEERS_MAX, ProxyCounts, WireCounts, render, serve};
 use crate::dns::Counted;
 use crate::io::clock;
 
@@ -21,7 +21,7 @@ fn name(text: &str) -> Name {
     text.parse().unwrap()
 }
 
-fn node() -> Node {
+pub(crate) fn node() -> Node {
     let identity = Identity::generate([1; 32]);
     let range = "10.7.0.0/24".parse().unwrap();
     let params = Params {
@@ -94,6 +94,7 @@ fn text(peers: u64) -> String {
             connections: 9,
             counted: crate::proxy::Counted { passed: 40, refused: 7, unreached: 1 },
         },
+        wires: WireCounts { ends: 2, rx_bytes: 70, tx_bytes: 80 },
         services: 3,
         problems: 1,
         mtu: 1420,

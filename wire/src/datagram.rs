@@ -4,10 +4,12 @@
 //! are little-endian. The fast path parses `Data`; all other types go to the Node.
 
 mod address_record;
+mod virtual_wire;
 
 pub use address_record::{
     ADDRESS_RECORD_LENGTH, ASK_LENGTH, AddressRecordMessage, AddressRecordStage, write_address_record,
 };
+pub use virtual_wire::{WireAddress, WireForm, WireHeader};
 
 use crate::mac::{COOKIE_NONCE_LENGTH, Cookie, MAC_LENGTH, MacKeys, SEALED_COOKIE_LENGTH};
 use crate::{InviteId, mac};
@@ -78,6 +80,8 @@ pub enum Datagram<'a> {
     ChecksumOffloaded(Sealed),
     /// One half of a sealed inner packet.
     Fragment(Sealed, Fragment),
+    /// A sealed packet or frame of a virtual wire, or half of one.
+    Wire(WireHeader),
     /// A sealed control message.
     Control(Sealed),
     /// A message of an enrolment.
@@ -283,6 +287,11 @@ impl<'a> Datagram<'a> {
     pub fn parse(bytes: &'a [u8]) -> Option<Self> {
         let (&first, rest) = bytes.split_first()?;
         match first {
+            kind::DATA | kind::CHECKSUM_OFFLOADED | kind::FIRST_HALF | kind::SECOND_HALF
+                if rest.first() != Some(&0) =>
+            {
+                return WireHeader::parse(bytes).map(Self::Wire);
+            }
             kind::DATA => return Sealed::parse(bytes).map(Self::Data),
             kind::CHECKSUM_OFFLOADED => return Sealed::parse(bytes).map(Self::ChecksumOffloaded),
             kind::FIRST_HALF => {

@@ -16,6 +16,7 @@ pub mod credential;
 pub mod datagram;
 pub mod enrolment;
 pub mod epoch;
+pub mod frame;
 pub mod gossip;
 pub mod handshake;
 pub mod icmp;

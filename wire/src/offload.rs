@@ -84,6 +84,20 @@ impl Offload {
         Ok(Self { checksum, segments })
     }
 
+    /// The same state after a link header of this length is added, or removed if it is negative.
+    #[inline]
+    #[must_use]
+    pub fn shifted(self, by: i16) -> Self {
+        Self {
+            checksum: self
+                .checksum
+                .map(|it| PartialChecksum { start: it.start.wrapping_add_signed(by), ..it }),
+            segments: self
+                .segments
+                .map(|it| Segments { headers: it.headers.saturating_add_signed(by), ..it }),
+        }
+    }
+
     /// Encodes the header.
     #[must_use]
     pub fn encode(&self) -> [u8; OFFLOAD_LENGTH] {

@@ -38,7 +38,7 @@ pub mod protocol {
 const LOOSE_SOURCE_ROUTE: u8 = 131;
 const STRICT_SOURCE_ROUTE: u8 = 137;
 
-/// Header fields of an IPv4 or IPv6 packet. Only [`Packet::parse`] creates it.
+/// Header fields of an IPv4 or IPv6 packet. Only this module creates it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Packet {
@@ -117,6 +117,21 @@ impl Packet {
             Some(6) => parse_ipv6(bytes),
             Some(version) => Err(PacketError::Version(version)),
             None => Err(PacketError::Truncated),
+        }
+    }
+
+    /// Stands for `length` bytes of unknown content on a virtual wire. It has no addresses and no payload.
+    #[must_use]
+    pub fn opaque(length: usize) -> Self {
+        let (none, protocol) = (Ipv6Addr::UNSPECIFIED.into(), protocol::NO_NEXT_HEADER);
+        Self {
+            source: none,
+            destination: none,
+            protocol,
+            length,
+            payload_offset: length,
+            is_fragment: false,
+            later_fragment: false,
         }
     }
 

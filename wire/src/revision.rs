@@ -20,10 +20,12 @@ impl Revision {
     pub const SECOND: Self = Self(2);
     /// Adds application records, the ML-KEM exchange of secrets, and several other fields and control messages.
     pub const THIRD: Self = Self(3);
+    /// Adds the datagrams of virtual wires.
+    pub const FOURTH: Self = Self(4);
     /// The lowest revision that this code supports.
     pub const LOWEST: Self = Self::FIRST;
     /// The highest revision that this code supports.
-    pub const CURRENT: Self = Self::THIRD;
+    pub const CURRENT: Self = Self::FOURTH;
 
     /// Creates a revision; `None` for 0, which does not exist.
     #[must_use]

@@ -188,6 +188,8 @@ fn constants_are_those_of_the_code() {
 #[test]
 fn first_bytes_and_least_lengths_are_those_of_the_code() {
     let sealed = Sealed { receiver: 1, counter: 2 };
+    let to = datagram::WireAddress::new(0x0102_0304, false).unwrap();
+    let wire = datagram::WireHeader { sealed, to, is_ethernet: false, form: datagram::WireForm::Whole };
     let with_tag = |header: [u8; 16]| [&header[..], &[0; datagram::TAG_LENGTH]].concat();
     let reply = CookieReply { mark: 1, receiver: 1, nonce: [0; 16], sealed: [0; 32], mac: [0; 16] };
     let enrolment = |stage| datagram::write_enrolment(stage, &INVITE, 1, b"", &[0; 32]);
@@ -205,6 +207,7 @@ fn first_bytes_and_least_lengths_are_those_of_the_code() {
         ("unsummed", with_tag(sealed.checksum_offloaded_header())),
         ("first half", with_tag(sealed.fragment_header(Fragment::First))),
         ("second half", with_tag(sealed.fragment_header(Fragment::Second))),
+        ("wire 0x01020304", with_tag(wire.encode())),
         ("control", with_tag(sealed.control_header())),
         ("labelled", labelled(2)),
         ("enrolment 1", enrolment(1)),

@@ -650,6 +650,31 @@ pub struct StatusReply {
     /// Whether this node holds the network's root key and no copy of the key was ever made.
     #[prost(bool, tag = "18")]
     pub is_root_key_only_here: bool,
+    /// The ends of wires on this node.
+    #[prost(message, repeated, tag = "19")]
+    pub wires: ::prost::alloc::vec::Vec<WireGroup>,
+}
+/// The ends of wires that have the same service, role and peer.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WireGroup {
+    /// Name of the network service; for a guest, the guest's name.
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    /// The role of this node's ends: client, endpoint or guest.
+    #[prost(string, tag = "2")]
+    pub role: ::prost::alloc::string::String,
+    /// Name of the other ends' node; empty for a guest.
+    #[prost(string, tag = "3")]
+    pub peer: ::prost::alloc::string::String,
+    /// Number of ends.
+    #[prost(uint32, tag = "4")]
+    pub count: u32,
+    /// Bytes written to their devices.
+    #[prost(uint64, tag = "5")]
+    pub rx_bytes: u64,
+    /// Bytes read from their devices and sent.
+    #[prost(uint64, tag = "6")]
+    pub tx_bytes: u64,
 }
 /// A published service that runs on another host.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -10,8 +10,10 @@ use wire::{NetworkSecret, NoisePublicKey};
 
 pub(crate) fn datagram(bytes: &[u8]) -> bool {
     let parsed = Datagram::parse(bytes);
-    let is_data =
-        matches!(parsed, Some(Datagram::Data(_) | Datagram::ChecksumOffloaded(_) | Datagram::Fragment(..)));
+    let is_data = matches!(
+        parsed,
+        Some(Datagram::Data(_) | Datagram::ChecksumOffloaded(_) | Datagram::Fragment(..) | Datagram::Wire(_))
+    );
     assert!(!is_data || Datagram::is_data(bytes), "the fast path sees all data");
     let Some(parsed) = parsed else { return false };
     let keys =
@@ -22,6 +24,11 @@ pub(crate) fn datagram(bytes: &[u8]) -> bool {
             check_sealed(bytes, sealed, sealed.checksum_offloaded_header())
         }
         Datagram::Fragment(sealed, half) => check_sealed(bytes, sealed, sealed.fragment_header(half)),
+        Datagram::Wire(header) => {
+            let (written, frame) = bytes.split_at(HEADER_LENGTH);
+            assert_eq!(header.encode(), written);
+            let _any = wire::frame::too_big(frame, header.is_ethernet, 1280);
+        }
         Datagram::Control(sealed) => check_sealed(bytes, sealed, sealed.control_header()),
         Datagram::Initiation(initiation) => {
             assert_eq!(bytes.len(), INITIATION_LENGTH);

@@ -145,6 +145,7 @@ fn joined_and_cut(segment_batch: &[Given], joins: Joins) -> Vec<Taken> {
             transport,
             is_checksum_offloaded: given.is_checksum_offloaded,
             port: overlay::Port::Host,
+            link: 0,
         });
     }
     let mut coalescer = Coalescer::with_room_for(0, joins);

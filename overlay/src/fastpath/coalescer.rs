@@ -13,6 +13,7 @@ mod flow;
 
 use super::Opened;
 use super::header::set_length;
+use crate::tables::Port;
 use flow::{Continuity, continuity};
 use std::ops::Range;
 use wire::offload::{Offload, Segments};
@@ -33,6 +34,9 @@ const NONE: u32 = u32::MAX;
 struct Run {
     /// Range of the first packet.
     first: Range<usize>,
+    /// Length of the Ethernet header before it.
+    link: u8,
+    port: Port,
     packet: Packet,
     /// `None` if the packet is never joined with others.
     transport: Option<Transport>,
@@ -94,7 +98,7 @@ impl Coalescer {
 
     /// Adds a packet that was decrypted in `bytes`.
     pub fn push(&mut self, opened: &Opened, bytes: &[u8]) {
-        let Opened { range, packet, transport, is_checksum_offloaded, port: _ } = opened;
+        let Opened { range, packet, transport, is_checksum_offloaded, port, link } = opened;
         let payload = transport.map_or(0, |transport| packet.length - transport.headers);
         let flags = transport.map_or(0, |transport| flow::tcp_flags(&transport, &bytes[range.clone()]));
         // Packets that are not TCP or UDP are never joined. A packet without payload only ends the run of its own flow.
@@ -112,6 +116,8 @@ impl Coalescer {
         let length = packet.length;
         self.runs.push(Run {
             first: range.start..range.start + length,
+            link: *link,
+            port: *port,
             packet: *packet,
             transport: *transport,
             is_checksum_offloaded: *is_checksum_offloaded,
@@ -128,8 +134,11 @@ impl Coalescer {
     /// The latest run of a packet's flow, among the most recent runs.
     fn of_flow(&self, transport: &Transport, opened: &Opened, bytes: &[u8]) -> Option<usize> {
         let from = self.runs.len().saturating_sub(FLOWS_MAX);
+        let link = |end: usize| &bytes[end - usize::from(opened.link)..end];
         let is_same = |run: &Run| {
-            run.packet.source == opened.packet.source
+            (run.port, run.link) == (opened.port, opened.link)
+                && (run.link == 0 || link(run.first.start) == link(opened.range.start))
+                && run.packet.source == opened.packet.source
                 && run.packet.destination == opened.packet.destination
                 && run.transport.is_some_and(|other| {
                     other.kind == transport.kind
@@ -232,7 +241,13 @@ impl<'a> Written<'a> {
     /// The offload information that precedes it in the TUN.
     #[must_use]
     pub fn offload(&self) -> Offload {
-        self.run.offload()
+        self.run.offload().shifted(self.run.link.into())
+    }
+
+    /// The port through which it leaves.
+    #[must_use]
+    pub fn port(&self) -> Port {
+        self.run.port
     }
 
     /// Number of packets in it.
@@ -250,7 +265,7 @@ impl<'a> Written<'a> {
             next = piece.next;
             Some(piece.range.clone())
         });
-        std::iter::once(self.run.first.clone()).chain(behind)
+        std::iter::once(self.run.first.start - usize::from(self.run.link)..self.run.first.end).chain(behind)
     }
 }
 

@@ -34,11 +34,27 @@ pub(super) enum Form {
     Fragments(Fragments),
 }
 
-const MALFORMED: Outbound = Outbound::Drop(DropReason::MalformedPacket);
+/// The room for an IP packet on a path, in bytes.
+#[derive(Clone, Copy)]
+pub(super) struct Room {
+    /// The longest packet, which may need two datagrams.
+    pub(super) length: u16,
+    /// The longest packet in one datagram.
+    pub(super) whole: u16,
+    pub(super) is_measured: bool,
+}
+
+impl From<Mtu> for Room {
+    fn from(mtu: Mtu) -> Self {
+        Self { length: mtu.length, whole: mtu.whole(), is_measured: mtu.is_measured }
+    }
+}
+
+pub(super) const MALFORMED: Outbound = Outbound::Drop(DropReason::MalformedPacket);
 
 /// Chooses the form in which a packet or superpacket fits the path.
-pub(super) fn fit(offload: Offload, parsed: Packet, packet: &mut [u8], mtu: Mtu) -> Result<Form, Outbound> {
-    let (longest, whole) = (usize::from(mtu.length), usize::from(mtu.whole()));
+pub(super) fn fit(offload: Offload, parsed: Packet, packet: &mut [u8], mtu: Room) -> Result<Form, Outbound> {
+    let (longest, whole) = (usize::from(mtu.length), usize::from(mtu.whole));
     if offload.segments.is_some() {
         let split = Segmenter::of(offload, parsed, packet).ok_or(MALFORMED)?;
         return if split.longest() <= whole { Ok(Form::Segments(split)) } else { fit_split(split, mtu) };
@@ -54,16 +70,16 @@ pub(super) fn goes_in_halves(length: usize, mtu: Mtu) -> bool {
     mtu.is_narrow && (WHOLE_LENGTH_MIN + 1..=2 * WHOLE_LENGTH_MIN).contains(&length)
 }
 
-fn fit_split(split: Segmenter, mtu: Mtu) -> Result<Form, Outbound> {
-    match split.within(mtu.whole().into()) {
+fn fit_split(split: Segmenter, mtu: Room) -> Result<Form, Outbound> {
+    match split.within(mtu.whole.into()) {
         Some(split) => Ok(Form::Segments(split)),
         None if mtu.is_measured && split.longest() > mtu.length.into() => Err(Outbound::TooBig(mtu.length)),
         None => Ok(Form::Segments(split)),
     }
 }
 
-fn fit_long(offload: Offload, parsed: Packet, packet: &mut [u8], mtu: Mtu) -> Result<Form, Outbound> {
-    let longest = usize::from(mtu.whole());
+fn fit_long(offload: Offload, parsed: Packet, packet: &mut [u8], mtu: Room) -> Result<Form, Outbound> {
+    let longest = usize::from(mtu.whole);
     if mtu.is_measured {
         let fragments = Fragments::of(&parsed, packet, longest).ok_or(Outbound::TooBig(mtu.length))?;
         // The receiver reassembles the packet before it verifies the checksum, which covers all of it.

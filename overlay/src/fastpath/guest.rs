@@ -26,7 +26,7 @@ pub fn for_guest(offload: Offload, packet: &mut [u8], mut each: impl FnMut(&[u8]
     if is_syn(&parsed, packet) {
         clamp_mss(&parsed, packet, GUEST_MTU, offload.checksum.is_none());
     }
-    match fit(offload, parsed, packet, MTU)? {
+    match fit(offload, parsed, packet, MTU.into())? {
         Form::Whole(kind) => {
             if kind == PlaintextKind::ChecksumOffloaded {
                 sum(packet);

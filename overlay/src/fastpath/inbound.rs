@@ -1,5 +1,6 @@
 //! From the network to a port: datagrams become packets.
 
+use super::virtual_wire::inbound_wire;
 use super::{Inbound, Opened, SlowInput};
 use crate::drops::DropReason;
 use crate::forwarding::Label;
@@ -20,9 +21,9 @@ use wire::transport::Transport;
 
 /// The session that a datagram belongs to, and its peer.
 #[derive(Clone, Copy)]
-struct Sender<'a> {
-    session: &'a Session,
-    peer: &'a PeerRow,
+pub(super) struct Sender<'a> {
+    pub(super) session: &'a Session,
+    pub(super) peer: &'a PeerRow,
 }
 
 /// Processes one datagram in place.
@@ -31,6 +32,9 @@ pub fn inbound(tables: &Tables, datagram: &mut [u8], remote: Remote) -> Inbound 
         Some(Datagram::Data(sealed)) => inbound_data(tables, sealed, false, datagram, remote),
         Some(Datagram::ChecksumOffloaded(sealed)) => inbound_data(tables, sealed, true, datagram, remote),
         Some(Datagram::Fragment(sealed, half)) => inbound_half(tables, sealed, half, datagram, remote),
+        Some(Datagram::Wire(header)) => {
+            inbound_wire(tables, header, datagram, remote).unwrap_or_else(Inbound::Drop)
+        }
         Some(Datagram::Control(sealed)) => inbound_control(tables, sealed, datagram, remote),
         Some(Datagram::Labelled(labelled)) => inbound_labelled(tables, labelled, datagram),
         Some(Datagram::Initiation(initiation)) => {
@@ -161,7 +165,7 @@ fn inbound_half(
     if range.len() > WHOLE_LENGTH_MIN {
         return Inbound::Drop(DropReason::MalformedPacket);
     }
-    let Some(mut bytes) = sender.session.join(half, sealed.counter, &datagram[range]) else {
+    let Some(mut bytes) = sender.session.join(None, half, sealed.counter, &datagram[range]) else {
         return Inbound::Fragment(None, notice);
     };
     let range = 0..bytes.len();
@@ -217,7 +221,7 @@ fn admit(
     }
     peer.shared.rx_bytes.fetch_add(range.len() as u64, Relaxed);
     peer.shared.rx_packets.fetch_add(1, Relaxed);
-    Inbound::Packet(Opened { range, packet, transport, is_checksum_offloaded, port }, notice)
+    Inbound::Packet(Opened { range, packet, transport, is_checksum_offloaded, port, link: 0 }, notice)
 }
 
 /// Passes the first rejected packets of a peer to the Node, which answers them, and drops the others. A notice must reach
@@ -248,7 +252,7 @@ fn inbound_control(tables: &Tables, sealed: Sealed, datagram: &mut [u8], remote:
 
 /// Decrypts a datagram in place. Returns its sender and the range of the plaintext.
 #[inline]
-fn open<'a>(
+pub(super) fn open<'a>(
     tables: &'a Tables,
     sealed: Sealed,
     datagram: &mut [u8],
@@ -283,7 +287,8 @@ fn check(tables: &Tables, sender: usize, bytes: &[u8]) -> Result<(Packet, Port),
 }
 
 /// Notifies the Node once of a session's first use and once of a peer's new address.
-fn notice(Sender { session, peer }: Sender<'_>, remote: Remote) -> Option<(SlowInput, Remote)> {
+#[inline]
+pub(super) fn notice(Sender { session, peer }: Sender<'_>, remote: Remote) -> Option<(SlowInput, Remote)> {
     let confirmed = session.confirm();
     let roamed = peer.remote != Some(remote) && !peer.shared.roaming_reported.swap(true, Relaxed);
     (confirmed || roamed).then_some((SlowInput::Notice { session: session.local_index }, remote))

@@ -18,11 +18,25 @@ use wire::packet::{Forbidden, Packet};
 use wire::transport::Transport;
 
 /// The session and path to a peer.
-struct Way<'a> {
-    session: &'a Session,
-    to: Destination,
-    mtu: Mtu,
-    shared: &'a PeerShared,
+pub(super) struct Way<'a> {
+    pub(super) session: &'a Session,
+    pub(super) to: Destination,
+    pub(super) mtu: Mtu,
+    pub(super) shared: &'a PeerShared,
+}
+
+impl<'a> Way<'a> {
+    /// `None` if the peer has no session or no path.
+    #[inline]
+    pub(super) fn to(peer: &'a PeerRow) -> Option<Self> {
+        let (remote, label) = match (peer.first_hop, peer.remote?) {
+            (Some((hop, label)), _) => (hop, Some(label)),
+            (None, Remote::Circuit(_)) => return None,
+            (None, remote @ (Remote::Udp { .. } | Remote::Stream(_))) => (remote, None),
+        };
+        let to = Destination { remote, label, in_fragments: peer.mtu.is_narrow };
+        Some(Self { session: peer.session.as_ref()?, to, mtu: peer.mtu, shared: &peer.shared })
+    }
 }
 
 /// Encrypts a packet, or all segments of a superpacket, into `batches`, and sends batches that are full. `packet` itself
@@ -55,7 +69,7 @@ pub fn outbound(
     if way.mtu.is_measured && is_syn(&parsed, packet) {
         clamp_mss(&parsed, packet, way.mtu.whole(), offload.checksum.is_none());
     }
-    let form = match fit(offload, parsed, packet, way.mtu) {
+    let form = match fit(offload, parsed, packet, way.mtu.into()) {
         Ok(form) => form,
         Err(outcome) => return outcome,
     };
@@ -131,23 +145,12 @@ fn way<'a>(tables: &'a Tables, from: Port, parsed: &Packet, packet: &[u8]) -> Re
             guest.map_or(no_route, |guest| deliver(tables, from, Port::Guest(*guest), parsed, packet))
         );
     };
-    let Some(PeerRow { session: Some(session), remote: Some(remote), first_hop, mtu, shared, filter }) =
-        tables.peer(position)
-    else {
-        return Err(Outbound::Stage(position));
-    };
-    if let Some(filter) = filter {
+    let row = tables.peer(position).ok_or(Outbound::Stage(position))?;
+    let way = Way::to(row).ok_or(Outbound::Stage(position))?;
+    if let Some(filter) = &row.filter {
         filter.note_sent(parsed, packet);
     }
-    let in_fragments = mtu.is_narrow;
-    let to = match (first_hop, remote) {
-        (Some((hop, label)), _) => Destination { remote: *hop, label: Some(*label), in_fragments },
-        (None, Remote::Circuit(_)) => return Err(Outbound::Stage(position)),
-        (None, Remote::Udp { .. } | Remote::Stream(_)) => {
-            Destination { remote: *remote, label: None, in_fragments }
-        }
-    };
-    Ok(Way { session, to, mtu: *mtu, shared })
+    Ok(way)
 }
 
 /// Applies the access policy to a packet between two of our own ports.

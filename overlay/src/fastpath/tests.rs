@@ -1,5 +1,6 @@
 mod guest;
 mod mtu;
+mod virtual_wire;
 
 use super::*;
 use crate::node::tests::lab::{Flight, Lab, packet};

@@ -43,6 +43,7 @@ mod steps;
 mod stream;
 mod tables;
 mod transmit;
+mod wires;
 
 pub(crate) use connections::KeepReason;
 pub(super) use context::Context;

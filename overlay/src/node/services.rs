@@ -89,6 +89,14 @@ impl Node {
         self.enter_naming(|naming, around| naming.add_guest(request, around), now)
     }
 
+    /// Like [`Node::add_guest`], for a guest that ends with this Node. Returns its position.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the state is unchanged.
+    pub fn add_transient_guest(&mut self, request: GuestRequest, now: Instant) -> Result<u32, CommandError> {
+        self.enter_naming(|naming, around| naming.add_transient_guest(request, around), now)
+    }
+
     /// Removes a guest. It loses access to the whole network at once.
     ///
     /// # Errors

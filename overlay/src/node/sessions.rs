@@ -149,6 +149,7 @@ impl Node {
                 Datagram::Data(_)
                 | Datagram::ChecksumOffloaded(_)
                 | Datagram::Fragment(..)
+                | Datagram::Wire(_)
                 | Datagram::Control(_)
                 | Datagram::Labelled(_)
                 | Datagram::WireGuard,

@@ -85,13 +85,16 @@ fn an_answer_names_the_deciding_line_or_the_closest_rule() {
 }
 
 #[test]
-fn topics_and_channels_open_only_the_link_port_between_nodes() {
+fn resources_open_only_their_link_port_between_nodes() {
     assert_eq!(
         can(&table(&GARDEN), "nas", "pi", "").reason,
         "nas → pi tcp/7883: access.toml line 2 grants topics or channels, so the hubs of all nodes may connect"
     );
     assert!(!can(&table(&GARDEN), "phone", "pi", "").is_allowed);
-    assert!(!can(&table(&[("*", "wire:*"), ("*", "offer:db")]), "nas", "pi", "").is_allowed);
+    for grant in ["wire:*", "offer:db"] {
+        let is_open = |port| can(&table(&[("*", grant)]), "nas", "pi", port).is_allowed;
+        assert_eq!(["tcp/7883", "tcp/7884"].map(is_open), [false, true]);
+    }
 }
 
 #[test]

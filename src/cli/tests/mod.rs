@@ -95,6 +95,7 @@ pub(super) fn status() -> api::StatusReply {
         allow_lan: true,
         is_exit: false,
         is_root_key_only_here: false,
+        wires: vec![],
         version: text("0.1.0"),
         network: Some(api::Network {
             name: text("home"),

@@ -22,6 +22,7 @@ pub(super) struct Inputs<'a> {
     pub(super) problems: Vec<String>,
     pub(super) names: Option<api::Names>,
     pub(super) guests: Vec<api::Guest>,
+    pub(super) wires: Vec<api::WireGroup>,
     pub(super) proxied_services: Vec<api::ProxiedService>,
     pub(super) exits: api::ListExitsReply,
 }
@@ -64,6 +65,7 @@ pub(super) fn status(view: &View, around: Inputs<'_>) -> api::StatusReply {
         drops: around.drops.counted().map(|(reason, count)| (reason.to_owned(), count)).collect(),
         problems,
         guests: around.guests,
+        wires: around.wires,
         names: around.names,
         held: Some(api::Held {
             records: view.held.records as u64,

@@ -2,7 +2,7 @@
 //! next batch.
 
 use overlay::fastpath::{Coalescer, Inbound, Opened, SegmentBatch, inbound};
-use overlay::{DropReason, Remote, SocketId, Tables};
+use overlay::{DropReason, Port, Remote, SocketId, Tables};
 use std::ops::Range;
 use std::sync::PoisonError;
 use wire::datagram::is_measure;
@@ -168,12 +168,15 @@ impl Worker {
         }
     }
 
-    /// Writes the joined packets to the TUN.
+    /// Writes the joined packets to their devices.
     pub(super) fn write_merged(&self, coalescer: &mut Coalescer, bytes: &mut [u8]) {
         coalescer.finish(bytes);
         for written in coalescer.written() {
-            let offload = written.offload();
-            self.write(offload, written.parts().map(|range| &bytes[range]));
+            let (offload, parts) = (written.offload(), written.parts().map(|range| &bytes[range]));
+            match written.port() {
+                Port::Host => self.write(offload, parts),
+                port @ (Port::Guest(_) | Port::Wire(_)) => self.write_device(port, offload, parts),
+            }
         }
         coalescer.clear();
     }

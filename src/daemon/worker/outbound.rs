@@ -11,9 +11,9 @@ use super::{Buffers, Shared, ToNode, Worker};
 use crate::io::udp::SendMode;
 
 /// Maximum number of reads from the TUN before the UDP sockets get their turn.
-const READS_MAX: usize = 64;
+pub(super) const READS_MAX: usize = 64;
 /// Maximum number of bytes in these reads: a few milliseconds of bulk traffic.
-const READ_BYTES_MAX: usize = 1 << 20;
+pub(super) const READ_BYTES_MAX: usize = 1 << 20;
 
 /// Whether the error means that there is nothing to read.
 fn is_empty(error: &std::io::Error) -> bool {

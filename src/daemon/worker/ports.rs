@@ -1,4 +1,4 @@
-//! Packets between the ports of this machine and the mesh: the host's TUN and the tunnels of `WireGuard` guests.
+//! Packets between the ports of this machine and the mesh: the host's TUN, the tunnels of guests, and wires.
 
 use std::net::IpAddr;
 use std::ops::Range;
@@ -74,9 +74,11 @@ impl Worker {
         packet: &mut [u8],
         sending: &mut Sending,
     ) {
-        let guest = match port {
-            Port::Host => return self.write(offload, std::iter::once(&*packet)),
-            Port::Guest(guest) => guest,
+        if port == Port::Host {
+            return self.write(offload, std::iter::once(&*packet));
+        }
+        let Some(guest) = self.tunnel_of(port) else {
+            return self.write_device(port, offload, std::iter::once(&*packet));
         };
         let Sending { batches, guest: scratch } = sending;
         let mut send = |remote: Remote, bytes: &[u8]| {
@@ -92,7 +94,7 @@ impl Worker {
         }
     }
 
-    /// Delivers a decrypted packet of a peer. Packets for the host are joined first, so the caller must write them
+    /// Delivers a decrypted packet of a peer. Packets for a device are joined first, so the caller must write them
     /// before it reuses the buffer.
     pub(super) fn deliver_opened(
         &self,
@@ -102,7 +104,7 @@ impl Worker {
         coalescer: &mut Coalescer,
         sending: &mut Sending,
     ) {
-        if opened.port == Port::Host {
+        if self.tunnel_of(opened.port).is_none() {
             return coalescer.push(opened, buffer);
         }
         let packet = &mut buffer[opened.range.clone()];
@@ -110,6 +112,13 @@ impl Worker {
             sum(packet);
         }
         self.deliver(tables, opened.port, Offload::NONE, packet, sending);
+    }
+
+    /// The position of the `WireGuard` guest behind a port; `None` if the port is a device.
+    #[inline]
+    fn tunnel_of(&self, port: Port) -> Option<u32> {
+        let Port::Guest(guest) = port else { return None };
+        self.shared.devices.with(port, |_| ()).is_none().then_some(guest)
     }
 
     /// Handles a `WireGuard` message at this range of the received batch.
@@ -138,7 +147,7 @@ impl Worker {
                 }
             }
             outcome @ (Outbound::Sealed
-            | Outbound::Deliver(Port::Guest(_))
+            | Outbound::Deliver(Port::Guest(_) | Port::Wire(_))
             | Outbound::Stage(_)
             | Outbound::Unreachable(..)
             | Outbound::TooBig(_)

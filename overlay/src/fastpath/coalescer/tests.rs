@@ -87,6 +87,7 @@ fn merged(packets: &[(Vec<u8>, bool)]) -> Vec<(Offload, Vec<u8>)> {
             transport,
             is_checksum_offloaded: *is_checksum_offloaded,
             port: Port::Host,
+            link: 0,
         });
     }
     all.iter().for_each(|opened| coalescer.push(opened, &bytes));

@@ -24,6 +24,8 @@ use zeroize::Zeroizing;
 #[derive(Debug, Default)]
 pub(super) struct Hosting {
     own: BTreeMap<u32, Guest>,
+    /// Positions of the guests that are not stored.
+    transient: BTreeSet<u32>,
     /// When we, as an admin, next check the guests of a host. The delay lets the responsible admin act first, and
     /// limits retries.
     looks: BTreeMap<NodeId, Instant>,
@@ -32,7 +34,7 @@ pub(super) struct Hosting {
 impl Hosting {
     /// Starts with the guests from the state file.
     pub(super) fn new(guests: Vec<Guest>) -> Self {
-        Self { own: (0..).zip(guests.into_iter().take(GUESTS_MAX)).collect(), looks: BTreeMap::new() }
+        Self { own: (0..).zip(guests.into_iter().take(GUESTS_MAX)).collect(), ..Self::default() }
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
@@ -47,6 +49,28 @@ impl Naming {
         request: GuestRequest,
         around: NamingContext<'_>,
     ) -> Result<(), CommandError> {
+        self.insert_guest(request, around)?;
+        self.guests_changed(true, around);
+        Ok(())
+    }
+
+    /// Adds a guest that is not stored, and returns its position.
+    pub(in crate::node) fn add_transient_guest(
+        &mut self,
+        request: GuestRequest,
+        around: NamingContext<'_>,
+    ) -> Result<u32, CommandError> {
+        let position = self.insert_guest(request, around)?;
+        self.hosting.transient.insert(position);
+        self.guests_changed(false, around);
+        Ok(position)
+    }
+
+    fn insert_guest(
+        &mut self,
+        request: GuestRequest,
+        around: NamingContext<'_>,
+    ) -> Result<u32, CommandError> {
         let GuestRequest { name, key, address } = request;
         if around.is_revoked {
             return Err(CommandError::Revoked);
@@ -59,8 +83,7 @@ impl Naming {
         }
         let requested = address.map(|address| self.requested_guest_address(address, around)).transpose()?;
         self.hosting.own.insert(position, Guest { name, key, ipv4: requested.map(u32::from) });
-        self.guests_changed(around);
-        Ok(())
+        Ok(position)
     }
 
     /// Removes a guest. It loses access to the whole network at once.
@@ -76,7 +99,8 @@ impl Naming {
             return Err(CommandError::NoSuchGuest(name.clone(), host));
         };
         self.hosting.own.remove(&position);
-        self.guests_changed(around);
+        let is_stored = !self.hosting.transient.remove(&position);
+        self.guests_changed(is_stored, around);
         Ok(())
     }
 
@@ -110,14 +134,16 @@ impl Naming {
 
     /// The content of [`StateFile::Guests`].
     pub(in crate::node) fn encode_guests(&self) -> Zeroizing<Vec<u8>> {
-        encode_guests(&self.hosting.own.values().cloned().collect())
+        let stored =
+            self.hosting.own.iter().filter(|(position, _)| !self.hosting.transient.contains(position));
+        encode_guests(&stored.map(|(_, guest)| guest.clone()).collect())
     }
 
     /// Stores and publishes our guests after a change.
-    fn guests_changed(&mut self, around: NamingContext<'_>) {
+    fn guests_changed(&mut self, must_store: bool, around: NamingContext<'_>) {
         self.give_addresses(around.own());
         self.outdate_routes();
-        self.outputs.push_back(NamingOutput::Write(StateFile::Guests));
+        self.outputs.extend(must_store.then_some(NamingOutput::Write(StateFile::Guests)));
         self.outputs.push_back(NamingOutput::Guests(self.hosted_guests(around)));
         self.publish_guest_records(around);
     }
@@ -148,7 +174,7 @@ impl Naming {
     /// Assigns addresses to our guests again after a change of our credential.
     pub(in crate::node) fn handle_own_credential(&mut self, around: NamingContext<'_>) {
         if !self.hosting.own.is_empty() {
-            self.guests_changed(around);
+            self.guests_changed(true, around);
         }
     }
 

@@ -1,7 +1,8 @@
 //! Connection manager: chooses the peers that a node keeps sessions with. All others become idle.
 //!
 //! ```text
-//! kept     small network: all peers; larger one: neighbours, some anchors, hops of circuits, some members of our shard
+//! kept     small network: all peers; larger one: neighbours, some anchors, hops of circuits, some members of our shard,
+//!          the other ends of wires
 //! wanted   kept peers, and peers with recent traffic
 //! idle     all others: no session and no probes, until there is a packet, a ping or an initiation from the peer
 //! ```
@@ -17,8 +18,9 @@ use crate::limits::{
     NEIGHBOUR_TRIES, REPLICAS_KEPT, REST_INTERVAL,
 };
 use crate::peer::{ConnectState, Peer, PeerState};
+use crate::wires::WireEnds;
 use nat::prefix_of;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use wire::control::Message;
 use wire::{NodeId, Shard, record::LinkState};
@@ -28,11 +30,13 @@ pub(super) struct ConnectionManager {
     next: Option<Instant>,
     /// Peers that are kept for another reason, for example as neighbours or for a circuit, do not displace these.
     anchors: BTreeSet<NodeId>,
+    /// Our ends of wires, by the node of the other end.
+    pub(super) wires: BTreeMap<NodeId, WireEnds>,
 }
 
 impl ConnectionManager {
     pub(super) fn new(now: Instant) -> Self {
-        Self { next: Some(now), anchors: BTreeSet::new() }
+        Self { next: Some(now), anchors: BTreeSet::new(), wires: BTreeMap::new() }
     }
 }
 
@@ -78,6 +82,7 @@ impl Peering {
         }
         self.choose_anchors();
         let mut kept = self.connections.anchors.clone();
+        kept.extend(self.connections.wires.keys());
         kept.extend(self.wanted_replicas(context, now));
         kept.extend(context.directory.neighbours().wanted());
         for (_, circuit) in self.circuits.table.iter() {

@@ -24,13 +24,23 @@ impl Peering {
             if session.is_some() && remote.is_some() {
                 longest = longest.max(Some(mtu.length));
             }
-            Some(PeerRow { session, remote, first_hop, mtu, shared: peer.shared.clone(), filter: None })
+            let wires = self.connections.wires.get(&peer.node).cloned();
+            Some(PeerRow {
+                session,
+                remote,
+                first_hop,
+                mtu,
+                shared: peer.shared.clone(),
+                filter: None,
+                wires,
+            })
         };
         let peers = self.peers.positions().iter().map(row).collect();
         self.mtu.handle_longest(longest);
         Tables {
             routes,
             local_filter: None,
+            wires: self.wire_routes(),
             peers,
             sessions: self.indices.sessions(),
             labels: self.circuits.labels.clone(),

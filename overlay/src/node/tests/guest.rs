@@ -257,3 +257,18 @@ fn another_admin_steps_in_for_one_that_is_away() {
     lab.run(Duration::from_secs(GRANT_DELAY_S + 1));
     assert!(lab.guest_address(c, "phone").is_ipv4());
 }
+
+#[test]
+fn a_transient_guest_ends_with_its_node_and_can_return_with_its_address() {
+    let (mut lab, settle) = (Lab::with(&["b"]), Duration::from_secs(20));
+    for (name, key) in [("web", 1), ("gone", 2)] {
+        lab.command(1, |node, now| node.add_transient_guest(request(name, key, None), now)).unwrap();
+    }
+    lab.run(settle);
+    let web = lab.machines[0].node.guests().remove(1);
+    lab.restart(1);
+    let again = request("web", 1, Some(&web.addresses[0].to_string()));
+    lab.command(1, |node, now| node.add_transient_guest(again, now)).unwrap();
+    lab.run(settle);
+    assert_eq!(lab.machines[0].node.guests(), [web]);
+}

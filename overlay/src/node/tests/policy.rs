@@ -302,3 +302,25 @@ fn a_rename_during_a_partition_does_not_bring_a_tag_back() {
     heal(&mut lab);
     assert!(lab.machines[1].node.inventory().machines.iter().all(|machine| machine.tags.is_empty()));
 }
+
+#[test]
+fn a_wire_needs_both_grants_and_is_undecided_while_rego_runs() {
+    let mut lab = Lab::with(&["b"]);
+    let address = wire::datagram::WireAddress::new(1, false).unwrap();
+    let end = crate::WireEnd { peer: lab.id(1), address, is_ethernet: false };
+    let check = |lab: &Lab, end, service| lab.machines[0].node.check_wire(&end, service).map(|it| it.is_ok());
+    assert_eq!(check(&lab, end, "lan"), Some(true));
+    let rules = "[[allow]]\nfrom = 'node:a'\nto = 'wire:*'\n[[allow]]\nfrom = 'node:b'\nto = 'offer:db'\n";
+    publish(&mut lab, 0, &(only(&[]) + rules)).unwrap();
+    assert_eq!(["db", "lan"].map(|service| check(&lab, end, service)), [Some(true), Some(false)]);
+    assert_eq!(check(&lab, crate::WireEnd { address: address.opposite(), ..end }, "db"), Some(false));
+    publish_file(&mut lab, 0, "x.rego", "grants").unwrap();
+    assert_eq!(["db", "lan"].map(|service| check(&lab, end, service)), [Some(true), None]);
+    let grants = vec![policy::Grant { action: "offer", pattern: "lan".to_owned(), uid: None }];
+    let result = RegoResult { document: "x.rego".to_owned(), ports: Ok(Ports::default()), grants };
+    lab.command(0, |node, _| {
+        let request = node.poll_rego().unwrap();
+        node.handle_rego(&request, request.pairs.iter().map(|pair| (pair.clone(), result.clone())).collect());
+    });
+    assert_eq!(["lan", "other"].map(|service| check(&lab, end, service)), [Some(true), Some(false)]);
+}

@@ -113,6 +113,12 @@ function writeTables(state) {
     ]];
   }));
   writeTable("services", instances, "No services yet: `hopmesh publish NAME --port P` publishes one.");
+  const { wires = [] } = state.status;
+  byId("wires-section").hidden = wires.length === 0;
+  writeTable("wires", wires.map((group) => [`${group.service} ${group.role} ${group.peer}`, [
+    group.service, group.role, group.peer || "the mesh", [`${group.count}`, "figure"],
+    [bytes(group.rx_bytes), "figure"], [bytes(group.tx_bytes), "figure"],
+  ]]), "There are no wires.");
   leaveOut("map-left-out", state.left_out, "more nodes are not on the map: see `hopmesh peers`.");
   leaveOut("reach-left-out", state.pairs_left_out, "more pairs of other nodes are not in the table.");
   byId("services-part").hidden = state.service_shards === 1;

@@ -1,0 +1,220 @@
+//! The fast path of virtual wires. The session and the wire's address decide where a frame goes; its content never does.
+//!
+//! An IP wire fits packets to the path like the mesh. An Ethernet wire also carries longer frames, in two halves, because
+//! the machines of a bridged LAN do not know its MTU.
+
+use super::fit::{Form, MALFORMED, Room, fit};
+use super::inbound::{notice, open};
+use super::outbound::{Way, complete};
+use super::{Inbound, Opened, Outbound, SegmentBatch, SegmentBatches, sum};
+use crate::drops::DropReason;
+use crate::session::PlaintextKind;
+use crate::tables::{PeerRow, Port, Tables};
+use crate::wires::{WireEnd, WireRoute};
+use nat::{Mtu, Remote};
+use std::ops::Range;
+use std::sync::atomic::Ordering::Relaxed;
+use wire::datagram::{Fragment, HEADER_LENGTH, OVERHEAD, Sealed, WHOLE_LENGTH_MIN, WireForm, WireHeader};
+use wire::frame::ip_packet;
+use wire::mss::{clamp_mss, is_syn};
+use wire::offload::Offload;
+use wire::packet::Packet;
+use wire::transport::Transport;
+
+/// The longest frame that two halves carry, in bytes.
+const HALVED_MAX: usize = 2 * WHOLE_LENGTH_MIN;
+const OFFLINE: Outbound = Outbound::Drop(DropReason::PeerOffline);
+
+/// Like [`super::outbound()`], for a packet or frame from the device of a wire. Nothing is staged: the caller leaves frames
+/// in the device until [`crate::WirePath::is_ready`].
+pub fn outbound_wire(
+    tables: &Tables,
+    from: &WireEnd,
+    offload: Offload,
+    frame: &mut [u8],
+    batches: &mut SegmentBatches,
+    send: &mut impl FnMut(&SegmentBatch),
+) -> Outbound {
+    let no_wire = Outbound::Drop(DropReason::NoWire);
+    match tables.wires.get(&from.peer) {
+        None => no_wire,
+        Some(WireRoute::Local(ends)) => {
+            let port = ends.port(from.address.opposite(), from.is_ethernet);
+            port.map_or(no_wire, |port| Outbound::Deliver(Port::Wire(port)))
+        }
+        Some(WireRoute::Peer(position)) => {
+            let Some(way) = tables.peer(*position).and_then(Way::to) else { return OFFLINE };
+            Sealer { way, from, batches, send }.frame(offload, frame).err().unwrap_or(Outbound::Sealed)
+        }
+    }
+}
+
+/// Encrypts the frames of one end.
+struct Sealer<'a> {
+    way: Way<'a>,
+    from: &'a WireEnd,
+    batches: &'a mut SegmentBatches,
+    send: &'a mut dyn FnMut(&SegmentBatch),
+}
+
+impl Sealer<'_> {
+    fn frame(&mut self, offload: Offload, frame: &mut [u8]) -> Result<(), Outbound> {
+        let Some((link, parsed)) = ip_packet(frame, self.from.is_ethernet) else {
+            return self.opaque(offload, frame);
+        };
+        let (offload, room) = (offload.shifted(-(link as i16)), room(self.way.mtu, link));
+        let (link, packet) = frame.split_at_mut(link);
+        if room.is_measured && is_syn(&parsed, packet) {
+            clamp_mss(&parsed, packet, room.whole, offload.checksum.is_none());
+        }
+        match fit(offload, parsed, packet, room)? {
+            Form::Whole(kind) => {
+                let form =
+                    if kind == PlaintextKind::Data { WireForm::Whole } else { WireForm::ChecksumOffloaded };
+                self.pieces(form, link, 1, |_| packet.len(), |_, into| into.copy_from_slice(packet))
+            }
+            Form::Segments(split) => {
+                let write = |number, into: &mut [u8]| split.write(number, packet, into);
+                self.pieces(WireForm::ChecksumOffloaded, link, split.count(), |at| split.length(at), write)
+            }
+            Form::Fragments(fragments) => {
+                let write = |number, into: &mut [u8]| fragments.write(number, packet, into);
+                self.pieces(WireForm::Whole, link, fragments.count(), |at| fragments.length(at), write)
+            }
+        }
+    }
+
+    /// Sends a frame that contains no ordinary IP packet.
+    fn opaque(&mut self, offload: Offload, frame: &mut [u8]) -> Result<(), Outbound> {
+        if offload.segments.is_some() || frame.is_empty() {
+            return Err(MALFORMED);
+        }
+        if self.way.mtu.is_measured && frame.len() > HALVED_MAX.max(self.way.mtu.length.into()) {
+            return Err(Outbound::Drop(DropReason::TooBig));
+        }
+        complete(offload, frame);
+        self.pieces(WireForm::Whole, &[], 1, |_| frame.len(), |_, into| into.copy_from_slice(frame))
+    }
+
+    /// Encrypts `count` packets, each behind a copy of `link`. The first is the longest.
+    fn pieces(
+        &mut self,
+        form: WireForm,
+        link: &[u8],
+        count: usize,
+        length: impl Fn(usize) -> usize,
+        write: impl Fn(usize, &mut [u8]),
+    ) -> Result<(), Outbound> {
+        let whole = usize::from(self.way.mtu.whole());
+        let step = if link.len() + length(0) > whole { 2 } else { 1 };
+        let first = self.way.session.take_counters(count as u64 * step).map_err(|_| OFFLINE)?;
+        let mut bytes = 0;
+        for number in 0..count {
+            let (counter, length) = (first + number as u64 * step, link.len() + length(number));
+            let write = |into: &mut [u8]| {
+                into[..link.len()].copy_from_slice(link);
+                write(number, &mut into[link.len()..]);
+            };
+            if step == 2 && (whole + 1..=HALVED_MAX).contains(&length) {
+                let frame = &mut [0; HALVED_MAX][..length];
+                write(frame);
+                if form == WireForm::ChecksumOffloaded {
+                    sum(&mut frame[link.len()..]);
+                }
+                self.halves(counter, frame)?;
+            } else {
+                self.datagram(form, counter, length, write)?;
+            }
+            bytes += length as u64;
+        }
+        self.way.shared.tx_bytes.fetch_add(bytes, Relaxed);
+        self.way.shared.tx_packets.fetch_add(count as u64, Relaxed);
+        Ok(())
+    }
+
+    #[cold]
+    fn halves(&mut self, counter: u64, frame: &[u8]) -> Result<(), Outbound> {
+        let (first, last) = frame.split_at(frame.len().div_ceil(2));
+        for (counter, half, bytes) in
+            [(counter, Fragment::First, first), (counter + 1, Fragment::Second, last)]
+        {
+            self.datagram(WireForm::Half(half), counter, bytes.len(), |into| into.copy_from_slice(bytes))?;
+        }
+        Ok(())
+    }
+
+    fn datagram(
+        &mut self,
+        form: WireForm,
+        counter: u64,
+        length: usize,
+        write: impl FnOnce(&mut [u8]),
+    ) -> Result<(), Outbound> {
+        let slot = self.batches.slot(self.way.to, length + OVERHEAD, &mut self.send).ok_or(MALFORMED)?;
+        write(&mut slot[HEADER_LENGTH..][..length]);
+        let sealed = Sealed { receiver: self.way.session.remote_index, counter };
+        let header =
+            WireHeader { sealed, to: self.from.address.opposite(), is_ethernet: self.from.is_ethernet, form };
+        self.way.session.seal_with_header(counter, header.encode(), slot).map_err(|_| OFFLINE)
+    }
+}
+
+/// The room for an IP packet behind a link header of this length.
+fn room(mtu: Mtu, link: usize) -> Room {
+    let length = if link == 0 { mtu.length } else { mtu.length.max(HALVED_MAX as u16) };
+    Room { length: length - link as u16, whole: mtu.whole() - link as u16, is_measured: mtu.is_measured }
+}
+
+/// Decrypts a wire's datagram in place. A peer reaches only the ends that were opened for it.
+#[inline(never)]
+pub(super) fn inbound_wire(
+    tables: &Tables,
+    header: WireHeader,
+    datagram: &mut [u8],
+    remote: Remote,
+) -> Result<Inbound, DropReason> {
+    let (sender, range) = open(tables, header.sealed, datagram)?;
+    let port = sender.peer.wires.as_ref().and_then(|ends| ends.port(header.to, header.is_ethernet));
+    let port = port.ok_or(DropReason::NoWire)?;
+    let WireForm::Half(half) = header.form else {
+        return Ok(Inbound::Packet(
+            admit(sender.peer, header, port, datagram, range)?,
+            notice(sender, remote),
+        ));
+    };
+    if range.len() > WHOLE_LENGTH_MIN {
+        return Err(DropReason::MalformedPacket);
+    }
+    let joined =
+        sender.session.join(Some(port), half, header.sealed.counter, &datagram[range]).map(|mut bytes| {
+            let range = 0..bytes.len();
+            admit(sender.peer, header, port, &mut bytes, range).map(|opened| (opened, bytes))
+        });
+    Ok(Inbound::Fragment(joined.transpose()?, notice(sender, remote)))
+}
+
+/// Describes and counts a frame. In a SYN, lowers the MSS for the direction back to the peer.
+#[inline]
+fn admit(
+    peer: &PeerRow,
+    header: WireHeader,
+    port: u32,
+    buffer: &mut [u8],
+    frame: Range<usize>,
+) -> Result<Opened, DropReason> {
+    let is_checksum_offloaded = header.form == WireForm::ChecksumOffloaded;
+    let (link, packet) = ip_packet(&buffer[frame.clone()], header.is_ethernet)
+        .unwrap_or_else(|| (0, Packet::opaque(frame.len())));
+    let range = frame.start + link..frame.end;
+    let bytes = &mut buffer[range.clone()];
+    let transport = Transport::of(&packet, bytes);
+    if bytes.is_empty() || (is_checksum_offloaded && transport.is_none()) {
+        return Err(DropReason::MalformedPacket);
+    }
+    if peer.mtu.is_measured && is_syn(&packet, bytes) {
+        clamp_mss(&packet, bytes, room(peer.mtu, link).whole, !is_checksum_offloaded);
+    }
+    peer.shared.rx_bytes.fetch_add(frame.len() as u64, Relaxed);
+    peer.shared.rx_packets.fetch_add(1, Relaxed);
+    Ok(Opened { range, packet, transport, is_checksum_offloaded, port: Port::Wire(port), link: link as u8 })
+}

@@ -1,0 +1,64 @@
+//! The public functions for virtual wires. Paths and permissions change only with an [`super::Output::Publish`].
+
+use super::Node;
+use crate::wires::{WireEnd, WirePath};
+use policy::files;
+use std::time::Instant;
+use wire::NodeId;
+
+impl Node {
+    /// Opens an end, whose packets leave through [`crate::Port::Wire`] with this number, and keeps a session with its
+    /// peer. Returns false if its address is in use with that peer.
+    pub fn open_wire(&mut self, end: &WireEnd, port: u32, now: Instant) -> bool {
+        self.tables.outdate();
+        self.with_peering(|peering, _| peering.open_wire(end, port, now), now)
+    }
+
+    /// Closes an end.
+    pub fn close_wire(&mut self, end: &WireEnd) {
+        self.tables.outdate();
+        self.peering.close_wire(end);
+    }
+
+    /// The path of wires to a node. `None` unless both nodes are members.
+    #[must_use]
+    pub fn wire_path(&self, peer: &NodeId) -> Option<WirePath> {
+        let claims = self.membership.members().credentials(peer).filter(|_| !self.membership.is_revoked())?;
+        self.peering.wire_path(peer, claims.name.clone())
+    }
+
+    /// Whether the access policy allows a wire. `None` while the policy, the peer's credential or an answer of a Rego
+    /// document is missing. The error is a sentence for the user.
+    #[must_use]
+    pub fn check_wire(&self, end: &WireEnd, service: &str) -> Option<Result<(), String>> {
+        let own = self.identity.node();
+        let (client, endpoint) = if end.address.is_endpoint() { (end.peer, own) } else { (own, end.peer) };
+        let mut verdict = Some(Ok(()));
+        for (node, action) in [(client, "wire"), (endpoint, "offer")] {
+            match self.is_granted(node, action, service) {
+                Some(true) => {}
+                Some(false) => {
+                    let name = self.name_of(&node);
+                    return Some(Err(format!(
+                        "the access policy does not grant {action}:{service} to {name}: add a rule with `hopmesh policy edit`"
+                    )));
+                }
+                None => verdict = None,
+            }
+        }
+        verdict
+    }
+
+    /// Whether any user of a node has a grant. The program that opens wires distinguishes the users.
+    fn is_granted(&self, node: NodeId, action: &str, service: &str) -> Option<bool> {
+        let files = self.policy().files.as_ref()?;
+        if self.policy().document.allows_all() {
+            return Some(true);
+        }
+        self.membership.members().chain(&node)?;
+        let table = self.access.table()?;
+        let Some(at) = table.inventory().position_of(node) else { return Some(false) };
+        let is_granted = table.grants(at).iter().any(|grant| grant.allows(action, service, grant.uid));
+        (is_granted || table.has_rego_grants(at) || !files::may_grant(files)).then_some(is_granted)
+    }
+}

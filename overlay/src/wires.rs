@@ -1,0 +1,90 @@
+//! The ends of virtual wires, as the fast path finds them. The Node's caller owns their devices and leases.
+
+use nat::MTU_MIN;
+use std::sync::Arc;
+use wire::datagram::WireAddress;
+use wire::frame::ETHERNET_LENGTH;
+use wire::{Name, NodeId};
+
+/// One end of a wire on this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct WireEnd {
+    /// The node of the other end, which may be this one.
+    pub peer: NodeId,
+    /// The address of this end.
+    pub address: WireAddress,
+    /// Whether it carries Ethernet frames, and not IP packets.
+    pub is_ethernet: bool,
+}
+
+/// The path of all wires to one node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WirePath {
+    /// The name of that node.
+    pub name: Name,
+    /// Whether packets can be sent now.
+    pub is_ready: bool,
+    /// Whether that node's protocol revision is too old for wires.
+    pub is_outdated: bool,
+    /// `None` between two ends on this node.
+    pub(crate) mtu: Option<u16>,
+}
+
+impl WirePath {
+    /// The MTU for a device, in bytes. It always suffices for IPv6.
+    #[must_use]
+    pub fn mtu(&self, is_ethernet: bool) -> u16 {
+        let link = if is_ethernet { ETHERNET_LENGTH as u16 } else { 0 };
+        self.mtu.map_or(crate::limits::LOCAL_WIRE_MTU, |mtu| mtu.saturating_sub(link).max(MTU_MIN))
+    }
+}
+
+/// Our ends of the wires to one node, sorted by address. Snapshots share them; a change copies 12 bytes for each.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct WireEnds(Arc<Vec<Entry>>);
+
+#[derive(Debug, Clone, Copy)]
+struct Entry {
+    address: WireAddress,
+    is_ethernet: bool,
+    port: u32,
+}
+
+impl WireEnds {
+    /// Returns false if the address is in use.
+    pub(crate) fn insert(&mut self, end: &WireEnd, port: u32) -> bool {
+        let Err(at) = self.search(end.address) else { return false };
+        Arc::make_mut(&mut self.0)
+            .insert(at, Entry { address: end.address, is_ethernet: end.is_ethernet, port });
+        true
+    }
+
+    pub(crate) fn remove(&mut self, address: WireAddress) {
+        if let Ok(at) = self.search(address) {
+            Arc::make_mut(&mut self.0).remove(at);
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The port of the end with this address and payload.
+    pub(crate) fn port(&self, address: WireAddress, is_ethernet: bool) -> Option<u32> {
+        let entry = self.0[self.search(address).ok()?];
+        (entry.is_ethernet == is_ethernet).then_some(entry.port)
+    }
+
+    fn search(&self, address: WireAddress) -> Result<usize, usize> {
+        self.0.binary_search_by_key(&address, |entry| entry.address)
+    }
+}
+
+/// Where the wires to a node lead.
+#[derive(Debug, Clone)]
+pub(crate) enum WireRoute {
+    /// To these ends on this node.
+    Local(WireEnds),
+    /// To the peer at this position.
+    Peer(usize),
+}

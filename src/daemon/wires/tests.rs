@@ -1,0 +1,82 @@
+//! Ends without devices, on a node that is alone.
+
+use std::time::Duration;
+
+use super::*;
+use crate::metrics::tests::node;
+
+fn wires() -> Wires {
+    Wires::new(Arc::new(Devices::new(1).unwrap()))
+}
+
+/// An end with a lease of ten seconds, whose ID is the name of its service.
+fn terms(node: &Node, id: &str, number: u32, owner: Owner) -> Terms {
+    let request = api::OpenWireRequest {
+        id: id.to_owned(),
+        role: api::WireRole::Client.into(),
+        service: id.to_owned(),
+        peer_id: node.claims().node.to_string(),
+        number,
+        is_ethernet: false,
+        lease_s: 10,
+    };
+    let terms = Terms::parse(request.clone(), owner).unwrap();
+    assert_eq!(terms.request(), request);
+    terms
+}
+
+fn ids(wires: &Wires, caller: Owner) -> Vec<String> {
+    wires.list("", caller).into_iter().map(|wire| wire.request.unwrap().id).collect()
+}
+
+#[test]
+fn only_the_owner_sees_and_renews_a_lease() {
+    let (mut wires, mut node, now) = (wires(), node(), clock::now());
+    let at = |seconds| now + Duration::from_secs(seconds);
+    for (id, user) in [("a", 1), ("b", 2)] {
+        wires.open(terms(&node, id, user, Some(user)), &mut node, now).unwrap();
+    }
+    assert_eq!([ids(&wires, None).concat(), ids(&wires, Some(1)).concat()], ["ab", "a"]);
+    let mut watch = wires.watch(Some(1)).unwrap();
+    assert_eq!(["a", "b"].map(|id| wires.renew(id, Some(1), at(5))), [true, false]);
+    wires.review(&mut node, at(10));
+    assert_eq!((ids(&wires, None).concat(), wires.deadline()), ("a".to_owned(), Some(at(15))));
+    wires.review(&mut node, at(15));
+    let changes: Vec<_> = std::iter::from_fn(|| watch.try_recv().ok()).map(|it| it.closed.clone()).collect();
+    assert_eq!(changes, [None, None, Some("its lease has expired".to_owned())]);
+    assert_eq!(wires.deadline(), None);
+}
+
+#[test]
+fn ids_and_numbers_are_unique_and_ends_are_limited() {
+    let (mut wires, mut node) = (wires(), node());
+    let mut open = |id: &str, number| {
+        wires.open(terms(&node, id, number, None), &mut node, clock::now()).err().map(|error| error.kind)
+    };
+    assert_eq!(open("a", 0), None);
+    assert_eq!([open("a", 1), open("b", 0)], [Some(CallErrorKind::Exists); 2]);
+    assert_eq!(open("b", 1 << 31), Some(CallErrorKind::InvalidArgument));
+    assert!((1..ENDS_MAX as u32).all(|number| open(&number.to_string(), number).is_none()));
+    assert_eq!(open("b", 1 << 30), Some(CallErrorKind::Exhausted));
+    let unit = include_str!("../../../systemd/hopmesh@.service");
+    assert!(unit.contains(&format!("FileDescriptorStoreMax={}\n", ENDS_MAX + 1)));
+}
+
+#[test]
+fn a_new_policy_closes_and_refuses_the_wires_that_it_forbids() {
+    let (mut wires, mut node, now) = (wires(), node(), clock::now());
+    for (id, number) in [("db", 1), ("lan", 2)] {
+        wires.open(terms(&node, id, number, None), &mut node, now).unwrap();
+    }
+    let rules = "default = 'deny'\n[[allow]]\nfrom = 'node:a'\nto = ['wire:*', 'offer:db']\n";
+    node.set_policy(&[(policy::files::RULES.to_owned(), rules.to_owned())].into(), vec![], now).unwrap();
+    let _published = node.snapshot();
+    wires.outdate();
+    wires.review(&mut node, now);
+    assert_eq!(ids(&wires, None), ["db"]);
+    let refusal = wires.open(terms(&node, "lan", 2, None), &mut node, now).unwrap_err();
+    assert!(
+        refusal.kind == CallErrorKind::Denied && refusal.message.contains("offer:lan to a"),
+        "{refusal:?}"
+    );
+}

@@ -1,0 +1,92 @@
+//! The header of a virtual wire's datagrams. It uses bytes that are zero in the header of data, so a wire has the same MTU
+//! as the mesh, and hops of earlier revisions forward it.
+
+use super::{Fragment, HEADER_LENGTH, OVERHEAD, Sealed, kind, u32_at};
+
+/// The second byte of the header.
+const IP: u8 = 1;
+const ETHERNET: u8 = 2;
+/// The bit of an address that is set for the endpoint's end.
+const ENDPOINT: u32 = 1 << 31;
+
+/// Identifies one end among the wires between two nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WireAddress(u32);
+
+impl WireAddress {
+    /// `None` unless the number is below 2^31.
+    #[must_use]
+    pub fn new(number: u32, is_endpoint: bool) -> Option<Self> {
+        (number < ENDPOINT).then_some(Self(if is_endpoint { number | ENDPOINT } else { number }))
+    }
+
+    /// Whether this end provides the service.
+    #[must_use]
+    pub fn is_endpoint(self) -> bool {
+        self.0 & ENDPOINT != 0
+    }
+
+    /// The other end of the same wire.
+    #[must_use]
+    pub fn opposite(self) -> Self {
+        Self(self.0 ^ ENDPOINT)
+    }
+}
+
+/// The content of a wire's datagram.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WireForm {
+    /// A packet or frame.
+    Whole,
+    /// One without a valid TCP or UDP checksum.
+    ChecksumOffloaded,
+    /// Half of one.
+    Half(Fragment),
+}
+
+/// The header of a wire's datagram. The cipher authenticates all of it. Since [`crate::Revision::FOURTH`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct WireHeader {
+    /// The session, and a counter below 2^48.
+    pub sealed: Sealed,
+    /// The receiving end.
+    pub to: WireAddress,
+    /// Whether the wire carries Ethernet frames, and not IP packets.
+    pub is_ethernet: bool,
+    /// The content.
+    pub form: WireForm,
+}
+
+impl WireHeader {
+    pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
+        let bytes = bytes.first_chunk::<OVERHEAD>().filter(|bytes| matches!(bytes[1], IP | ETHERNET))?;
+        let form = match bytes[0] {
+            kind::DATA => WireForm::Whole,
+            kind::CHECKSUM_OFFLOADED => WireForm::ChecksumOffloaded,
+            kind::FIRST_HALF => WireForm::Half(Fragment::First),
+            kind::SECOND_HALF => WireForm::Half(Fragment::Second),
+            _ => return None,
+        };
+        let mut counter = [0; 8];
+        counter[..6].copy_from_slice(&bytes[8..14]);
+        Some(Self {
+            sealed: Sealed { receiver: u32_at(bytes, 4)?, counter: u64::from_le_bytes(counter) },
+            to: WireAddress(u32::from_le_bytes([bytes[2], bytes[3], bytes[14], bytes[15]])),
+            is_ethernet: bytes[1] == ETHERNET,
+            form,
+        })
+    }
+
+    /// Encodes the header.
+    #[must_use]
+    pub fn encode(&self) -> [u8; HEADER_LENGTH] {
+        let mut header = match self.form {
+            WireForm::Whole => self.sealed.data_header(),
+            WireForm::ChecksumOffloaded => self.sealed.checksum_offloaded_header(),
+            WireForm::Half(half) => self.sealed.fragment_header(half),
+        };
+        header[1] = if self.is_ethernet { ETHERNET } else { IP };
+        [header[2], header[3], header[14], header[15]] = self.to.0.to_le_bytes();
+        header
+    }
+}
