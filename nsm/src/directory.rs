@@ -1,0 +1,95 @@
+//! The services and endpoints of all nodes: the records whose owners have the grant `offer:SERVICE`.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use program::Records;
+use prost::Message;
+use protocol::registry::{NetworkService, NetworkServiceEndpoint};
+
+use crate::access::{Access, OFFER};
+use crate::message::Registration;
+
+pub(crate) const SERVICES: &str = "nsm/service/";
+pub(crate) const ENDPOINTS: &str = "nsm/endpoint/";
+pub(crate) const ETHERNET: &str = "ETHERNET";
+pub(crate) const IP: &str = "IP";
+
+/// An endpoint on some node.
+pub(crate) struct Offer {
+    pub(crate) node: String,
+    pub(crate) uid: u32,
+    pub(crate) endpoint: NetworkServiceEndpoint,
+}
+
+#[derive(Default)]
+pub(crate) struct Directory {
+    /// The version and the definition that applies, by name.
+    pub(crate) services: BTreeMap<String, (u64, NetworkService)>,
+    /// By service.
+    pub(crate) offers: BTreeMap<String, Vec<Rc<Offer>>>,
+    /// By name and node.
+    pub(crate) endpoints: BTreeMap<(String, String), Rc<Offer>>,
+    /// The records of this node, by their whole name.
+    pub(crate) own: BTreeMap<String, Registration>,
+    /// Whether a node has registered a service as Ethernet, by service and node.
+    is_ethernet: BTreeMap<(String, String), bool>,
+}
+
+impl Directory {
+    pub(crate) async fn new(records: Records, own_id: &str, access: &Access) -> Self {
+        let mut directory = Self::default();
+        for ((name, node), record) in records {
+            let Ok(registration) = Registration::decode(&*record.value) else { continue };
+            if node == own_id {
+                directory.own.insert(name.clone(), registration.clone());
+            }
+            let Registration { uid, service, endpoint, version } = registration;
+            if let Some(service) =
+                service.filter(|service| name.strip_prefix(SERVICES) == Some(&service.name))
+                && access.require(&node, uid, OFFER, &service.name).await.is_ok()
+            {
+                directory.add_service(&node, version, service);
+            }
+            if let Some(mut endpoint) =
+                endpoint.filter(|endpoint| name.strip_prefix(ENDPOINTS) == Some(&endpoint.name))
+            {
+                for service in std::mem::take(&mut endpoint.network_service_names) {
+                    if access.require(&node, uid, OFFER, &service).await.is_ok()
+                        && !endpoint.network_service_names.contains(&service)
+                    {
+                        endpoint.network_service_names.push(service);
+                    }
+                }
+                endpoint.url = format!("hopmesh://{}", record.owner);
+                directory.add_offer(Rc::new(Offer { node, uid, endpoint }));
+            }
+        }
+        directory
+    }
+
+    /// The definition of a service. One that nobody has registered has no `matches`.
+    pub(crate) fn service(&self, name: &str) -> NetworkService {
+        self.services.get(name).map(|(_, service)| service.clone()).unwrap_or_default()
+    }
+
+    /// The payload of wires to a node's endpoints. That node's own registration has priority.
+    pub(crate) fn payload(&self, service: &str, node: &str) -> &'static str {
+        let own = self.is_ethernet.get(&(service.into(), node.into())).copied();
+        if own.unwrap_or_else(|| self.service(service).payload == ETHERNET) { ETHERNET } else { IP }
+    }
+
+    fn add_service(&mut self, node: &str, version: u64, service: NetworkService) {
+        self.is_ethernet.insert((service.name.clone(), node.into()), service.payload == ETHERNET);
+        if self.services.get(&service.name).is_none_or(|(known, _)| version > *known) {
+            self.services.insert(service.name.clone(), (version, service));
+        }
+    }
+
+    fn add_offer(&mut self, offer: Rc<Offer>) {
+        for service in &offer.endpoint.network_service_names {
+            self.offers.entry(service.clone()).or_default().push(offer.clone());
+            self.endpoints.insert((offer.endpoint.name.clone(), offer.node.clone()), offer.clone());
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! The gRPC services of the NSM socket.
+//!
+//! Each call runs in a task of its own, so a caller that gives up never leaves half a wire.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use program::{Quota, Socket};
+use protocol::connection::monitor_connection_server::{MonitorConnection, MonitorConnectionServer};
+use protocol::connection::{Connection, ConnectionEvent, MonitorScopeSelector};
+use protocol::networkservice::NetworkServiceRequest;
+use protocol::networkservice::network_service_server::{self, NetworkServiceServer};
+use protocol::path::{self, Registration};
+use protocol::registry::network_service_endpoint_registry_server::{
+    NetworkServiceEndpointRegistry, NetworkServiceEndpointRegistryServer,
+};
+use protocol::registry::network_service_registry_server::{
+    NetworkServiceRegistry, NetworkServiceRegistryServer,
+};
+use protocol::registry::{self, NetworkService, NetworkServiceEndpoint};
+use protocol::{Authority, Peer, Services, inode};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+use tonic::codegen::BoxStream;
+use tonic::{Request, Response, Result, Status};
+
+use crate::directory::{ENDPOINTS, SERVICES};
+use crate::limits::{CALL_MAX, CALLS_MAX, REFUSAL_DELAY, USER_CALLS_MAX};
+use crate::manager::{Manager, SEGMENT};
+use crate::monitor::Scope;
+use crate::owner::Owner;
+use crate::{client, device};
+
+/// The messages of a stream.
+pub(crate) type Sink<T> = mpsc::Sender<Result<T>>;
+type Job = Box<dyn FnOnce(Rc<Manager>, program::Permit) + Send>;
+
+/// tonic requires services that can move between threads, which the manager cannot.
+#[derive(Clone)]
+struct Api(mpsc::Sender<(Peer, Job)>);
+
+pub(crate) async fn serve(manager: &Rc<Manager>, socket: &Socket, authority: Arc<Authority>) -> ! {
+    let (sender, mut jobs) = mpsc::channel(1);
+    let (api, manager) = (Api(sender), manager.clone());
+    spawn_local(async move {
+        let (operators, users) = (Quota::new(CALLS_MAX), Quota::new(USER_CALLS_MAX));
+        while let Some((caller, job)) = jobs.recv().await {
+            if let Some(permit) = if caller.is_operator { &operators } else { &users }.acquire(caller.uid) {
+                job(manager.clone(), permit);
+            }
+        }
+    });
+    let services = Services::default()
+        .with(NetworkServiceServer::new(api.clone()).max_decoding_message_size(CALL_MAX))
+        .with(MonitorConnectionServer::new(api.clone()).max_decoding_message_size(CALL_MAX))
+        .with(NetworkServiceRegistryServer::new(api.clone()).max_decoding_message_size(CALL_MAX))
+        .with(NetworkServiceEndpointRegistryServer::new(api).max_decoding_message_size(CALL_MAX));
+    protocol::serve(&socket.listener, Some(authority), services).await
+}
+
+impl Api {
+    /// Starts `work`, and waits for the reply that it sends.
+    async fn spawn<T: Send + 'static, F: Future + 'static>(
+        &self,
+        caller: Peer,
+        work: impl FnOnce(Rc<Manager>, oneshot::Sender<T>) -> F + Send + 'static,
+    ) -> Result<T> {
+        let (sender, reply) = oneshot::channel();
+        let job: Job = Box::new(move |manager, permit| {
+            spawn_local(async move {
+                work(manager, sender).await;
+                drop(permit);
+            });
+        });
+        let _stopping = self.0.send((caller, job)).await;
+        reply.await.map_err(|_| {
+            Status::resource_exhausted("this user has too many unfinished calls: try again later")
+        })
+    }
+
+    async fn unary<R: Send + 'static, T: Send + 'static, F: Future<Output = Result<T>> + 'static>(
+        &self,
+        request: Request<R>,
+        work: fn(Rc<Manager>, Peer, Request<R>) -> F,
+    ) -> Result<T> {
+        let caller = Peer::of(&request)?;
+        self.spawn(caller.clone(), move |manager, reply| async move {
+            reply.send(work(manager, caller, request).await)
+        })
+        .await?
+    }
+
+    async fn stream<T: Send + 'static, F: Future + 'static>(
+        &self,
+        caller: Peer,
+        work: impl FnOnce(Rc<Manager>, Sink<T>) -> F + Send + 'static,
+    ) -> Result<Response<BoxStream<T>>> {
+        let (sink, mut messages) = mpsc::channel(1);
+        let start = |manager, started: oneshot::Sender<()>| {
+            let _left = started.send(());
+            work(manager, sink)
+        };
+        self.spawn(caller, start).await?;
+        Ok(Response::new(Box::pin(futures_util::stream::poll_fn(move |context| messages.poll_recv(context)))))
+    }
+}
+
+#[tonic::async_trait]
+impl network_service_server::NetworkService for Api {
+    async fn request(&self, request: Request<NetworkServiceRequest>) -> Result<Response<Connection>> {
+        let delay = sleep(REFUSAL_DELAY);
+        let result = self.unary(request, request_wire).await;
+        if let Err(error) = &result {
+            tracing::debug!("refused a request: {}", error.message());
+            delay.await;
+        }
+        result.map(Response::new)
+    }
+
+    async fn close(&self, request: Request<Connection>) -> Result<Response<()>> {
+        self.unary(request, close_wire).await.map(Response::new)
+    }
+}
+
+async fn request_wire(
+    manager: Rc<Manager>,
+    caller: Peer,
+    request: Request<NetworkServiceRequest>,
+) -> Result<Connection> {
+    let (owner, (metadata, _, request)) = (Owner::of(&request)?, request.into_parts());
+    let mut connection = request.connection.unwrap_or_default();
+    // The preferences come first: the previous mechanism of a restarted client may name a namespace that is gone.
+    let received = device::receive(
+        &caller.descriptors,
+        request.mechanism_preferences.iter().chain(&connection.mechanism),
+    );
+    path::enter(SEGMENT, &caller, &metadata, &mut connection)?;
+    let (mechanism, namespace) = received?;
+    connection.mechanism = Some(mechanism);
+    let mut connection = manager.request(&client::Request { owner, connection, namespace }).await?;
+    path::leave(&mut connection);
+    Ok(connection)
+}
+
+/// The kernel has identified the caller, so an expired token does not prevent this.
+async fn close_wire(manager: Rc<Manager>, caller: Peer, request: Request<Connection>) -> Result<()> {
+    let namespace = device::receive(&caller.descriptors, &request.get_ref().mechanism)
+        .and_then(|(_, namespace)| namespace);
+    manager.close_for(Owner::of(&request)?, &request.get_ref().id, namespace).await
+}
+
+#[tonic::async_trait]
+impl MonitorConnection for Api {
+    type MonitorConnectionsStream = BoxStream<ConnectionEvent>;
+
+    async fn monitor_connections(
+        &self,
+        request: Request<MonitorScopeSelector>,
+    ) -> Result<Response<Self::MonitorConnectionsStream>> {
+        let (caller, owner) = (Peer::of(&request)?, Owner::of(&request)?);
+        let sees_all = owner.is_operator && caller.certificate.is_none() && owner == (&caller).into();
+        let scope = Scope { selector: request.into_inner(), uid: (!sees_all).then_some(owner.uid) };
+        self.stream(caller, |manager, sink| async move { manager.monitor(scope, &sink).await }).await
+    }
+}
+
+#[tonic::async_trait]
+impl NetworkServiceRegistry for Api {
+    type FindStream = BoxStream<registry::NetworkServiceResponse>;
+
+    async fn register(&self, request: Request<NetworkService>) -> Result<Response<NetworkService>> {
+        self.unary(request, |manager, caller, request| async move {
+            let path = Registration::check(&caller, request.metadata())?;
+            let service = manager.register_service(&caller, request.into_inner()).await?;
+            Ok(path.respond(NetworkService { path_ids: path.path_ids.clone(), ..service }))
+        })
+        .await
+    }
+
+    async fn find(
+        &self,
+        request: Request<registry::NetworkServiceQuery>,
+    ) -> Result<Response<Self::FindStream>> {
+        self.stream(Peer::of(&request)?, |manager, sink| async move {
+            manager.find_services(request.into_inner(), &sink).await
+        })
+        .await
+    }
+
+    async fn unregister(&self, request: Request<NetworkService>) -> Result<Response<()>> {
+        self.unary(request.map(|service| format!("{SERVICES}{}", service.name)), unregister).await
+    }
+}
+
+#[tonic::async_trait]
+impl NetworkServiceEndpointRegistry for Api {
+    type FindStream = BoxStream<registry::NetworkServiceEndpointResponse>;
+
+    async fn register(
+        &self,
+        request: Request<NetworkServiceEndpoint>,
+    ) -> Result<Response<NetworkServiceEndpoint>> {
+        self.unary(request, |manager, caller, request| async move {
+            let path = Registration::check(&caller, request.metadata())?;
+            let endpoint = manager.register_endpoint(&caller, request.into_inner(), path.expires).await?;
+            Ok(path.respond(NetworkServiceEndpoint { path_ids: path.path_ids.clone(), ..endpoint }))
+        })
+        .await
+    }
+
+    async fn find(
+        &self,
+        request: Request<registry::NetworkServiceEndpointQuery>,
+    ) -> Result<Response<Self::FindStream>> {
+        self.stream(Peer::of(&request)?, |manager, sink| async move {
+            manager.find_endpoints(request.into_inner(), &sink).await
+        })
+        .await
+    }
+
+    async fn unregister(&self, request: Request<NetworkServiceEndpoint>) -> Result<Response<()>> {
+        drop(inode::receive(&Peer::of(&request)?.descriptors, &request.get_ref().url));
+        self.unary(request.map(|endpoint| format!("{ENDPOINTS}{}", endpoint.name)), unregister).await
+    }
+}
+
+async fn unregister(manager: Rc<Manager>, caller: Peer, record: Request<String>) -> Result<Response<()>> {
+    let path = Registration::check(&caller, record.metadata())?;
+    manager.unregister(&caller, record.get_ref()).await.map(|()| path.respond(()))
+}
