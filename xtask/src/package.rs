@@ -8,10 +8,12 @@ use crate::privilege::Privilege;
 use crate::process::{Failure, announce, run};
 
 /// Packages for `netns-tests` and for tests with other projects' programs, in addition to Debian's base system.
-const PACKAGES: [&str; 37] = [
+const PACKAGES: [&str; 40] = [
     "bind9-dnsutils",
     // A browser without a user interface, for the tests of `hopmesh web`: 64 MB.
     "chromium-headless-shell",
+    // The only file in the container of `tests/wires.rs`.
+    "busybox-static",
     "conntrack",
     "curl",
     // Contains only the program. The package `dbus` would also start it as a service.
@@ -45,11 +47,14 @@ const PACKAGES: [&str; 37] = [
     "nftables",
     // Debian has no package with only the program. On a host with systemd, disable the unit if port 80 must stay free.
     "nginx-light",
+    "podman",
     "procps",
     "python3-libtorrent",
     "python3-paho-mqtt",
     // The tests install a gRPC client for Python.
     "python3-venv",
+    // Unlike crun, it also works with both versions of cgroups mounted.
+    "runc",
     "strace",
     // Contains systemd-nspawn.
     "systemd-container",

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::limits::{CLOSE_TIMEOUT, REFRESH, RETRY};
-use crate::manager::{self, Map, PREVIOUS_ADDRESSES};
+use crate::manager::{self, Map};
 use crate::namespace::Namespace;
 
 pub(crate) struct Client {
@@ -39,13 +39,8 @@ impl Client {
     pub(crate) async fn request(&self, state: State) -> Result<()> {
         let (manager, mut connection) = self.prepare().await?;
         connection.set_state(state);
-        let previous = manager::ip_context(&self.granted.borrow()).src_ip_addrs.join(" ");
-        connection
-            .context
-            .get_or_insert_default()
-            .extra_context
-            .entry(PREVIOUS_ADDRESSES.into())
-            .or_insert(previous);
+        let previous = manager::ip_context(&self.granted.borrow()).src_ip_addrs;
+        connection.context.get_or_insert_default().ip_context.get_or_insert_default().src_ip_addrs = previous;
         let mechanism_preferences =
             vec![manager::mechanism(&manager.peer, &self.namespace, self.parameters.clone())?];
         let request = NetworkServiceRequest { connection: Some(connection), mechanism_preferences };

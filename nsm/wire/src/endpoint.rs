@@ -23,7 +23,7 @@ use tonic::{Request, Response, Status};
 use crate::dns::{Resolver, is_label};
 use crate::hop::Hops;
 use crate::limits::{CALL_TIMEOUT, INTERFACE_GRACE, NAMESPACE_POLL, UNSEEN_WIRE_TIMEOUT, WIRES_MAX};
-use crate::manager::{self, Map, PREVIOUS_ADDRESSES};
+use crate::manager::{self, Map};
 use crate::namespace::Namespace;
 use crate::pool::{Claim, Pool};
 
@@ -159,11 +159,8 @@ impl Addressing {
         let (ip, name) =
             (manager::ip_context(request), domain.and(request.labels.get("name")).map(String::as_str));
         ensure!(name.is_none_or(is_label), "use lower-case letters, digits and hyphens in the label `name`");
-        let requested = ip
-            .src_ip_addrs
-            .iter()
-            .map(String::as_str)
-            .chain(manager::extra(request, PREVIOUS_ADDRESSES).splitn(2, ' '));
+        let requested =
+            ip.src_ip_addrs.iter().map(String::as_str).chain(manager::previous_addresses(request));
         let claim = Claim {
             wire: &request.id,
             client: &manager::client(request),

@@ -95,7 +95,7 @@ impl Hops {
     async fn open(&self, request: &Connection, interface: &str, mut parameters: Map) -> Result<Rc<Pair>> {
         let hops = manager::extra(request, HOPS).parse().unwrap_or(0);
         let is_loop =
-            hops >= HOPS_MAX || self.labels.iter().all(|(key, value)| request.labels.get(key) == Some(value));
+            hops >= HOPS_MAX || manager::matches(&self.options, &request.network_service).await?.is_empty();
         ensure!(!is_loop, "the service has no last endpoint: start one with `hopmesh wire offer --through`");
         let name = request.labels.get("name").map(|name| ("name".into(), name.clone()));
         let mut wanted = Connection {
@@ -105,7 +105,10 @@ impl Hops {
             context: request.context.clone(),
             ..Default::default()
         };
-        let extra = &mut wanted.context.get_or_insert_default().extra_context;
+        let context = wanted.context.get_or_insert_default();
+        context.ip_context.get_or_insert_default().src_ip_addrs =
+            manager::previous_addresses(request).map(Into::into).collect();
+        let extra = &mut context.extra_context;
         extra.insert(HOPS.into(), (hops + 1).to_string());
         extra.insert(manager::ON_BEHALF_OF.into(), manager::client(request));
         let interfaces = [interface.into(), interface.replace("hw-", "hn-")];

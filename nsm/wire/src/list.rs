@@ -6,6 +6,8 @@ use anyhow::{Context, Result, bail, ensure};
 use program::{Options, print_line};
 use protocol::Dialled;
 use protocol::connection::{Connection, ConnectionEventType, State};
+use protocol::registry::NetworkService;
+use protocol::registry::network_service_registry_client::NetworkServiceRegistryClient;
 use serde::Serialize;
 use serde_json::json;
 
@@ -174,7 +176,12 @@ pub(crate) async fn close(options: &Options, name: &str) -> Result<()> {
         .iter()
         .map(|agent| (&agent.id, &agent.service))
         .chain(wires.iter().map(|(wire, _)| (&wire.id, &wire.service)));
-    let named: BTreeMap<_, _> = named.collect();
+    let mut named: BTreeMap<_, _> = named.collect();
+    let (service, has_chain) =
+        (name.to_owned(), crate::offer::has_chain(options, name).await.unwrap_or(false));
+    if has_chain && named.is_empty() {
+        named.insert(&service, &service);
+    }
     let ids = printable(&named.keys().map(|id| id.as_str()).collect::<Vec<_>>().join(", "));
     ensure!(
         !named.is_empty(),
@@ -194,6 +201,10 @@ pub(crate) async fn close(options: &Options, name: &str) -> Result<()> {
         {
             manager::close(manager, Connection { id: connection.id.clone(), ..Default::default() }).await?;
         }
+    }
+    if let Some(manager) = manager.filter(|_| has_chain) {
+        let definition = NetworkService { name: name.into(), ..Default::default() };
+        manager::call(NetworkServiceRegistryClient::new(manager.channel).unregister(definition)).await?;
     }
     print_line(if options.json {
         json!({ "closed": Vec::from_iter(named.keys()) }).to_string()

@@ -7,8 +7,10 @@ use protocol::connection::{Connection, ConnectionEvent, Mechanism, MonitorScopeS
 use protocol::connectioncontext::IpContext;
 use protocol::networkservice::network_service_client::NetworkServiceClient;
 use protocol::registry::network_service_endpoint_registry_client::NetworkServiceEndpointRegistryClient;
+use protocol::registry::network_service_registry_client::NetworkServiceRegistryClient;
 use protocol::registry::{
-    NetworkServiceEndpoint, NetworkServiceEndpointQuery, NetworkServiceEndpointResponse,
+    Match, NetworkService, NetworkServiceEndpoint, NetworkServiceEndpointQuery,
+    NetworkServiceEndpointResponse, NetworkServiceQuery,
 };
 use protocol::{Dialled, Peer, inode};
 use tonic::{Response, Status, Streaming};
@@ -18,10 +20,6 @@ use crate::namespace::Namespace;
 
 /// Labels, or the parameters of a mechanism.
 pub(crate) type Map = std::collections::BTreeMap<String, String>;
-
-/// The key in the extra context for the addresses that a client had before. The manager removes them from the IP context,
-/// because stock endpoints accept those unchecked.
-pub(crate) const PREVIOUS_ADDRESSES: &str = "previous-addresses";
 
 /// The key in the extra context for the client of a pass-through endpoint.
 pub(crate) const ON_BEHALF_OF: &str = "on-behalf-of";
@@ -79,6 +77,15 @@ pub(crate) async fn find(
     call(NetworkServiceEndpointRegistryClient::new(manager.channel.clone()).find(query)).await
 }
 
+/// The matches of a service that apply in the network.
+pub(crate) async fn matches(options: &Options, service: &str) -> Result<Vec<Match>> {
+    let network_service = Some(NetworkService { name: service.into(), ..Default::default() });
+    let mut registry = NetworkServiceRegistryClient::new(dial(options).await?.channel);
+    let found =
+        call(registry.find(NetworkServiceQuery { network_service, watch: false })).await?.message().await?;
+    Ok(found.and_then(|reply| reply.network_service).unwrap_or_default().matches)
+}
+
 /// Sends the namespace to the manager, and describes an interface in it.
 pub(crate) fn mechanism(manager: &Peer, namespace: &Namespace, mut parameters: Map) -> Result<Mechanism> {
     parameters.insert(inode::PARAMETER.into(), inode::send(&manager.descriptors, namespace.open()?)?);
@@ -93,6 +100,11 @@ pub(crate) fn extra<'a>(connection: &'a Connection, key: &str) -> &'a str {
 /// The owner of names and addresses. It starts with the verified identity, so a false rest cannot impersonate others.
 pub(crate) fn client(request: &Connection) -> String {
     format!("{} {:.IDENTITY_MAX$}", extra(request, "hopmesh/client"), extra(request, ON_BEHALF_OF))
+}
+
+/// The addresses that a client asks for. The manager moves them here, because stock endpoints accept them unchecked.
+pub(crate) fn previous_addresses(request: &Connection) -> impl Iterator<Item = &str> {
+    extra(request, "hopmesh/addresses").split_terminator(',')
 }
 
 pub(crate) fn ip_context(connection: &Connection) -> IpContext {

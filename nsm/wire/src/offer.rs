@@ -71,6 +71,7 @@ pub(crate) struct Offer {
 impl Offer {
     pub(crate) async fn run(&self, options: &Options) -> Result<()> {
         self.check()?;
+        self.check_chain(options).await?;
         let (target, name) = (self.target.find()?, format!("{:.40}-{}", self.service, crate::new_id()));
         let _entry = Agent::new(&name, &self.service, None).enter(options)?;
         let namespace = if self.exit || self.vl3 { router()? } else { target.clone() };
@@ -118,6 +119,16 @@ impl Offer {
             let is_unique = !self.through[..index].contains(hop) && self.labels().get(key) != Some(value);
             ensure!(is_unique, "{key}={value} selects two steps of the chain: give each its own label");
         }
+        Ok(())
+    }
+
+    /// A chain outlives its offers, and would never lead to an endpoint that is not part of it.
+    async fn check_chain(&self, options: &Options) -> Result<()> {
+        ensure!(
+            self.pass_through || is_last(&self.labels()) || !has_chain(options, &self.service).await?,
+            "{0} requires hops: add --through, or run `hopmesh wire close {0}` on the machine that has set them",
+            self.service
+        );
         Ok(())
     }
 
@@ -205,6 +216,16 @@ impl Offer {
             path_ids: vec![],
         })
     }
+}
+
+/// Whether `--through` has defined the service.
+pub(crate) async fn has_chain(options: &Options, service: &str) -> Result<bool> {
+    let matches = crate::manager::matches(options, service).await?;
+    Ok(matches.iter().flat_map(|rule| &rule.routes).any(|route| is_last(&route.destination_selector)))
+}
+
+fn is_last(labels: &Map) -> bool {
+    labels.get(LAST_HOP.0).is_some_and(|value| value == LAST_HOP.1)
 }
 
 fn router() -> Result<Namespace> {
