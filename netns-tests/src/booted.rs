@@ -197,6 +197,10 @@ impl Booted {
 impl Drop for Booted {
     /// Shuts the system down, because killing it would leave mounts behind.
     fn drop(&mut self) {
+        let journal = ["journalctl", "--no-pager", "--lines=60", "--unit=hopmesh*"];
+        if let Some(done) = std::thread::panicking().then(|| self.try_run(&journal)).flatten() {
+            eprintln!("{}", done.stdout);
+        }
         self.process.signal(Signal::TERM);
         let _ended = crate::wait_for(BOOT, || (!self.process.runs()).then_some(()));
         let _removed = Command::new("sh").args(["-c", APART_NO_MORE, &self.group]).status();

@@ -32,7 +32,7 @@ const fn above(name: &'static str, folder: &'static str, may: &'static [&'static
 }
 
 /// All crates of the workspace. Add new crates here first.
-pub(crate) const CRATES: [Crate; 20] = [
+pub(crate) const CRATES: [Crate; 24] = [
     below("hopmesh-wire", "wire", &[]),
     below("hopmesh-nat", "nat", &["hopmesh-wire"]),
     below("hopmesh-routing", "routing", &["hopmesh-wire"]),
@@ -77,6 +77,14 @@ pub(crate) const CRATES: [Crate; 20] = [
         "hopmesh-netns-tests",
         "netns-tests",
         &["hopmesh", "hopmesh-api", "hopmesh-hostile", "hopmesh-wire"],
+    ),
+    above("hopmesh-nsm-protocol", "nsm/protocol", &["hopmesh-api", "hopmesh-program"]),
+    above("hopmesh-wire-helper", "nsm/helper", &["hopmesh-api", "hopmesh-program"]),
+    above("hopmesh-wire-cli", "nsm/wire", &["hopmesh-api", "hopmesh-nsm-protocol", "hopmesh-program"]),
+    above(
+        "hopmesh-nsm",
+        "nsm",
+        &["hopmesh-api", "hopmesh-nsm-protocol", "hopmesh-program", "hopmesh-wire-helper"],
     ),
     above("hopmesh-hostile", "netns-tests/hostile", &["hopmesh-overlay", "hopmesh-wire"]),
     above("xtask", "xtask", &[]),

@@ -21,6 +21,10 @@ pub(crate) fn run_all(arguments: &[String]) -> Result<(), Failure> {
             build_programs(&["hopmesh-hub"], "dist")?;
             ("bench", arguments)
         }
+        "wires" => {
+            build_programs(&["hopmesh-nsm", "hopmesh-wire-cli", "hopmesh-wire-helper"], "dist")?;
+            ("bench", arguments)
+        }
         "hop" => {
             run(dist("build").args(["--package", "hopmesh-netns-tests", "--example", "forwarder"]))?;
             ("bench", arguments)

@@ -116,7 +116,13 @@ impl Build {
             self.add_on.map_or((&[][..], &[][..]), |add_on| (add_on.units, add_on.depends));
         let units: String = units.iter().map(|unit| format!(" '{}'", unit.replace('@', "@*"))).collect();
         let depends: String = depends.iter().map(|package| format!(", {package}")).collect();
-        let text = text.replace("@UNITS@", &units).replace("@DEPENDS@", &depends);
+        let programs = self.add_on.iter().flat_map(|add_on| add_on.programs);
+        let directories: Vec<_> =
+            programs.map(|program| format!("/var/lib/{program} /run/{program}")).collect();
+        let text = text
+            .replace("@DIRECTORIES@", &directories.join(" "))
+            .replace("@UNITS@", &units)
+            .replace("@DEPENDS@", &depends);
         Ok(text.replace("@PACKAGE@", self.name).replace("@VERSION@", self.version))
     }
 }

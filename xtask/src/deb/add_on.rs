@@ -1,7 +1,7 @@
 //! The packages of the programs that run beside a node.
 //!
 //! The add-on `NAME` is a row of [`ADD_ONS`] and three files in `systemd/`: `NAME@.service`,
-//! `sysusers.d/NAME.conf` and `callers/NAME.toml`. A purge removes `/var/lib/NAME` and `/run/NAME`.
+//! `sysusers.d/NAME.conf` and `callers/NAME.toml`. A purge removes `/var/lib/PROGRAM` and `/run/PROGRAM` for each program.
 
 /// All add-ons.
 pub(super) const ADD_ONS: &[AddOn] = &[

@@ -13,7 +13,7 @@ Usage: bench [--rounds N] [--peers A,B,…] [--reference PEER] [--seconds N] [--
        bench idle [--nodes N] [--minutes N] [--write]
        bench policy [--rounds N] [--write]
        bench start [--rounds N] [--write]
-       bench topics [--rounds N] [--seconds N] [--write]
+       bench topics|wires [--rounds N] [--seconds N] [--write]
 
   --rounds N        measurements per peer (3)
   --peers A,B,…     any of veth, hopmesh, wireguard-go, fastd, vpncloud, boringtun, gotatun (all that are installed)

@@ -24,6 +24,7 @@ mod round;
 mod start;
 mod table;
 mod topics;
+mod wires;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
@@ -37,7 +38,8 @@ fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let (what, words) = match words.split_first() {
         Some((first, rest))
-            if ["flood", "guest", "hop", "idle", "policy", "start", "topics"].contains(&first.as_str()) =>
+            if ["flood", "guest", "hop", "idle", "policy", "start", "topics", "wires"]
+                .contains(&first.as_str()) =>
         {
             (first.clone(), rest.to_vec())
         }
@@ -60,6 +62,7 @@ fn main() -> ExitCode {
         "policy" => policy::measure(&arguments),
         "start" => start::measure(arguments.rounds, arguments.writes),
         "topics" => topics::measure(&arguments),
+        "wires" => wires::measure(&arguments),
         _ => compare(&arguments),
     };
     match done {
