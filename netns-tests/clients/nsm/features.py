@@ -16,6 +16,7 @@ import sdk
 from connection_pb2 import DELETE, REFRESH_REQUESTED, UPDATE, Connection, ConnectionEvent
 from grpclib.const import Handler, Status
 
+NOBODY = 65534
 REQUEST, CLOSE = "networkservice.NetworkService/Request", "networkservice.NetworkService/Close"
 MONITOR = "connection.MonitorConnection/MonitorConnections"
 SERVICES, ENDPOINTS = "registry.NetworkServiceRegistry", "registry.NetworkServiceEndpointRegistry"
@@ -33,10 +34,10 @@ class Side:
     def run(self, command):
         return subprocess.check_output(["nsenter", f"--net={self.namespace}", *command.split()], text=True)
 
-    async def request(self, wire, **fields):
+    async def request(self, wire, service="db", **fields):
         """Requests a new wire by its name, or refreshes one."""
         if isinstance(wire, str):
-            wire = Connection(id=wire, network_service="db", **fields)
+            wire = Connection(id=wire, network_service=service, **fields)
         parameters = {"name": wire.id, "inodeURL": self.channel.server.send_file(self.namespace)}
         preferences = [{"type": "MEMIF"}, {"cls": "LOCAL", "type": "KERNEL", "parameters": parameters}]
         return await self.call(REQUEST, connection=wire, mechanism_preferences=preferences)
@@ -102,9 +103,9 @@ async def registries(a, b):
         assert (await found.recv_message()).network_service.matches == defined.matches
         for side in [a, b]:
             await side.call(f"{SERVICES}/Register", name="db", payload="IP")
-            assert (await side.call(f"{SERVICES}/Find")).network_service.matches == defined.matches
+            assert (await side.call(f"{SERVICES}/Find", watch=True)).network_service.matches == defined.matches
         await a.call(f"{SERVICES}/Unregister", name="db")
-        assert (await a.call(f"{SERVICES}/Find")).network_service.matches, "the definition belongs to b"
+        assert (await a.call(f"{SERVICES}/Find", watch=True)).network_service.matches, "the definition belongs to b"
         await b.call(f"{SERVICES}/Unregister", name="db")
         assert (await found.recv_message()).deleted
 
@@ -214,6 +215,40 @@ async def context(a, b):
         a.channel.server.send_file(a.namespace)
         await a.call(CLOSE, wire)
     assert "10.9.0.2" not in a.run("ip rule") + a.run("ip address")
+
+
+async def users(a, office):
+    """Both sides are networks of one machine. In the first, only root may connect to db, and everybody may offer."""
+    os.chmod(a.directory, 0o711)
+    os.chdir(a.directory)
+    os.seteuid(NOBODY)
+    nobody = await Side().connect(".", a.container)
+    os.seteuid(0)
+    here, there = await Endpoint().start(a, "here"), await Endpoint().start(office, "there")
+    assert (await a.request("near", "db@home")).network_service_endpoint_name == "here"
+    with refused("no sufficient privileges"):
+        await nobody.request("denied")
+    with refused("no sufficient privileges"):
+        await nobody.call(f"{ENDPOINTS}/Unregister", name="here")
+    with refused("too many services"):
+        for number in range(40):
+            await nobody.call(f"{SERVICES}/Register", name=f"service{number}")
+    with refused(f"user {NOBODY} does not own this network namespace"):
+        await nobody.request("foreign", "db@office")
+    assert [one.latest.context.extra_context["hopmesh/client"] for one in [here, there]] == ["a/uid/0", f"a/uid/{NOBODY}"]
+    nobody.channel.headers["hopmesh-owner-bin"] = b"\x18\x01"
+    with refused("no sufficient privileges"):
+        await nobody.request("forged")
+
+    wire, links = await a.request("far", "db@office"), a.run("ip link")
+    assert (await a.request(wire)).network_service_endpoint_name == "there" and a.run("ip link") == links
+    await a.call(CLOSE, wire)
+    assert not (await a.call(MONITOR, network_services=["db@office"])).connections
+    await a.request("far", "db@office")
+    async with a.stream(MONITOR, path_segments=[{"id": "far"}]) as events:
+        await events.recv_message()
+        await office.call(f"{ENDPOINTS}/Unregister", name="there")
+        assert (await events.recv_message()).type == DELETE
 
 
 async def thousand(a, _):
