@@ -71,9 +71,9 @@ impl Peers {
             let put = async { self.node.client()?.records().put(request.clone()).await }.await;
             sleep(RETRY).await;
             if put.is_ok() {
-                // A daemon that restarts forgets its leases.
-                let _due =
-                    timeout(PRESENCE_TTL / 2, records.wait_for(|records| !records.contains_key(&own))).await;
+                // A daemon that restarts forgets its leases, and may get that of our previous instance from its peers.
+                let is_lost = |all: &Records| all.get(&own).is_none_or(|found| found.value != request.value);
+                let _due = timeout(PRESENCE_TTL / 2, records.wait_for(is_lost)).await;
             }
         }
     }
