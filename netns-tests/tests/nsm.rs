@@ -2,6 +2,8 @@
 //!
 //! The stand-ins check every path with Rego rules, and exit if it breaks one.
 
+#![cfg(test)]
+
 use std::time::Instant;
 
 use netns_tests::{DEADLINE, Internet, Machine, NatKind, Nsm, Process, python, wait_until};

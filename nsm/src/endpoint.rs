@@ -64,7 +64,7 @@ impl Manager {
             return Ok(());
         }
         let close = async |dialled: Dialled| {
-            path::prepare(SEGMENT, &dialled.peer, &mut connection);
+            prepare(&dialled.peer, &mut connection);
             NetworkServiceClient::new(dialled.channel).close(connection).await.map(drop)
         };
         self.with_server(&server, close).await
@@ -152,7 +152,7 @@ impl Manager {
     /// Sends a request to the endpoint, and configures its device from the answer.
     async fn ask_server(self: &Rc<Self>, end: &End, server: &Server, mut state: State) -> Result<()> {
         let request = async |Dialled { channel, peer }| {
-            path::prepare(SEGMENT, &peer, &mut state.connection);
+            prepare(&peer, &mut state.connection);
             let kernel = Mechanism { cls: "LOCAL".into(), r#type: KERNEL.into(), ..Mechanism::default() };
             let request = NetworkServiceRequest {
                 connection: Some(state.connection.clone()),
@@ -220,6 +220,14 @@ impl Manager {
             }
         }
         Ok(())
+    }
+}
+
+/// Turns an endpoint's last answer into a request. An endpoint may wait for each descriptor that a request names.
+fn prepare(server: &Peer, connection: &mut Connection) {
+    path::prepare(SEGMENT, server, connection);
+    if let Some(mechanism) = &mut connection.mechanism {
+        mechanism.parameters.remove(protocol::inode::PARAMETER);
     }
 }
 

@@ -61,6 +61,8 @@ class Endpoint:
     def enter(self, connection, manager):
         index, segments = connection.path.index, connection.path.path_segments
         assert segments[index].id == connection.id and connection.network_service == SERVICE, connection
+        # Other endpoints have the SDK's element recvfd, which would wait for this descriptor.
+        assert "inodeURL" not in connection.mechanism.parameters, connection
         own = segments[index + 1] if len(segments) > index + 1 else segments.add()
         if own.name != sdk.NAME:
             own.name, own.id = sdk.NAME, str(uuid.uuid4())
