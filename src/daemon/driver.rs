@@ -489,6 +489,7 @@ impl Driver {
     pub(super) fn end(&mut self, shutdown: Shutdown, reply: Option<ReplySender<()>>) {
         if shutdown != Shutdown::Restart {
             // While sessions exist, so that the names of guests disappear on other nodes.
+            self.node.begin_close(clock::now());
             self.wires.close_all(&mut self.node);
         }
         self.drain_outputs();

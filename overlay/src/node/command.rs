@@ -168,9 +168,15 @@ pub struct Selected {
 }
 
 impl Node {
+    /// Call this before last changes that precede [`Node::close`]. Their records are then sent whole, because neighbours can
+    /// no longer request them.
+    pub fn begin_close(&mut self, now: Instant) {
+        self.with_directory(|directory, _| directory.broadcast_to_all(), now);
+    }
+
     /// Prepares for a shutdown: withdraws our service instances, writes the state and sends `Close` to every peer.
     pub fn close(&mut self, now: Instant) {
-        self.with_directory(|directory, _| directory.broadcast_to_all(), now);
+        self.begin_close(now);
         self.withdraw_instances(now);
         // Send the withdrawals before the sessions end.
         self.with_directory(|directory, _| directory.run_gossip(now), now);

@@ -128,6 +128,7 @@ fn a_preview_lists_resources() {
     let line = |it: &AccessChange| format!("{} {:?} {:?}", it.is_gained, it.sources, it.destinations);
     let expected = [
         r#"false ["pi", "phone@ana"] ["publish:# (except publish:a)"]"#,
+        r#"true ["ana", "pi", "nas"] ["ana", "pi", "nas"]"#,
         r#"true ["nas"] ["offer:db for uid/0"]"#,
     ];
     assert_eq!(compare(&before, &after).iter().map(line).collect::<Vec<_>>(), expected);

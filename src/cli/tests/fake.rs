@@ -9,6 +9,7 @@ use std::thread::JoinHandle;
 
 use futures_util::stream::{Iter, iter};
 use hyper::Request;
+use program::Socket;
 use prost::Message;
 use tokio::sync::oneshot;
 use tonic::body::Body;
@@ -17,7 +18,7 @@ use tonic::{Response, Status};
 use tonic_prost::ProstCodec;
 
 use super::{Done, hopmesh};
-use crate::control::{Access, Caller, GrpcFuture, Socket, serve};
+use crate::control::{Access, Caller, GrpcFuture, serve};
 
 type Method = Arc<dyn Fn(Request<Body>) -> GrpcFuture + Send + Sync>;
 
