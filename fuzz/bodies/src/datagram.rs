@@ -72,14 +72,7 @@ pub(crate) fn datagram(bytes: &[u8]) -> bool {
             assert_eq!(message.nonce()[..], bytes[4..16]);
         }
     }
-    let is_sealed = matches!(
-        parsed,
-        Datagram::Data(_)
-            | Datagram::Fragment(..)
-            | Datagram::Wire(_)
-            | Datagram::Control(_)
-            | Datagram::Labelled(_)
-    );
+    let is_sealed = is_data || matches!(parsed, Datagram::Control(_) | Datagram::Labelled(_));
     assert!(is_sealed || bytes.len() <= SLOW_LENGTH_MAX);
     true
 }
