@@ -40,3 +40,11 @@ pub struct PublishedService {
     #[n(8)]
     pub target: Option<Target>,
 }
+
+impl PublishedService {
+    /// The name of the guest on which it runs; `None` if it is reached at the node's own addresses.
+    #[must_use]
+    pub fn guest(&self) -> Option<&str> {
+        self.labels.get(registry::zone::GUEST_LABEL).map(String::as_str)
+    }
+}

@@ -127,6 +127,11 @@ impl Table {
                     rule.and_then(|rule| self.source_in(rule, from)).expect("the row comes from this rule");
                 (format!("{RULES} line {line} allows {source} → {to}"), Some(RULES.to_owned()), Some(*line))
             }
+            Origin::Workload => (
+                "a workload may always use its etcd, and a host may reach its own replicas".to_owned(),
+                None,
+                None,
+            ),
             Origin::GuestDns => ("a guest may always resolve names at its host".to_owned(), None, None),
             Origin::Links { links, document, line } => {
                 let place = line.map_or_else(|| document.clone(), |line| format!("{document} line {line}"));

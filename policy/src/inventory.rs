@@ -46,6 +46,8 @@ pub struct Machine {
 pub struct ServicePort {
     /// The node that runs or proxies it.
     pub node: NodeId,
+    /// The guest of that node on which it runs, if any.
+    pub guest: Option<Name>,
     /// The name of the service.
     pub name: Name,
     /// Its protocol and port.
@@ -121,9 +123,8 @@ impl Inventory {
                 .extend(machine.node_names().chain([None]).map(|host| Selector::Guest { name: None, host }));
         } else {
             selectors.extend(machine.node_names().chain([None]).map(Selector::Node));
-            selectors
-                .extend(self.services_of(machine).map(|service| Selector::Service(service.name.clone())));
         }
+        selectors.extend(self.services_of(machine).map(|service| Selector::Service(service.name.clone())));
         selectors
     }
 
@@ -135,7 +136,10 @@ impl Inventory {
 
     /// The instances of services on a machine.
     fn services_of(&self, machine: &Machine) -> impl Iterator<Item = &ServicePort> {
-        self.services.iter().filter(|service| service.node == machine.node && machine.host.is_none())
+        let guest = machine.host.is_some().then_some(&machine.name);
+        self.services
+            .iter()
+            .filter(move |service| service.node == machine.node && service.guest.as_ref() == guest)
     }
 
     /// The name of a party for people.

@@ -23,6 +23,7 @@ mod ports;
 mod resource;
 mod selector;
 mod table;
+mod workload;
 
 pub use check::{AccessChange, Findings, compare};
 pub use document::{Document, DocumentError};
@@ -34,6 +35,7 @@ pub use ports::{Ports, Traffic};
 pub use resource::{Grant, Resource};
 pub use selector::split_user;
 pub use table::{RegoResult, RegoResults, Table};
+pub use workload::is_replica;
 
 #[cfg(test)]
 mod tests;

@@ -19,7 +19,8 @@ pub(crate) struct Links {
 
 const HUBS: Links = Links { port: 7883, programs: "hubs", resources: "topics or channels" };
 const MANAGERS: Links = Links { port: 7884, programs: "wire managers", resources: "network services" };
-pub(crate) const LINKS: [&Links; 2] = [&HUBS, &MANAGERS];
+const AGENTS: Links = Links { port: 7885, programs: "work agents", resources: "workloads" };
+pub(crate) const LINKS: [&Links; 3] = [&HUBS, &MANAGERS, &AGENTS];
 
 /// All kinds of resources. Each action is also a kind.
 static KINDS: &[Kind] = &[
@@ -29,6 +30,8 @@ static KINDS: &[Kind] = &[
     Kind { word: "channel", actions: &["channel"], syntax: Syntax::Word, links: &HUBS },
     Kind { word: "wire", actions: &["wire"], syntax: Syntax::Word, links: &MANAGERS },
     Kind { word: "offer", actions: &["offer"], syntax: Syntax::Word, links: &MANAGERS },
+    Kind { word: "deploy", actions: &["deploy"], syntax: Syntax::Word, links: &AGENTS },
+    Kind { word: "host", actions: &["host"], syntax: Syntax::Word, links: &AGENTS },
 ];
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,7 +62,7 @@ pub struct Resource {
 /// Permission for one action on the resources that match a pattern.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Grant {
-    /// `publish`, `subscribe`, `channel`, `wire` or `offer`.
+    /// `publish`, `subscribe`, `channel`, `wire`, `offer`, `deploy` or `host`.
     pub action: &'static str,
     /// An MQTT topic filter. For actions on names, it is a name, or `#` for all.
     pub pattern: String,

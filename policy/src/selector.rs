@@ -14,6 +14,8 @@ pub(crate) enum Selector {
     Everyone,
     Node(Option<Name>),
     Tag(Name),
+    /// The replicas of a workload.
+    Work(Name),
     /// Any member can add a guest under any free name, so a guest's name counts only together with its host.
     Guest {
         name: Option<Name>,
@@ -73,7 +75,12 @@ impl Selector {
     pub(crate) fn node_name(&self) -> Option<&Name> {
         match self {
             Self::Node(name) | Self::Guest { host: name, .. } | Self::Exit(name) => name.as_ref(),
-            Self::Everyone | Self::Tag(_) | Self::Net(_) | Self::Service(_) | Self::Resource(_) => None,
+            Self::Everyone
+            | Self::Tag(_)
+            | Self::Work(_)
+            | Self::Net(_)
+            | Self::Service(_)
+            | Self::Resource(_) => None,
             Self::User(machines, _) => machines.node_name(),
         }
     }
@@ -103,6 +110,7 @@ impl FromStr for Selector {
             None if text == "everyone" || text == "*" => Ok(Self::Everyone),
             Some(("node", node)) => pattern(node).map(Self::Node),
             Some(("tag", tag)) => name(tag).map(Self::Tag),
+            Some(("work", workload)) => name(workload).map(Self::Work),
             Some(("guest", "*")) => Ok(Self::Guest { name: None, host: None }),
             Some(("guest", guest)) => {
                 let no_host = || format!("{text:?} does not name the guest's host: write {text}@NODE");
@@ -114,7 +122,7 @@ impl FromStr for Selector {
             Some(("exit", node)) => pattern(node).map(Self::Exit),
             Some(_) if Resource::has_kind(text) => text.parse().map(Self::Resource),
             Some(_) | None => Err(format!(
-                "{text:?} is not understood: write everyone, node:NAME, tag:NAME, guest:NAME@NODE, net:PREFIX, service:NAME, exit:NODE or a resource ({})",
+                "{text:?} is not understood: write everyone, node:NAME, tag:NAME, work:NAME, guest:NAME@NODE, net:PREFIX, service:NAME, exit:NODE or a resource ({})",
                 Resource::forms()
             )),
         }
@@ -137,6 +145,7 @@ impl fmt::Display for Selector {
         match self {
             Self::Everyone => f.write_str("everyone"),
             Self::Node(name) => write!(f, "node:{}", pattern(name)),
+            Self::Work(workload) => write!(f, "work:{workload}"),
             Self::Tag(tag) => write!(f, "tag:{tag}"),
             Self::Guest { host: None, .. } => f.write_str("guest:*"),
             Self::Guest { name, host: Some(host) } => write!(f, "guest:{}@{host}", pattern(name)),

@@ -54,6 +54,8 @@ pub(crate) enum Origin {
     },
     /// Guests resolve names at their host.
     GuestDns,
+    /// A workload cannot run without this traffic.
+    Workload,
     /// Programs connect to each other, because this document grants their resources.
     Links {
         links: &'static Links,
@@ -88,7 +90,7 @@ pub struct Table {
     pub(crate) document: Arc<Document>,
     pub(crate) inventory: Inventory,
     pub(crate) parties: Vec<Party>,
-    matches: BTreeMap<Selector, Vec<usize>>,
+    pub(crate) matches: BTreeMap<Selector, Vec<usize>>,
     /// `None` for mesh addresses that no machine has.
     addresses: RouteTable<Option<usize>>,
     rows: Vec<Row>,
@@ -127,6 +129,7 @@ impl Table {
             parties,
             matches,
         };
+        let pods = table.match_workloads();
         if document.allows_all {
             let all: Vec<usize> = (0..table.parties.len()).collect();
             table.add_row(&all, &all, &Ports::all(), Origin::Default);
@@ -138,6 +141,7 @@ impl Table {
             rule.to.iter().for_each(|to| table.add_rule(&sources, to, rule.line));
         }
         table.add_guest_dns();
+        table.add_workload_rows(&pods);
         for links in LINKS {
             let uses =
                 |rule: &&Section| rule.resources().flat_map(|to| to.grants(None)).any(|it| it.uses(links));
@@ -207,7 +211,13 @@ impl Table {
         self.rows.push(Row { ports, origin: Origin::Links { links, document, line } });
     }
 
-    fn add_row(&mut self, sources: &[usize], destinations: &[usize], ports: &Ports, origin: Origin) {
+    pub(crate) fn add_row(
+        &mut self,
+        sources: &[usize],
+        destinations: &[usize],
+        ports: &Ports,
+        origin: Origin,
+    ) {
         if sources.is_empty() || destinations.is_empty() || ports.is_empty() {
             return;
         }

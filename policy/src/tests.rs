@@ -24,9 +24,15 @@ pub(crate) fn network(lines: &[&str]) -> Inventory {
             words[0].split_once('@').map_or((words[0], None), |(name, host)| (name, Some(host)));
         let node =
             host.map_or(NodeId([number; 32]), |host| inventory.machines[inventory.find(host).unwrap()].node);
+        let guest = host.map(|_| name.parse().unwrap());
         for (name, port) in words.iter().filter_map(|word| word.split_once('=')) {
             let traffic = Traffic::new(6, port.parse().unwrap());
-            inventory.services.insert(ServicePort { node, name: name.parse().unwrap(), traffic });
+            inventory.services.insert(ServicePort {
+                node,
+                guest: guest.clone(),
+                name: name.parse().unwrap(),
+                traffic,
+            });
         }
         inventory.machines.push(Machine {
             name: name.parse().unwrap(),

@@ -86,6 +86,17 @@ pub struct Instance {
     pub ttl_s: u32,
 }
 
+/// The label of an instance that runs on a guest of its node. The value is the guest's name.
+pub const GUEST_LABEL: &str = "hopmesh.guest";
+
+impl Instance {
+    /// The name of the guest whose addresses it has; `None` if it has those of its node.
+    #[must_use]
+    pub fn guest(&self) -> Option<&str> {
+        self.labels.get(GUEST_LABEL).map(String::as_str)
+    }
+}
+
 impl Zone {
     /// A zone without names.
     #[must_use]

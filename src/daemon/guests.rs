@@ -121,6 +121,7 @@ impl Driver {
         let mut tunnels = hosted.clone();
         tunnels.retain(|position, _| !self.wires.has_guest(*position));
         self.shared.guests.set(&tunnels);
+        self.refresh_guest_services(hosted);
         self.permit_names();
     }
 

@@ -10,13 +10,15 @@ mod tests;
 mod watch;
 mod zone;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use overlay::{HealthCheck, PublishError, PublishedService, Sharing, Target, Zone};
+use overlay::{
+    HealthCheck, HostedGuest, HostedGuests, PublishError, PublishedService, Sharing, Target, Zone,
+};
 use tokio::sync::broadcast;
 use tonic::{Request, Response, Status};
 use wire::Name;
@@ -124,6 +126,8 @@ pub(super) struct Services {
     configured: BTreeSet<Identity>,
     /// Declared services that could not be published, with the reason. They are retried.
     failed: Vec<(config::Service, String)>,
+    /// The mesh addresses of our guests, by name.
+    guests: BTreeMap<String, Vec<IpAddr>>,
     /// Sends each new zone to all watchers.
     zones: broadcast::Sender<Arc<Zone>>,
 }
@@ -133,7 +137,19 @@ impl Services {
         let (zones, _nobody) = broadcast::channel(ZONES_MAX);
         let reach = UpstreamDialer::new(zone);
         let (health, proxied_services) = (Checker::new(reach.clone()), ServiceProxy::new(interface, reach));
-        Self { health, proxied_services, configured: BTreeSet::new(), failed: vec![], zones }
+        Self {
+            health,
+            proxied_services,
+            configured: BTreeSet::new(),
+            failed: vec![],
+            guests: BTreeMap::new(),
+            zones,
+        }
+    }
+
+    /// The guest that a service names, if we do not host it.
+    fn missing_guest<'s>(&self, service: &'s PublishedService) -> Option<&'s str> {
+        service.guest().filter(|guest| !self.guests.contains_key(*guest))
     }
 
     /// Counters of the proxied services, for the metrics.
@@ -256,6 +272,10 @@ impl Driver {
         sharing_nodes: &[String],
         is_declared: bool,
     ) -> Result<(), CallError> {
+        if let Some(guest) = self.services.missing_guest(&definition) {
+            let message = format!("this machine has no guest {guest}: `hopmesh guest list` shows all guests");
+            return Err(CallError::new(CallErrorKind::NotFound, message));
+        }
         if let Sharing::Nodes(ids) = &mut definition.sharing {
             for node in sharing_nodes {
                 ids.push(self.node.select(node).map_err(|error| refusal(&error))?.node);
@@ -294,8 +314,29 @@ impl Driver {
         self.drain_outputs();
         let addresses = self.mesh_addresses();
         self.services.proxied_services.keep(self.node.published_services(), &addresses);
-        self.services.health.keep(self.node.published_services(), &addresses);
+        self.refresh_health_checks();
         self.refresh_proxy_health();
+    }
+
+    /// Withdraws the services of guests that are gone. The caller drains the Node's outputs.
+    pub(super) fn refresh_guest_services(&mut self, hosted: &HostedGuests) {
+        let addresses =
+            |guest: &HostedGuest| guest.v4.map(IpAddr::V4).into_iter().chain([guest.v6.into()]).collect();
+        self.services.guests =
+            hosted.values().map(|guest| (guest.name.to_string(), addresses(guest))).collect();
+        let orphans =
+            self.node.published_services().filter(|ours| self.services.missing_guest(ours).is_some());
+        for (name, version) in orphans.map(identity).collect::<Vec<_>>() {
+            let _is_published = self.node.unpublish(&name, version.as_ref(), clock::now());
+        }
+        self.refresh_health_checks();
+    }
+
+    fn refresh_health_checks(&mut self) {
+        let (own, Services { health, guests, .. }) = (self.mesh_addresses(), &mut self.services);
+        health.keep(self.node.published_services(), |ours| {
+            ours.guest().and_then(|guest| guests.get(guest).cloned()).unwrap_or_else(|| own.into())
+        });
     }
 
     /// Retries proxies that could not listen: their port may be free now.

@@ -97,12 +97,12 @@ impl Checker {
     }
 
     /// Replaces the set of checked services. New and changed ones are checked immediately; checks of services that
-    /// are no longer listed stop. A service without a target is checked at `addresses`. Must run on a tokio runtime
+    /// are no longer listed stop. A service without a target is checked at its `addresses`. Must run on a tokio runtime
     /// with I/O and time enabled.
     pub fn keep<'a>(
         &mut self,
         published_services: impl Iterator<Item = &'a PublishedService>,
-        addresses: &[IpAddr],
+        addresses: impl Fn(&PublishedService) -> Vec<IpAddr>,
     ) {
         while self.tasks.try_join_next().is_some() {}
         let mut before = std::mem::take(&mut self.running);
@@ -111,7 +111,7 @@ impl Checker {
             let own = |address: &IpAddr| SocketAddr::new(*address, published.port);
             let at = match &published.target {
                 Some(target) => CheckTarget::Target(target.clone()),
-                None => CheckTarget::Own(addresses.iter().map(own).collect()),
+                None => CheckTarget::Own(addresses(published).iter().map(own).collect()),
             };
             let running = match before.remove(&identity) {
                 Some(same) if (&same.health, &same.at) == (&published.health, &at) => same,

@@ -140,7 +140,7 @@ async fn a_service_that_stops_becomes_unhealthy_and_one_that_comes_back_healthy(
     let (server, address) = listener().await;
     let web = published("web", address.port(), "tcp");
     let mut checker = Checker::every(QUICK, reach());
-    checker.keep([&web].into_iter(), &LOCAL);
+    checker.keep([&web].into_iter(), |_| LOCAL.into());
     assert_eq!(checker.next().await, verdict("web", true));
     drop(server);
     while checker.next().await.is_healthy {}
@@ -154,17 +154,17 @@ async fn a_removed_service_is_no_longer_checked() {
     let [web, db] = ["web", "db"].map(|name| published(name, address.port(), "tcp"));
     let unchecked = published("plain", 9, "none");
     let mut checker = Checker::every(QUICK, reach());
-    checker.keep([&web, &db, &unchecked].into_iter(), &LOCAL);
+    checker.keep([&web, &db, &unchecked].into_iter(), |_| LOCAL.into());
     let mut seen = BTreeSet::new();
     while seen.len() < 2 {
         seen.insert(checker.next().await.identity.0.to_string());
     }
     assert_eq!(seen, BTreeSet::from(["web".to_owned(), "db".to_owned()]));
-    checker.keep([&db].into_iter(), &LOCAL);
+    checker.keep([&db].into_iter(), |_| LOCAL.into());
     for _ in 0..5 {
         assert_eq!(checker.next().await, verdict("db", true));
     }
-    checker.keep([].into_iter(), &LOCAL);
+    checker.keep([].into_iter(), |_| LOCAL.into());
     assert!(timeout(QUICK * 20, checker.next()).await.is_err());
 }
 
@@ -174,13 +174,13 @@ async fn another_port_and_a_new_publication_are_checked_at_once() {
     drop(closed);
     let (_server, address) = listener().await;
     let mut checker = Checker::every(Duration::from_secs(3600), reach());
-    checker.keep([&published("web", refused.port(), "tcp")].into_iter(), &LOCAL);
+    checker.keep([&published("web", refused.port(), "tcp")].into_iter(), |_| LOCAL.into());
     assert_eq!(checker.next().await, verdict("web", false));
     let web = published("web", address.port(), "tcp");
-    checker.keep([&web].into_iter(), &LOCAL);
+    checker.keep([&web].into_iter(), |_| LOCAL.into());
     assert_eq!(checker.next().await, verdict("web", true));
     checker.forget(&verdict("web", true).identity);
-    checker.keep([&web].into_iter(), &LOCAL);
+    checker.keep([&web].into_iter(), |_| LOCAL.into());
     assert_eq!(checker.next().await, verdict("web", true));
 }
 
@@ -194,9 +194,9 @@ async fn of_what_is_passed_on_the_target_is_checked() {
         ..published("printer", address.port(), "tcp")
     });
     let mut checker = Checker::every(QUICK, reach());
-    checker.keep([&here].into_iter(), &LOCAL);
+    checker.keep([&here].into_iter(), |_| LOCAL.into());
     assert_eq!(checker.next().await, verdict("printer", false), "whoever listens at our own port");
-    checker.keep([&there].into_iter(), &LOCAL);
+    checker.keep([&there].into_iter(), |_| LOCAL.into());
     while !checker.next().await.is_healthy {}
     drop(server);
     while checker.next().await.is_healthy {}

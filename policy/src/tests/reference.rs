@@ -47,8 +47,12 @@ impl Reference {
             let (selector, ports) = entry.split_once(' ').unwrap();
             if let Some(name) = selector.strip_prefix("service:") {
                 let is_published = |node, port| {
-                    let service =
-                        ServicePort { node, name: name.parse().unwrap(), traffic: Traffic::new(6, port) };
+                    let service = ServicePort {
+                        node,
+                        guest: None,
+                        name: name.parse().unwrap(),
+                        traffic: Traffic::new(6, port),
+                    };
                     self.inventory.services.contains(&service) && has_port(ports, 6, port)
                 };
                 let mut tried =

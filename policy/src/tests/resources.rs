@@ -58,7 +58,7 @@ fn a_machine_has_the_grants_of_its_rules_or_of_the_default() {
     assert_eq!(all, [of_ana, "publish:garden/+/t", "", "publish:garden/+/t"]);
     assert_eq!(grants(&table(&[("*", "*"), ("*", "publish:Living  room")]), 0), "publish:Living  room");
     let open = compile("default = 'allow'", &machines());
-    assert_eq!(grants(&open, 3), "channel:*, offer:*, publish:#, subscribe:#, wire:*");
+    assert_eq!(grants(&open, 3), "channel:*, deploy:*, host:*, offer:*, publish:#, subscribe:#, wire:*");
     assert_eq!(grants(&Table::compile(Arc::default(), machines(), &[]), 0), "");
     let reserved = Document::parse(&deny_except(&[("node:ana uid/0", "wire:db")])).unwrap().node_names();
     assert_eq!(reserved, ["ana".parse().unwrap()].into());
@@ -156,4 +156,25 @@ fn rego_adds_grants_and_opens_the_links() {
     assert_eq!(may(&with, "ana", "channel:a").reason, "ana → channel:a: a.rego allows it");
     assert!(!may(&with, "pi", "channel:a").is_allowed && can(&with, "pi", "nas", "tcp/7883").is_allowed);
     assert!(!with.has_same_grants(&table(&[])));
+}
+
+#[test]
+fn replicas_count_only_on_machines_that_may_host_them() {
+    let machines = ["a server", "b server", "eve", "web-0@a web=80", "web-1@eve", "db-0@b", "db-etcd-0@a"];
+    let rules = [("tag:server", "host:*"), ("work:web", "work:db tcp/5432"), ("node:eve", "service:web")];
+    let table = compile(&deny_except(&rules), &network(&machines));
+    for (from, to, port, is_allowed) in [
+        ("web-0", "db-0", "tcp/5432", true),
+        ("web-1", "db-0", "tcp/5432", false),
+        ("db-0", "db-etcd-0", "tcp/2379", true),
+        ("b", "db-etcd-0", "tcp/2379", true),
+        ("web-0", "db-etcd-0", "", false),
+        ("eve", "db-etcd-0", "", false),
+        ("a", "web-0", "tcp/80", true),
+        ("b", "web-0", "", false),
+        ("eve", "web-0", "tcp/80", true),
+        ("eve", "a", "tcp/80", false),
+    ] {
+        assert_eq!(can(&table, from, to, port).is_allowed, is_allowed, "{from} {to} {port}");
+    }
 }

@@ -3,7 +3,7 @@
 use super::{Ownership, Services};
 use crate::guests::Guests;
 use crate::limits::ANSWER_TTL_S_MAX;
-use crate::zone::{Instance, Zone, ZoneNode, ZoneService};
+use crate::zone::{GUEST_LABEL, Instance, Zone, ZoneNode, ZoneService};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -103,11 +103,20 @@ impl Services {
             } else {
                 around.round_trips.get(node).copied()
             };
+            let (v4, v6) = match offer.labels.get(GUEST_LABEL) {
+                None => (claims.ipv4.addr(), claims.ipv6()),
+                Some(wanted) => {
+                    let (name, guest) =
+                        around.guests.of_host(node).find(|(name, _)| name.as_str() == wanted)?;
+                    let guest = guest.seen(name, claims);
+                    (guest.v4?, guest.v6)
+                }
+            };
             Some(Instance {
                 node: *node,
                 node_name: claims.name.clone(),
-                v4: claims.ipv4.addr(),
-                v6: claims.ipv6(),
+                v4,
+                v6,
                 version: version.clone(),
                 protocol: offer.protocol,
                 port: offer.port,

@@ -126,7 +126,8 @@ impl Authority {
     /// Adds the SRV record of an instance, with a lower priority than the nearer ones before it, and its address
     /// records.
     fn add_service(&self, answer: &mut Answer, owner: &Name, ttl_s: u32, instance: &Instance) {
-        let Some(target) = below(instance.node_name.as_str(), self.domain.apex()) else { return };
+        let Some(node) = below(instance.node_name.as_str(), self.domain.apex()) else { return };
+        let target = instance.guest().and_then(|guest| below(guest, &node)).unwrap_or(node);
         let is_known = answer.answers.iter().any(|record| {
             matches!(&record.data, RData::SRV(known) if known.port == instance.port && known.target == target)
         });

@@ -173,6 +173,12 @@ fn below_service<'a>(service: &'a ZoneService, hosts: &[&str], nearest: &str) ->
     if !hosts.iter().all(|label| is_host(label)) {
         return Meaning::Nothing;
     }
+    // The version of a replica is its ordinal, and a missing replica must not resolve to another one.
+    if nearest.parse::<u32>().is_ok() && service.instances.iter().any(|instance| instance.guest().is_some()) {
+        let is_meant =
+            |instance: &Instance| instance.version.as_ref().is_some_and(|it| it.as_str() == nearest);
+        return selected(service, is_meant).unwrap_or(Meaning::Nothing);
+    }
     selected(service, |instance| instance.node_name.as_str() == nearest)
         .or_else(|| selected(service, |instance| version_label(instance).as_deref() == Some(nearest)))
         .unwrap_or_else(|| {

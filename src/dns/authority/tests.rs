@@ -68,6 +68,25 @@ fn a_node_has_its_addresses() {
 }
 
 #[test]
+fn an_ordinal_names_one_replica_and_never_another() {
+    let mut zone = world::home();
+    let instances = &mut zone.services.get_mut(&"web".parse().unwrap()).unwrap().instances;
+    let replica = |ordinal: u8| Instance {
+        version: ordinal.to_string().parse().ok(),
+        labels: [("hopmesh.guest".into(), format!("web-{ordinal}"))].into(),
+        v4: Ipv4Addr::new(10, 77, 1, ordinal),
+        is_healthy: true,
+        ..instances[0].clone()
+    };
+    *instances = vec![replica(0), replica(1)];
+    let authority = authority(zone);
+    let one = |kind| shown(&ask_of(&authority, "1.web.home.internal", kind).answers);
+    assert!(matches!(&one(RecordType::A)[..], [only] if only.ends_with(" 10.77.1.1")));
+    assert!(one(RecordType::SRV)[0].contains(" web-1."));
+    assert_eq!(negative(&ask_of(&authority, "2.web.home.internal", RecordType::A)), "NXDOMAIN");
+}
+
+#[test]
 fn a_guest_has_its_addresses_and_hides_nothing() {
     assert_eq!(found("phone", RecordType::A), ["30 10.77.0.9"]);
     assert_eq!(found("phone", RecordType::AAAA), ["30 fd77::9"]);

@@ -66,6 +66,7 @@ pub fn add_service(inventory: &mut Inventory, zone: &Zone, name: &Name) {
             Protocol::Udp => UDP,
         };
         let traffic = Traffic::new(protocol, instance.port);
-        inventory.services.insert(ServicePort { node: instance.node, name: name.clone(), traffic });
+        let guest = instance.guest().and_then(|guest| guest.parse().ok());
+        inventory.services.insert(ServicePort { node: instance.node, guest, name: name.clone(), traffic });
     }
 }

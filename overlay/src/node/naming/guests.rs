@@ -49,7 +49,7 @@ impl Naming {
         request: GuestRequest,
         around: NamingContext<'_>,
     ) -> Result<(), CommandError> {
-        self.insert_guest(request, around)?;
+        self.insert_guest(request, false, around)?;
         self.guests_changed(true, around);
         Ok(())
     }
@@ -60,7 +60,12 @@ impl Naming {
         request: GuestRequest,
         around: NamingContext<'_>,
     ) -> Result<u32, CommandError> {
-        let position = self.insert_guest(request, around)?;
+        // A replica that moves has the same name on two hosts for a while.
+        let is_moving = policy::is_replica(&request.name)
+            && self.hosting.own.values().all(|own| own.name != request.name)
+            && self.named_node(&request.name, around.members).is_none()
+            && self.ownership(&request.name, around.members).is_none_or(|ownership| ownership.is_guest);
+        let position = self.insert_guest(request, is_moving, around)?;
         self.hosting.transient.insert(position);
         self.guests_changed(false, around);
         Ok(position)
@@ -69,6 +74,7 @@ impl Naming {
     fn insert_guest(
         &mut self,
         request: GuestRequest,
+        may_share_name: bool,
         around: NamingContext<'_>,
     ) -> Result<u32, CommandError> {
         let GuestRequest { name, key, address } = request;
@@ -77,7 +83,9 @@ impl Naming {
         }
         let position = (0..GUESTS_MAX as u32).find(|position| !self.hosting.own.contains_key(position));
         let position = position.ok_or(CommandError::TooManyGuests)?;
-        self.must_be_free(&name, around.members, around.invites)?;
+        if !may_share_name {
+            self.must_be_free(&name, around.members, around.invites)?;
+        }
         if let Some(guest) = self.hosting.own.values().find(|guest| guest.key == key) {
             return Err(CommandError::GuestKeyTaken(guest.name.clone()));
         }

@@ -85,7 +85,9 @@ impl Naming {
         now: Instant,
     ) -> Result<(), PublishError> {
         self.check_service(&published, around)?;
-        self.offer(published, true, now);
+        // The program that runs a guest publishes its services again after a restart.
+        let is_written = published.guest().is_none();
+        self.offer(published, is_written, now);
         self.outputs.push_back(NamingOutput::Write(StateFile::Services));
         Ok(())
     }
