@@ -5,4 +5,5 @@ mod mqtt;
 mod topic;
 
 pub use hub::HubCommand;
+pub use mqtt::Client;
 pub use topic::TopicCommand;

@@ -22,7 +22,7 @@ mod runner;
 mod service;
 mod socket_owner;
 
-pub use cli::{HubCommand, TopicCommand};
+pub use cli::{Client, HubCommand, TopicCommand};
 
 /// The name in this program's paths, and the namespace of its records.
 const PROGRAM: &str = "hub";

@@ -4,8 +4,10 @@ use std::collections::VecDeque;
 
 use anyhow::{Result, anyhow, bail, ensure};
 use mqtt_protocol_core::mqtt::connection::Event;
-use mqtt_protocol_core::mqtt::packet::v5_0::{Connect, Publish, Subscribe};
-use mqtt_protocol_core::mqtt::packet::{Packet, Qos, SubEntry, SubOpts};
+use mqtt_protocol_core::mqtt::packet::v5_0::{Connect, Puback, Publish, Subscribe};
+use mqtt_protocol_core::mqtt::packet::{
+    Packet, Qos, ReceiveMaximum, SessionExpiryInterval, SubEntry, SubOpts,
+};
 use mqtt_protocol_core::mqtt::prelude::*;
 use mqtt_protocol_core::mqtt::result_code::MqttError;
 use mqtt_protocol_core::mqtt::{Connection, Version, common::Cursor, role};
@@ -22,7 +24,8 @@ const NOT_AUTHORIZED: u8 = 0x87;
 const FILTER_INVALID: u8 = 0x8F;
 const QUOTA_EXCEEDED: u8 = 0x97;
 
-pub(super) struct Client {
+/// A connection to the hub of this machine. Its errors are sentences for the user.
+pub struct Client {
     stream: BufReader<UnixStream>,
     connection: Connection<role::Client>,
     /// Messages that have arrived.
@@ -33,13 +36,37 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) async fn connect(options: &Options) -> Result<Self> {
+        let mut client =
+            Self::open(options, Connect::builder().clean_start(true).build().map_err(failure)?).await?;
+        client.connection.set_auto_pub_response(true);
+        Ok(client)
+    }
+
+    /// Subscribes with QoS 1 in a persistent session. The next message arrives only after [`Client::acknowledge`].
+    pub async fn consume(options: &Options, session: &str, expiry_s: u32, filter: &str) -> Result<Self> {
+        let properties = vec![
+            SessionExpiryInterval::new(expiry_s).map_err(failure)?.into(),
+            ReceiveMaximum::new(1).map_err(failure)?.into(),
+        ];
+        let connect =
+            Connect::builder().client_id(session).map_err(failure)?.clean_start(false).props(properties);
+        let mut client = Self::open(options, connect.build().map_err(failure)?).await?;
+        client.subscribe(filter, Qos::AtLeastOnce).await?;
+        Ok(client)
+    }
+
+    /// Reports that a message has been processed.
+    pub async fn acknowledge(&mut self, message: &Publish) -> Result<()> {
+        let Some(id) = message.packet_id() else { return Ok(()) };
+        self.send(Puback::builder().packet_id(id).build().map_err(failure)?.into()).await
+    }
+
+    async fn open(options: &Options, connect: Connect) -> Result<Self> {
         let ((), stream) = program::control::call(options, PROGRAM, &Request::Mqtt).await?;
-        let mut connection = Connection::new(Version::V5_0);
-        connection.set_auto_pub_response(true);
+        let connection = Connection::new(Version::V5_0);
         let mut client =
             Self { stream: BufReader::new(stream), connection, messages: VecDeque::new(), reply: None };
-        let code =
-            client.request(Connect::builder().clean_start(true).build().map_err(failure)?.into()).await?;
+        let code = client.request(connect.into()).await?;
         ensure!(
             code < FAILURE,
             "the hub refuses the connection with reason code {code:#x}: see `hopmesh hub status`"
@@ -71,7 +98,8 @@ impl Client {
         check(self.request(subscribe.into()).await?, "subscribe", filter)
     }
 
-    pub(super) async fn next_message(&mut self) -> Result<Publish> {
+    /// Waits for a message.
+    pub async fn next_message(&mut self) -> Result<Publish> {
         loop {
             match self.messages.pop_front() {
                 Some(message) => return Ok(message),
