@@ -58,7 +58,8 @@ fn a_user_keeps_its_identity_and_limits_in_another_network() {
     let policy = a.folder().join("policy.toml");
     let rules =
         "[[allow]]\nfrom = 'node:a'\nto = 'offer:*'\n[[allow]]\nfrom = 'node:a uid/0'\nto = 'wire:db'";
-    std::fs::write(&policy, format!("default = 'deny'\n{rules}\n")).unwrap();
+    let user = "[[allow]]\nfrom = 'node:a uid/65534'\nto = 'offer:granted'";
+    std::fs::write(&policy, format!("default = 'deny'\n{rules}\n{user}\n")).unwrap();
     a.json(&["policy", "set", policy.to_str().unwrap()]);
     let (_home, _office) = (Nsm::start(&a), a.run_node_in("office", &["up", "--node-name", "a"]));
     let programs = [a.launch_in("office", &["wire-helper"]), a.launch_in("office", &["nsm", "run"])];

@@ -103,7 +103,7 @@ fn wires_are_listed_watched_and_closed_and_end_with_their_namespace() {
     let list = wire(&b, "list");
     assert_eq!(
         list["services"],
-        json!([{ "service": "db", "endpoint": db.text("endpoint"), "labels": { "v": "1" } }])
+        json!([{ "service": "db", "endpoint": db.text("endpoint"), "owner": "a/uid/0", "labels": { "v": "1" } }])
     );
     assert_eq!((list["wires"].as_array().unwrap().len(), &list["wires"][0]["node"]), (5, &json!("a")));
     assert_eq!(wire(&a, "list")["wires"][0]["addresses"][0], "10.9.0.1/32");
@@ -121,6 +121,7 @@ fn wires_are_listed_watched_and_closed_and_end_with_their_namespace() {
     assert!(b.hopmesh(&words("wire close db0")).stderr.contains("hopmesh wire list"));
     drop(client);
     until("the rest ends with the namespace", || links(&server) == 0 && !wires.iter().any(Agent::runs));
+    assert!(Agent(wire(&a, "offer host")).text("warning").contains("all addresses"));
     wire(&a, "close db");
     until("the offer is gone", || !db.runs() && wire(&b, "list") == json!({ "wires": [], "services": [] }));
 }
@@ -190,10 +191,14 @@ fn a_bridge_puts_a_client_on_the_lan() {
     let ((a, _, b, _), office) = (lab.pair(), lab.office("office", [192, 168, 7]));
     let (_managers, printer, client) =
         ([&a, &b].map(Nsm::start), office.machine("printer"), b.container("c"));
-    assert!(a.hopmesh(&words("wire offer lan --bridge br0")).stderr.contains("there is no bridge"));
+    assert!(
+        a.hopmesh(&words("wire offer lan --bridge eth0 --foreground")).stderr.contains("there is no bridge")
+    );
     office.plug(&a);
     a.ip("address flush dev eth1\nlink add br0 up type bridge\nlink set eth1 master br0");
+    a.ip("link set eth1 address fc:ff:ff:00:00:01");
     let _agents = [Agent(wire(&a, "offer lan --bridge br0")), connect(&b, &client, "lan --interface lan")];
+    assert!(a.run(&words("ip link show br0")).ok().contains("fc:ff:ff:00:00:01"));
     client.ip("address add 192.168.7.200/24 dev lan");
     client.must_ping(printer.underlay()[0]);
     hashed_transfer(&printer, &client, ip("192.168.7.200"), 1 << 20);
@@ -233,6 +238,13 @@ fn an_exit_leads_only_to_the_internet_and_leaves_nothing() {
         ["example.org", "+tcp example.org", "a.home.internal"].map(dig),
         ["203.0.113.9\n", "203.0.113.9\n", ""]
     );
+    assert!(refusal(&b, &b, "web").contains("hopmesh exit use"));
+    let on_link = format!("{} dev eth0", site.underlay()[0]);
+    a.ip(&format!("route add {on_link}"));
+    until("a destination on the link is closed", || {
+        client.run(&words(&format!("ping -nc1 -W0.5 {}", site.underlay()[0]))).stdout.contains("filtered")
+    });
+    a.ip(&format!("route delete {on_link}"));
     drop(exit);
     until("the host is as before", || a.host_snapshot() == before && links(&client) == 0);
 }
@@ -245,6 +257,8 @@ fn a_vl3_network_has_names_and_stable_addresses() {
     fs::write(&file, "before\n").unwrap();
     let first = connect(&a, &db, "lab --label name=db");
     let second = connect(&b, &web, &format!("lab --resolv-conf {}", file.display()));
+    let again = format!("lab --label name=again --resolv-conf {}", file.display());
+    assert!(refusal(&b, &web, &again).contains("another wire uses"));
     let etc = OwnEtc::new(&web, &fs::read_to_string(&file).unwrap());
     for (index, family) in ["-4", "-6"].into_iter().enumerate() {
         let output = web.run(&[&etc.wrap()[..], &["ping", "-nc1", family, "db"]].concat()).ok();
@@ -299,7 +313,7 @@ fn a_chain_cannot_be_skipped_and_fails_closed() {
         });
         let _second = hop(&a, &capture);
         until("the chain has healed", || reaches(&client, "10.9.0.1"));
-        assert!(a.hopmesh(&["wire", "offer", service, "--foreground"]).stderr.contains("requires hops"));
+        assert!(a.hopmesh(&["wire", "offer", service, "--foreground"]).stderr.contains("as a/uid/0"));
         for machine in [&b, &a] {
             wire(machine, &format!("close {service}"));
         }

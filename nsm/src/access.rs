@@ -33,12 +33,22 @@ impl Access {
         if !self.grants.borrow().contains_key(node) {
             self.load(node).await?;
         }
-        let applies = |grant: &api::Grant| {
-            grant.action == action
-                && ["#", service].contains(&grant.pattern.as_str())
-                && grant.uid.is_none_or(|only| only == uid)
-        };
-        self.grants.borrow()[node].iter().any(applies).then_some(()).ok_or_else(denied)
+        self.has(node, action, service, |only| only.is_none_or(|only| only == uid))
+            .then_some(())
+            .ok_or_else(denied)
+    }
+
+    /// Whether a grant that [`Self::require`] has loaded applies. `is_for` gets the user that the grant names.
+    pub(crate) fn has(
+        &self,
+        node: &str,
+        action: &str,
+        service: &str,
+        is_for: impl Fn(Option<u32>) -> bool,
+    ) -> bool {
+        self.grants.borrow().get(node).into_iter().flatten().any(|grant| {
+            grant.action == action && ["#", service].contains(&grant.pattern.as_str()) && is_for(grant.uid)
+        })
     }
 
     pub(crate) async fn reload(&self) {

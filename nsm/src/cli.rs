@@ -28,7 +28,7 @@ pub struct NsmCommand {
 enum Action {
     /// Run the manager in the foreground
     Run {
-        /// Prefix in which no client of this machine accepts addresses or routes
+        /// Prefix in which no client of this machine accepts addresses or routes; a shorter route still applies
         #[arg(long, env = "HOPMESH_NSM_EXCLUDE", value_name = "PREFIX", value_delimiter = ',')]
         exclude: Vec<IpNet>,
     },

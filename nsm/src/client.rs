@@ -131,8 +131,10 @@ impl Manager {
     /// Tries the candidates in turn, and waits briefly for more: the endpoint may have just started.
     async fn select(self: &Rc<Self>, request: &Request) -> Result<Rc<End>> {
         let (service, started, mut changes) = (request.service(), Instant::now(), self.directory.subscribe());
+        let labels = selection::wanted(&changes.borrow().service(service), &request.connection.labels);
         let mut refusal = Status::not_found(format!(
-            "no endpoint offers the service {service:?} for these labels: see `hopmesh nsm status`, or run `hopmesh wire offer`"
+            "no endpoint offers the service {service:?} for this client: see `hopmesh wire list`, or add one with `hopmesh wire offer{}`",
+            crate::link::printable(&labels)
         ));
         let mut refused = vec![];
         while started.elapsed() < REGISTRATION_TIMEOUT {

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use tonic::{Code, Result, Status};
 
 use crate::end::End;
-use crate::limits::{CONNECTION_MAX, LEASE, NAME_ATTEMPTS, RETRY};
+use crate::limits::{CONNECTION_MAX, HOST_ROUTE_LENGTH_MIN, LEASE, NAME_ATTEMPTS, RETRY};
 use crate::manager::Manager;
 use crate::message::State;
 
@@ -152,6 +152,13 @@ impl Manager {
 
     async fn create_device(&self, end: &End, plan: &Plan, namespace: &Namespace) -> Result<OwnedFd> {
         let namespace = namespace.as_ref().map_err(Clone::clone)?.as_fd();
+        if plan.routes.iter().any(|route| route.prefix.prefix_len() < HOST_ROUTE_LENGTH_MIN)
+            && inode::url(namespace)? == inode::url(std::fs::File::open("/proc/self/ns/net")?)?
+        {
+            return Err(Status::failed_precondition(
+                "the service's routes would cut off this node: use --netns or --container, or `hopmesh exit use`",
+            ));
+        }
         if !end.state.borrow().device.is_empty() {
             // The new device needs the name of the old one.
             self.close_in_node(end).await?;
@@ -161,8 +168,7 @@ impl Manager {
         loop {
             match helper::create(&self.helper(), namespace, plan).await {
                 Err(error)
-                    if error.to_string().contains("already has an interface")
-                        && attempts.next().is_some() =>
+                    if error.to_string().starts_with(helper::NAME_IN_USE) && attempts.next().is_some() =>
                 {
                     sleep(RETRY).await
                 }

@@ -24,8 +24,10 @@ pub(crate) struct Offer {
 
 #[derive(Default)]
 pub(crate) struct Directory {
-    /// The version and the definition that applies, by name.
+    /// The version and the latest definition, by name.
     pub(crate) services: BTreeMap<String, (u64, NetworkService)>,
+    /// This node's own definitions. They apply here, so that no other node can remove the chain before our endpoints.
+    defined_here: BTreeMap<String, NetworkService>,
     /// By service.
     pub(crate) offers: BTreeMap<String, Vec<Rc<Offer>>>,
     /// By name and node.
@@ -45,10 +47,15 @@ impl Directory {
                 directory.own.insert(name.clone(), registration.clone());
             }
             let Registration { uid, service, endpoint, version } = registration;
-            if let Some(service) =
+            let owner = vec![format!("{}/uid/{uid}", record.owner)];
+            if let Some(mut service) =
                 service.filter(|service| name.strip_prefix(SERVICES) == Some(&service.name))
                 && access.require(&node, uid, OFFER, &service.name).await.is_ok()
             {
+                service.path_ids.clone_from(&owner);
+                if node == own_id && version > 0 {
+                    directory.defined_here.insert(service.name.clone(), service.clone());
+                }
                 directory.add_service(&node, version, service);
             }
             if let Some(mut endpoint) =
@@ -62,6 +69,7 @@ impl Directory {
                     }
                 }
                 endpoint.url = format!("hopmesh://{}", record.owner);
+                endpoint.path_ids = owner;
                 directory.add_offer(Rc::new(Offer { node, uid, endpoint }));
             }
         }
@@ -70,7 +78,8 @@ impl Directory {
 
     /// The definition of a service. One that nobody has registered has no `matches`.
     pub(crate) fn service(&self, name: &str) -> NetworkService {
-        self.services.get(name).map(|(_, service)| service.clone()).unwrap_or_default()
+        let latest = self.services.get(name).map(|(_, service)| service);
+        self.defined_here.get(name).or(latest).cloned().unwrap_or_default()
     }
 
     /// The payload of wires to a node's endpoints. That node's own registration has priority.

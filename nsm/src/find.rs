@@ -19,12 +19,12 @@ impl Manager {
     ) {
         let wanted = query.network_service.unwrap_or_default();
         let select = |directory: &Directory| {
-            let services = directory.services.values().map(|(_, service)| service).filter(|service| {
+            let services = directory.services.keys().map(|name| directory.service(name)).filter(|service| {
                 (wanted.name.is_empty() || wanted.name == service.name)
                     && (wanted.payload.is_empty() || wanted.payload == service.payload)
                     && (wanted.matches.is_empty() || wanted.matches == service.matches)
             });
-            services.map(|service| (service.name.clone(), service.clone())).collect()
+            services.map(|service| (service.name.clone(), service)).collect()
         };
         let reply = |service, deleted| NetworkServiceResponse { network_service: Some(service), deleted };
         self.find(query.watch, select, reply, sink).await;

@@ -59,5 +59,7 @@ pub(crate) const REPLY_MAX: usize = 1 << 20;
 pub(crate) const SENTENCE_MAX: usize = 400;
 /// Messages that a stream may fall behind: all wires of a node may close at once.
 pub(crate) const EVENTS_MAX: usize = 2 * WIRES_MAX;
-/// The lowest MTU that a program can request: the size that every IPv4 host must accept.
-pub(crate) const MTU_MIN: u32 = 576;
+/// The shortest route in the node's own namespace, as for fc00::/7. A shorter one would capture the node's packets.
+pub(crate) const HOST_ROUTE_LENGTH_MIN: u8 = 7;
+/// The lowest MTU that a program can request. With a lower one, the endpoint's bridge would lose its IPv6 addresses.
+pub(crate) const MTU_MIN: u32 = 1280;

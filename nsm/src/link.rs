@@ -93,7 +93,13 @@ impl Manager {
             None => Err(Status::unimplemented("upgrade hopmesh-nsm on the endpoint's machine")),
             // A poll ends with its link, and so takes no notices that it cannot deliver. Other calls must finish.
             Some(call @ Call::Poll(())) => self.answer(&node, call).await,
-            Some(call) => spawn_local(async move { (self.answer(&node, call).await, permit).0 }).await?,
+            Some(call) => {
+                spawn_local(async move {
+                    let _permit = permit;
+                    self.answer(&node, call).await
+                })
+                .await?
+            }
         };
         let refusal = |status: Status| Reply {
             code: status.code().into(),

@@ -55,10 +55,8 @@ pub(crate) fn client(context: &ConnectionContext, excluded: &[String]) -> Result
     }
     let mac = context.ethernet_context.as_ref().map(|ethernet| ethernet.src_mac.as_str());
     let mut plan = device(context, own, &peers, &ip.src_routes, mac)?;
-    // An equal or shorter prefix loses against the route that the namespace already has.
-    plan.routes.retain(|route| {
-        !excluded.iter().any(|prefix| prefix.contains(&route.prefix) && prefix.trunc() != route.prefix)
-    });
+    // A shorter route stays whole: its parts would take precedence over other routes of the namespace.
+    plan.routes.retain(|route| !excluded.iter().any(|prefix| prefix.contains(&route.prefix)));
     for policy in &ip.policies {
         let rule = rule(policy, &peers)?;
         // A rule precedes the main table, so it must select only packets from this wire's addresses.
@@ -192,7 +190,7 @@ mod tests {
         assert_eq!(show(&near.routes), ["10.0.0.0/32 None", "192.168.1.0/25 Some(10.0.0.0)"]);
         assert_eq!(show(&far.routes), ["10.0.0.1/32 None", "172.16.0.0/12 Some(10.0.0.1)"]);
         assert_eq!((near.mac.unwrap()[5], far.mac.unwrap()[5], near.neighbours[0].1[5]), (1, 2, 9));
-        assert_eq!([0, 1, 1280, 9000].map(|requested| mtu(1400, requested)), [1400, MTU_MIN, 1280, 1400]);
+        assert_eq!([0, 1, 1280, 9000].map(|requested| mtu(1400, requested)), [1400, 1280, 1280, 1400]);
     }
 
     #[test]
@@ -208,6 +206,7 @@ mod tests {
         );
         let plan = client(&example(), &["192.168.1.0/24".into()]).unwrap();
         assert_eq!(show(&plan.routes), ["10.0.0.0/32 None"]);
+        assert_eq!(client(&example(), &["192.168.1.0/25".into()]).unwrap(), plan);
         let [rule] = &plan.rules[..] else { panic!("{plan:?}") };
         assert_eq!(
             (rule.from, rule.protocol, rule.destination_ports),

@@ -76,7 +76,8 @@ impl Manager {
         if !service.matches.is_empty() {
             self.claim(caller, &record)?;
             let applying = self.directory.borrow().services.get(&service.name).cloned().unwrap_or_default();
-            registration.version = applying.0.saturating_add((applying.1 != service).into());
+            let is_new = NetworkService { path_ids: vec![], ..applying.1 } != service;
+            registration.version = applying.0.saturating_add(is_new.into());
             self.publish(&record, Some(&registration)).await?;
             self.registry.leased.borrow_mut().remove(&record);
             return Ok(service);
@@ -201,7 +202,12 @@ impl Manager {
         if service == MESH {
             return Err(Status::invalid_argument("the service \"mesh\" is built in: choose another name"));
         }
-        self.access.require(&self.node.id, caller.uid, OFFER, service).await
+        let (node, uid) = (&self.node.id, caller.uid);
+        self.access.require(node, uid, OFFER, service).await?;
+        // An endpoint chooses its clients' routes, so a grant for a whole machine is not enough for each of its users.
+        let is_trusted =
+            caller.is_operator || self.access.has(node, OFFER, service, |only| only == Some(uid));
+        (is_trusted || service.ends_with(&format!("-u{uid}"))).then_some(()).ok_or_else(denied)
     }
 
     /// Checks that the caller may write a record.

@@ -31,6 +31,16 @@ pub(crate) fn candidates<T>(
     endpoints
 }
 
+/// The labels that an endpoint for this client needs, for an error message.
+pub(crate) fn wanted(service: &NetworkService, client: &Labels) -> String {
+    let rule = service.matches.iter().find(|rule| selects(&rule.source_selector, client, client));
+    let labels =
+        rule.and_then(|rule| rule.routes.first()).into_iter().flat_map(|route| &route.destination_selector);
+    labels
+        .map(|(key, value)| format!(" --label {key}={}", expand(value, client).unwrap_or_default()))
+        .collect()
+}
+
 /// Whether a client may use this endpoint. One that it has reached by fall-through stays valid when a better one appears.
 pub(crate) fn permits(service: &NetworkService, client: &Labels, endpoint: &NetworkServiceEndpoint) -> bool {
     !candidates(service, client, vec![endpoint], |endpoint| endpoint).is_empty()

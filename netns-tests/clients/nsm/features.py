@@ -160,6 +160,14 @@ async def selection(a, b):
     wire = await a.request(wire)
     assert wire.network_service_endpoint_name == "east" and not wire.context.ip_context.src_routes, wire
 
+    await b.define(({}, {"app": "filter"}, False))
+    with refused("--label app=filter"):
+        await b.request("unfiltered")
+    for zone in ["north", "east", "west"]:  # Each definition has a higher version.
+        await a.define(({}, {"zone": zone}, False))
+    with refused("has changed"):
+        await a.request("skips")
+
 
 async def context(a, b):
     ip = {
@@ -218,7 +226,7 @@ async def context(a, b):
 
 
 async def users(a, office):
-    """Both sides are networks of one machine. In the first, only root may connect to db, and everybody may offer."""
+    """Both sides are networks of one machine. In the first, only root may connect to db, and the node may offer anything."""
     os.chmod(a.directory, 0o711)
     os.chdir(a.directory)
     os.seteuid(NOBODY)
@@ -230,9 +238,14 @@ async def users(a, office):
         await nobody.request("denied")
     with refused("no sufficient privileges"):
         await nobody.call(f"{ENDPOINTS}/Unregister", name="here")
+    with refused("no sufficient privileges"):
+        await nobody.define(({}, {"app": "mine"}, False))
+    with refused("no sufficient privileges"):
+        await Endpoint().start(nobody, "mine")
+    await nobody.call(f"{SERVICES}/Register", name="granted")
     with refused("too many services"):
         for number in range(40):
-            await nobody.call(f"{SERVICES}/Register", name=f"service{number}")
+            await nobody.call(f"{SERVICES}/Register", name=f"service{number}-u{NOBODY}")
     with refused(f"user {NOBODY} does not own this network namespace"):
         await nobody.request("foreign", "db@office")
     assert [one.latest.context.extra_context["hopmesh/client"] for one in [here, there]] == ["a/uid/0", f"a/uid/{NOBODY}"]

@@ -15,13 +15,29 @@ use socket2::{Domain, Socket, Type};
 use tokio::task::JoinSet;
 use tun_rs::{DeviceBuilder, Layer};
 
-use crate::{Plan, routes};
+use crate::{NAME_IN_USE, Plan, routes};
 
 /// The type of the file system of namespaces (statfs(2)).
 const NSFS_MAGIC: rustix::fs::FsWord = 0x6e73_6673;
 /// IFNAMSIZ without the terminating zero.
 const NAME_MAX: usize = 15;
 const PING_GROUPS: &str = "/proc/sys/net/ipv4/ping_group_range";
+const IPV6_OFF: &str = "/proc/sys/net/ipv6/conf/default/disable_ipv6";
+/// The highest first byte of a unicast address. A bridge takes the lowest address of its ports, and must keep its own.
+const PORT_MAC_START: u8 = 0xfe;
+
+/// Creates a device without the helper's socket, in place of any that has its name. This needs root.
+///
+/// # Errors
+/// A sentence for the user.
+pub async fn replace(namespace: File, plan: &Plan) -> Result<OwnedFd> {
+    let mut tasks = JoinSet::new();
+    let there = inside(&namespace, || connect(&mut tasks))?;
+    if let Some(old) = index(&there, &plan.name).await {
+        let _already_gone = there.link().del(old).execute().await;
+    }
+    create(&namespace.into(), Some(plan)).await?.context("no device was created")
+}
 
 /// Without a plan, only removes old rules.
 pub(crate) async fn create(namespace: &OwnedFd, plan: Option<&Plan>) -> Result<Option<OwnedFd>> {
@@ -43,17 +59,24 @@ pub(crate) async fn create(namespace: &OwnedFd, plan: Option<&Plan>) -> Result<O
         is_name(name),
         "{name:?} is not an interface name: use 1 to {NAME_MAX} letters, digits, '.', '_' and '-'"
     );
-    ensure!(
-        index(&there, name).await.is_none(),
-        "the namespace already has an interface {name}: choose another name"
-    );
+    ensure!(index(&there, name).await.is_none(), "{NAME_IN_USE} {name}: choose another name");
+    if plan.addresses.iter().any(|address| address.addr().is_ipv6()) {
+        let is_off = inside(&namespace, || Ok(fs::read(IPV6_OFF)?)).is_ok_and(|value| value != b"0\n");
+        ensure!(!is_off, "IPv6 is off in the namespace: turn it on, or offer the service with IPv4 only");
+    }
 
     let layer = if plan.is_ethernet { Layer::L2 } else { Layer::L3 };
     let builder = DeviceBuilder::new().name("hm-new%d").layer(layer).offload(true).inherit_enable_state();
     let device = builder.build_sync().context("cannot create a device; is /dev/net/tun available?")?;
+    let mut mac = plan.mac;
+    if plan.is_ethernet && plan.bridge.is_some() && mac.is_none() {
+        mac.insert(device.mac_address()?)[0] = PORT_MAC_START;
+    }
     let moved = LinkUnspec::new_with_index(device.if_index()?).setns_by_fd(namespace.as_raw_fd()).name(name);
     connect(&mut tasks)?.link().set(moved.build()).execute().await.context("cannot move the device")?;
-    configure(&there, plan).await.with_context(|| format!("cannot configure {name}"))?;
+    configure(&there, &Plan { mac, ..plan.clone() })
+        .await
+        .with_context(|| format!("cannot configure {name}"))?;
     // Containers often have a read-only /proc/sys. The wire works without this.
     let _read_only = inside(&namespace, allow_ping);
     Ok(Some(device.as_fd().try_clone_to_owned()?))
@@ -95,7 +118,10 @@ fn require_owner(uid: u32) -> Result<()> {
 }
 
 /// Runs `work` on a new thread in the namespace.
-fn inside<T: Send>(namespace: &File, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+///
+/// # Errors
+/// Those of `work`, or if the namespace cannot be entered.
+pub fn inside<T: Send>(namespace: &File, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     let runtime = tokio::runtime::Handle::current();
     let run = || {
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))

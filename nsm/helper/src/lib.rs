@@ -19,8 +19,12 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
+pub use device::{inside, replace};
 pub use plan::{Plan, Route, Rule};
 pub use server::serve;
+
+/// The start of the error from [`create`] for a name that is in use.
+pub const NAME_IN_USE: &str = "the namespace already has an interface";
 
 /// Bytes of a message: a plan with a thousand routes.
 const MESSAGE_MAX: u64 = 128 << 10;

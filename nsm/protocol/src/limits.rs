@@ -17,6 +17,8 @@ pub(crate) const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// Keys on disk. One user can have 65,536 subordinate IDs; further users get keys that are not stored.
 pub(crate) const STORED_KEYS_MAX: usize = 1024;
+/// Bytes of a health check or a call to the Workload API. With tonic's 4 MiB, any user could exhaust our memory.
+pub(crate) const CALL_MAX: usize = 8 << 10;
 /// Segments in a caller's path. Each service in a chain adds two at most.
 pub(crate) const SEGMENTS_MAX: usize = 32;
 /// Connections of all users who are not operators, so that they cannot use up our descriptors.

@@ -22,7 +22,9 @@ use tower::{Service, ServiceExt, util::BoxCloneService};
 
 use crate::health::health_server::{Health, HealthServer};
 use crate::health::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
-use crate::limits::{ACCEPT_RETRY, HANDSHAKE_TIMEOUT, OPERATOR, UNPRIVILEGED, UNPRIVILEGED_CONNECTIONS_MAX};
+use crate::limits::{
+    ACCEPT_RETRY, CALL_MAX, HANDSHAKE_TIMEOUT, OPERATOR, UNPRIVILEGED, UNPRIVILEGED_CONNECTIONS_MAX,
+};
 use crate::tls::{HANDSHAKE_RECORD, Stream};
 use crate::{Authority, Peer, denied};
 
@@ -63,7 +65,8 @@ impl Services {
 /// Serves `services` and their health checks in plaintext and, with an authority, also with mutual TLS.
 /// Handlers get their caller from [`Peer::of`].
 pub async fn serve(listener: &UnixListener, authority: Option<Arc<Authority>>, services: Services) -> ! {
-    let health = HealthServer::new(Serving(services.0.keys().copied().collect()));
+    let health =
+        HealthServer::new(Serving(services.0.keys().copied().collect())).max_decoding_message_size(CALL_MAX);
     let services = Rc::new(services.with(health));
     let (operators, users) = (Quota::new(OPERATOR.connections), Quota::new(UNPRIVILEGED.connections));
     let all_users = Quota::new(UNPRIVILEGED_CONNECTIONS_MAX);

@@ -11,7 +11,7 @@ use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Result, Status};
 
 use crate::authority::is_fresh;
-use crate::limits::RENEWAL_CHECK_INTERVAL;
+use crate::limits::{CALL_MAX, RENEWAL_CHECK_INTERVAL};
 use crate::server::unchanging;
 use crate::spiffe::spiffe_workload_api_server::{SpiffeWorkloadApi, SpiffeWorkloadApiServer};
 use crate::token::Claims;
@@ -19,7 +19,8 @@ use crate::{Authority, Peer, Services, denied, serve, spiffe};
 
 /// Serves the Workload API.
 pub async fn serve_workloads(listener: &UnixListener, authority: Arc<Authority>) -> ! {
-    serve(listener, None, Services::default().with(SpiffeWorkloadApiServer::new(Workloads(authority)))).await
+    let server = SpiffeWorkloadApiServer::new(Workloads(authority)).max_decoding_message_size(CALL_MAX);
+    serve(listener, None, Services::default().with(server)).await
 }
 
 struct Workloads(Arc<Authority>);

@@ -8,6 +8,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, anyhow};
 use program::{Notifier, Options, print_line};
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
 use rustix::process::{Pid, Signal};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -132,14 +134,14 @@ pub(crate) fn ready(options: &Options, text: &str, mut json: Value) -> Result<()
 
 /// The private directory of this user's agents.
 pub(crate) fn directory(options: &Options) -> Result<PathBuf> {
-    let base = match &options.state_dir {
-        _ if !rustix::process::geteuid().is_root() => {
-            let path = ["RUNTIME_DIRECTORY", "XDG_RUNTIME_DIR"].into_iter().find_map(std::env::var_os);
-            path.context("set XDG_RUNTIME_DIR to a private directory, or RuntimeDirectory= in a unit")?.into()
-        }
-        Some(directory) => directory.clone(),
-        None => PathBuf::from("/run"),
-    };
+    let mut base = options.state_dir.clone().unwrap_or("/run".into());
+    // The root of a user namespace cannot write there.
+    if !rustix::process::geteuid().is_root() || access(&base, Access::WRITE_OK) == Err(Errno::ACCESS) {
+        let path = ["RUNTIME_DIRECTORY", "XDG_RUNTIME_DIR"].into_iter().find_map(std::env::var_os);
+        base = path
+            .context("set XDG_RUNTIME_DIR to a private directory, or RuntimeDirectory= in a unit")?
+            .into();
+    }
     let path = base.join("hopmesh-wire").join(&options.network);
     DirBuilder::new()
         .recursive(true)

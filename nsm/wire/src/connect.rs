@@ -1,7 +1,6 @@
 //! `hopmesh wire connect`.
 
-use std::fs;
-use std::io::ErrorKind;
+use std::fs::{self, File};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
@@ -27,7 +26,7 @@ pub(crate) struct Connect {
     /// Name of the new interface [default: hw- and the ID of the wire]
     #[arg(long, value_name = "NAME")]
     interface: Option<String>,
-    /// A prefix from which the wire must not take addresses
+    /// A prefix from which the wire must not take addresses or routes; a shorter route still applies
     #[arg(long, value_name = "PREFIX")]
     exclude: Vec<IpNet>,
     /// Write the service's DNS servers to this file, and restore it at the end
@@ -108,18 +107,19 @@ impl Connect {
 }
 
 /// Arranges that the file gets its present content back, or is removed if it does not exist yet.
-fn preserve(path: &Path) -> Result<Undo> {
-    let before = match fs::read_to_string(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => None,
-        result => Some(result.with_context(|| format!("cannot read {}", path.display()))?),
-    };
+/// Locks it until then, because a second wire would restore the servers of the first.
+fn preserve(path: &Path) -> Result<(Undo, File)> {
     let directory = path.parent().unwrap_or(path);
-    let mut undo =
-        Undo::new(&[path.as_ref(), directory.as_ref(), before.as_deref().unwrap_or_default().as_ref()])?;
-    if !directory.exists() {
+    let (had_directory, had_file) = (directory.exists(), path.exists());
+    let file = fs::create_dir_all(directory)
+        .and_then(|()| File::options().read(true).append(true).create(true).open(path))
+        .with_context(|| format!("cannot write {}", path.display()))?;
+    ensure!(file.try_lock().is_ok(), "another wire uses {}: close it, or omit --resolv-conf", path.display());
+    let before = std::io::read_to_string(&file)?;
+    let mut undo = Undo::new(&[path.as_ref(), directory.as_ref(), before.as_ref()])?;
+    if !had_directory {
         undo.push(r#"rmdir -- "$2""#)?;
-        fs::create_dir_all(directory)?;
     }
-    undo.push(if before.is_some() { r#"printf %s "$3" > "$1""# } else { r#"rm -- "$1""# })?;
-    Ok(undo)
+    undo.push(if had_file { r#"printf %s "$3" > "$1""# } else { r#"rm -- "$1""# })?;
+    Ok((undo, file))
 }

@@ -7,13 +7,15 @@ use std::rc::Rc;
 use anyhow::{Result, ensure};
 use hickory_proto::op::{Message, MessageType, OpCode, ResponseCode};
 use hickory_proto::rr::{RData, Record};
-use program::Quota;
+use program::{Permit, Quota};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
-use crate::limits::{DNS_CONNECTION_TIMEOUT, DNS_DATAGRAM_MAX, QUERIES_MAX, QUERY_TIMEOUT, TTL_S};
+use crate::limits::{
+    ALL_QUERIES_MAX, DNS_CONNECTION_TIMEOUT, DNS_DATAGRAM_MAX, QUERIES_MAX, QUERY_TIMEOUT, TTL_S,
+};
 use crate::namespace::Namespace;
 use crate::pool::Pool;
 
@@ -41,9 +43,9 @@ impl Resolver {
             router.enter(|| Ok((std::net::UdpSocket::bind(address)?, program::bind(address)?)))?;
         udp.set_nonblocking(true)?;
         spawn_local(self.clone().serve_datagrams(Rc::new(UdpSocket::from_std(udp)?)));
-        let quota = Rc::new(Quota::new(QUERIES_MAX));
+        let quota = Rc::new(quota());
         spawn_local(program::accept(tcp, async move |stream: TcpStream| {
-            if let Some(_permit) = stream.peer_addr().ok().and_then(|client| quota.acquire(client.ip())) {
+            if let Some(_permit) = stream.peer_addr().ok().and_then(|client| quota(client.ip())) {
                 let _ended = timeout(DNS_CONNECTION_TIMEOUT, self.serve_stream(stream)).await;
             }
         }));
@@ -51,10 +53,10 @@ impl Resolver {
     }
 
     async fn serve_datagrams(self, socket: Rc<UdpSocket>) {
-        let (quota, mut buffer) = (Quota::new(QUERIES_MAX), [0; DNS_DATAGRAM_MAX]);
+        let (quota, mut buffer) = (quota(), [0; DNS_DATAGRAM_MAX]);
         loop {
             let Ok((length, client)) = socket.recv_from(&mut buffer).await else { continue };
-            let Some(permit) = quota.acquire(client.ip()) else { continue };
+            let Some(permit) = quota(client.ip()) else { continue };
             let (resolver, socket, query) = (self.clone(), socket.clone(), buffer[..length].to_vec());
             spawn_local(async move {
                 if let Ok(reply) = resolver.answer(&query, false).await {
@@ -108,6 +110,12 @@ impl Resolver {
         reply.queries = queries;
         Ok(reply.to_vec()?)
     }
+}
+
+/// Counts a query for its client and in total, because one member can have many wires.
+fn quota() -> impl Fn(IpAddr) -> Option<(Permit, Permit)> {
+    let (each, all) = (Quota::new(QUERIES_MAX), Quota::new(ALL_QUERIES_MAX));
+    move |client| each.acquire(client).zip(all.acquire(()))
 }
 
 fn is_private(name: &hickory_proto::rr::Name) -> bool {

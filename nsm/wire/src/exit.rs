@@ -8,8 +8,9 @@
 //! router, where a reload of the host's firewall cannot remove the rules.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use ipnet::IpNet;
 use serde_json::Value;
 
@@ -32,13 +33,32 @@ pub(crate) fn routes() -> impl Iterator<Item = IpNet> {
     ["0.0.0.0/1", "128.0.0.0/1", "::/1", "8000::/1"].into_iter().flat_map(str::parse)
 }
 
+/// An interface with a default route for an address family.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Uplink {
+    family: &'static str,
+    interface: String,
+}
+
+impl Uplink {
+    /// The switch that forwards this family's packets from one interface.
+    fn switch(&self, interface: &str) -> String {
+        let name = if self.family == "ipv4" { "forwarding" } else { "force_forwarding" };
+        format!("{}/conf/{interface}/{name}", self.family)
+    }
+
+    fn global_switch(&self) -> String {
+        format!("{}/conf/all/forwarding", self.family)
+    }
+}
+
 pub(crate) struct Exit {
     host: Namespace,
     router: Namespace,
     /// Name of both the interface and the nftables table on the host.
     name: String,
-    /// The forwarding switches of uplinks that were off.
-    turned_on: BTreeSet<String>,
+    /// The uplinks whose forwarding was off.
+    turned_on: BTreeSet<Uplink>,
     /// The rules in the router and on the host.
     applied: [String; 2],
     undo: Undo,
@@ -46,13 +66,15 @@ pub(crate) struct Exit {
 
 impl Exit {
     pub(crate) fn start(host: Namespace, router: Namespace) -> Result<Self> {
+        ensure!(!uplinks(&host)?.is_empty(), "an exit needs a default route: see `ip route`");
         let [a, b, c] = program::random();
         let (name, mut undo) = (format!("hm-exit{a:02x}{b:02x}{c:02x}"), host.enter(|| Undo::new(&[]))?);
         undo.push(&format!("ip link delete {name}; nft delete table inet {name}"))?;
         host.ip(&format!("link add {name} up type veth peer name uplink netns {}", router.path().display()))?;
         router.ip("link set uplink up")?;
-        // Clouds have their own services above 169.254.128.0.
-        let mut links = vec![([0, 1].map(|end| format!("169.254.{}.{}", a % 127 + 1, b & !1 | end)), "31")];
+        // A random pair in 169.254.1.0 to 169.254.127.255. Clouds have their own services above that.
+        let (subnet, even) = (a % 127 + 1, b & !1);
+        let mut links = vec![([even, even + 1].map(|end| format!("169.254.{subnet}.{end}")), "31")];
         if host.has_ipv6() {
             links.push(([2, 3].map(|end| format!("fd68:6d65:{a:x}:{b:x}{c:02x}::{end}")), "127 nodad"));
             // Neighbour discovery for forwarded packets needs a link-local address, and the automatic one comes late.
@@ -77,61 +99,58 @@ impl Exit {
         }
     }
 
+    /// Forwarding is turned on only after the rules that restrict it exist.
     fn update(&mut self) -> Result<()> {
-        let (name, mut forward, mut others, mut switches) =
-            (self.name.clone(), String::new(), String::new(), vec![]);
-        for (flag, family, switch) in [("-4", "ipv4", "forwarding"), ("-6", "ipv6", "force_forwarding")] {
-            let (all, own) =
-                (format!("{family}/conf/all/forwarding"), format!("{family}/conf/{name}/{switch}"));
-            let is_router = self.host.switch(&all) == Some(true);
-            for uplink in self.uplinks(flag)? {
-                forward += &format!(
-                    "iifname {name} oifname \"{uplink}\" meta nfproto {family} meta mark set {MARK} accept\n"
-                );
-                if is_router {
-                    continue;
-                }
-                let switch = format!("{family}/conf/{uplink}/{switch}");
-                if self.host.switch(&switch) == Some(false) && self.turned_on.insert(switch.clone()) {
-                    self.undo.push(&format!("cd /proc/sys/net; grep -q 1 {all} || echo 0 > {switch}"))?;
-                }
-                switches.extend([switch, own.clone()]);
+        let (host, name, uplinks) = (&self.host, &self.name, uplinks(&self.host)?);
+        let needs_switch = |uplink: &&Uplink| host.switch(&uplink.global_switch()) != Some(true);
+        let mut switches = vec![];
+        for uplink in uplinks.iter().filter(needs_switch) {
+            let (all, switch) = (uplink.global_switch(), uplink.switch(&uplink.interface));
+            if host.switch(&switch) == Some(false) && self.turned_on.insert(uplink.clone()) {
+                self.undo.push(&format!("cd /proc/sys/net; grep -q 1 {all} || echo 0 > {switch}"))?;
             }
-            let turned_on = self.turned_on.iter().filter(|switch| !is_router && switch.starts_with(family));
-            for uplink in turned_on.filter_map(|switch| switch.split('/').nth(2)) {
-                others += &format!("iifname \"{uplink}\" meta nfproto {family} meta mark != {MARK} drop\n");
-            }
+            switches.extend([switch, uplink.switch(name)]);
         }
-        let rules = [router_rules(self.local_prefixes()?), host_rules(&name, &forward, &others)];
-        if rules != self.applied || self.host.nft(&format!("list table inet {name}")).is_err() {
+        let turned_on = self.turned_on.iter().filter(needs_switch);
+        let rules = [router_rules(local_prefixes(host)?), host_rules(name, &uplinks, turned_on)];
+        if rules != self.applied || host.nft(&format!("list table inet {name}")).is_err() {
             self.router.nft(&rules[0])?;
-            self.host.nft(&rules[1])?;
+            host.nft(&rules[1])?;
             self.applied = rules;
         }
-        let mut off = switches.iter().filter(|switch| self.host.switch(switch) == Some(false));
-        off.try_for_each(|switch| self.host.turn_on(switch))
+        let mut off = switches.iter().filter(|switch| host.switch(switch) == Some(false));
+        off.try_for_each(|switch| host.turn_on(switch))
     }
+}
 
-    /// The interfaces with a default route in the main table, which the mesh never has.
-    fn uplinks(&self, family: &str) -> Result<BTreeSet<String>> {
-        let routes = String::from_utf8(self.host.run("ip", &[family, "route", "show", "default"], "")?)?;
+/// Reads only the main table, where the mesh never has a default route.
+fn uplinks(host: &Namespace) -> Result<BTreeSet<Uplink>> {
+    let mut uplinks = BTreeSet::new();
+    for (flag, family) in [("-4", "ipv4"), ("-6", "ipv6")] {
+        let routes = String::from_utf8(host.run("ip", &[flag, "route", "show", "default"], "")?)?;
         let names = routes.split(" dev ").skip(1).filter_map(|rest| rest.split_whitespace().next());
-        Ok(names.filter(|name| crate::is_plain(name)).map(Into::into).collect())
+        uplinks.extend(
+            names.filter(|name| crate::is_plain(name)).map(|name| Uplink { family, interface: name.into() }),
+        );
     }
+    Ok(uplinks)
+}
 
-    /// The subnets of the host's interfaces. With DHCPv6, an address has the length 128 although its LAN is a /64.
-    fn local_prefixes(&self) -> Result<Vec<IpNet>> {
-        let links: Vec<Value> = serde_json::from_slice(&self.host.run("ip", &["-json", "address"], "")?)?;
-        let prefix = |info: &Value| {
-            IpNet::new(info["local"].as_str()?.parse().ok()?, info["prefixlen"].as_u64()?.min(64) as u8).ok()
-        };
-        Ok(links
-            .iter()
-            .filter_map(|link| link["addr_info"].as_array())
-            .flatten()
-            .filter_map(prefix)
-            .collect())
-    }
+/// The subnets of the host's interfaces, and the destinations of its routes without a gateway.
+fn local_prefixes(host: &Namespace) -> Result<Vec<IpNet>> {
+    // With DHCPv6, an address has the length 128 although its LAN is a /64.
+    let subnet = |info: &Value| {
+        IpNet::new(info["local"].as_str()?.parse().ok()?, info["prefixlen"].as_u64()?.min(64) as u8).ok()
+    };
+    let on_link = |route: &Value| {
+        let is_direct = ["gateway", "via", "nexthops"].iter().all(|key| route[key].is_null());
+        let text = route["dst"].as_str().filter(|_| is_direct)?;
+        text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)).ok()
+    };
+    let (links, routes) = (host.list(&["address"])?, host.list(&["route", "show", "table", "all"])?);
+    let subnets = links.iter().filter_map(|link| link["addr_info"].as_array()).flatten().filter_map(subnet);
+    let main = routes.iter().filter(|route| route["table"].is_null());
+    Ok(subnets.chain(main.filter_map(on_link)).collect())
 }
 
 fn router_rules(mut closed: Vec<IpNet>) -> String {
@@ -154,7 +173,20 @@ fn router_rules(mut closed: Vec<IpNet>) -> String {
     )
 }
 
-fn host_rules(name: &str, forward: &str, others: &str) -> String {
+fn host_rules<'a>(
+    name: &str,
+    uplinks: &BTreeSet<Uplink>,
+    turned_on: impl Iterator<Item = &'a Uplink>,
+) -> String {
+    let (mut forward, mut others) = (String::new(), String::new());
+    for Uplink { family, interface } in uplinks {
+        forward += &format!(
+            "iifname {name} oifname \"{interface}\" meta nfproto {family} meta mark set {MARK} accept\n"
+        );
+    }
+    for Uplink { family, interface } in turned_on {
+        others += &format!("iifname \"{interface}\" meta nfproto {family} meta mark != {MARK} drop\n");
+    }
     format!(
         "table inet {name}; delete table inet {name}; table inet {name} {{
             chain input {{

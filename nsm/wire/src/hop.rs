@@ -94,8 +94,8 @@ impl Hops {
 
     async fn open(&self, request: &Connection, interface: &str, mut parameters: Map) -> Result<Rc<Pair>> {
         let hops = manager::extra(request, HOPS).parse().unwrap_or(0);
-        let is_loop =
-            hops >= HOPS_MAX || manager::matches(&self.options, &request.network_service).await?.is_empty();
+        let is_loop = hops >= HOPS_MAX
+            || manager::definition(&self.options, &request.network_service).await?.matches.is_empty();
         ensure!(!is_loop, "the service has no last endpoint: start one with `hopmesh wire offer --through`");
         let name = request.labels.get("name").map(|name| ("name".into(), name.clone()));
         let mut wanted = Connection {

@@ -118,24 +118,24 @@ pub(crate) async fn list(options: &Options) -> Result<()> {
         let mut endpoint = reply.network_service_endpoint.unwrap_or_default();
         for service in endpoint.network_service_names {
             let labels = endpoint.network_service_labels.remove(&service).unwrap_or_default().labels;
-            services.insert((service, endpoint.name.clone(), labels));
+            services.insert((service, endpoint.name.clone(), endpoint.path_ids.concat(), labels));
         }
     }
     if options.json {
         let services = services.iter().map(
-            |(name, endpoint, labels)| json!({ "service": name, "endpoint": endpoint, "labels": labels }),
+            |(name, endpoint, owner, labels)| json!({ "service": name, "endpoint": endpoint, "owner": owner, "labels": labels }),
         );
         return print_line(json!({ "wires": wires, "services": services.collect::<Vec<_>>() }).to_string());
     }
     let head = ["WIRE", "SERVICE", "ROLE", "STATE", "INTERFACE", "NODE", "ADDRESSES"];
     table(head, wires.iter().map(Wire::row).collect(), "This machine has no wires.")?;
     print_line("")?;
-    let rows = services.iter().map(|(service, endpoint, labels)| {
+    let rows = services.iter().map(|(service, endpoint, owner, labels)| {
         let labels: String = labels.iter().map(|(key, value)| format!("{key}={value} ")).collect();
-        [service, endpoint, labels.as_str()].map(printable)
+        [service, endpoint, owner, labels.as_str()].map(printable)
     });
     table(
-        ["SERVICE", "ENDPOINT", "LABELS"],
+        ["SERVICE", "ENDPOINT", "OWNER", "LABELS"],
         rows.collect(),
         "The network has no services: add one with `hopmesh wire offer`.",
     )
@@ -178,7 +178,7 @@ pub(crate) async fn close(options: &Options, name: &str) -> Result<()> {
         .chain(wires.iter().map(|(wire, _)| (&wire.id, &wire.service)));
     let mut named: BTreeMap<_, _> = named.collect();
     let (service, has_chain) =
-        (name.to_owned(), crate::offer::has_chain(options, name).await.unwrap_or(false));
+        (name.to_owned(), crate::offer::chain_owner(options, name).await.is_ok_and(|owner| owner.is_some()));
     if has_chain && named.is_empty() {
         named.insert(&service, &service);
     }

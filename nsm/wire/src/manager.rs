@@ -9,8 +9,8 @@ use protocol::networkservice::network_service_client::NetworkServiceClient;
 use protocol::registry::network_service_endpoint_registry_client::NetworkServiceEndpointRegistryClient;
 use protocol::registry::network_service_registry_client::NetworkServiceRegistryClient;
 use protocol::registry::{
-    Match, NetworkService, NetworkServiceEndpoint, NetworkServiceEndpointQuery,
-    NetworkServiceEndpointResponse, NetworkServiceQuery,
+    NetworkService, NetworkServiceEndpoint, NetworkServiceEndpointQuery, NetworkServiceEndpointResponse,
+    NetworkServiceQuery,
 };
 use protocol::{Dialled, Peer, inode};
 use tonic::{Response, Status, Streaming};
@@ -44,7 +44,9 @@ pub(crate) async fn call<T>(call: impl Future<Output = Result<Response<T>, Statu
 pub(crate) fn explain(error: anyhow::Error, action: &str, service: &str) -> anyhow::Error {
     match error.downcast_ref::<Status>().filter(|status| status.code() == tonic::Code::PermissionDenied) {
         Some(status) => {
-            anyhow::anyhow!("{}: check that the access policy grants {action}:{service}", status.message())
+            let users = "; without sudo, the rule must name your uid/UID, or the service must end in -uUID";
+            let (refusal, users) = (status.message(), if action == "offer" { users } else { "" });
+            anyhow::anyhow!("{refusal}: check that the access policy grants {action}:{service}{users}")
         }
         None => error,
     }
@@ -77,13 +79,13 @@ pub(crate) async fn find(
     call(NetworkServiceEndpointRegistryClient::new(manager.channel.clone()).find(query)).await
 }
 
-/// The matches of a service that apply in the network.
-pub(crate) async fn matches(options: &Options, service: &str) -> Result<Vec<Match>> {
+/// The definition of a service that applies on this machine.
+pub(crate) async fn definition(options: &Options, service: &str) -> Result<NetworkService> {
     let network_service = Some(NetworkService { name: service.into(), ..Default::default() });
     let mut registry = NetworkServiceRegistryClient::new(dial(options).await?.channel);
     let found =
         call(registry.find(NetworkServiceQuery { network_service, watch: false })).await?.message().await?;
-    Ok(found.and_then(|reply| reply.network_service).unwrap_or_default().matches)
+    Ok(found.and_then(|reply| reply.network_service).unwrap_or_default())
 }
 
 /// Sends the namespace to the manager, and describes an interface in it.

@@ -153,6 +153,11 @@ impl Namespace {
         self.run("ip", &["-batch", "-"], lines).map(drop)
     }
 
+    /// The items that an `ip` command lists.
+    pub(crate) fn list(&self, arguments: &[&str]) -> Result<Vec<serde_json::Value>> {
+        Ok(serde_json::from_slice(&self.run("ip", &[&["-json"], arguments].concat(), "")?)?)
+    }
+
     pub(crate) fn nft(&self, rules: &str) -> Result<()> {
         self.run("nft", &["-f", "-"], rules).map(drop)
     }

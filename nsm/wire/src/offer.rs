@@ -2,11 +2,12 @@
 
 use std::cell::RefCell;
 use std::fs::{self, File};
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::rc::Rc;
 
-use anyhow::{Context, Result, ensure};
-use ipnet::IpNet;
+use anyhow::{Context, Result, bail, ensure};
+use ipnet::{IpNet, Ipv4Net};
 use program::Options;
 use protocol::registry::{Destination, Match, NetworkService};
 use serde_json::json;
@@ -24,6 +25,11 @@ use crate::registration::Registration;
 
 /// The label of the endpoint at the end of a chain.
 const LAST_HOP: (&str, &str) = ("hop", "last");
+
+/// The default IPv4 prefixes are subnets of this range, whose addresses few LANs use.
+const DEFAULT_RANGE: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(10, 128, 0, 0), 9);
+/// Room for about 4,000 clients.
+const DEFAULT_LENGTH: u8 = 20;
 
 /// Each wire has a route only to its client, so the reverse path proves the source address.
 const SOURCE_CHECK: &str = r#"table inet sources {
@@ -85,8 +91,14 @@ impl Offer {
                 .register()
                 .await
                 .map_err(|error| crate::manager::explain(error, "offer", &self.service))?;
-            let text = format!("Offering {} as the endpoint {name}.", self.service);
-            agent::ready(options, &text, json!({ "service": self.service, "endpoint": name }))?;
+            let (mut text, warning) =
+                (format!("Offering {} as the endpoint {name}.", self.service), self.warning());
+            text.extend(warning.map(|warning| format!(" Warning: {warning}.")));
+            agent::ready(
+                options,
+                &text,
+                json!({ "service": self.service, "endpoint": name, "warning": warning }),
+            )?;
             registration.keep().await
         };
         let result = program::serve(async {
@@ -122,13 +134,29 @@ impl Offer {
         Ok(())
     }
 
+    fn warning(&self) -> Option<&'static str> {
+        if self.exit || self.vl3 || self.target.name().is_some() {
+            return None;
+        }
+        if !rustix::process::geteuid().is_root() {
+            return Some(
+                "without --netns or --container, wires need the group hopmesh, and reach all addresses here",
+            );
+        }
+        self.bridge.is_none().then_some("without --netns or --container, clients reach all addresses here")
+    }
+
     /// A chain outlives its offers, and would never lead to an endpoint that is not part of it.
     async fn check_chain(&self, options: &Options) -> Result<()> {
-        ensure!(
-            self.pass_through || is_last(&self.labels()) || !has_chain(options, &self.service).await?,
-            "{0} requires hops: add --through, or run `hopmesh wire close {0}` on the machine that has set them",
-            self.service
-        );
+        if !self.pass_through
+            && !is_last(&self.labels())
+            && let Some(owner) = chain_owner(options, &self.service).await?
+        {
+            bail!(
+                "{0} requires hops: add --through, or run `hopmesh wire close {0}` as {owner}",
+                self.service
+            );
+        }
         Ok(())
     }
 
@@ -137,7 +165,8 @@ impl Offer {
             return Ok(Kind::PassThrough(Hops::new(options, namespace, self.labels())?));
         }
         if let Some(bridge) = &self.bridge {
-            let is_missing = namespace.interfaces().is_ok_and(|all| !all.contains_key(bridge));
+            let bridges = namespace.list(&["link", "show", "type", "bridge"]);
+            let is_missing = bridges.is_ok_and(|all| all.iter().all(|link| link["ifname"] != **bridge));
             ensure!(!is_missing, "there is no bridge {bridge}: see `ip link show type bridge`");
             return Ok(Kind::Bridge(bridge.clone()));
         }
@@ -173,7 +202,8 @@ impl Offer {
         }
         let hash =
             self.service.bytes().fold(0_u16, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
-        let v4 = format!("10.{}.{}.0/20", 128 + hash % 128, hash / 128 % 16 * 16);
+        let subnets: Vec<_> = DEFAULT_RANGE.subnets(DEFAULT_LENGTH).into_iter().flatten().collect();
+        let v4 = subnets[usize::from(hash) % subnets.len()].to_string();
         let v6 =
             ((self.exit || self.vl3) && namespace.has_ipv6()).then(|| format!("fd68:6d77:{hash:x}::/64"));
         [v4].into_iter().chain(v6).flat_map(|text| text.parse()).collect()
@@ -218,10 +248,11 @@ impl Offer {
     }
 }
 
-/// Whether `--through` has defined the service.
-pub(crate) async fn has_chain(options: &Options, service: &str) -> Result<bool> {
-    let matches = crate::manager::matches(options, service).await?;
-    Ok(matches.iter().flat_map(|rule| &rule.routes).any(|route| is_last(&route.destination_selector)))
+/// The machine and user that have defined the service with `--through`.
+pub(crate) async fn chain_owner(options: &Options, service: &str) -> Result<Option<String>> {
+    let NetworkService { matches, path_ids, .. } = crate::manager::definition(options, service).await?;
+    let mut routes = matches.iter().flat_map(|rule| &rule.routes);
+    Ok(routes.any(|route| is_last(&route.destination_selector)).then(|| path_ids.concat()))
 }
 
 fn is_last(labels: &Map) -> bool {

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::limits::{EXCLUDED_MAX, NAME_RESERVATION, WIRES_MAX};
+use crate::limits::{EXCLUDED_MAX, NAME_RESERVATION, NODE_ADDRESSES_MIN, NODE_SHARE_PERCENT, WIRES_MAX};
 
 pub(crate) struct Pool {
     prefixes: Vec<IpNet>,
@@ -77,9 +77,13 @@ impl Pool {
         let usable = previous
             .map(|index| &self.leases[index])
             .filter(|lease| lease.all().all(|one| claim.exclusion(one).is_none()));
+        ensure!(
+            usable.is_some_and(|lease| lease.wire.is_some()) || self.is_within_share(claim),
+            "this machine uses too many of the service's addresses: close wires, or offer it with more --addresses"
+        );
         let (addresses, gateways) = match usable {
             Some(lease) => (lease.addresses.clone(), lease.gateways.clone()),
-            None => self.allocate(claim, &self.taken).or_else(|| self.reclaim(claim)).context(
+            None => self.allocate(claim, &self.taken).or_else(|| self.reclaim(claim, now)).context(
                 "the service has no free address that the client accepts: offer it with other --addresses",
             )?,
         };
@@ -97,7 +101,7 @@ impl Pool {
             }
         }
         if self.leases.len() >= WIRES_MAX {
-            self.forget(*self.unused().first().context("the service has too many clients")?);
+            self.forget(*self.unused(claim, now).first().context("the service has too many clients")?);
         }
         self.taken.extend(lease.all());
         self.leases.push(lease.clone());
@@ -123,6 +127,20 @@ impl Pool {
 
     pub(crate) fn leases(&self) -> &[Lease] {
         &self.leases
+    }
+
+    /// The leases of the client's machine, which can claim to have any user.
+    fn of_node(&self, claim: &Claim<'_>) -> impl Iterator<Item = &Lease> {
+        self.leases.iter().filter(|lease| lease.client.split('/').next() == claim.client.split('/').next())
+    }
+
+    fn is_within_share(&self, claim: &Claim<'_>) -> bool {
+        self.prefixes.iter().all(|prefix| {
+            let used = self.of_node(claim).filter(|lease| lease.wire.is_some()).flat_map(Lease::all);
+            let (count, (first, last)) =
+                (used.filter(|one| is_for_clients(prefix, *one)).count(), hosts(prefix));
+            count < NODE_ADDRESSES_MIN || count as u128 * 100 / NODE_SHARE_PERCENT < last - first
+        })
     }
 
     /// The lease that the claim continues.
@@ -164,17 +182,22 @@ impl Pool {
     }
 
     /// Takes the addresses of the next unused lease. Exclusions could otherwise select another client's address.
-    fn reclaim(&self, claim: &Claim<'_>) -> Option<(Vec<IpAddr>, Vec<IpAddr>)> {
+    fn reclaim(&self, claim: &Claim<'_>, now: Duration) -> Option<(Vec<IpAddr>, Vec<IpAddr>)> {
         let is_full = self.allocate(&Claim::default(), &self.taken).is_none();
-        let lease = &self.leases[*self.unused().first().filter(|_| is_full)?];
+        let lease = &self.leases[*self.unused(claim, now).first().filter(|_| is_full)?];
         self.allocate(claim, &(&self.taken - &lease.all().collect()))
     }
 
     /// Unused leases in the order of their reuse. A client that has many loses its own first.
-    fn unused(&self) -> Vec<usize> {
+    fn unused(&self, claim: &Claim<'_>, now: Duration) -> Vec<usize> {
         let mut counts = BTreeMap::<&str, usize>::new();
         let mut unused: Vec<_> =
             self.leases.iter().enumerate().filter(|(_, lease)| lease.wire.is_none()).collect();
+        if self.of_node(claim).count() >= NODE_ADDRESSES_MIN {
+            unused.retain(|(_, lease)| {
+                lease.name.is_none() || lease.client == claim.client || now > lease.used + NAME_RESERVATION
+            });
+        }
         for (_, lease) in &unused {
             *counts.entry(lease.user()).or_default() += 1;
         }
@@ -268,6 +291,20 @@ mod tests {
         let rest = ["4", "5", "6", "7", "8"].map(|wire| lease(pool, &claim(wire, "b", "", "")));
         assert_eq!(rest[3..], ["10.0.0.6 10.0.0.1", "refused"]);
         assert_eq!(lease(pool, &claim("9", "a", "10.0.0.6", "")), "refused");
+    }
+
+    #[test]
+    fn one_machine_takes_neither_all_addresses_nor_reserved_names() {
+        for (reserved, granted) in [(0, 190), (100, 153)] {
+            let pool = &mut Pool::new(list("10.0.0.0/24"), vec![]);
+            for name in (0..reserved).map(|number| format!("n{number}")) {
+                lease(pool, &Claim { name: Some(&name), ..claim("1", "a/uid/0", "", "") });
+                pool.release("1");
+            }
+            let users = (0..300).map(|uid| format!("b/uid/{uid}"));
+            assert_eq!(users.filter(|id| lease(pool, &claim(id, id, "", "")) != "refused").count(), granted);
+            assert_ne!(lease(pool, &claim("2", "c/uid/0", "", "")), "refused");
+        }
     }
 
     #[test]
