@@ -1,0 +1,93 @@
+//! The spread of records.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use placement::limits::LEASE_S;
+use placement::{Head, Machine, Spec, View, winner};
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::Rng;
+
+#[derive(Clone)]
+pub(crate) enum Record {
+    /// A head, and the manifest that it names.
+    Head(String, Rc<(Head, Spec)>),
+    /// The records of a machine, and the time at which it has renewed its lease.
+    Machine(usize, Rc<Machine>, u64),
+}
+
+/// The records that one machine has.
+#[derive(Default)]
+pub(crate) struct Registry {
+    pub(crate) view: View,
+    pub(crate) heads: BTreeMap<String, Rc<(Head, Spec)>>,
+    /// With the time of the renewal, and whether the view shows the lease.
+    machines: BTreeMap<usize, (Rc<Machine>, u64, bool)>,
+    pub(crate) has_changed: bool,
+}
+
+/// The median is 0.1 s, the 99th percentile 1.7 s, and a few records take longer than a claim settles.
+pub(crate) fn delay_ms(random: &mut ChaCha8Rng) -> u64 {
+    match random.next_u32() % 100 {
+        0..50 => 100,
+        50..90 => 100 + random.next_u64() % 400,
+        90..99 => 500 + random.next_u64() % 1200,
+        _ => 1700 + random.next_u64() % 2300,
+    }
+}
+
+fn is_alive(renewed_ms: u64, now_ms: u64) -> bool {
+    now_ms < renewed_ms + u64::from(LEASE_S) * 1000
+}
+
+impl Registry {
+    pub(crate) fn receive(&mut self, record: Record, now_ms: u64) {
+        match record {
+            Record::Head(name, new) => {
+                if self.heads.get(&name).is_some_and(|kept| winner([&kept.0, &new.0]) == Some(&kept.0)) {
+                    return;
+                }
+                if new.0.is_gone() {
+                    self.view.workloads.remove(&name);
+                    self.view.gone.insert(name.clone());
+                } else {
+                    self.view.gone.remove(&name);
+                    self.view.workloads.insert(name.clone(), new.1.clone());
+                }
+                self.heads.insert(name, new);
+            }
+            Record::Machine(index, new, renewed_ms) => {
+                if self.machines.get(&index).is_some_and(|known| known.1 > renewed_ms) {
+                    return;
+                }
+                let is_alive = is_alive(renewed_ms, now_ms);
+                let old = self.machines.insert(index, (Rc::clone(&new), renewed_ms, is_alive));
+                if old.is_some_and(|old| Rc::ptr_eq(&old.0, &new) && old.2 == is_alive) {
+                    return;
+                }
+                self.view.machines.insert(new.name.clone(), Machine { is_alive, ..Machine::clone(&new) });
+            }
+        }
+        self.has_changed = true;
+    }
+
+    pub(crate) fn expire(&mut self, now_ms: u64) {
+        for (machine, _, is_shown) in
+            self.machines.values_mut().filter(|known| known.2 && !is_alive(known.1, now_ms))
+        {
+            self.view.machines.entry(machine.name.clone()).or_default().is_alive = false;
+            (*is_shown, self.has_changed) = (false, true);
+        }
+    }
+
+    pub(crate) fn records(&self) -> Vec<Record> {
+        let heads = self.heads.iter().map(|(name, head)| Record::Head(name.clone(), Rc::clone(head)));
+        heads
+            .chain(
+                self.machines
+                    .iter()
+                    .map(|(index, known)| Record::Machine(*index, Rc::clone(&known.0), known.1)),
+            )
+            .collect()
+    }
+}

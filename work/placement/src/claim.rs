@@ -1,0 +1,112 @@
+//! When a machine claims a vacant slot. The better suited it is, the less it waits, so machines need not agree on scores.
+
+use crate::holder::hash;
+use crate::limits::{
+    PROVEN_MS, REPLICAS_MAX, SETTLE_MS, WAIT_FAR_MS, WAIT_FULL_MS, WAIT_RANDOM_MS, WAIT_SPREAD_MS,
+    WAIT_UNPROVEN_MS, WAIT_VOLUME_MS,
+};
+use crate::planner::{Round, Timer};
+use crate::why::{active, obstacle};
+use crate::{Planner, Presence, Resources, Slot, SlotState, Spec, View};
+
+/// This machine's part of a workload.
+struct Share {
+    /// The machines that have replicas or can take one.
+    machines: usize,
+    /// The position of this machine among them.
+    position: usize,
+    /// The number of replicas up to which it need not leave slots to others.
+    replicas: usize,
+}
+
+impl Planner {
+    pub(crate) fn claim(&mut self, round: &mut Round<'_>, name: &str, spec: &Spec) {
+        let mut vacant: Vec<_> = (0..spec.replicas.min(REPLICAS_MAX))
+            .filter(|&ordinal| self.is_vacant(round, name, spec, ordinal))
+            .collect();
+        if vacant.is_empty() {
+            return;
+        }
+        let share = self.share(round.view, name, spec);
+        let volumes = &round.view.volumes;
+        let is_home = |ordinal| {
+            spec.is_founder(&self.node, ordinal)
+                || (spec.pins() && volumes.contains(&format!("{name}-{ordinal}")))
+        };
+        // Each machine prefers other ordinals, so that many slots fill in one round.
+        let stride = share.machines.min(spec.replicas as usize);
+        vacant.sort_by_key(|&ordinal| (!is_home(ordinal), (ordinal as usize + share.position) % stride));
+        let wait_ms = self.wait_ms(round, name) + if spec.pins() { WAIT_VOLUME_MS } else { 0 };
+        for ordinal in vacant {
+            let spread_ms =
+                if active(&self.slots, name, spec).count() < share.replicas { 0 } else { WAIT_SPREAD_MS };
+            let wait_ms = if is_home(ordinal) { 0 } else { wait_ms + spread_ms };
+            if obstacle(name, spec, &self.node, round.machine, &self.slots).is_some()
+                || !round.has_lasted(name, Timer::Vacant, wait_ms)
+            {
+                return;
+            }
+            self.slots.push(Slot {
+                workload: name.to_owned(),
+                ordinal,
+                uid: spec.uid,
+                revision: spec.revision,
+                needs: spec.needs,
+                ..Slot::default()
+            });
+            round.has_lasted(name, Timer::Claimed(ordinal), SETTLE_MS);
+        }
+    }
+
+    fn is_vacant(&self, round: &mut Round<'_>, name: &str, spec: &Spec, ordinal: u32) -> bool {
+        // A substitute for a late founder may wait for an etcd that does not exist yet.
+        let is_open = |slot: &Slot| {
+            slot.is_leaving || (slot.state <= SlotState::Waiting && spec.is_founder(&self.node, ordinal))
+        };
+        self.holder(round, spec, name, ordinal, None).is_none_or(|holder| is_open(holder.slot))
+            && self.slot(name, ordinal).is_none()
+            && !self.is_left_to_founder(round.view, name, spec, ordinal)
+    }
+
+    /// Only founders can start a new etcd, so each has the first right to its slot.
+    fn is_left_to_founder(&self, view: &View, name: &str, spec: &Spec, ordinal: u32) -> bool {
+        let Some(founder) = spec.founders.get(ordinal as usize).filter(|founder| founder.node != self.node)
+        else {
+            return false;
+        };
+        match view.machines.get(&founder.node).filter(|machine| machine.is_alive) {
+            Some(machine) => obstacle(name, spec, &founder.node, machine, &machine.slots).is_none(),
+            None => self.presence(view, spec, &founder.node) == Presence::Silent,
+        }
+    }
+
+    fn share(&self, view: &View, name: &str, spec: &Spec) -> Share {
+        let (mut machines, mut position, mut fewest) = (1, 0, usize::MAX);
+        for (node, machine) in
+            view.machines.iter().filter(|(node, machine)| machine.is_alive && **node != self.node)
+        {
+            let replicas = active(&machine.slots, name, spec).filter(|slot| !slot.is_leaving).count();
+            if obstacle(name, spec, node, machine, &machine.slots).is_none() {
+                fewest = fewest.min(replicas);
+            } else if replicas == 0 {
+                continue;
+            }
+            machines += 1;
+            position += usize::from(*node < self.node);
+        }
+        Share {
+            machines,
+            position,
+            replicas: (spec.replicas as usize / machines).max(fewest.saturating_add(1)),
+        }
+    }
+
+    fn wait_ms(&self, round: &Round<'_>, name: &str) -> u64 {
+        let capacity = round.machine.offer.as_ref().map(|offer| offer.capacity).unwrap_or_default();
+        let full = WAIT_FULL_MS * Resources::reserved(&self.slots).share_of(capacity) / 1000;
+        let far = round.view.latency_ms.saturating_mul(2).min(WAIT_FAR_MS);
+        let unproven =
+            WAIT_UNPROVEN_MS * (self.awake_since_ms + PROVEN_MS).saturating_sub(round.now_ms) / PROVEN_MS;
+        full + far + unproven + hash(self.seed, name) % WAIT_RANDOM_MS
+    }
+}

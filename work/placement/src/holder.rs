@@ -1,0 +1,66 @@
+//! The rule that gives a slot to one machine. Machines that see the same records get the same result.
+
+use std::cmp::Reverse;
+
+use crate::{Slot, SlotState, Spec};
+
+/// A machine with a claim to a slot.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Candidate<'a> {
+    /// The ID of its node.
+    pub node: &'a str,
+    /// Its claim.
+    pub slot: &'a Slot,
+    /// Whether it is alive.
+    pub presence: Presence,
+}
+
+/// Whether the claims of a machine count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Presence {
+    /// It renews its lease.
+    Alive,
+    /// It is silent, but keeps its slots: the grace period lasts, or it has their volumes.
+    Silent,
+    /// It has lost its slots.
+    Expired,
+}
+
+/// The holder among the candidates for one slot. In this order: staying beats leaving, started beats claimed, alive beats silent,
+/// healthy beats unhealthy, and the current revision beats others. The lowest hash breaks a tie.
+pub fn holder<'a>(spec: &Spec, candidates: impl IntoIterator<Item = Candidate<'a>>) -> Option<Candidate<'a>> {
+    let rank = |Candidate { slot, presence, .. }: &Candidate<'_>| {
+        (
+            !slot.is_leaving,
+            slot.state != SlotState::Claimed,
+            *presence == Presence::Alive,
+            slot.state,
+            slot.revision == spec.revision,
+        )
+    };
+    let lot =
+        |one: &Candidate<'a>| Reverse((hash(spec.uid ^ u64::from(one.slot.ordinal), one.node), one.node));
+    candidates
+        .into_iter()
+        .filter(|one| one.counts(spec))
+        .max_by(|a, b| rank(a).cmp(&rank(b)).then_with(|| lot(a).cmp(&lot(b))))
+}
+
+impl Candidate<'_> {
+    pub(crate) fn counts(&self, spec: &Spec) -> bool {
+        let is_present = self.presence == Presence::Alive
+            || (self.presence == Presence::Silent && self.slot.state != SlotState::Claimed);
+        is_present
+            && self.slot.uid == spec.uid
+            && !spec.forbidden.contains(self.node)
+            && (self.slot.state != SlotState::Parked || spec.pins())
+    }
+}
+
+/// A hash that is part of the protocol, so it must never change. It need not resist attacks: a hostile host can simply claim to be healthy.
+pub(crate) fn hash(seed: u64, text: &str) -> u64 {
+    text.bytes().chain([0; 2]).fold(seed, |state, byte| {
+        let product = (state ^ u64::from(byte)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        product ^ (product >> 32)
+    })
+}

@@ -1,0 +1,33 @@
+//! Decides without a leader which machine runs which replica.
+//!
+//! Machines publish three kinds of records:
+//!
+//! 1. A [`Head`] names one version of an object. It is permanent, and [`winner`] picks the current one.
+//! 2. An [`Offer`] is the machine's only lease. While it is renewed, the machine counts as alive.
+//! 3. A [`Slot`] claims one replica. It is permanent, so that it is known during the grace period and can pin a volume.
+//!
+//! The agent collects them in a [`View`]. [`holder`] gives each slot to one machine, and the [`Planner`] of each machine acts on that.
+//! Views differ during a partition, so a slot can run twice. Exclusive work also needs a [`Lock`].
+//!
+//! All times are milliseconds on `CLOCK_BOOTTIME`, which continues while the machine sleeps. They are never compared between machines.
+
+mod claim;
+mod head;
+mod holder;
+pub mod limits;
+mod lock;
+mod planner;
+mod view;
+mod why;
+
+pub use head::{Founder, Head, winner};
+pub use holder::{Candidate, Presence, holder};
+pub use lock::{Lock, LockRequest};
+pub use planner::{Plan, Planner};
+pub use view::{Machine, Offer, Resources, Slot, SlotState, Spec, View};
+pub use why::{Obstacle, Verdict, founders, why};
+
+/// The ID of a node. Records never name a machine by its address.
+pub type NodeId = String;
+/// Keys and values by which machines are selected.
+pub type Labels = std::collections::BTreeMap<String, String>;

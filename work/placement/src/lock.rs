@@ -1,0 +1,36 @@
+//! The lock of an exclusive slot: a key in etcd that ends with a lease.
+//!
+//! etcd counts a lease from the moment at which it receives a request. The holder counts from the moment at which it has sent the
+//! request, and subtracts a margin. So its fence, the time at which its processes are killed, comes before etcd frees the key.
+
+use crate::limits::{FENCE_MARGIN_MS, LOCK_TTL_MS};
+
+/// One machine's knowledge of a lock.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Lock {
+    fence_ms: u64,
+}
+
+/// An attempt to renew the lease, and then to take or confirm the key through a quorum.
+#[derive(Debug, PartialEq, Eq)]
+pub struct LockRequest {
+    sent_ms: u64,
+}
+
+impl Lock {
+    /// Call this before the first byte of an attempt is sent.
+    pub fn request(&self, now_ms: u64) -> LockRequest {
+        LockRequest { sent_ms: now_ms }
+    }
+
+    /// etcd has renewed the lease for `ttl_ms`, and the key belongs to that lease. Failed attempts change nothing.
+    pub fn confirm(&mut self, request: LockRequest, ttl_ms: u64) {
+        self.fence_ms =
+            self.fence_ms.max(request.sent_ms + ttl_ms.min(LOCK_TTL_MS).saturating_sub(FENCE_MARGIN_MS));
+    }
+
+    /// The time until which the replica may run, or `None` if it must not run now.
+    pub fn fence_ms(&self, now_ms: u64) -> Option<u64> {
+        (now_ms < self.fence_ms).then_some(self.fence_ms)
+    }
+}

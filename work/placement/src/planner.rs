@@ -1,0 +1,295 @@
+//! The decisions of one machine. Each plan has four steps:
+//!
+//! 1. Note which machines are silent, and whether this one has slept.
+//! 2. Update the machine's slots from its pods.
+//! 3. Keep, start, replace or give up each slot.
+//! 4. Claim vacant slots (`claim.rs`).
+
+use std::collections::BTreeMap;
+
+use crate::limits::{CATCH_UP_MS, PLAN_INTERVAL_MS, SETTLE_MS, SLEEP_MS};
+use crate::why::{mismatch, shortage};
+use crate::{Candidate, Machine, NodeId, Presence, Resources, Slot, SlotState, Spec, View, holder};
+
+/// Decides which slots one machine claims, starts and stops.
+#[derive(Debug, Clone)]
+pub struct Planner {
+    pub(crate) node: NodeId,
+    pub(crate) seed: u64,
+    pub(crate) slots: Vec<Slot>,
+    pub(crate) awake_since_ms: u64,
+    planned_ms: u64,
+    silent_since_ms: BTreeMap<NodeId, u64>,
+    timers: Timers,
+}
+
+/// The result of [`Planner::plan`].
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Plan {
+    /// All claims of this machine. Publish them as permanent records when they change.
+    pub slots: Vec<Slot>,
+    /// Pods to start with the current template. List them in the next call, even if their start is slow or fails.
+    pub start: Vec<Slot>,
+    /// Pods to stop. Plan again when one is gone: its next revision starts only then.
+    pub stop: Vec<Slot>,
+    /// Plan again at this time, or when an input changes.
+    pub deadline_ms: u64,
+}
+
+/// A condition that must last for some time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Timer {
+    Vacant,
+    Claimed(u32),
+    Beaten(u32),
+}
+
+/// The start of each condition, by workload. A timer ends with the first plan that does not ask for it.
+type Timers = BTreeMap<(String, Timer), u64>;
+
+/// The state of one call of [`Planner::plan`].
+pub(crate) struct Round<'a> {
+    pub(crate) view: &'a View,
+    pub(crate) machine: &'a Machine,
+    pub(crate) now_ms: u64,
+    /// The claims of other machines, ordered by `uid` and ordinal.
+    others: Vec<(u64, u32, &'a str, &'a Machine, &'a Slot)>,
+    earlier: Timers,
+    timers: Timers,
+    plan: Plan,
+}
+
+impl Planner {
+    /// `slots` are the claims that this machine has published before its agent started.
+    pub fn new(node: NodeId, slots: Vec<Slot>, seed: u64, now_ms: u64) -> Self {
+        Self {
+            node,
+            seed,
+            slots,
+            awake_since_ms: now_ms,
+            planned_ms: now_ms,
+            silent_since_ms: BTreeMap::new(),
+            timers: Timers::new(),
+        }
+    }
+
+    /// `pods` has an entry from [`Plan::start`] for each pod of this machine until it is gone, in the state `Waiting`, `Starting` or `Ready`.
+    /// A pod that disappears is started again.
+    pub fn plan(&mut self, view: &View, pods: &[Slot], now_ms: u64) -> Plan {
+        self.observe(view, now_ms);
+        self.adopt(pods);
+        let plan = Plan { deadline_ms: now_ms + PLAN_INTERVAL_MS, ..Plan::default() };
+        let Some(machine) = view.machines.get(&self.node) else {
+            return Plan { slots: self.slots.clone(), ..plan };
+        };
+        let mut others = Vec::new();
+        for (node, machine) in view.machines.iter().filter(|(node, _)| **node != self.node) {
+            others.extend(
+                machine.slots.iter().map(|slot| (slot.uid, slot.ordinal, node.as_str(), machine, slot)),
+            );
+        }
+        others.sort_unstable_by_key(|other| (other.0, other.1));
+        let mut round = Round {
+            view,
+            machine,
+            now_ms,
+            others,
+            earlier: std::mem::take(&mut self.timers),
+            timers: Timers::new(),
+            plan,
+        };
+        if round.has_reached(self.awake_since_ms + CATCH_UP_MS) {
+            for index in (0..self.slots.len()).rev() {
+                let slot = self.slots.remove(index);
+                let pod = pods.iter().find(|pod| pod.is_same(&slot));
+                let kept = self.review(&mut round, slot, pod);
+                self.slots.extend(kept);
+            }
+            view.workloads.iter().for_each(|(name, spec)| self.claim(&mut round, name, spec));
+        }
+        self.slots.sort_by(|a, b| (&a.workload, a.ordinal).cmp(&(&b.workload, b.ordinal)));
+        self.timers = round.timers;
+        Plan { slots: self.slots.clone(), ..round.plan }
+    }
+
+    /// Whether the claims of a machine to this workload counted in the last plan.
+    pub fn presence(&self, view: &View, spec: &Spec, node: &str) -> Presence {
+        match view.machines.get(node) {
+            Some(machine) if machine.is_alive => Presence::Alive,
+            Some(_) if spec.pins() => Presence::Silent,
+            _ if self.planned_ms < self.grace_end_ms(spec, node) => Presence::Silent,
+            _ => Presence::Expired,
+        }
+    }
+
+    fn grace_end_ms(&self, spec: &Spec, node: &str) -> u64 {
+        self.silent_since_ms.get(node).unwrap_or(&self.planned_ms) + u64::from(spec.grace_s) * 1000
+    }
+
+    fn observe(&mut self, view: &View, now_ms: u64) {
+        if now_ms >= self.planned_ms + SLEEP_MS {
+            // The others were not silent: this machine did not listen.
+            *self = Self::new(self.node.clone(), std::mem::take(&mut self.slots), self.seed, now_ms);
+        }
+        self.planned_ms = now_ms;
+        let founders = view.workloads.values().flat_map(|spec| &spec.founders).map(|founder| &founder.node);
+        let silent = view.machines.iter().filter(|(_, machine)| !machine.is_alive).map(|(node, _)| node);
+        let silent = silent.chain(founders.filter(|node| !view.machines.contains_key(*node)));
+        self.silent_since_ms =
+            silent.map(|node| (node.clone(), *self.silent_since_ms.get(node).unwrap_or(&now_ms))).collect();
+    }
+
+    fn adopt(&mut self, pods: &[Slot]) {
+        self.slots.iter_mut().for_each(|slot| slot.state = slot.state.min(SlotState::Waiting));
+        for pod in pods {
+            let pod = Slot { state: pod.state.max(SlotState::Waiting), ..pod.clone() };
+            match self.slots.iter_mut().find(|slot| slot.is_same(&pod)) {
+                Some(slot) => *slot = Slot { is_leaving: slot.is_leaving, ..pod },
+                None => self.slots.push(pod),
+            }
+        }
+    }
+
+    /// Returns the slot if the machine keeps it. Meanwhile, `self.slots` has only the other ones.
+    fn review(&self, round: &mut Round<'_>, mut slot: Slot, pod: Option<&Slot>) -> Option<Slot> {
+        let (view, machine) = (round.view, round.machine);
+        let Some(spec) = view.workloads.get(&slot.workload) else {
+            let is_gone = view.gone.contains(&slot.workload);
+            round.plan.stop.extend(pod.filter(|_| is_gone || machine.offer.is_none()).cloned());
+            return (!is_gone && slot.state != SlotState::Claimed).then_some(slot);
+        };
+        let has_volume = spec.is_pinned && slot.uid == spec.uid && slot.state != SlotState::Claimed;
+        let park = |slot| has_volume.then_some(Slot { state: SlotState::Parked, ..slot });
+        if slot.uid != spec.uid
+            || slot.ordinal >= spec.replicas
+            || machine.offer.is_none()
+            || spec.forbidden.contains(&self.node)
+        {
+            round.plan.stop.extend(pod.cloned());
+            return park(slot);
+        }
+        let reserved = Resources::reserved(self.slots.iter().filter(|other| !other.is_leaving));
+        let fits = shortage(spec.needs, machine, reserved).is_none();
+        let is_due = slot.revision != spec.revision
+            && (slot.state != SlotState::Ready || self.is_rolled_out_below(round, spec, &slot));
+        let is_cramped = !fits && (is_due || slot.revision == spec.revision);
+        let may_leave = !has_volume || spec.is_etcd();
+        slot.is_leaving = may_leave && (is_cramped || mismatch(spec, &self.node, machine).is_some());
+        let rival = self
+            .holder(round, spec, &slot.workload, slot.ordinal, Some(&slot))
+            .filter(|holder| holder.node != self.node);
+        // The rival of a founder or member may need its vote to join.
+        let may_vote = spec.is_founder(&self.node, slot.ordinal) || (spec.is_etcd() && has_volume);
+        match (pod, rival) {
+            (Some(pod), Some(rival)) => {
+                if yields(spec, &slot, &rival)
+                    && round.has_lasted(&slot.workload, Timer::Beaten(slot.ordinal), SETTLE_MS)
+                {
+                    round.plan.stop.push(pod.clone());
+                    return None;
+                }
+            }
+            (Some(pod), None) => {
+                round.plan.stop.extend((is_due && fits && !slot.is_leaving).then(|| pod.clone()))
+            }
+            (None, Some(_)) if !may_vote => return None,
+            (None, None) if (slot.is_leaving || !fits) && !may_vote => return park(slot),
+            (None, _) => {
+                if slot.state != SlotState::Claimed
+                    || round.has_lasted(&slot.workload, Timer::Claimed(slot.ordinal), SETTLE_MS)
+                {
+                    slot = Slot {
+                        revision: spec.revision,
+                        needs: spec.needs,
+                        state: SlotState::Waiting,
+                        ..slot
+                    };
+                    round.plan.start.push(slot.clone());
+                }
+            }
+        }
+        Some(slot)
+    }
+
+    /// Whether all lower ordinals are healthy in the current revision.
+    fn is_rolled_out_below(&self, round: &mut Round<'_>, spec: &Spec, slot: &Slot) -> bool {
+        (0..slot.ordinal).rev().all(|ordinal| {
+            let holder =
+                self.holder(round, spec, &slot.workload, ordinal, self.slot(&slot.workload, ordinal));
+            holder.is_some_and(|one| {
+                one.presence == Presence::Alive
+                    && one.slot.state == SlotState::Ready
+                    && one.slot.revision == spec.revision
+            })
+        })
+    }
+
+    pub(crate) fn slot(&self, workload: &str, ordinal: u32) -> Option<&Slot> {
+        self.slots.iter().find(|slot| slot.ordinal == ordinal && slot.workload == workload)
+    }
+
+    /// The holder among the other machines and `own`. If it is silent, the next plan is due when its grace period ends.
+    pub(crate) fn holder<'a, 'v: 'a>(
+        &'a self,
+        round: &mut Round<'v>,
+        spec: &Spec,
+        name: &str,
+        ordinal: u32,
+        own: Option<&'a Slot>,
+    ) -> Option<Candidate<'a>> {
+        let first = round.others.partition_point(|other| (other.0, other.1) < (spec.uid, ordinal));
+        let others =
+            round.others[first..].iter().take_while(|other| (other.0, other.1) == (spec.uid, ordinal));
+        let others =
+            others.filter(|(.., slot)| slot.workload == name).map(|&(_, _, node, machine, slot)| Candidate {
+                node,
+                slot,
+                presence: if machine.is_alive {
+                    Presence::Alive
+                } else {
+                    self.presence(round.view, spec, node)
+                },
+            });
+        let holder = holder(
+            spec,
+            others.chain(own.map(|slot| Candidate { node: &self.node, slot, presence: Presence::Alive })),
+        )?;
+        if holder.presence == Presence::Silent {
+            round.has_reached(self.grace_end_ms(spec, holder.node));
+        }
+        Some(holder)
+    }
+}
+
+/// Whether a pod stops for the holder of its slot. A healthy one serves until the holder is healthy, unless the holder needs its lock.
+fn yields(spec: &Spec, slot: &Slot, holder: &Candidate<'_>) -> bool {
+    let needed = match slot.state {
+        // Only etcd knows its members. A healthy one is still a member, and any other may be one until its rival is healthy.
+        SlotState::Ready if spec.is_etcd() => return false,
+        SlotState::Waiting | SlotState::Starting if spec.is_etcd() => SlotState::Ready,
+        SlotState::Ready if !spec.is_exclusive => SlotState::Ready,
+        SlotState::Claimed
+        | SlotState::Parked
+        | SlotState::Waiting
+        | SlotState::Starting
+        | SlotState::Ready => SlotState::Waiting,
+    };
+    holder.presence == Presence::Alive && holder.slot.state >= needed
+}
+
+impl Round<'_> {
+    /// Whether a condition has been true in all plans for this long. If not, the next plan is due then.
+    pub(crate) fn has_lasted(&mut self, workload: &str, timer: Timer, duration_ms: u64) -> bool {
+        let key = (workload.to_owned(), timer);
+        let since_ms = *self.earlier.get(&key).unwrap_or(&self.now_ms);
+        self.timers.insert(key, since_ms);
+        self.has_reached(since_ms + duration_ms)
+    }
+
+    fn has_reached(&mut self, time_ms: u64) -> bool {
+        if self.now_ms < time_ms {
+            self.plan.deadline_ms = self.plan.deadline_ms.min(time_ms);
+        }
+        self.now_ms >= time_ms
+    }
+}

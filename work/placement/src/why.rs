@@ -1,0 +1,161 @@
+//! Which machines can run a workload. The planner and `hopmesh work why` use the same rules.
+
+use std::fmt;
+
+use crate::holder::hash;
+use crate::limits::SLOTS_MAX;
+use crate::{Founder, Machine, NodeId, Resources, Slot, SlotState, Spec, View};
+
+/// The relation of one machine to a workload.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Verdict {
+    /// The ID of its node.
+    pub node: NodeId,
+    /// The name of its node.
+    pub name: String,
+    /// The ordinals that it has claimed.
+    pub ordinals: Vec<u32>,
+    /// The reason why it cannot take another replica.
+    pub obstacle: Option<Obstacle>,
+}
+
+/// A reason why a machine cannot take a replica. It prints as a phrase that follows the machine's name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Obstacle {
+    /// Its lease has expired.
+    Silent,
+    /// It has no offer.
+    NoOffer,
+    /// The access policy forbids it.
+    Forbidden,
+    /// It hands over its replicas.
+    Drained,
+    /// It takes no new replicas.
+    Cordoned,
+    /// It lacks this label and value.
+    Label(String, String),
+    /// It lacks this Debian package.
+    Package(&'static str),
+    /// It has only this many bytes left.
+    Memory(u64),
+    /// It has only this many thousandths of a core left.
+    Cpu(u32),
+    /// It has [`SLOTS_MAX`] slots.
+    Slots,
+    /// It has a member of this etcd already.
+    Member,
+}
+
+/// A verdict for each machine, by name. Empty if the workload is unknown.
+pub fn why(view: &View, workload: &str) -> Vec<Verdict> {
+    let Some(spec) = view.workloads.get(workload) else { return Vec::new() };
+    let verdict = |(node, machine): (&NodeId, &Machine)| Verdict {
+        node: node.clone(),
+        name: machine.name.clone(),
+        ordinals: active(&machine.slots, workload, spec).map(|slot| slot.ordinal).collect(),
+        obstacle: obstacle(workload, spec, node, machine, &machine.slots),
+    };
+    let mut verdicts: Vec<_> = view.machines.iter().map(verdict).collect();
+    verdicts.sort_by(|a, b| a.name.cmp(&b.name));
+    verdicts
+}
+
+/// The emptiest `spec.replicas` machines that can run a member of a new etcd.
+///
+/// # Errors
+/// If there are too few: the names of the other machines, each with its obstacle.
+pub fn founders(view: &View, spec: &Spec) -> Result<Vec<Founder>, Vec<(String, Obstacle)>> {
+    let spec = Spec { founders: vec![Founder::default()], ..spec.clone() };
+    let (mut able, mut unable) = (Vec::new(), Vec::new());
+    for (node, machine) in &view.machines {
+        if let Some(obstacle) = obstacle("", &spec, node, machine, &machine.slots) {
+            unable.push((machine.name.clone(), obstacle));
+        } else if let Some(offer) = &machine.offer {
+            let founder = Founder { node: node.clone(), name: machine.name.clone(), disk: offer.disk };
+            able.push((
+                Resources::reserved(&machine.slots).share_of(offer.capacity),
+                hash(spec.uid, node),
+                founder,
+            ));
+        }
+    }
+    able.sort();
+    Ok(able
+        .get(..spec.replicas as usize)
+        .ok_or(unable)?
+        .iter()
+        .map(|(.., founder)| founder.clone())
+        .collect())
+}
+
+/// The slots of one workload that reserve resources.
+pub(crate) fn active<'a>(
+    slots: &'a [Slot],
+    workload: &'a str,
+    spec: &'a Spec,
+) -> impl Iterator<Item = &'a Slot> {
+    slots.iter().filter(move |slot| {
+        slot.uid == spec.uid && slot.workload == workload && slot.state != SlotState::Parked
+    })
+}
+
+/// The reason why a machine with these slots cannot take another one.
+pub(crate) fn obstacle(
+    workload: &str,
+    spec: &Spec,
+    node: &str,
+    machine: &Machine,
+    slots: &[Slot],
+) -> Option<Obstacle> {
+    (!machine.is_alive)
+        .then_some(Obstacle::Silent)
+        .or_else(|| mismatch(spec, node, machine))
+        .or_else(|| machine.is_cordoned.then_some(Obstacle::Cordoned))
+        .or_else(|| {
+            (spec.is_etcd() && active(slots, workload, spec).next().is_some()).then_some(Obstacle::Member)
+        })
+        .or_else(|| (slots.len() >= SLOTS_MAX).then_some(Obstacle::Slots))
+        .or_else(|| shortage(spec.needs, machine, Resources::reserved(slots)))
+}
+
+/// The reason why a machine should not even keep the replicas that it has.
+pub(crate) fn mismatch(spec: &Spec, node: &str, machine: &Machine) -> Option<Obstacle> {
+    let Some(offer) = &machine.offer else { return Some(Obstacle::NoOffer) };
+    let label = |key: &str| if key == "node" { Some(&machine.name) } else { offer.labels.get(key) };
+    let missing = spec.selector.iter().find(|(key, value)| label(key) != Some(value));
+    (spec.forbidden.contains(node).then_some(Obstacle::Forbidden))
+        .or_else(|| machine.is_drained.then_some(Obstacle::Drained))
+        .or_else(|| missing.map(|(key, value)| Obstacle::Label(key.clone(), value.clone())))
+        .or_else(|| (spec.needs_images && !offer.has_images).then_some(Obstacle::Package("podman")))
+        .or_else(|| (spec.is_etcd() && !offer.has_etcd).then_some(Obstacle::Package("etcd-server")))
+}
+
+/// The resource of which too little is left.
+pub(crate) fn shortage(needs: Resources, machine: &Machine, reserved: Resources) -> Option<Obstacle> {
+    let capacity = machine.offer.as_ref().map(|offer| offer.capacity).unwrap_or_default();
+    let (memory, cpu) = (
+        capacity.memory_bytes.saturating_sub(reserved.memory_bytes),
+        capacity.millicpus.saturating_sub(reserved.millicpus),
+    );
+    (memory < needs.memory_bytes)
+        .then_some(Obstacle::Memory(memory))
+        .or((cpu < needs.millicpus).then_some(Obstacle::Cpu(cpu)))
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Silent => write!(f, "does not answer"),
+            Self::NoOffer => write!(f, "offers nothing; run `hopmesh work offer` there"),
+            Self::Forbidden => write!(f, "has no `host` grant for it in the access policy"),
+            Self::Drained => write!(f, "is drained"),
+            Self::Cordoned => write!(f, "is cordoned"),
+            Self::Label(key, value) => write!(f, "lacks the label {key}={value}"),
+            Self::Package(name) => write!(f, "lacks the package {name}"),
+            Self::Memory(bytes) => write!(f, "has only {} MiB of memory left", bytes >> 20),
+            Self::Cpu(millicpus) => write!(f, "has only {} CPUs left", f64::from(*millicpus) / 1000.0),
+            Self::Slots => write!(f, "has the maximum of {SLOTS_MAX} replicas"),
+            Self::Member => write!(f, "has a member of this etcd already"),
+        }
+    }
+}
