@@ -1,0 +1,84 @@
+//! The workload that runs the members of an etcd.
+
+use model::{Container, Port, Template, Volume, Workload};
+use placement::Resources;
+
+use crate::limits::MEMBER_MEMORY_BYTES;
+
+/// The resources that a member asks for.
+pub const MEMBER_NEEDS: Resources = Resources { memory_bytes: MEMBER_MEMORY_BYTES, millicpus: 0 };
+
+pub(crate) const SUFFIX: &str = "-etcd";
+pub(crate) const CLIENT_PORT: u16 = 2379;
+pub(crate) const PEER_PORT: u16 = 2380;
+/// The persistent volume of a member.
+pub(crate) const DATA: &str = "/srv/etcd";
+/// A volume that ends with the pod, but outlives its process.
+const RUN: &str = "/srv/run";
+const PROGRAM: &str = "/usr/bin/etcd";
+
+const SETTINGS: [(&str, &str); 13] = [
+    ("DATA", DATA),
+    ("RUN", RUN),
+    ("ETCD_LISTEN_CLIENT_URLS", "http://0.0.0.0:2379"),
+    ("ETCD_LISTEN_PEER_URLS", "http://0.0.0.0:2380"),
+    // Homes are further apart than racks, and their disks are slower.
+    ("ETCD_HEARTBEAT_INTERVAL", "200"),
+    ("ETCD_ELECTION_TIMEOUT", "2000"),
+    // A member that returns from a partition must not depose the leader.
+    ("ETCD_PRE_VOTE", "true"),
+    // These keep a member within its memory limit without maintenance.
+    ("ETCD_AUTO_COMPACTION_RETENTION", "1h"),
+    ("ETCD_SNAPSHOT_COUNT", "5000"),
+    ("ETCD_QUOTA_BACKEND_BYTES", "134217728"),
+    ("ETCD_LOGGER", "zap"),
+    ("ETCD_LOG_LEVEL", "warn"),
+    // etcd 3.4 refuses to start on this architecture without it.
+    ("ETCD_UNSUPPORTED_ARCH", "arm64"),
+];
+
+/// The name and definition of the workload that runs the etcd of `workload`, if it has one. It inherits the selector.
+pub fn members(name: &str, workload: &Workload) -> Option<(String, Workload)> {
+    if workload.etcd_members == 0 {
+        return None;
+    }
+    let volume = |path: &str, name: &str, is_persistent| {
+        (path.to_owned(), Volume { name: name.to_owned(), is_persistent })
+    };
+    let container = Container {
+        name: "etcd".to_owned(),
+        command: ["/bin/sh", "-ec", include_str!("member.sh"), PROGRAM].map(String::from).into(),
+        environment: SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+        volumes: [volume(DATA, "data", true), volume(RUN, "run", false)].into(),
+        memory_bytes: MEMBER_NEEDS.memory_bytes,
+        ..Container::default()
+    };
+    let ports = vec![Port { number: CLIENT_PORT, is_udp: false }];
+    let template = Template {
+        containers: vec![container],
+        ports,
+        health: "http:/health".to_owned(),
+        ..Template::default()
+    };
+    // Members need separate machines, so they cannot follow a workload to a single one.
+    let mut selector = workload.selector.clone();
+    selector.remove("node");
+    let members = Workload {
+        replicas: workload.etcd_members,
+        template,
+        selector,
+        grace_s: workload.grace_s,
+        ..Workload::default()
+    };
+    Some((format!("{name}{SUFFIX}"), members))
+}
+
+/// The workload whose head and grants apply: `db` for both `db` and `db-etcd`.
+pub fn owner(name: &str) -> &str {
+    name.strip_suffix(SUFFIX).unwrap_or(name)
+}
+
+/// Whether this machine can run members.
+pub fn is_installed() -> bool {
+    std::path::Path::new(PROGRAM).exists()
+}
