@@ -1,0 +1,66 @@
+//! The grants and addresses of the nodes that have records. They stay in force while the daemon does not run.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use model::{Error, NodeId};
+use program::Node;
+use tonic::{Code, Status};
+
+/// May change an object, read its logs and run commands in it.
+pub(crate) const DEPLOY: &str = "deploy";
+/// May run a workload, and receive its manifest and imports.
+pub(crate) const HOST: &str = "host";
+
+#[derive(Default)]
+pub(crate) struct Access {
+    nodes: RefCell<BTreeMap<NodeId, api::GrantsReply>>,
+    /// The value of [`Node::changes`] for which `nodes` is valid.
+    version: Cell<u64>,
+}
+
+impl Access {
+    /// Loads the grants that are missing or outdated, and forgets other nodes.
+    pub(crate) async fn load(&self, node: &Node, ids: BTreeSet<NodeId>) -> Result<(), Status> {
+        let (version, mut nodes) = (*node.changes().borrow(), BTreeMap::new());
+        for id in ids {
+            let known = self.nodes.borrow().get(&id).filter(|_| version == self.version.get()).cloned();
+            match if let Some(known) = known { Ok(known) } else { node.grants(&id).await } {
+                Err(error) if error.code() == Code::NotFound => {}
+                grants => drop(nodes.insert(id, grants?)),
+            }
+        }
+        self.nodes.replace(nodes);
+        self.version.set(version);
+        Ok(())
+    }
+
+    /// A record does not name a user, so grants for single users do not count.
+    pub(crate) fn allows(&self, node: &str, action: &str, name: &str) -> bool {
+        let applies = |grant: &api::Grant| {
+            grant.action == action && ["#", name].contains(&grant.pattern.as_str()) && grant.uid.is_none()
+        };
+        self.nodes.borrow().get(node).is_some_and(|node| node.grants.iter().any(applies))
+    }
+
+    pub(crate) fn has_any(&self, node: &str) -> bool {
+        let is_ours = |grant: &api::Grant| [DEPLOY, HOST].contains(&grant.action.as_str());
+        self.nodes.borrow().get(node).is_some_and(|node| node.grants.iter().any(is_ours))
+    }
+
+    pub(crate) fn require_deploy(&self, node: &str, name: &str) -> Result<(), Error> {
+        let text = format!("the access policy does not grant deploy:{name} to this machine: ask an admin");
+        self.allows(node, DEPLOY, name).then_some(()).ok_or(Error::Forbidden(text))
+    }
+
+    pub(crate) fn addresses(&self, node: &str) -> Vec<IpAddr> {
+        self.nodes
+            .borrow()
+            .get(node)
+            .iter()
+            .flat_map(|node| &node.addresses)
+            .flat_map(|text| text.parse())
+            .collect()
+    }
+}

@@ -1,0 +1,146 @@
+//! Starts the agent and keeps it running. Its end does not stop any replica.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use anyhow::{Context, Result};
+use data_encoding::HEXLOWER;
+use model::{Offer, State};
+use program::{Node, Notifier, Options, Peers, Records, Socket, control};
+use runtime::Runner;
+use serde::{Deserialize, Serialize};
+use tokio::net::TcpListener;
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio::task::spawn_local;
+
+use crate::access::Access;
+use crate::limits::{FETCHES_MAX, LINK_PORT, WIRE_CALLS_MAX};
+use crate::links::{self, Links};
+use crate::mirror::{self, Mirror};
+use crate::offer::{self, Survey};
+use crate::pod::Pod;
+use crate::reconcile::Reconciler;
+use crate::store::{self, Store};
+use crate::view::Network;
+use crate::{PROGRAM, commands};
+
+const SETTINGS: &str = "settings.json";
+
+/// The parts that all tasks share.
+pub(crate) struct Agent {
+    pub(crate) options: Options,
+    pub(crate) directory: PathBuf,
+    pub(crate) settings: watch::Sender<Settings>,
+    pub(crate) node: Node,
+    pub(crate) records: watch::Receiver<Records>,
+    pub(crate) mirror: watch::Sender<Mirror>,
+    pub(crate) access: Access,
+    pub(crate) links: Links,
+    pub(crate) runner: Runner,
+    pub(crate) store: watch::Sender<Store>,
+    pub(crate) survey: watch::Sender<Survey>,
+    pub(crate) pods: RefCell<BTreeMap<String, Rc<Pod>>>,
+    /// The input of the last plan.
+    pub(crate) network: watch::Sender<Network>,
+    pub(crate) state: watch::Sender<State>,
+    /// Requests a plan.
+    pub(crate) wake: Notify,
+    pub(crate) wire_calls: Semaphore,
+    pub(crate) fetches: Semaphore,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Settings {
+    pub(crate) offer: Option<Offer>,
+    /// [`placement::Offer::disk`].
+    pub(crate) disk: u64,
+    pub(crate) kube_port: u16,
+    pub(crate) kube_secret: String,
+}
+
+pub(crate) async fn run(options: &Options) -> Result<()> {
+    let socket = Socket::bind(&options.socket(PROGRAM))?;
+    // The socket queues connections until the node runs, which may be much later.
+    Notifier::from_environment().ready("listening");
+    let agent = Rc::new(Agent::open(options).await?);
+    let (kubectl, secret) = (agent.listen_for_kubectl()?, agent.settings.borrow().kube_secret.clone());
+    spawn_local(mirror::follow_daemon(agent.clone()));
+    let reconciler = Reconciler::start(agent.clone()).await?;
+    let (for_links, for_commands) = (agent.clone(), agent.clone());
+    spawn_local(program::listen_on_mesh(agent.node.clone(), LINK_PORT, async move |stream| {
+        links::accept(&for_links, stream).await
+    }));
+    spawn_local(kube::serve(agent.clone(), kubectl, secret));
+    spawn_local(mirror::follow_runner(agent.clone()));
+    spawn_local(offer::survey(agent.clone()));
+    spawn_local(offer::sweep(agent.clone()));
+    spawn_local(offer::renew(agent.clone()));
+    spawn_local(reconciler.run());
+    tracing::info!("the agent is ready");
+    let answer = async move |request, caller| commands::answer(&for_commands, request, caller).await;
+    tokio::select! {
+        failure = agent.node.replaced() => failure,
+        never = agent.links.peers.announce() => never,
+        never = control::serve(&socket, answer) => never,
+    }
+}
+
+impl Agent {
+    async fn open(options: &Options) -> Result<Self> {
+        let directory = options.create_directory(PROGRAM)?;
+        let node = Node::connect(options).await?;
+        let new = Settings { disk: u64::from_be_bytes(program::random()), ..Settings::default() };
+        Ok(Self {
+            options: options.clone(),
+            settings: watch::Sender::new(store::read(&directory.join(SETTINGS))?.unwrap_or(new)),
+            records: node.records(&format!("{PROGRAM}/")).await?,
+            mirror: watch::Sender::default(),
+            access: Access::default(),
+            links: Links::new(Peers::new(node.clone(), PROGRAM).await?),
+            runner: Runner::new(&options.network),
+            store: watch::Sender::new(Store::open(&directory)?),
+            survey: watch::Sender::default(),
+            pods: RefCell::default(),
+            network: watch::Sender::default(),
+            state: watch::Sender::default(),
+            wake: Notify::new(),
+            wire_calls: Semaphore::new(WIRE_CALLS_MAX),
+            fetches: Semaphore::new(FETCHES_MAX),
+            directory,
+            node,
+        })
+    }
+
+    /// A program that has taken our port may have received the secret, so a new port gets a new secret.
+    fn listen_for_kubectl(&self) -> Result<TcpListener> {
+        let (old, bind) =
+            (self.settings.borrow().kube_port, |port| program::bind((Ipv4Addr::LOCALHOST, port).into()));
+        let warn =
+            |error: &_| tracing::warn!(%error, "cannot use port {old}: run `hopmesh work kubeconfig` again");
+        let listener =
+            bind(old).inspect_err(warn).or_else(|_| bind(0)).context("cannot listen on loopback")?;
+        let port = listener.local_addr()?.port();
+        if port != old {
+            let secret = HEXLOWER.encode(&program::random::<16>());
+            self.change_settings(|settings| (settings.kube_port, settings.kube_secret) = (port, secret))?;
+        }
+        Ok(listener)
+    }
+
+    pub(crate) fn change_settings(&self, change: impl FnOnce(&mut Settings)) -> Result<()> {
+        let mut settings = self.settings.borrow().clone();
+        change(&mut settings);
+        store::write(&self.directory.join(SETTINGS), &serde_json::to_vec(&settings)?)?;
+        self.settings.send_replace(settings);
+        self.wake.notify_one();
+        Ok(())
+    }
+}
+
+/// Wakes the receivers only for a different value. Returns whether it differs.
+pub(crate) fn update<T: PartialEq>(sender: &watch::Sender<T>, value: T) -> bool {
+    sender.send_if_modified(|current| std::mem::replace(current, value) != *current)
+}

@@ -1,0 +1,133 @@
+//! The command line. Each command is a request to the agent of this machine.
+
+mod attach;
+mod definition;
+mod quantity;
+
+use anyhow::Result;
+use model::Offer;
+use program::{Options, control, print_line};
+
+use crate::commands::{Report, Request};
+use crate::{PROGRAM, agent};
+use definition::Definition;
+
+/// Run programs on the machines of the network
+#[derive(Debug, clap::Parser)]
+#[command(name = "hopmesh-work", bin_name = "hopmesh work", version)]
+pub struct WorkCommand {
+    #[command(subcommand)]
+    command: Command,
+    #[command(flatten)]
+    options: Options,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// Start a workload, or replace its definition
+    Run {
+        /// Its name in DNS
+        name: String,
+        #[command(flatten)]
+        definition: Definition,
+    },
+    /// Run a command for each message of a topic
+    On {
+        /// MQTT topic filter
+        topic: String,
+        /// Name of the workload [default: on-TOPIC]
+        #[arg(long)]
+        name: Option<String>,
+        #[command(flatten)]
+        definition: Definition,
+    },
+    /// Show workloads, replicas and machines
+    List,
+    /// Print the output of replicas
+    Logs(attach::Logs),
+    /// Run a command in a replica
+    Exec(attach::Exec),
+    /// Change the number of replicas
+    Scale {
+        /// The workload
+        name: String,
+        /// The new number
+        replicas: u32,
+    },
+    /// Delete a workload; its volumes remain
+    Stop {
+        /// The workload
+        name: String,
+    },
+    /// Move the replicas of a machine to others
+    Drain {
+        /// Name of the machine
+        node: String,
+        /// Let it take replicas again
+        #[arg(long)]
+        undo: bool,
+    },
+    /// Show which machines run a workload, and why the others do not
+    Why {
+        /// The workload
+        name: String,
+    },
+    /// Let workloads use a share of this machine
+    Offer {
+        /// Memory for all replicas together, such as 4G
+        #[arg(long, value_name = "SIZE", value_parser = quantity::bytes, required_unless_present = "withdraw")]
+        memory: Option<u64>,
+        /// Cores for all replicas together, such as 1.5
+        #[arg(long, value_parser = quantity::millicpus, required_unless_present = "withdraw")]
+        cpus: Option<u32>,
+        /// A label that workloads can require
+        #[arg(long, value_name = "KEY=VALUE", value_parser = quantity::pair)]
+        label: Vec<(String, String)>,
+        /// End the offer, and stop the replicas on this machine
+        #[arg(long, conflicts_with_all = ["memory", "cpus", "label"])]
+        withdraw: bool,
+    },
+    /// Print a configuration for kubectl
+    Kubeconfig,
+    /// Run the agent in the foreground, as its service does
+    Agent,
+}
+
+impl WorkCommand {
+    /// Runs the command.
+    ///
+    /// # Errors
+    /// With a sentence for the user.
+    pub async fn run(self) -> Result<()> {
+        let options = &self.options;
+        let request = match self.command {
+            Command::Agent => return program::serve(agent::run(options)).await,
+            Command::Logs(logs) => return logs.run(options).await,
+            Command::Exec(exec) => return exec.run(options).await,
+            Command::Run { name, definition } => Request::Run(name, definition.into_workload(None)?.into()),
+            Command::On { topic, name, definition } => {
+                let name = name.unwrap_or_else(|| name_for(&topic));
+                Request::Run(name, definition.into_workload(Some(topic))?.into())
+            }
+            Command::List => Request::List,
+            Command::Scale { name, replicas } => Request::Scale(name, replicas),
+            Command::Stop { name } => Request::Stop(name),
+            Command::Drain { node, undo } => Request::Drain { node, is_drained: !undo },
+            Command::Why { name } => Request::Why(name),
+            Command::Offer { memory, cpus, label, .. } => {
+                let labels = label.into_iter().collect();
+                let offer = |(memory_bytes, millicpus)| Offer { memory_bytes, millicpus, labels };
+                Request::Offer(memory.zip(cpus).map(offer))
+            }
+            Command::Kubeconfig => Request::Kubeconfig,
+        };
+        let (Report { text, json }, _) = control::call(options, PROGRAM, &request).await?;
+        print_line(if options.json { json.to_string() } else { text.trim_end().into() })
+    }
+}
+
+fn name_for(topic: &str) -> String {
+    let text = format!("on/{topic}").to_lowercase().replace('+', "any").replace('#', "all");
+    let words = text.split(|character: char| !character.is_ascii_alphanumeric());
+    words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-")
+}

@@ -1,0 +1,181 @@
+//! A workload as people write it: options, a TOML file with the same keys, or both.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, bail};
+use data_encoding::BASE64;
+use model::{Container, Labels, Template, Volume, Workload};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::quantity;
+use crate::limits::{ETCD_MEMBERS_DEFAULT, GRACE_DEFAULT_S};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Definition {
+    /// TOML file with settings, which the options override
+    file: Option<PathBuf>,
+    /// Number of copies [default: 1]
+    #[arg(long, value_name = "NUMBER")]
+    replicas: Option<u32>,
+    /// Container image, for machines with podman
+    #[arg(long)]
+    image: Option<String>,
+    /// Port to publish, such as 8080 or udp/53
+    #[arg(long)]
+    port: Option<String>,
+    /// Health check of the port: none, tcp or http:PATH [default: tcp]
+    #[arg(long, value_name = "CHECK")]
+    health: Option<String>,
+    /// Memory of each replica, such as 512M
+    #[arg(long, value_name = "SIZE")]
+    memory: Option<String>,
+    /// Cores of each replica, such as 0.5
+    #[arg(long)]
+    cpus: Option<String>,
+    /// An environment variable
+    #[arg(long, value_name = "KEY=VALUE", value_parser = quantity::pair)]
+    env: Vec<(String, String)>,
+    /// A private directory that outlives the replica, which then stays on its machine
+    #[arg(long, value_name = "PATH")]
+    volume: Vec<String>,
+    /// A label that machines must have, such as gpu=yes or node=NAME
+    #[arg(long, value_name = "KEY=VALUE", value_parser = quantity::pair)]
+    require: Vec<(String, String)>,
+    /// Time for which a silent machine keeps its replicas [default: 60]
+    #[arg(long, value_name = "SECONDS")]
+    grace: Option<u32>,
+    /// Never run a replica twice, even in a partition; implies --etcd 3
+    #[arg(long)]
+    exclusive: bool,
+    /// Give the workload its own etcd with 3 or 5 members
+    #[arg(long, value_name = "MEMBERS")]
+    etcd: Option<u32>,
+    /// The program and its arguments
+    #[arg(last = true)]
+    command: Vec<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct File {
+    command: Vec<String>,
+    directory: Option<String>,
+    replicas: Option<u32>,
+    image: Option<String>,
+    port: Option<Value>,
+    health: Option<String>,
+    memory: Option<Value>,
+    cpus: Option<Value>,
+    env: BTreeMap<String, Value>,
+    files: BTreeMap<String, String>,
+    volumes: Vec<String>,
+    require: Labels,
+    grace: Option<u32>,
+    exclusive: bool,
+    etcd: Option<u32>,
+}
+
+impl Definition {
+    pub(super) fn into_workload(self, topic: Option<String>) -> Result<Workload> {
+        let Some(path) = &self.file else { return self.merge(File::default(), topic) };
+        let text = std::fs::read_to_string(path)
+            .with_context(|| format!("cannot read {} (a command belongs after `--`)", path.display()))?;
+        let file = toml::from_str(&text).with_context(|| format!("cannot use {}", path.display()))?;
+        self.merge(file, topic)
+    }
+
+    fn merge(self, file: File, topic: Option<String>) -> Result<Workload> {
+        let container = Container {
+            name: "main".into(),
+            image: self.image.or(file.image),
+            command: if self.command.is_empty() { file.command } else { self.command },
+            directory: file.directory,
+            environment: file
+                .env
+                .into_iter()
+                .map(|(key, value)| (key, text(value)))
+                .chain(self.env)
+                .collect(),
+            files: file
+                .files
+                .into_iter()
+                .map(|(path, text)| (path, BASE64.encode(text.as_bytes())))
+                .collect(),
+            volumes: volumes([file.volumes, self.volume].concat())?,
+            memory_bytes: either(self.memory, file.memory, quantity::bytes)?.unwrap_or(0),
+            millicpus: either(self.cpus, file.cpus, quantity::millicpus)?.unwrap_or(0),
+            ..Container::default()
+        };
+        let is_exclusive = self.exclusive || file.exclusive;
+        Ok(Workload {
+            replicas: self.replicas.or(file.replicas).unwrap_or(1),
+            template: Template {
+                containers: vec![container],
+                ports: either(self.port, file.port, quantity::port)?.into_iter().collect(),
+                health: self.health.or(file.health).unwrap_or_default(),
+                topic,
+                ..Template::default()
+            },
+            selector: file.require.into_iter().chain(self.require).collect(),
+            grace_s: self.grace.or(file.grace).unwrap_or(GRACE_DEFAULT_S),
+            is_exclusive,
+            etcd_members: self.etcd.or(file.etcd).unwrap_or(if is_exclusive {
+                ETCD_MEMBERS_DEFAULT
+            } else {
+                0
+            }),
+        })
+    }
+}
+
+fn either<T>(option: Option<String>, key: Option<Value>, parse: fn(&str) -> Result<T>) -> Result<Option<T>> {
+    option.or(key.map(text)).as_deref().map(parse).transpose()
+}
+
+/// Numbers need no quotes.
+fn text(value: Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// A volume is named after its path, so it keeps its data when others are added.
+fn volumes(paths: Vec<String>) -> Result<BTreeMap<String, Volume>> {
+    let mut volumes = BTreeMap::<String, Volume>::new();
+    for path in paths {
+        let name = path.to_lowercase().replace(|character: char| !character.is_ascii_alphanumeric(), "-");
+        let volume = Volume { name: name.trim_matches('-').into(), is_persistent: true };
+        if let Some((other, _)) = volumes.iter().find(|(other, known)| **other != path && **known == volume) {
+            bail!("the volumes {other} and {path} would share their data: rename one");
+        }
+        volumes.insert(path, volume);
+    }
+    Ok(volumes)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args, FromArgMatches};
+
+    use super::*;
+
+    fn workload(line: &str, file: &str) -> Result<Workload> {
+        let matches = Definition::augment_args(clap::Command::new("run")).get_matches_from(line.split(' '));
+        Definition::from_arg_matches(&matches)?.merge(toml::from_str(file)?, None)
+    }
+
+    #[test]
+    fn options_override_the_file() {
+        let file =
+            "command = ['/bin/db']\nmemory = '2G'\ncpus = 0.5\nport = 5432\nenv.N = 1\nfiles.'/a' = 'b'";
+        let db = workload("run --exclusive --volume /srv/db --memory 1G ./postgres.toml", file).unwrap();
+        let main = &db.template.containers[0];
+        assert_eq!((db.etcd_members, main.memory_bytes, main.millicpus), (3, 1 << 30, 500));
+        assert_eq!(
+            [&main.environment["N"], &main.files["/a"], &main.volumes["/srv/db"].name],
+            ["1", "Yg==", "srv-db"]
+        );
+        assert!(workload("run", "replica = 2").is_err());
+        assert!(workload("run --volume /a/b --volume /a-b", "").is_err());
+    }
+}

@@ -1,0 +1,181 @@
+//! A pod on the mesh: its guest wire, its names, and the ports of the services that select it.
+
+use anyhow::Result;
+use api::{OpenWireRequest, Protocol, PublishRequest, Sharing, Wire, WireRole};
+use model::{Content, Port};
+use placement::SlotState;
+use runtime::Redirect;
+use tonic::Code;
+
+use crate::agent::Agent;
+use crate::limits::{PROBE_LEASE_S, WIRE_LEASE_S};
+use crate::mirror::Mirror;
+use crate::pod::Pod;
+
+/// This label places an instance at the addresses of a guest.
+const GUEST_LABEL: &str = "hopmesh.guest";
+/// Marks our wires, because an agent that runs as root also sees others.
+const WIRE_PREFIX: &str = "work.";
+/// A name needs a port, so a replica without one publishes that of the discard protocol.
+const NO_PORT: Port = Port { number: 9, is_udp: false };
+
+pub(crate) fn wire_id(pod: &str) -> String {
+    format!("{WIRE_PREFIX}{pod}")
+}
+
+pub(crate) fn pod_of(wire_id: &str) -> Option<&str> {
+    wire_id.strip_prefix(WIRE_PREFIX)
+}
+
+fn attached_in<'a>(mirror: &'a Mirror, pod: &str) -> Option<&'a Wire> {
+    mirror.wires.get(&wire_id(pod)).filter(|wire| !wire.interface.is_empty() && !wire.addresses.is_empty())
+}
+
+/// Waits until the pod has its device.
+pub(crate) async fn attached(agent: &Agent, pod: &str) -> Result<Wire> {
+    let mut mirror = agent.mirror.subscribe();
+    loop {
+        if let Some(wire) = attached_in(&mirror.borrow(), pod) {
+            return Ok(wire.clone());
+        }
+        mirror.changed().await?;
+    }
+}
+
+/// Restores the wire and the names whenever the daemon lacks them. Returns only after a failure.
+pub(crate) async fn keep(agent: &Agent, pod: &Pod, succeeded: impl Fn()) -> Result<()> {
+    let (mut mirror, mut store, mut state) =
+        (agent.mirror.subscribe(), agent.store.subscribe(), pod.state.subscribe());
+    let (mut published, mut epoch) = (vec![], 0);
+    // The redirects of a pod that already runs are unknown.
+    let mut redirected = (*state.borrow() < SlotState::Starting).then(Vec::new);
+    loop {
+        let is_missing =
+            mirror.borrow().wires.get(&wire_id(&pod.name)).is_none_or(|wire| wire.interface.is_empty());
+        if is_missing || epoch != mirror.borrow().epoch {
+            (published, epoch) = (vec![], mirror.borrow().epoch);
+            connect(agent, &pod.name).await?;
+        }
+        let (instances, redirects) = names(agent, pod);
+        if redirected.as_ref() != Some(&redirects) {
+            agent.runner.redirect(&pod.name, redirected.insert(redirects)).await?;
+        }
+        for instance in instances.iter().filter(|instance| !published.contains(*instance)) {
+            match agent.node.client()?.services().publish(instance.clone()).await {
+                // A service whose name is taken must not make the replica unready.
+                Err(error)
+                    if instance.name != pod.context.slot.workload
+                        && error.code() == Code::FailedPrecondition =>
+                {
+                    tracing::warn!("cannot publish the service {}: {}", instance.name, error.message());
+                }
+                result => drop(result?),
+            }
+        }
+        withdraw(agent, &pod.name, &instances).await?;
+        published = instances;
+        succeeded();
+        tokio::select! {
+            _ = mirror.changed() => {}
+            _ = store.changed() => {}
+            _ = state.changed() => {}
+        }
+    }
+}
+
+async fn connect(agent: &Agent, pod: &str) -> Result<()> {
+    let (_permit, client, id) = (agent.wire_calls.acquire().await, agent.node.client()?, wire_id(pod));
+    let known =
+        client.wires().list(api::ListWiresRequest { id: id.clone() }).await?.into_inner().message().await?;
+    let wire = match known {
+        Some(wire) if !wire.interface.is_empty() => return Ok(()),
+        Some(wire) if !wire.addresses.is_empty() => wire,
+        _ => agent.open_guest(pod, WIRE_LEASE_S).await?,
+    };
+    let descriptor = Some(client.send_descriptor(agent.runner.connect(pod, (&wire).into()).await?));
+    client.wires().attach(api::AttachWireRequest { id, descriptor, context: vec![] }).await?;
+    Ok(())
+}
+
+/// A started pod has its workload's name. While it is ready, it also has the names of the services that select it.
+fn names(agent: &Agent, pod: &Pod) -> (Vec<PublishRequest>, Vec<Redirect>) {
+    let (context, state, workload) = (&pod.context, *pod.state.borrow(), &pod.context.slot.workload);
+    if state < SlotState::Starting {
+        return Default::default();
+    }
+    let instance = |name: &str, version: String, port: Option<Port>, health: Option<&str>| PublishRequest {
+        name: name.into(),
+        version: Some(version),
+        protocol: if port.unwrap_or(NO_PORT).is_udp { Protocol::Udp } else { Protocol::Tcp }.into(),
+        port: port.unwrap_or(NO_PORT).number.into(),
+        labels: [(GUEST_LABEL.into(), pod.name.clone())].into(),
+        health: health.unwrap_or("none").into(),
+        sharing: Sharing::Members.into(),
+        ..PublishRequest::default()
+    };
+    let mut instances =
+        vec![instance(workload, context.slot.ordinal.to_string(), context.port, context.health.as_deref())];
+    let mut redirects = vec![];
+    for (key, version) in &agent.store.borrow().versions {
+        let Content::Service { selector, ports } = &version.manifest.content else { continue };
+        let is_selected = !selector.is_empty()
+            && selector.iter().all(|(label, value)| context.labels.get(label) == Some(value));
+        if is_selected && namespace(&key.name) == namespace(workload) {
+            redirects.extend(
+                ports.iter().filter(|(port, target)| port.number != *target && Some(*port) != context.port),
+            );
+            if state == SlotState::Ready && key.name != *workload {
+                // A service may select equal ordinals of several workloads.
+                let version = format!("{}-{:.8}", context.slot.ordinal, crate::store::digest(workload));
+                instances.push(instance(&key.name, version, ports.first().map(|(port, _)| *port), None));
+            }
+        }
+    }
+    (instances, redirects)
+}
+
+fn namespace(name: &str) -> Option<&str> {
+    name.rsplit_once("--").map(|(_, namespace)| namespace)
+}
+
+/// Withdraws the instances of a pod, except for `kept`.
+pub(crate) async fn withdraw(agent: &Agent, pod: &str, kept: &[PublishRequest]) -> Result<()> {
+    let is_ours =
+        |instance: &api::Instance| instance.labels.get(GUEST_LABEL).is_some_and(|guest| guest == pod);
+    let ours: Vec<_> = agent
+        .mirror
+        .borrow()
+        .instances
+        .iter()
+        .filter(|(_, one)| is_ours(one))
+        .map(|(key, _)| key.clone())
+        .collect();
+    for (name, version) in ours.into_iter().filter(|(name, _)| kept.iter().all(|one| one.name != *name)) {
+        match agent.node.client()?.services().unpublish(api::UnpublishRequest { name, version }).await {
+            Err(error) if error.code() != Code::NotFound => return Err(error.into()),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+impl Agent {
+    /// The first guest of a node needs a block of addresses from an admin, who may be gone when a replica arrives.
+    pub(crate) async fn reserve_addresses(&self) -> Result<()> {
+        self.open_guest("work-offer", PROBE_LEASE_S).await?;
+        self.close_guest("work-offer").await
+    }
+
+    async fn open_guest(&self, name: &str, lease_s: u32) -> Result<Wire> {
+        self.close_guest(name).await?;
+        let (id, role) = (wire_id(name), WireRole::Guest.into());
+        let request =
+            OpenWireRequest { id, role, service: name.into(), lease_s, ..OpenWireRequest::default() };
+        Ok(self.node.client()?.wires().open(request).await?.into_inner())
+    }
+
+    pub(crate) async fn close_guest(&self, name: &str) -> Result<()> {
+        self.node.client()?.wires().close(api::CloseWireRequest { id: wire_id(name) }).await?;
+        Ok(())
+    }
+}

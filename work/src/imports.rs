@@ -1,0 +1,57 @@
+//! Turns the imports of a container into variables and files.
+
+use anyhow::{Context, Result, ensure};
+use data_encoding::BASE64;
+use model::{Container, Key, Labels};
+
+/// `read` returns the values of an object, or `None` if it does not exist. A container's own values take precedence.
+pub(crate) fn resolve(
+    container: &mut Container,
+    read: impl Fn(&Key) -> Result<Option<Labels>>,
+) -> Result<()> {
+    // As in Kubernetes, a later import overrides an earlier one.
+    for import in std::mem::take(&mut container.imports).into_iter().rev() {
+        let source = format!("the {:?} {}", import.from.kind, import.from.name);
+        let data = read(&import.from)?;
+        ensure!(data.is_some() || import.is_optional, "{source} does not exist: create it");
+        let mut data = data.unwrap_or_default();
+        if let Some(key) = &import.key {
+            ensure!(data.contains_key(key) || import.is_optional, "{source} has no key {key}: add it");
+            data = data.remove(key).map(|value| (String::new(), value)).into_iter().collect();
+        }
+        for (key, value) in data {
+            let target = format!("{}{key}", import.to);
+            if import.to.starts_with('/') {
+                container.files.entry(target).or_insert(value);
+            } else {
+                let text = String::from_utf8(BASE64.decode(value.as_bytes())?).ok();
+                let text =
+                    text.with_context(|| format!("{target} from {source} is not text: import it as a file"))?;
+                container.environment.entry(target).or_insert(text);
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{Import, Kind};
+
+    use super::*;
+
+    fn import(key: Option<&str>, to: &str, is_optional: bool) -> Result<Container> {
+        let from = Key { kind: Kind::Secret, name: "s".into() };
+        let imports = vec![Import { from, key: key.map(Into::into), to: to.into(), is_optional }];
+        let mut container = Container { imports, ..Container::default() };
+        resolve(&mut container, |_| Ok(Some([("a".into(), "Yg==".into())].into()))).map(|()| container)
+    }
+
+    #[test]
+    fn imports_become_variables_and_files() {
+        assert_eq!(import(Some("a"), "A", false).unwrap().environment["A"], "b");
+        assert_eq!(import(None, "/etc/s/", false).unwrap().files["/etc/s/a"], "Yg==");
+        assert_eq!(import(Some("x"), "X", true).unwrap(), Container::default());
+        assert!(import(Some("x"), "X", false).is_err());
+    }
+}

@@ -1,0 +1,94 @@
+//! Every deadline and maximum of the agent, with its reason.
+
+use std::time::Duration;
+
+pub(crate) use placement::limits::REPLICAS_MAX;
+
+/// Time for which a silent machine keeps its slots. It covers a reboot.
+pub(crate) const GRACE_DEFAULT_S: u32 = 60;
+/// A month. Work that should wait longer needs a volume.
+pub(crate) const GRACE_MAX_S: u32 = 30 * 86_400;
+/// The smallest etcd that survives a failure.
+pub(crate) const ETCD_MEMBERS_DEFAULT: u32 = 3;
+/// Reserved for a container that names no memory: enough for a small script.
+pub(crate) const MEMORY_DEFAULT: u64 = 32 << 20;
+/// Reserved for a container that names no cores. Most programs are idle.
+pub(crate) const MILLICPUS_DEFAULT: u32 = 10;
+
+/// Characters of a DNS label.
+pub(crate) const LABEL_MAX: usize = 63;
+/// Leaves room for `work.` and `-etcd-0` in the ID of a wire.
+pub(crate) const WORKLOAD_NAME_MAX: usize = 52;
+/// Characters of other names: two labels, for a name in a namespace.
+pub(crate) const NAME_MAX: usize = 128;
+/// Containers of a replica. Each is a unit of systemd.
+pub(crate) const CONTAINERS_MAX: usize = 8;
+/// Ports of a service. Each is a rule in every replica.
+pub(crate) const PORTS_MAX: usize = 32;
+/// Bytes of a manifest. kubectl stores up to three copies of a config map of 1 MiB.
+pub(crate) const MANIFEST_MAX: usize = 4 << 20;
+/// Bytes of all manifests, which are also in memory.
+pub(crate) const STORE_MAX: usize = 64 << 20;
+/// Names that a machine remembers, including deleted ones. They fill a file of 4 MB.
+pub(crate) const OBJECTS_MAX: usize = 20_000;
+/// A generation may exceed the clock's milliseconds by this much, so no author can use up the numbers of a name.
+pub(crate) const GENERATION_LEAD: u128 = 1 << 32;
+
+/// Bytes of a record's value. The daemon allows 1040 with the name.
+pub(crate) const RECORD_MAX: usize = 1024;
+/// Heads that a machine publishes. With its slots and leases, they fit the daemon's 256 records.
+pub(crate) const HEADS_MAX: usize = 250 - placement::limits::SLOTS_MAX;
+/// Bytes of a machine's labels: half of its lease.
+pub(crate) const LABELS_BYTES_MAX: usize = 512;
+/// Characters of a replica's problem, which shares a record with its slot.
+pub(crate) const PROBLEM_MAX: usize = 400;
+/// The lease of a machine without an offer. No decision depends on it, and renewals are idle traffic.
+pub(crate) const IDLE_LEASE_S: u32 = 1200;
+/// The lease of a replica's wire: the daemon's maximum, so that replicas stay reachable without their agent.
+pub(crate) const WIRE_LEASE_S: u32 = 86_400;
+/// The lease of the guest that asks for a block of addresses. It outlasts that request.
+pub(crate) const PROBE_LEASE_S: u32 = 60;
+
+/// The first pause after a failure. A daemon restarts within a second.
+pub(crate) const RETRY: Duration = Duration::from_millis(500);
+/// The pause doubles up to here. People wait this long after they have fixed the cause.
+pub(crate) const RETRY_MAX: Duration = Duration::from_secs(15);
+/// Pause between two plans, so that a burst of records causes few.
+pub(crate) const PLAN_PAUSE: Duration = Duration::from_millis(100);
+/// Interval for facts that cause no event: installed programs and latency.
+pub(crate) const SURVEY_INTERVAL: Duration = Duration::from_secs(60);
+/// A replica without a health check is ready after running this long, so a program that fails at once stops a rollout.
+pub(crate) const STABLE: Duration = Duration::from_secs(1);
+/// Time for a call to the daemon that must not delay a stop.
+pub(crate) const DAEMON_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time for the grants of all machines, for which the daemon may evaluate Rego.
+pub(crate) const GRANTS_TIMEOUT: Duration = Duration::from_secs(20);
+/// Concurrent changes of wires. The daemon serves 16 calls at a time, and watches and renewals need some.
+pub(crate) const WIRE_CALLS_MAX: usize = 4;
+
+/// The TCP port of links, at the mesh addresses.
+pub(crate) const LINK_PORT: u16 = 7885;
+/// Connections from one address. An agent needs one, and more while failed ones time out.
+pub(crate) const LINK_CONNECTIONS_MAX: usize = 8;
+/// Calls on a link: the logs of all replicas of a machine, twice.
+pub(crate) const LINK_STREAMS_MAX: u32 = 256;
+/// Unread bytes of a call. This allows 40 Mbit/s at 25 ms.
+pub(crate) const STREAM_WINDOW: u32 = 128 << 10;
+/// A link without calls closes after this time. Commands often come in groups.
+pub(crate) const LINK_IDLE: Duration = Duration::from_secs(30);
+/// Time to open a call, including the search for a path through two NATs.
+pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time until the end of a reply: the largest manifest at 1 Mbit/s.
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(45);
+/// Bytes of a request: a command line with a script.
+pub(crate) const CALL_MAX: usize = 128 << 10;
+/// Bytes of a reply: a manifest in which every character is escaped.
+pub(crate) const REPLY_MAX: usize = 2 * MANIFEST_MAX + 1024;
+/// Manifests that are fetched at a time. It bounds their buffers.
+pub(crate) const FETCHES_MAX: usize = 8;
+/// Delay before the next machine is also asked for a manifest, because the previous one may be off.
+pub(crate) const FETCH_STAGGER: Duration = Duration::from_millis(400);
+/// Time for which a change waits for its first copy. kubectl gives up after 32 s.
+pub(crate) const COPY_TIMEOUT: Duration = Duration::from_secs(15);
+/// Time for each further copy. Some machines are off.
+pub(crate) const COPY_LINGER: Duration = Duration::from_millis(500);

@@ -1,0 +1,7 @@
+//! The program behind `hopmesh work`.
+
+use clap::Parser;
+
+fn main() -> std::process::ExitCode {
+    program::run(work::WorkCommand::parse().run())
+}

@@ -1,0 +1,101 @@
+//! Follows the state of this machine's pods in the daemon and the runtime. It keeps the last state while one restarts.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use api::{ChangeKind, Instance};
+use model::PodStatus;
+use tokio::time::{interval, sleep};
+
+use crate::agent::Agent;
+use crate::limits::{RETRY, WIRE_LEASE_S};
+
+#[derive(Default)]
+pub(crate) struct Mirror {
+    /// Counts the connections to the daemon.
+    pub(crate) epoch: u64,
+    pub(crate) node_name: String,
+    /// By ID.
+    pub(crate) wires: BTreeMap<String, api::Wire>,
+    pub(crate) instances: Instances,
+    pub(crate) pods: Vec<PodStatus>,
+}
+
+/// The instances of this node, by service and version.
+type Instances = BTreeMap<(String, Option<String>), Instance>;
+
+pub(crate) async fn follow_daemon(agent: Rc<Agent>) {
+    while let Err(error) = copy_daemon(&agent).await {
+        tracing::debug!("lost the daemon: {error:#}");
+        sleep(RETRY).await;
+    }
+}
+
+async fn copy_daemon(agent: &Agent) -> Result<()> {
+    let client = agent.node.client()?;
+    let node =
+        client.diagnosis().status(api::StatusRequest::default()).await?.into_inner().node.unwrap_or_default();
+    let mut wire_changes = client.wires().watch(api::WatchWiresRequest {}).await?.into_inner();
+    let mut service_changes = client.services().watch(api::WatchRequest { name: None }).await?.into_inner();
+    let mut first =
+        Mirror { epoch: agent.mirror.borrow().epoch + 1, node_name: node.name, ..Mirror::default() };
+    while first.apply_wire(wire_changes.message().await?.context("ended")?) {}
+    while let Some(change) =
+        service_changes.message().await?.filter(|change| change.kind() != ChangeKind::Present)
+    {
+        first.apply_instance(&node.id, change);
+    }
+    agent.mirror.send_modify(|mirror| *mirror = Mirror { pods: std::mem::take(&mut mirror.pods), ..first });
+    let mut renewal = interval(Duration::from_secs(WIRE_LEASE_S.into()) / 4);
+    loop {
+        tokio::select! {
+            change = wire_changes.message() => {
+                let change = change?.context("ended")?;
+                agent.mirror.send_if_modified(|mirror| mirror.apply_wire(change));
+            }
+            change = service_changes.message() => {
+                let change = change?.context("ended")?;
+                agent.mirror.send_if_modified(|mirror| mirror.apply_instance(&node.id, change));
+            }
+            _ = renewal.tick() => {
+                let ids = agent.mirror.borrow().wires.keys().filter(|id| crate::guest::pod_of(id).is_some()).cloned().collect();
+                client.wires().renew(api::RenewWiresRequest { ids }).await?;
+            }
+        }
+    }
+}
+
+impl Mirror {
+    fn apply_wire(&mut self, change: api::WireChange) -> bool {
+        let Some(wire) = change.wire else { return false };
+        let id = wire.request.clone().unwrap_or_default().id;
+        drop(if change.closed.is_some() { self.wires.remove(&id) } else { self.wires.insert(id, wire) });
+        true
+    }
+
+    fn apply_instance(&mut self, node: &str, change: api::WatchReply) -> bool {
+        let is_removed = change.kind() == ChangeKind::Removed;
+        let Some(instance) = change.instance.filter(|instance| instance.node_id == node) else {
+            return false;
+        };
+        let key = (change.service, instance.version.clone());
+        drop(if is_removed { self.instances.remove(&key) } else { self.instances.insert(key, instance) });
+        true
+    }
+}
+
+/// A machine without an offer does not keep the runner alive.
+pub(crate) async fn follow_runner(agent: Rc<Agent>) {
+    drop(agent.settings.subscribe().wait_for(|settings| settings.offer.is_some()).await);
+    loop {
+        if let Ok(mut pods) = agent.runner.watch().await {
+            pods.mark_changed();
+            while pods.changed().await.is_ok() {
+                agent.mirror.send_modify(|mirror| mirror.pods.clone_from(&pods.borrow()));
+            }
+        }
+        sleep(RETRY).await;
+    }
+}

@@ -1,0 +1,231 @@
+//! How an object gets from its author to the other machines: its head as a record, and its manifest over a link.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use anyhow::{Context, Result, ensure};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use model::{Content, Error, Key, Kind, Manifest, NodeId};
+use placement::Head;
+use program::Peer;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::access::{DEPLOY, HOST};
+use crate::agent::Agent;
+use crate::calls::{Call, unavailable};
+use crate::limits::{
+    COPY_LINGER, COPY_TIMEOUT, FETCH_STAGGER, GENERATION_LEAD, GRANTS_TIMEOUT, HEADS_MAX, OBJECTS_MAX, RETRY,
+    RETRY_MAX,
+};
+use crate::store::{Version, digest};
+use crate::{consensus, records, validation};
+
+/// The nodes that publish each head, and may deploy its object.
+pub(crate) type Signers = BTreeMap<(Key, Head), BTreeSet<NodeId>>;
+
+pub(crate) fn workload_key(name: &str) -> Key {
+    Key { kind: Kind::Workload, name: name.into() }
+}
+
+impl Agent {
+    /// Changes an object. Returns the names of the other machines that have the change on disk.
+    pub(crate) async fn submit(&self, key: &Key, manifest: Option<Manifest>) -> Result<Vec<String>, Error> {
+        self.node.client().map_err(unavailable)?;
+        self.load_grants().await.map_err(unavailable)?;
+        self.access.require_deploy(&self.node.id, &key.name)?;
+        let unchanged =
+            self.store.borrow().current(key).filter(|old| Some(&old.manifest) == manifest.as_ref()).cloned();
+        if let Some(version) = unchanged {
+            return self.await_copies(key, &version.head).await;
+        }
+        let (head, version) = self.next_version(key, manifest)?;
+        self.save(vec![(key.clone(), head.clone(), version)]).map_err(unavailable)?;
+        // The next plan shows the object together with its outdated replicas.
+        let _saved = timeout(COPY_TIMEOUT, self.network.subscribe().changed()).await;
+        self.await_copies(key, &head).await
+    }
+
+    async fn await_copies(&self, key: &Key, head: &Head) -> Result<Vec<String>, Error> {
+        let call = Call::Confirm(key.clone(), head.clone());
+        let confirm =
+            async |peer: Peer| self.links.call(&peer, &call).await.map(|(author, _)| (peer, author));
+        let mut answers: FuturesUnordered<_> = self.readers(key).into_iter().map(confirm).collect();
+        let (mut copies, mut deadline) = (vec![], Instant::now() + COPY_TIMEOUT);
+        while let Ok(Some(answer)) = timeout_at(deadline, answers.next()).await {
+            let Ok((peer, author)) = answer else { continue };
+            if author != head.author && copies.is_empty() {
+                let text =
+                    format!("{} has a later change of {}: check it, and try again", peer.name, key.name);
+                return Err(Error::Unavailable(text));
+            }
+            copies.push(peer.name);
+            deadline = Instant::now() + COPY_LINGER;
+        }
+        Ok(copies)
+    }
+
+    fn next_version(&self, key: &Key, manifest: Option<Manifest>) -> Result<(Head, Option<Version>), Error> {
+        let (store, invalid) =
+            (self.store.borrow(), |error: anyhow::Error| Error::Invalid(error.to_string()));
+        let text = manifest.as_ref().map(serde_json::to_string).transpose().map_err(unavailable)?;
+        let (uid, now) = (u64::from_be_bytes(program::random()), program::unix_time().as_secs());
+        let mut head =
+            Head::next(store.heads.get(key), text.as_deref().map(digest), self.node.id.clone(), uid, now);
+        let Some((manifest, text)) = manifest.zip(text) else { return Ok((head, None)) };
+        validation::check(key, &manifest.content).map_err(invalid)?;
+        if let Content::Workload(workload) = &manifest.content {
+            let view = &self.network.borrow().view;
+            consensus::found(&mut head, workload, self.forbidden(view, &key.name), view)?;
+        }
+        let own = store
+            .heads
+            .iter()
+            .filter(|(other, old)| *other != key && old.author == head.author && !old.is_gone());
+        if own.count() >= HEADS_MAX {
+            return Err(Error::Invalid(format!(
+                "this machine has submitted {HEADS_MAX} objects: delete some, or use another"
+            )));
+        }
+        if !records::fits(&(key, &head)) {
+            return Err(Error::Invalid(
+                "the names of the workload and its machines are too long: shorten them".into(),
+            ));
+        }
+        let version = Version::parse(key, &head, text).map_err(invalid)?;
+        version.imports().try_for_each(|import| self.access.require_deploy(&self.node.id, &import.name))?;
+        Ok((head, Some(version)))
+    }
+
+    fn save(&self, changes: Vec<(Key, Head, Option<Version>)>) -> Result<()> {
+        let next = self.store.borrow().with(changes)?;
+        self.store.send_replace(next);
+        self.wake.notify_one();
+        Ok(())
+    }
+
+    pub(crate) async fn load_grants(&self) -> Result<()> {
+        let owners =
+            self.records.borrow().keys().map(|(_, owner)| owner).chain([&self.node.id]).cloned().collect();
+        let loaded = timeout(GRANTS_TIMEOUT, self.access.load(&self.node, owners)).await;
+        Ok(loaded.context("the node does not answer; see `hopmesh status`")??)
+    }
+
+    pub(crate) fn signers(&self) -> Signers {
+        let (mut signers, highest) = (Signers::new(), program::unix_time().as_millis() + GENERATION_LEAD);
+        for (record, (key, head)) in records::rows::<(Key, Head)>(&self.records.borrow(), |_| true) {
+            if self.access.allows(&record.owner_id, DEPLOY, &key.name)
+                && u128::from(head.generation) <= highest
+            {
+                signers.entry((key, head)).or_default().insert(record.owner_id.clone());
+            }
+        }
+        signers
+    }
+
+    /// Saves the heads that beat the known ones.
+    pub(crate) fn accept_heads(&self, signers: &Signers) -> Result<()> {
+        let (store, mut winners) = (self.store.borrow(), BTreeMap::new());
+        for (key, head) in signers.keys() {
+            let known = winners.get(key).copied().or(store.heads.get(key));
+            let has_room = known.is_some() || store.heads.len() + winners.len() < OBJECTS_MAX;
+            if has_room && placement::winner(known.into_iter().chain([head])) != known {
+                winners.insert(key, head);
+            }
+        }
+        drop(store);
+        let changes: Vec<_> =
+            winners.into_iter().map(|(key, head)| (key.clone(), head.clone(), None)).collect();
+        if changes.is_empty() { Ok(()) } else { self.save(changes) }
+    }
+
+    /// Our own heads, all deletions, and heads that have lost their author's record, as many as fit.
+    pub(crate) fn heads_to_publish(&self, signers: &Signers) -> Vec<(Key, Head)> {
+        let (store, us) = (self.store.borrow(), &self.node.id);
+        let mut heads: Vec<_> = store.heads.clone().into_iter().collect();
+        heads.retain(|row @ (key, head)| {
+            let is_covered =
+                signers.get(row).into_iter().flatten().any(|node| *node == head.author || node < us);
+            // Signing a head vouches for its imports, which are only checked when the manifest arrives.
+            let is_needed =
+                head.is_gone() || (store.current(key).is_some() && (head.author == *us || !is_covered));
+            is_needed && self.access.allows(us, DEPLOY, &key.name) && records::fits(row)
+        });
+        let alive: BTreeSet<_> =
+            signers.keys().filter(|(_, head)| !head.is_gone()).map(|(key, _)| key).collect();
+        heads.sort_by_key(|(key, head)| {
+            (head.is_gone() && !alive.contains(key), head.author != *us, u64::MAX - head.created_unix)
+        });
+        heads.truncate(HEADS_MAX);
+        heads
+    }
+
+    /// Tries until the manifest is on disk.
+    pub(crate) async fn fetch(self: Rc<Self>, key: Key, head: Head) {
+        let mut pause = RETRY;
+        while let Err(error) = self.fetch_once(&key, &head).await {
+            if pause < RETRY_MAX && pause * 2 >= RETRY_MAX {
+                tracing::warn!("waiting for the manifest of {}: {error:#}", key.name);
+            }
+            sleep(pause).await;
+            pause = RETRY_MAX.min(pause * 2);
+        }
+    }
+
+    async fn fetch_once(&self, key: &Key, head: &Head) -> Result<()> {
+        let (_permit, mut peers) = (self.fetches.acquire().await, self.readers(key));
+        peers.sort_by_key(|peer| peer.id != head.author);
+        let ask = async |(peer, position): (Peer, u32)| {
+            sleep(FETCH_STAGGER * position).await;
+            Version::parse(key, head, self.links.call(&peer, &Call::Fetch(key.clone())).await?.0)
+        };
+        ensure!(!peers.is_empty(), "no other agent runs: switch on a machine that has it");
+        let (version, _) =
+            futures_util::future::select_ok(peers.into_iter().zip(0..).map(ask).map(Box::pin)).await?;
+        // Otherwise a grant for one workload would reveal all secrets.
+        let signers = self.signers().remove(&(key.clone(), head.clone())).unwrap_or_default();
+        for Key { name, .. } in version.imports() {
+            ensure!(
+                signers.iter().any(|node| self.access.allows(node, DEPLOY, name)),
+                "its author lacks deploy:{name}"
+            );
+        }
+        ensure!(self.store.borrow().heads.get(key) == Some(head), "it has changed again");
+        self.save(vec![(key.clone(), head.clone(), Some(version))])
+    }
+
+    fn readers(&self, key: &Key) -> Vec<Peer> {
+        self.links.peers.all().into_iter().filter(|peer| self.may_read(&peer.id, key)).collect()
+    }
+
+    /// Whether a node may receive a manifest.
+    pub(crate) fn may_read(&self, node: &str, key: &Key) -> bool {
+        let hosts = |key: &Key| self.access.allows(node, HOST, &key.name);
+        let is_imported = || {
+            self.store
+                .borrow()
+                .versions
+                .iter()
+                .any(|(user, version)| hosts(user) && version.imports().any(|import| import == key))
+        };
+        match key.kind {
+            Kind::Service | Kind::Namespace | Kind::Node => self.access.has_any(node),
+            Kind::Workload | Kind::ConfigMap | Kind::Secret => {
+                hosts(key) || self.access.allows(node, DEPLOY, &key.name) || is_imported()
+            }
+        }
+    }
+
+    pub(crate) fn manifest(&self, key: &Key) -> Option<Manifest> {
+        self.store.borrow().current(key).map(|version| version.manifest.clone())
+    }
+
+    pub(crate) fn require_workload(&self, name: &str) -> Result<Key> {
+        let key = workload_key(name);
+        ensure!(
+            self.store.borrow().exists(&key),
+            "there is no workload {name}: `hopmesh work list` shows all"
+        );
+        Ok(key)
+    }
+}

@@ -1,0 +1,141 @@
+//! This machine's offer: its lease, the workloads that it can run, and the space that they leave behind.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::Result;
+use model::{Key, Kind};
+use placement::limits::{LEASE_S, RENEWAL_S};
+use placement::{Offer, Resources};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::agent::{Agent, update};
+use crate::consensus;
+use crate::limits::{IDLE_LEASE_S, RETRY, SURVEY_INTERVAL};
+use crate::objects::workload_key;
+use crate::records::{self, LEASE, Lease};
+
+const PODMAN: &str = "/usr/bin/podman";
+
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct Survey {
+    /// By workload.
+    pub(crate) checks: BTreeMap<String, Check>,
+    pub(crate) latency_ms: u64,
+    /// The pods that had persistent volumes at the last check.
+    pub(crate) volumes: Vec<String>,
+}
+
+/// The runtime's verdict on one revision.
+#[derive(Clone, PartialEq)]
+pub(crate) struct Check {
+    pub(crate) revision: u64,
+    pub(crate) problem: Option<String>,
+}
+
+impl Agent {
+    pub(crate) fn lease(&self) -> Lease {
+        let (settings, survey) = (self.settings.borrow(), self.survey.borrow());
+        let offer = settings.offer.clone().map(|offer| Offer {
+            capacity: Resources { memory_bytes: offer.memory_bytes, millicpus: offer.millicpus },
+            labels: offer.labels,
+            has_images: Path::new(PODMAN).exists(),
+            has_etcd: consensus::is_installed(),
+            disk: settings.disk,
+        });
+        let unable = survey.checks.iter().filter(|(_, check)| check.problem.is_some());
+        let mut lease = Lease { offer, unable: unable.map(|(name, _)| name.clone()).collect() };
+        while !records::fits(&lease) && lease.unable.pop_last().is_some() {}
+        lease
+    }
+}
+
+/// Renews the lease. It waits for nothing but the daemon.
+pub(crate) async fn renew(agent: Rc<Agent>) {
+    let (mut network, own) = (agent.network.subscribe(), (LEASE.to_owned(), agent.node.id.clone()));
+    loop {
+        let lease = agent.lease();
+        let (ttl_s, renewal_s) =
+            if lease.offer.is_some() { (LEASE_S, RENEWAL_S) } else { (IDLE_LEASE_S, IDLE_LEASE_S / 2) };
+        let due = Instant::now() + Duration::from_secs(renewal_s.into());
+        let request =
+            api::PutRecordRequest { name: LEASE.into(), value: records::encode(&lease), ttl_s: Some(ttl_s) };
+        let put = async { agent.node.client()?.records().put(request).await }.await;
+        sleep(RETRY).await;
+        if put.is_ok() {
+            let is_outdated = |_: &_| {
+                agent
+                    .records
+                    .borrow()
+                    .get(&own)
+                    .is_none_or(|record| record.value != records::encode(&agent.lease()))
+            };
+            let _due = timeout_at(due, network.wait_for(is_outdated)).await;
+        }
+    }
+}
+
+/// Checks each new revision, and repeats failed checks from time to time.
+pub(crate) async fn survey(agent: Rc<Agent>) {
+    let (mut network, mut survey, mut due) = (agent.network.subscribe(), Survey::default(), Instant::now());
+    loop {
+        drop(agent.settings.subscribe().wait_for(|settings| settings.offer.is_some()).await);
+        if Instant::now() >= due {
+            due = Instant::now() + SURVEY_INTERVAL;
+            survey.checks.retain(|_, check| check.problem.is_none());
+            survey.latency_ms = latency_ms(&agent).await.unwrap_or(survey.latency_ms);
+        }
+        let programs = network.borrow_and_update().programs.clone();
+        survey.checks.retain(|name, check| {
+            programs.get(name).is_some_and(|program| program.revision == check.revision)
+        });
+        for (name, program) in programs {
+            if !survey.checks.contains_key(&name) {
+                let result = agent.runner.check(&program.workload.template.containers).await;
+                let check =
+                    Check { revision: program.revision, problem: result.as_ref().err().map(crate::sentence) };
+                survey.checks.extend([(name, check)]);
+                survey.volumes = agent.runner.volumes().await.unwrap_or(survey.volumes);
+            }
+        }
+        if update(&agent.survey, survey.clone()) {
+            agent.wake.notify_one();
+        }
+        let _due = timeout_at(due, network.changed()).await;
+    }
+}
+
+/// Deletes the data of etcd members whose workload is gone.
+pub(crate) async fn sweep(agent: Rc<Agent>) {
+    let (mut network, mut swept) = (agent.network.subscribe(), BTreeMap::new());
+    while network.changed().await.is_ok() {
+        let is_used = |key: &Key| {
+            agent.pods.borrow().values().any(|pod| consensus::owner(&pod.context.slot.workload) == key.name)
+        };
+        let mut gone = agent.store.borrow().heads.clone();
+        gone.retain(|key, head| key.kind == Kind::Workload && head.is_gone() && !is_used(key));
+        if gone == swept {
+            continue;
+        }
+        for pod in agent.runner.volumes().await.unwrap_or_default() {
+            let workload = pod.rsplit_once('-').unwrap_or_default().0;
+            let owner = workload_key(consensus::owner(workload));
+            let is_garbage = owner.name != workload && gone.contains_key(&owner) && !is_used(&owner);
+            if is_garbage && let Err(error) = agent.runner.remove_volumes(&pod).await {
+                tracing::warn!("cannot delete the volume of {pod}: {error:#}");
+            }
+        }
+        swept = gone;
+    }
+}
+
+/// The median round-trip time to the node's peers.
+async fn latency_ms(agent: &Agent) -> Result<u64> {
+    let status = agent.node.client()?.diagnosis().status(api::StatusRequest::default()).await?.into_inner();
+    let mut times: Vec<_> =
+        status.peers.into_iter().filter_map(|peer| Some(peer.path?.rtt_ms? as u64)).collect();
+    times.sort_unstable();
+    Ok(times.get(times.len() / 2).copied().unwrap_or(0))
+}

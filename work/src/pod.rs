@@ -1,0 +1,297 @@
+//! The life of one replica on this machine, as a task:
+//!
+//! 1. Join the mesh as a guest (`guest.rs`).
+//! 2. Resolve the imports, and wait for the lock or the etcd (`consensus.rs`).
+//! 3. Start the processes. The runtime restarts them.
+//! 4. Withdraw the names, stop the processes and disappear. If the slot remains, the planner starts a new pod.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::rc::Rc;
+
+use anyhow::{Result, bail};
+use model::{Content, Key, Labels, Manifest, PodStatus, Port};
+use placement::{Head, Slot, SlotState};
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::task::spawn_local;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::agent::{Agent, update};
+use crate::consensus::{Guard, Seat};
+use crate::limits::{DAEMON_TIMEOUT, PROBLEM_MAX, RETRY, RETRY_MAX, STABLE};
+use crate::records::Claim;
+use crate::view::Program;
+use crate::{guest, imports, jobs};
+
+#[derive(Default)]
+pub(crate) struct Pod {
+    pub(crate) name: String,
+    pub(crate) context: Context,
+    /// The context as the runtime has it. It distinguishes this pod from an earlier one with its name.
+    saved: String,
+    pub(crate) state: watch::Sender<SlotState>,
+    is_started: Cell<bool>,
+    is_stopping: watch::Sender<bool>,
+    /// The restart count of its running processes, and the time from which they count as stable.
+    run: Cell<Option<(u32, Instant)>>,
+    is_listed: Cell<bool>,
+    problems: RefCell<BTreeMap<Step, String>>,
+}
+
+/// Enough for the next agent to continue, even if the manifest has changed.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Context {
+    pub(crate) slot: Slot,
+    pub(crate) port: Option<Port>,
+    /// Absent if there is no check.
+    pub(crate) health: Option<String>,
+    pub(crate) labels: Labels,
+    head: Head,
+    is_exclusive: bool,
+    /// The topic filter and the command.
+    job: Option<(String, Vec<String>)>,
+    started_unix: u64,
+}
+
+/// The parts that fail and retry independently.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Step {
+    Guest,
+    Runtime,
+    Jobs,
+}
+
+pub(crate) fn name(workload: &str, ordinal: u32) -> String {
+    format!("{workload}-{ordinal}")
+}
+
+pub(crate) fn start(agent: &Rc<Agent>, slot: &Slot, program: Rc<Program>) {
+    let template = &program.workload.template;
+    let (port, main) = (template.ports.first().copied(), &template.containers[0]);
+    let health = if template.health.is_empty() { "tcp" } else { &template.health };
+    let context = Context {
+        slot: slot.clone(),
+        port,
+        health: (health != "none" && port.is_some_and(|port| !port.is_udp)).then(|| health.into()),
+        labels: template.labels.clone(),
+        head: program.head.clone(),
+        is_exclusive: program.workload.is_exclusive,
+        job: template.topic.clone().map(|topic| (topic, [&main.command[..], &main.arguments].concat())),
+        started_unix: program::unix_time().as_secs(),
+    };
+    let (name, saved) = (name(&slot.workload, slot.ordinal), serde_json::json!(context).to_string());
+    tracing::info!("starting {name}");
+    Pod { name, context, saved, ..Pod::default() }.spawn(agent, Some(program));
+}
+
+/// Returns `None` for a pod that was never started.
+pub(crate) fn adopt(agent: &Rc<Agent>, status: &PodStatus) -> Option<()> {
+    let context = serde_json::from_str(&status.context).ok()?;
+    let pod = Pod { name: status.name.clone(), context, saved: status.context.clone(), ..Pod::default() };
+    pod.is_started.set(true);
+    pod.run.set(Some((status.restarts, Instant::now())));
+    pod.observe(agent);
+    pod.spawn(agent, None);
+    Some(())
+}
+
+impl Pod {
+    pub(crate) fn stop(&self) {
+        update(&self.is_stopping, true);
+    }
+
+    /// Updates the state from the runtime and the health check.
+    pub(crate) fn observe(&self, agent: &Rc<Agent>) -> Claim {
+        let (mirror, slot) = (agent.mirror.borrow(), &self.context.slot);
+        let status = mirror
+            .pods
+            .iter()
+            .find(|status| self.is_started.get() && status.name == self.name && status.context == self.saved);
+        if self.is_listed.replace(status.is_some()) && status.is_none() {
+            self.stop();
+        }
+        let instance = mirror.instances.get(&(slot.workload.clone(), Some(slot.ordinal.to_string())));
+        let is_healthy = instance.is_some_and(|instance| instance.is_healthy) && !*self.is_stopping.borrow();
+        let problem = self.problems.borrow().values().next().cloned().or_else(|| status?.problem.clone());
+        let state = match status {
+            None => SlotState::Waiting,
+            Some(status)
+                if self.is_stable(agent, status) && is_healthy && self.problems.borrow().is_empty() =>
+            {
+                SlotState::Ready
+            }
+            Some(_) => SlotState::Starting,
+        };
+        update(&self.state, state);
+        let wire = mirror.wires.get(&guest::wire_id(&self.name));
+        Claim {
+            slot: Slot { state, ..slot.clone() },
+            addresses: wire.iter().flat_map(|wire| &wire.addresses).flat_map(|text| text.parse()).collect(),
+            started_unix: self.context.started_unix,
+            restarts: status.map_or(0, |status| status.restarts),
+            problem: problem.map(|problem| problem.chars().take(PROBLEM_MAX).collect()),
+        }
+    }
+
+    fn is_stable(&self, agent: &Rc<Agent>, status: &PodStatus) -> bool {
+        let begin = || {
+            let (agent, stable) = (agent.clone(), Instant::now() + STABLE);
+            spawn_local(async move {
+                tokio::time::sleep_until(stable).await;
+                agent.wake.notify_one();
+            });
+            (status.restarts, stable)
+        };
+        let known = self.run.get().filter(|(restarts, _)| *restarts == status.restarts);
+        self.run.set(status.is_running.then(|| known.unwrap_or_else(begin)));
+        self.run.get().is_some_and(|(_, stable)| self.context.health.is_some() || Instant::now() >= stable)
+    }
+
+    fn spawn(self, agent: &Rc<Agent>, program: Option<Rc<Program>>) {
+        let (pod, agent) = (Rc::new(self), agent.clone());
+        agent.pods.borrow_mut().insert(pod.name.clone(), pod.clone());
+        spawn_local(async move {
+            let (mut guard, mut is_stopping) = (None, pod.is_stopping.subscribe());
+            let run = async || pod.run(&agent, program.as_deref(), &mut guard).await;
+            tokio::select! {
+                _ = is_stopping.wait_for(|is_stopping| *is_stopping) => tracing::info!("stopping {}", pod.name),
+                reason = pod.retry(&agent, Step::Runtime, run) => tracing::warn!("stopping {}: {reason}", pod.name),
+                () = pod.retry(&agent, Step::Guest, async || guest::keep(&agent, &pod, || pod.recover(&agent, Step::Guest)).await) => {}
+            }
+            pod.remove(&agent, guard).await;
+        });
+    }
+
+    /// Returns the reason why the processes may no longer run. An adopted pod has no `program`.
+    async fn run(
+        &self,
+        agent: &Agent,
+        program: Option<&Program>,
+        guard: &mut Option<Guard>,
+    ) -> Result<String> {
+        let wire = guest::attached(agent, &self.name).await?;
+        let guard = guard.get_or_insert_with(|| Guard::new(self.seat(agent, &wire.domain)));
+        let mut pod = program.map(|program| self.describe(agent, program, wire)).transpose()?;
+        if let Some(pod) = &mut pod {
+            guard.admit(pod).await;
+        }
+        let serve = async {
+            if let Some(pod) = &pod {
+                agent.runner.start(pod).await?;
+            }
+            self.is_started.set(true);
+            self.recover(agent, Step::Runtime);
+            agent.wake.notify_one();
+            self.retry(agent, Step::Jobs, async || self.run_jobs(agent).await).await;
+            pending().await
+        };
+        tokio::select! {
+            biased;
+            failure = serve => failure,
+            reason = guard.hold(async |fence_ms| agent.runner.extend(&self.name, fence_ms).await) => Ok(reason),
+        }
+    }
+
+    fn seat(&self, agent: &Agent, domain: &str) -> Seat {
+        Seat {
+            workload: self.context.slot.workload.clone(),
+            ordinal: self.context.slot.ordinal,
+            head: self.context.head.clone(),
+            is_exclusive: self.context.is_exclusive,
+            node: agent.node.id.clone(),
+            node_name: agent.mirror.borrow().node_name.clone(),
+            domain: domain.into(),
+            disk: agent.settings.borrow().disk,
+            directory: agent.directory.clone(),
+            state: agent.state.subscribe(),
+        }
+    }
+
+    fn describe(&self, agent: &Agent, program: &Program, wire: api::Wire) -> Result<model::Pod> {
+        let read = |key: &Key| match agent.manifest(key) {
+            Some(Manifest { content: Content::Data(data), .. }) => Ok(Some(data)),
+            None if agent.store.borrow().exists(key) => {
+                bail!("{} has not arrived: switch on a machine that has it", key.name)
+            }
+            _ => Ok(None),
+        };
+        let (mut containers, slot) = (program.workload.template.containers.clone(), &self.context.slot);
+        let identity = [
+            ("HOPMESH_WORKLOAD", slot.workload.clone()),
+            ("HOPMESH_ORDINAL", slot.ordinal.to_string()),
+            ("HOPMESH_NODE", agent.mirror.borrow().node_name.clone()),
+            ("HOPMESH_ADDRESS", wire.addresses.first().cloned().unwrap_or_default()),
+            ("HOPMESH_DOMAIN", wire.domain.clone()),
+        ];
+        for container in &mut containers {
+            imports::resolve(container, read)?;
+            container.environment.extend(identity.clone().map(|(name, value)| (name.into(), value)));
+        }
+        if self.context.job.is_some() {
+            (containers[0].command, containers[0].arguments) = (jobs::IDLE.map(Into::into).into(), vec![]);
+        }
+        let dns = wire.dns.iter().flat_map(|text| text.parse()).collect();
+        Ok(model::Pod {
+            name: self.name.clone(),
+            containers,
+            dns,
+            domain: wire.domain,
+            fence_ms: None,
+            context: self.saved.clone(),
+        })
+    }
+
+    async fn run_jobs(&self, agent: &Agent) -> Result<()> {
+        let (slot, Some((filter, command))) = (&self.context.slot, &self.context.job) else { return Ok(()) };
+        let attach = async |request| agent.runner.attach(&self.name, request).await;
+        let recover = async {
+            sleep(STABLE).await;
+            self.recover(agent, Step::Jobs);
+            Ok(())
+        };
+        tokio::try_join!(
+            jobs::run(&agent.options, &slot.workload, slot.ordinal, filter, command, attach),
+            recover
+        )
+        .map(drop)
+    }
+
+    async fn remove(&self, agent: &Agent, guard: Option<Guard>) {
+        self.stop();
+        agent.wake.notify_one();
+        let _ends_with_the_guest = timeout(DAEMON_TIMEOUT, guest::withdraw(agent, &self.name, &[])).await;
+        self.retry(agent, Step::Runtime, async || agent.runner.stop(&self.name).await).await;
+        if let Some(mut guard) = guard {
+            guard.release().await;
+        }
+        self.retry(agent, Step::Guest, async || agent.close_guest(&self.name).await).await;
+        agent.pods.borrow_mut().remove(&self.name);
+        agent.wake.notify_one();
+    }
+
+    /// Repeats a step until it succeeds. Its last error is the replica's problem.
+    async fn retry<T>(&self, agent: &Agent, step: Step, mut attempt: impl AsyncFnMut() -> Result<T>) -> T {
+        let mut pause = RETRY;
+        loop {
+            let problem = match attempt().await {
+                Ok(value) => return value,
+                Err(error) => crate::sentence(&error),
+            };
+            let earlier = self.problems.borrow_mut().insert(step, problem.clone());
+            pause = if earlier.is_some() { RETRY_MAX.min(pause * 2) } else { RETRY };
+            if earlier.as_ref() != Some(&problem) {
+                tracing::warn!("{}: {problem}", self.name);
+                agent.wake.notify_one();
+            }
+            sleep(pause).await;
+        }
+    }
+
+    fn recover(&self, agent: &Agent, step: Step) {
+        if self.problems.borrow_mut().remove(&step).is_some() {
+            agent.wake.notify_one();
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! The loop around the planner. It only starts tasks, so a slow start or fetch never delays a decision.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::Result;
+use model::Key;
+use placement::{Head, Plan, Planner, Slot};
+use rustix::time::{ClockId, clock_gettime};
+use tokio::sync::watch;
+use tokio::task::{JoinSet, spawn_local};
+use tokio::time::sleep;
+
+use crate::agent::{Agent, update};
+use crate::limits::{PLAN_PAUSE, RETRY};
+use crate::records::{self, Claim};
+use crate::{guest, pod, state};
+
+pub(crate) struct Reconciler {
+    agent: Rc<Agent>,
+    planner: Planner,
+    /// The connection to the daemon for which `planner` was created.
+    epoch: u64,
+    claims: watch::Sender<Vec<Claim>>,
+    heads: watch::Sender<Vec<(Key, Head)>>,
+    /// Dropping a set ends its task.
+    fetches: BTreeMap<(Key, Head), JoinSet<()>>,
+}
+
+impl Reconciler {
+    /// Takes over the pods that the runtime has, and makes the first plan.
+    pub(crate) async fn start(agent: Rc<Agent>) -> Result<Self> {
+        drop(agent.mirror.subscribe().wait_for(|mirror| mirror.epoch > 0).await);
+        while agent.load_grants().await.is_err() {
+            sleep(RETRY).await;
+        }
+        adopt_pods(&agent).await?;
+        let claims: Vec<_> =
+            records::rows(&agent.records.borrow(), |record| record.owner_id == agent.node.id)
+                .map(|(_, claim)| claim)
+                .collect();
+        let (planner, claims) = (new_planner(&agent, &claims), watch::Sender::new(claims));
+        let mut this = Self {
+            agent,
+            planner,
+            epoch: 0,
+            claims,
+            heads: watch::Sender::default(),
+            fetches: BTreeMap::new(),
+        };
+        this.plan(true);
+        spawn_local(records::publish(this.agent.clone(), this.claims.subscribe()));
+        spawn_local(records::publish(this.agent.clone(), this.heads.subscribe()));
+        Ok(this)
+    }
+
+    pub(crate) async fn run(mut self) {
+        let agent = self.agent.clone();
+        let (mut records, mut grants, mut mirror) =
+            (agent.records.clone(), agent.node.changes(), agent.mirror.subscribe());
+        let mut has_changed = true;
+        loop {
+            if has_changed && agent.load_grants().await.is_err() {
+                sleep(RETRY).await;
+                continue;
+            }
+            let deadline_ms = self.plan(has_changed);
+            if has_changed {
+                sleep(PLAN_PAUSE).await;
+            }
+            has_changed = tokio::select! {
+                biased;
+                () = agent.wake.notified() => true,
+                _ = records.changed() => true,
+                _ = grants.changed() => true,
+                _ = mirror.changed() => true,
+                () = sleep(Duration::from_millis(deadline_ms.saturating_sub(now_ms()))) => false,
+            };
+            records.mark_unchanged();
+            mirror.mark_unchanged();
+        }
+    }
+
+    /// Returns the time of the next plan.
+    fn plan(&mut self, has_changed: bool) -> u64 {
+        let agent = &self.agent.clone();
+        if has_changed {
+            self.follow_heads();
+            let network = agent.read_network(&self.claims.borrow());
+            agent.network.send_replace(network);
+        }
+        // A daemon that restarts lacks the records of others for a moment. A new planner waits for them.
+        let epoch = agent.mirror.borrow().epoch;
+        if std::mem::replace(&mut self.epoch, epoch) != epoch || agent.node.client().is_err() {
+            self.planner = new_planner(agent, &self.claims.borrow());
+        }
+        let pods: Vec<_> = agent.pods.borrow().values().map(|pod| pod.observe(agent)).collect();
+        let slots: Vec<_> = pods.iter().map(|pod| pod.slot.clone()).collect();
+        let plan = self.planner.plan(&agent.network.borrow().view, &slots, now_ms());
+        self.apply(&plan);
+        let describe = |slot: Slot| {
+            let details = pods.iter().find(|pod| pod.slot.is_same(&slot)).cloned().unwrap_or_default();
+            let mut claim = Claim { slot, ..details };
+            while claim.problem.is_some()
+                && !records::fits(&claim)
+                && claim.problem.as_mut().and_then(String::pop).is_some()
+            {}
+            claim
+        };
+        if update(&self.claims, plan.slots.into_iter().map(describe).collect()) {
+            agent.wake.notify_one();
+        }
+        let replicas = state::replicas(agent, &self.planner, &self.claims.borrow());
+        if has_changed || replicas != agent.state.borrow().replicas {
+            update(
+                &agent.state,
+                model::State { objects: state::objects(agent), replicas, machines: state::machines(agent) },
+            );
+        }
+        plan.deadline_ms
+    }
+
+    fn follow_heads(&mut self) {
+        let (agent, signers) = (&self.agent, self.agent.signers());
+        if let Err(error) = agent.accept_heads(&signers) {
+            tracing::warn!("this machine ignores changes until its disk has room: {error:#}");
+        }
+        update(&self.heads, agent.heads_to_publish(&signers));
+        let (store, mut running) = (agent.store.borrow(), std::mem::take(&mut self.fetches));
+        for (key, head) in &store.heads {
+            if !head.is_gone() && store.current(key).is_none() && agent.may_read(&agent.node.id, key) {
+                let row = (key.clone(), head.clone());
+                let mut task = running.remove(&row).unwrap_or_default();
+                if task.is_empty() {
+                    task.spawn_local(agent.clone().fetch(key.clone(), head.clone()));
+                }
+                self.fetches.insert(row, task);
+            }
+        }
+    }
+
+    fn apply(&self, plan: &Plan) {
+        let agent = &self.agent;
+        let find = |slot: &Slot| agent.pods.borrow().get(&pod::name(&slot.workload, slot.ordinal)).cloned();
+        plan.stop.iter().filter_map(find).for_each(|pod| pod.stop());
+        for slot in &plan.start {
+            pod::start(agent, slot, agent.network.borrow().programs[&slot.workload].clone());
+        }
+    }
+}
+
+/// Removes the pods and wires that an earlier agent has left half created.
+async fn adopt_pods(agent: &Rc<Agent>) -> Result<()> {
+    let offer = agent.settings.borrow().offer.clone();
+    let pods = match offer {
+        Some(offer) => agent.runner.limit(&offer).await.and(agent.runner.list().await)?,
+        // A machine that only submits needs no runner.
+        None => agent.runner.list().await.unwrap_or_default(),
+    };
+    agent.mirror.send_modify(|mirror| mirror.pods.clone_from(&pods));
+    for status in pods {
+        if pod::adopt(agent, &status).is_none() {
+            agent.runner.kill(&status.name).await?;
+        }
+    }
+    let ids: Vec<_> = agent.mirror.borrow().wires.keys().cloned().collect();
+    for orphan in
+        ids.iter().filter_map(|id| guest::pod_of(id)).filter(|pod| !agent.pods.borrow().contains_key(*pod))
+    {
+        agent.close_guest(orphan).await?;
+    }
+    Ok(())
+}
+
+fn new_planner(agent: &Agent, claims: &[Claim]) -> Planner {
+    let slots = claims.iter().map(|claim| claim.slot.clone()).collect();
+    Planner::new(agent.node.id.clone(), slots, u64::from_be_bytes(program::random()), now_ms())
+}
+
+/// This clock continues while the machine sleeps.
+fn now_ms() -> u64 {
+    Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default().as_millis() as u64
+}

@@ -1,0 +1,125 @@
+//! The output of `list` and `why`.
+
+use anyhow::{Result, ensure};
+use futures_util::future::join_all;
+use model::{Content, Key, Kind, Machine, Offer, Phase, Replica, State};
+use placement::{Obstacle, Verdict};
+use serde_json::json;
+
+use crate::access::HOST;
+use crate::agent::Agent;
+use crate::calls::Call;
+use crate::commands::Report;
+use crate::consensus;
+
+pub(crate) fn list(state: &State) -> Report {
+    let (mut rows, mut workloads) = (vec![], vec![]);
+    for (Key { name, .. }, object) in &state.objects {
+        let Content::Workload(workload) = &object.manifest.content else { continue };
+        let ready =
+            state.replicas.iter().filter(|one| one.workload == *name && one.phase == Phase::Ready).count();
+        rows.push([name.clone(), format!("{ready}/{}", workload.replicas), object.author.clone()]);
+        workloads.push(
+            json!({"name": name, "replicas": workload.replicas, "ready": ready, "author": object.author}),
+        );
+    }
+    let hint = if rows.is_empty() { "No workloads. Start one with `hopmesh work run`.\n\n" } else { "" };
+    let machine = |one: &Machine| {
+        [
+            one.name.clone(),
+            condition(state, one).into(),
+            if one.is_alive { share(one.offer.as_ref()) } else { String::new() },
+        ]
+    };
+    let machines = table(["MACHINE", "STATE", "OFFER"], state.machines.iter().map(machine).collect());
+    Report {
+        text: table(["WORKLOAD", "READY", "AUTHOR"], rows)
+            + hint
+            + &replica_table(&state.replicas)
+            + &machines,
+        json: json!({"workloads": workloads, "replicas": state.replicas, "machines": state.machines}),
+    }
+}
+
+fn condition(state: &State, machine: &Machine) -> &'static str {
+    let settings = state.objects.get(&Key { kind: Kind::Node, name: machine.name.clone() });
+    match settings.map(|object| &object.manifest.content) {
+        _ if !machine.is_alive => "silent",
+        Some(Content::Node { is_drained: true, .. }) => "drained",
+        Some(Content::Node { is_cordoned: true, .. }) => "cordoned",
+        _ if machine.offer.is_none() => "-",
+        _ => "ready",
+    }
+}
+
+pub(crate) fn share(offer: Option<&Offer>) -> String {
+    let Some(offer) = offer else { return "nothing".into() };
+    let amounts = format!("{} MiB, {} CPUs", offer.memory_bytes >> 20, f64::from(offer.millicpus) / 1e3);
+    offer.labels.iter().fold(amounts, |text, (key, value)| format!("{text}, {key}={value}"))
+}
+
+pub(crate) async fn why(agent: &Agent, name: &str) -> Result<Report> {
+    agent.require_workload(consensus::owner(name))?;
+    let verdicts = placement::why(&agent.network.borrow().view, name);
+    ensure!(!verdicts.is_empty(), "this machine lacks the manifest of {name}: ask on one that may deploy it");
+    let obstacles = join_all(verdicts.iter().map(|verdict| obstacle(agent, name, verdict))).await;
+    let (mut rows, mut machines) = (vec![], vec![]);
+    for (verdict, obstacle) in verdicts.into_iter().zip(obstacles) {
+        machines.push(json!({"name": verdict.name, "ordinals": verdict.ordinals, "obstacle": obstacle}));
+        let answer = obstacle.map_or("yes".into(), |obstacle| format!("no: it {obstacle}"));
+        rows.push([verdict.name, verdict.ordinals.len().to_string(), answer]);
+    }
+    let mut replicas = agent.state.borrow().replicas.clone();
+    replicas.retain(|one| [&one.workload, consensus::owner(&one.workload)].contains(&name));
+    replicas
+        .iter_mut()
+        .filter(|one| one.node.is_none() && one.workload == name)
+        .for_each(|one| one.problem = None);
+    let text = replica_table(&replicas) + &table(["MACHINE", "REPLICAS", "CAN TAKE ANOTHER"], rows);
+    Ok(Report { text, json: json!({"replicas": replicas, "machines": machines}) })
+}
+
+/// The planner treats a machine that lacks the program like one without the grant. Only that machine has the details.
+async fn obstacle(agent: &Agent, name: &str, verdict: &Verdict) -> Option<String> {
+    let obstacle = verdict.obstacle.as_ref()?;
+    if *obstacle != Obstacle::Forbidden || !agent.access.allows(&verdict.node, HOST, consensus::owner(name)) {
+        return Some(obstacle.to_string());
+    }
+    let answer = agent.call(&verdict.node, Call::Explain(name.into())).await;
+    let reason = answer.map_or_else(|error| error.to_string(), |(reason, _)| reason);
+    Some(if reason.is_empty() { "is still checking it".into() } else { format!("cannot start it: {reason}") })
+}
+
+fn replica_table(replicas: &[Replica]) -> String {
+    let row = |one: &Replica| {
+        let state =
+            format!("{:?}{}", one.phase, if one.is_current { "" } else { ", outdated" }).to_lowercase();
+        [
+            format!("{}.{}", one.ordinal, one.workload),
+            one.node.clone().unwrap_or("-".into()),
+            one.addresses.first().map_or("-".into(), ToString::to_string),
+            one.restarts.to_string(),
+            one.problem.iter().fold(state, |state, problem| format!("{state}: {problem}")),
+        ]
+    };
+    table(["REPLICA", "MACHINE", "ADDRESS", "RESTARTS", "STATE"], replicas.iter().map(row).collect())
+}
+
+/// Other machines have written the cells, so control characters are replaced.
+fn table<const N: usize>(header: [&str; N], mut rows: Vec<[String; N]>) -> String {
+    if rows.is_empty() {
+        return String::new();
+    }
+    rows.insert(0, header.map(Into::into));
+    let widths: [_; N] =
+        std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
+    let line = |row: &[String; N]| {
+        let cells: String = row
+            .iter()
+            .zip(widths)
+            .map(|(cell, width)| cell.clone() + &" ".repeat(width + 2 - cell.len()))
+            .collect();
+        cells.trim_end().replace(char::is_control, " ") + "\n"
+    };
+    rows.iter().map(line).collect::<String>() + "\n"
+}

@@ -1,0 +1,102 @@
+//! The network as people and kubectl see it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::{Key, Machine, Object, Offer, Phase, Replica};
+use placement::{Planner, Presence, SlotState, View};
+
+use crate::agent::Agent;
+use crate::objects::workload_key;
+use crate::records::Claim;
+
+pub(crate) fn objects(agent: &Agent) -> BTreeMap<Key, Object> {
+    let (records, mut objects) = (agent.records.borrow(), BTreeMap::new());
+    let names: BTreeMap<_, _> = records.values().map(|record| (&record.owner_id, &record.owner)).collect();
+    for (key, version) in &agent.store.borrow().versions {
+        let placement::Head { generation, uid, created_unix, ref author, .. } = version.head;
+        let author = names.get(author).copied().unwrap_or(author).clone();
+        objects.insert(
+            key.clone(),
+            Object { manifest: version.manifest.clone(), generation, uid, created_unix, author },
+        );
+    }
+    objects
+}
+
+pub(crate) fn machines(agent: &Agent) -> Vec<Machine> {
+    let describe = |(id, machine): (&String, &placement::Machine)| Machine {
+        name: machine.name.clone(),
+        id: id.clone(),
+        addresses: agent.access.addresses(id),
+        offer: machine.offer.clone().map(|offer| Offer {
+            memory_bytes: offer.capacity.memory_bytes,
+            millicpus: offer.capacity.millicpus,
+            labels: offer.labels,
+        }),
+        is_alive: machine.is_alive,
+    };
+    let mut machines: Vec<_> = agent.network.borrow().view.machines.iter().map(describe).collect();
+    machines.sort_by(|a, b| a.name.cmp(&b.name));
+    machines
+}
+
+pub(crate) fn replicas(agent: &Agent, planner: &Planner, own: &[Claim]) -> Vec<Replica> {
+    let (network, store) = (agent.network.borrow(), agent.store.borrow());
+    let claims = network
+        .claims
+        .iter()
+        .map(|(node, claim)| (node, claim))
+        .chain(own.iter().map(|claim| (&agent.node.id, claim)));
+    let claims = claims.filter(|(_, claim)| {
+        store.heads.contains_key(&workload_key(crate::consensus::owner(&claim.slot.workload)))
+    });
+    let mut replicas: Vec<_> =
+        claims.filter_map(|(node, claim)| replica(&network.view, planner, node, claim)).collect();
+    for (name, spec) in &network.view.workloads {
+        let held: BTreeSet<_> =
+            replicas.iter().filter(|one| one.workload == *name).map(|one| one.ordinal).collect();
+        let vacant: Vec<_> = (0..spec.replicas).filter(|ordinal| !held.contains(ordinal)).collect();
+        let is_blocked = |verdict: &placement::Verdict| {
+            verdict.obstacle.is_some() && verdict.ordinals.iter().all(|ordinal| held.contains(ordinal))
+        };
+        let is_stuck = !vacant.is_empty() && placement::why(&network.view, name).iter().all(is_blocked);
+        let problem = is_stuck.then(|| format!("no machine can run it: see `hopmesh work why {name}`"));
+        let pending = Replica { workload: name.clone(), is_current: true, problem, ..Replica::default() };
+        replicas.extend(vacant.into_iter().map(|ordinal| Replica { ordinal, ..pending.clone() }));
+    }
+    replicas.sort_by(|a, b| (&a.workload, a.ordinal, &a.node).cmp(&(&b.workload, b.ordinal, &b.node)));
+    replicas
+}
+
+fn replica(view: &View, planner: &Planner, node: &str, claim: &Claim) -> Option<Replica> {
+    let (slot, machine) = (&claim.slot, view.machines.get(node)?);
+    let spec = view.workloads.get(&slot.workload);
+    let is_wanted = !view.gone.contains(&slot.workload)
+        && spec.is_none_or(|spec| spec.uid == slot.uid && slot.ordinal < spec.replicas);
+    let is_kept =
+        is_wanted && spec.is_some_and(|spec| planner.presence(view, spec, node) != Presence::Expired);
+    let problem = claim.problem.as_deref();
+    let (phase, problem) = match slot.state {
+        SlotState::Claimed => return None,
+        _ if !machine.is_alive => is_kept.then_some((Phase::Lost, Some("its machine does not answer")))?,
+        SlotState::Parked => {
+            is_wanted.then_some((Phase::Pending, Some("the machine with its volume cannot run it")))?
+        }
+        _ if !is_wanted || slot.is_leaving => (Phase::Stopping, problem),
+        SlotState::Ready => (Phase::Ready, None),
+        SlotState::Waiting | SlotState::Starting => {
+            (if problem.is_some() { Phase::Failing } else { Phase::Starting }, problem)
+        }
+    };
+    Some(Replica {
+        workload: slot.workload.clone(),
+        ordinal: slot.ordinal,
+        node: Some(machine.name.clone()),
+        phase,
+        is_current: spec.is_none_or(|spec| (spec.uid, spec.revision) == (slot.uid, slot.revision)),
+        addresses: claim.addresses.clone(),
+        started_unix: claim.started_unix,
+        restarts: claim.restarts,
+        problem: problem.map(Into::into),
+    })
+}

@@ -1,0 +1,152 @@
+//! The current head of each object, and the manifests by their SHA-256. A change is on disk before it has any effect.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{ErrorKind, Write};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use anyhow::{Context, Result, ensure};
+use data_encoding::HEXLOWER;
+use model::{Content, Key, Manifest, Workload};
+use placement::Head;
+use ring::digest::SHA256;
+use serde::de::DeserializeOwned;
+
+use crate::limits::{MANIFEST_MAX, OBJECTS_MAX, STORE_MAX};
+use crate::validation;
+
+pub(crate) struct Store {
+    index: PathBuf,
+    manifests: PathBuf,
+    /// Includes deleted objects, so that they stay deleted.
+    pub(crate) heads: BTreeMap<Key, Head>,
+    /// The last version of each object that has arrived.
+    pub(crate) versions: BTreeMap<Key, Rc<Version>>,
+}
+
+pub(crate) struct Version {
+    pub(crate) head: Head,
+    pub(crate) manifest: Manifest,
+    /// The author's encoding, to which the digest applies.
+    pub(crate) text: String,
+}
+
+impl Version {
+    pub(crate) fn parse(key: &Key, head: &Head, text: String) -> Result<Self> {
+        ensure!(
+            text.len() <= MANIFEST_MAX,
+            "an object has at most {} MiB: put large files into an image",
+            MANIFEST_MAX >> 20
+        );
+        ensure!(head.digest == Some(digest(&text)), "the manifest does not match its digest");
+        let manifest: Manifest = serde_json::from_str(&text)?;
+        validation::check(key, &manifest.content)?;
+        Ok(Self { head: head.clone(), manifest, text })
+    }
+
+    pub(crate) fn workload(&self) -> Option<&Workload> {
+        if let Content::Workload(workload) = &self.manifest.content { Some(workload) } else { None }
+    }
+
+    pub(crate) fn imports(&self) -> impl Iterator<Item = &Key> {
+        let containers = self.workload().into_iter().flat_map(|workload| &workload.template.containers);
+        containers.flat_map(|container| &container.imports).map(|import| &import.from)
+    }
+}
+
+impl Store {
+    /// A damaged manifest counts as missing, so it is fetched again.
+    pub(crate) fn open(directory: &Path) -> Result<Self> {
+        let (index, manifests) = (directory.join("heads.json"), directory.join("manifests"));
+        fs::create_dir_all(&manifests)?;
+        let saved: Vec<(Key, Head, bool)> = read(&index)?.unwrap_or_default();
+        let load = |(key, head, is_accepted): &(Key, Head, bool)| {
+            let text =
+                fs::read_to_string(manifests.join(head.digest.as_ref().filter(|_| *is_accepted)?)).ok()?;
+            Some((key.clone(), Rc::new(Version::parse(key, head, text).ok()?)))
+        };
+        let versions = saved.iter().filter_map(load).collect();
+        Ok(Self {
+            heads: saved.into_iter().map(|(key, head, _)| (key, head)).collect(),
+            versions,
+            index,
+            manifests,
+        })
+    }
+
+    /// The version that the head names, if it has arrived.
+    pub(crate) fn current(&self, key: &Key) -> Option<&Rc<Version>> {
+        self.versions.get(key).filter(|version| self.heads.get(key) == Some(&version.head))
+    }
+
+    pub(crate) fn exists(&self, key: &Key) -> bool {
+        self.heads.get(key).is_some_and(|head| !head.is_gone())
+    }
+
+    /// Saves new heads, each with its version if that has arrived, and returns the new store.
+    pub(crate) fn with(&self, changes: Vec<(Key, Head, Option<Version>)>) -> Result<Self> {
+        let (index, manifests) = (self.index.clone(), self.manifests.clone());
+        let mut next = Self { index, manifests, heads: self.heads.clone(), versions: self.versions.clone() };
+        for (key, head, version) in changes {
+            if head.is_gone() || version.is_some() {
+                next.versions.remove(&key);
+            }
+            if let Some(version) = version {
+                let used: usize = next.versions.values().map(|version| version.text.len()).sum();
+                ensure!(
+                    used + version.text.len() <= STORE_MAX,
+                    "all objects exceed {} MiB: delete some",
+                    STORE_MAX >> 20
+                );
+                write(&self.manifests.join(digest(&version.text)), version.text.as_bytes())?;
+                next.versions.insert(key.clone(), Rc::new(version));
+            }
+            next.heads.insert(key, head);
+        }
+        ensure!(
+            next.heads.len() <= OBJECTS_MAX,
+            "the network has used {OBJECTS_MAX} names: use an earlier one"
+        );
+        next.save()?;
+        Ok(next)
+    }
+
+    fn save(&self) -> Result<()> {
+        let saved: Vec<_> =
+            self.heads.iter().map(|(key, head)| (key, head, self.current(key).is_some())).collect();
+        write(&self.index, &serde_json::to_vec(&saved)?)?;
+        let used: BTreeSet<_> =
+            self.versions.values().filter_map(|version| version.head.digest.as_deref()).collect();
+        for file in fs::read_dir(&self.manifests)?.flatten() {
+            if !used.contains(&*file.file_name().to_string_lossy()) {
+                let _next_time = fs::remove_file(file.path());
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn digest(text: &str) -> String {
+    HEXLOWER.encode(ring::digest::digest(&SHA256, text.as_bytes()).as_ref())
+}
+
+pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
+    let advice = || format!("cannot read {}; restore or delete it", path.display());
+    match fs::read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        bytes => serde_json::from_slice(&bytes.with_context(advice)?).with_context(advice),
+    }
+}
+
+/// Replaces a file atomically.
+pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<()> {
+    let temporary = path.with_extension("new");
+    let written = File::create(&temporary).and_then(|mut file| {
+        file.write_all(bytes)?;
+        file.sync_all()?;
+        fs::rename(&temporary, path)?;
+        File::open(path.parent().unwrap_or(path))?.sync_all()
+    });
+    written.with_context(|| format!("cannot write {}", path.display()))
+}
