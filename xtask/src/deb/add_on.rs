@@ -11,6 +11,7 @@ pub(super) const ADD_ONS: &[AddOn] = &[
         programs: &["hopmesh-hub", "hopmesh-topic"],
         units: &[],
         depends: &[],
+        scripts: &[],
         docs: &["hub.md", "topics.md"],
         description: &[
             "channels and MQTT topics for programs in a Hopmesh network",
@@ -24,11 +25,34 @@ pub(super) const ADD_ONS: &[AddOn] = &[
         programs: &["hopmesh-nsm", "hopmesh-wire", "hopmesh-wire-helper"],
         units: &["hopmesh-wire-helper.socket", "hopmesh-wire-helper.service"],
         depends: &["iproute2", "nftables"],
+        scripts: &[],
         docs: &["wires.md", "nsm.md"],
         description: &[
             "network services over virtual wires in a Hopmesh network",
             "A container or namespace asks for a network service by name, and gets an",
             "interface that leads to it. The API is that of Network Service Mesh.",
+        ],
+    },
+    AddOn {
+        name: "hopmesh-work",
+        crates: &["hopmesh-work", "hopmesh-work-runner"],
+        programs: &["hopmesh-work", "hopmesh-work-runner"],
+        units: &[
+            "hopmesh-work-runner.socket",
+            "hopmesh-work-runner.service",
+            "hopmesh-work-podman.socket",
+            "hopmesh-work-podman.service",
+        ],
+        depends: &["dbus-system-bus", "nftables", "systemd (>= 252)"],
+        scripts: &[
+            ("prerm", include_str!("../../debian/add-on/work.prerm")),
+            ("postrm", include_str!("../../debian/add-on/work.postrm")),
+        ],
+        docs: &["work.md"],
+        description: &[
+            "workloads without a control plane in a Hopmesh network",
+            "Runs programs on the machines that have room, and elsewhere when one fails.",
+            "Images need podman and crun, and exclusive work needs etcd-server.",
         ],
     },
 ];
@@ -45,6 +69,8 @@ pub(super) struct AddOn {
     pub(super) depends: &'static [&'static str],
     /// The binaries that are installed.
     pub(super) programs: &'static [&'static str],
+    /// Maintainer scripts, each with lines that are appended to it.
+    pub(super) scripts: &'static [(&'static str, &'static str)],
     /// Its pages in `docs/`. They are installed beside those of the node, so that the links between them work.
     docs: &'static [&'static str],
     /// A summary, and then lines of less than 80 characters.

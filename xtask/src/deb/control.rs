@@ -38,7 +38,9 @@ pub(super) fn all(build: &Build) -> Result<String, Failure> {
         .replace("@LIBC@", &libc_version(&programs));
     stage::put(build, "DEBIAN/control", control.as_bytes())?;
     for name in SCRIPTS {
-        let script = build.template(&format!("{templates}/{name}"))?;
+        let mut script = build.template(&format!("{templates}/{name}"))?;
+        let additions = build.add_on.iter().flat_map(|add_on| add_on.scripts);
+        script.extend(additions.filter(|(to, _)| *to == name).map(|(_, lines)| *lines));
         let path = build.tree.join("DEBIAN").join(name);
         stage::put(build, &format!("DEBIAN/{name}"), script.as_bytes())?;
         let os = |error| unusable(&path, &error);

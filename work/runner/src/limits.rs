@@ -1,0 +1,46 @@
+//! All limits and deadlines.
+
+use std::time::Duration;
+
+/// Pods on one machine. systemd has about 4,000 dynamic users.
+pub(crate) const PODS_MAX: usize = 1024;
+/// Containers in a pod.
+pub(crate) const CONTAINERS_MAX: usize = 16;
+/// Files and volumes of a container. Each may need a mount.
+pub(crate) const PATHS_MAX: usize = 256;
+/// Bytes of a DNS label.
+pub(crate) const LABEL_MAX: usize = 63;
+/// Threads of a container, against fork bombs.
+pub(crate) const TASKS_MAX: u64 = 4096;
+/// Open logs and commands. Each costs a process.
+pub(crate) const STREAMS_MAX: usize = 256;
+/// Open requests: one for each pod and stream, and as many again so that fences can still be extended.
+pub(crate) const REQUESTS_MAX: usize = 2 * (PODS_MAX + STREAMS_MAX);
+/// Unanswered calls. The system bus allows 128.
+pub(crate) const CALLS_MAX: usize = 32;
+/// Bytes of a reply of podman. The progress of a pull is the longest.
+pub(crate) const REPLY_MAX: u64 = 4 << 20;
+
+/// The share of CPU and disk time when the owner's programs, which have 100, want all of it.
+pub(crate) const WEIGHT: u64 = 1;
+/// The kernel kills replicas first when memory runs out.
+pub(crate) const OOM_SCORE: i32 = 1000;
+/// The priority of a fence, which must run at once on a busy machine.
+pub(crate) const FENCE_NICE: i32 = -15;
+
+/// Time between SIGTERM and SIGKILL, as with Docker.
+pub(crate) const STOP_S: u64 = 10;
+/// Time for a request to arrive, and for systemd or podman to answer on a busy machine.
+pub(crate) const CALL: Duration = Duration::from_secs(60);
+/// Time to pull an image over a home's connection.
+pub(crate) const PULL: Duration = Duration::from_secs(600);
+/// Interval for checking a start or stop in progress. A subscription would deliver the changes of all units of the machine.
+pub(crate) const PROGRESS: Duration = Duration::from_millis(50);
+/// Pause before the first restart. It doubles each time.
+pub(crate) const RESTART_FIRST: Duration = Duration::from_millis(500);
+/// The longest pause. A process that has run this long gets the first one again.
+pub(crate) const RESTART_MAX: Duration = Duration::from_secs(30);
+/// Pause between the kills of a fence while a start may still be in progress.
+pub(crate) const KILL_AGAIN: Duration = Duration::from_millis(500);
+/// Time for which podman keeps the exit code of a command, and a process with it. Its default is five minutes.
+pub(crate) const EXIT_CODE_S: u64 = 15;

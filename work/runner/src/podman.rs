@@ -1,0 +1,197 @@
+//! Runs an image with podman, in a user namespace.
+//!
+//! It creates each container itself: `play kube` cannot put a pod into a slice, on which the offer and the fence depend.
+
+use std::collections::BTreeSet;
+use std::fs::{self, DirBuilder, Permissions};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt, chown};
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use model::Frame;
+use rustix::process::{Pid, Signal, getpgid, kill_process_group};
+use serde_json::Value::Null;
+use serde_json::{Value, json};
+use tokio::io::AsyncReadExt;
+use tokio::time::{sleep, timeout};
+
+use crate::limits::{CALL, EXIT_CODE_S, OOM_SCORE, PROGRESS, PULL, STOP_S, TASKS_MAX};
+use crate::name::{PODS, PRIVATE};
+use crate::network;
+use crate::rest::{call, call_slow, open};
+use crate::stream::Client;
+use crate::supervisor::{Runtime, State, Task, wait};
+
+/// The machine's ID for root in a container. It follows the range of systemd-nspawn (systemd.io/UIDS-GIDS).
+const ROOT: u32 = 0x7000_0000;
+const GONE: &str = "podman no longer has the container or its image";
+
+pub(crate) struct Podman;
+
+impl Runtime for Podman {
+    /// Pins the image, so that a restart runs the same one even if its tag has moved.
+    async fn prepare(&self, task: &Task) -> Result<()> {
+        let (image, pin) = (task.container.image.as_deref().unwrap_or_default(), task.file(".image"));
+        if Path::new(&pin).exists() {
+            return Ok(());
+        }
+        // As in Kubernetes, a short name is on Docker Hub. The explicit transport excludes those that read files.
+        let has_host =
+            image.split_once('/').is_some_and(|(host, _)| host == "localhost" || host.contains(['.', ':']));
+        let registry = if has_host { "" } else { "docker.io/" };
+        let path = format!("images/pull?quiet=true&policy=missing&reference=docker://{registry}{image}");
+        let failed = || format!("cannot pull {image}");
+        let reply =
+            timeout(PULL, call_slow("POST", &path, Null)).await.with_context(failed)?.with_context(failed)?;
+        Ok(fs::write(pin, reply.unwrap_or_default()["id"].as_str().with_context(failed)?)?)
+    }
+
+    async fn start(&self, task: &Task) -> Result<()> {
+        for (_, source) in task.volumes() {
+            let path = Path::new(PRIVATE).join(source);
+            if !path.exists() {
+                DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
+                chown(&path, Some(ROOT), Some(ROOT))?;
+                // The image may name any user.
+                fs::set_permissions(path, Permissions::from_mode(0o777))?;
+            }
+        }
+        if call("POST", "containers/create", specification(task)?).await?.is_none() {
+            fs::remove_file(task.file(".image"))?;
+        }
+        let started = call("POST", &format!("containers/{}/start", task.id()), Null).await;
+        if started.is_err() {
+            self.stop(task).await?;
+        }
+        started?.context(GONE).map(drop)
+    }
+
+    async fn stop(&self, task: &Task) -> Result<()> {
+        call("DELETE", &format!("containers/{}?force=true&v=true&volumes=true", task.id()), Null)
+            .await
+            .map(drop)
+    }
+
+    async fn state(&self, task: &Task) -> Result<State> {
+        let reply = call("GET", &format!("containers/{}/json", task.id()), Null).await?;
+        Ok(reply.map_or(State::Absent, |reply| state(&reply["State"])))
+    }
+
+    fn logs(&self, task: &Task) -> Vec<String> {
+        vec![
+            format!("CONTAINER_NAME={}", task.id()),
+            format!("CONTAINER_TAG={}", task.tag()),
+            "_UID=0".into(),
+        ]
+    }
+
+    async fn exec(&self, task: &Task, command: &[String], terminal: bool, client: &mut Client) -> Result<u8> {
+        let body = json!({"Cmd": command, "Tty": terminal, "AttachStdin": true, "AttachStdout": true, "AttachStderr": true});
+        let created = call("POST", &format!("containers/{}/exec", task.id()), body).await?.context(GONE)?;
+        let path = format!("exec/{}", created["Id"].as_str().context(GONE)?);
+        let (status, mut output, input) =
+            timeout(CALL, open("POST", &format!("{path}/start"), json!({"Tty": terminal}))).await??;
+        ensure!(status < 400, "podman cannot run {command:?}; is it in the image?");
+        let current = async || Ok(state(&call("GET", &format!("{path}/json"), Null).await?.context(GONE)?));
+        let resize = async |columns, rows| {
+            drop(call("POST", &format!("{path}/resize?w={columns}&h={rows}"), Null).await)
+        };
+        let Client { inbound, outbound } = client;
+        let run = async {
+            if terminal {
+                outbound.copy(&mut output, Frame::Output).await?;
+            }
+            // Without a terminal, each piece starts with the number of its descriptor and its length.
+            while let (Ok(descriptor), Ok(length)) = (output.read_u32_le().await, output.read_u32().await) {
+                let frame = if descriptor == 1 { Frame::Output } else { Frame::Error };
+                outbound.copy((&mut output).take(length.into()), frame).await?;
+            }
+            wait(&current).await
+        };
+        let code = tokio::select! {
+            code = run => code,
+            left = inbound.copy(input, resize) => Err(left),
+        };
+        if code.is_err() {
+            timeout(CALL, kill(&path)).await??;
+        }
+        code
+    }
+}
+
+/// Writes the settings of `hopmesh-work-podman.service`. runc 1.1 cannot run commands in a container whose user namespace
+/// does not own its network namespace.
+pub(crate) fn configure() -> Result<()> {
+    Ok(fs::write(
+        format!("{PODS}/containers.conf"),
+        format!("[engine]\nruntime = 'crun'\nexit_command_delay = {EXIT_CODE_S}\n"),
+    )?)
+}
+
+pub(crate) fn require_installed() -> Result<()> {
+    let is_installed = ["/usr/bin/podman", "/usr/bin/crun"].iter().all(|path| Path::new(path).exists());
+    ensure!(is_installed, "images need podman and crun: install both");
+    Ok(())
+}
+
+/// Kills a command, which may not have started yet, and its children.
+async fn kill(path: &str) -> Result<()> {
+    while let Some(reply) =
+        call("GET", &format!("{path}/json"), Null).await?.filter(|reply| reply["CanRemove"] != true)
+    {
+        if let State::Running(pid) = state(&reply) {
+            return Ok(kill_process_group(getpgid(Some(pid))?, Signal::KILL)?);
+        }
+        sleep(PROGRESS).await;
+    }
+    Ok(())
+}
+
+fn state(reply: &Value) -> State {
+    let pid = reply["Pid"].as_i64().and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
+    let code = reply["ExitCode"].as_u64().and_then(|code| code.try_into().ok()).unwrap_or(u8::MAX);
+    pid.filter(|_| reply["Running"] == true).map_or(State::Ended(code), State::Running)
+}
+
+fn specification(task: &Task) -> Result<Value> {
+    let container = &task.container;
+    let bind = |from: String, to: &str, access| json!({"type": "bind", "source": from, "destination": to, "options": ["bind", "nosuid", "nodev", access]});
+    let files: BTreeSet<_> =
+        container.files.keys().map(String::as_str).chain(["/etc/resolv.conf", "/etc/hosts"]).collect();
+    let mut mounts: Vec<_> = files.into_iter().map(|path| bind(task.file(path), path, "ro")).collect();
+    mounts.extend(task.volumes().map(|(path, source)| bind(format!("{PRIVATE}/{source}"), path, "rw")));
+    // Only the owner of a network namespace may mount sysfs.
+    mounts.push(json!({"type": "tmpfs", "source": "tmpfs", "destination": "/sys", "options": ["notmpcopyup", "size=64k"]}));
+    let ids = json!([{"container_id": 0, "host_id": ROOT, "size": 1 << 16}]);
+    let (memory, cpu) = (container.memory_bytes, u64::from(container.millicpus));
+    Ok(json!({
+        "name": task.id(),
+        "hostname": task.name.pod,
+        "image": fs::read_to_string(task.file(".image"))?,
+        "entrypoint": (!container.command.is_empty()).then_some(&container.command),
+        "command": container.arguments,
+        "work_dir": container.directory,
+        "env": container.environment,
+        "httpproxy": false,
+        "mounts": mounts,
+        "netns": {"nsmode": "path", "value": task.name.path(network::NAMESPACE)},
+        "use_image_resolve_conf": true,
+        "use_image_hosts": true,
+        "userns": {"nsmode": "private"},
+        "idmappings": {"UIDMap": ids, "GIDMap": ids},
+        "no_new_privileges": true,
+        "cap_drop": ["MKNOD", "NET_RAW", "SETFCAP"],
+        "systemd": "false",
+        "sdnotifyMode": "ignore",
+        "healthconfig": {"Test": ["NONE"]},
+        "cgroup_parent": task.name.slice(),
+        "oom_score_adj": OOM_SCORE,
+        "resource_limits": {
+            "memory": (memory > 0).then(|| json!({"limit": memory, "swap": memory})),
+            "cpu": (cpu > 0).then(|| json!({"quota": cpu * 100, "period": 100_000})),
+            "pids": {"limit": TASKS_MAX},
+        },
+        "stop_timeout": STOP_S,
+        "log_configuration": {"driver": "journald", "options": {"tag": task.tag()}},
+    }))
+}

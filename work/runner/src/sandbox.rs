@@ -1,0 +1,138 @@
+//! The view of a container without an image: an empty root with the machine's programs. Everything else, including the
+//! machine's sockets, is absent rather than forbidden.
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use model::Container;
+
+use crate::bus::{self, Properties};
+use crate::limits::{OOM_SCORE, STOP_S, TASKS_MAX};
+use crate::name::PRIVATE;
+use crate::supervisor::Task;
+use crate::{launch, network};
+
+/// Read-only parts of the machine.
+const SHARED: [&str; 5] = ["/usr", "/opt", "/etc/alternatives", "/etc/ssl/certs", "/etc/ld.so.cache"];
+/// Small public files of the machine. A copy is cheaper than a mount.
+const COPIED: [&str; 5] =
+    ["/etc/localtime", "/etc/os-release", "/etc/protocols", "/etc/services", "/etc/ssl/openssl.cnf"];
+const LINKS: [(&str, &str); 6] = [
+    ("/bin", "usr/bin"),
+    ("/sbin", "usr/sbin"),
+    ("/lib", "usr/lib"),
+    ("/lib64", "usr/lib64"),
+    ("/etc/passwd", launch::ACCOUNTS[0]),
+    ("/etc/group", launch::ACCOUNTS[1]),
+];
+/// systemd mounts these.
+const MANAGED: [&str; 7] = [
+    "/tmp",
+    "/var/tmp",
+    "/run/systemd",
+    "/run/credentials",
+    "/run/host",
+    PRIVATE,
+    "/var/lib/hopmesh-work-runner",
+];
+/// `DynamicUser` implies a read-only root, a private `/tmp`, `NoNewPrivileges` and `RestrictSUIDSGID`.
+const SWITCHES: [&str; 11] = [
+    "DynamicUser",
+    "MountAPIVFS",
+    "PrivateDevices",
+    "PrivateIPC",
+    "PrivateTmp",
+    "ProtectControlGroups",
+    "ProtectKernelLogs",
+    "ProtectKernelTunables",
+    "LockPersonality",
+    "RestrictRealtime",
+    // Keeps the exit code.
+    "RemainAfterExit",
+];
+
+/// The paths that no file or volume may overlap.
+pub(crate) fn reserved() -> impl Iterator<Item = &'static str> {
+    SHARED.into_iter().chain(LINKS.map(|(path, _)| path)).chain(MANAGED).chain([launch::FILE])
+}
+
+/// Fails if the sandbox would not have the container's program. It reveals nothing about other files of the machine.
+pub(crate) fn require_program(container: &Container) -> Result<()> {
+    let program =
+        container.command.iter().chain(&container.arguments).next().context("the command is empty")?;
+    let own = container.files.keys().chain(container.volumes.keys());
+    let own: Vec<_> = own.chain(container.imports.iter().map(|import| &import.to)).collect();
+    let exists = |path: &Path| {
+        let is_shared = |path: &Path| SHARED.iter().any(|shared| path.starts_with(shared));
+        let is_program = |file: fs::Metadata| file.is_file() && file.permissions().mode() & 0o001 != 0;
+        own.iter().any(|own| path.starts_with(own))
+            || !path.iter().any(|part| part == "..")
+                && path
+                    .canonicalize()
+                    .is_ok_and(|real| is_shared(&real) && real.metadata().is_ok_and(is_program))
+    };
+    let search = container.environment.get("PATH").map_or(launch::PATH, String::as_str).split(':');
+    let is_found =
+        search.chain(container.directory.as_deref()).any(|from| exists(&Path::new(from).join(program)));
+    ensure!(is_found, "{program} is not installed in /usr or /opt");
+    Ok(())
+}
+
+/// Completes the root directory.
+pub(crate) fn create(task: &Task) -> Result<()> {
+    let mut container = task.container.clone();
+    container.files.clear();
+    container.environment.entry("HOSTNAME".into()).or_insert_with(|| task.name.pod.clone());
+    task.add_file(launch::FILE, &serde_json::to_vec(&container)?)?;
+    task.add_file("/etc/nsswitch.conf", b"passwd: files\ngroup: files\nhosts: files dns\n")?;
+    for path in COPIED {
+        fs::read(path).map_or(Ok(()), |content| task.add_file(path, &content))?;
+    }
+    Ok(LINKS.iter().try_for_each(|(path, target)| symlink(target, task.file(path)))?)
+}
+
+/// The settings of the container's unit, and of each command in it.
+pub(crate) fn properties(task: &Task) -> Properties {
+    let bind = |from: String, to: &str, is_optional| (from, to.to_owned(), is_optional, 0_u64);
+    let mut read_only = SHARED.map(|path| bind(path.into(), path, true)).to_vec();
+    // systemd covers /run with a tmpfs.
+    let covered = task.container.files.keys().filter(|path| path.starts_with("/run/"));
+    read_only.extend(covered.map(|path| bind(task.file(path), path, false)));
+    let (directories, volumes): (Vec<_>, Vec<_>) = task
+        .volumes()
+        .map(|(path, source)| (source.clone(), bind(format!("{PRIVATE}/{source}"), path, false)))
+        .unzip();
+    let mut properties = vec![
+        ("Description", format!("Replica {} ({})", task.name.pod, task.container.name).into()),
+        ("SyslogIdentifier", task.tag().into()),
+        ("SyslogLevelPrefix", false.into()),
+        ("Slice", task.name.slice().into()),
+        ("User", task.name.user().into()),
+        ("RootDirectory", task.file("").into()),
+        ("NetworkNamespacePath", task.name.path(network::NAMESPACE).display().to_string().into()),
+        ("BindReadOnlyPaths", read_only.into()),
+        ("TemporaryFileSystem", vec![("/dev/shm", "mode=1777")].into()),
+        ("ProtectProc", "invisible".into()),
+        ("CapabilityBoundingSet", 0_u64.into()),
+        ("RestrictNamespaces", 0_u64.into()),
+        ("RestrictAddressFamilies", (true, vec!["AF_UNIX", "AF_INET", "AF_INET6", "AF_NETLINK"]).into()),
+        ("SystemCallArchitectures", vec!["native"].into()),
+        ("SystemCallFilter", (true, vec!["@system-service"]).into()),
+        ("SystemCallErrorNumber", rustix::io::Errno::PERM.raw_os_error().into()),
+        ("LimitCORE", 0_u64.into()),
+        ("OOMScoreAdjust", OOM_SCORE.into()),
+        ("TasksMax", TASKS_MAX.into()),
+        ("KillMode", "mixed".into()),
+        ("TimeoutStopUSec", (STOP_S * 1_000_000).into()),
+    ];
+    // An empty list would clear the read-only mounts too.
+    if !volumes.is_empty() {
+        properties.push(("StateDirectory", directories.into()));
+        properties.extend([("StateDirectoryMode", 0o700_u32.into()), ("BindPaths", volumes.into())]);
+    }
+    properties.extend(SWITCHES.map(|switch| (switch, true.into())));
+    properties.extend(bus::limits(task.container.memory_bytes, task.container.millicpus));
+    properties
+}

@@ -1,0 +1,159 @@
+//! Answers requests. The permissions of the socket decide who may send them.
+
+use std::os::fd::AsFd;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use anyhow::{Context, Result, bail, ensure};
+use api::DescriptorStream;
+use model::{Attach, Offer};
+use runtime::message::{Action, Request, receive, send};
+use serde::Serialize;
+use tokio::io::{AsyncReadExt, AsyncWrite};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use crate::limits::{CALL, PROGRESS, REQUESTS_MAX, STREAMS_MAX, WEIGHT};
+use crate::name::{self, Name, PRIVATE, SLICE};
+use crate::podman::Podman;
+use crate::pods::{Pods, require_runnable};
+use crate::stream::Client;
+use crate::supervisor::{Health, Runtime, Task};
+use crate::{bus, check, fence, network};
+
+pub(crate) async fn serve() -> Result<()> {
+    let input = std::io::stdin();
+    ensure!(
+        rustix::net::sockopt::socket_acceptconn(&input) == Ok(true),
+        "start hopmesh-work-runner.socket instead"
+    );
+    let listener = std::os::unix::net::UnixListener::from(input.as_fd().try_clone_to_owned()?);
+    listener.set_nonblocking(true)?;
+    let (listener, pods) = (UnixListener::from_std(listener)?, Pods::adopt().await?);
+    let requests = Arc::new(Semaphore::new(REQUESTS_MAX));
+    loop {
+        let (permit, pods) = (Arc::clone(&requests).acquire_owned().await?, Rc::clone(&pods));
+        let (stream, _) = tokio::select! {
+            accepted = listener.accept() => accepted?,
+            () = pods.bus.closed() => bail!("the system bus has ended"),
+        };
+        tokio::task::spawn_local(async move {
+            let _caller_is_gone = answer(&pods, stream).await;
+            drop(permit);
+        });
+    }
+}
+
+async fn answer(pods: &Rc<Pods>, mut stream: UnixStream) -> Result<()> {
+    let received = timeout(CALL, receive::<(String, Request)>(&mut stream)).await?;
+    let (network, request) = match received.and_then(|both| check::label(&both.0).map(drop).map(|()| both)) {
+        Ok(both) => both,
+        Err(error) => return reply::<()>(stream, Err(error)).await,
+    };
+    match request {
+        Request::Limit(offer) => reply(stream, limit(pods, &network, &offer).await).await,
+        Request::Check(containers) => reply(stream, require_runnable(&containers)).await,
+        Request::List => reply(stream, Ok(pods.list(&network))).await,
+        Request::Watch => watch(pods, &network, stream).await,
+        Request::Volumes => {
+            reply(stream, Ok(name::entries(Path::new(PRIVATE).join(name::volumes(&network, true))))).await
+        }
+        Request::Pod(pod, action) => match Name::new(&network, &pod) {
+            Ok(name) => act(pods, &name, action, stream).await,
+            Err(error) => reply::<()>(stream, Err(error)).await,
+        },
+    }
+}
+
+async fn act(pods: &Rc<Pods>, name: &Name, action: Action, stream: UnixStream) -> Result<()> {
+    let done = match action {
+        Action::Connect(link) => {
+            let (_locked, stream) = (pods.lock(name).await, DescriptorStream::new(stream, 0));
+            let connected = async {
+                pods.add(name)?;
+                stream.descriptors().send(network::connect(name, link).await?);
+                Ok(())
+            };
+            let connected = connected.await;
+            return reply(stream, connected).await;
+        }
+        Action::Attach(request) => return attach(pods, name, request, stream).await,
+        Action::Start(pod) => pods.start(name, pod).await,
+        Action::Context(context) => pods.set_context(name, context),
+        Action::Extend(fence_ms) => fence::extend(name, fence_ms),
+        Action::Redirect(ports) => {
+            let _locked = pods.lock(name).await;
+            network::redirect(name, &ports).await
+        }
+        Action::Stop => pods.stop(name, false).await,
+        Action::Kill => pods.stop(name, true).await,
+        Action::RemoveVolumes => pods.remove_volumes(name).await,
+    };
+    reply(stream, done).await
+}
+
+/// A weight counts among siblings, so it belongs on the top slice, beside those of the system and the users.
+async fn limit(pods: &Pods, network: &str, offer: &Offer) -> Result<()> {
+    pods.bus
+        .set(&format!("{SLICE}.slice"), vec![("CPUWeight", WEIGHT.into()), ("IOWeight", WEIGHT.into())])
+        .await?;
+    pods.bus
+        .set(&format!("{}.slice", name::prefix(network)), bus::limits(offer.memory_bytes, offer.millicpus))
+        .await
+}
+
+async fn watch(pods: &Pods, network: &str, mut stream: UnixStream) -> Result<()> {
+    let mut changes = pods.all.subscribe();
+    loop {
+        reply(&mut stream, Ok(pods.list(network))).await?;
+        // Changes in quick succession become one message.
+        tokio::time::sleep(PROGRESS).await;
+        tokio::select! {
+            changed = changes.changed() => changed?,
+            _closed = stream.read_u8() => return Ok(()),
+        }
+    }
+}
+
+async fn attach(pods: &Pods, name: &Name, request: Attach, mut stream: UnixStream) -> Result<()> {
+    static STREAMS: Semaphore = Semaphore::const_new(STREAMS_MAX);
+    let permit = STREAMS.try_acquire().context("too many logs and commands are open on this machine");
+    let (_permit, task) = match permit.and_then(|permit| Ok((permit, find(pods, name, &request)?))) {
+        Ok(both) => both,
+        Err(error) => return reply::<()>(stream, Err(error)).await,
+    };
+    reply(&mut stream, Ok(())).await?;
+    match task.container.image {
+        Some(_) => relay(&Podman, &task, request, Client::new(stream)).await,
+        None => relay(&pods.bus, &task, request, Client::new(stream)).await,
+    }
+}
+
+fn find(pods: &Pods, name: &Name, request: &Attach) -> Result<Rc<Task>> {
+    let (Attach::Logs { container, .. } | Attach::Exec { container, .. }) = request;
+    let all = pods.all.borrow();
+    let entry = all.get(name).filter(|entry| !entry.containers.is_empty());
+    let mut containers = entry.with_context(|| format!("{} is not started", name.pod))?.containers.iter();
+    let found =
+        containers.find(|(task, _)| container.as_ref().is_none_or(|name| *name == task.container.name));
+    let (task, health) = found.with_context(|| format!("{} has no container of that name", name.pod))?;
+    if matches!(request, Attach::Exec { .. }) {
+        fence::require_open(name)?;
+        ensure!(*health == Health::Running, "{} is not running; see its log", name.pod);
+    }
+    Ok(Rc::clone(task))
+}
+
+async fn relay(runtime: &impl Runtime, task: &Task, request: Attach, mut client: Client) -> Result<()> {
+    let code = match request {
+        Attach::Logs { follow, tail, .. } => client.journal(&runtime.logs(task), follow, tail).await,
+        Attach::Exec { command, terminal, .. } => runtime.exec(task, &command, terminal, &mut client).await,
+    };
+    client.finish(code).await
+}
+
+async fn reply<T: Serialize>(mut stream: impl AsyncWrite + Unpin, result: Result<T>) -> Result<()> {
+    send(&mut stream, &result.map_err(|error| format!("{error:#}"))).await
+}

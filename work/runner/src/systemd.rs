@@ -1,0 +1,114 @@
+//! Runs a program of the machine as a transient service.
+
+use std::os::fd::OwnedFd;
+
+use anyhow::Result;
+use data_encoding::{BASE64, HEXLOWER};
+use model::Frame;
+use rustix::process::Pid;
+use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
+use rustix::termios::{Winsize, tcsetwinsize};
+use tokio::net::unix::pipe::{Receiver, Sender};
+
+use crate::bus::Bus;
+use crate::sandbox;
+use crate::stream::Client;
+use crate::supervisor::{Runtime, State, Task, wait};
+
+/// Matches the units of all commands.
+pub(crate) const COMMANDS: &str = "hopmesh_exec-*.service";
+/// CLD_EXITED (waitid(2)).
+const EXITED: i32 = 1;
+
+impl Runtime for Bus {
+    async fn start(&self, task: &Task) -> Result<()> {
+        self.start(&unit(task), &["launch"], sandbox::properties(task)).await
+    }
+
+    async fn stop(&self, task: &Task) -> Result<()> {
+        self.stop(&unit(task)).await
+    }
+
+    async fn state(&self, task: &Task) -> Result<State> {
+        state(self, &unit(task)).await
+    }
+
+    fn logs(&self, task: &Task) -> Vec<String> {
+        vec![format!("_SYSTEMD_UNIT={}", unit(task)), format!("SYSLOG_IDENTIFIER={}", task.tag())]
+    }
+
+    async fn exec(&self, task: &Task, command: &[String], terminal: bool, client: &mut Client) -> Result<u8> {
+        let ([input, output, errors], theirs) = descriptors(terminal)?;
+        let window = input.try_clone().ok().filter(|_| terminal);
+        let resize = async |ws_col, ws_row| {
+            let _closed = window
+                .as_ref()
+                .map(|window| tcsetwinsize(window, Winsize { ws_row, ws_col, ws_xpixel: 0, ws_ypixel: 0 }));
+        };
+        let input = Sender::from_owned_fd_unchecked(input)?;
+        let (output, errors) =
+            (Receiver::from_owned_fd_unchecked(output)?, Receiver::from_owned_fd_unchecked(errors)?);
+
+        let mut properties = sandbox::properties(task);
+        properties.extend(
+            ["JoinsNamespaceOf", "Requisite", "After"].map(|relation| (relation, vec![unit(task)].into())),
+        );
+        let names =
+            ["StandardInputFileDescriptor", "StandardOutputFileDescriptor", "StandardErrorFileDescriptor"];
+        properties.extend(names.into_iter().zip(theirs.map(|end| zbus::Fd::from(end).into())));
+        properties.push(("KillSignal", rustix::process::Signal::KILL.as_raw().into()));
+        let unit = COMMANDS.replace('*', &HEXLOWER.encode(&program::random::<8>()));
+        self.start(&unit, &["launch", &BASE64.encode(&serde_json::to_vec(command)?)], properties).await?;
+
+        // systemd keeps its ends open for as long as the unit exists.
+        let run = async {
+            let code = wait(async || state(self, &unit).await).await;
+            self.stop(&unit).await.and(code)
+        };
+        let Client { inbound, outbound } = client;
+        let all = async {
+            tokio::try_join!(run, outbound.copy(output, Frame::Output), outbound.copy(errors, Frame::Error))
+        };
+        let code = tokio::select! {
+            all = all => all.map(|(code, ..)| code),
+            left = inbound.copy(input, resize) => Err(left),
+        };
+        self.stop(&unit).await.and(code)
+    }
+}
+
+async fn state(bus: &Bus, unit: &str) -> Result<State> {
+    let Some(path) = bus.settled(unit).await? else { return Ok(State::Absent) };
+    if let Some(pid) = Pid::from_raw(bus.property::<u32>(&path, "MainPID").await?.try_into()?) {
+        return Ok(State::Running(pid));
+    }
+    let status = u8::try_from(bus.property::<i32>(&path, "ExecMainStatus").await?)?;
+    Ok(match bus.property(&path, "ExecMainCode").await? {
+        0 if bus.property::<String>(&path, "Result").await? == "success" => State::Absent,
+        EXITED => State::Ended(status),
+        _ => State::Ended(status | 128),
+    })
+}
+
+/// Our ends and the command's ends of its standard input, output and error.
+fn descriptors(terminal: bool) -> Result<([OwnedFd; 3], [OwnedFd; 3])> {
+    let (input, output, errors) = (std::io::pipe()?, std::io::pipe()?, std::io::pipe()?);
+    let (ours, theirs) = if terminal {
+        let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
+        let ours = openpt(flags)?;
+        unlockpt(&ours)?;
+        let theirs = ioctl_tiocgptpeer(&ours, flags)?;
+        ([ours.try_clone()?, ours, errors.0.into()], [theirs.try_clone()?, theirs.try_clone()?, theirs])
+    } else {
+        (
+            [input.1.into(), output.0.into(), errors.0.into()],
+            [input.0.into(), output.1.into(), errors.1.into()],
+        )
+    };
+    ours.iter().try_for_each(|end| rustix::io::ioctl_fionbio(end, true))?;
+    Ok((ours, theirs))
+}
+
+fn unit(task: &Task) -> String {
+    format!("{}.service", task.id())
+}
