@@ -4,22 +4,12 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{Done, Machine, Process, wait_until};
 
-/// Packages in the tree, in addition to a minimal Debian.
-const PACKAGES: &str = "curl,dbus,dnsmasq,iproute2,libnss-resolve,libpam-systemd,nftables,nginx-light,polkitd,systemd,systemd-resolved,\
-    systemd-sysv";
-/// Services of these packages that are disabled. Tests start them if they need them.
-const OFF: [&str; 2] = ["dnsmasq", "nginx"];
-/// The Debian release that our packages are built for.
-const RELEASE: &str = "bookworm";
-/// The folder of the trees, relative to this crate.
-const FOLDER: &str = "../target/debian";
 /// Timeout for a boot, on a machine that is also compiling.
 const BOOT: Duration = Duration::from_secs(60);
 /// Timeout for a command. Installing packages takes longest.
@@ -29,53 +19,23 @@ const COMMAND: Duration = Duration::from_secs(120);
 const APART: &str = r#"for top in /sys/fs/cgroup /sys/fs/cgroup/systemd /sys/fs/cgroup/unified; do
     [ ! -e "$top/cgroup.procs" ] || { mkdir -p "$top/$0" && echo $$ > "$top/$0/cgroup.procs"; } || exit 1
 done; exec "$@""#;
+/// The same for the controllers of cgroups v1. The new groups lie in the current ones, whose limits still apply.
+const CONTROLLERS: &str = r#"grep '^[0-9]*:[a-z_,]\+:' /proc/self/cgroup | while IFS=: read -r _ top own; do
+    cd "/sys/fs/cgroup/$top$own" && mkdir -p "$0"
+    [ "$top" != cpuset ] || cp cpuset.cpus cpuset.mems "$0"
+    echo $$ > "$0/cgroup.procs"
+done; exec "$@""#;
 /// Removes those control groups.
-const APART_NO_MORE: &str = r#"for top in /sys/fs/cgroup /sys/fs/cgroup/systemd /sys/fs/cgroup/unified; do
-    [ ! -e "$top/$0" ] || find "$top/$0" -depth -type d -exec rmdir {} +
-done"#;
+const APART_NO_MORE: &str =
+    r#"find /sys/fs/cgroup -depth -type d '(' -name "$0" -o -path "*/$0/*" ')' -delete"#;
+/// Runs its arguments with the layers `$1` at `$0`. Copies them where the file system cannot carry an overlay.
+const LAYERED: &str = r#"mkdir -p "$0" "$0.work"
+[ -e "$0/usr" ] || mount -t overlay -o "lowerdir=$1,upperdir=$0.upper,workdir=$0.work" root "$0" ||
+    echo "$0.upper:$1" | tr : '\n' | tac | xargs -I{} cp --archive {}/. "$0"
+shift; exec "$@""#;
 /// The complete environment of a command.
 const ENVIRONMENT: [&str; 4] =
     ["PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root", "LANG=C.UTF-8", "DEBIAN_FRONTEND=noninteractive"];
-
-/// Returns the tree that booted machines copy. It is created once per checkout, which takes a minute.
-///
-/// # Errors
-/// Returns the reason if this machine cannot create it.
-pub fn debian() -> Result<PathBuf, String> {
-    static MAKING: Mutex<()> = Mutex::new(());
-    let _alone = MAKING.lock().unwrap_or_else(PoisonError::into_inner);
-    let tree = Path::new(env!("CARGO_MANIFEST_DIR")).join(FOLDER).join(RELEASE);
-    // This list is written last. If it is missing or different, the tree is built again.
-    let content = tree.with_extension("packages");
-    if fs::read_to_string(&content).is_ok_and(|packages| packages == PACKAGES) {
-        return Ok(tree);
-    }
-    let part = tree.with_extension("part");
-    let failed = |error: std::io::Error| format!("cannot use {}: {error}", part.display());
-    match fs::remove_dir_all(&part) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(failed(error)),
-        Err(_) | Ok(()) => fs::create_dir_all(&part).map_err(failed)?,
-    }
-    let mut make = Command::new("debootstrap");
-    make.args(["--variant=minbase", &format!("--include={PACKAGES}"), RELEASE]).arg(&part);
-    let made = make.output().map_err(|error| format!("cannot run debootstrap: {error}"))?;
-    if !made.status.success() {
-        let said = String::from_utf8_lossy(&made.stdout);
-        return Err(format!("debootstrap failed: {}", said.lines().last().unwrap_or_default()));
-    }
-    // nspawn makes the device accessible to root only, but Debian's default mode permits all users.
-    fs::write(part.join("etc/tmpfiles.d/tun.conf"), "z /dev/net/tun 0666\n").map_err(failed)?;
-    fs::write(part.join("etc/machine-id"), "").map_err(failed)?;
-    let disabled = Command::new("systemctl").arg("--root").arg(&part).arg("disable").args(OFF).output();
-    if !disabled.is_ok_and(|output| output.status.success()) {
-        return Err("services of the new Debian cannot be disabled".to_owned());
-    }
-    if tree.exists() {
-        fs::remove_dir_all(&tree).map_err(failed)?;
-    }
-    fs::rename(&part, &tree).and_then(|()| fs::write(content, PACKAGES)).map_err(failed)?;
-    Ok(tree)
-}
 
 /// A Debian system that has booted on the network of a [`Machine`]. It uses nothing else of that machine.
 pub struct Booted {
@@ -83,7 +43,7 @@ pub struct Booted {
     /// Its control group.
     group: String,
     /// The command that boots it.
-    words: [OsString; 16],
+    words: Vec<OsString>,
     process: Process,
 }
 
@@ -94,10 +54,18 @@ impl Booted {
     /// If it does not boot.
     #[must_use]
     pub fn start(machine: &Machine, debian: &Path) -> Self {
-        let tree = machine.folder().join("root");
-        let copied = Command::new("cp").arg("--archive").arg(debian).arg(&tree).status();
-        assert!(copied.is_ok_and(|status| status.success()), "the lab's folder has room for a Debian");
-        fs::write(tree.join("etc/hostname"), machine.name()).expect("the copy is ours");
+        let booted = Self::launch(machine, &[debian], false);
+        booted.await_boot();
+        booted
+    }
+
+    /// Starts to boot from layers, the top one first. The machine ends with the calling thread.
+    pub(crate) fn launch(machine: &Machine, layers: &[&Path], has_controllers: bool) -> Self {
+        let (tree, etc) = (machine.folder().join("root"), machine.folder().join("root.upper/etc"));
+        let named = fs::create_dir_all(&etc).and_then(|()| fs::write(etc.join("hostname"), machine.name()));
+        named.expect("the lab's folder is ours");
+        let layers = std::env::join_paths(layers).expect("the paths have no colon");
+        let layered = ["unshare", "--mount", "sh", "-ec", LAYERED].map(OsString::from);
         let words = [
             "sh".to_owned(),
             "-c".to_owned(),
@@ -118,14 +86,10 @@ impl Booted {
             "--resolv-conf=off".to_owned(),
         ]
         .map(OsString::from);
-        let booted = Self {
-            tree,
-            group: machine.namespace().to_owned(),
-            process: Process::start(&words, None),
-            words,
-        };
-        booted.await_boot();
-        booted
+        let controllers = ["sh", "-ec", CONTROLLERS, machine.namespace()].map(OsString::from);
+        let controllers = if has_controllers { &controllers[..] } else { &[] };
+        let words = [controllers, &layered, &[tree.clone().into(), layers], &words].concat();
+        Self { tree, group: machine.namespace().to_owned(), process: Process::start(&words, None), words }
     }
 
     /// Waits until systemd has started all units.
@@ -146,6 +110,24 @@ impl Booted {
     /// If it does not stop or does not boot.
     pub fn reboot(&mut self) {
         let _ = self.run(&["systemctl", "--no-block", "reboot"]).ok();
+        self.power_on();
+    }
+
+    /// Kills all processes at once, like a power failure. Unlike that, it loses no cached writes.
+    ///
+    /// # Panics
+    /// If the system is not running.
+    pub fn power_off(&self) {
+        let init = self.leader().and_then(|pid| Pid::from_raw(pid.parse().ok()?)).expect("the system runs");
+        kill_process(init, Signal::KILL).expect("the process is ours");
+        wait_until("the system is off", BOOT, || self.leader().is_none().then_some(()));
+    }
+
+    /// Boots the system again after [`Self::power_off`].
+    ///
+    /// # Panics
+    /// If it does not stop or does not boot.
+    pub fn power_on(&mut self) {
         // With `--keep-unit`, systemd-nspawn exits and expects its unit to start it again.
         let down = crate::wait_for(BOOT, || (!self.process.runs()).then_some(()));
         assert!(down.is_some(), "{} did not shut down", self.tree.display());
@@ -175,22 +157,39 @@ impl Booted {
     /// # Panics
     /// If it cannot be copied.
     pub fn put(&self, file: &Path, to: &str) {
-        fs::copy(file, self.tree.join(to)).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+        fs::copy(file, self.path(to)).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+    }
+
+    /// The path on the host of a file in the running system.
+    ///
+    /// # Panics
+    /// If the system is not running.
+    #[must_use]
+    pub fn path(&self, inside: &str) -> PathBuf {
+        format!("/proc/{}/root/{inside}", self.leader().expect("the system runs")).into()
     }
 
     /// The process ID of the system's init, a grandchild of this process. `None` between two boots.
     fn leader(&self) -> Option<String> {
         let pid = self.process.pid();
         let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).ok()?;
-        children.split_whitespace().next().map(str::to_owned)
+        let is_init =
+            |pid: &&str| fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name == b"systemd\n");
+        children.split_whitespace().find(is_init).map(str::to_owned)
     }
 
     fn try_run(&self, words: &[&str]) -> Option<Done> {
+        Some(self.spawn(words)?.done(COMMAND))
+    }
+
+    /// Starts a command in the system, if that runs.
+    #[must_use]
+    pub fn spawn(&self, words: &[&str]) -> Option<Process> {
         let enter = ["nsenter", "--target", &self.leader()?];
         let spaces = ["--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup", "--root", "--wd"];
         let parts: [&[&str]; 5] = [&enter, &spaces, &["env", "--ignore-environment"], &ENVIRONMENT, words];
         let words: Vec<OsString> = parts.concat().into_iter().map(OsString::from).collect();
-        Some(Process::start(&words, None).done(COMMAND))
+        Some(Process::start(&words, None))
     }
 }
 

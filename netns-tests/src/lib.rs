@@ -14,6 +14,7 @@ mod add_on;
 mod binary;
 mod booted;
 mod capture;
+mod debian;
 mod fault;
 mod flood;
 mod frame;
@@ -48,13 +49,15 @@ mod router;
 mod segment;
 mod traffic;
 mod wire;
+mod work;
 
 use std::time::{Duration, Instant};
 
 pub use add_on::AddOn;
 pub use binary::hopmesh;
-pub use booted::{Booted, debian};
+pub use booted::Booted;
 pub use capture::{Capture, captured_udp};
+pub use debian::{debian, debian_for_workloads};
 pub use fault::{as_nobody, with_mount};
 pub use flood::Flood;
 pub use guest::Guest;
@@ -85,6 +88,7 @@ pub use rng::Rng;
 pub use router::{Ipv6, Plan, Router};
 pub use traffic::{hashed_transfer, iperf_server, iperf_tcp, iperf_udp, receives};
 pub use wire::{Fault, LinkConditions, Wire, WireCounters};
+pub use work::Work;
 
 /// Polling interval for conditions outside this process.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);

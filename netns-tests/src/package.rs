@@ -28,7 +28,7 @@ pub fn build(package: &str, folder: &Path) -> PathBuf {
     let mut build = Command::new(hopmesh().with_file_name("xtask"));
     build.args(["deb", package, "--binary"]).arg(hopmesh());
     // A good compression of a debug binary takes a minute.
-    build.arg("--output").arg(folder.join("packages")).env("DPKG_DEB_COMPRESSOR_LEVEL", "1");
+    build.arg("--output").arg(folder.join("packages")).env("DPKG_DEB_COMPRESSOR_TYPE", "none");
     let built = build.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("..")).output();
     let built = built.expect("`cargo xtask test` has built xtask");
     let said = String::from_utf8_lossy(&built.stdout).into_owned();
