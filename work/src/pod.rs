@@ -146,7 +146,9 @@ impl Pod {
         };
         let known = self.run.get().filter(|(restarts, _)| *restarts == status.restarts);
         self.run.set(status.is_running.then(|| known.unwrap_or_else(begin)));
-        self.run.get().is_some_and(|(_, stable)| self.context.health.is_some() || Instant::now() >= stable)
+        // After a restart, the result of the check may be that of the earlier process.
+        let is_checked = self.context.health.is_some() && status.restarts == 0;
+        self.run.get().is_some_and(|(_, stable)| is_checked || Instant::now() >= stable)
     }
 
     fn spawn(self, agent: &Rc<Agent>, program: Option<Rc<Program>>) {
