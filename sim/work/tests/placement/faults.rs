@@ -79,7 +79,11 @@ fn a_laptop_that_wakes_up_claims_nothing_and_its_duplicates_end() {
         world.set(1, Asleep);
         world.run(600);
         assert!(world.has_exactly("web", 4));
+        // Its Wi-Fi needs a moment.
+        world.partition(&[1]);
         world.set(1, Up);
+        world.always(3, |world| world.view(1).machines[&name(1)].slots.len() <= 1);
+        world.partition(&[]);
         world.always(20, |world| {
             world.view(1).machines[&name(1)].slots.len() <= 1 && world.ready("web").len() >= 4
         });
