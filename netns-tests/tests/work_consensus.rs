@@ -139,6 +139,8 @@ fn patroni_loses_no_acknowledged_write() {
     let lost = Vec::from_iter(writes.iter().filter(|write| !rows.contains(write.0.as_str())));
     assert!(lost.is_empty(), "lost {lost:?}");
     println!("{} acknowledged writes", writes.len());
+    // A shutdown would wait for PostgreSQL.
+    all.iter().for_each(Booted::power_off);
 }
 
 /// Waits until Patroni can fail over.
