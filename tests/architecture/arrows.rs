@@ -32,7 +32,7 @@ const fn above(name: &'static str, folder: &'static str, may: &'static [&'static
 }
 
 /// All crates of the workspace. Add new crates here first.
-pub(crate) const CRATES: [Crate; 24] = [
+pub(crate) const CRATES: [Crate; 32] = [
     below("hopmesh-wire", "wire", &[]),
     below("hopmesh-nat", "nat", &["hopmesh-wire"]),
     below("hopmesh-routing", "routing", &["hopmesh-wire"]),
@@ -86,6 +86,37 @@ pub(crate) const CRATES: [Crate; 24] = [
         "nsm",
         &["hopmesh-api", "hopmesh-nsm-protocol", "hopmesh-program", "hopmesh-wire-helper"],
     ),
+    above(
+        "hopmesh-work",
+        "work",
+        &[
+            "hopmesh-api",
+            "hopmesh-hub",
+            "hopmesh-program",
+            "hopmesh-work-consensus",
+            "hopmesh-work-kube",
+            "hopmesh-work-model",
+            "hopmesh-work-placement",
+            "hopmesh-work-runtime",
+        ],
+    ),
+    above("hopmesh-work-consensus", "work/consensus", &["hopmesh-work-model", "hopmesh-work-placement"]),
+    above("hopmesh-work-model", "work/model", &[]),
+    below("hopmesh-work-placement", "work/placement", &[]),
+    above("hopmesh-work-kube", "work/kube", &["hopmesh-program", "hopmesh-work-model"]),
+    above("hopmesh-work-runtime", "work/runtime", &["hopmesh-api", "hopmesh-work-model"]),
+    above(
+        "hopmesh-work-runner",
+        "work/runner",
+        &[
+            "hopmesh-api",
+            "hopmesh-program",
+            "hopmesh-wire-helper",
+            "hopmesh-work-model",
+            "hopmesh-work-runtime",
+        ],
+    ),
+    below("hopmesh-work-sim", "sim/work", &["hopmesh-work-placement"]),
     above("hopmesh-hostile", "netns-tests/hostile", &["hopmesh-overlay", "hopmesh-wire"]),
     above("xtask", "xtask", &[]),
 ];

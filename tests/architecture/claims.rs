@@ -21,8 +21,20 @@ fn wrong_claims(page: &str, code: &str) -> Vec<String> {
 
 #[test]
 fn each_claim_names_tests_that_exist() {
-    let folders =
-        ["netns-tests", "overlay", "policy", "wire", "src", "nat", "registry", "tests", "hub", "nsm", "sim"];
+    let folders = [
+        "netns-tests",
+        "overlay",
+        "policy",
+        "wire",
+        "src",
+        "nat",
+        "registry",
+        "tests",
+        "hub",
+        "nsm",
+        "work",
+        "sim",
+    ];
     let sources = folders.iter().flat_map(|folder| sources_below(&root().join(folder)));
     let code: String = sources.map(|path| text(&path)).collect();
     let page = text(&root().join("SECURITY.md"));

@@ -89,14 +89,17 @@ impl Program {
         match self.folder.file_name().and_then(OsStr::to_str) {
             Some("netns-tests") => "netns",
             Some("sim") => "sim",
+            _ if self.folder.ends_with("sim/hub") || self.folder.ends_with("sim/work") => "sim",
             _ => "unit",
         }
     }
 
-    /// Whether its tests use sockets and real time: those of the ring netns, and of the package in the repository's root.
+    /// Whether its tests use sockets and real time: those of the ring netns, of NSM's transport, and of the root package.
     /// All others only compute, so the machine's load cannot change their result.
     pub(crate) fn uses_real_time(&self) -> bool {
-        self.ring() == "netns" || self.folder.join("Cargo.lock").exists()
+        self.ring() == "netns"
+            || self.folder.ends_with("nsm/protocol")
+            || self.folder.join("Cargo.lock").exists()
     }
 }
 

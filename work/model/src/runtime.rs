@@ -1,0 +1,125 @@
+//! The processes of one machine.
+
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+use crate::Container;
+
+/// Bytes in one [`Frame`].
+pub const FRAME_MAX: usize = u16::MAX as usize;
+
+/// The processes of a replica or an etcd member, in a network namespace of their own.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Pod {
+    /// One DNS label, such as `web-0`. It also names the guest and the persistent volumes.
+    pub name: String,
+    /// With their imports resolved.
+    pub containers: Vec<Container>,
+    /// The DNS servers.
+    pub dns: Vec<IpAddr>,
+    /// The search domain.
+    pub domain: String,
+    /// If set, the processes are killed at this time on `CLOCK_BOOTTIME` unless it is extended, even if the agent hangs.
+    pub fence_ms: Option<u64>,
+    /// The runtime keeps this for the agent, which has no other record of its pods.
+    pub context: String,
+}
+
+/// A pod that a runtime has.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct PodStatus {
+    /// [`Pod::name`].
+    pub name: String,
+    /// [`Pod::context`].
+    pub context: String,
+    /// Whether all its processes run.
+    pub is_running: bool,
+    /// How often they have ended.
+    pub restarts: u32,
+    /// Why one does not run, as a sentence.
+    pub problem: Option<String>,
+}
+
+/// A request for a [`Stream`] to a container; the first one if none is named.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum Attach {
+    /// Its log, as [`Frame::Output`].
+    Logs {
+        /// The container.
+        container: Option<String>,
+        /// Whether the stream waits for more.
+        follow: bool,
+        /// Start with this many of the last lines.
+        tail: Option<u32>,
+    },
+    /// A command with the container's user, files, network and limits. It is killed when the stream closes.
+    Exec {
+        /// The container.
+        container: Option<String>,
+        /// The program and its arguments.
+        command: Vec<String>,
+        /// Whether it gets a terminal.
+        terminal: bool,
+    },
+}
+
+/// A connection that carries [`Frame`]s.
+pub type Stream = Box<dyn Duplex>;
+
+/// Any connection.
+pub trait Duplex: AsyncRead + AsyncWrite + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
+
+/// A message on a [`Stream`]: a type, a 16-bit big-endian length, and the content.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Frame {
+    /// Standard input. An empty one closes it.
+    Input(Vec<u8>),
+    /// Standard output.
+    Output(Vec<u8>),
+    /// Standard error.
+    Error(Vec<u8>),
+    /// The exit code. It is the last frame.
+    Exit(u8),
+    /// The columns and rows of the terminal.
+    Resize(u16, u16),
+}
+
+impl Frame {
+    /// Reads the next frame. Cancelling this loses a part of it.
+    ///
+    /// # Errors
+    /// If the stream fails or ends, or the frame is malformed.
+    pub async fn read(stream: &mut (impl AsyncRead + Unpin)) -> std::io::Result<Self> {
+        let (kind, mut content) = (stream.read_u8().await?, vec![0; stream.read_u16().await?.into()]);
+        stream.read_exact(&mut content).await?;
+        match (kind, &content[..]) {
+            (0, _) => Ok(Self::Input(content)),
+            (1, _) => Ok(Self::Output(content)),
+            (2, _) => Ok(Self::Error(content)),
+            (3, &[code]) => Ok(Self::Exit(code)),
+            (4, &[a, b, c, d]) => Ok(Self::Resize(u16::from_be_bytes([a, b]), u16::from_be_bytes([c, d]))),
+            _ => Err(std::io::ErrorKind::InvalidData.into()),
+        }
+    }
+
+    /// Writes the frame.
+    ///
+    /// # Errors
+    /// If the stream fails, or the content exceeds [`FRAME_MAX`].
+    pub async fn write(self, stream: &mut (impl AsyncWrite + Unpin)) -> std::io::Result<()> {
+        let (kind, content) = match self {
+            Self::Input(bytes) => (0, bytes),
+            Self::Output(bytes) => (1, bytes),
+            Self::Error(bytes) => (2, bytes),
+            Self::Exit(code) => (3, vec![code]),
+            Self::Resize(columns, rows) => (4, [columns.to_be_bytes(), rows.to_be_bytes()].concat()),
+        };
+        let length = u16::try_from(content.len()).map_err(std::io::Error::other)?;
+        stream.write_all(&[&[kind][..], &length.to_be_bytes(), &content].concat()).await?;
+        stream.flush().await
+    }
+}
