@@ -162,9 +162,10 @@ impl Agent {
 
     /// Tries until the manifest is on disk.
     pub(crate) async fn fetch(self: Rc<Self>, key: Key, head: Head) {
-        let mut pause = RETRY;
+        let (mut pause, mut logged) = (RETRY, String::new());
         while let Err(error) = self.fetch_once(&key, &head).await {
-            if pause < RETRY_MAX && pause * 2 >= RETRY_MAX {
+            if pause * 2 >= RETRY_MAX && logged != error.to_string() {
+                logged = error.to_string();
                 tracing::warn!("waiting for the manifest of {}: {error:#}", key.name);
             }
             sleep(pause).await;
