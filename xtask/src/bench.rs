@@ -25,6 +25,10 @@ pub(crate) fn run_all(arguments: &[String]) -> Result<(), Failure> {
             build_programs(&["hopmesh-nsm", "hopmesh-wire-cli", "hopmesh-wire-helper"], "dist")?;
             ("bench", arguments)
         }
+        "work" => {
+            build_programs(&["hopmesh-work", "hopmesh-work-runtime", "xtask"], "dist")?;
+            ("bench", arguments)
+        }
         "hop" => {
             run(dist("build").args(["--package", "hopmesh-netns-tests", "--example", "forwarder"]))?;
             ("bench", arguments)

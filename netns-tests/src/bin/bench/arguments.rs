@@ -12,7 +12,7 @@ Usage: bench [--rounds N] [--peers A,B,…] [--reference PEER] [--seconds N] [--
        bench guest [--rounds N] [--seconds N] [--write]
        bench idle [--nodes N] [--minutes N] [--write]
        bench policy [--rounds N] [--write]
-       bench start [--rounds N] [--write]
+       bench start|work [--rounds N] [--write]
        bench topics|wires [--rounds N] [--seconds N] [--write]
 
   --rounds N        measurements per peer (3)

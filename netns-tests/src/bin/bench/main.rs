@@ -25,6 +25,7 @@ mod start;
 mod table;
 mod topics;
 mod wires;
+mod work;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
@@ -38,7 +39,7 @@ fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let (what, words) = match words.split_first() {
         Some((first, rest))
-            if ["flood", "guest", "hop", "idle", "policy", "start", "topics", "wires"]
+            if ["flood", "guest", "hop", "idle", "policy", "start", "topics", "wires", "work"]
                 .contains(&first.as_str()) =>
         {
             (first.clone(), rest.to_vec())
@@ -63,6 +64,7 @@ fn main() -> ExitCode {
         "start" => start::measure(arguments.rounds, arguments.writes),
         "topics" => topics::measure(&arguments),
         "wires" => wires::measure(&arguments),
+        "work" => work::measure(&arguments),
         _ => compare(&arguments),
     };
     match done {
