@@ -1,0 +1,150 @@
+//! `kubectl logs` and `kubectl exec`.
+
+use futures_util::{Sink, SinkExt, StreamExt, stream};
+use hyper::StatusCode;
+use hyper::header::{CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
+use hyper::upgrade::{OnUpgrade, Upgraded};
+use hyper_util::rt::TokioIo;
+use model::{Attach, Cluster, FRAME_MAX, Frame, Replica, Stream};
+use serde_json::{Value, json};
+use tokio::io::ReadHalf;
+use tokio::time::timeout;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
+
+use crate::http::{self, Request, Response};
+use crate::limits::{BODY_MAX, CLIENT_TIMEOUT};
+use crate::status::{Result, Status};
+
+/// The first byte of each message is one of the channels below.
+const PROTOCOL: &str = "v5.channel.k8s.io";
+const STDIN: u8 = 0;
+const STDOUT: u8 = 1;
+const STDERR: u8 = 2;
+const STATUS: u8 = 3;
+const RESIZE: u8 = 4;
+const CLOSE: u8 = 255;
+
+type Socket = WebSocketStream<TokioIo<Upgraded>>;
+
+pub(crate) async fn logs(cluster: &impl Cluster, replica: &Replica, request: &Request) -> Result<Response> {
+    let unsupported = ["limitBytes", "previous", "sinceSeconds", "sinceTime", "timestamps"];
+    if let Some(option) = unsupported.into_iter().find(|option| request.flag(option)) {
+        return Err(Status::invalid(format!("Hopmesh does not support the log option {option}: use --tail")));
+    }
+    let (container, follow) = (request.parameter("container"), request.flag("follow"));
+    let log = cluster
+        .attach(replica, Attach::Logs { container, follow, tail: request.number("tailLines")? })
+        .await?;
+    let chunks = stream::unfold(log, async |mut log| match Frame::read(&mut log).await {
+        Ok(Frame::Output(bytes) | Frame::Error(bytes)) => Some((bytes.into(), log)),
+        _ => None,
+    });
+    Ok(http::stream("text/plain", chunks))
+}
+
+pub(crate) async fn exec(cluster: &impl Cluster, replica: &Replica, request: &Request) -> Result<Response> {
+    let is_offered = request.header(SEC_WEBSOCKET_PROTOCOL).split(',').any(|name| name.trim() == PROTOCOL);
+    let Some(upgrade) = request.head.extensions.get::<OnUpgrade>().filter(|_| is_offered).cloned() else {
+        return Err(Status::invalid(format!(
+            "exec needs a WebSocket with {PROTOCOL}: use kubectl 1.30 or later"
+        )));
+    };
+    let (container, command) = (request.parameter("container"), request.parameters("command").collect());
+    let process =
+        cluster.attach(replica, Attach::Exec { container, command, terminal: request.flag("tty") }).await;
+    let (permit, has_input) = (request.permit.clone(), request.flag("stdin"));
+    tokio::task::spawn_local(async move {
+        let (_permit, Ok(connection)) = (permit, upgrade.await) else { return };
+        let config =
+            WebSocketConfig::default().max_message_size(Some(BODY_MAX)).max_frame_size(Some(BODY_MAX));
+        let mut socket = Socket::from_raw_socket(TokioIo::new(connection), Role::Server, Some(config)).await;
+        // A failure is reported in the WebSocket. After a refused upgrade, kubectl would try SPDY and print that error.
+        let status = match process {
+            Ok(process) => relay(&mut socket, process, has_input).await,
+            Err(error) => Some(Status::from(error).to_json()),
+        };
+        if let Some(status) = status {
+            finish(socket, &status).await;
+        }
+    });
+    let (mut response, accept) =
+        (http::empty(), derive_accept_key(request.header(SEC_WEBSOCKET_KEY).as_bytes()));
+    *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+    for (name, value) in [
+        (CONNECTION, "Upgrade"),
+        (UPGRADE, "websocket"),
+        (SEC_WEBSOCKET_PROTOCOL, PROTOCOL),
+        (SEC_WEBSOCKET_ACCEPT, &accept),
+    ] {
+        response.headers_mut().insert(name, value.parse().map_err(Status::invalid)?);
+    }
+    Ok(response)
+}
+
+/// Returns the status of the command, or `None` if the client leaves first.
+async fn relay(socket: &mut Socket, process: Stream, has_input: bool) -> Option<Value> {
+    let ((sink, mut messages), (reader, mut writer)) = (socket.split(), tokio::io::split(process));
+    // A write fails when the command has ended. Its last output is still to be read.
+    let input = async {
+        if !has_input {
+            let _ended = Frame::Input(Vec::new()).write(&mut writer).await;
+        }
+        while let Some(Ok(message)) = messages.next().await {
+            let Message::Binary(message) = message else { continue };
+            for frame in input_frames(&message) {
+                let _ended = frame.write(&mut writer).await;
+            }
+        }
+    };
+    tokio::select! {
+        () = input => None,
+        status = relay_output(reader, sink) => status,
+    }
+}
+
+fn input_frames(message: &[u8]) -> Vec<Frame> {
+    match message {
+        [STDIN, bytes @ ..] => bytes.chunks(FRAME_MAX).map(|chunk| Frame::Input(chunk.to_vec())).collect(),
+        [CLOSE, STDIN] => vec![Frame::Input(Vec::new())],
+        [RESIZE, size @ ..] => {
+            let size: Value = serde_json::from_slice(size).unwrap_or_default();
+            let side = |name: &str| u16::try_from(size[name].as_u64()?).ok();
+            Vec::from_iter(
+                side("Width").zip(side("Height")).map(|(columns, rows)| Frame::Resize(columns, rows)),
+            )
+        }
+        _ => Vec::new(),
+    }
+}
+
+async fn relay_output(mut reader: ReadHalf<Stream>, mut sink: impl Sink<Message> + Unpin) -> Option<Value> {
+    loop {
+        match Frame::read(&mut reader).await {
+            Ok(Frame::Output(bytes)) => sink.send(message(STDOUT, &bytes)).await.ok()?,
+            Ok(Frame::Error(bytes)) => sink.send(message(STDERR, &bytes)).await.ok()?,
+            Ok(Frame::Exit(0)) => return Some(json!({"status": "Success"})),
+            Ok(Frame::Exit(code)) => {
+                let details = json!({"causes": [{"reason": "ExitCode", "message": code.to_string()}]});
+                return Some(json!({"status": "Failure", "reason": "NonZeroExitCode", "details": details}));
+            }
+            _ => return Some(Status::unavailable("the connection to the pod has ended").to_json()),
+        }
+    }
+}
+
+async fn finish(mut socket: Socket, status: &Value) {
+    if socket.send(message(STATUS, status.to_string().as_bytes())).await.is_ok() {
+        let normal = CloseFrame { code: CloseCode::Normal, reason: "".into() };
+        let _left = socket.close(Some(normal)).await;
+        // Closing with unread input would reset the connection, and the client could lose the end of the output.
+        let _late = timeout(CLIENT_TIMEOUT, async { while let Some(Ok(_)) = socket.next().await {} }).await;
+    }
+}
+
+fn message(channel: u8, bytes: &[u8]) -> Message {
+    Message::binary([&[channel], bytes].concat())
+}

@@ -1,0 +1,116 @@
+//! Converts the protobuf bodies of `kubectl create` to JSON. The schema has no cycles, which bounds the recursion.
+
+use data_encoding::BASE64;
+use serde_json::{Value, json};
+
+use crate::json::Json;
+use crate::schema;
+use crate::status::{Result, Status};
+
+pub(crate) const MAGIC: &[u8] = b"k8s\0";
+
+/// The value of a field. Kubernetes uses no other wire types.
+#[derive(Clone, Copy, PartialEq)]
+enum Raw<'a> {
+    Number(u64),
+    Bytes(&'a [u8]),
+}
+
+/// Decodes a `runtime.Unknown`: the API version and kind, and the object.
+pub(crate) fn decode(envelope: &[u8]) -> Result<Value> {
+    let (header, body) = pair(envelope)?;
+    let (version, kind) = pair(header)?;
+    let mut object = message(body, text(kind)?)?;
+    object.set("apiVersion", text(version)?);
+    object.set("kind", text(kind)?);
+    Ok(object)
+}
+
+fn message(bytes: &[u8], name: &str) -> Result<Value> {
+    let mut object = json!({});
+    for (number, raw) in split(bytes)? {
+        let Some(field) = schema::fields(name).iter().find(|field| field.number == Some(number)) else {
+            // Go also encodes the fields that are not set.
+            if matches!(raw, Raw::Number(0) | Raw::Bytes([])) {
+                continue;
+            }
+            return Err(Status::invalid(format!(
+                "Hopmesh does not support protobuf field {number} of {name}: use `kubectl apply`"
+            )));
+        };
+        let slot = &mut object[field.name];
+        match (field.shape, raw) {
+            ("map" | "bytes", Raw::Bytes(entry)) => {
+                let (key, value) = pair(entry)?;
+                slot[text(key)?] =
+                    if field.shape == "map" { text(value)?.into() } else { BASE64.encode(value).into() };
+            }
+            _ if let Some(shape) = field.shape.strip_prefix("[]") => match slot.as_array_mut() {
+                Some(items) => items.push(value(raw, shape)?),
+                None => *slot = json!([value(raw, shape)?]),
+            },
+            _ => *slot = value(raw, field.shape)?,
+        }
+    }
+    Ok(object.compact())
+}
+
+fn value(raw: Raw<'_>, shape: &str) -> Result<Value> {
+    match (shape, raw) {
+        // The status, which only the server sets.
+        ("any", _) => Ok(Value::Null),
+        ("integer", Raw::Number(number)) => Ok(number.cast_signed().into()),
+        ("scalar", Raw::Bytes(bytes)) => match split(bytes)?[..] {
+            [(1, Raw::Number(0)), (2, number), ..] => value(number, "integer"),
+            [(1, Raw::Number(1)), .., (3, name)] => value(name, "string"),
+            _ => Err(malformed()),
+        },
+        (_, Raw::Bytes(bytes)) if schema::fields(shape).is_empty() => Ok(text(bytes)?.into()),
+        (_, Raw::Bytes(bytes)) => message(bytes, shape),
+        (_, Raw::Number(_)) => Err(malformed()),
+    }
+}
+
+/// The fields 1 and 2 of a message.
+fn pair(bytes: &[u8]) -> Result<(&[u8], &[u8])> {
+    split(bytes)?.into_iter().try_fold(Default::default(), |(first, second), field| match field {
+        (1, Raw::Bytes(first)) => Ok((first, second)),
+        (2, Raw::Bytes(second)) => Ok((first, second)),
+        (_, Raw::Bytes([])) => Ok((first, second)),
+        _ => Err(malformed()),
+    })
+}
+
+fn split(mut bytes: &[u8]) -> Result<Vec<(u64, Raw<'_>)>> {
+    let mut fields = Vec::new();
+    while !bytes.is_empty() {
+        let (tag, number) = (varint(&mut bytes)?, varint(&mut bytes)?);
+        let raw = match (tag & 7, usize::try_from(number)) {
+            (0, _) => Raw::Number(number),
+            (2, Ok(length)) => Raw::Bytes(bytes.split_off(..length).ok_or_else(malformed)?),
+            _ => return Err(malformed()),
+        };
+        fields.push((tag >> 3, raw));
+    }
+    Ok(fields)
+}
+
+fn varint(bytes: &mut &[u8]) -> Result<u64> {
+    let mut number = 0;
+    for shift in (0..u64::BITS).step_by(7) {
+        let byte = *bytes.split_off_first().ok_or_else(malformed)?;
+        number |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Ok(number);
+        }
+    }
+    Err(malformed())
+}
+
+fn text(bytes: &[u8]) -> Result<&str> {
+    str::from_utf8(bytes).map_err(|_| malformed())
+}
+
+fn malformed() -> Status {
+    Status::invalid("the protobuf body is malformed")
+}

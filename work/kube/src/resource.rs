@@ -1,0 +1,159 @@
+//! The kinds of Kubernetes objects, and how their names map to keys.
+
+use std::fmt;
+
+use model::{Key, Kind};
+use serde_json::Value;
+
+use crate::json::Json;
+use crate::limits::NAME_MAX;
+use crate::status::{Result, Status};
+
+pub(crate) const DEFAULT_NAMESPACE: &str = "default";
+/// Between the name and the namespace in a key.
+const SEPARATOR: &str = "--";
+
+/// Each variant is named after its `kind`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Resource {
+    ConfigMap,
+    Deployment,
+    EndpointSlice,
+    Event,
+    Namespace,
+    Node,
+    Pod,
+    Secret,
+    Service,
+    StatefulSet,
+}
+
+impl Resource {
+    pub(crate) const ALL: [Self; 10] = [
+        Self::ConfigMap,
+        Self::Deployment,
+        Self::EndpointSlice,
+        Self::Event,
+        Self::Namespace,
+        Self::Node,
+        Self::Pod,
+        Self::Secret,
+        Self::Service,
+        Self::StatefulSet,
+    ];
+
+    /// The API group, the short name, and the kind of object that stores it.
+    fn definition(self) -> (&'static str, Option<&'static str>, Option<Kind>) {
+        match self {
+            Self::ConfigMap => ("", Some("cm"), Some(Kind::ConfigMap)),
+            Self::Deployment => ("apps", Some("deploy"), Some(Kind::Workload)),
+            Self::EndpointSlice => ("discovery.k8s.io", None, None),
+            Self::Event => ("", Some("ev"), None),
+            Self::Namespace => ("", Some("ns"), Some(Kind::Namespace)),
+            Self::Node => ("", Some("no"), Some(Kind::Node)),
+            Self::Pod => ("", Some("po"), Some(Kind::Workload)),
+            Self::Secret => ("", None, Some(Kind::Secret)),
+            Self::Service => ("", Some("svc"), Some(Kind::Service)),
+            Self::StatefulSet => ("apps", Some("sts"), Some(Kind::Workload)),
+        }
+    }
+
+    pub(crate) fn group(self) -> &'static str {
+        self.definition().0
+    }
+
+    pub(crate) fn short_name(self) -> Option<&'static str> {
+        self.definition().1
+    }
+
+    pub(crate) fn stored_as(self) -> Option<Kind> {
+        self.definition().2
+    }
+
+    pub(crate) fn kind(self) -> String {
+        format!("{self:?}")
+    }
+
+    pub(crate) fn plural(self) -> String {
+        self.kind().to_lowercase() + "s"
+    }
+
+    pub(crate) fn api_version(self) -> String {
+        format!("{}/v1", self.group()).trim_start_matches('/').to_owned()
+    }
+
+    /// The path of its group.
+    pub(crate) fn root(self) -> String {
+        format!("{}/{}", if self.group().is_empty() { "api" } else { "apis" }, self.api_version())
+    }
+
+    pub(crate) fn is_namespaced(self) -> bool {
+        !matches!(self, Self::Namespace | Self::Node)
+    }
+
+    pub(crate) fn is_scalable(self) -> bool {
+        matches!(self, Self::Deployment | Self::StatefulSet)
+    }
+}
+
+/// The address of an object. With an empty name or namespace, it addresses all of them.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Id {
+    pub(crate) resource: Resource,
+    pub(crate) namespace: String,
+    pub(crate) name: String,
+}
+
+impl Id {
+    pub(crate) fn new(resource: Resource, namespace: &str, name: &str) -> Self {
+        let namespace = if resource.is_namespaced() { namespace } else { "" };
+        Self { resource, namespace: namespace.to_owned(), name: name.to_owned() }
+    }
+
+    pub(crate) fn from_key(resource: Resource, key: &str) -> Self {
+        match key.rsplit_once(SEPARATOR) {
+            Some((name, namespace)) if resource.is_namespaced() && namespace != DEFAULT_NAMESPACE => {
+                Self::new(resource, namespace, name)
+            }
+            _ => Self::new(resource, DEFAULT_NAMESPACE, key),
+        }
+    }
+
+    pub(crate) fn key(&self) -> Result<Key> {
+        let kind =
+            self.resource.stored_as().ok_or_else(|| Status::unsupported(format!("{self} is read-only")))?;
+        let name = match self.namespace.as_str() {
+            "" | DEFAULT_NAMESPACE => self.name.clone(),
+            namespace => format!("{}{SEPARATOR}{namespace}", self.name),
+        };
+        Ok(Key { kind, name })
+    }
+
+    /// Writes this address into an object.
+    pub(crate) fn identify(&self, object: &mut Value) {
+        object.set("apiVersion", self.resource.api_version());
+        object.set("kind", self.resource.kind());
+        object.set("metadata.name", self.name.as_str());
+        object.set("metadata.namespace", self.resource.is_namespaced().then_some(self.namespace.as_str()));
+    }
+
+    /// Checks that the name cannot be mistaken for one in another namespace.
+    pub(crate) fn check_name(&self) -> Result<()> {
+        let is_word = |word: &str| {
+            !word.is_empty() && word.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9'))
+        };
+        if self.name.len() <= NAME_MAX && self.name.split(['-', '.']).all(is_word) {
+            return Ok(());
+        }
+        Err(Status::invalid(format!(
+            "{self}: use up to {NAME_MAX} lower-case letters, digits and single hyphens"
+        )))
+    }
+}
+
+impl fmt::Display for Id {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let resource = format!("{}.{}", self.resource.plural(), self.resource.group());
+        write!(formatter, "{} {:?}", resource.trim_end_matches('.'), self.name)
+    }
+}

@@ -1,0 +1,104 @@
+//! The current objects with their resource versions, and the latest changes.
+//!
+//! The store catches up with the cluster when it is read, so it costs nothing while kubectl is not in use.
+
+use std::cell::{RefCell, RefMut};
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+
+use hyper::StatusCode;
+use model::State;
+use tokio::sync::watch;
+
+use crate::json::Json;
+use crate::limits::HISTORY_MAX;
+use crate::resource::Id;
+use crate::status::{Result, Status};
+use crate::view::{self, Entry};
+
+pub(crate) const VERSION: &str = "metadata.resourceVersion";
+
+pub(crate) struct Store(RefCell<Cache>);
+
+struct Cache {
+    state: watch::Receiver<State>,
+    entries: BTreeMap<Id, Rc<Entry>>,
+    /// Each change has the next version, and the last one has `version`.
+    history: VecDeque<Change>,
+    version: u64,
+}
+
+#[derive(Clone)]
+pub(crate) struct Change {
+    pub(crate) old: Option<Rc<Entry>>,
+    pub(crate) new: Option<Rc<Entry>>,
+}
+
+impl Store {
+    pub(crate) fn new(mut state: watch::Receiver<State>) -> Self {
+        state.mark_changed();
+        // This exceeds the versions of earlier runs.
+        let version = program::unix_time().as_micros().try_into().unwrap_or_default();
+        Self(RefCell::new(Cache { state, entries: BTreeMap::new(), history: VecDeque::new(), version }))
+    }
+
+    pub(crate) fn get(&self, id: &Id) -> Result<Rc<Entry>> {
+        self.current().entries.get(id).cloned().ok_or_else(|| Status::not_found(format!("{id} not found")))
+    }
+
+    /// The current version, and the entries that pass a filter.
+    pub(crate) fn list(&self, filter: impl Fn(&Entry) -> bool) -> (u64, Vec<Rc<Entry>>) {
+        let cache = self.current();
+        (cache.version, cache.entries.values().filter(|entry| filter(entry)).cloned().collect())
+    }
+
+    /// Waits for the change that follows a version.
+    pub(crate) async fn change_after(&self, version: u64) -> Result<Change> {
+        while self.current().version == version {
+            let mut state = self.0.borrow().state.clone();
+            state.changed().await.map_err(|_| Status::unavailable("the agent is stopping"))?;
+        }
+        let cache = self.current();
+        let behind = cache.version.checked_sub(version).and_then(|count| usize::try_from(count).ok());
+        let change = behind.and_then(|behind| cache.history.get(cache.history.len().checked_sub(behind)?));
+        let expired =
+            || Status::new(StatusCode::GONE, "Expired", format!("too old resource version: {version}"));
+        change.cloned().ok_or_else(expired)
+    }
+
+    fn current(&self) -> RefMut<'_, Cache> {
+        let mut cache = self.0.borrow_mut();
+        if cache.state.has_changed().unwrap_or(false) {
+            cache.refresh();
+        }
+        cache
+    }
+}
+
+impl Cache {
+    fn refresh(&mut self) {
+        let entries = view::entries(&self.state.borrow_and_update());
+        let is_gone = |id: &Id, old: &mut Rc<Entry>| entries.get(id).is_none_or(|new| new.uid() != old.uid());
+        for (_, old) in self.entries.extract_if(.., is_gone).collect::<Vec<_>>() {
+            self.record(Change { old: Some(old), new: None });
+        }
+        for (id, mut entry) in entries {
+            let old = self.entries.get(&id).cloned();
+            entry.object.set(VERSION, old.as_ref().map(|old| old.object.at(VERSION).clone()));
+            if old.as_deref() != Some(&entry) {
+                entry.object.set(VERSION, (self.version + 1).to_string());
+                let entry = Rc::new(entry);
+                self.entries.insert(id, entry.clone());
+                self.record(Change { old, new: Some(entry) });
+            }
+        }
+    }
+
+    fn record(&mut self, change: Change) {
+        if self.history.len() == HISTORY_MAX {
+            self.history.pop_front();
+        }
+        self.history.push_back(change);
+        self.version += 1;
+    }
+}

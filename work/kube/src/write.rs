@@ -1,0 +1,289 @@
+//! Create, replace, patch, scale and delete.
+//!
+//! `Manifest::kubernetes` holds `object`, as kubectl has sent it, and `managers` for server-side apply.
+
+use hyper::header::{CONTENT_TYPE, WARNING};
+use hyper::{Method, StatusCode};
+use model::{Cluster, Content, Key, Manifest};
+use serde_json::{Value, json};
+
+use crate::api::Api;
+use crate::http::{self, Request, Response};
+use crate::json::{Json, depth};
+use crate::limits::DEPTH_MAX;
+use crate::patch::{self, Managers};
+use crate::resource::{DEFAULT_NAMESPACE, Id, Resource};
+use crate::schema::Warnings;
+use crate::status::{Result, Status};
+use crate::view::{Entry, own_labels};
+use crate::{content, export, read};
+
+impl<C: Cluster> Api<C> {
+    pub(crate) async fn create(&self, mut id: Id, request: &Request) -> Result<Response> {
+        let _writing = self.writing.lock().await;
+        let object = request.json()?;
+        id.name = match (object.at("metadata.name").text(), object.at("metadata.generateName").as_str()) {
+            ("", Some(prefix)) => format!("{prefix}{:05x}", program::unix_time().subsec_micros()),
+            (name, _) => name.to_owned(),
+        };
+        Ok(self.save(&id, None, object, Managers::new(), request).await?.response())
+    }
+
+    pub(crate) async fn update(&self, id: &Id, request: &Request) -> Result<Response> {
+        let _writing = self.writing.lock().await;
+        let (current, mut managers) = (self.store.get(id), self.managers(&id.key()?));
+        let (object, current) = if request.header(CONTENT_TYPE) == patch::APPLY {
+            let mut object = current.as_ref().map(|entry| entry.object.clone()).unwrap_or_default();
+            let manager = request
+                .parameter("fieldManager")
+                .ok_or_else(|| Status::invalid("fieldManager is required"))?;
+            let applied = with_encoded_strings(id, request.json()?)?;
+            patch::apply(&mut object, &mut managers, manager, applied, request.flag("force"))?;
+            (object, current.ok())
+        } else {
+            let current = current?;
+            (edit(current.object.clone(), request)?, Some(current))
+        };
+        Ok(self.save(id, current.as_deref(), object, managers, request).await?.response())
+    }
+
+    pub(crate) async fn scale(&self, id: &Id, request: &Request) -> Result<Response> {
+        let _writing = self.writing.lock().await;
+        let current = self.store.get(id)?;
+        let scale = edit(read::scale(&current.object), request)?;
+        if scale["kind"] != "Scale" {
+            return Err(Status::invalid("the body must be a Scale"));
+        }
+        check_preconditions(&current, &scale["metadata"])?;
+        let mut object = current.object.clone();
+        // Go omits the field if it is 0.
+        object.set("spec.replicas", scale["spec"].get("replicas").cloned().unwrap_or(0.into()));
+        let saved = self.save(id, Some(&current), object, self.managers(&id.key()?), request).await?;
+        Ok(http::json(&read::scale(&saved.object)))
+    }
+
+    pub(crate) async fn delete(&self, id: &Id, request: &Request) -> Result<Response> {
+        let writing = self.writing.lock().await;
+        let (entry, key, options) = (self.store.get(id)?, id.key()?, request.json()?);
+        check_preconditions(&entry, &options["preconditions"])?;
+        let is_namespace = id.resource == Resource::Namespace;
+        if id.resource == Resource::Node {
+            return Err(Status::unsupported("use `hopmesh work drain` to empty a machine"));
+        } else if is_namespace && id.name == DEFAULT_NAMESPACE {
+            return Err(Status::forbidden(format!("{id} cannot be deleted")));
+        } else if options["propagationPolicy"] == "Orphan" || options["orphanDependents"] == true {
+            return Err(Status::invalid("pods cannot outlive their workload: omit --cascade"));
+        } else if request.flag("dryRun") || !options["dryRun"].is_blank() {
+            return Ok(http::json(&entry.object));
+        }
+        if entry.owner().is_some() {
+            drop(writing);
+            self.restart(&entry).await?;
+        } else {
+            let (_, members) = self
+                .store
+                .list(|member| is_namespace && member.id.namespace == id.name && member.owner().is_none());
+            let keys = members.iter().filter_map(|member| member.id.key().ok()).chain([key]);
+            for key in keys.filter(|key| self.manifest(key).is_some()) {
+                self.cluster.put(&key, None).await?;
+            }
+        }
+        Ok(http::json(&entry.object))
+    }
+
+    /// Waits for the replacement. kubectl would wait for ever if it appeared between two of its own requests.
+    async fn restart(&self, pod: &Entry) -> Result<()> {
+        let mut state = self.cluster.state();
+        self.cluster.restart(pod.placed()?).await?;
+        while self.store.get(&pod.id).is_ok_and(|current| current.uid() == pod.uid()) {
+            state.changed().await.map_err(|_| Status::unavailable("the agent is stopping"))?;
+        }
+        Ok(())
+    }
+
+    /// Validates an object, and stores it unless nothing changes or the request is a dry run.
+    async fn save(
+        &self,
+        id: &Id,
+        current: Option<&Entry>,
+        mut object: Value,
+        managers: Managers,
+        request: &Request,
+    ) -> Result<Saved> {
+        check_identity(id, &object)?;
+        match current {
+            Some(current) => self.prepare_update(current, &mut object)?,
+            None => self.check_creation(id)?,
+        }
+        let (key, mut object, mut warnings) = (id.key()?, content::normalise(id, object), Warnings::new());
+        let mut content = content::parse(id, &object, &mut warnings)?;
+        let previous = self.manifest(&key);
+        if let Some(previous) = &previous {
+            content = keep_other_settings(&key, previous, content, &mut warnings)?;
+        }
+        // The content has these values.
+        ["data", "binaryData", "stringData"].into_iter().for_each(|field| object.set(field, ()));
+        let kubernetes = json!({"object": object, "managers": managers}).compact();
+        if depth(&kubernetes) > DEPTH_MAX {
+            return Err(Status::invalid("the object is nested too deeply"));
+        }
+        let manifest = Manifest { content, kubernetes: Some(kubernetes) };
+        let object = if request.flag("dryRun") {
+            preview(&key, &manifest, current)
+        } else {
+            if previous.as_ref() != Some(&manifest) {
+                self.cluster.put(&key, Some(manifest)).await?;
+            }
+            self.store.get(id)?.object.clone()
+        };
+        Ok(Saved { object, warnings, is_new: current.is_none() })
+    }
+
+    fn check_creation(&self, id: &Id) -> Result<()> {
+        id.check_name()?;
+        if id.resource == Resource::Node {
+            return Err(Status::unsupported("run `hopmesh work offer` on a machine to add it"));
+        } else if id.resource.is_namespaced() {
+            self.store.get(&Id::new(Resource::Namespace, "", &id.namespace))?;
+        }
+        // Deployments, StatefulSets and bare pods share their names.
+        let key = id.key()?;
+        let stored = self.manifest(&key).map(|manifest| export::object(&key, &manifest).0);
+        match stored.or(self.store.get(id).ok().map(|_| id.clone())) {
+            Some(other) => {
+                Err(Status::new(StatusCode::CONFLICT, "AlreadyExists", format!("{other} already exists")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that an object may change, and removes the fields that the view has added to it.
+    fn prepare_update(&self, current: &Entry, object: &mut Value) -> Result<()> {
+        check_preconditions(current, &object["metadata"])?;
+        if let Some(owner) = current.owner() {
+            return Err(Status::unsupported(format!(
+                "{} is a replica: change the template of {owner} instead",
+                current.id
+            )));
+        }
+        if object.at("spec.nodeName") == current.object.at("spec.nodeName") {
+            object.set("spec.nodeName", ());
+        }
+        if current.id.resource == Resource::Node {
+            let (state, mut labels) = (self.cluster.state(), object.at("metadata.labels").labels());
+            let state = state.borrow();
+            let machines = state.machines.iter().filter(|machine| machine.name == current.id.name);
+            for (key, value) in machines.flat_map(|machine| own_labels(machine, &state)) {
+                if labels.remove(&key) != Some(value) {
+                    return Err(Status::invalid(format!(
+                        "the machine sets the label {key} itself: see `hopmesh work offer`"
+                    )));
+                }
+            }
+            object.set("metadata.labels", json!(labels));
+        }
+        Ok(())
+    }
+
+    fn manifest(&self, key: &Key) -> Option<Manifest> {
+        self.cluster.state().borrow().objects.get(key).map(|object| object.manifest.clone())
+    }
+
+    fn managers(&self, key: &Key) -> Managers {
+        self.manifest(key)
+            .and_then(|manifest| manifest.kubernetes?["managers"].as_object().cloned())
+            .unwrap_or_default()
+    }
+}
+
+struct Saved {
+    object: Value,
+    warnings: Warnings,
+    is_new: bool,
+}
+
+impl Saved {
+    fn response(self) -> Response {
+        let mut response = http::json(&self.object);
+        *response.status_mut() = if self.is_new { StatusCode::CREATED } else { StatusCode::OK };
+        for warning in self.warnings.iter().filter_map(|text| format!("299 - {text:?}").parse().ok()) {
+            response.headers_mut().append(WARNING, warning);
+        }
+        response
+    }
+}
+
+fn edit(object: Value, request: &Request) -> Result<Value> {
+    let body = request.json()?;
+    if request.head.method == Method::PUT {
+        Ok(body)
+    } else {
+        patch::patch(object, &body, request.header(CONTENT_TYPE))
+    }
+}
+
+/// Moves `stringData` to `data`, so that a key is removed from a secret when its manager drops it.
+fn with_encoded_strings(id: &Id, mut applied: Value) -> Result<Value> {
+    check_identity(id, &applied)?;
+    if id.resource == Resource::Secret
+        && let Content::Data(values) =
+            content::parse(id, &content::normalise(id, applied.clone()), &mut Warnings::new())?
+    {
+        applied.set("stringData", ());
+        applied.set("data", json!(values));
+    }
+    Ok(applied)
+}
+
+fn check_identity(id: &Id, object: &Value) -> Result<()> {
+    let agrees = |path, expected: &str| {
+        object.at(path).is_blank() || expected.is_empty() || object.at(path) == expected
+    };
+    if object.is_object()
+        && agrees("kind", &id.resource.kind())
+        && agrees("metadata.name", &id.name)
+        && agrees("metadata.namespace", &id.namespace)
+    {
+        return Ok(());
+    }
+    Err(Status::invalid(format!("the body must have the kind, name and namespace of {id}")))
+}
+
+fn check_preconditions(current: &Entry, expected: &Value) -> Result<()> {
+    let holds =
+        |field: &str| expected[field].is_blank() || expected[field] == current.object["metadata"][field];
+    if holds("uid") && holds("resourceVersion") {
+        return Ok(());
+    }
+    Err(Status::conflict(format!(
+        "{} has been modified: apply your changes to the latest version",
+        current.id
+    )))
+}
+
+/// Keeps the settings that the Kubernetes object does not show, and drops the warnings that are not new.
+fn keep_other_settings(
+    key: &Key,
+    previous: &Manifest,
+    new: Content,
+    warnings: &mut Warnings,
+) -> Result<Content> {
+    let ((id, shown), mut known) = (export::object(key, previous), Warnings::new());
+    let Ok(old) = content::parse(&id, &shown, &mut known) else { return Ok(new) };
+    warnings.retain(|warning| !known.contains(warning));
+    // Uncordoning also ends a drain.
+    if matches!(new, Content::Node { is_cordoned: false, .. }) {
+        return Ok(new);
+    }
+    serde_json::from_value(patch::rebase(&json!(previous.content), &json!(old), &json!(new), ""))
+        .map_err(Status::invalid)
+}
+
+/// The result of a dry run. It keeps the server's fields, so that `kubectl diff` shows only the change.
+fn preview(key: &Key, manifest: &Manifest, current: Option<&Entry>) -> Value {
+    let (_, mut object) = export::object(key, manifest);
+    for path in content::SERVER_FIELDS.into_iter().chain(["spec.nodeName"]) {
+        object.set(path, current.map(|current| current.object.at(path).clone()));
+    }
+    object
+}
