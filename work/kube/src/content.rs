@@ -20,8 +20,6 @@ pub(crate) const ETCD_MEMBERS: &str = "hopmesh/etcd-members";
 pub(crate) const GRACE: &str = "hopmesh/grace-seconds";
 pub(crate) const TOPIC: &str = "hopmesh/topic";
 
-/// Shown on the pods of a workload without labels, because kubectl finds pods only by label.
-pub(crate) const WORKLOAD_LABEL: &str = "hopmesh/workload";
 pub(crate) const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 
 pub(crate) const SERVER_FIELDS: [&str; 6] = [
@@ -187,10 +185,8 @@ fn port(object: &Value, field: &str) -> Result<Port> {
 
 fn service(spec: &Value) -> Result<Content> {
     let selector = spec["selector"].labels();
-    if selector.is_empty() || selector.contains_key(WORKLOAD_LABEL) {
-        return Err(Status::invalid(format!(
-            "spec.selector needs labels of pods, other than {WORKLOAD_LABEL}"
-        )));
+    if selector.is_empty() {
+        return Err(Status::invalid("spec.selector needs the labels of the pods"));
     }
     let ports =
         spec["ports"].items().iter().map(|one| Ok((port(one, "port")?, port(one, "targetPort")?.number)));

@@ -4,7 +4,7 @@ use data_encoding::BASE64;
 use model::{Container, Content, Import, Key, Kind, Manifest, Port, Workload};
 use serde_json::{Value, json};
 
-use crate::content::{self, ETCD_MEMBERS, EXCLUSIVE, GRACE, TOPIC, WORKLOAD_LABEL};
+use crate::content::{self, ETCD_MEMBERS, EXCLUSIVE, GRACE, TOPIC};
 use crate::json::Json;
 use crate::limits::GRACE_DEFAULT_S;
 use crate::patch::merge;
@@ -68,7 +68,10 @@ fn overwrite(object: &mut Value, id: &Id, content: &Content) {
             );
         }
         Content::Service { selector, ports } => {
-            let port = |(port, target): &(Port, u16)| json!({"port": port.number, "protocol": protocol(port), "targetPort": target});
+            let port = |(port, target): &(Port, u16)| {
+                let protocol = protocol(port);
+                json!({"port": port.number, "protocol": protocol, "targetPort": target})
+            };
             object.set(
                 "spec",
                 json!({"selector": selector, "ports": ports.iter().map(port).collect::<Value>()}),
@@ -115,13 +118,18 @@ fn workload_spec(id: &Id, Workload { replicas, template, selector, .. }: &Worklo
     }
     let mut labels = template.labels.clone();
     if labels.is_empty() {
-        labels.insert(WORKLOAD_LABEL.into(), id.name.clone());
+        // kubectl finds pods only by label.
+        labels.insert("app".into(), id.name.clone());
     }
     let template = json!({
         "metadata": json!({"labels": labels, "annotations": template.annotations}).compact(),
         "spec": json!({"containers": containers, "volumes": volumes, "nodeSelector": selector}).compact(),
     });
-    json!({"replicas": replicas, "selector": {"matchLabels": labels}, "template": template, "volumeClaimTemplates": claims}).compact()
+    json!({
+        "replicas": replicas, "selector": {"matchLabels": labels},
+        "template": template, "volumeClaimTemplates": claims,
+    })
+    .compact()
 }
 
 /// Adds the volumes for its imported files.

@@ -49,7 +49,10 @@ impl Entry {
     }
 
     fn reference(&self) -> Value {
-        json!({"apiVersion": self.object["apiVersion"], "kind": self.object["kind"], "name": self.id.name, "uid": self.uid()})
+        json!({
+            "apiVersion": self.object["apiVersion"], "kind": self.object["kind"],
+            "name": self.id.name, "uid": self.uid(),
+        })
     }
 }
 
