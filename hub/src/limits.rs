@@ -16,8 +16,6 @@ pub(crate) const REDIAL_MAX: Duration = Duration::from_secs(3);
 pub(crate) const DIAL_STAGGER: Duration = Duration::from_secs(4);
 /// HTTP/2 window of each engine's stream, in bytes: 80 Mbit/s at a round-trip time of 100 ms.
 pub(crate) const STREAM_WINDOW: u32 = 1 << 20;
-/// Connections from one address to the link port: the link, and some that it has replaced.
-pub(crate) const LINK_CONNECTIONS_MAX: usize = 8;
 
 /// Connections of one local user or one machine, so that none can lock the others out.
 pub(crate) const CLIENT_CONNECTIONS_MAX: usize = 1024;

@@ -1,11 +1,10 @@
 //! Keeps one HTTP/2 connection to each other hub.
 //!
 //! Each engine has its own stream, opened with CONNECT (RFC 9113, section 8.5), so back-pressure on one does not stop
-//! the other. The request and the response carry the proofs of [`Peers`]. A message on a stream is a 32-bit big-endian
+//! the other. [`Peers`] authenticates the connection. A message on a stream is a 32-bit big-endian
 //! length and the engine's bytes. An idle link sends nothing, so only one end may notice a failure: both ends dial.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Instant;
 
@@ -15,9 +14,9 @@ use http_body_util::Empty;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::SendRequest;
 use hyper::upgrade::Upgraded;
-use hyper::{HeaderMap, Method, Request, Response, StatusCode};
+use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use program::{Peer, Peers, Quota, Role};
+use program::{LocalExecutor, Peer, Peers};
 use socket2::SockRef;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -27,8 +26,7 @@ use tokio_util::codec::LengthDelimitedCodec;
 
 use crate::access::Subject;
 use crate::limits::{
-    DIAL_STAGGER, HANDSHAKE_TIMEOUT, LINK_CONNECTIONS_MAX, LINK_PORT, LINK_TIMEOUT, REDIAL_MAX, REDIAL_MIN,
-    STREAM_WINDOW,
+    DIAL_STAGGER, HANDSHAKE_TIMEOUT, LINK_PORT, LINK_TIMEOUT, REDIAL_MAX, REDIAL_MIN, STREAM_WINDOW,
 };
 use crate::service::Hub;
 
@@ -36,12 +34,10 @@ use crate::service::Hub;
 const TOPICS: &str = "topics:1";
 const CHANNELS: &str = "channels:1";
 const STREAMS: u32 = 2;
-const PROOF: &str = "hopmesh-proof";
 
 pub(crate) struct Links {
     pub(crate) peers: Peers,
     links: watch::Sender<BTreeMap<Peer, Link>>,
-    accepted: Quota<IpAddr>,
 }
 
 #[derive(Clone, Default)]
@@ -59,7 +55,7 @@ impl Link {
 
 impl Links {
     pub(crate) fn new(peers: Peers) -> Self {
-        Self { peers, links: watch::Sender::default(), accepted: Quota::new(LINK_CONNECTIONS_MAX) }
+        Self { peers, links: watch::Sender::default() }
     }
 
     pub(crate) fn link(&self, peer: &Peer) -> Link {
@@ -127,7 +123,7 @@ async fn dial(hub: &Hub, peer: &Peer) -> Result<()> {
         .handshake(TokioIo::new(stream))
         .await?;
     let run = async |authority| {
-        let opened = timeout(HANDSHAKE_TIMEOUT, open_stream(hub, peer, sender.clone(), authority)).await;
+        let opened = timeout(HANDSHAKE_TIMEOUT, open_stream(sender.clone(), authority)).await;
         serve_stream(hub, peer, authority, opened.ok().context("the hub does not answer")??).await;
         Ok(())
     };
@@ -138,31 +134,21 @@ async fn dial(hub: &Hub, peer: &Peer) -> Result<()> {
     }
 }
 
-async fn open_stream(
-    hub: &Hub,
-    peer: &Peer,
-    mut sender: SendRequest<Empty<Bytes>>,
-    authority: &str,
-) -> Result<Upgraded> {
-    let request = Request::connect(authority).header(PROOF, hub.links.peers.prove(peer, Role::Client));
-    let response = sender.send_request(request.body(Empty::new())?).await?;
-    ensure!(response.status().is_success(), "the hub answers {}", response.status());
-    ensure!(
-        hub.links.peers.verify(peer, Role::Server, proof(response.headers())),
-        "another program listens on port {LINK_PORT}"
-    );
+async fn open_stream(mut sender: SendRequest<Empty<Bytes>>, authority: &str) -> Result<Upgraded> {
+    let response = sender.send_request(Request::connect(authority).body(Empty::new())?).await?;
+    ensure!(response.status().is_success(), "the hub has another version");
     Ok(hyper::upgrade::on(response).await?)
 }
 
 /// Serves a connection to the link port.
-pub(crate) async fn accept(hub: &Rc<Hub>, stream: TcpStream) {
-    let Ok(address) = stream.peer_addr().map(|address| address.ip()) else { return };
-    let Some(_permit) = hub.links.accepted.acquire(address) else { return };
+pub(crate) async fn accept(hub: &Rc<Hub>, mut stream: TcpStream) {
+    let Some((peer, _permit)) = hub.links.peers.accept(&mut stream).await else { return };
     let _closed = SockRef::from(&stream).set_tcp_user_timeout(Some(LINK_TIMEOUT));
-    // Each authenticated stream holds a receiver. A connection without one is closed.
+    // Each stream holds a receiver. A connection without one is closed.
     let streams = watch::Sender::new(());
-    let service =
-        hyper::service::service_fn(|request| accept_stream(hub.clone(), address, request, streams.clone()));
+    let service = hyper::service::service_fn(|request| {
+        accept_stream(hub.clone(), peer.clone(), request, streams.clone())
+    });
     let connection = hyper::server::conn::http2::Builder::new(LocalExecutor)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size((STREAMS + 1) * STREAM_WINDOW)
@@ -180,28 +166,24 @@ pub(crate) async fn accept(hub: &Rc<Hub>, stream: TcpStream) {
 
 async fn accept_stream(
     hub: Rc<Hub>,
-    address: IpAddr,
+    peer: Peer,
     request: Request<Incoming>,
     streams: watch::Sender<()>,
 ) -> hyper::http::Result<Response<Empty<Bytes>>> {
-    let refuse = |status| Response::builder().status(status).body(Empty::new());
-    let Some(peer) = hub.links.peers.authenticate(address, proof(request.headers())).await else {
-        return refuse(StatusCode::FORBIDDEN);
-    };
     let is_requested = |known: &&str| request.uri().authority().is_some_and(|authority| authority == *known);
     let (&Method::CONNECT, Some(authority)) =
         (request.method(), [TOPICS, CHANNELS].into_iter().find(is_requested))
     else {
-        return refuse(StatusCode::NOT_IMPLEMENTED);
+        return Response::builder().status(StatusCode::NOT_IMPLEMENTED).body(Empty::new());
     };
-    let (proof, in_use) = (hub.links.peers.prove(&peer, Role::Server), streams.subscribe());
+    let in_use = streams.subscribe();
     spawn_local(async move {
         if let Ok(stream) = hyper::upgrade::on(request).await {
             serve_stream(&hub, &peer, authority, stream).await;
         }
         drop(in_use);
     });
-    Response::builder().header(PROOF, proof).body(Empty::new())
+    Ok(Response::new(Empty::new()))
 }
 
 async fn serve_stream(hub: &Hub, peer: &Peer, authority: &str, stream: Upgraded) {
@@ -214,10 +196,6 @@ async fn serve_stream(hub: &Hub, peer: &Peer, authority: &str, stream: Upgraded)
     } else {
         hub.channels.serve(identity, &subject, socket).await;
     }
-}
-
-fn proof(headers: &HeaderMap) -> &[u8] {
-    headers.get(PROOF).map_or(&[], |proof| proof.as_bytes())
 }
 
 struct CountedStream<'a>(&'a Links, &'a Peer);
@@ -238,14 +216,5 @@ impl Drop for CountedStream<'_> {
             tracing::info!("the link to the hub of {} has closed", self.1.name);
         }
         self.0.update(self.1, |link| link.streams -= 1);
-    }
-}
-
-#[derive(Clone)]
-struct LocalExecutor;
-
-impl<F: Future + 'static> hyper::rt::Executor<F> for LocalExecutor {
-    fn execute(&self, task: F) {
-        spawn_local(task);
     }
 }

@@ -1,6 +1,7 @@
 //! The hub as a service: its commands, its links, and the identity of its clients.
 
-use std::net::TcpListener;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
 
 use netns_tests::{DEADLINE, Hub, Lab, Machine, wait_until};
 use serde_json::json;
@@ -93,13 +94,9 @@ fn another_program_cannot_act_as_its_machines_hub() {
     let lab = Lab::new();
     let (a, up, b, _) = lab.pair();
     let _hubs = Hub::linked([&a, &b]);
-    let script = format!(
-        "require('http2').connect('http://{}:7883')
-           .request({{ ':method': 'CONNECT', ':authority': 'topics:1', 'hopmesh-proof': '0'.repeat(64) }})
-           .on('response', (headers) => {{ console.log(headers[':status']); process.exit() }})",
-        up.v4
-    );
-    assert_eq!(b.run(&["node", "-e", &script]).ok().trim(), "403");
+    let mut link = b.enter(|| TcpStream::connect((up.v4, 7883))).unwrap();
+    link.set_read_timeout(Some(DEADLINE)).and_then(|()| link.write_all(&[0; 16])).unwrap();
+    assert_eq!(link.read(&mut [0]).unwrap(), 0, "the hub has answered a false proof");
 }
 
 #[test]

@@ -47,8 +47,6 @@ pub(crate) const CALLS_MAX: usize = 4 * WIRES_MAX;
 pub(crate) const USER_CALLS_MAX: usize = 4 * USER_WIRES_MAX;
 /// IDs in one renewal at the node, which limits the size of requests.
 pub(crate) const RENEW_BATCH: usize = 256;
-/// Links from one address. A restarted manager connects before its old link has timed out.
-pub(crate) const LINKS_MAX: usize = 8;
 /// Bytes of a connection, so that it fits with our own state into the 8 KiB that the node keeps for an end.
 pub(crate) const CONNECTION_MAX: usize = 7 << 10;
 /// Bytes of a call: a connection, or the numbers of all wires of a node.

@@ -4,17 +4,15 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::rc::Rc;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::TokioIo;
-use program::{Peer, Peers, Quota, Role};
+use program::{LocalExecutor, Peer, Peers, Quota};
 use prost::Message;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::task::spawn_local;
@@ -22,19 +20,16 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use crate::limits::{
-    CALL_MAX, CALL_TIMEOUT, CALLS_MAX, LEASE, LINK_PORT, LINK_TIMEOUT, LINKS_MAX, REPLY_MAX, SENTENCE_MAX,
+    CALL_MAX, CALL_TIMEOUT, CALLS_MAX, LEASE, LINK_PORT, LINK_TIMEOUT, REPLY_MAX, SENTENCE_MAX,
 };
 use crate::manager::Manager;
 use crate::message::{Call, Envelope, Reply};
 
-/// An HMAC-SHA256 in hexadecimal.
-const PROOF_LENGTH: usize = 64;
 type Sender = SendRequest<Full<Bytes>>;
 
 pub(crate) struct Links {
     pub(crate) peers: Peers,
     outbound: RefCell<BTreeMap<String, Rc<Link>>>,
-    inbound: Quota<IpAddr>,
     calls: Quota<String>,
 }
 
@@ -70,14 +65,10 @@ impl Manager {
 
     /// Serves a link from another manager.
     pub(crate) async fn accept(self: &Rc<Self>, mut stream: TcpStream) -> Result<()> {
-        let (address, mut proof) = (stream.peer_addr()?.ip(), [0; PROOF_LENGTH]);
-        let _permit = self.links.inbound.acquire(address).context("too many links")?;
+        let (peer, _permit) = self.links.peers.accept(&mut stream).await.context("not a manager")?;
         detect_silence(&stream)?;
-        timeout(LINK_TIMEOUT, stream.read_exact(&mut proof)).await??;
-        let peer = self.links.peers.authenticate(address, &proof).await.context("not a manager")?;
-        stream.write_all(self.links.peers.prove(&peer, Role::Server).as_bytes()).await?;
         let service = hyper::service::service_fn(|request| self.clone().respond(peer.id.clone(), request));
-        Ok(hyper::server::conn::http2::Builder::new(LocalTasks)
+        Ok(hyper::server::conn::http2::Builder::new(LocalExecutor)
             .serve_connection(TokioIo::new(stream), service)
             .await?)
     }
@@ -112,12 +103,7 @@ impl Manager {
 
 impl Links {
     pub(crate) fn new(peers: Peers) -> Self {
-        Self {
-            peers,
-            outbound: RefCell::default(),
-            inbound: Quota::new(LINKS_MAX),
-            calls: Quota::new(CALLS_MAX),
-        }
+        Self { peers, outbound: RefCell::default(), calls: Quota::new(CALLS_MAX) }
     }
 
     /// Whether the latest call to a node got no answer.
@@ -149,12 +135,9 @@ impl Links {
     }
 
     async fn dial(&self, peer: &Peer) -> Result<Sender> {
-        let (mut stream, mut proof) = (self.peers.connect(peer, LINK_PORT).await?, [0; PROOF_LENGTH]);
+        let stream = self.peers.connect(peer, LINK_PORT).await?;
         detect_silence(&stream)?;
-        stream.write_all(self.peers.prove(peer, Role::Client).as_bytes()).await?;
-        stream.read_exact(&mut proof).await?;
-        ensure!(self.peers.verify(peer, Role::Server, &proof), "another program listens on port {LINK_PORT}");
-        let (sender, connection) = http2::handshake(LocalTasks, TokioIo::new(stream)).await?;
+        let (sender, connection) = http2::handshake(LocalExecutor, TokioIo::new(stream)).await?;
         spawn_local(connection);
         Ok(sender)
     }
@@ -173,13 +156,4 @@ fn detect_silence(stream: &TcpStream) -> std::io::Result<()> {
 
 async fn read<T: Message + Default>(body: Incoming, maximum: usize) -> Result<T> {
     Ok(T::decode(Limited::new(body, maximum).collect().await.map_err(|error| anyhow!(error))?.to_bytes())?)
-}
-
-#[derive(Clone)]
-struct LocalTasks;
-
-impl<F: Future + 'static> hyper::rt::Executor<F> for LocalTasks {
-    fn execute(&self, task: F) {
-        spawn_local(task);
-    }
 }

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::time::{sleep, timeout};
 
@@ -105,17 +105,25 @@ impl Caller {
     }
 }
 
-async fn write(stream: &mut UnixStream, message: &impl Serialize) -> Result<()> {
+/// Writes one message.
+///
+/// # Errors
+/// If the stream fails.
+pub async fn write(stream: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) -> Result<()> {
     let json = serde_json::to_vec(message)?;
-    stream.write_u32(json.len().try_into()?).await?;
-    Ok(stream.write_all(&json).await?)
+    stream.write_all(&[&u32::try_from(json.len())?.to_be_bytes(), &json[..]].concat()).await?;
+    Ok(stream.flush().await?)
 }
 
-async fn read<T: DeserializeOwned>(stream: &mut UnixStream, maximum: u32) -> Result<T> {
+/// Reads one message of at most `maximum` bytes.
+///
+/// # Errors
+/// If the stream fails, or the message is too long or has another type.
+pub async fn read<T: DeserializeOwned>(stream: &mut (impl AsyncRead + Unpin), maximum: u32) -> Result<T> {
     let length = stream.read_u32().await?;
     ensure!(length <= maximum, "the message has more than {maximum} bytes");
     let mut json = vec![0; length as usize];
     stream.read_exact(&mut json).await?;
     serde_json::from_slice(&json)
-        .context("the command and the service have different versions; restart the service")
+        .context("the other side has another version; update and restart the service")
 }

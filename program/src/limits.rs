@@ -12,6 +12,8 @@ pub(crate) const BACKLOG: i32 = 1024;
 pub(crate) const PRESENCE_TTL: Duration = Duration::from_secs(1200);
 /// Time for the record of a peer that has already connected. Gossip takes 1.7 s at the 99th percentile.
 pub(crate) const PRESENCE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Connections from one other machine. An instance needs one, and more while failed ones time out.
+pub(crate) const PEER_CONNECTIONS_MAX: usize = 8;
 /// Time for the request on a control socket. Commands send it at once.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for the reply on a control socket. After it, a command reports a program that hangs.

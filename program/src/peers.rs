@@ -2,23 +2,23 @@
 //!
 //! A mesh address proves the machine, but any user of that machine can connect from it or listen on it. Only the
 //! program's own user can write its records. So each instance publishes a new X25519 key in the record
-//! `PROGRAM/instance`, and both ends of a connection prove that they know the secret of their two keys. The mesh
+//! `PROGRAM/instance`, and both ends of a connection first prove that they know the secret of their two keys. The mesh
 //! encrypts the connection, so a fixed proof is enough.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use anyhow::{Context, Result};
-use data_encoding::HEXLOWER;
+use anyhow::{Context, Result, ensure};
 use ring::hmac;
 use subtle::ConstantTimeEq;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use x25519_dalek::{PublicKey, StaticSecret};
 
-use crate::limits::{PRESENCE_TIMEOUT, PRESENCE_TTL, RETRY};
-use crate::{Node, Records};
+use crate::limits::{PEER_CONNECTIONS_MAX, PRESENCE_TIMEOUT, PRESENCE_TTL, RETRY};
+use crate::{Node, Permit, Quota, Records};
 
 /// One run of the program on another node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,21 +30,13 @@ pub struct Peer {
     key: [u8; 32],
 }
 
-/// An end of a connection. The proofs of the two ends differ, so neither can be sent back.
-#[derive(Debug, Clone, Copy)]
-pub enum Role {
-    /// The end that has connected.
-    Client,
-    /// The end that has accepted.
-    Server,
-}
-
 /// The other instances. It needs the permissions `whois` and `records`.
 pub struct Peers {
     node: Node,
     record: String,
     secret: StaticSecret,
     records: watch::Receiver<Records>,
+    accepted: Quota<IpAddr>,
 }
 
 impl Peers {
@@ -55,7 +47,13 @@ impl Peers {
     pub async fn new(node: Node, program: &str) -> Result<Self> {
         let record = format!("{program}/instance");
         let records = node.records(&record).await?;
-        Ok(Self { node, record, secret: crate::random().into(), records })
+        Ok(Self {
+            node,
+            record,
+            secret: crate::random().into(),
+            records,
+            accepted: Quota::new(PEER_CONNECTIONS_MAX),
+        })
     }
 
     /// Publishes this instance, and renews its record.
@@ -107,53 +105,54 @@ impl Peers {
         self.records.clone()
     }
 
-    /// Connects to a port at the first mesh address of a peer. The caller sets the timeout.
+    /// Connects to a port at the first mesh address of a peer, and authenticates both ends. The caller sets the timeout.
     ///
     /// # Errors
-    /// If the peer is not a member, or refuses the connection.
+    /// If the peer is not a member or refuses the connection, or another program answers.
     pub async fn connect(&self, peer: &Peer, port: u16) -> Result<TcpStream> {
         let machine =
             self.node.grants(&peer.id).await.map_err(|status| anyhow::anyhow!("{}", status.message()))?;
         let address: IpAddr = machine.addresses.first().context("the node has no address")?.parse()?;
-        let stream = TcpStream::connect((address, port)).await?;
+        let mut stream = TcpStream::connect((address, port)).await?;
         stream.set_nodelay(true)?;
+        let [ours, theirs] = self.proofs(peer, &self.node.id, &peer.id);
+        stream.write_u128(ours).await?;
+        let received = stream.read_u128().await.context("it does not accept this instance")?;
+        ensure!(is_equal(received, theirs), "another program listens on port {port}");
         Ok(stream)
     }
 
-    /// The text that proves to `peer` that we are this instance.
-    #[must_use]
-    pub fn prove(&self, peer: &Peer, role: Role) -> String {
-        self.proof(peer, role, &self.node.id, &peer.id)
+    /// Authenticates both ends of an accepted connection. The caller holds the permit while the connection is open.
+    pub async fn accept(&self, stream: &mut TcpStream) -> Option<(Peer, Permit)> {
+        let address = stream.peer_addr().ok()?.ip();
+        let permit = self.accepted.acquire(address)?;
+        Some((timeout(PRESENCE_TIMEOUT, self.authenticate(address, stream)).await.ok()??, permit))
     }
 
-    /// Whether `peer` has made `proof` for us in this role.
-    #[must_use]
-    pub fn verify(&self, peer: &Peer, role: Role, proof: &[u8]) -> bool {
-        self.proof(peer, role, &peer.id, &self.node.id).as_bytes().ct_eq(proof).into()
-    }
-
-    /// The peer that has connected from `address`, if its proof is valid.
-    pub async fn authenticate(&self, address: IpAddr, proof: &[u8]) -> Option<Peer> {
+    /// Waits for a record that matches the client's proof, because the connection can arrive first.
+    async fn authenticate(&self, address: IpAddr, stream: &mut TcpStream) -> Option<Peer> {
+        let (received, mut changes) = (stream.read_u128().await.ok()?, self.changes());
         let request = api::WhoIsRequest { address: address.to_string() };
         let id = self.node.client().ok()?.identity().who_is(request).await.ok()?.into_inner().id;
-        let mut changes = self.changes();
-        let proven = async {
-            loop {
-                match self
-                    .all()
-                    .into_iter()
-                    .find(|peer| peer.id == id && self.verify(peer, Role::Client, proof))
-                {
-                    Some(peer) => return Some(peer),
-                    None => changes.changed().await.ok()?,
+        loop {
+            if let Some(peer) = self.all().into_iter().find(|peer| peer.id == id) {
+                let [theirs, ours] = self.proofs(&peer, &peer.id, &self.node.id);
+                if is_equal(received, theirs) {
+                    return stream.write_u128(ours).await.ok().map(|()| peer);
                 }
             }
-        };
-        timeout(PRESENCE_TIMEOUT, proven).await.ok()?
+            changes.changed().await.ok()?;
+        }
     }
 
-    fn proof(&self, peer: &Peer, role: Role, from: &str, to: &str) -> String {
+    /// The proofs of the client and the server: the halves of an HMAC-SHA256, so that neither can be sent back.
+    fn proofs(&self, peer: &Peer, client: &str, server: &str) -> [u128; 2] {
         let key = hmac::Key::new(hmac::HMAC_SHA256, self.secret.diffie_hellman(&peer.key.into()).as_bytes());
-        HEXLOWER.encode(hmac::sign(&key, format!("{} {from} {to}", role as u8).as_bytes()).as_ref())
+        let tag = hmac::sign(&key, format!("{client} {server}").as_bytes());
+        [0, 1].map(|half| u128::from_be_bytes(tag.as_ref().as_chunks().0[half]))
     }
+}
+
+fn is_equal(first: u128, second: u128) -> bool {
+    first.to_ne_bytes().ct_eq(&second.to_ne_bytes()).into()
 }

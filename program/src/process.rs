@@ -57,6 +57,16 @@ pub async fn serve(service: impl Future<Output = Result<()>>) -> Result<()> {
     }
 }
 
+/// Runs the tasks of an HTTP/2 connection on this thread.
+#[derive(Debug, Clone)]
+pub struct LocalExecutor;
+
+impl<F: Future + 'static> hyper::rt::Executor<F> for LocalExecutor {
+    fn execute(&self, task: F) {
+        tokio::task::spawn_local(task);
+    }
+}
+
 /// Prints a line. Ends the process quietly if the reader is gone, as after `| head`.
 ///
 /// # Errors

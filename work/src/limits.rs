@@ -68,8 +68,6 @@ pub(crate) const WIRE_CALLS_MAX: usize = 4;
 
 /// The TCP port of links, at the mesh addresses.
 pub(crate) const LINK_PORT: u16 = 7885;
-/// Connections from one address. An agent needs one, and more while failed ones time out.
-pub(crate) const LINK_CONNECTIONS_MAX: usize = 8;
 /// Calls on a link: the logs of all replicas of a machine, twice.
 pub(crate) const LINK_STREAMS_MAX: u32 = 256;
 /// Unread bytes of a call. This allows 40 Mbit/s at 25 ms.
@@ -81,9 +79,9 @@ pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time until the end of a reply: the largest manifest at 1 Mbit/s.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(45);
 /// Bytes of a request: a command line with a script.
-pub(crate) const CALL_MAX: usize = 128 << 10;
+pub(crate) const CALL_MAX: u32 = 128 << 10;
 /// Bytes of a reply: a manifest in which every character is escaped.
-pub(crate) const REPLY_MAX: usize = 2 * MANIFEST_MAX + 1024;
+pub(crate) const REPLY_MAX: u32 = 2 * MANIFEST_MAX as u32 + 1024;
 /// Manifests that are fetched at a time. It bounds their buffers.
 pub(crate) const FETCHES_MAX: usize = 8;
 /// Delay before the next machine is also asked for a manifest, because the previous one may be off.

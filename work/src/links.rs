@@ -1,26 +1,24 @@
 //! Calls to other agents. All calls to one agent share an HTTP/2 connection, which closes when it is idle.
 //!
-//! A call is a stream that CONNECT opens (RFC 9113, section 8.5), with the proofs of [`Peers`] in both headers. The
+//! A call is a stream that CONNECT opens (RFC 9113, section 8.5), on a connection that [`Peers`] authenticates. The
 //! request and its reply follow, each as a 32-bit big-endian length and JSON. After that, it may carry frames.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::rc::Rc;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use bytes::Bytes;
 use http_body_util::Empty;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::SendRequest;
-use hyper::{HeaderMap, Request, Response};
+use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use model::{Error, Stream};
-use program::{Peer, Peers, Quota, Role};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use program::control::{read, write};
+use program::{LocalExecutor, Peer, Peers};
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex, watch};
 use tokio::task::spawn_local;
@@ -29,25 +27,22 @@ use tokio::time::{sleep, timeout};
 use crate::agent::Agent;
 use crate::calls::Call;
 use crate::limits::{
-    CALL_MAX, CALL_TIMEOUT, DIAL_TIMEOUT, LINK_CONNECTIONS_MAX, LINK_IDLE, LINK_PORT, LINK_STREAMS_MAX,
-    REPLY_MAX, STREAM_WINDOW,
+    CALL_MAX, CALL_TIMEOUT, DIAL_TIMEOUT, LINK_IDLE, LINK_PORT, LINK_STREAMS_MAX, REPLY_MAX, STREAM_WINDOW,
 };
 
 /// The port is the version of the protocol.
 const AUTHORITY: &str = "work:1";
-const PROOF: &str = "hopmesh-proof";
 
 type Sender = SendRequest<Empty<Bytes>>;
 
 pub(crate) struct Links {
     pub(crate) peers: Peers,
     dialed: RefCell<BTreeMap<Peer, Rc<Mutex<Option<Sender>>>>>,
-    accepted: Quota<IpAddr>,
 }
 
 impl Links {
     pub(crate) fn new(peers: Peers) -> Self {
-        Self { peers, dialed: RefCell::default(), accepted: Quota::new(LINK_CONNECTIONS_MAX) }
+        Self { peers, dialed: RefCell::default() }
     }
 
     /// Returns the reply, and the stream for frames.
@@ -69,10 +64,8 @@ impl Links {
     }
 
     async fn open(&self, peer: &Peer) -> Result<Stream> {
-        let request = Request::connect(AUTHORITY).header(PROOF, self.peers.prove(peer, Role::Client));
-        let response = self.dial(peer).await?.send_request(request.body(Empty::new())?).await?;
-        let is_agent = self.peers.verify(peer, Role::Server, proof(response.headers()));
-        ensure!(is_agent, "another program listens on port {LINK_PORT}");
+        let response =
+            self.dial(peer).await?.send_request(Request::connect(AUTHORITY).body(Empty::new())?).await?;
         Ok(Box::new(TokioIo::new(hyper::upgrade::on(response).await?)))
     }
 
@@ -95,13 +88,13 @@ impl Links {
 }
 
 /// Serves a connection to the link port.
-pub(crate) async fn accept(agent: &Rc<Agent>, stream: TcpStream) {
-    let Ok(address) = stream.peer_addr().map(|address| address.ip()) else { return };
-    let Some(_permit) = agent.links.accepted.acquire(address) else { return };
-    // Counts the authenticated calls. Each holds a receiver.
+pub(crate) async fn accept(agent: &Rc<Agent>, mut stream: TcpStream) {
+    let Some((peer, _permit)) = agent.links.peers.accept(&mut stream).await else { return };
+    // Counts the calls. Each holds a receiver.
     let calls = watch::Sender::new(0_u64);
-    let service =
-        hyper::service::service_fn(|request| accept_call(agent.clone(), address, request, calls.clone()));
+    let service = hyper::service::service_fn(|request| {
+        accept_call(agent.clone(), peer.clone(), request, calls.clone())
+    });
     let connection = hyper::server::conn::http2::Builder::new(LocalExecutor)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(LINK_STREAMS_MAX * STREAM_WINDOW)
@@ -123,19 +116,18 @@ pub(crate) async fn accept(agent: &Rc<Agent>, stream: TcpStream) {
 
 async fn accept_call(
     agent: Rc<Agent>,
-    address: IpAddr,
+    peer: Peer,
     request: Request<Incoming>,
     calls: watch::Sender<u64>,
 ) -> Result<Response<Empty<Bytes>>> {
     ensure!(request.uri() == AUTHORITY && calls.receiver_count() < LINK_STREAMS_MAX as usize);
-    let peer = agent.links.peers.authenticate(address, proof(request.headers())).await.context("no proof")?;
-    let (proof, in_use) = (agent.links.peers.prove(&peer, Role::Server), calls.subscribe());
+    let in_use = calls.subscribe();
     calls.send_modify(|count| *count += 1);
     spawn_local(async move {
         let _caller_is_gone = serve_call(&agent, &peer, request).await;
         drop(in_use);
     });
-    Ok(Response::builder().header(PROOF, proof).body(Empty::new())?)
+    Ok(Response::new(Empty::new()))
 }
 
 async fn serve_call(agent: &Agent, peer: &Peer, request: Request<Incoming>) -> Result<()> {
@@ -174,31 +166,4 @@ fn monitored(stream: TcpStream) -> TokioIo<TcpStream> {
         (SockRef::from(&stream), TcpKeepalive::new().with_time(LINK_IDLE).with_interval(DIAL_TIMEOUT));
     let _closed = socket.set_tcp_keepalive(&keepalive).and(socket.set_tcp_user_timeout(Some(2 * LINK_IDLE)));
     TokioIo::new(stream)
-}
-
-async fn write(stream: &mut Stream, message: &impl Serialize) -> Result<()> {
-    let json = serde_json::to_vec(message)?;
-    stream.write_all(&[&u32::try_from(json.len())?.to_be_bytes(), &json[..]].concat()).await?;
-    Ok(stream.flush().await?)
-}
-
-async fn read<T: DeserializeOwned>(stream: &mut Stream, maximum: usize) -> Result<T> {
-    let length = stream.read_u32().await? as usize;
-    ensure!(length <= maximum, "the message has more than {maximum} bytes");
-    let mut json = vec![0; length];
-    stream.read_exact(&mut json).await?;
-    Ok(serde_json::from_slice(&json)?)
-}
-
-fn proof(headers: &HeaderMap) -> &[u8] {
-    headers.get(PROOF).map_or(&[], |proof| proof.as_bytes())
-}
-
-#[derive(Clone)]
-struct LocalExecutor;
-
-impl<F: Future + 'static> hyper::rt::Executor<F> for LocalExecutor {
-    fn execute(&self, task: F) {
-        spawn_local(task);
-    }
 }

@@ -102,7 +102,7 @@ async fn serve_connection(
 ) -> Result<()> {
     let stream = timeout(HANDSHAKE_TIMEOUT, handshake(stream, &mut peer, authority)).await??;
     let answer = hyper::service::service_fn(|call| services.clone().answer(call, peer.clone()));
-    let mut server = http2::Builder::new(ThisThread);
+    let mut server = http2::Builder::new(program::LocalExecutor);
     server.max_concurrent_streams(peer.allowance().calls);
     Ok(server.serve_connection(TokioIo::new(stream), answer).await?)
 }
@@ -120,15 +120,6 @@ async fn handshake(
     let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
     peer.certificate = Some(leaf.context("the caller has no certificate")?.clone());
     Ok(Box::new(stream))
-}
-
-#[derive(Clone)]
-struct ThisThread;
-
-impl<F: Future + 'static> hyper::rt::Executor<F> for ThisThread {
-    fn execute(&self, call: F) {
-        spawn_local(call);
-    }
 }
 
 /// The names of the services. They are healthy as long as the thread answers.
