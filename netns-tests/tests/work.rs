@@ -43,6 +43,7 @@ fn workloads_outlive_their_submitter_and_their_machines() {
     replicas_have_names_logs_and_commands(desk);
     a_service_adds_a_name_and_a_port(desk);
     why_names_each_obstacle(desk);
+    an_exit_gives_replicas_the_internet(&admin, desk, server(&ready(desk, "web", 2)[0]));
     a_file_describes_exclusive_work(desk);
     restarts_leave_replicas_running(desk, server(&ready(desk, "web", 2)[0]));
     a_drain_moves_replicas(desk);
@@ -121,6 +122,15 @@ fn why_names_each_obstacle(desk: &Booted) {
         prints(desk, "hopmesh work why odd | grep '^a '", obstacle);
     }
     desk.shell("hopmesh work stop odd");
+}
+
+fn an_exit_gives_replicas_the_internet(public: &Machine, desk: &Booted, host: &Booted) {
+    let _site = public.start(&["python3", "-m", "http.server", "80"]);
+    let fetch = format!("{CURL} {}", public.underlay4().expect("it has IPv4"));
+    prints(host, &fetch, "200");
+    assert_eq!(desk.shell(&format!("hopmesh work exec 0.web -- {fetch} || true")), "000");
+    host.shell("hopmesh exit offer");
+    prints(desk, &format!("hopmesh work exec 0.web -- {fetch}"), "200");
 }
 
 fn a_file_describes_exclusive_work(desk: &Booted) {

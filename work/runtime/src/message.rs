@@ -22,7 +22,13 @@ pub struct Link {
 
 impl From<&api::Wire> for Link {
     fn from(wire: &api::Wire) -> Self {
-        Self { addresses: wire.addresses.clone(), mtu: wire.mtu, routes: wire.routes.clone() }
+        // The node decides where a packet can go, so new subnets and exits need no change in the pod.
+        let default = |address: &String| if address.contains(':') { "::/0" } else { "0.0.0.0/0" }.to_owned();
+        Self {
+            addresses: wire.addresses.clone(),
+            mtu: wire.mtu,
+            routes: wire.addresses.iter().map(default).collect(),
+        }
     }
 }
 
