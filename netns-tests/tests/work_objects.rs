@@ -8,14 +8,6 @@ use serde_json::{Value, json};
 
 /// Covers several retries of a fetch on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(90);
-const POLICY: &str = r#"default = "deny"
-[[allow]]
-from = ["node:a"]
-to = ["deploy:*"]
-[[allow]]
-from = ["node:b"]
-to = ["deploy:web", "host:web"]
-"#;
 
 #[test]
 fn objects_and_deletions_outlive_their_authors_and_all_restarts() {
@@ -51,7 +43,7 @@ fn objects_and_deletions_outlive_their_authors_and_all_restarts() {
 fn a_host_receives_only_the_secrets_that_an_authorized_workload_imports() {
     let lab = Lab::new();
     let (a, _, b, _) = lab.pair();
-    let _ = a.launch(&[], &["policy", "set", "-"], Some(POLICY.as_bytes())).done(PATIENCE).ok();
+    set_policy(&a, &[("a", "deploy:*"), ("b", "deploy:web"), ("b", "host:web")]);
     let [honest, mut hostile] = [&a, &b].map(agent);
     await_names(&a, "machines", &["a", "b"]);
     for (name, value) in [("mine", "bWluZQ=="), ("other", "b3RoZXI=")] {
@@ -79,6 +71,98 @@ fn a_host_receives_only_the_secrets_that_an_authorized_workload_imports() {
         assert!(agent.process.wait_stderr(PATIENCE, |log| log.find(refusal)).is_some(), "{refusal}");
     }
     assert_eq!(manifest_with(&b, "b3RoZXI="), None);
+}
+
+#[test]
+fn a_new_deployer_sees_and_stops_the_work_of_a_revoked_one() {
+    let internet = Internet::new();
+    let [a, b, c] = internet.anchors(["a", "b", "c"]);
+    set_policy(&a, &[("a", "deploy:*"), ("b", "host:*"), ("c", "deploy:*")]);
+    let _agents = [&b, &c].map(agent);
+    await_output(&b, "work drain b", "does not grant");
+    await_output(&c, "work run web -- /bin/true", "copies");
+    await_output(&c, "work scale web 2", "copies");
+    wait_until("b has the change", PATIENCE, || manifest_with(&b, r#""replicas":2"#));
+    let _ = a.hopmesh(&["revoke", "c"]).ok();
+    let _agent = agent(&a);
+    await_output(&a, "work list", "may no longer deploy");
+    let _ = a.hopmesh(&["work", "stop", "web"]).ok();
+    await_names(&b, "workloads", &[]);
+}
+
+#[test]
+fn forged_heads_drain_no_machine_and_block_no_workload() {
+    let lab = Lab::new();
+    let (a, _, b, _) = lab.pair();
+    set_policy(&a, &[("a", "deploy:*"), ("b", "deploy:a")]);
+    let mut agent = agent(&a);
+    await_output(&a, "work run a --volume /opt/data -- /bin/true", "overlaps /opt");
+    await_output(&a, "work run a -- /bin/true", "copies");
+    let uid = heads(&a)[0][1]["uid"].clone();
+    for (kind, generation) in [("node", 1), ("workload", 1_u64 << 53), ("workload", 50)] {
+        let head =
+            json!({"generation": generation, "uid": uid, "digest": "00", "author": "x", "created_unix": 1});
+        put(&b, &format!("work/head/{generation}"), &json!([{"kind": kind, "name": "a"}, head]));
+        await_output(&a, &format!("record get work/head/{generation} --owner b"), "digest");
+    }
+    await_output(&a, "work list", "waiting for the manifest");
+    agent.kill();
+    agent.restart();
+    await_output(&a, "work list", "no machine can run it");
+    assert_eq!((&heads(&a)[0][1]["generation"], &heads(&a)[1]), (&json!(50), &Value::Null));
+}
+
+#[test]
+fn a_host_without_its_grant_keeps_its_volumes_and_gains_no_slot() {
+    let lab = Lab::new();
+    let (a, _, b, _) = lab.pair();
+    let mut agent = agent(&a);
+    await_output(&a, "work run db --replicas 2 --volume /srv/db -- /bin/true", "copies");
+    let claim = |ordinal: u32| {
+        let (uid, needs) = (&heads(&a)[0][1]["uid"], json!({"memory_bytes": 1, "millicpus": 1}));
+        let slot = json!({"workload": "db", "ordinal": ordinal, "uid": uid, "revision": 0, "needs": needs,
+            "state": "ready", "is_leaving": false});
+        put(
+            &b,
+            &format!("work/slot/{ordinal}"),
+            &json!({"slot": slot, "addresses": [], "started_unix": 0, "restarts": 0}),
+        );
+        await_output(&a, &format!("record get work/slot/{ordinal} --owner b"), "ready");
+    };
+    claim(0);
+    await_output(&a, "work list", "lost");
+    agent.kill();
+    set_policy(&a, &[("a", "deploy:*")]);
+    claim(1);
+    agent.restart();
+    let replicas = &a.json(&["work", "list"])["replicas"];
+    assert_eq!([&replicas[0]["node"], &replicas[1]["node"]], [&json!("b"), &Value::Null]);
+}
+
+fn set_policy(admin: &Machine, grants: &[(&str, &str)]) {
+    let add = |text, (node, grant): &(&str, &str)| {
+        format!("{text}[[allow]]\nfrom = ['node:{node}']\nto = ['{grant}']\n")
+    };
+    let policy = grants.iter().fold("default = 'deny'\n".to_owned(), add);
+    let _ = admin.launch(&[], &["policy", "set", "-"], Some(policy.as_bytes())).done(PATIENCE).ok();
+}
+
+fn put(machine: &Machine, name: &str, value: &Value) {
+    let _ = machine.hopmesh(&["record", "put", name, &value.to_string()]).ok();
+}
+
+fn heads(machine: &Machine) -> Value {
+    fs::read_to_string(machine.state_dir().join("work/heads.json"))
+        .expect("it exists")
+        .parse()
+        .expect("it is JSON")
+}
+
+fn await_output(machine: &Machine, line: &str, text: &str) {
+    wait_until(&format!("`{line}` prints {text:?}"), PATIENCE, || {
+        let output = machine.hopmesh(&Vec::from_iter(line.split(' ')));
+        (output.stdout.contains(text) || output.stderr.contains(text)).then_some(())
+    });
 }
 
 fn agent(machine: &Machine) -> AddOn<'_> {
@@ -115,8 +199,10 @@ fn forge_workload(machine: &Machine, manifest: &str) {
     let store = r#"cd "$0/work/manifests"; d=$(printf %s "$1" | sha256sum | head -c 64); printf %s "$1" > $d; printf $d"#;
     let digest = machine.run(&["sh", "-ec", store, &machine.state_dir().to_string_lossy(), manifest]).ok();
     let index = machine.state_dir().join("work/heads.json");
-    let mut heads: Value = fs::read_to_string(&index).expect("it exists").parse().expect("it is JSON");
+    let mut heads = heads(machine);
     heads[0][1]["digest"] = digest.into();
     heads[0][1]["generation"] = 2.into();
+    heads[0][2] = heads[0][1].clone();
+    heads[0][3] = true.into();
     fs::write(index, heads.to_string()).expect("the folder is ours");
 }

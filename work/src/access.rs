@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use model::{Error, NodeId};
+use model::{Error, Key, Kind, NodeId};
 use program::Node;
 use tonic::{Code, Status};
 
@@ -12,6 +12,11 @@ use tonic::{Code, Status};
 pub(crate) const DEPLOY: &str = "deploy";
 /// May run a workload, and receive its manifest and imports.
 pub(crate) const HOST: &str = "host";
+
+/// The name for which a change of this object needs [`DEPLOY`]. The settings of a machine affect all workloads.
+pub(crate) fn scope(key: &Key) -> &str {
+    if key.kind == Kind::Node { "*" } else { &key.name }
+}
 
 #[derive(Default)]
 pub(crate) struct Access {

@@ -1,14 +1,14 @@
 //! Starts the agent and keeps it running. Its end does not stop any replica.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::rc::Rc;
 
 use anyhow::{Context, Result};
 use data_encoding::HEXLOWER;
-use model::{Offer, State};
+use model::{NodeId, Offer, State};
 use program::{Node, Notifier, Options, Peers, Records, Socket, control};
 use runtime::Runner;
 use serde::{Deserialize, Serialize};
@@ -59,6 +59,8 @@ pub(crate) struct Settings {
     pub(crate) disk: u64,
     pub(crate) kube_port: u16,
     pub(crate) kube_secret: String,
+    /// The slots, by `uid` and ordinal, that other machines got with the grant and that may have volumes.
+    pub(crate) pins: BTreeSet<(NodeId, u64, u32)>,
 }
 
 pub(crate) async fn run(options: &Options) -> Result<()> {

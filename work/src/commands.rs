@@ -44,7 +44,7 @@ pub(crate) async fn answer(agent: &Rc<Agent>, request: Request, mut caller: Call
     }
     let report = match request {
         Request::Run(name, workload) => run(agent, &name, workload).await,
-        Request::List => Ok(report::list(&agent.state.borrow())),
+        Request::List => Ok(report::list(agent)),
         Request::Scale(name, replicas) => scale(agent, &name, replicas).await,
         Request::Stop(name) => stop(agent, &name).await,
         Request::Drain { node, is_drained } => drain(agent, &node, is_drained).await,

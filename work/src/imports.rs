@@ -4,11 +4,14 @@ use anyhow::{Context, Result, ensure};
 use data_encoding::BASE64;
 use model::{Container, Key, Labels};
 
+use crate::limits::IMPORTED_MAX;
+
 /// `read` returns the values of an object, or `None` if it does not exist. A container's own values take precedence.
 pub(crate) fn resolve(
     container: &mut Container,
     read: impl Fn(&Key) -> Result<Option<Labels>>,
 ) -> Result<()> {
+    let mut bytes = 0;
     // As in Kubernetes, a later import overrides an earlier one.
     for import in std::mem::take(&mut container.imports).into_iter().rev() {
         let source = format!("the {:?} {}", import.from.kind, import.from.name);
@@ -21,6 +24,8 @@ pub(crate) fn resolve(
         }
         for (key, value) in data {
             let target = format!("{}{key}", import.to);
+            bytes += target.len() + value.len();
+            ensure!(bytes <= IMPORTED_MAX, "its imports exceed {} MiB: import less", IMPORTED_MAX >> 20);
             if import.to.starts_with('/') {
                 container.files.entry(target).or_insert(value);
             } else {
@@ -45,6 +50,18 @@ mod tests {
         let imports = vec![Import { from, key: key.map(Into::into), to: to.into(), is_optional }];
         let mut container = Container { imports, ..Container::default() };
         resolve(&mut container, |_| Ok(Some([("a".into(), "Yg==".into())].into()))).map(|()| container)
+    }
+
+    #[test]
+    fn imports_cannot_multiply_an_object() {
+        let from = Key { kind: Kind::Secret, name: "s".into() };
+        let copy =
+            |number| Import { from: from.clone(), key: None, to: format!("/{number}/"), is_optional: false };
+        let mut container = Container { imports: (0..3).map(copy).collect(), ..Container::default() };
+        assert!(
+            resolve(&mut container, |_| Ok(Some([("a".into(), "A".repeat(IMPORTED_MAX / 2))].into())))
+                .is_err()
+        );
     }
 
     #[test]

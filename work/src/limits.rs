@@ -23,6 +23,10 @@ pub(crate) const WORKLOAD_NAME_MAX: usize = 52;
 pub(crate) const NAME_MAX: usize = 128;
 /// Containers of a replica. Each is a unit of systemd.
 pub(crate) const CONTAINERS_MAX: usize = 8;
+/// Imports of a container. Each copies an object.
+pub(crate) const IMPORTS_MAX: usize = 256;
+/// Bytes that they add to it: three full config maps in base64.
+pub(crate) const IMPORTED_MAX: usize = 4 << 20;
 /// Ports of a service. Each is a rule in every replica.
 pub(crate) const PORTS_MAX: usize = 32;
 /// Bytes of a manifest. kubectl stores up to three copies of a config map of 1 MiB.

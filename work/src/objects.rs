@@ -11,7 +11,7 @@ use placement::Head;
 use program::Peer;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::access::{DEPLOY, HOST};
+use crate::access::{DEPLOY, HOST, scope};
 use crate::agent::Agent;
 use crate::calls::{Call, unavailable};
 use crate::limits::{
@@ -33,14 +33,14 @@ impl Agent {
     pub(crate) async fn submit(&self, key: &Key, manifest: Option<Manifest>) -> Result<Vec<String>, Error> {
         self.node.client().map_err(unavailable)?;
         self.load_grants().await.map_err(unavailable)?;
-        self.access.require_deploy(&self.node.id, &key.name)?;
+        self.access.require_deploy(&self.node.id, scope(key))?;
         let unchanged =
             self.store.borrow().current(key).filter(|old| Some(&old.manifest) == manifest.as_ref()).cloned();
-        if let Some(version) = unchanged {
+        if let Some(version) = unchanged.filter(|_| !self.orphans().contains_key(key)) {
             return self.await_copies(key, &version.head).await;
         }
         let (head, version) = self.next_version(key, manifest)?;
-        self.save(vec![(key.clone(), head.clone(), version)]).map_err(unavailable)?;
+        self.save(vec![(key.clone(), head.clone(), version)], true).map_err(unavailable)?;
         // The next plan shows the object together with its outdated replicas.
         let _saved = timeout(COPY_TIMEOUT, self.network.subscribe().changed()).await;
         self.await_copies(key, &head).await
@@ -72,16 +72,15 @@ impl Agent {
         let (uid, now) = (u64::from_be_bytes(program::random()), program::unix_time().as_secs());
         let mut head =
             Head::next(store.heads.get(key), text.as_deref().map(digest), self.node.id.clone(), uid, now);
+        head.generation =
+            head.generation.max(self.orphans().get(key).map_or(0, |orphan| orphan.generation + 1));
         let Some((manifest, text)) = manifest.zip(text) else { return Ok((head, None)) };
         validation::check(key, &manifest.content).map_err(invalid)?;
         if let Content::Workload(workload) = &manifest.content {
             let view = &self.network.borrow().view;
             consensus::found(&mut head, workload, self.forbidden(view, &key.name), view)?;
         }
-        let own = store
-            .heads
-            .iter()
-            .filter(|(other, old)| *other != key && old.author == head.author && !old.is_gone());
+        let own = store.submitted.iter().filter(|other| *other != key && store.exists(other));
         if own.count() >= HEADS_MAX {
             return Err(Error::Invalid(format!(
                 "this machine has submitted {HEADS_MAX} objects: delete some, or use another"
@@ -97,8 +96,8 @@ impl Agent {
         Ok((head, Some(version)))
     }
 
-    fn save(&self, changes: Vec<(Key, Head, Option<Version>)>) -> Result<()> {
-        let next = self.store.borrow().with(changes)?;
+    fn save(&self, changes: Vec<(Key, Head, Option<Version>)>, is_own: bool) -> Result<()> {
+        let next = self.store.borrow().with(changes, is_own)?;
         self.store.send_replace(next);
         self.wake.notify_one();
         Ok(())
@@ -112,23 +111,46 @@ impl Agent {
     }
 
     pub(crate) fn signers(&self) -> Signers {
+        self.publishers(|node, key| self.access.allows(node, DEPLOY, scope(key)))
+    }
+
+    fn publishers(&self, counts: impl Fn(&str, &Key) -> bool) -> Signers {
         let (mut signers, highest) = (Signers::new(), program::unix_time().as_millis() + GENERATION_LEAD);
         for (record, (key, head)) in records::rows::<(Key, Head)>(&self.records.borrow(), |_| true) {
-            if self.access.allows(&record.owner_id, DEPLOY, &key.name)
-                && u128::from(head.generation) <= highest
-            {
+            if counts(&record.owner_id, &key) && u128::from(head.generation) <= highest {
                 signers.entry((key, head)).or_default().insert(record.owner_id.clone());
             }
         }
         signers
     }
 
+    /// Heads that hosts still follow although their signers are gone. They are never accepted, but the next change must beat them.
+    pub(crate) fn orphans(&self) -> BTreeMap<Key, Head> {
+        let store = self.store.borrow();
+        let is_later = |(key, head): &(Key, Head)| {
+            let known = store.heads.get(key);
+            placement::winner(known.into_iter().chain([head])) != known
+        };
+        self.publishers(|node, key| self.may_report(node, key)).into_keys().filter(is_later).collect()
+    }
+
+    fn may_report(&self, node: &str, key: &Key) -> bool {
+        let is_host = if key.kind == Kind::Workload {
+            self.access.allows(node, HOST, &key.name)
+        } else {
+            self.access.has_any(node)
+        };
+        is_host && !self.access.allows(node, DEPLOY, scope(key))
+    }
+
     /// Saves the heads that beat the known ones.
     pub(crate) fn accept_heads(&self, signers: &Signers) -> Result<()> {
         let (store, mut winners) = (self.store.borrow(), BTreeMap::new());
+        let existing = store.heads.values().filter(|head| !head.is_gone()).count();
         for (key, head) in signers.keys() {
             let known = winners.get(key).copied().or(store.heads.get(key));
-            let has_room = known.is_some() || store.heads.len() + winners.len() < OBJECTS_MAX;
+            let used = if head.is_gone() { store.heads.len() } else { existing };
+            let has_room = known.is_some() || used + winners.len() < OBJECTS_MAX;
             if has_room && placement::winner(known.into_iter().chain([head])) != known {
                 winners.insert(key, head);
             }
@@ -136,25 +158,38 @@ impl Agent {
         drop(store);
         let changes: Vec<_> =
             winners.into_iter().map(|(key, head)| (key.clone(), head.clone(), None)).collect();
-        if changes.is_empty() { Ok(()) } else { self.save(changes) }
+        if changes.is_empty() { Ok(()) } else { self.save(changes, false) }
     }
 
-    /// Our own heads, all deletions, and heads that have lost their author's record, as many as fit.
+    /// Our own heads, all deletions, and heads that have lost their author's record, as many as fit. A host reports orphans.
     pub(crate) fn heads_to_publish(&self, signers: &Signers) -> Vec<(Key, Head)> {
         let (store, us) = (self.store.borrow(), &self.node.id);
         let mut heads: Vec<_> = store.heads.clone().into_iter().collect();
         heads.retain(|row @ (key, head)| {
-            let is_covered =
-                signers.get(row).into_iter().flatten().any(|node| *node == head.author || node < us);
+            if !self.access.allows(us, DEPLOY, scope(key)) {
+                return self.may_report(us, key) && !signers.contains_key(row);
+            }
             // Signing a head vouches for its imports, which are only checked when the manifest arrives.
-            let is_needed =
-                head.is_gone() || (store.current(key).is_some() && (head.author == *us || !is_covered));
-            is_needed && self.access.allows(us, DEPLOY, &key.name) && records::fits(row)
+            let Some(version) = store.current(key) else { return head.is_gone() };
+            let covers = |node: &NodeId| {
+                (*node != head.author, node) < (*us != head.author, us)
+                    && version.imports().all(|import| self.access.allows(node, DEPLOY, &import.name))
+            };
+            store.submitted.contains(key) || !signers.get(row).into_iter().flatten().any(covers)
         });
+        heads.retain(records::fits);
+        // A report becomes a signature if this machine gets the grant, so it must not name an unchecked manifest.
+        for (_, head) in heads.iter_mut().filter(|(key, _)| store.current(key).is_none()) {
+            head.digest.iter_mut().for_each(String::clear);
+        }
         let alive: BTreeSet<_> =
             signers.keys().filter(|(_, head)| !head.is_gone()).map(|(key, _)| key).collect();
         heads.sort_by_key(|(key, head)| {
-            (head.is_gone() && !alive.contains(key), head.author != *us, u64::MAX - head.created_unix)
+            (
+                head.is_gone() && !alive.contains(key),
+                !store.submitted.contains(key),
+                u64::MAX - head.created_unix,
+            )
         });
         heads.truncate(HEADS_MAX);
         heads
@@ -192,7 +227,7 @@ impl Agent {
             );
         }
         ensure!(self.store.borrow().heads.get(key) == Some(head), "it has changed again");
-        self.save(vec![(key.clone(), head.clone(), Some(version))])
+        self.save(vec![(key.clone(), head.clone(), Some(version))], false)
     }
 
     fn readers(&self, key: &Key) -> Vec<Peer> {
@@ -224,7 +259,7 @@ impl Agent {
     pub(crate) fn require_workload(&self, name: &str) -> Result<Key> {
         let key = workload_key(name);
         ensure!(
-            self.store.borrow().exists(&key),
+            self.store.borrow().exists(&key) || self.orphans().get(&key).is_some_and(|head| !head.is_gone()),
             "there is no workload {name}: `hopmesh work list` shows all"
         );
         Ok(key)

@@ -25,6 +25,9 @@ use crate::records::Claim;
 use crate::view::Program;
 use crate::{guest, imports, jobs};
 
+/// Starts a problem that is no failure.
+pub(crate) const WAITING: &str = "waiting for etcd: ";
+
 #[derive(Default)]
 pub(crate) struct Pod {
     pub(crate) name: String,
@@ -60,6 +63,7 @@ pub(crate) struct Context {
 enum Step {
     Guest,
     Runtime,
+    Admission,
     Jobs,
 }
 
@@ -177,7 +181,12 @@ impl Pod {
         let guard = guard.get_or_insert_with(|| Guard::new(self.seat(agent, &wire.domain)));
         let mut pod = program.map(|program| self.describe(agent, program, wire)).transpose()?;
         if let Some(pod) = &mut pod {
-            guard.admit(pod).await;
+            let report = |reason: &str| {
+                self.problems.borrow_mut().insert(Step::Admission, format!("{WAITING}{reason}"));
+                agent.wake.notify_one();
+            };
+            guard.admit(pod, report).await;
+            self.recover(agent, Step::Admission);
         }
         let serve = async {
             if let Some(pod) = &pod {

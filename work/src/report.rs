@@ -1,18 +1,20 @@
 //! The output of `list` and `why`.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Result, ensure};
 use futures_util::future::join_all;
 use model::{Content, Key, Kind, Machine, Offer, Phase, Replica, State};
-use placement::{Obstacle, Verdict};
+use placement::{Head, Obstacle, Verdict};
 use serde_json::json;
 
-use crate::access::HOST;
 use crate::agent::Agent;
 use crate::calls::Call;
 use crate::commands::Report;
 use crate::consensus;
 
-pub(crate) fn list(state: &State) -> Report {
+pub(crate) fn list(agent: &Agent) -> Report {
+    let (state, problems) = (&*agent.state.borrow(), problems(agent));
     let (mut rows, mut workloads) = (vec![], vec![]);
     for (Key { name, .. }, object) in &state.objects {
         let Content::Workload(workload) = &object.manifest.content else { continue };
@@ -23,7 +25,11 @@ pub(crate) fn list(state: &State) -> Report {
             json!({"name": name, "replicas": workload.replicas, "ready": ready, "author": object.author}),
         );
     }
-    let hint = if rows.is_empty() { "No workloads. Start one with `hopmesh work run`.\n\n" } else { "" };
+    let hint = if rows.is_empty() && problems.is_empty() {
+        "No workloads. Start one with `hopmesh work run`.\n\n"
+    } else {
+        ""
+    };
     let machine = |one: &Machine| {
         [
             one.name.clone(),
@@ -35,10 +41,33 @@ pub(crate) fn list(state: &State) -> Report {
     Report {
         text: table(["WORKLOAD", "READY", "AUTHOR"], rows)
             + hint
+            + &table(
+                ["WORKLOAD", "PROBLEM"],
+                problems.iter().map(|(name, text)| [name.clone(), text.clone()]).collect(),
+            )
             + &replica_table(&state.replicas)
             + &machines,
-        json: json!({"workloads": workloads, "replicas": state.replicas, "machines": state.machines}),
+        json: json!({"workloads": workloads, "problems": problems, "replicas": state.replicas, "machines": state.machines}),
     }
+}
+
+/// The workloads whose last version this machine lacks.
+fn problems(agent: &Agent) -> BTreeMap<String, String> {
+    let (store, state, mut problems) = (agent.store.borrow(), agent.state.borrow(), BTreeMap::new());
+    let is_shown = |(key, head): &(&Key, &Head)| {
+        key.kind == Kind::Workload && !head.is_gone() && agent.may_read(&agent.node.id, key)
+    };
+    for (key, head) in store.heads.iter().filter(is_shown).filter(|(key, _)| store.current(key).is_none()) {
+        let author =
+            state.machines.iter().find(|one| one.id == head.author).map_or("its author", |one| &one.name);
+        problems
+            .insert(key.name.clone(), format!("waiting for the manifest from {author}: see the agent's log"));
+    }
+    for (key, _) in agent.orphans().iter().filter(is_shown) {
+        problems
+            .insert(key.name.clone(), "its author may no longer deploy it: stop it, or run it again".into());
+    }
+    problems
 }
 
 fn condition(state: &State, machine: &Machine) -> &'static str {
@@ -79,10 +108,10 @@ pub(crate) async fn why(agent: &Agent, name: &str) -> Result<Report> {
     Ok(Report { text, json: json!({"replicas": replicas, "machines": machines}) })
 }
 
-/// The planner treats a machine that lacks the program like one without the grant. Only that machine has the details.
+/// Only a machine itself knows why it cannot start a workload.
 async fn obstacle(agent: &Agent, name: &str, verdict: &Verdict) -> Option<String> {
     let obstacle = verdict.obstacle.as_ref()?;
-    if *obstacle != Obstacle::Forbidden || !agent.access.allows(&verdict.node, HOST, consensus::owner(name)) {
+    if *obstacle != Obstacle::Unable {
         return Some(obstacle.to_string());
     }
     let answer = agent.call(&verdict.node, Call::Explain(name.into())).await;

@@ -85,7 +85,8 @@ fn replica(view: &View, planner: &Planner, node: &str, claim: &Claim) -> Option<
         _ if !is_wanted || slot.is_leaving => (Phase::Stopping, problem),
         SlotState::Ready => (Phase::Ready, None),
         SlotState::Waiting | SlotState::Starting => {
-            (if problem.is_some() { Phase::Failing } else { Phase::Starting }, problem)
+            let has_failed = problem.is_some_and(|problem| !problem.starts_with(crate::pod::WAITING));
+            (if has_failed { Phase::Failing } else { Phase::Starting }, problem)
         }
     };
     Some(Replica {

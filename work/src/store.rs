@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 use crate::limits::{MANIFEST_MAX, OBJECTS_MAX, STORE_MAX};
 use crate::validation;
 
+#[derive(Clone)]
 pub(crate) struct Store {
     index: PathBuf,
     manifests: PathBuf,
@@ -23,6 +24,8 @@ pub(crate) struct Store {
     pub(crate) heads: BTreeMap<Key, Head>,
     /// The last version of each object that has arrived.
     pub(crate) versions: BTreeMap<Key, Rc<Version>>,
+    /// The objects whose head was made here. The author in a head is only its signer's word.
+    pub(crate) submitted: BTreeSet<Key>,
 }
 
 pub(crate) struct Version {
@@ -60,15 +63,16 @@ impl Store {
     pub(crate) fn open(directory: &Path) -> Result<Self> {
         let (index, manifests) = (directory.join("heads.json"), directory.join("manifests"));
         fs::create_dir_all(&manifests)?;
-        let saved: Vec<(Key, Head, bool)> = read(&index)?.unwrap_or_default();
-        let load = |(key, head, is_accepted): &(Key, Head, bool)| {
-            let text =
-                fs::read_to_string(manifests.join(head.digest.as_ref().filter(|_| *is_accepted)?)).ok()?;
+        let saved: Vec<(Key, Head, Option<Head>, bool)> = read(&index)?.unwrap_or_default();
+        let load = |(key, _, arrived, _): &(Key, Head, Option<Head>, bool)| {
+            let head = arrived.as_ref()?;
+            let text = fs::read_to_string(manifests.join(head.digest.as_ref()?)).ok()?;
             Some((key.clone(), Rc::new(Version::parse(key, head, text).ok()?)))
         };
         let versions = saved.iter().filter_map(load).collect();
         Ok(Self {
-            heads: saved.into_iter().map(|(key, head, _)| (key, head)).collect(),
+            submitted: saved.iter().filter(|(.., is_own)| *is_own).map(|(key, ..)| key.clone()).collect(),
+            heads: saved.into_iter().map(|(key, head, ..)| (key, head)).collect(),
             versions,
             index,
             manifests,
@@ -85,10 +89,14 @@ impl Store {
     }
 
     /// Saves new heads, each with its version if that has arrived, and returns the new store.
-    pub(crate) fn with(&self, changes: Vec<(Key, Head, Option<Version>)>) -> Result<Self> {
-        let (index, manifests) = (self.index.clone(), self.manifests.clone());
-        let mut next = Self { index, manifests, heads: self.heads.clone(), versions: self.versions.clone() };
+    pub(crate) fn with(&self, changes: Vec<(Key, Head, Option<Version>)>, is_own: bool) -> Result<Self> {
+        let mut next = self.clone();
         for (key, head, version) in changes {
+            if is_own {
+                next.submitted.insert(key.clone());
+            } else if next.heads.get(&key) != Some(&head) {
+                next.submitted.remove(&key);
+            }
             if head.is_gone() || version.is_some() {
                 next.versions.remove(&key);
             }
@@ -104,17 +112,28 @@ impl Store {
             }
             next.heads.insert(key, head);
         }
-        ensure!(
-            next.heads.len() <= OBJECTS_MAX,
-            "the network has used {OBJECTS_MAX} names: use an earlier one"
-        );
+        // Deletions make room, so that a flood of them does not use up the names.
+        while next.heads.len() > OBJECTS_MAX {
+            let oldest = next
+                .heads
+                .iter()
+                .filter(|(_, head)| head.is_gone())
+                .min_by_key(|(_, head)| head.created_unix);
+            let key = oldest.context("the network has too many objects: delete some")?.0.clone();
+            next.heads.remove(&key);
+            next.submitted.remove(&key);
+        }
         next.save()?;
         Ok(next)
     }
 
     fn save(&self) -> Result<()> {
-        let saved: Vec<_> =
-            self.heads.iter().map(|(key, head)| (key, head, self.current(key).is_some())).collect();
+        let arrived = |key| self.versions.get(key).map(|version| &version.head);
+        let saved: Vec<_> = self
+            .heads
+            .iter()
+            .map(|(key, head)| (key, head, arrived(key), self.submitted.contains(key)))
+            .collect();
         write(&self.index, &serde_json::to_vec(&saved)?)?;
         let used: BTreeSet<_> =
             self.versions.values().filter_map(|version| version.head.digest.as_deref()).collect();

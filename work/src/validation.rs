@@ -5,7 +5,7 @@ use data_encoding::BASE64;
 use model::{Container, Content, Key, Kind, Labels, Workload};
 
 use crate::limits::{
-    CONTAINERS_MAX, GRACE_MAX_S, LABEL_MAX, LABELS_BYTES_MAX, NAME_MAX, PORTS_MAX, REPLICAS_MAX,
+    CONTAINERS_MAX, GRACE_MAX_S, IMPORTS_MAX, LABEL_MAX, LABELS_BYTES_MAX, NAME_MAX, PORTS_MAX, REPLICAS_MAX,
     WORKLOAD_NAME_MAX,
 };
 
@@ -92,7 +92,9 @@ fn check_container(container: &Container) -> Result<()> {
         container.image.is_some() || !container.command.is_empty(),
         "there is nothing to run: give a command after `--`, or an image"
     );
-    for path in container.files.keys().chain(container.volumes.keys()).chain(&container.directory) {
+    ensure!(container.imports.len() <= IMPORTS_MAX, "a container has at most {IMPORTS_MAX} imports");
+    runtime::check::paths(container)?;
+    if let Some(path) = &container.directory {
         ensure!(
             path.starts_with('/') && path.split('/').all(|part| part != ".."),
             "{path:?} must be an absolute path without `..`"

@@ -1,10 +1,11 @@
-//! Turns records and manifests into the planner's view. Slots of machines without the grant are ignored.
+//! Turns records and manifests into the planner's view.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use model::{Content, Key, Kind, Manifest, NodeId, Workload};
-use placement::{Head, Machine, Resources, Spec, View};
+use placement::{Head, Machine, Resources, Slot, SlotState, Spec, View};
+use program::Records;
 
 use crate::access::HOST;
 use crate::agent::Agent;
@@ -39,37 +40,24 @@ impl Agent {
             view.machines.insert(record.owner_id.clone(), self.machine(&record.owner, Some(&lease)));
             unable.insert(&record.owner_id, lease.unable);
         }
-        for (record, claim) in records::rows::<Claim>(&records, |record| record.owner_id != *us) {
-            if self.access.allows(&record.owner_id, HOST, consensus::owner(&claim.slot.workload)) {
-                let machine = view.machines.entry(record.owner_id.clone());
-                machine.or_insert_with(|| self.machine(&record.owner, None)).slots.push(claim.slot.clone());
-                claims.push((record.owner_id.clone(), claim));
-            }
+        for (record, claim) in self.valid_claims(&records, &programs) {
+            let machine = view.machines.entry(record.owner_id.clone());
+            machine.or_insert_with(|| self.machine(&record.owner, None)).slots.push(claim.slot.clone());
+            claims.push((record.owner_id.clone(), claim));
         }
         let slots = own.iter().map(|claim| claim.slot.clone()).collect();
         view.machines.insert(
             us.clone(),
             Machine { slots, ..self.machine(&self.mirror.borrow().node_name, Some(&self.lease())) },
         );
-        unable.insert(
-            us,
-            programs
-                .iter()
-                .filter(|(name, program)| !self.can_run(name, program))
-                .map(|(name, _)| name.clone())
-                .collect(),
-        );
         for (name, program) in &programs {
-            let mut forbidden = self.forbidden(&view, consensus::owner(name));
-            // A machine keeps the slots that it has, or else one wrong command would stop all replicas.
-            let has_slot = |node: &str| view.machines[node].slots.iter().any(|slot| slot.workload == *name);
-            forbidden.extend(
-                unable
-                    .iter()
-                    .filter(|(node, names)| names.contains(name) && !has_slot(node))
-                    .map(|(node, _)| (*node).clone()),
-            );
-            view.workloads.insert(name.clone(), program.spec(name, forbidden));
+            let mut spec = program.spec(name, self.forbidden(&view, consensus::owner(name)));
+            let others = unable.iter().filter(|(node, names)| **node != us && names.contains(name));
+            let can_run = self.can_run(name, program);
+            spec.unable =
+                others.map(|(node, _)| *node).chain((can_run != Some(true)).then_some(us)).cloned().collect();
+            spec.is_checking = can_run.is_none();
+            view.workloads.insert(name.clone(), spec);
         }
         let slots =
             view.machines.values().flat_map(|machine| &machine.slots).map(|slot| slot.workload.clone());
@@ -85,12 +73,46 @@ impl Agent {
         store.heads.get(&key).is_some_and(Head::is_gone) || store.current(&key).is_some()
     }
 
-    fn can_run(&self, name: &str, program: &Program) -> bool {
-        self.survey
-            .borrow()
-            .checks
-            .get(name)
-            .is_some_and(|check| check.revision == program.revision && check.problem.is_none())
+    /// `None` until the runtime has answered.
+    fn can_run(&self, name: &str, program: &Program) -> Option<bool> {
+        let survey = self.survey.borrow();
+        Some(survey.checks.get(name).filter(|check| check.revision == program.revision)?.problem.is_none())
+    }
+
+    /// The claims of other machines with the grant. One that loses the grant keeps the slots of its volumes, parked.
+    fn valid_claims<'a>(
+        &self,
+        records: &'a Records,
+        programs: &BTreeMap<String, Rc<Program>>,
+    ) -> Vec<(&'a api::Record, Claim)> {
+        let (earlier, mut claims) = (self.settings.borrow().pins.clone(), vec![]);
+        let owners: BTreeSet<_> = records.keys().map(|(_, owner)| owner).collect();
+        let uids: BTreeSet<_> =
+            self.store.borrow().heads.values().filter(|head| !head.is_gone()).map(|head| head.uid).collect();
+        // A daemon that restarts lacks the records of others for a moment.
+        let mut pins = earlier.clone();
+        pins.retain(|(node, uid, _)| !owners.contains(node) && uids.contains(uid));
+        for (record, mut claim) in records::rows::<Claim>(records, |record| record.owner_id != self.node.id) {
+            let (name, slot) = (consensus::owner(&claim.slot.workload), &claim.slot);
+            let pin = (record.owner_id.clone(), slot.uid, slot.ordinal);
+            let may_pin = name == slot.workload
+                && slot.state != SlotState::Claimed
+                && programs.get(name).is_none_or(|program| program.is_pinned());
+            if !self.access.allows(&record.owner_id, HOST, name) {
+                if !may_pin || !earlier.contains(&pin) {
+                    continue;
+                }
+                claim = Claim { slot: Slot { state: SlotState::Parked, ..claim.slot }, ..Claim::default() };
+            }
+            pins.extend((may_pin && uids.contains(&pin.1)).then_some(pin));
+            claims.push((record, claim));
+        }
+        if pins != earlier
+            && let Err(error) = self.change_settings(|settings| settings.pins = pins)
+        {
+            tracing::warn!("{error:#}; check the disk");
+        }
+        claims
     }
 
     /// The machines that lack the grant for a workload.
@@ -114,7 +136,10 @@ impl Agent {
 
     fn programs(&self) -> BTreeMap<String, Rc<Program>> {
         let (store, earlier, mut programs) = (self.store.borrow(), self.network.borrow(), BTreeMap::new());
-        for (key, version) in store.versions.iter().filter(|(key, _)| store.current(key).is_some()) {
+        // The next manifest may never arrive, so the last one stays in force.
+        for (key, version) in
+            store.versions.iter().filter(|(key, last)| store.heads[key].uid == last.head.uid)
+        {
             let Some(workload) = version.workload() else { continue };
             let members = consensus::members(&key.name, workload);
             for (name, workload) in
@@ -140,6 +165,15 @@ impl Program {
         Self { head: head.clone(), workload: workload.clone(), revision }
     }
 
+    fn is_pinned(&self) -> bool {
+        self.workload
+            .template
+            .containers
+            .iter()
+            .flat_map(|one| one.volumes.values())
+            .any(|volume| volume.is_persistent)
+    }
+
     fn spec(&self, name: &str, forbidden: BTreeSet<NodeId>) -> Spec {
         let (workload, containers) = (&self.workload, &self.workload.template.containers);
         let memory = containers
@@ -159,12 +193,10 @@ impl Program {
             needs_images: containers.iter().any(|one| one.image.is_some()),
             forbidden,
             grace_s: workload.grace_s,
-            is_pinned: containers
-                .iter()
-                .flat_map(|one| one.volumes.values())
-                .any(|volume| volume.is_persistent),
+            is_pinned: self.is_pinned(),
             is_exclusive: workload.is_exclusive,
             founders: if consensus::owner(name) == name { vec![] } else { self.head.founders.clone() },
+            ..Spec::default()
         }
     }
 }

@@ -56,12 +56,13 @@ impl Guard {
         Self { lock: Lock::new(&format!("slots/{}", seat.ordinal), &seat), seat, client: None }
     }
 
-    /// Waits until the pod may start, and completes its environment and its fence.
-    pub async fn admit(&mut self, pod: &mut Pod) {
+    /// Waits until the pod may start, and completes its environment and its fence. `report` gets each new reason for waiting.
+    pub async fn admit(&mut self, pod: &mut Pod, report: impl Fn(&str)) {
         let (mut repair, mut logged) = (Repair::new(&self.seat), String::new());
         while let Err(error) = self.try_admit(pod, &mut repair).await {
             if logged != error.to_string() {
                 logged = error.to_string();
+                report(&logged);
                 tracing::info!("{} waits: {error:#}", pod.name);
             }
             sleep(RETRY).await;

@@ -7,7 +7,7 @@ use crate::limits::{
 };
 use crate::planner::{Round, Timer};
 use crate::why::{active, obstacle};
-use crate::{Planner, Presence, Resources, Slot, SlotState, Spec, View};
+use crate::{Machine, Planner, Presence, Resources, Slot, SlotState, Spec, View};
 
 /// This machine's part of a workload.
 struct Share {
@@ -28,11 +28,10 @@ impl Planner {
             return;
         }
         let share = self.share(round.view, name, spec);
-        let volumes = &round.view.volumes;
-        let is_home = |ordinal| {
-            spec.is_founder(&self.node, ordinal)
-                || (spec.pins() && volumes.contains(&format!("{name}-{ordinal}")))
-        };
+        let view = round.view;
+        let is_home = |ordinal| spec.is_founder(&self.node, ordinal) || view.has_volume(name, spec, ordinal);
+        // A drain does not separate a slot from its volume.
+        let open = Machine { is_cordoned: false, is_drained: false, ..round.machine.clone() };
         // Each machine prefers other ordinals, so that many slots fill in one round.
         let stride = share.machines.min(spec.replicas as usize);
         vacant.sort_by_key(|&ordinal| (!is_home(ordinal), (ordinal as usize + share.position) % stride));
@@ -41,7 +40,8 @@ impl Planner {
             let spread_ms =
                 if active(&self.slots, name, spec).count() < share.replicas { 0 } else { WAIT_SPREAD_MS };
             let wait_ms = if is_home(ordinal) { 0 } else { wait_ms + spread_ms };
-            if obstacle(name, spec, &self.node, round.machine, &self.slots).is_some()
+            let machine = if view.has_volume(name, spec, ordinal) { &open } else { round.machine };
+            if obstacle(name, spec, &self.node, machine, &self.slots).is_some()
                 || !round.has_lasted(name, Timer::Vacant, wait_ms)
             {
                 return;

@@ -52,7 +52,7 @@ impl Candidate<'_> {
             || (self.presence == Presence::Silent && self.slot.state != SlotState::Claimed);
         is_present
             && self.slot.uid == spec.uid
-            && !spec.forbidden.contains(self.node)
+            && (spec.pins() || !spec.forbidden.contains(self.node))
             && (self.slot.state != SlotState::Parked || spec.pins())
     }
 }

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use crate::limits::{CATCH_UP_MS, PLAN_INTERVAL_MS, SETTLE_MS, SLEEP_MS};
-use crate::why::{mismatch, shortage};
+use crate::why::{has_taker, mismatch, shortage};
 use crate::{Candidate, Machine, NodeId, Presence, Resources, Slot, SlotState, Spec, View, holder};
 
 /// Decides which slots one machine claims, starts and stops.
@@ -173,8 +173,12 @@ impl Planner {
         let is_due = slot.revision != spec.revision
             && (slot.state != SlotState::Ready || self.is_rolled_out_below(round, spec, &slot));
         let is_cramped = !fits && (is_due || slot.revision == spec.revision);
-        let may_leave = !has_volume || spec.is_etcd();
-        slot.is_leaving = may_leave && (is_cramped || mismatch(spec, &self.node, machine).is_some());
+        let is_unable = spec.unable.contains(&self.node);
+        let is_stuck = is_unable && !spec.is_checking && (is_due || slot.state != SlotState::Ready);
+        let is_misplaced =
+            mismatch(spec, &self.node, machine).is_some() || (is_stuck && has_taker(view, &slot.workload));
+        let is_home = has_volume || view.has_volume(&slot.workload, spec, slot.ordinal);
+        slot.is_leaving = (!is_home || spec.is_etcd()) && (is_cramped || is_misplaced);
         let rival = self
             .holder(round, spec, &slot.workload, slot.ordinal, Some(&slot))
             .filter(|holder| holder.node != self.node);
@@ -189,9 +193,10 @@ impl Planner {
                     return None;
                 }
             }
-            (Some(pod), None) => {
-                round.plan.stop.extend((is_due && fits && !slot.is_leaving).then(|| pod.clone()))
-            }
+            (Some(pod), None) => round
+                .plan
+                .stop
+                .extend((is_due && fits && !is_unable && !slot.is_leaving).then(|| pod.clone())),
             (None, Some(_)) if !may_vote => return None,
             (None, None) if (slot.is_leaving || !fits) && !may_vote => return park(slot),
             (None, _) => {

@@ -9,7 +9,7 @@ use crate::{Founder, Labels, NodeId};
 /// The input of all decisions.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct View {
-    /// The workloads whose current manifest has arrived, by name.
+    /// The workloads in the last version that has arrived, by name.
     pub workloads: BTreeMap<String, Spec>,
     /// The deleted workloads. Replicas of a workload that is in neither list are left alone.
     pub gone: BTreeSet<String>,
@@ -36,8 +36,13 @@ pub struct Spec {
     pub selector: Labels,
     /// Whether it needs podman.
     pub needs_images: bool,
-    /// Machines that the access policy does not allow to host it. Their slots are ignored.
+    /// Machines that the access policy does not allow to host it. Their slots are ignored unless a volume pins them,
+    /// so the view must have only those that they held with the grant.
     pub forbidden: BTreeSet<NodeId>,
+    /// Machines whose runtime cannot start this revision. They keep an earlier one running.
+    pub unable: BTreeSet<NodeId>,
+    /// Whether this machine is in `unable` only because its check has not ended.
+    pub is_checking: bool,
     /// Time for which a silent machine keeps its slots.
     pub grace_s: u32,
     /// Whether it has a persistent volume, which keeps a slot on its machine.
@@ -123,6 +128,12 @@ pub enum SlotState {
     Starting,
     /// It is healthy.
     Ready,
+}
+
+impl View {
+    pub(crate) fn has_volume(&self, name: &str, spec: &Spec, ordinal: u32) -> bool {
+        spec.pins() && self.volumes.contains(&format!("{name}-{ordinal}"))
+    }
 }
 
 impl Spec {

@@ -28,6 +28,8 @@ pub enum Obstacle {
     NoOffer,
     /// The access policy forbids it.
     Forbidden,
+    /// Its runtime cannot start the workload.
+    Unable,
     /// It hands over its replicas.
     Drained,
     /// It takes no new replicas.
@@ -110,12 +112,18 @@ pub(crate) fn obstacle(
     (!machine.is_alive)
         .then_some(Obstacle::Silent)
         .or_else(|| mismatch(spec, node, machine))
+        .or_else(|| spec.unable.contains(node).then_some(Obstacle::Unable))
         .or_else(|| machine.is_cordoned.then_some(Obstacle::Cordoned))
         .or_else(|| {
             (spec.is_etcd() && active(slots, workload, spec).next().is_some()).then_some(Obstacle::Member)
         })
         .or_else(|| (slots.len() >= SLOTS_MAX).then_some(Obstacle::Slots))
         .or_else(|| shortage(spec.needs, machine, Resources::reserved(slots)))
+}
+
+/// Whether any machine can take another replica.
+pub(crate) fn has_taker(view: &View, workload: &str) -> bool {
+    why(view, workload).iter().any(|verdict| verdict.obstacle.is_none())
 }
 
 /// The reason why a machine should not even keep the replicas that it has.
@@ -148,6 +156,7 @@ impl fmt::Display for Obstacle {
             Self::Silent => write!(f, "does not answer"),
             Self::NoOffer => write!(f, "offers nothing; run `hopmesh work offer` there"),
             Self::Forbidden => write!(f, "has no `host` grant for it in the access policy"),
+            Self::Unable => write!(f, "cannot start it"),
             Self::Drained => write!(f, "is drained"),
             Self::Cordoned => write!(f, "is cordoned"),
             Self::Label(key, value) => write!(f, "lacks the label {key}={value}"),

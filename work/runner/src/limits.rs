@@ -4,12 +4,8 @@ use std::time::Duration;
 
 /// Pods on one machine. systemd has about 4,000 dynamic users.
 pub(crate) const PODS_MAX: usize = 1024;
-/// Containers in a pod.
-pub(crate) const CONTAINERS_MAX: usize = 16;
-/// Files and volumes of a container. Each may need a mount.
-pub(crate) const PATHS_MAX: usize = 256;
-/// Bytes of a DNS label.
-pub(crate) const LABEL_MAX: usize = 63;
+/// Directories of `PATH` in which a check looks for a program. The same thread extends the fences.
+pub(crate) const SEARCH_MAX: usize = 32;
 /// Threads of a container, against fork bombs.
 pub(crate) const TASKS_MAX: u64 = 4096;
 /// Open logs and commands. Each costs a process.

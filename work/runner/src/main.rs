@@ -8,7 +8,6 @@
 //! Must never: trust a request, or open a path that a pod can change.
 
 mod bus;
-mod check;
 mod fence;
 mod launch;
 mod limits;

@@ -7,8 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use data_encoding::HEXLOWER;
 use ring::digest::{SHA256, digest};
-
-use crate::check::label;
+use runtime::check::label;
 
 /// Has a directory `NETWORK/POD` for each pod. Only root can enter it.
 pub(crate) const PODS: &str = "/run/hopmesh-work-runner";

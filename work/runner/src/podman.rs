@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, Permissions};
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt, chown};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
@@ -49,9 +49,12 @@ impl Runtime for Podman {
     async fn start(&self, task: &Task) -> Result<()> {
         for (_, source) in task.volumes() {
             let path = Path::new(PRIVATE).join(source);
-            if !path.exists() {
-                DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
-                chown(&path, Some(ROOT), Some(ROOT))?;
+            DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
+            // It is new, or a version without an image has used it. chown follows no link, and changes the top directory last.
+            if path.metadata()?.uid() < ROOT {
+                let mut chown = tokio::process::Command::new("chown");
+                chown.args(["-RPh", &format!("+{ROOT}:+{ROOT}")]).arg(&path).kill_on_drop(true);
+                ensure!(chown.status().await?.success(), "cannot change the owner of {}", path.display());
                 // The image may name any user.
                 fs::set_permissions(path, Permissions::from_mode(0o777))?;
             }

@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 use anyhow::{Context, Result, ensure};
 use data_encoding::BASE64;
 use model::{Container, Pod, PodStatus};
+use runtime::check;
 use rustix::fs::{StatVfsMountFlags, statvfs};
 use rustix::mount::{MountFlags, UnmountFlags, mount_bind_recursive, mount_remount, unmount};
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
@@ -20,7 +21,7 @@ use crate::limits::PODS_MAX;
 use crate::name::{Name, PODS, PRIVATE, SLICE, entries, remove};
 use crate::podman::{self, Podman};
 use crate::supervisor::{Health, Runtime, Task, supervise};
-use crate::{check, fence, network, sandbox, systemd};
+use crate::{fence, network, sandbox, systemd};
 
 /// The files of a pod that last from its start to its stop.
 const CONTAINERS: &str = "started/.containers";

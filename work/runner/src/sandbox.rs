@@ -7,15 +7,15 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use model::Container;
+use runtime::check::SHARED;
+use runtime::limits::{PATH_BYTES_MAX, PATHS_MAX};
 
 use crate::bus::{self, Properties};
-use crate::limits::{OOM_SCORE, STOP_S, TASKS_MAX};
+use crate::limits::{OOM_SCORE, SEARCH_MAX, STOP_S, TASKS_MAX};
 use crate::name::PRIVATE;
 use crate::supervisor::Task;
 use crate::{launch, network};
 
-/// Read-only parts of the machine.
-const SHARED: [&str; 5] = ["/usr", "/opt", "/etc/alternatives", "/etc/ssl/certs", "/etc/ld.so.cache"];
 /// Small public files of the machine. A copy is cheaper than a mount.
 const COPIED: [&str; 5] =
     ["/etc/localtime", "/etc/os-release", "/etc/protocols", "/etc/services", "/etc/ssl/openssl.cnf"];
@@ -26,16 +26,6 @@ const LINKS: [(&str, &str); 6] = [
     ("/lib64", "usr/lib64"),
     ("/etc/passwd", launch::ACCOUNTS[0]),
     ("/etc/group", launch::ACCOUNTS[1]),
-];
-/// systemd mounts these.
-const MANAGED: [&str; 7] = [
-    "/tmp",
-    "/var/tmp",
-    "/run/systemd",
-    "/run/credentials",
-    "/run/host",
-    PRIVATE,
-    "/var/lib/hopmesh-work-runner",
 ];
 /// `DynamicUser` implies a read-only root, a private `/tmp`, `NoNewPrivileges` and `RestrictSUIDSGID`.
 const SWITCHES: [&str; 11] = [
@@ -53,17 +43,18 @@ const SWITCHES: [&str; 11] = [
     "RemainAfterExit",
 ];
 
-/// The paths that no file or volume may overlap.
-pub(crate) fn reserved() -> impl Iterator<Item = &'static str> {
-    SHARED.into_iter().chain(LINKS.map(|(path, _)| path)).chain(MANAGED).chain([launch::FILE])
-}
-
 /// Fails if the sandbox would not have the container's program. It reveals nothing about other files of the machine.
 pub(crate) fn require_program(container: &Container) -> Result<()> {
     let program =
         container.command.iter().chain(&container.arguments).next().context("the command is empty")?;
+    let is_short = |path: &&str| path.len() <= PATH_BYTES_MAX;
+    ensure!(is_short(&program.as_str()), "the name of a program has at most {PATH_BYTES_MAX} bytes");
     let own = container.files.keys().chain(container.volumes.keys());
-    let own: Vec<_> = own.chain(container.imports.iter().map(|import| &import.to)).collect();
+    let own: Vec<_> = own
+        .chain(container.imports.iter().take(PATHS_MAX).map(|import| &import.to))
+        .map(String::as_str)
+        .filter(is_short)
+        .collect();
     let exists = |path: &Path| {
         let is_shared = |path: &Path| SHARED.iter().any(|shared| path.starts_with(shared));
         let is_program = |file: fs::Metadata| file.is_file() && file.permissions().mode() & 0o001 != 0;
@@ -74,8 +65,11 @@ pub(crate) fn require_program(container: &Container) -> Result<()> {
                     .is_ok_and(|real| is_shared(&real) && real.metadata().is_ok_and(is_program))
     };
     let search = container.environment.get("PATH").map_or(launch::PATH, String::as_str).split(':');
-    let is_found =
-        search.chain(container.directory.as_deref()).any(|from| exists(&Path::new(from).join(program)));
+    let is_found = search
+        .take(SEARCH_MAX)
+        .chain(container.directory.as_deref())
+        .filter(is_short)
+        .any(|from| exists(&Path::new(from).join(program)));
     ensure!(is_found, "{program} is not installed in /usr or /opt");
     Ok(())
 }
@@ -135,4 +129,24 @@ pub(crate) fn properties(task: &Task) -> Properties {
     properties.extend(SWITCHES.map(|switch| (switch, true.into())));
     properties.extend(bus::limits(task.container.memory_bytes, task.container.millicpus));
     properties
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_search_for_a_program_is_bounded() {
+        let finds = |skipped| {
+            let environment = [("PATH".into(), ":".repeat(skipped) + "/usr/bin")].into();
+            require_program(&Container { command: vec!["env".into()], environment, ..Container::default() })
+                .is_ok()
+        };
+        assert!(finds(SEARCH_MAX - 1) && !finds(SEARCH_MAX));
+    }
+
+    #[test]
+    fn the_paths_that_the_runner_creates_are_reserved() {
+        assert!(LINKS.iter().map(|link| link.0).chain([launch::FILE]).eq(runtime::check::CREATED));
+    }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, bail, ensure};
 use api::DescriptorStream;
 use model::{Attach, Offer};
+use runtime::check;
 use runtime::message::{Action, Request, receive, send};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWrite};
@@ -21,7 +22,7 @@ use crate::podman::Podman;
 use crate::pods::{Pods, require_runnable};
 use crate::stream::Client;
 use crate::supervisor::{Health, Runtime, Task};
-use crate::{bus, check, fence, network};
+use crate::{bus, fence, network};
 
 pub(crate) async fn serve() -> Result<()> {
     let input = std::io::stdin();

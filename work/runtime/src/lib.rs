@@ -2,7 +2,9 @@
 //!
 //! Each connection carries one request and its reply, as JSON with a 32-bit length. Pods outlive both programs.
 
+pub mod check;
 mod client;
+pub mod limits;
 pub mod message;
 
 pub use client::Runner;

@@ -145,6 +145,9 @@ fn volumes(paths: Vec<String>) -> Result<BTreeMap<String, Volume>> {
     for path in paths {
         let name = path.to_lowercase().replace(|character: char| !character.is_ascii_alphanumeric(), "-");
         let volume = Volume { name: name.trim_matches('-').into(), is_persistent: true };
+        if volume.name.is_empty() {
+            bail!("{path:?} cannot be a volume: name a directory such as /srv/data");
+        }
         if let Some((other, _)) = volumes.iter().find(|(other, known)| **other != path && **known == volume) {
             bail!("the volumes {other} and {path} would share their data: rename one");
         }

@@ -189,6 +189,7 @@ fn a_workload_that_is_run_again_finds_its_volumes() {
     let pinned = Spec { is_pinned: true, ..spec(3) };
     for (mut world, hosts) in running(5, pinned.clone()) {
         let was_doubled = world.history.len() > 3;
+        world.configure(hosts[0], |machine| (machine.is_drained, machine.is_cordoned) = (true, true));
         world.submit(0, "web", None);
         world.run(60);
         world.submit(1, "web", pinned.clone());
@@ -239,5 +240,28 @@ fn a_stable_network_writes_no_slots() {
         world.run(60);
         let writes = world.writes();
         world.always(60, |world| world.writes() == writes && world.pods().count() == 5 * 32);
+    }
+}
+
+#[test]
+fn a_volume_pins_its_slot_through_a_mistake_in_the_policy() {
+    let pinned = Spec { is_pinned: true, ..spec(1) };
+    for (mut world, hosts) in running(3, pinned.clone()) {
+        world.submit(0, "web", Spec { forbidden: [name(hosts[0])].into(), ..pinned.clone() });
+        world.run(60);
+        assert!(world.has_exactly("web", 0));
+        world.submit(0, "web", pinned.clone());
+        world.until(20, |world| world.ready("web") == hosts);
+    }
+}
+
+#[test]
+fn a_replica_serves_until_some_machine_can_start_the_next_version() {
+    for (mut world, hosts) in running(3, spec(1)) {
+        world.submit(0, "web", Spec { revision: BROKEN, unable: (0..3).map(name).collect(), ..spec(1) });
+        world.always(30, |world| world.ready("web") == hosts);
+        world.submit(0, "web", Spec { revision: 1, unable: [name(hosts[0])].into(), ..spec(1) });
+        world.always(40, |world| !world.ready("web").is_empty());
+        assert!(world.has_exactly("web", 1) && world.ready("web") != hosts);
     }
 }

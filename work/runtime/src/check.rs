@@ -7,12 +7,27 @@ use std::path::Path;
 use anyhow::{Result, bail, ensure};
 use model::Container;
 
-use crate::limits::{CONTAINERS_MAX, LABEL_MAX, PATHS_MAX};
-use crate::sandbox;
+use crate::limits::{CONTAINERS_MAX, LABEL_MAX, PATH_BYTES_MAX, PATHS_MAX};
 
 const KERNEL: [&str; 3] = ["/dev", "/proc", "/sys"];
+/// The read-only parts of the machine in a container without an image.
+pub const SHARED: [&str; 5] = ["/usr", "/opt", "/etc/alternatives", "/etc/ssl/certs", "/etc/ld.so.cache"];
+/// The runner creates these there.
+pub const CREATED: [&str; 7] =
+    ["/bin", "/sbin", "/lib", "/lib64", "/etc/passwd", "/etc/group", "/.container"];
+/// systemd mounts these there.
+const MANAGED: [&str; 7] = [
+    "/tmp",
+    "/var/tmp",
+    "/run/systemd",
+    "/run/credentials",
+    "/run/host",
+    "/var/lib/private",
+    "/var/lib/hopmesh-work-runner",
+];
 
-pub(crate) fn containers(containers: &[Container]) -> Result<()> {
+/// Checks the containers of one pod.
+pub fn containers(containers: &[Container]) -> Result<()> {
     ensure!(
         (1..=CONTAINERS_MAX).contains(&containers.len()),
         "a replica needs 1 to {CONTAINERS_MAX} containers"
@@ -40,15 +55,16 @@ pub(crate) fn containers(containers: &[Container]) -> Result<()> {
 }
 
 /// No path lies in another, because a pod could put a symbolic link where root creates a mount point.
-fn paths(container: &Container) -> Result<()> {
+pub fn paths(container: &Container) -> Result<()> {
     let own: Vec<&str> = container.files.keys().chain(container.volumes.keys()).map(String::as_str).collect();
     ensure!(own.len() <= PATHS_MAX, "a container may have {PATHS_MAX} files and volumes");
     let mut reserved = KERNEL.to_vec();
     if container.image.is_none() {
-        reserved.extend(sandbox::reserved());
+        reserved.extend(SHARED.into_iter().chain(CREATED).chain(MANAGED));
     }
     let mut taken: Vec<&str> = reserved;
     for path in own {
+        ensure!(path.len() <= PATH_BYTES_MAX, "a path has at most {PATH_BYTES_MAX} bytes");
         ensure!(
             path.strip_prefix('/')
                 .is_some_and(|rest| is_relative(rest.strip_suffix('/').unwrap_or(rest), "._-+@")),
@@ -65,7 +81,8 @@ fn paths(container: &Container) -> Result<()> {
     Ok(())
 }
 
-pub(crate) fn label(text: &str) -> Result<&str> {
+/// Returns `text` if it is a DNS label.
+pub fn label(text: &str) -> Result<&str> {
     let is_valid = text.len() <= LABEL_MAX && is_word(text, "-");
     ensure!(is_valid, "{text:?} is not a name: use 1 to {LABEL_MAX} letters, digits and hyphens");
     Ok(text)
