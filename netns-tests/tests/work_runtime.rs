@@ -40,6 +40,7 @@ fn images() {
     with_machine(|ada| {
         ada.shell(IMAGE);
         a_pod_works_and_is_confined(ada, Some("localhost/box"));
+        a_volume_passes_from_a_program_to_an_image(ada);
         the_fence_needs_no_runner(ada, Some("localhost/box"));
         start(ada, "lost", container(Some("localhost/missing"), IDLE), None).unwrap();
         await_problem(ada, "cannot pull localhost/missing");
@@ -176,6 +177,16 @@ fn a_pod_works_and_is_confined(ada: &Booted, image: Option<&str>) {
     assert_eq!(call(ada, json!("volumes")).unwrap().0, json!(["web-0"]));
     act(ada, "web-0", json!("remove_volumes")).unwrap();
     assert_eq!(call(ada, json!("volumes")).unwrap().0, json!([]));
+    assert_eq!(ada.shell("stat -c %u /etc/passwd"), "0\n");
+}
+
+fn a_volume_passes_from_a_program_to_an_image(ada: &Booted) {
+    for image in [None, Some("localhost/box")] {
+        start(ada, "web-0", container(image, IDLE), None).unwrap();
+        await_sleepers(ada, "7777", 1);
+        assert_eq!(finish(exec(ada, "echo >>/srv/data/a && ln -sf /etc/passwd /srv/data", false)).1, 0);
+        act(ada, "web-0", json!("kill")).unwrap();
+    }
     assert_eq!(ada.shell("stat -c %u /etc/passwd"), "0\n");
 }
 
