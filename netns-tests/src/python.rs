@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 
 /// The packages that docs/api.md installs and those of clients/nsm, in fixed versions.
 const PACKAGES: &str =
@@ -16,9 +15,11 @@ const FOLDER: &str = "../target/python";
 /// # Errors
 /// Returns the reason if this machine cannot install them.
 pub fn python() -> Result<PathBuf, String> {
-    static MAKING: Mutex<()> = Mutex::new(());
-    let _alone = MAKING.lock().unwrap_or_else(PoisonError::into_inner);
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(FOLDER);
+    // Several test programs may run at the same time.
+    let lock = fs::create_dir_all(&folder).and_then(|()| fs::File::create(folder.with_extension("lock")));
+    let lock = lock.and_then(|file| file.lock().map(|()| file));
+    let _alone = lock.map_err(|error| format!("cannot lock {}: {error}", folder.display()))?;
     let python = folder.join("bin/python");
     // This list is written last. If it is missing or different, everything is installed again.
     let content = folder.join("packages");
