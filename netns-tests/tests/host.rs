@@ -42,7 +42,8 @@ fn another_program_adds_a_command() {
     let run = |args: &[&str]| a.launch(&["env", &path], args, None).done(DEADLINE);
     let said = run(&["notes", "add", "--now"]).ok();
     assert!(said.starts_with("notes --state-dir ") && said.ends_with(" --json add --now\n"), "{said}");
-    assert!(run(&["help"]).ok().contains("Other installed commands: notes"));
+    let help = run(&["help"]).ok();
+    assert!(help.lines().any(|line| line.starts_with("Other installed commands:") && line.contains("notes")));
     refused(run(&["notse"]), &["notse"]);
     refused(run(&["stauts"]), &["status"]);
 }
