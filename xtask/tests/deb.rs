@@ -91,6 +91,8 @@ fn the_scripts_start_nothing() {
     let scripts = |tree: PathBuf| ["postinst", "prerm", "postrm"].map(|name| tree.join("DEBIAN").join(name));
     for script in packages().iter().map(tree).flat_map(scripts) {
         let text = std::fs::read_to_string(&script).expect("a script of the package");
+        // A removal needs this socket for a moment, to stop the containers.
+        let text = text.replace("systemctl start hopmesh-work-podman.socket", "");
         for word in ["enable", "start ", "hopmesh up", "hopmesh join"] {
             let says =
                 |line: &&str| !line.starts_with('#') && !line.contains("try-restart") && line.contains(word);
@@ -132,7 +134,12 @@ fn the_units_are_hardly_exposed() {
     let words = ["security", "--offline=true", "--no-pager", "--threshold=20"];
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../systemd");
     let files = folder.read_dir().expect("it is there").map(|entry| entry.expect("readable").path());
-    let need_root = ["hopmesh-resolver@.service", "hopmesh-wire-helper.service"];
+    let need_root = [
+        "hopmesh-resolver@.service",
+        "hopmesh-wire-helper.service",
+        "hopmesh-work-podman.service",
+        "hopmesh-work-runner.service",
+    ];
     let is_confined = |file: &PathBuf| {
         file.extension().is_some_and(|it| it == "service")
             && !need_root.iter().any(|unit| file.ends_with(unit))

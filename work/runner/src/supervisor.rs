@@ -52,7 +52,7 @@ pub(crate) enum Health {
     Failed(String),
 }
 
-/// A container of a pod, after [`crate::check`].
+/// A container of a pod, after [`runtime::check`].
 pub(crate) struct Task {
     pub(crate) name: Name,
     pub(crate) container: Container,

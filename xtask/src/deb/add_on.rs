@@ -48,7 +48,7 @@ pub(super) const ADD_ONS: &[AddOn] = &[
             ("prerm", include_str!("../../debian/add-on/work.prerm")),
             ("postrm", include_str!("../../debian/add-on/work.postrm")),
         ],
-        docs: &["work.md"],
+        docs: &["work.md", "postgres.toml"],
         description: &[
             "workloads without a control plane in a Hopmesh network",
             "Runs programs on the machines that have room, and elsewhere when one fails.",
