@@ -134,10 +134,8 @@ impl Coalescer {
     /// The latest run of a packet's flow, among the most recent runs.
     fn of_flow(&self, transport: &Transport, opened: &Opened, bytes: &[u8]) -> Option<usize> {
         let from = self.runs.len().saturating_sub(FLOWS_MAX);
-        let link = |end: usize| &bytes[end - usize::from(opened.link)..end];
         let is_same = |run: &Run| {
-            (run.port, run.link) == (opened.port, opened.link)
-                && (run.link == 0 || link(run.first.start) == link(opened.range.start))
+            (matches!((run.port, opened.port), (Port::Host, Port::Host)) || run.shares_link(opened, bytes))
                 && run.packet.source == opened.packet.source
                 && run.packet.destination == opened.packet.destination
                 && run.transport.is_some_and(|other| {
@@ -206,6 +204,14 @@ impl Coalescer {
 }
 
 impl Run {
+    /// Whether a packet has the same port and link header. It is not inlined, to keep the host's packets fast.
+    #[inline(never)]
+    fn shares_link(&self, opened: &Opened, bytes: &[u8]) -> bool {
+        let header = |length: u8, end: usize| &bytes[end - usize::from(length)..end];
+        self.port == opened.port
+            && header(self.link, self.first.start) == header(opened.link, opened.range.start)
+    }
+
     fn finish(&mut self, head: &mut [u8]) {
         let Some(transport) = self.transport else { return };
         self.packet.length = transport.headers + self.payload;
