@@ -69,6 +69,7 @@ impl Exit {
         ensure!(!uplinks(&host)?.is_empty(), "an exit needs a default route: see `ip route`");
         let [a, b, c] = program::random();
         let (name, mut undo) = (format!("hm-exit{a:02x}{b:02x}{c:02x}"), host.enter(|| Undo::new(&[]))?);
+        undo.wait_for_children()?;
         undo.push(&format!("ip link delete {name}; nft delete table inet {name}"))?;
         host.ip(&format!("link add {name} up type veth peer name uplink netns {}", router.path().display()))?;
         router.ip("link set uplink up")?;

@@ -194,6 +194,12 @@ impl Undo {
         Ok(Self(command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?))
     }
 
+    /// Makes the commands also wait for all later child processes, which inherit the pipe. Otherwise an `nft` that
+    /// outlives a killed agent could repeat a change after it was undone.
+    pub(crate) fn wait_for_children(&self) -> Result<()> {
+        Ok(rustix::io::fcntl_setfd(self.0.stdin.as_ref().context("no pipe")?, rustix::io::FdFlags::empty())?)
+    }
+
     /// Call this before the change.
     pub(crate) fn push(&mut self, command: &str) -> Result<()> {
         Ok(writeln!(self.0.stdin.as_mut().context("no pipe")?, "{command}")?)
