@@ -78,6 +78,11 @@ fn links(inside: &Machine) -> usize {
     inside.run(&words("ip -o link show up")).ok().lines().count() - 1
 }
 
+/// The state of a host, without the MTU of the mesh, which the node raises when it has measured a path.
+fn snapshot(host: &Machine) -> String {
+    host.host_snapshot().lines().filter(|line| !line.contains("/hm-home/mtu:")).collect()
+}
+
 fn reaches(from: &Machine, arguments: &str) -> bool {
     from.run(&words(&format!("ping -n -c 1 -W 0.5 {arguments}"))).code == Some(0)
 }
@@ -212,7 +217,7 @@ fn an_exit_leads_only_to_the_internet_and_leaves_nothing() {
     let (_managers, [client, other]) = ([&a, &b].map(Nsm::start), ["c", "d"].map(|name| b.container(name)));
     a.must_ping(mesh[1]);
     let _dns = site.start(&words("dnsmasq -k -C /dev/null --pid-file --no-resolv --address=/#/203.0.113.9"));
-    let (etc, before) = (OwnEtc::new(&a, &format!("nameserver {}\n", site.underlay()[0])), a.host_snapshot());
+    let (etc, before) = (OwnEtc::new(&a, &format!("nameserver {}\n", site.underlay()[0])), snapshot(&a));
     let exit = Agent(
         a.launch(&etc.wrap(), &words("wire offer web --exit"), None).done(DEADLINE).ok().parse().unwrap(),
     );
@@ -246,7 +251,7 @@ fn an_exit_leads_only_to_the_internet_and_leaves_nothing() {
     });
     a.ip(&format!("route delete {on_link}"));
     drop(exit);
-    until("the host is as before", || a.host_snapshot() == before && links(&client) == 0);
+    until("the host is as before", || snapshot(&a) == before && links(&client) == 0);
 }
 
 #[test]
