@@ -22,8 +22,8 @@ def start(*_):
             os.dup2(copy, number)
         os.environ.update(NOTIFY_SOCKET="@notify", LISTEN_PID=str(os.getpid()), LISTEN_FDS=str(len(store)), LISTEN_FDNAMES=":".join(store))
         os.execvp("setpriv", ["setpriv", "--pdeathsig", "KILL", *sys.argv[1:]])
-signal.signal(signal.SIGUSR1, lambda *_: (os.kill(child, 9), os.wait()))
-signal.signal(signal.SIGUSR2, start)
+signal.signal(signal.SIGUSR1, lambda *_: os.kill(child, 9))
+signal.signal(signal.SIGUSR2, lambda *_: (os.wait(), start()))
 start()
 while True:
     text, descriptors, _, _ = socket.recv_fds(inbox, 4096, 1)
