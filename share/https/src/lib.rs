@@ -1,0 +1,1 @@
+//! Serves shared HTTP services to browsers.

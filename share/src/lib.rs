@@ -1,0 +1,1 @@
+//! Shares one service with people outside a Hopmesh network.
