@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use crate::limits::CALL_TIMEOUT;
-use crate::link::printable;
+use crate::link::excerpt;
 use crate::{PROGRAM, manager};
 
 /// Manage network services, with the API of Network Service Mesh
@@ -68,7 +68,7 @@ async fn status(options: &Options) -> Result<()> {
     while let Some(endpoint) = found.message().await?.and_then(|reply| reply.network_service_endpoint) {
         let (name, services) = (endpoint.name, endpoint.network_service_names);
         let node = endpoint.url.trim_start_matches("hopmesh://");
-        text += &format!("\nEndpoint:     {name} on {node} offers {}", printable(&services.join(", ")));
+        text += &format!("\nEndpoint:     {name} on {node} offers {}", excerpt(&services.join(", ")));
         endpoints.push(json!({"name": name, "node": node, "services": services}));
     }
     let json = json!({"socket": socket, "spiffe_socket": workloads, "ends": ends, "endpoints": endpoints});

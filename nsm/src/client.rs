@@ -134,7 +134,7 @@ impl Manager {
         let labels = selection::wanted(&changes.borrow().service(service), &request.connection.labels);
         let mut refusal = Status::not_found(format!(
             "no endpoint offers the service {service:?} for this client: see `hopmesh wire list`, or add one with `hopmesh wire offer{}`",
-            crate::link::printable(&labels)
+            crate::link::excerpt(&labels)
         ));
         let mut refused = vec![];
         while started.elapsed() < REGISTRATION_TIMEOUT {

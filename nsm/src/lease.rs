@@ -17,7 +17,7 @@ use crate::access::{OFFER, WIRE};
 use crate::client::MESH;
 use crate::end::{End, GATEWAY, Key};
 use crate::limits::{LEASE, RECORD_TTL, RENEW_BATCH, RENEW_INTERVAL, RETRY, SWEEP_INTERVAL, WIRES_MAX};
-use crate::link::printable;
+use crate::link::excerpt;
 use crate::manager::Manager;
 use crate::message::{Call, Notice, Numbers, State};
 use crate::selection;
@@ -35,7 +35,7 @@ impl Leases {
     pub(crate) fn notify(&self, end: &End, closed: Option<&str>) {
         self.queue(&end.wire.peer_id).send_modify(|notices| {
             notices.truncate(WIRES_MAX - 1);
-            notices.push(Notice { number: end.wire.number, closed: closed.map(printable) });
+            notices.push(Notice { number: end.wire.number, closed: closed.map(excerpt) });
         });
     }
 
@@ -157,7 +157,7 @@ impl Manager {
             notices.into_iter().filter(|one| seen.insert((one.number, one.closed.is_some())))
         {
             match (self.ends.get(&Key::Number(WireRole::Client, node.into(), number)), closed) {
-                (Some(end), Some(reason)) => self.close_soon(end, &printable(&reason)),
+                (Some(end), Some(reason)) => self.close_soon(end, &excerpt(&reason)),
                 (Some(end), None) => self.request_refresh(&end),
                 (None, _) => {}
             }

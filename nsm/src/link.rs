@@ -56,7 +56,7 @@ impl Manager {
         link.has_failed.set(reply.is_err());
         match reply {
             Ok(reply) if reply.code == 0 => Ok(reply),
-            Ok(reply) => Err(Status::new(reply.code.into(), printable(&reply.error))),
+            Ok(reply) => Err(Status::new(reply.code.into(), excerpt(&reply.error))),
             Err(error) => Err(Status::unavailable(format!(
                 "hopmesh-nsm on the endpoint's machine does not answer: {error}"
             ))),
@@ -143,9 +143,9 @@ impl Links {
     }
 }
 
-/// Makes a text from another machine safe for logs and terminals.
-pub(crate) fn printable(text: &str) -> String {
-    text.chars().filter(|character| !character.is_control()).take(SENTENCE_MAX).collect()
+/// The start of a text from another machine, safe for logs and terminals.
+pub(crate) fn excerpt(text: &str) -> String {
+    program::printable(text).chars().take(SENTENCE_MAX).collect()
 }
 
 fn detect_silence(stream: &TcpStream) -> std::io::Result<()> {

@@ -15,7 +15,7 @@ use crate::device::add_metrics;
 use crate::end::{End, Key, REPLACED, annotation};
 use crate::grpc::Sink;
 use crate::limits::EVENTS_MAX;
-use crate::link::printable;
+use crate::link::excerpt;
 use crate::manager::Manager;
 
 #[derive(Default)]
@@ -107,7 +107,7 @@ impl Manager {
         {
             self.close_soon(
                 end.clone(),
-                &printable(annotation(connection, "closed").unwrap_or("the endpoint has closed the wire")),
+                &excerpt(annotation(connection, "closed").unwrap_or("the endpoint has closed the wire")),
             );
         } else if connection.state() == State::RefreshRequested {
             self.request_refresh(end);

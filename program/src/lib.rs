@@ -24,6 +24,6 @@ pub use notify::Notifier;
 pub use options::Options;
 pub use paths::{DEFAULT_NETWORK, Paths};
 pub use peers::{Peer, Peers};
-pub use process::{LocalExecutor, print_line, random, run, serve, unix_time};
+pub use process::{LocalExecutor, print_line, printable, random, run, serve, unix_time};
 pub use quota::{Permit, Quota};
 pub use socket::{Socket, SocketError};

@@ -78,6 +78,17 @@ pub fn print_line(line: impl AsRef<[u8]>) -> Result<()> {
     }
 }
 
+/// Makes text from another machine safe for one line of a terminal or log.
+///
+/// Control characters, and those that change the direction of the text around them, become spaces.
+#[must_use]
+pub fn printable(text: &str) -> String {
+    text.replace(
+        |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'),
+        " ",
+    )
+}
+
 /// Secret random bytes.
 #[must_use]
 pub fn random<const N: usize>() -> [u8; N] {

@@ -9,7 +9,7 @@ use data_encoding::BASE64;
 use engine::MESSAGE_MAX;
 use mqtt_protocol_core::mqtt::packet::Qos;
 use program::control::call;
-use program::{Options, print_line};
+use program::{Options, print_line, printable};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 
@@ -132,7 +132,11 @@ impl Subscribe {
             }
             let line =
                 if self.verbose { [topic.as_bytes(), b" ", payload].concat() } else { payload.to_vec() };
-            print_line(if is_terminal { printable(&String::from_utf8_lossy(&line)).into() } else { line })?;
+            print_line(if is_terminal {
+                printable_lines(&String::from_utf8_lossy(&line)).into()
+            } else {
+                line
+            })?;
         }
         Ok(())
     }
@@ -160,9 +164,9 @@ async fn list(mut client: Client, options: &Options, filter: &str) -> Result<()>
     })
 }
 
-/// Text from the network must not control the terminal.
-fn printable(text: &str) -> String {
-    text.replace(|character: char| character.is_control() && !matches!(character, '\n' | '\t'), "\u{fffd}")
+/// A payload keeps its line breaks.
+fn printable_lines(text: &str) -> String {
+    text.split('\n').map(printable).collect::<Vec<_>>().join("\n")
 }
 
 fn qos(text: &str) -> Result<Qos, &'static str> {

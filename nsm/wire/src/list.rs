@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, bail, ensure};
-use program::{Options, print_line};
+use program::{Options, print_line, printable};
 use protocol::Dialled;
 use protocol::connection::{Connection, ConnectionEventType, State};
 use protocol::registry::NetworkService;
@@ -13,7 +13,6 @@ use serde_json::json;
 
 use crate::agent::Agent;
 use crate::manager::{self, extra};
-use crate::printable;
 
 /// One end of a wire, as the commands print it.
 #[derive(Default, Clone, PartialEq, Serialize)]

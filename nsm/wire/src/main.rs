@@ -18,7 +18,7 @@ mod registration;
 use std::process::ExitCode;
 
 use clap::Parser;
-use program::Options;
+use program::{Options, printable};
 
 /// Connect containers and namespaces to network services on any machine
 #[derive(Parser)]
@@ -84,9 +84,4 @@ fn sentence(error: &anyhow::Error) -> String {
             .downcast_ref::<tonic::Status>()
             .map_or_else(|| format!("{error:#}"), |status| status.message().into()),
     )
-}
-
-/// Text from other machines must not control the terminal.
-fn printable(text: &str) -> String {
-    text.replace(char::is_control, " ")
 }
