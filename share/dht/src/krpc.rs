@@ -1,0 +1,126 @@
+//! The queries that we send and the responses to them (BEP 5, 42, 43 and 44).
+
+use std::net::SocketAddrV4;
+
+use crate::bencode::{Value, Writer};
+use crate::id::may_refer;
+use crate::limits::{CANDIDATES_MAX, DATAGRAM_BYTES_MAX, PEERS_MAX, TOKEN_BYTES_MAX};
+use crate::{Id, Item};
+
+/// The `mainline` crate accepts only transaction IDs of four bytes.
+pub(crate) type Transaction = [u8; 4];
+
+/// Whether a datagram on a shared socket belongs to the DHT.
+#[must_use]
+pub fn is_krpc(datagram: &[u8]) -> bool {
+    matches!(datagram, [b'd', b'1'..=b'9', b':', .., b'e'])
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Query {
+    Peers(Id),
+    Get(Id),
+    /// Without a port, the node stores the source port of the datagram.
+    Announce {
+        infohash: Id,
+        port: Option<u16>,
+        token: Vec<u8>,
+    },
+    Put {
+        item: Box<Item>,
+        token: Vec<u8>,
+    },
+}
+
+impl Query {
+    pub(crate) fn target(&self) -> Id {
+        match self {
+            Self::Peers(id) | Self::Get(id) | Self::Announce { infohash: id, .. } => *id,
+            Self::Put { item, .. } => item.target(),
+        }
+    }
+
+    pub(crate) fn is_write(&self) -> bool {
+        matches!(self, Self::Announce { .. } | Self::Put { .. })
+    }
+
+    pub(crate) fn encode(&self, sender: Id, transaction: Transaction) -> Vec<u8> {
+        let head = Writer::default().raw(b"d1:ad").bytes("id", &sender.0);
+        let (method, arguments) = match self {
+            Self::Peers(infohash) => ("get_peers", head.bytes("info_hash", &infohash.0)),
+            Self::Get(target) => ("get", head.bytes("target", &target.0)),
+            Self::Announce { infohash, port, token } => {
+                let head =
+                    head.integer("implied_port", port.is_none().into()).bytes("info_hash", &infohash.0);
+                ("announce_peer", head.integer("port", port.unwrap_or(1).into()).bytes("token", token))
+            }
+            Self::Put { item, token } => {
+                let head = head.bytes("k", &item.key).salt(&item.salt).integer("seq", item.sequence);
+                // BEP 44 has no target here, but the `mainline` crate requires it.
+                let head = head.bytes("sig", &item.signature).bytes("target", &item.target().0);
+                ("put", head.bytes("token", token).bytes("v", &item.value))
+            }
+        };
+        let query = arguments.raw(b"e").bytes("q", method.as_bytes()).integer("ro", 1);
+        query.bytes("t", &transaction).bytes("y", b"q").raw(b"e").0
+    }
+}
+
+/// The transaction of a response or an error.
+pub(crate) fn transaction(datagram: &[u8]) -> Option<Transaction> {
+    let message = Value(datagram);
+    if datagram.len() > DATAGRAM_BYTES_MAX || !matches!(message.field("y")?.bytes()?, b"r" | b"e") {
+        return None;
+    }
+    message.field("t")?.array()
+}
+
+/// The claims of one node. None of them is verified.
+pub(crate) struct Response {
+    pub(crate) id: Id,
+    pub(crate) reflexive: Option<SocketAddrV4>,
+    pub(crate) is_libtorrent: bool,
+    pub(crate) token: Option<Vec<u8>>,
+    pub(crate) nodes: Vec<(Id, SocketAddrV4)>,
+    pub(crate) peers: Vec<SocketAddrV4>,
+    /// Its salt is empty, because responses do not contain it.
+    pub(crate) item: Option<Item>,
+}
+
+impl Response {
+    /// Returns `None` for an error message.
+    pub(crate) fn decode(from: SocketAddrV4, datagram: &[u8]) -> Option<Self> {
+        let message = Value(datagram);
+        let body = message.field("r")?;
+        let bytes = |name| body.field(name).and_then(Value::bytes);
+        let nodes = bytes("nodes").unwrap_or_default().chunks(26).filter_map(|node| {
+            let (id, rest) = node.split_first_chunk()?;
+            Some((Id(*id), address(rest).filter(|node| may_refer(from, *node))?))
+        });
+        let peers = body.field("values").into_iter().flat_map(Value::list);
+        Some(Self {
+            id: Id(body.field("id")?.array()?),
+            reflexive: message.field("ip").and_then(Value::bytes).and_then(address),
+            is_libtorrent: matches!(message.field("v").and_then(Value::bytes), Some([b'L', b'T', ..])),
+            token: bytes("token").filter(|token| token.len() <= TOKEN_BYTES_MAX).map(<[u8]>::to_vec),
+            nodes: nodes.take(CANDIDATES_MAX).collect(),
+            peers: peers.filter_map(|peer| address(peer.bytes()?)).take(PEERS_MAX).collect(),
+            item: item(body),
+        })
+    }
+}
+
+pub(crate) fn item(body: Value) -> Option<Item> {
+    Some(Item {
+        key: body.field("k")?.array()?,
+        salt: Vec::new(),
+        sequence: body.field("seq")?.integer()?,
+        signature: body.field("sig")?.array()?,
+        value: body.field("v")?.bytes()?.to_vec(),
+    })
+}
+
+fn address(bytes: &[u8]) -> Option<SocketAddrV4> {
+    let (ip, port) = bytes.split_first_chunk::<4>()?;
+    Some(SocketAddrV4::new((*ip).into(), u16::from_be_bytes(port.try_into().ok()?)))
+}

@@ -1,0 +1,89 @@
+//! Every limit and deadline of this crate.
+
+use std::time::Duration;
+
+/// Size of an item's value: BEP 44 allows 1000 bytes, including the length prefix.
+pub const VALUE_BYTES_MAX: usize = 996;
+/// Interval at which owners store items and entries again. Some nodes drop announcements after 30 minutes.
+pub const REPUBLISH: Duration = Duration::from_secs(10 * 60);
+/// Validity of an entry. It outlasts several failed attempts to publish, and bounds the replay of a withdrawn entry.
+pub const ENTRY_LIFETIME: Duration = Duration::from_secs(60 * 60);
+/// Size of a title or topic, so that it fits on a line, and into an item with two links.
+pub const NAME_BYTES_MAX: usize = 64;
+
+/// Size of a response: the largest item with 20 nodes fits.
+pub(crate) const DATAGRAM_BYTES_MAX: usize = 2048;
+/// Size of a write token. Nodes use 4 to 20 bytes, and we send it back many times.
+pub(crate) const TOKEN_BYTES_MAX: usize = 64;
+/// After this time a query is sent again and its path moves on. Most round trips on earth are shorter.
+pub(crate) const QUERY_SLOW: Duration = Duration::from_millis(400);
+/// Further time after which a slow query fails.
+pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_millis(1600);
+/// libtorrent bans an address for five minutes after 50 queries in ten seconds. One second is added for jitter.
+pub(crate) const RATE_WINDOW: Duration = Duration::from_secs(11);
+/// Queries to a libtorrent node in one window. Further reads fail at once.
+pub(crate) const RATE_READS_MAX: usize = 46;
+/// Writes wait from this number of queries on, which leaves room for lookups.
+pub(crate) const RATE_WRITES_MAX: usize = 36;
+/// Nodes whose rate is tracked: more than a large search reaches in one window.
+pub(crate) const RATE_NODES_MAX: usize = 4096;
+
+/// Bootstrap nodes, and separately other nodes, that are remembered: some of them will survive a long pause.
+pub(crate) const KNOWN_NODES_MAX: usize = 32;
+/// Bootstrap nodes at which a lookup starts. They get most paths, because a liar cannot choose them.
+pub(crate) const ROOTS_BOOTSTRAP: usize = 8;
+/// Other nodes at which a lookup starts, in case the bootstrap nodes are gone.
+pub(crate) const ROOTS_LEARNED: usize = 3;
+/// Recent voters on our address. The nodes of one mailbox are a majority, so polling detects a change.
+pub(crate) const VOTERS: usize = 9;
+
+/// Disjoint paths of a lookup. With 30 % liars, about one path in four meets none.
+pub(crate) const PATHS: usize = 32;
+/// Queries on one path: ten million nodes take about seven hops, and half of all referrals are dead.
+pub(crate) const HOPS_MAX: usize = 16;
+/// Candidates of one path: the longest list that stock nodes send.
+pub(crate) const CANDIDATES_MAX: usize = 20;
+/// The closest candidates that a path queries at its end: the bucket size of BEP 5.
+pub(crate) const NEIGHBOURS: usize = 8;
+
+/// Nodes that the owner of a mailbox polls in turn, so that each gets a query every few seconds.
+pub(crate) const MAILBOX_NODES: usize = 6;
+/// Nodes at which a visitor knocks: more, because both sides see slightly different nodes.
+pub(crate) const KNOCK_NODES: usize = 10;
+/// Seconds after which a mailbox moves to a new infohash, and leaves stale announcements behind.
+pub(crate) const MAILBOX_SLOT_SECONDS: u64 = 30;
+/// Interval between polls: the longest wait of a visitor if no datagram is lost.
+pub(crate) const POLL: Duration = Duration::from_millis(500);
+/// Interval after a response that was only a sample: 50 visitors take about 22 samples.
+pub(crate) const POLL_CROWDED: Duration = Duration::from_millis(30);
+/// Interval between polls for visitors with a wrong clock, which are rare.
+pub(crate) const POLL_TIMELESS: Duration = Duration::from_millis(2500);
+/// The `mainline` crate responds with a random sample of this many announcements.
+pub(crate) const SAMPLE: usize = 10;
+/// Announcements that are read from one response: the most that libtorrent sends.
+pub(crate) const PEERS_MAX: usize = 100;
+/// Interval between lookups of a mailbox, because the closest nodes change.
+pub(crate) const MAILBOX_REFRESH: Duration = Duration::from_secs(5 * 60);
+/// The same interval after half of the nodes have failed, as they do while we are offline.
+pub(crate) const MAILBOX_RETRY: Duration = Duration::from_secs(3);
+/// A visitor in the current slot is reported again after this time, in case the first punch was lost.
+pub(crate) const VISITOR_REPEAT: Duration = Duration::from_secs(10);
+/// Visitors that are remembered: twice as many as a node stores.
+pub(crate) const VISITORS_MAX: usize = 1024;
+
+/// Seconds after which a topic's list moves to a new infohash. Some nodes never expire announcements.
+pub(crate) const LIST_SLOT_SECONDS: u64 = 60 * 60;
+/// Owners also announce in the slots this many seconds before and after now: [`REPUBLISH`] plus clock error.
+pub(crate) const LIST_MARGIN_SECONDS: u64 = 25 * 60;
+/// Queries to one node for one list or pointer. Six samples almost always contain all parts of a pointer.
+pub(crate) const SAMPLES_MAX: usize = 6;
+/// Pointers that a search reads from one node, within [`RATE_READS_MAX`].
+pub(crate) const POINTERS_MAX: usize = 32;
+/// Pointers of one /24 that a search reads from one node, so that one host cannot use up the search.
+pub(crate) const POINTERS_PER_SUBNET_MAX: usize = 4;
+/// Entries that one search fetches: more than a person reads.
+pub const FETCHES_MAX: usize = 128;
+/// Concurrent fetches. Their responses must fit into a socket's buffer.
+pub(crate) const FETCHES_AT_ONCE: usize = 4;
+/// A search ignores a node after this many of its pointers led nowhere: more than three hosts can plant.
+pub(crate) const MISSES_MAX: usize = 3 * POINTERS_PER_SUBNET_MAX + 1;

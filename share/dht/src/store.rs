@@ -1,0 +1,97 @@
+//! Writes an item or announcements to each replica, as soon as the lookup finds it.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddrV4;
+
+use crate::krpc::Query;
+use crate::lookup::Lookup;
+use crate::rpc::{Context, Reply, Task};
+use crate::{Event, Id, Item};
+
+/// The ports to announce under each infohash. `None` stands for our source port.
+pub(crate) type Announcements = BTreeMap<Id, Vec<Option<u16>>>;
+
+pub(crate) struct Store {
+    lookup: Lookup,
+    content: Content,
+    /// Queries in flight, apart from those of the lookup.
+    pending: usize,
+    /// For each replica, whether all queries have succeeded so far.
+    replicas: BTreeMap<SocketAddrV4, bool>,
+}
+
+enum Content {
+    Item(Box<Item>),
+    Announcements { ports: Announcements, closest: Option<usize> },
+}
+
+impl Store {
+    pub(crate) fn item(item: Item) -> Self {
+        Self::new(Query::Get(item.target()), Content::Item(Box::new(item)))
+    }
+
+    /// Announces under `base` or its siblings, at all replicas or only at the closest ones.
+    pub(crate) fn announcements(base: Id, ports: Announcements, closest: Option<usize>) -> Self {
+        Self::new(Query::Peers(base), Content::Announcements { ports, closest })
+    }
+
+    fn new(query: Query, content: Content) -> Self {
+        Self { lookup: Lookup::new(query), content, pending: 0, replicas: BTreeMap::new() }
+    }
+
+    fn first_queries(&self, node: SocketAddrV4, token: Vec<u8>) -> Vec<Query> {
+        match &self.content {
+            Content::Item(item) => vec![Query::Put { item: item.clone(), token }],
+            Content::Announcements { closest: Some(count), .. }
+                if !self.lookup.closest(*count).contains(&node) =>
+            {
+                Vec::new()
+            }
+            Content::Announcements { ports, .. } => {
+                // libtorrent's tokens are valid for one infohash.
+                let base = self.lookup.query.target();
+                let others = ports.keys().filter(|infohash| **infohash != base).copied().map(Query::Peers);
+                others.chain(self.announce(base, &token)).collect()
+            }
+        }
+    }
+
+    fn announce(&self, infohash: Id, token: &[u8]) -> Vec<Query> {
+        let Content::Announcements { ports, .. } = &self.content else { return Vec::new() };
+        let ports = ports.get(&infohash).into_iter().flatten();
+        ports.map(|port| Query::Announce { infohash, port: *port, token: token.to_vec() }).collect()
+    }
+
+    fn send(&mut self, node: SocketAddrV4, queries: Vec<Query>, context: &mut Context) {
+        for query in queries {
+            self.replicas.entry(node).or_insert(true);
+            self.pending += 1;
+            context.send(node, query);
+        }
+    }
+}
+
+impl Task for Store {
+    fn handle_reply(&mut self, reply: &Reply, context: &mut Context) {
+        if self.lookup.handle_reply(reply, context) || !reply.is_final() {
+            return;
+        }
+        self.pending -= 1;
+        match reply.response().map(|response| &response.token) {
+            Some(_) if reply.query.is_write() => {}
+            Some(Some(token)) => self.send(reply.node, self.announce(reply.query.target(), token), context),
+            Some(None) | None => _ = self.replicas.insert(reply.node, false),
+        }
+    }
+
+    fn advance(&mut self, context: &mut Context) -> Option<Event> {
+        self.lookup.start(context);
+        for (node, token) in self.lookup.take_replicas() {
+            self.send(node, self.first_queries(node, token), context);
+        }
+        (self.pending == 0 && self.lookup.is_done()).then(|| Event::Done {
+            answered: self.lookup.answered().count(),
+            stored: self.replicas.values().filter(|succeeded| **succeeded).count(),
+        })
+    }
+}
