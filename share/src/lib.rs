@@ -1,1 +1,35 @@
 //! Shares one service with people outside a Hopmesh network.
+//!
+//! The owner runs an `agent` next to its node. It keeps the `shares`, stays reachable through `rendezvous` and
+//! `registration`, and admits visitors in `reception`. A `visitor` has only a `link`: its `finder` looks for a path,
+//! and `tunnel` carries the service's traffic on it. Both ends use one `socket` for everything.
+//!
+//! Must never: let a visitor choose a target, or reveal a name or address of the mesh.
+//!
+#![doc = include_str!("../PROTOCOL.md")]
+
+mod agent;
+pub mod cli;
+mod commands;
+mod discovery;
+mod finder;
+mod gateway;
+mod limits;
+mod link;
+mod location;
+mod message;
+mod network;
+mod quic;
+mod reception;
+mod registration;
+mod rendezvous;
+mod shares;
+mod socket;
+mod store;
+mod target;
+mod text;
+mod tunnel;
+mod visitor;
+
+/// The name of the program's control socket, directory and namespace of records.
+const PROGRAM: &str = "share";

@@ -1,0 +1,160 @@
+//! Starts the owner's agent and keeps it running.
+
+use std::cell::OnceCell;
+use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Instant;
+
+use anyhow::{Context, Result};
+use clap::builder::BoolishValueParser;
+use program::{Node, Notifier, Options, Socket};
+use tokio::task::spawn_local;
+use tokio::time::timeout;
+
+use crate::discovery::Bootstrap;
+use crate::limits::{PORT, RECORD_TTL, REGISTER_INTERVAL};
+use crate::link::Link;
+use crate::location::{Location, public_ips};
+use crate::message::RendezvousId;
+use crate::network::Network;
+use crate::registration::Registrations;
+use crate::shares::{Shared, Shares};
+use crate::store::Share;
+use crate::{PROGRAM, commands, gateway, reception, rendezvous};
+
+/// The options of `share run`. The service reads them from the environment.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Settings {
+    /// UDP port for visitors [default: 7890, or any port if that is in use]
+    #[arg(long, env = "HOPMESH_SHARE_PORT", value_name = "PORT")]
+    port: Option<u16>,
+    /// Address at which the internet reaches that port, if no interface has it
+    #[arg(long, env = "HOPMESH_SHARE_PUBLIC_ADDRESS", value_name = "IP")]
+    public_address: Option<IpAddr>,
+    /// Do not introduce or relay the visitors of other members
+    #[arg(long, env = "HOPMESH_SHARE_NO_GATEWAY", value_parser = BoolishValueParser::new())]
+    pub(crate) no_gateway: bool,
+    /// Do not use the DHT; visitors then need a member with a public address
+    #[arg(long, env = "HOPMESH_SHARE_NO_DHT", value_parser = BoolishValueParser::new())]
+    pub(crate) no_dht: bool,
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+}
+
+/// The parts that all tasks share.
+pub(crate) struct Agent {
+    pub(crate) settings: Settings,
+    pub(crate) directory: PathBuf,
+    pub(crate) node: Node,
+    pub(crate) network: Rc<Network>,
+    pub(crate) shares: Shares,
+    pub(crate) registrations: Registrations,
+}
+
+/// Runs the agent until a signal or a failure ends it.
+pub(crate) async fn run(options: &Options, settings: Settings) -> Result<()> {
+    let started = OnceCell::new();
+    let result = program::serve(async {
+        let socket = Socket::bind(&options.socket(PROGRAM))?;
+        let agent = Agent::open(options, settings).await?;
+        let agent = started.get_or_init(|| Rc::new(agent));
+        for shared in agent.shares.all() {
+            spawn_local(maintain(agent.clone(), shared));
+        }
+        tracing::info!("the agent is ready on udp/{}", agent.network.socket.local.port());
+        let own = agent.clone();
+        let answer = async move |request, caller| commands::answer(&own, request, caller).await;
+        tokio::select! {
+            failure = reception::run(agent) => failure,
+            failure = gateway::run(agent) => failure,
+            failure = agent.registrations.run(agent) => failure,
+            failure = agent.node.replaced() => failure,
+            never = rendezvous::run(agent) => never,
+            never = agent.shares.keep_saved() => never,
+            never = program::control::serve(&socket, answer) => never,
+        }
+    })
+    .await;
+    let Some(agent) = started.get() else { return result };
+    agent.network.close().await;
+    result.and(agent.shares.save())
+}
+
+/// The task of one share, from its creation or the agent's start until its removal.
+pub(crate) async fn maintain(agent: Rc<Agent>, shared: Rc<Shared>) {
+    tokio::select! {
+        () = agent.shares.retire(&shared) => {}
+        never = rendezvous::publish(&agent, &shared), if !agent.settings.no_dht => never,
+    }
+}
+
+impl Agent {
+    async fn open(options: &Options, settings: Settings) -> Result<Self> {
+        let directory = options.create_directory(PROGRAM)?;
+        let shares = Shares::open(directory.join("shares"))?;
+        let network = match Network::new(settings.port.unwrap_or(PORT), &settings.bootstrap) {
+            Err(error) if error.kind() == ErrorKind::AddrInUse && settings.port.is_none() => {
+                Network::new(0, &settings.bootstrap)
+            }
+            network => network,
+        };
+        let network = network.context("cannot open the UDP port; choose another with HOPMESH_SHARE_PORT")?;
+        // The control socket queues commands until the node runs, which may be much later.
+        Notifier::from_environment().ready("listening");
+        let node = Node::connect(options).await?;
+        Ok(Self { settings, directory, node, network, shares, registrations: Registrations::default() })
+    }
+
+    /// A link with the current location. All links of a share are equivalent.
+    pub(crate) fn link(&self, share: &Share) -> Link {
+        let nodes = self.network.dht.with(|client| client.nodes()).into_iter().map(Into::into).collect();
+        Link::sign(share, &Location { nodes, ..self.location(share.rendezvous.id()) })
+    }
+
+    /// The current location, without DHT nodes.
+    pub(crate) fn location(&self, id: RendezvousId) -> Location {
+        let direct = self.public_addresses();
+        Location {
+            port: self.network.socket.local.port(),
+            reflexive: self.reflexive().into_iter().filter(|address| !direct.contains(address)).collect(),
+            gateways: self.registrations.gateways(id),
+            nodes: vec![],
+            direct,
+        }
+    }
+
+    /// The socket's address as the DHT or a gateway sees it.
+    pub(crate) fn reflexive(&self) -> Option<SocketAddr> {
+        self.network.dht.with(|client| client.reflexive()).map(Into::into).or(self.registrations.reflexive())
+    }
+
+    /// The socket's public addresses, IPv4 first. A firewall may still block them.
+    pub(crate) fn public_addresses(&self) -> Vec<SocketAddr> {
+        let ips = self.settings.public_address.map_or_else(public_ips, |ip| vec![ip]);
+        ips.into_iter().map(|ip| (ip, self.network.socket.local.port()).into()).collect()
+    }
+
+    /// Keeps this node's application record `name` equal to `value`. An empty value means no record.
+    pub(crate) async fn announce(&self, name: &str, value: impl Fn() -> Vec<u8>) -> Result<()> {
+        let (records, own) = (self.node.records(name).await?, (name.to_owned(), self.node.id.clone()));
+        let (mut renew_at, mut changes) = (Instant::now(), self.shares.changes());
+        loop {
+            let (name, value) = (name.to_owned(), value());
+            let differs = records.borrow().get(&own).map_or(&[][..], |record| &record.value) != value;
+            if let Ok(client) = self.node.client() {
+                if value.is_empty() && differs {
+                    let _retried = client.records().delete(api::DeleteRecordRequest { name }).await;
+                } else if !value.is_empty() && (differs || Instant::now() >= renew_at) {
+                    let request =
+                        api::PutRecordRequest { name, value, ttl_s: Some(RECORD_TTL.as_secs() as u32) };
+                    if client.records().put(request).await.is_ok() {
+                        renew_at = Instant::now() + RECORD_TTL / 2;
+                    }
+                }
+            }
+            let _due = timeout(REGISTER_INTERVAL, changes.changed()).await;
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! Runs the sans-IO DHT client on the shared socket.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::net::{SocketAddr, SocketAddrV4};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Instant;
+
+use dht::{Client, Event, Operation, Output};
+use tokio::sync::{Notify, mpsc};
+use tokio::task::spawn_local;
+use tokio::time::{sleep_until, timeout_at};
+
+use crate::limits::{DHT_RETRY, QUEUE_MAX, RESOLVE_TIMEOUT};
+use crate::message::RendezvousId;
+use crate::socket::Socket;
+
+// The option that selects a DHT. A doc comment would replace the help text of the command.
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct Bootstrap {
+    /// DHT nodes to contact first [default: BitTorrent's well-known nodes]
+    #[arg(long = "bootstrap", env = "HOPMESH_BOOTSTRAP", value_name = "HOST:PORT", value_delimiter = ',')]
+    #[arg(default_values = dht::ROUTERS, hide_default_value = true, value_parser = host_and_port)]
+    hosts: Vec<String>,
+}
+
+/// A handle of the DHT client.
+#[derive(Clone)]
+pub(crate) struct Dht(Rc<Driver>);
+
+struct Driver {
+    client: RefCell<Client>,
+    operations: RefCell<BTreeMap<Operation, mpsc::Sender<Event>>>,
+    changed: Notify,
+    hosts: Vec<String>,
+    resolved_at: Cell<Option<Instant>>,
+}
+
+/// The events of an operation. Dropping it cancels the operation.
+pub(crate) struct Events {
+    dht: Dht,
+    operation: Operation,
+    receiver: mpsc::Receiver<Event>,
+}
+
+impl Dht {
+    pub(crate) fn new(
+        socket: Arc<Socket>,
+        krpc: mpsc::Receiver<(SocketAddrV4, Vec<u8>)>,
+        bootstrap: &Bootstrap,
+    ) -> Self {
+        let driver = Rc::new(Driver {
+            client: Client::new(program::random()).into(),
+            operations: RefCell::default(),
+            changed: Notify::new(),
+            hosts: bootstrap.hosts.clone(),
+            resolved_at: Cell::default(),
+        });
+        spawn_local(driver.clone().run(socket, krpc));
+        Self(driver)
+    }
+
+    /// Resolves and adds the bootstrap nodes, unless other nodes answer. A slow name is added later.
+    pub(crate) async fn bootstrap(&self) {
+        let is_recent = self.0.resolved_at.get().is_some_and(|time| time.elapsed() < DHT_RETRY);
+        if is_recent || !self.0.client.borrow().nodes().is_empty() {
+            return;
+        }
+        self.0.resolved_at.set(Some(Instant::now()));
+        let resolve = |host: &String| {
+            let (dht, host) = (self.clone(), host.clone());
+            spawn_local(async move {
+                let nodes = ipv4(tokio::net::lookup_host(host).await.into_iter().flatten());
+                dht.with(|client| client.add_nodes(&nodes));
+            })
+        };
+        let (tasks, deadline) =
+            (Vec::from_iter(self.0.hosts.iter().map(resolve)), Instant::now() + RESOLVE_TIMEOUT);
+        for task in tasks {
+            let _slow = timeout_at(deadline.into(), task).await;
+        }
+    }
+
+    pub(crate) fn start(&self, start: impl FnOnce(&mut Client) -> Operation) -> Events {
+        let (operation, (sender, receiver)) = (self.with(start), mpsc::channel(QUEUE_MAX));
+        self.0.operations.borrow_mut().insert(operation, sender);
+        Events { dht: self.clone(), operation, receiver }
+    }
+
+    pub(crate) fn with<T>(&self, call: impl FnOnce(&mut Client) -> T) -> T {
+        self.0.changed.notify_one();
+        call(&mut self.0.client.borrow_mut())
+    }
+}
+
+impl Events {
+    /// The next event; `None` after `Done`.
+    pub(crate) async fn next(&mut self) -> Option<Event> {
+        self.receiver.recv().await
+    }
+
+    /// Waits for the end of a write, and returns the number of nodes that have stored it.
+    pub(crate) async fn stored(mut self) -> usize {
+        while let Some(event) = self.next().await {
+            if let Event::Done { stored, .. } = event {
+                return stored;
+            }
+        }
+        0
+    }
+}
+
+impl Drop for Events {
+    fn drop(&mut self) {
+        self.dht.0.operations.borrow_mut().remove(&self.operation);
+        self.dht.with(|client| client.cancel(self.operation));
+    }
+}
+
+impl Driver {
+    async fn run(self: Rc<Self>, socket: Arc<Socket>, mut krpc: mpsc::Receiver<(SocketAddrV4, Vec<u8>)>) {
+        loop {
+            let deadline = self.drain(&socket);
+            tokio::select! {
+                Some((from, datagram)) = krpc.recv() => self.client.borrow_mut().handle_datagram(from, &datagram, Instant::now()),
+                () = self.changed.notified() => {}
+                () = sleep_until(deadline.unwrap_or_else(Instant::now).into()), if deadline.is_some() => {}
+            }
+        }
+    }
+
+    /// Handles all outputs, and returns the next deadline.
+    fn drain(&self, socket: &Socket) -> Option<Instant> {
+        let (mut client, mut operations) = (self.client.borrow_mut(), self.operations.borrow_mut());
+        loop {
+            match client.poll_output(Instant::now()) {
+                Output::Send { to, datagram } => socket.send(to.into(), &datagram),
+                Output::Event(operation, event) => {
+                    let is_last = matches!(event, Event::Done { .. });
+                    let _full = operations.get(&operation).map(|events| events.try_send(event).is_err());
+                    if is_last {
+                        operations.remove(&operation);
+                    }
+                }
+                Output::Reflexive(address) => tracing::debug!("the DHT sees this machine at {address}"),
+                Output::Wait(deadline) => return deadline,
+            }
+        }
+    }
+}
+
+/// The place in the DHT where visitors leave their addresses for an owner.
+pub(crate) fn mailbox(id: &RendezvousId) -> dht::Id {
+    dht::Id::of(&[b"hopshare1 mailbox", id])
+}
+
+/// The addresses that the DHT can use.
+pub(crate) fn ipv4(nodes: impl IntoIterator<Item = SocketAddr>) -> Vec<SocketAddrV4> {
+    nodes
+        .into_iter()
+        .filter_map(|node| if let SocketAddr::V4(node) = node { Some(node) } else { None })
+        .collect()
+}
+
+fn host_and_port(text: &str) -> Result<String, &'static str> {
+    let is_valid = text.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    is_valid.then(|| text.to_owned()).ok_or("expected a host and a port, like dht.example:6881")
+}

@@ -1,0 +1,187 @@
+//! A member with a public address relays encrypted datagrams between other members and their visitors.
+//!
+//! Must never: keep state for a visitor, send more bytes than it has received, or relay to an address that has not
+//! asked for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::time::Instant;
+
+use anyhow::Result;
+use program::Records;
+
+use crate::agent::Agent;
+use crate::limits::{
+    COOKIE_PERIOD_S, REGISTRATION_TTL, REGISTRATIONS_MAX, RELAY_RATE, RELAY_RATE_TOTAL, RENDEZVOUS_MAX,
+};
+use crate::link::{derive, is_signed};
+use crate::message::{Kind, Message, RendezvousId};
+use crate::socket::is_alias;
+
+/// The application record with a gateway's address, as text.
+pub(crate) const GATEWAY_RECORD: &str = "share/gateway";
+/// The application record with an owner's public rendezvous keys.
+pub(crate) const OWNER_RECORD: &str = "share/owner";
+
+struct Gateway {
+    secret: [u8; 32],
+    started: Instant,
+    /// The announced address.
+    address: Option<SocketAddr>,
+    /// The rendezvous keys of current members.
+    keys: BTreeMap<RendezvousId, BTreeSet<[u8; 32]>>,
+    owners: BTreeMap<RendezvousId, Owner>,
+    budget: Budget,
+}
+
+struct Owner {
+    address: SocketAddr,
+    renewed: Instant,
+    budget: Budget,
+}
+
+/// A token bucket that holds the bytes of one second.
+struct Budget {
+    spent: f64,
+    updated: Instant,
+}
+
+/// Serves as a gateway while this machine has a public address, unless that is switched off.
+pub(crate) async fn run(agent: &Agent) -> Result<()> {
+    let address = std::cell::Cell::new(None);
+    let value = || {
+        address.set(agent.public_addresses().first().copied().filter(|_| !agent.settings.no_gateway));
+        address.get().map(|address| address.to_string().into_bytes()).unwrap_or_default()
+    };
+    let (mut records, socket) = (agent.node.records(OWNER_RECORD).await?, &agent.network.socket);
+    let (mut gateway, mut messages) = (Gateway::new(Instant::now()), socket.messages());
+    let mut announce = std::pin::pin!(agent.announce(GATEWAY_RECORD, value));
+    records.mark_changed();
+    loop {
+        tokio::select! {
+            failure = &mut announce => return failure,
+            Ok(()) = records.changed() => gateway.handle_records(&records.borrow()),
+            (from, message, payload) = messages.next() => {
+                gateway.address = address.get();
+                if let Some((to, datagram)) = gateway.handle(from, message, &payload, Instant::now()) {
+                    socket.send(to, &datagram);
+                }
+            }
+        }
+    }
+}
+
+impl Gateway {
+    fn new(now: Instant) -> Self {
+        let (keys, owners) = Default::default();
+        Self {
+            secret: program::random(),
+            started: now,
+            address: None,
+            keys,
+            owners,
+            budget: Budget::new(now),
+        }
+    }
+
+    fn handle_records(&mut self, records: &Records) {
+        self.keys.clear();
+        for record in records.values().filter(|record| record.name == OWNER_RECORD) {
+            for key in record.value.as_chunks::<32>().0.iter().take(RENDEZVOUS_MAX) {
+                self.keys.entry(key.as_chunks().0[0]).or_default().insert(*key);
+            }
+        }
+    }
+
+    /// Returns the datagram to send, if any.
+    fn handle(
+        &mut self,
+        from: SocketAddr,
+        message: Message,
+        payload: &[u8],
+        now: Instant,
+    ) -> Option<(SocketAddr, Vec<u8>)> {
+        if self.address.is_none() || is_alias(from) || !self.keys.contains_key(&message.id) {
+            return None;
+        }
+        let answer = |kind, token| (from, Message { kind, token, address: from, ..message }.encode(&[]));
+        match message.kind {
+            Kind::Hello => Some(answer(Kind::Cookie, self.cookie(message.id, from, 0, now))),
+            Kind::Register => {
+                self.register(from, message, payload, now).map(|()| answer(Kind::Registered, 0))
+            }
+            Kind::Forward => self.forward(from, message, payload, now),
+            Kind::Ping
+            | Kind::Call
+            | Kind::Pong
+            | Kind::Punch
+            | Kind::Cookie
+            | Kind::Registered
+            | Kind::Deliver => None,
+        }
+    }
+
+    fn register(&mut self, from: SocketAddr, message: Message, payload: &[u8], now: Instant) -> Option<()> {
+        let (key, signature) = payload.split_first_chunk()?;
+        let is_valid = self.has_cookie(&message, from, now)
+            && self.address == Some(message.address)
+            && self.keys.get(&message.id)?.contains(key)
+            && is_signed(key, &message.encode(&[]), signature);
+        if !is_valid {
+            return None;
+        }
+        self.owners.retain(|_, owner| now < owner.renewed + REGISTRATION_TTL);
+        let budget = self.owners.remove(&message.id).map_or(Budget::new(now), |owner| owner.budget);
+        (self.owners.len() < REGISTRATIONS_MAX).then(|| {
+            self.owners.insert(message.id, Owner { address: from, renewed: now, budget });
+        })
+    }
+
+    /// Both directions carry the visitor's address and its cookie.
+    fn forward(
+        &mut self,
+        from: SocketAddr,
+        message: Message,
+        payload: &[u8],
+        now: Instant,
+    ) -> Option<(SocketAddr, Vec<u8>)> {
+        let (visitor, has_cookie) = (message.address, self.has_cookie(&message, message.address, now));
+        let owner = self.owners.get_mut(&message.id)?;
+        if !has_cookie || now >= owner.renewed + REGISTRATION_TTL || ![visitor, owner.address].contains(&from)
+        {
+            return None;
+        }
+        let datagram = Message { kind: Kind::Deliver, ..message }.encode(payload);
+        let is_allowed = owner.budget.spend(datagram.len(), RELAY_RATE, now)
+            && self.budget.spend(datagram.len(), RELAY_RATE_TOTAL, now);
+        is_allowed.then_some((if from == visitor { owner.address } else { visitor }, datagram))
+    }
+
+    fn has_cookie(&self, message: &Message, address: SocketAddr, now: Instant) -> bool {
+        (0..2).any(|age| message.token == self.cookie(message.id, address, age, now))
+    }
+
+    /// The cookie of `age` periods ago.
+    fn cookie(&self, id: RendezvousId, address: SocketAddr, age: u64, now: Instant) -> u64 {
+        let period = ((now - self.started).as_secs() / COOKIE_PERIOD_S).saturating_sub(age);
+        let input = Message { address, ..Message::new(Kind::Cookie, id, period) };
+        u64::from_be_bytes(derive(&self.secret, &input.encode(&[])))
+    }
+}
+
+impl Budget {
+    fn new(now: Instant) -> Self {
+        Self { spent: 0.0, updated: now }
+    }
+
+    fn spend(&mut self, bytes: usize, rate: f64, now: Instant) -> bool {
+        let spent = (self.spent - (now - self.updated).as_secs_f64() * rate).max(0.0) + bytes as f64;
+        if spent <= rate {
+            *self = Self { spent, updated: now };
+        }
+        spent <= rate
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,132 @@
+//! Every deadline and maximum of this crate, with its reason.
+
+use std::time::Duration;
+
+// Links and shares.
+
+/// The agent's UDP port. It is fixed, so that a firewall can allow it and links survive a restart.
+pub(crate) const PORT: u16 = 7890;
+/// Lifetime of a private link without `--for`, in seconds: a forgotten link must not stay open.
+pub(crate) const LIFETIME_DEFAULT_S: u64 = 86_400;
+/// Longest limited lifetime, in seconds. The expiry in a link has 32 bits.
+pub(crate) const LIFETIME_MAX_S: u64 = 3650 * 86_400;
+/// Addresses of each role in a link. Each one enlarges the QR code, and a visitor sends datagrams to all.
+pub(crate) const ADDRESSES_MAX: usize = 2;
+/// Bytes that `open` reads from standard input: a link within a message.
+pub(crate) const INPUT_BYTES_MAX: u64 = 16 << 10;
+/// Shares of an agent, including ended ones. Each has a record in the DHT.
+pub(crate) const SHARES_MAX: usize = 64;
+/// An ended share is kept this many seconds, so that the owner sees its visits and late visitors get the reason.
+pub(crate) const ENDED_KEPT_S: u64 = 86_400;
+/// Largest value of `--uses`. The agent stores each use.
+pub(crate) const USES_MAX: i64 = 1000;
+/// Visitors of one share at a time.
+pub(crate) const VISITORS_MAX: usize = 256;
+/// Entries in the log of a share: all connected visitors, and as many earlier ones.
+pub(crate) const VISITS_MAX: usize = 2 * VISITORS_MAX;
+/// Pause between writes of the log, so that visitors cannot keep the disk busy.
+pub(crate) const SAVE_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval for reading the wall clock and the own addresses. Both change without notice, and expiry may take 2 s.
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Time for the DHT and the gateways to answer before a new link is printed without them.
+pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(6);
+/// Interval for checking whether they have answered. The user waits.
+pub(crate) const READY_INTERVAL: Duration = Duration::from_millis(50);
+/// The address of a published service is reused this long, so that visitors cannot keep the node busy.
+pub(crate) const TARGET_TTL: Duration = Duration::from_secs(1);
+/// Time for the node or the service to answer. Both run on this machine.
+pub(crate) const TARGET_TIMEOUT: Duration = Duration::from_secs(5);
+
+// The socket and the DHT.
+
+/// Requested size of the socket's buffers: one socket carries the bursts of all visitors.
+pub(crate) const SOCKET_BUFFER_BYTES: usize = 2 << 20;
+/// Datagrams or events that wait for a task. Further ones are lost.
+pub(crate) const QUEUE_MAX: usize = 1024;
+/// Relayed paths that a socket remembers. The next datagram restores an evicted one.
+pub(crate) const RELAYED_MAX: usize = 4096;
+/// Time for resolving the names of bootstrap nodes before a search starts without them.
+pub(crate) const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Pause before names are resolved again, or a record is put again that no node has stored.
+pub(crate) const DHT_RETRY: Duration = Duration::from_secs(10);
+/// Pause between a visitor's lookups. libtorrent blocks clients that send five queries a second.
+pub(crate) const LOOKUP_PAUSE: Duration = Duration::from_secs(2);
+/// The same after a long outage, so that a forgotten `open` is no burden for the DHT.
+pub(crate) const LOOKUP_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// Head start of public addresses and gateways. If they answer, the DHT does not learn of the visit.
+pub(crate) const LOOKUP_DELAY: Duration = Duration::from_millis(750);
+
+// Paths.
+
+/// TTL that passes a home router and a carrier's NAT, but does not reach the other side's NAT.
+pub(crate) const OPENER_TTL: u32 = 4;
+/// Pauses before the owner's punches, in milliseconds. The first lets the visitor send its opener.
+pub(crate) const PUNCH_PAUSES_MS: [u64; 5] = [150, 250, 600, 1000, 2000];
+/// Addresses that an owner punches at a time. Strangers can name them, so this bounds the traffic that they cause.
+pub(crate) const PUNCHES_MAX: usize = 256;
+/// Time for the owner to read its mailbox. After it, a visitor pings the owner's NAT without having received a punch.
+pub(crate) const PUNCH_TIMEOUT: Duration = Duration::from_secs(4);
+/// Interval of pings at the start of a search.
+pub(crate) const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
+/// Duration of that start, and of the attempt to replace a relayed path. It covers all punches.
+pub(crate) const SEARCH_BURST: Duration = Duration::from_secs(5);
+/// Interval of all later pings.
+pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(1);
+/// A path has failed after this silence: two lost pings and a slow answer.
+pub(crate) const PATH_TIMEOUT: Duration = Duration::from_secs(3);
+/// A path on which the handshake has failed is avoided this long, so that another one gets its turn.
+pub(crate) const PATH_PENALTY: Duration = Duration::from_secs(3);
+/// Time for the first connection of `open`: several lookups in the public DHT.
+pub(crate) const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time for measuring the latency of a link: one lookup and the punches.
+pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
+
+// Gateways.
+
+/// Lease of the agent's application records. Renewals are idle traffic.
+pub(crate) const RECORD_TTL: Duration = Duration::from_secs(1200);
+/// Gateways that an owner tries, because a firewall may block some.
+pub(crate) const GATEWAYS_MAX: usize = 8;
+/// Interval of registrations. It keeps the NAT's mapping, and bounds the outage after a change of address.
+pub(crate) const REGISTER_INTERVAL: Duration = Duration::from_secs(5);
+/// A registration ends after three lost renewals.
+pub(crate) const REGISTRATION_TTL: Duration = Duration::from_secs(20);
+/// Rendezvous keys of a member: one for private shares, and one for public ones.
+pub(crate) const RENDEZVOUS_MAX: usize = 2;
+/// Registrations at a gateway.
+pub(crate) const REGISTRATIONS_MAX: usize = 1024;
+/// A cookie is valid for one or two periods of this many seconds. After that, a visitor that has left gets no traffic.
+pub(crate) const COOKIE_PERIOD_S: u64 = 15;
+/// Bytes per second that a gateway relays for one registration: 40 Mbit/s, the uplink of a home.
+pub(crate) const RELAY_RATE: f64 = 5e6;
+/// Bytes per second that a gateway relays in total.
+pub(crate) const RELAY_RATE_TOTAL: f64 = 4.0 * RELAY_RATE;
+
+// Connections.
+
+/// Time for the handshake and the admission: three round trips, with losses.
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Connections that are not yet admitted.
+pub(crate) const HANDSHAKES_MAX: usize = 512;
+/// Connections from one IPv4 address or IPv6 /56: a school class behind one NAT.
+pub(crate) const SOURCE_CONNECTIONS_MAX: usize = 64;
+/// A connection survives an outage of this length, which is enough to find an owner at a new address.
+pub(crate) const IDLE_TIMEOUT_MS: u32 = 40_000;
+/// Interval of QUIC's keepalives.
+pub(crate) const KEEPALIVE: Duration = Duration::from_secs(5);
+/// Time for sending the close of all connections when the process ends.
+pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_millis(300);
+/// TCP connections of one visitor, or its local UDP clients. A browser opens six.
+pub(crate) const STREAMS_MAX: u32 = 64;
+/// Large UDP payloads in flight in one direction.
+pub(crate) const LARGE_PAYLOADS_MAX: u32 = 16;
+/// Bytes of a UDP payload with its flow number.
+pub(crate) const PAYLOAD_BYTES_MAX: usize = 65_535;
+/// Bytes that a connection buffers before admission: enough for the request.
+pub(crate) const STRANGER_WINDOW_BYTES: u32 = 4096;
+/// Bytes that an admitted connection buffers in each direction: 160 Mbit/s at 100 ms.
+pub(crate) const WINDOW_BYTES: u32 = 2 << 20;
+/// Bytes that one stream buffers, so that a stalled reader does not block the others.
+pub(crate) const STREAM_WINDOW_BYTES: u32 = WINDOW_BYTES / 4;
+/// Bytes of datagrams that a connection buffers. Games prefer loss to delay.
+pub(crate) const DATAGRAM_BUFFER_BYTES: usize = 128 << 10;

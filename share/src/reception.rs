@@ -1,0 +1,157 @@
+//! The owner's end of a connection: validates the visitor's address, admits it, and connects it to the service.
+
+use std::net::{IpAddr, Ipv6Addr};
+use std::rc::Rc;
+
+use anyhow::{Context, Result};
+use program::{Permit, Quota};
+use quinn::{Connection, Incoming};
+use tokio::io::AsyncReadExt;
+use tokio::net::UdpSocket;
+use tokio::task::{JoinSet, spawn_local};
+use tokio::time::{sleep, timeout};
+
+use crate::agent::Agent;
+use crate::limits::{
+    HANDSHAKE_TIMEOUT, HANDSHAKES_MAX, PAYLOAD_BYTES_MAX, PING_INTERVAL, SOURCE_CONNECTIONS_MAX, STREAMS_MAX,
+};
+use crate::link::{Protocol, share_id};
+use crate::quic;
+use crate::shares::{Refusal, Visit};
+use crate::store::Way;
+use crate::target::local_address;
+use crate::tunnel::{self, Flows, Payloads, UNREACHABLE};
+
+/// Accepts connections while there are shares.
+pub(crate) async fn run(agent: &Rc<Agent>) -> Result<()> {
+    let (endpoint, mut changes) = (&agent.network.endpoint, agent.shares.changes());
+    let (handshakes, sources) = (Quota::new(HANDSHAKES_MAX), Quota::new(SOURCE_CONNECTIONS_MAX));
+    changes.mark_changed();
+    loop {
+        let incoming = tokio::select! {
+            incoming = endpoint.accept() => incoming.context("the UDP socket has failed")?,
+            _ = changes.changed() => {
+                let all = agent.shares.all();
+                let config = quic::server(all.iter().map(|shared| &shared.share))?;
+                endpoint.set_server_config((!all.is_empty()).then_some(config));
+                continue;
+            }
+        };
+        if !incoming.remote_address_validated() {
+            let _refused = incoming.retry();
+            continue;
+        }
+        let from = agent.network.socket.visitor(incoming.remote_address()).ip();
+        match sources.acquire(prefix(from)).zip(handshakes.acquire(())) {
+            Some((source, handshake)) => drop(spawn_local(serve(agent.clone(), incoming, source, handshake))),
+            None => incoming.refuse(),
+        }
+    }
+}
+
+/// The part of an address that one subscriber cannot vary.
+fn prefix(address: IpAddr) -> IpAddr {
+    match address {
+        IpAddr::V4(_) => address,
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 72 << 72).into(),
+    }
+}
+
+async fn serve(agent: Rc<Agent>, incoming: Incoming, _source: Permit, handshake: Permit) {
+    let Ok(Ok((connection, visit))) = timeout(HANDSHAKE_TIMEOUT, admit(&agent, incoming)).await else {
+        return;
+    };
+    drop(handshake);
+    let (protocol, visit) = (visit.shared.share.protocol, Rc::new(visit));
+    // The tasks outlive the close. Otherwise, they could end their streams as if the data were complete.
+    let mut tasks = JoinSet::new();
+    tokio::select! {
+        reason = visit.shared.ended() => refuse(&connection, reason),
+        () = serve_tcp(&agent, &connection, &visit, &mut tasks), if protocol == Protocol::Tcp => {}
+        () = serve_udp(&agent, &connection, &visit), if protocol == Protocol::Udp => {}
+        never = log_way(&connection, &visit) => never,
+    }
+}
+
+async fn admit(agent: &Agent, incoming: Incoming) -> Result<(Connection, Visit)> {
+    let path = incoming.remote_address();
+    let connection = incoming.await?;
+    let (mut answer, mut request) = connection.accept_bi().await?;
+    let (secret, visitor) = (request.read_u128().await?, request.read_u128().await?);
+    // The lookup uses a hash, so its duration reveals nothing about the secret.
+    let shared = agent.shares.find(&share_id(&secret.to_be_bytes()));
+    let shared = shared.filter(|shared| u128::from_be_bytes(shared.share.secret) == secret);
+    let from = agent.network.socket.visitor(path).ip();
+    let visit = shared
+        .ok_or(Refusal::Unknown)
+        .and_then(|shared| agent.shares.admit(&shared, visitor.to_be_bytes(), from, Way::of(path)))
+        .inspect_err(|&reason| refuse(&connection, reason))?;
+    quic::widen(&connection, visit.shared.share.protocol);
+    answer.write_all(&[0]).await?;
+    Ok((connection, visit))
+}
+
+fn refuse(connection: &Connection, reason: Refusal) {
+    connection.close((reason as u32).into(), b"");
+}
+
+async fn serve_tcp(agent: &Agent, connection: &Connection, visit: &Rc<Visit>, tasks: &mut JoinSet<()>) {
+    while let Ok((mut send, mut receive)) = connection.accept_bi().await {
+        while tasks.try_join_next().is_some() {}
+        // QUIC's limit is not enough: a stream that the visitor has ended may still have its task.
+        if tasks.len() >= 2 * STREAMS_MAX as usize {
+            let _closed = send.reset(UNREACHABLE);
+            continue;
+        }
+        let (node, visit) = (agent.node.clone(), visit.clone());
+        tasks.spawn_local(async move {
+            let Ok(0) = receive.read_u8().await else { return };
+            match visit.connect(&node).await {
+                Ok(service) => drop(tunnel::splice(service, send, receive).await),
+                Err(error) => {
+                    tracing::debug!("cannot connect to {}: {error:#}", visit.shared.share.name);
+                    let _closed = send.reset(UNREACHABLE);
+                }
+            }
+        });
+    }
+}
+
+/// Each flow has its own socket, so that the service can tell the visitor's clients apart.
+async fn serve_udp(agent: &Agent, connection: &Connection, visit: &Visit) {
+    let (payloads, mut flows) = (Payloads::new(connection.clone()), Flows::default());
+    let mut large = JoinSet::new();
+    while let Some((flow, payload)) = payloads.receive(&mut large).await {
+        let Ok(service) = visit.shared.target.address(&agent.node).await else { continue };
+        if flows.find(|(key, _, _)| *key == (flow, service)).is_none() {
+            let Ok(socket) = UdpSocket::bind(local_address(visit.source, service)).await else { continue };
+            let (socket, mut reader) = (Rc::new(socket), JoinSet::new());
+            reader.spawn_local(return_payloads(socket.clone(), service.port(), payloads.clone(), flow));
+            flows.add(((flow, service), socket, reader));
+        }
+        if let Some((_, socket, _)) = flows.find(|(key, _, _)| *key == (flow, service)) {
+            let _lost = socket.send_to(&payload, service).await;
+        }
+    }
+}
+
+/// Compares only the port: a service that listens on all addresses answers from 127.0.0.1.
+async fn return_payloads(socket: Rc<UdpSocket>, port: u16, payloads: Payloads, flow: u32) {
+    // An idle flow holds no buffer.
+    while socket.peek_sender().await.is_ok() {
+        let mut payload = Vec::with_capacity(PAYLOAD_BYTES_MAX);
+        if socket.try_recv_buf_from(&mut payload).is_ok_and(|(_, from)| from.port() == port) {
+            payloads.send(flow, &payload);
+        }
+    }
+}
+
+async fn log_way(connection: &Connection, visit: &Visit) -> ! {
+    loop {
+        let way = Way::of(connection.remote_address());
+        visit.update(|entry| entry.way = way);
+        while Way::of(connection.remote_address()) == way {
+            sleep(PING_INTERVAL).await;
+        }
+    }
+}

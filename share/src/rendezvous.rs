@@ -1,0 +1,129 @@
+//! Keeps an owner reachable: publishes its location, reads its mailboxes, punches towards visitors, and answers pings.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use dht::{Event, Item};
+use program::unix_time;
+use tokio::task::{JoinSet, spawn_local};
+use tokio::time::sleep;
+
+use crate::agent::Agent;
+use crate::discovery::mailbox;
+use crate::limits::{CHECK_INTERVAL, DHT_RETRY, PUNCH_PAUSES_MS, PUNCHES_MAX};
+use crate::location::Record;
+use crate::message::{Kind, Message, RendezvousId};
+use crate::shares::Shared;
+use crate::socket::is_alias;
+
+struct Rendezvous {
+    agent: Rc<Agent>,
+    /// Each ID has its own limit, so that a flood at a public share does not block private ones.
+    punching: RefCell<BTreeSet<(RendezvousId, SocketAddr)>>,
+}
+
+/// Keeps the record of a share in the DHT up to date.
+pub(crate) async fn publish(agent: &Agent, shared: &Shared) -> ! {
+    let (share, dht) = (&shared.share, &agent.network.dht);
+    let current = || match shared.end() {
+        Some(_) => Record::Stopped,
+        None => Record::Located(agent.location(shared.rendezvous)),
+    };
+    loop {
+        dht.bootstrap().await;
+        let (record, sequence) = (current(), unix_time().as_millis() as i64);
+        let item =
+            Item::sign(&share.key(), &Record::salt(&share.secret), sequence, record.seal(&share.secret));
+        let put = async {
+            let stored = dht.start(|client| client.put(item)).stored().await;
+            shared.has_tried_dht.set(true);
+            sleep(if stored > 0 { dht::limits::REPUBLISH } else { DHT_RETRY }).await;
+        };
+        let changed = async {
+            while current() == record {
+                sleep(CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            () = put => {}
+            () = changed => {}
+        }
+    }
+}
+
+/// Answers pings, and reads the mailboxes of all shares that have not ended.
+pub(crate) async fn run(agent: &Rc<Agent>) -> ! {
+    let rendezvous = Rc::new(Rendezvous { agent: agent.clone(), punching: RefCell::default() });
+    let (mut messages, mut changes) = (agent.network.socket.messages(), agent.shares.changes());
+    let (run, mut readers) = (u64::from_be_bytes(program::random()), BTreeMap::new());
+    changes.mark_changed();
+    loop {
+        tokio::select! {
+            (from, message, _) = messages.next() => rendezvous.answer(from, message, run),
+            _ = changes.changed(), if !agent.settings.no_dht => rendezvous.update(&mut readers),
+        }
+    }
+}
+
+impl Rendezvous {
+    fn answer(self: &Rc<Self>, from: SocketAddr, request: Message, run: u64) {
+        if !matches!(request.kind, Kind::Ping | Kind::Call) || !self.agent.shares.has_rendezvous(request.id) {
+            return;
+        }
+        let socket = &self.agent.network.socket;
+        let mut pong = Message { token: run, ..Message::new(Kind::Pong, request.id, request.nonce) };
+        if request.kind == Kind::Call && is_alias(from) && self.punch(request.id, socket.visitor(from)) {
+            pong.address = self.agent.registrations.reflexive().unwrap_or(pong.address);
+        }
+        socket.send(from, &pong.encode(&[]));
+    }
+
+    /// Starts and ends the readers of mailboxes. Dropping a set ends its task.
+    fn update(self: &Rc<Self>, readers: &mut BTreeMap<RendezvousId, JoinSet<()>>) {
+        let live = self.agent.shares.all().into_iter().filter(|shared| shared.end().is_none());
+        let ids: BTreeSet<_> = live.map(|shared| shared.rendezvous).collect();
+        readers.retain(|id, _| ids.contains(id));
+        for id in ids {
+            let reader = readers.entry(id).or_default();
+            if reader.is_empty() {
+                reader.spawn_local(self.clone().read_mailbox(id));
+            }
+        }
+    }
+
+    async fn read_mailbox(self: Rc<Self>, id: RendezvousId) {
+        let dht = &self.agent.network.dht;
+        dht.bootstrap().await;
+        let mut events =
+            dht.start(|client| client.watch(mailbox(&id), unix_time().as_secs(), Instant::now()));
+        while let Some(event) = events.next().await {
+            if let Event::Visitor(visitor) = event {
+                self.punch(id, visitor.into());
+            }
+        }
+    }
+
+    /// Opens our NAT for a visitor now, and sends it a few punches later. Returns whether the NAT is open.
+    fn punch(self: &Rc<Self>, id: RendezvousId, visitor: SocketAddr) -> bool {
+        let mut punching = self.punching.borrow_mut();
+        if punching.iter().filter(|(other, _)| *other == id).count() < PUNCHES_MAX
+            && punching.insert((id, visitor))
+        {
+            // The address is unverified, so the punch does not reveal the ID.
+            let (own, punch) = (self.clone(), Message::new(Kind::Punch, [0; 8], 0).encode(&[]));
+            tracing::debug!("punching towards {visitor}");
+            self.agent.network.socket.send_opener(visitor, &punch);
+            spawn_local(async move {
+                for pause in PUNCH_PAUSES_MS {
+                    sleep(Duration::from_millis(pause)).await;
+                    own.agent.network.socket.send(visitor, &punch);
+                }
+                own.punching.borrow_mut().remove(&(id, visitor));
+            });
+        }
+        punching.contains(&(id, visitor))
+    }
+}

@@ -1,0 +1,134 @@
+//! The agent's state on disk: one JSON file with its seed, its shares and their visits.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::net::IpAddr;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use ed25519_dalek::SigningKey;
+use serde::{Deserialize, Serialize};
+
+use crate::link::{Protocol, share_id};
+use crate::message::RendezvousId;
+
+/// The content of the file.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Stored {
+    /// The keys of public shares are derived from it.
+    pub(crate) seed: [u8; 32],
+    pub(crate) shares: Vec<(Share, History)>,
+}
+
+/// The part of a share that never changes.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Share {
+    pub(crate) name: String,
+    /// A port on loopback. `None`: the service that this node publishes as `name`.
+    pub(crate) port: Option<u16>,
+    pub(crate) protocol: Protocol,
+    /// The private key.
+    pub(crate) seed: [u8; 32],
+    pub(crate) secret: [u8; 16],
+    pub(crate) rendezvous: RendezvousKey,
+    pub(crate) is_public: bool,
+    pub(crate) expires_unix: Option<u64>,
+    pub(crate) uses_max: Option<u32>,
+}
+
+/// The private key behind a [`RendezvousId`].
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct RendezvousKey(pub(crate) [u8; 32]);
+
+/// The part of a share that changes.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct History {
+    /// The time of the stop or the expiry. It is stored, so that a clock that goes back revives no share.
+    pub(crate) ended_unix: Option<u64>,
+    /// The admitted visitors, if their number is limited.
+    pub(crate) users: BTreeSet<[u8; 16]>,
+    /// Oldest first.
+    pub(crate) visits: Vec<VisitEntry>,
+}
+
+/// The connections of one visitor from one address.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct VisitEntry {
+    /// A pseudonym, which differs from share to share.
+    pub(crate) visitor: String,
+    pub(crate) address: IpAddr,
+    pub(crate) way: Way,
+    pub(crate) first_unix: u64,
+    pub(crate) last_unix: u64,
+    /// The number of open connections.
+    pub(crate) connections: usize,
+}
+
+/// How a visitor is connected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Way {
+    Direct,
+    Relayed,
+    Browser,
+}
+
+impl Stored {
+    /// Reads the file, or starts with a new seed if there is none.
+    pub(crate) fn read(path: &Path) -> Result<Self> {
+        let name = path.display();
+        match fs::read(path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                Ok(Self { seed: program::random(), shares: vec![] })
+            }
+            bytes => serde_json::from_slice(&bytes.with_context(|| format!("cannot read {name}"))?)
+                .with_context(|| format!("{name} is damaged: restore it, or delete it to give up all links")),
+        }
+    }
+}
+
+impl Share {
+    pub(crate) fn id(&self) -> String {
+        share_id(&self.secret)
+    }
+
+    pub(crate) fn key(&self) -> SigningKey {
+        SigningKey::from_bytes(&self.seed)
+    }
+}
+
+impl RendezvousKey {
+    pub(crate) fn public(&self) -> [u8; 32] {
+        SigningKey::from_bytes(&self.0).verifying_key().to_bytes()
+    }
+
+    pub(crate) fn id(&self) -> RendezvousId {
+        self.public().as_chunks().0[0]
+    }
+}
+
+impl Way {
+    pub(crate) fn of(path: std::net::SocketAddr) -> Self {
+        if crate::socket::is_alias(path) { Self::Relayed } else { Self::Direct }
+    }
+
+    pub(crate) fn word(self) -> &'static str {
+        match self {
+            Self::Direct => "direct",
+            Self::Relayed => "relayed",
+            Self::Browser => "browser",
+        }
+    }
+}
+
+/// Replaces a file that only this user may read. After a crash, it has either the old or the new content.
+pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let temporary = path.with_extension(format!("{}.new", std::process::id()));
+    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+    let written =
+        file.write_all(bytes).and_then(|()| file.sync_all()).and_then(|()| fs::rename(&temporary, path));
+    written.inspect_err(|_| drop(fs::remove_file(&temporary)))?;
+    path.parent().map_or(Ok(()), |directory| File::open(directory)?.sync_all())
+}
