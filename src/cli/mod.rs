@@ -39,6 +39,7 @@ mod rotation;
 mod route;
 mod service;
 mod set_resolver;
+mod swarm;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -120,6 +121,7 @@ enum Command {
     Services(service::Services),
     Resolve(service::Resolve),
     Watch(service::Watch),
+    Swarm(swarm::Swarm),
     Record(record::Records),
     Web(web::Web),
     Metrics(metrics::Metrics),
@@ -239,6 +241,7 @@ fn dispatch(command: Command, context: &mut Context<'_>, err: &mut dyn Write) ->
         Command::Services(command) => command.run(context),
         Command::Resolve(command) => command.run(context),
         Command::Watch(command) => command.run(context),
+        Command::Swarm(command) => command.run(context),
         Command::Record(command) => command.run(context),
         Command::Web(command) => command.run(context),
         Command::Metrics(command) => command.run(context),

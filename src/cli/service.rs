@@ -180,7 +180,7 @@ fn socket(instance: &Instance) -> String {
 }
 
 /// Example: `+ web 2 on b at 10.7.0.2:8080 tcp, healthy, zone=eu`.
-fn change_line(change: &WatchReply) -> String {
+pub(super) fn change_line(change: &WatchReply) -> String {
     let service = &change.service;
     let instance = change.instance.as_ref().map(|instance| described(service, instance)).unwrap_or_default();
     match change.kind() {

@@ -9,7 +9,7 @@ use super::super::{Cli, Command as Parsed};
 use super::{FakeDaemon, assert_sends, hopmesh};
 
 /// Every command with its required arguments.
-const COMMANDS: [&[&str]; 44] = [
+const COMMANDS: [&[&str]; 45] = [
     &["up"],
     &["invite"],
     &["join", "hopmesh1x"],
@@ -41,6 +41,7 @@ const COMMANDS: [&[&str]; 44] = [
     &["services"],
     &["resolve", "web"],
     &["watch"],
+    &["swarm", "web"],
     &["record", "list"],
     &["web"],
     &["metrics"],
@@ -172,6 +173,7 @@ const MISTAKES: &[&[&str]] = &[
     &["resolve"],
     &["resolve", "web", "--label", "=x"],
     &["watch", "web", "db"],
+    &["swarm"],
     &["record"],
     &["record", "put"],
     &["record", "put", "notes"],
