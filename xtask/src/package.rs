@@ -8,7 +8,7 @@ use crate::privilege::Privilege;
 use crate::process::{Failure, announce, run};
 
 /// Packages for `netns-tests` and for tests with other projects' programs, in addition to Debian's base system.
-const PACKAGES: [&str; 40] = [
+const PACKAGES: [&str; 43] = [
     "bind9-dnsutils",
     // A browser without a user interface, for the tests of `hopmesh web`: 64 MB.
     "chromium-headless-shell",
@@ -47,8 +47,13 @@ const PACKAGES: [&str; 40] = [
     "nftables",
     // Debian has no package with only the program. On a host with systemd, disable the unit if port 80 must stay free.
     "nginx-light",
+    "openssl",
+    // An ACME server for tests.
+    "pebble",
     "podman",
     "procps",
+    // Contains only the code. The package `certbot` would also start a timer.
+    "python3-certbot",
     "python3-libtorrent",
     "python3-paho-mqtt",
     // The tests install a gRPC client for Python.

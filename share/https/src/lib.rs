@@ -1,1 +1,25 @@
 //! Serves shared HTTP services to browsers.
+//!
+//! ```text
+//! browser ── HTTPS ──▶ Gateway ══ tunnel, one for each share ══▶ owner ── TCP ──▶ service
+//! ```
+//!
+//! 1. The owner connects to the gateway, sends a [`Secret`], and runs [`serve_tunnel`].
+//! 2. A browser opens the URL that follows from the secret, and gets a cookie.
+//! 3. The gateway forwards requests with this cookie through the tunnel. The owner admits or refuses each browser.
+//!
+//! The gateway stores nothing about shares or browsers, and never opens a connection.
+
+mod certificate;
+mod gateway;
+mod headers;
+mod limits;
+mod page;
+mod proxy;
+mod token;
+mod tunnel;
+
+pub use certificate::{Certificate, CertificateError};
+pub use gateway::Gateway;
+pub use token::Secret;
+pub use tunnel::{Browser, Denial, serve_tunnel};

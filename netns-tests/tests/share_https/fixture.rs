@@ -1,0 +1,154 @@
+//! Members with their own `/etc`, and curl as a browser.
+
+use std::fs;
+use std::net::Ipv4Addr;
+
+use netns_tests::{AddOn, DEADLINE, Done, Machine, Process, wait_until};
+
+pub(crate) const DOMAIN: &str = "share.example.org";
+/// Runs `hopmesh --state-dir DIR …` with the folder `etc` next to `DIR` as `/etc`.
+const OWN_ETC: &[&str] = &[
+    "unshare",
+    "--mount",
+    "sh",
+    "-ec",
+    r#"mount --bind "$2/../etc" /etc; PATH=/etc/bin:$PATH exec "$0" "$@""#,
+];
+
+/// A machine that runs a node and an agent.
+pub(crate) struct Member<'m> {
+    pub(crate) machine: &'m Machine,
+    pub(crate) agent: AddOn<'m>,
+}
+
+impl<'m> Member<'m> {
+    pub(crate) fn start(machine: &'m Machine) -> Self {
+        let _ = shell(machine, "mkdir etc; echo nameserver 127.0.0.1 >etc/resolv.conf").done(DEADLINE).ok();
+        Self { machine, agent: AddOn::start(machine, OWN_ETC, &["share", "run", "--no-dht"]) }
+    }
+
+    /// Starts this machine's DNS server, which has one address for [`DOMAIN`] and all names below it.
+    pub(crate) fn dns(&self, address: Ipv4Addr) -> Process {
+        let options =
+            "--no-daemon --conf-file=/dev/null --no-resolv --bind-interfaces --listen-address=127.0.0.1";
+        let server = shell(
+            self.machine,
+            &format!("exec dnsmasq {options} --local=/org/ --address=/{DOMAIN}/{address}"),
+        );
+        assert!(server.wait_stderr(DEADLINE, |text| text.find("started")).is_some(), "{}", server.stderr());
+        server
+    }
+
+    /// Starts `service.py`.
+    pub(crate) fn serve(&self, port: &str) -> Process {
+        let service = self.machine.start(&["/usr/bin/python3", "-c", include_str!("service.py"), port]);
+        await_output(&service, "listening");
+        service
+    }
+
+    /// Runs `hopmesh share` with these words.
+    pub(crate) fn share(&self, words: &str) -> Done {
+        self.machine
+            .launch(OWN_ETC, &["share"].into_iter().chain(words.split(' ')).collect::<Vec<_>>(), None)
+            .done(3 * DEADLINE)
+    }
+
+    /// Repeats [`Member::share`] until the gateway's records have arrived, and returns the link for browsers.
+    pub(crate) fn url(&self, words: &str) -> String {
+        wait_until(words, DEADLINE, || {
+            let done = self.share(words);
+            eprint!("{}", done.stderr);
+            Some(serde_json::from_str::<serde_json::Value>(&done.stdout).ok()?["url"].as_str()?.to_owned())
+        })
+    }
+
+    /// Repeats [`Member::share`] until it fails with this text, and returns the whole error.
+    pub(crate) fn explains(&self, words: &str, text: &str) -> String {
+        wait_until(text, DEADLINE, || {
+            let done = self.share(words);
+            eprint!("{}", done.stderr);
+            assert_eq!(done.code, Some(1), "{done:?}");
+            done.stderr.contains(text).then_some(done.stderr)
+        })
+    }
+
+    /// Writes a self-signed certificate for `name` to `etc/trusted.pem`, with the clock `days` in the past.
+    pub(crate) fn sign(&self, name: &str, days: u32) {
+        let script = format!(
+            "faketime -f -{days}d openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test \
+             -addext 'subjectAltName=DNS:{name}' -out etc/trusted.pem -keyout etc/key.pem"
+        );
+        let _ = shell(self.machine, &script).done(DEADLINE).ok();
+    }
+
+    /// Like [`Member::sign`], and installs it for [`DOMAIN`].
+    pub(crate) fn install(&self, name: &str, days: u32) -> Done {
+        self.sign(name, days);
+        self.share(&format!("certificate {DOMAIN} --chain /etc/trusted.pem --key /etc/key.pem"))
+    }
+}
+
+/// curl with a cookie jar. It trusts the gateway's `etc/trusted.pem`.
+pub(crate) struct Browser<'m> {
+    pub(crate) machine: &'m Machine,
+    pub(crate) gateway: &'m Machine,
+    pub(crate) jar: &'static str,
+}
+
+impl Browser<'_> {
+    pub(crate) fn start(&self, arguments: &str) -> Process {
+        let (jar, folder, address) = (self.jar, self.gateway.folder().display(), address(self.gateway));
+        let options = format!("--noproxy '*' --connect-to ::{address}: --cacert {folder}/etc/trusted.pem");
+        shell(self.machine, &format!("exec curl -sSNL -b {jar} -c {jar} {options} {arguments}"))
+    }
+
+    /// Returns the page, which must contain `text`.
+    #[track_caller]
+    pub(crate) fn sees(&self, arguments: &str, text: &str) -> String {
+        let page = self.start(arguments).done(DEADLINE).ok();
+        assert!(page.contains(text), "no {text:?} in {page}");
+        page
+    }
+
+    /// Presses the button on the page of a link.
+    #[track_caller]
+    pub(crate) fn clicks(&self, url: &str, text: &str) -> String {
+        self.sees(&format!("-d '' {url}"), text)
+    }
+
+    /// The gateway's cookie as a header.
+    pub(crate) fn cookie(&self) -> String {
+        let jar = fs::read_to_string(self.machine.folder().join(self.jar)).expect("curl has run");
+        let (_, value) =
+            jar.lines().find_map(|line| line.split_once("__Host-hopmesh\t")).expect("it has clicked");
+        format!("Cookie: __Host-hopmesh={value}")
+    }
+
+    /// Opens a WebSocket, and checks both directions.
+    pub(crate) fn websocket(&self) -> Process {
+        let (cookie, address) = (self.cookie(), address(self.gateway));
+        let head = format!(
+            r"GET / HTTP/1.1\r\nHost: {DOMAIN}\r\n{cookie}\r\nConnection: Upgrade\r\nUpgrade: websocket"
+        );
+        let script =
+            format!(r"printf '{head}\r\n\r\nping\n' >sent; exec openssl s_client -quiet {address}:443 <sent");
+        let socket = shell(self.machine, &script);
+        await_output(&socket, "PING");
+        socket
+    }
+}
+
+pub(crate) fn address(machine: &Machine) -> Ipv4Addr {
+    machine.underlay4().expect("it has IPv4")
+}
+
+/// Starts a script in the folder of a machine.
+pub(crate) fn shell(machine: &Machine, script: &str) -> Process {
+    machine.start(&["env", "-C", &machine.folder().to_string_lossy(), "sh", "-ec", script])
+}
+
+#[track_caller]
+pub(crate) fn await_output(process: &Process, text: &str) {
+    let found = process.wait_stdout(DEADLINE, |output| output.find(text));
+    assert!(found.is_some(), "no {text:?} in {}{}", process.stdout(), process.stderr());
+}
