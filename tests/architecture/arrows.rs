@@ -32,7 +32,7 @@ const fn above(name: &'static str, folder: &'static str, may: &'static [&'static
 }
 
 /// All crates of the workspace. Add new crates here first.
-pub(crate) const CRATES: [Crate; 32] = [
+pub(crate) const CRATES: [Crate; 35] = [
     below("hopmesh-wire", "wire", &[]),
     below("hopmesh-nat", "nat", &["hopmesh-wire"]),
     below("hopmesh-routing", "routing", &["hopmesh-wire"]),
@@ -117,6 +117,13 @@ pub(crate) const CRATES: [Crate; 32] = [
         ],
     ),
     below("hopmesh-work-sim", "sim/work", &["hopmesh-work-placement"]),
+    below("hopmesh-share-dht", "share/dht", &[]),
+    above("hopmesh-share-https", "share/https", &["hopmesh-program"]),
+    above(
+        "hopmesh-share",
+        "share",
+        &["hopmesh-api", "hopmesh-program", "hopmesh-share-dht", "hopmesh-share-https"],
+    ),
     above("hopmesh-hostile", "netns-tests/hostile", &["hopmesh-overlay", "hopmesh-wire"]),
     above("xtask", "xtask", &[]),
 ];

@@ -33,6 +33,7 @@ fn each_claim_names_tests_that_exist() {
         "hub",
         "nsm",
         "work",
+        "share",
         "sim",
     ];
     let sources = folders.iter().flat_map(|folder| sources_below(&root().join(folder)));

@@ -55,6 +55,20 @@ pub(super) const ADD_ONS: &[AddOn] = &[
             "Images need podman and crun, and exclusive work needs etcd-server.",
         ],
     },
+    AddOn {
+        name: "hopmesh-share",
+        crates: &["hopmesh-share"],
+        programs: &["hopmesh-share", "hopmesh-open", "hopmesh-find"],
+        units: &[],
+        depends: &[],
+        scripts: &[("postrm", include_str!("../../debian/add-on/share.postrm"))],
+        docs: &["share.md"],
+        description: &[
+            "links to single services of a Hopmesh network",
+            "Shares one service with people outside the network, opens such links, and",
+            "searches the public directory. Visitors need no node and no root rights.",
+        ],
+    },
 ];
 
 /// One package.
