@@ -32,13 +32,13 @@ pub(crate) const RATE_NODES_MAX: usize = 4096;
 pub(crate) const KNOWN_NODES_MAX: usize = 32;
 /// Bootstrap nodes at which a lookup starts. They get most paths, because a liar cannot choose them.
 pub(crate) const ROOTS_BOOTSTRAP: usize = 8;
-/// Other nodes at which a lookup starts, in case the bootstrap nodes are gone.
+/// Other nodes are added while fewer bootstrap nodes than this are known to answer.
 pub(crate) const ROOTS_LEARNED: usize = 3;
 /// Recent voters on our address. The nodes of one mailbox are a majority, so polling detects a change.
 pub(crate) const VOTERS: usize = 9;
 
-/// Disjoint paths of a lookup. With 30 % liars, about one path in four meets none.
-pub(crate) const PATHS: usize = 32;
+/// Disjoint paths of a lookup. Each of six roots gets one per referral, so one honest root is enough.
+pub(crate) const PATHS: usize = 48;
 /// Queries on one path: ten million nodes take about seven hops, and half of all referrals are dead.
 pub(crate) const HOPS_MAX: usize = 16;
 /// Candidates of one path: the longest list that stock nodes send.

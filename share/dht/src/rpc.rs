@@ -102,8 +102,8 @@ pub(crate) struct Rpc {
     secret: [u8; 16],
     requests: BTreeMap<Transaction, Request>,
     timers: BTreeSet<(Instant, Transaction)>,
-    /// The times of recent queries to libtorrent nodes.
-    rates: BTreeMap<SocketAddrV4, Vec<Instant>>,
+    /// The IDs of libtorrent nodes, and the times of recent queries to them.
+    rates: BTreeMap<SocketAddrV4, (Id, Vec<Instant>)>,
 }
 
 impl Rpc {
@@ -132,10 +132,10 @@ impl Rpc {
             self.outputs.extend(self.table.vote(from, vote).map(Output::Reflexive));
         }
         if self.rates.len() == RATE_NODES_MAX {
-            self.rates.retain(|_, times| times.last().is_some_and(|last| *last + RATE_WINDOW > now));
+            self.rates.retain(|_, (_, times)| times.last().is_some_and(|last| *last + RATE_WINDOW > now));
         }
         if response.is_libtorrent && self.rates.len() < RATE_NODES_MAX {
-            self.rates.entry(from).or_insert_with(|| vec![now]);
+            self.rates.entry(from).or_insert_with(|| (response.id, vec![now])).0 = response.id;
         }
         Some(request.reply(Outcome::Answered(Box::new(response))))
     }
@@ -177,7 +177,7 @@ impl Rpc {
 
     /// Returns false if the node's rate limit forbids the query.
     fn transmit(&mut self, transaction: Transaction, request: &Request, now: Instant) -> bool {
-        if let Some(times) = self.rates.get_mut(&request.node) {
+        if let Some((_, times)) = self.rates.get_mut(&request.node) {
             times.retain(|time| *time + RATE_WINDOW > now);
             if times.len() >= if request.query.is_write() { RATE_WRITES_MAX } else { RATE_READS_MAX } {
                 return false;
@@ -192,6 +192,11 @@ impl Rpc {
     /// The `mainline` crate keeps one announcement per sender ID. Each port therefore needs its own ID, and so does
     /// each node, or it could replace our announcements at the other nodes.
     fn sender(&self, request: &Request) -> Id {
+        // libtorrent adds even a read-only writer to its routing table, unless the writer has the node's own ID. Visitors
+        // would then query the owner's NAT before the punch, after which some NATs change the port.
+        if let Some((id, _)) = self.rates.get(&request.node).filter(|_| request.query.is_write()) {
+            return *id;
+        }
         let port = if let Query::Announce { port: Some(port), .. } = request.query { port } else { 0 };
         let id = Id::of(&[&self.secret, &request.node.ip().octets(), &port.to_be_bytes()]);
         self.table.reflexive.map_or(id, |own| id.bound_to(*own.ip()))

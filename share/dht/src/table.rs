@@ -33,11 +33,10 @@ impl Table {
 
     pub(crate) fn roots(&self, random: &mut ChaCha12Rng) -> Vec<SocketAddrV4> {
         let mut roots = Vec::new();
-        // Hints replace bootstrap nodes only while none of those is known to answer.
-        let hints =
-            if self.bootstrap.iter().any(|node| self.alive.contains(node)) { 0 } else { ROOTS_LEARNED };
+        let answering = self.bootstrap.iter().filter(|node| self.alive.contains(node)).count();
+        let missing = ROOTS_LEARNED.saturating_sub(answering);
         for (nodes, count) in
-            [(&self.bootstrap, ROOTS_BOOTSTRAP), (&self.alive, ROOTS_LEARNED), (&self.hints, hints)]
+            [(&self.bootstrap, ROOTS_BOOTSTRAP), (&self.alive, missing), (&self.hints, missing)]
         {
             let mut nodes: Vec<_> = nodes.iter().copied().filter(|node| !roots.contains(node)).collect();
             nodes.sort_by_cached_key(|_| random.next_u32());

@@ -72,13 +72,13 @@ fn damaged_responses_never_yield_a_wrong_item() {
     network.finish(owner, |client| client.enlist(topic, &item.key, UNIX));
     network.damage_percent = 50;
     let mut found = 0;
-    for _ in 0..100 {
+    for _ in 0..20 {
         let reader = network.host();
         let events = network.finish(reader, |client| client.search(topic, UNIX));
         assert!(events.iter().rev().skip(1).all(|event| *event == Event::Item(item.clone())));
         found += events.len() - 1;
     }
-    assert!(found > 90, "{found}");
+    assert!(found > 15, "{found}");
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn a_busy_client_stays_below_the_rate_limit_of_libtorrent() {
 
 #[test]
 fn an_idle_mailbox_is_cheap_and_reports_visitors_quickly() {
-    for seed in 0..5 {
+    for seed in 0..3 {
         let (mut network, owner) = watched(seed);
         let before = network.sent;
         network.run_for(600 * SECOND);

@@ -39,8 +39,13 @@ impl Network {
         let addresses: Vec<_> = (0..count).map(|_| address(&mut random)).collect();
         let all: Vec<_> =
             addresses.iter().map(|node| (random_id(&mut random).bound_to(*node.ip()), *node)).collect();
-        let nodes = (0..count)
-            .map(|number| (addresses[number], Node::new(number, number < liars, &all, &mut random)));
+        // Tables are filled in the order of the list, so the liars must be scattered in it.
+        let mut lying = all.clone();
+        lying.sort_by_cached_key(|_| random.next_u32());
+        lying.truncate(liars);
+        let nodes = (0..count).map(|number| {
+            (addresses[number], Node::new(number, lying.contains(&all[number]), &all, &mut random))
+        });
         Self {
             start: now,
             now,
@@ -48,7 +53,7 @@ impl Network {
             loss_percent: 2,
             damage_percent: 0,
             extra_delay: Duration::ZERO,
-            conspiracy: Conspiracy::new(&all[..liars]),
+            conspiracy: Conspiracy::new(&lying),
             nodes: nodes.collect(),
             random,
             addresses,

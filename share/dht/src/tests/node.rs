@@ -128,11 +128,12 @@ impl Conspiracy {
     fn mislead(&mut self, answer: &mut Answer, own: Contact, target: Id, random: &mut ChaCha12Rng) {
         answer.id = closest(&aliases(own.1), target, 1)[0].0;
         answer.nodes =
-            self.closest.entry(target.prefix()).or_insert_with(|| closest(&self.aliases, target, 20)).clone();
+            self.closest.entry(target.prefix()).or_insert_with(|| closest(&self.aliases, target, 40)).clone();
+        answer.nodes.retain(|_| random.next_u32().is_multiple_of(2));
         if random.next_u32().is_multiple_of(4) {
             answer.id = target;
             answer.nodes.iter_mut().for_each(|(id, _)| *id = target);
-            answer.nodes[0].1 = "192.168.1.1:53".parse().unwrap();
+            answer.nodes.insert(0, (target, "192.168.1.1:53".parse().unwrap()));
         }
     }
 
