@@ -91,7 +91,8 @@ fn libtorrent_alone_holds_an_entry_that_leads_to_a_network_and_to_more_nodes() {
 
     let gone = "127.0.0.1:9";
     assert_eq!(list(&reader, &[gone.into()])[0]["trust"], "known");
-    owner.refused(&["find", "chess", "--bootstrap", gone], &["no dht node", "--bootstrap"]);
+    let stranded = owner.hopmesh(&["find", "chess", "--bootstrap", gone]);
+    assert!(stranded.code == Some(1) && stranded.stderr.contains("no DHT node answers"), "{stranded:?}");
 }
 
 #[test]
