@@ -14,7 +14,7 @@ use tokio::task::spawn_local;
 use tokio::time::timeout;
 
 use crate::discovery::Bootstrap;
-use crate::limits::{PORT, RECORD_TTL, REGISTER_INTERVAL};
+use crate::limits::{HTTPS_PORT, PORT, RECORD_TTL, REGISTER_INTERVAL};
 use crate::link::Link;
 use crate::location::{Location, public_ips};
 use crate::message::RendezvousId;
@@ -22,7 +22,8 @@ use crate::network::Network;
 use crate::registration::Registrations;
 use crate::shares::{Shared, Shares};
 use crate::store::Share;
-use crate::{PROGRAM, commands, gateway, reception, rendezvous};
+use crate::web::{self, Web};
+use crate::{PROGRAM, commands, directory, gateway, reception, rendezvous};
 
 /// The options of `share run`. The service reads them from the environment.
 #[derive(Debug, clap::Args)]
@@ -33,6 +34,9 @@ pub(crate) struct Settings {
     /// Address at which the internet reaches that port, if no interface has it
     #[arg(long, env = "HOPMESH_SHARE_PUBLIC_ADDRESS", value_name = "IP")]
     public_address: Option<IpAddr>,
+    /// TCP port for browsers; it is open only after `hopmesh share certificate`
+    #[arg(long, env = "HOPMESH_SHARE_HTTPS_PORT", value_name = "PORT", default_value_t = HTTPS_PORT)]
+    pub(crate) https_port: u16,
     /// Do not introduce or relay the visitors of other members
     #[arg(long, env = "HOPMESH_SHARE_NO_GATEWAY", value_parser = BoolishValueParser::new())]
     pub(crate) no_gateway: bool,
@@ -51,6 +55,7 @@ pub(crate) struct Agent {
     pub(crate) network: Rc<Network>,
     pub(crate) shares: Shares,
     pub(crate) registrations: Registrations,
+    pub(crate) web: Web,
 }
 
 /// Runs the agent until a signal or a failure ends it.
@@ -64,14 +69,18 @@ pub(crate) async fn run(options: &Options, settings: Settings) -> Result<()> {
             spawn_local(maintain(agent.clone(), shared));
         }
         tracing::info!("the agent is ready on udp/{}", agent.network.socket.local.port());
-        let own = agent.clone();
+        // Each message wakes these three, and would otherwise poll all other parts too.
+        let [first, second, third, own] = [(); 4].map(|()| agent.clone());
+        let gateway = spawn_local(async move { gateway::run(&first).await });
+        let registration = spawn_local(async move { second.registrations.run(&second).await });
+        spawn_local(async move { rendezvous::run(&third).await });
         let answer = async move |request, caller| commands::answer(&own, request, caller).await;
         tokio::select! {
             failure = reception::run(agent) => failure,
-            failure = gateway::run(agent) => failure,
-            failure = agent.registrations.run(agent) => failure,
+            failure = gateway => failure?,
+            failure = web::run(agent) => failure,
+            failure = registration => failure?,
             failure = agent.node.replaced() => failure,
-            never = rendezvous::run(agent) => never,
             never = agent.shares.keep_saved() => never,
             never = program::control::serve(&socket, answer) => never,
         }
@@ -84,8 +93,10 @@ pub(crate) async fn run(options: &Options, settings: Settings) -> Result<()> {
 
 /// The task of one share, from its creation or the agent's start until its removal.
 pub(crate) async fn maintain(agent: Rc<Agent>, shared: Rc<Shared>) {
+    spawn_local(web::owner::serve(agent.clone(), shared.clone()));
     tokio::select! {
         () = agent.shares.retire(&shared) => {}
+        never = directory::advertise(&agent, &shared), if !agent.settings.no_dht => never,
         never = rendezvous::publish(&agent, &shared), if !agent.settings.no_dht => never,
     }
 }
@@ -104,7 +115,8 @@ impl Agent {
         // The control socket queues commands until the node runs, which may be much later.
         Notifier::from_environment().ready("listening");
         let node = Node::connect(options).await?;
-        Ok(Self { settings, directory, node, network, shares, registrations: Registrations::default() })
+        let web = Web::new(&node).await?;
+        Ok(Self { settings, directory, node, network, shares, web, registrations: Registrations::default() })
     }
 
     /// A link with the current location. All links of a share are equivalent.

@@ -10,11 +10,13 @@ use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
 use crate::agent::{Agent, maintain};
+use crate::directory::{self, Listing};
 use crate::limits::{READY_INTERVAL, READY_TIMEOUT};
 use crate::link::{Protocol, derive};
 use crate::shares::{Refusal, Shared};
 use crate::store::{RendezvousKey, Share, VisitEntry};
 use crate::target;
+use crate::web::{choice, site};
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Request {
@@ -24,6 +26,10 @@ pub(crate) enum Request {
     List,
     /// Ends the shares with this name or ID. The reply is their IDs.
     Stop(String),
+    /// Fails unless this domain points to this machine.
+    CheckDomain(String),
+    /// The certificate in the agent's directory has changed.
+    ReloadCertificate,
 }
 
 /// The user's choices for a new share.
@@ -33,8 +39,11 @@ pub(crate) struct Order {
     /// A port on loopback, in place of a published service.
     pub(crate) port: Option<(u16, Protocol)>,
     pub(crate) lifetime_s: Option<u64>,
+    /// Whether browsers get a link, and the domain for it if the user has named one.
+    pub(crate) wants_https: bool,
+    pub(crate) domain: Option<String>,
     pub(crate) uses_max: Option<u32>,
-    pub(crate) is_public: bool,
+    pub(crate) listing: Option<Listing>,
 }
 
 /// A share as the owner sees it.
@@ -45,6 +54,10 @@ pub(crate) struct Summary {
     pub(crate) protocol: Protocol,
     pub(crate) state: ShareState,
     pub(crate) link: String,
+    pub(crate) public: Option<Listing>,
+    /// The link for browsers, and the member that serves it.
+    pub(crate) url: Option<String>,
+    pub(crate) url_gateway: Option<String>,
     pub(crate) expires_unix: Option<u64>,
     /// Counted only if there is a maximum.
     pub(crate) uses: Option<usize>,
@@ -68,6 +81,10 @@ pub(crate) async fn answer(agent: &Rc<Agent>, request: Request, mut caller: Call
         (_, refusal @ Err(_)) => caller.reply(refusal).await,
         (Request::Create(order), Ok(())) => caller.reply(create(agent, *order).await).await,
         (Request::Stop(name), Ok(())) => caller.reply(stop(agent, &name)).await,
+        (Request::CheckDomain(domain), Ok(())) => {
+            caller.reply(choice::check_own_domain(agent, &domain).await).await
+        }
+        (Request::ReloadCertificate, Ok(())) => caller.reply(site::reload(agent)).await,
         (Request::List, Ok(())) => {
             let all: Vec<_> = agent.shares.all().iter().map(|shared| summarize(agent, shared)).collect();
             caller.reply(Ok(all)).await;
@@ -78,11 +95,16 @@ pub(crate) async fn answer(agent: &Rc<Agent>, request: Request, mut caller: Call
 async fn create(agent: &Rc<Agent>, order: Order) -> Result<Summary> {
     let protocol = match order.port {
         Some((_, protocol)) => protocol,
-        None => target::resolve(&agent.node, &order.name).await?.1,
+        None => target::await_published(&agent.node, &order.name).await?,
     };
-    let (all, is_public) = (agent.shares.all(), order.is_public);
+    let web = if order.wants_https {
+        Some(choice::create_link(agent, order.domain.as_deref(), protocol).await?)
+    } else {
+        None
+    };
+    let (all, is_public) = (agent.shares.all(), order.listing.is_some());
     // Each rendezvous causes idle traffic, so shares have one in common. Public ones must not reveal that of the others.
-    let sibling = all.iter().find(|other| other.share.is_public == is_public);
+    let sibling = all.iter().find(|other| other.share.listing.is_some() == is_public);
     let shared = agent.shares.add(Share {
         seed: if is_public {
             derive(&agent.shares.seed, format!("public {}", order.name).as_bytes())
@@ -95,8 +117,9 @@ async fn create(agent: &Rc<Agent>, order: Order) -> Result<Summary> {
         expires_unix: order.lifetime_s.map(|lifetime| unix_time().as_secs().saturating_add(lifetime)),
         uses_max: order.uses_max,
         name: order.name,
+        web,
         protocol,
-        is_public,
+        listing: order.listing,
     })?;
     // A key has one entry in the directory, so a public share replaces its predecessor.
     for old in all.iter().filter(|old| old.share.seed == shared.share.seed && old.end().is_none()) {
@@ -108,8 +131,10 @@ async fn create(agent: &Rc<Agent>, order: Order) -> Result<Summary> {
 }
 
 async fn await_location(agent: &Agent, shared: &Shared) {
-    let has_dht = || agent.settings.no_dht || shared.has_tried_dht.get();
-    while !has_dht() || agent.registrations.is_pending(shared.rendezvous) {
+    let has_tried_listing = || shared.share.listing.is_none() || shared.is_listed.get().is_some();
+    let has_dht = || agent.settings.no_dht || (shared.has_tried_dht.get() && has_tried_listing());
+    let lacks_tunnel = || shared.share.web.as_ref().is_some_and(|web| agent.web.is_pending(web));
+    while !has_dht() || lacks_tunnel() || agent.registrations.is_pending(shared.rendezvous) {
         sleep(READY_INTERVAL).await;
     }
 }
@@ -137,11 +162,16 @@ fn summarize(agent: &Agent, shared: &Shared) -> Summary {
                 .into(),
         );
     }
+    problems.extend(share.web.as_ref().and_then(|web| agent.web.problem(web)));
+    problems.extend(directory::problem(agent, shared));
     Summary {
         id: share.id(),
         name: share.name.clone(),
         protocol: share.protocol,
         link: link.to_string(),
+        public: share.listing.clone(),
+        url: share.web.as_ref().map(|web| web.url.clone()),
+        url_gateway: share.web.as_ref().map(|web| web.gateway.clone()),
         expires_unix: share.expires_unix,
         uses: share.uses_max.map(|_| history.users.len()),
         uses_max: share.uses_max,

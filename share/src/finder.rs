@@ -19,7 +19,7 @@ use tokio::time::sleep;
 use crate::discovery::{ipv4, mailbox};
 use crate::limits::{
     LOOKUP_DELAY, LOOKUP_PAUSE, LOOKUP_PAUSE_MAX, PATH_PENALTY, PATH_TIMEOUT, PING_INTERVAL, PUNCH_TIMEOUT,
-    SEARCH_BURST, SEARCH_INTERVAL,
+    SEARCH_BURST,
 };
 use crate::link::Link;
 use crate::location::{Location, Record};
@@ -118,8 +118,7 @@ impl Finder {
     async fn keep_pinging(&self) -> ! {
         loop {
             self.ping();
-            let is_early = self.search.borrow().changed.elapsed() < SEARCH_BURST;
-            sleep(if is_early { SEARCH_INTERVAL } else { PING_INTERVAL }).await;
+            sleep(PING_INTERVAL).await;
         }
     }
 
@@ -141,7 +140,8 @@ impl Finder {
         socket.broadcast(search.location.port, &ping);
         for &address in &search.location.reflexive {
             // If our NAT has a port per destination, no punch arrives, but the owner's NAT may accept our ping.
-            if search.knocked.is_some_and(|time| time.elapsed() >= PUNCH_TIMEOUT) {
+            let is_symmetric = self.network.dht.with(|client| client.reflexive().is_none());
+            if is_symmetric && search.knocked.is_some_and(|time| time.elapsed() >= PUNCH_TIMEOUT) {
                 socket.send(address, &ping);
             } else {
                 socket.send_opener(address, &ping);

@@ -11,6 +11,7 @@
 mod agent;
 pub mod cli;
 mod commands;
+mod directory;
 mod discovery;
 mod finder;
 mod gateway;
@@ -30,6 +31,7 @@ mod target;
 mod text;
 mod tunnel;
 mod visitor;
+mod web;
 
 /// The name of the program's control socket, directory and namespace of records.
 const PROGRAM: &str = "share";

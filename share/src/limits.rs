@@ -32,6 +32,8 @@ pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(6);
 /// Interval for checking whether they have answered. The user waits.
 pub(crate) const READY_INTERVAL: Duration = Duration::from_millis(50);
+/// Time for a service to appear after `publish` has returned. A mistyped name is reported this late.
+pub(crate) const PUBLISH_TIMEOUT: Duration = Duration::from_secs(2);
 /// The address of a published service is reused this long, so that visitors cannot keep the node busy.
 pub(crate) const TARGET_TTL: Duration = Duration::from_secs(1);
 /// Time for the node or the service to answer. Both run on this machine.
@@ -66,11 +68,9 @@ pub(crate) const PUNCH_PAUSES_MS: [u64; 5] = [150, 250, 600, 1000, 2000];
 pub(crate) const PUNCHES_MAX: usize = 256;
 /// Time for the owner to read its mailbox. After it, a visitor pings the owner's NAT without having received a punch.
 pub(crate) const PUNCH_TIMEOUT: Duration = Duration::from_secs(4);
-/// Interval of pings at the start of a search.
-pub(crate) const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
-/// Duration of that start, and of the attempt to replace a relayed path. It covers all punches.
+/// Duration of the attempt to replace a relayed path. It covers all punches.
 pub(crate) const SEARCH_BURST: Duration = Duration::from_secs(5);
-/// Interval of all later pings.
+/// Interval of pings. It does not shrink during a search, because the owner may be silent from overload.
 pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// A path has failed after this silence: two lost pings and a slow answer.
 pub(crate) const PATH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -89,6 +89,8 @@ pub(crate) const RECORD_TTL: Duration = Duration::from_secs(1200);
 pub(crate) const GATEWAYS_MAX: usize = 8;
 /// Interval of registrations. It keeps the NAT's mapping, and bounds the outage after a change of address.
 pub(crate) const REGISTER_INTERVAL: Duration = Duration::from_secs(5);
+/// First pause between registrations after a change, while our record reaches the gateway. It doubles each time.
+pub(crate) const REGISTER_RETRY: Duration = Duration::from_millis(250);
 /// A registration ends after three lost renewals.
 pub(crate) const REGISTRATION_TTL: Duration = Duration::from_secs(20);
 /// Rendezvous keys of a member: one for private shares, and one for public ones.
@@ -104,8 +106,8 @@ pub(crate) const RELAY_RATE_TOTAL: f64 = 4.0 * RELAY_RATE;
 
 // Connections.
 
-/// Time for the handshake and the admission: three round trips, with losses.
-pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for the handshake and the admission: three round trips, with losses, while a crowd arrives.
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Connections that are not yet admitted.
 pub(crate) const HANDSHAKES_MAX: usize = 512;
 /// Connections from one IPv4 address or IPv6 /56: a school class behind one NAT.
@@ -130,3 +132,33 @@ pub(crate) const WINDOW_BYTES: u32 = 2 << 20;
 pub(crate) const STREAM_WINDOW_BYTES: u32 = WINDOW_BYTES / 4;
 /// Bytes of datagrams that a connection buffers. Games prefer loss to delay.
 pub(crate) const DATAGRAM_BUFFER_BYTES: usize = 128 << 10;
+
+// Browsers.
+
+/// The port that a URL need not name.
+pub(crate) const HTTPS_PORT: u16 = 443;
+/// The TCP port at a gateway's mesh addresses, to which owners connect. It follows those of the other programs.
+pub(crate) const WEB_PORT: u16 = 7886;
+/// Time for a gateway or the DNS to answer: a handshake of the nodes, and the gossip of one record.
+pub(crate) const WEB_TIMEOUT: Duration = Duration::from_secs(10);
+/// First pause before a tunnel is opened again. It doubles with each failure.
+pub(crate) const WEB_RETRY: Duration = Duration::from_millis(250);
+/// Longest such pause, and that between attempts to listen. It bounds the delay after a gateway has returned.
+pub(crate) const WEB_RETRY_MAX: Duration = Duration::from_secs(10);
+/// Shares that a gateway serves to browsers. Each has a socket and buffers.
+pub(crate) const WEB_TUNNELS_MAX: usize = 1024;
+/// Bytes of a gateway's first message: a domain and two addresses, or one sentence.
+pub(crate) const WEB_OFFER_BYTES_MAX: u32 = 1024;
+/// Bytes of a domain: the 253 of the DNS, less the label of a share.
+pub(crate) const DOMAIN_BYTES_MAX: usize = 220;
+
+/// Size of a network's link in an entry. The rest of a DHT item holds the longest title and link.
+pub(crate) const JOIN_BYTES_MAX: usize = 600;
+/// Time after which `find` shows the entries that it has, because liars can prolong a search.
+pub(crate) const FIND_TIMEOUT: Duration = Duration::from_secs(30);
+/// Concurrent latency measurements. More would delay each other, as each may need two DHT lookups.
+pub(crate) const PROBES_AT_ONCE: usize = 16;
+/// Used titles, and separately recent results, that a user remembers: years of use in a small file.
+pub(crate) const KNOWN_TITLES_MAX: usize = 4096;
+/// DHT nodes that a user remembers: as many as the DHT client accepts.
+pub(crate) const KNOWN_NODES_MAX: usize = 32;

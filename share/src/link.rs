@@ -149,7 +149,7 @@ mod tests {
 
     fn link() -> Link {
         let share = serde_json::json!({
-            "name": "web", "protocol": "udp", "is_public": false, "expires_unix": 1000,
+            "name": "web", "protocol": "udp", "expires_unix": 1000,
             "seed": vec![1; 32], "secret": vec![2; 16], "rendezvous": vec![3; 32],
         });
         let addresses = vec!["192.0.2.1:1".parse().unwrap(), "[2001:db8::1]:2".parse().unwrap()];

@@ -35,7 +35,8 @@ pub(crate) fn server<'s>(shares: impl Iterator<Item = &'s Share>) -> Result<quin
         let private = any_eddsa_type(&[PRIVATE_KEY_DER, &share.seed].concat().into())?;
         Ok((server_name(&share.secret), Arc::new(CertifiedKey::new(vec![public.into()], private))))
     };
-    let mut tls = rustls::ServerConfig::builder_with_protocol_versions(&[&rustls::version::TLS13])
+    let mut tls = rustls::ServerConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_no_client_auth()
         .with_cert_resolver(Arc::new(Keys(shares.map(entry).collect::<Result<_>>()?)));
     (tls.alpn_protocols, tls.send_tls13_tickets) = (vec![ALPN.into()], 0);
@@ -48,7 +49,8 @@ pub(crate) fn server<'s>(shares: impl Iterator<Item = &'s Share>) -> Result<quin
 }
 
 pub(crate) fn client(key: [u8; 32]) -> Result<quinn::ClientConfig> {
-    let mut tls = rustls::ClientConfig::builder_with_protocol_versions(&[&rustls::version::TLS13])
+    let mut tls = rustls::ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(Pinned(key)))
         .with_no_client_auth();
@@ -65,6 +67,11 @@ pub(crate) fn widen(connection: &Connection, protocol: Protocol) {
         Protocol::Tcp => connection.set_max_concurrent_bi_streams(STREAMS_MAX.into()),
         Protocol::Udp => connection.set_max_concurrent_uni_streams(LARGE_PAYLOADS_MAX.into()),
     }
+}
+
+#[expect(deprecated, reason = "ring lacks post-quantum key exchange, as PROTOCOL.md states")]
+fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    rustls::crypto::ring::default_provider().into()
 }
 
 fn transport() -> Arc<TransportConfig> {
@@ -138,5 +145,29 @@ impl ServerCertVerifier for Pinned {
 
     fn requires_raw_public_keys(&self) -> bool {
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_visitor_accepts_only_the_key_of_its_link() {
+        let share = serde_json::json!({
+            "name": "web", "protocol": "tcp", "seed": vec![1; 32], "secret": vec![2; 16], "rendezvous": vec![3; 32],
+        });
+        let share: Share = serde_json::from_value(share).unwrap();
+        let other = Share { seed: [4; 32], ..share.clone() };
+        let config = server([&share].into_iter()).unwrap();
+        let endpoint = quinn::Endpoint::server(config, "127.0.0.1:0".parse().unwrap()).unwrap();
+        for (pinned, is_accepted) in [(&share, true), (&other, false)] {
+            let config = client(pinned.key().verifying_key().to_bytes()).unwrap();
+            let connect =
+                endpoint.connect_with(config, endpoint.local_addr().unwrap(), &server_name(&share.secret));
+            let (connection, _) =
+                tokio::join!(connect.unwrap(), async { endpoint.accept().await.unwrap().await });
+            assert_eq!(connection.is_ok(), is_accepted);
+        }
     }
 }

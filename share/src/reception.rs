@@ -19,7 +19,6 @@ use crate::link::{Protocol, share_id};
 use crate::quic;
 use crate::shares::{Refusal, Visit};
 use crate::store::Way;
-use crate::target::local_address;
 use crate::tunnel::{self, Flows, Payloads, UNREACHABLE};
 
 /// Accepts connections while there are shares.
@@ -122,15 +121,20 @@ async fn serve_udp(agent: &Agent, connection: &Connection, visit: &Visit) {
     let (payloads, mut flows) = (Payloads::new(connection.clone()), Flows::default());
     let mut large = JoinSet::new();
     while let Some((flow, payload)) = payloads.receive(&mut large).await {
-        let Ok(service) = visit.shared.target.address(&agent.node).await else { continue };
-        if flows.find(|(key, _, _)| *key == (flow, service)).is_none() {
-            let Ok(socket) = UdpSocket::bind(local_address(visit.source, service)).await else { continue };
+        if flows.find(|&(number, _, _, _): &(u32, _, _, _)| number == flow).is_none() {
+            let Ok(service) = visit.shared.target.service(&agent.node).await else { continue };
+            let Ok(socket) = service.bind(visit.source).await else { continue };
             let (socket, mut reader) = (Rc::new(socket), JoinSet::new());
-            reader.spawn_local(return_payloads(socket.clone(), service.port(), payloads.clone(), flow));
-            flows.add(((flow, service), socket, reader));
+            reader.spawn_local(return_payloads(
+                socket.clone(),
+                service.address.port(),
+                payloads.clone(),
+                flow,
+            ));
+            flows.add((flow, service.address, socket, reader));
         }
-        if let Some((_, socket, _)) = flows.find(|(key, _, _)| *key == (flow, service)) {
-            let _lost = socket.send_to(&payload, service).await;
+        if let Some((_, service, socket, _)) = flows.find(|&(number, _, _, _)| number == flow) {
+            let _lost = socket.send_to(&payload, *service).await;
         }
     }
 }
@@ -138,7 +142,7 @@ async fn serve_udp(agent: &Agent, connection: &Connection, visit: &Visit) {
 /// Compares only the port: a service that listens on all addresses answers from 127.0.0.1.
 async fn return_payloads(socket: Rc<UdpSocket>, port: u16, payloads: Payloads, flow: u32) {
     // An idle flow holds no buffer.
-    while socket.peek_sender().await.is_ok() {
+    while socket.readable().await.is_ok() {
         let mut payload = Vec::with_capacity(PAYLOAD_BYTES_MAX);
         if socket.try_recv_buf_from(&mut payload).is_ok_and(|(_, from)| from.port() == port) {
             payloads.send(flow, &payload);

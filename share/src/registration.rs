@@ -12,7 +12,7 @@ use tokio::time::sleep_until;
 
 use crate::agent::Agent;
 use crate::gateway::{GATEWAY_RECORD, OWNER_RECORD};
-use crate::limits::{GATEWAYS_MAX, REGISTER_INTERVAL, REGISTRATION_TTL, SEARCH_INTERVAL};
+use crate::limits::{GATEWAYS_MAX, REGISTER_INTERVAL, REGISTER_RETRY, REGISTRATION_TTL};
 use crate::link::derive;
 use crate::message::{Kind, Message, RendezvousId};
 use crate::store::RendezvousKey;
@@ -50,7 +50,7 @@ impl Registrations {
         let (mut records, mut changes) = (agent.node.records(GATEWAY_RECORD).await?, agent.shares.changes());
         let (mut messages, nonce) = (agent.network.socket.messages(), u64::from_be_bytes(program::random()));
         // The first attempts follow quickly, because the gateway may not have our record yet.
-        let (mut due, mut pause) = (Instant::now(), SEARCH_INTERVAL);
+        let (mut due, mut pause) = (Instant::now(), REGISTER_RETRY);
         loop {
             tokio::select! {
                 (from, message, _) = messages.next() => {
@@ -58,8 +58,8 @@ impl Registrations {
                         self.handle(agent, from, message);
                     }
                 }
-                Ok(()) = records.changed() => (due, pause) = (due.min(Instant::now() + SEARCH_INTERVAL), SEARCH_INTERVAL),
-                Ok(()) = changes.changed() => (due, pause) = (Instant::now(), SEARCH_INTERVAL),
+                Ok(()) = records.changed() => (due, pause) = (due.min(Instant::now() + REGISTER_RETRY), REGISTER_RETRY),
+                Ok(()) = changes.changed() => (due, pause) = (Instant::now(), REGISTER_RETRY),
                 () = sleep_until(due.into()) => {
                     self.choose(agent, &records.borrow());
                     self.greet(agent, nonce);

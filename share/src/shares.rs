@@ -34,6 +34,8 @@ pub(crate) struct Shared {
     pub(crate) target: Target,
     /// Whether the first attempt to store the location in the DHT has ended.
     pub(crate) has_tried_dht: Cell<bool>,
+    /// Whether the last attempt to list a public share has succeeded; `None` until the first has ended.
+    pub(crate) is_listed: Cell<Option<bool>>,
     ending: Notify,
 }
 
@@ -217,6 +219,7 @@ impl Shared {
             target: Target::new(&share),
             history: history.into(),
             has_tried_dht: Cell::new(false),
+            is_listed: Cell::new(None),
             ending: Notify::new(),
             share,
         })

@@ -11,8 +11,10 @@ use anyhow::{Context, Result};
 use ed25519_dalek::SigningKey;
 use serde::{Deserialize, Serialize};
 
+use crate::directory::Listing;
 use crate::link::{Protocol, share_id};
 use crate::message::RendezvousId;
+use crate::web::WebLink;
 
 /// The content of the file.
 #[derive(Serialize, Deserialize)]
@@ -33,9 +35,11 @@ pub(crate) struct Share {
     pub(crate) seed: [u8; 32],
     pub(crate) secret: [u8; 16],
     pub(crate) rendezvous: RendezvousKey,
-    pub(crate) is_public: bool,
+    /// The entry of a public share.
+    pub(crate) listing: Option<Listing>,
     pub(crate) expires_unix: Option<u64>,
     pub(crate) uses_max: Option<u32>,
+    pub(crate) web: Option<WebLink>,
 }
 
 /// The private key behind a [`RendezvousId`].

@@ -6,11 +6,11 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail};
 use api::ChangeKind;
 use program::Node;
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio::sync::Mutex;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
-use crate::limits::{TARGET_TIMEOUT, TARGET_TTL};
+use crate::limits::{CHECK_INTERVAL, PUBLISH_TIMEOUT, TARGET_TIMEOUT, TARGET_TTL};
 use crate::link::Protocol;
 use crate::store::Share;
 
@@ -20,8 +20,16 @@ pub(crate) enum Target {
     Published {
         name: String,
         protocol: Protocol,
-        cache: Mutex<Option<(Instant, Option<SocketAddr>)>>,
+        cache: Mutex<Option<(Instant, Option<Service>)>>,
     },
+}
+
+/// The current address of a target.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Service {
+    pub(crate) address: SocketAddr,
+    /// The node's proxy listens there. It cannot answer loopback addresses, and hides the source from its target anyway.
+    is_proxied: bool,
 }
 
 impl Target {
@@ -35,17 +43,18 @@ impl Target {
     }
 
     pub(crate) async fn connect(&self, node: &Node, source: Ipv4Addr) -> Result<TcpStream> {
-        let address = self.address(node).await?;
-        match (connect(source, address).await, self) {
+        match (self.service(node).await?.connect(source).await, self) {
             // Development servers that listen on `localhost` often get only the IPv6 address.
-            (Err(_), Self::Local(port)) => connect(source, (Ipv6Addr::LOCALHOST, *port).into()).await,
+            (Err(_), Self::Local(port)) => {
+                Service::local(Ipv6Addr::LOCALHOST.into(), *port).connect(source).await
+            }
             (result, _) => result,
         }
     }
 
-    pub(crate) async fn address(&self, node: &Node) -> Result<SocketAddr> {
+    pub(crate) async fn service(&self, node: &Node) -> Result<Service> {
         let (name, protocol, mut cache) = match self {
-            Self::Local(port) => return Ok((Ipv4Addr::LOCALHOST, *port).into()),
+            Self::Local(port) => return Ok(Service::local(Ipv4Addr::LOCALHOST.into(), *port)),
             Self::Published { name, protocol, cache } => (name, protocol, cache.lock().await),
         };
         if cache.is_none_or(|(time, _)| time.elapsed() >= TARGET_TTL) {
@@ -56,8 +65,19 @@ impl Target {
     }
 }
 
+/// The protocol of a service, which this node may have published only a moment ago.
+pub(crate) async fn await_published(node: &Node, name: &str) -> Result<Protocol> {
+    let deadline = Instant::now() + PUBLISH_TIMEOUT;
+    loop {
+        match resolve(node, name).await {
+            Err(_) if Instant::now() < deadline => sleep(CHECK_INTERVAL).await,
+            result => return Ok(result?.1),
+        }
+    }
+}
+
 /// This node's instance of a service, preferably a healthy one.
-pub(crate) async fn resolve(node: &Node, name: &str) -> Result<(SocketAddr, Protocol)> {
+async fn resolve(node: &Node, name: &str) -> Result<(Service, Protocol)> {
     let instances =
         timeout(TARGET_TIMEOUT, instances(node, name)).await.context("the node does not answer")??;
     let own = instances.iter().filter(|instance| instance.node_id == node.id);
@@ -70,11 +90,15 @@ pub(crate) async fn resolve(node: &Node, name: &str) -> Result<(SocketAddr, Prot
     };
     let ip: IpAddr = own.addresses.first().context("this node has no address yet")?.parse()?;
     let protocol = if own.protocol() == api::Protocol::Udp { Protocol::Udp } else { Protocol::Tcp };
-    Ok(((ip, u16::try_from(own.port)?).into(), protocol))
+    Ok((Service { address: (ip, u16::try_from(own.port)?).into(), is_proxied: own.to.is_some() }, protocol))
 }
 
-/// Unlike `Resolve` and `List`, `Watch` includes unhealthy instances and other shards.
+/// Only `List` shows whether an instance is proxied, and only `Watch` finds unhealthy instances in other shards.
 async fn instances(node: &Node, name: &str) -> Result<Vec<api::Instance>> {
+    let listed = node.client()?.services().list(api::ListServicesRequest {}).await?.into_inner();
+    if let Some(service) = listed.services.into_iter().find(|service| service.name == name) {
+        return Ok(service.instances);
+    }
     let request = api::WatchRequest { name: Some(name.into()) };
     let (mut stream, mut instances) = (node.client()?.services().watch(request).await?.into_inner(), vec![]);
     while let Some(change) = stream.message().await?.filter(|change| change.kind() != ChangeKind::Present) {
@@ -83,14 +107,33 @@ async fn instances(node: &Node, name: &str) -> Result<Vec<api::Instance>> {
     Ok(instances)
 }
 
-/// The local address for a visitor's traffic to `service`. IPv6 has only one loopback address.
-pub(crate) fn local_address(source: Ipv4Addr, service: SocketAddr) -> SocketAddr {
-    if service.is_ipv4() { (source, 0).into() } else { (Ipv6Addr::LOCALHOST, 0).into() }
-}
+impl Service {
+    fn local(ip: IpAddr, port: u16) -> Self {
+        Self { address: (ip, port).into(), is_proxied: false }
+    }
 
-async fn connect(source: Ipv4Addr, service: SocketAddr) -> Result<TcpStream> {
-    let socket = if service.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    socket.set_nodelay(true)?;
-    socket.bind(local_address(source, service))?;
-    Ok(timeout(TARGET_TIMEOUT, socket.connect(service)).await??)
+    /// A socket for one UDP flow. Only this machine can send to it.
+    pub(crate) async fn bind(self, source: Ipv4Addr) -> Result<UdpSocket> {
+        let socket = UdpSocket::bind(self.source(source)).await?;
+        if self.is_proxied {
+            socket.connect(self.address).await?;
+        }
+        Ok(socket)
+    }
+
+    async fn connect(self, source: Ipv4Addr) -> Result<TcpStream> {
+        let socket = if self.address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_nodelay(true)?;
+        socket.bind(self.source(source))?;
+        Ok(timeout(TARGET_TIMEOUT, socket.connect(self.address)).await??)
+    }
+
+    /// The local address for a visitor's traffic. IPv6 has only one loopback address.
+    fn source(self, visitor: Ipv4Addr) -> SocketAddr {
+        match self.address.ip() {
+            own if self.is_proxied => (own, 0).into(),
+            IpAddr::V4(_) => (visitor, 0).into(),
+            IpAddr::V6(_) => (Ipv6Addr::LOCALHOST, 0).into(),
+        }
+    }
 }

@@ -8,6 +8,7 @@ use clap::Parser;
 use program::{Options, print_line};
 use serde_json::json;
 
+use crate::directory::Known;
 use crate::discovery::Bootstrap;
 use crate::limits::INPUT_BYTES_MAX;
 use crate::link::{Link, LinkError, Protocol};
@@ -41,6 +42,7 @@ impl OpenCommand {
         let link =
             if self.link.iter().all(|word| word == "-") { read_link() } else { self.link.join(" ").parse() }?;
         link.check_expiry()?;
+        Known::use_key(&self.options, &link.key);
         let bound = Port::bind(link.protocol, self.port.unwrap_or(0)).await;
         let (address, port) = bound.context("cannot listen on the local port; choose another with --port")?;
         let network = Network::new(0, &self.bootstrap).context("cannot open a UDP socket")?;

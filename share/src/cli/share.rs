@@ -10,9 +10,10 @@ use serde_json::json;
 
 use crate::agent::{self, Settings};
 use crate::commands::{Order, Request, ShareState, Summary};
+use crate::directory::ListingOptions;
 use crate::limits::{LIFETIME_DEFAULT_S, LIFETIME_MAX_S, USES_MAX};
 use crate::link::Protocol;
-use crate::{PROGRAM, text};
+use crate::{PROGRAM, text, web};
 
 /// Share one service with people outside the network
 #[derive(Debug, Parser)]
@@ -47,6 +48,11 @@ struct Create {
     /// Number of visitors to admit; each may return any number of times
     #[arg(long, requires = "name", value_name = "COUNT", value_parser = value_parser!(u32).range(1..=USES_MAX))]
     uses: Option<u32>,
+    #[command(flatten)]
+    listing: ListingOptions,
+    /// Also print a link for browsers, served by a member that has run `hopmesh share certificate`
+    #[arg(long, requires = "name", value_name = "DOMAIN", value_parser = web::domain)]
+    https: Option<Option<String>>,
 }
 
 /// Seconds, or `None` for no limit.
@@ -62,6 +68,8 @@ enum Action {
         /// Name of the service, or the ID of one of its links
         name: String,
     },
+    /// Let this machine serve links to browsers, with a certificate from certbot
+    Certificate(web::certificate::Install),
     /// Run the agent in the foreground
     #[command(after_help = "The service reads these variables from /etc/hopmesh/share-NETWORK.env.")]
     Run(Settings),
@@ -85,6 +93,7 @@ impl ShareCommand {
                     call(options, PROGRAM, &Request::Create(self.create.order()?.into())).await?;
                 (json!(summary), describe_new(&summary))
             }
+            Some(Action::Certificate(install)) => install.run(options).await?,
             Some(Action::List) => {
                 let (all, _): (Vec<Summary>, _) = call(options, PROGRAM, &Request::List).await?;
                 let text = all.iter().map(describe).reduce(|text, next| format!("{text}\n\n{next}"));
@@ -101,15 +110,17 @@ impl ShareCommand {
 
 impl Create {
     fn order(self) -> Result<Order> {
-        let is_public = false;
+        let listing = self.listing.listing();
         Ok(Order {
             name: self.name.context("name a service, as in `hopmesh share web`")?,
             port: self.port.map(|port| (port, if self.udp { Protocol::Udp } else { Protocol::Tcp })),
             lifetime_s: self
                 .lifetime
-                .map_or((!is_public).then_some(LIFETIME_DEFAULT_S), |lifetime| lifetime.0),
+                .map_or(listing.is_none().then_some(LIFETIME_DEFAULT_S), |lifetime| lifetime.0),
             uses_max: self.uses,
-            is_public,
+            wants_https: self.https.is_some(),
+            domain: self.https.flatten(),
+            listing,
         })
     }
 }
@@ -118,14 +129,18 @@ fn describe_new(share: &Summary) -> String {
     let mut parts = vec![];
     if std::io::stdout().is_terminal() {
         // Capital letters make the code a third smaller.
-        parts.push(text::qr_code(&share.link.to_ascii_uppercase()));
+        parts.push(text::qr_code(share.url.as_ref().unwrap_or(&share.link.to_ascii_uppercase())));
     }
     parts.push(format!("Sharing {} ({}). On any other machine, run:", share.name, terms(share)));
     parts.push(format!("  hopmesh open {}", share.link));
+    if let Some((url, gateway)) = share.url.as_ref().zip(share.url_gateway.as_ref()) {
+        parts.push(format!("Or open this in a browser (served by {gateway}):\n\n  {url}"));
+    }
     parts.push(format!(
         "Anyone with this link can use the service. End it with `hopmesh share stop {}`.",
         share.name
     ));
+    parts.extend(share.public.iter().map(|listing| format!("The link is public, as {listing}.")));
     parts.extend(share.problems.iter().map(|problem| format!("warning: {problem}")));
     parts.join("\n\n")
 }
@@ -135,6 +150,8 @@ fn describe(share: &Summary) -> String {
     let mut lines = vec![format!("{}  {}  {}", share.name, share.id, terms(share))];
     if share.state == ShareState::Open {
         lines.push(format!("  link     {}", share.link));
+        lines.extend(share.public.iter().map(|listing| format!("  public   {listing}")));
+        lines.extend(share.url.iter().map(|url| format!("  browser  {url}")));
     }
     for visit in &share.visits {
         let state = if visit.connections > 0 {
