@@ -28,7 +28,8 @@ const RINGS: [&str; 4] = ["lint", "unit", "sim", "netns"];
 const LONG: &str = "long";
 const QUICK: &str = "quick";
 /// Programs of the ring netns that measure time, and would be disturbed by others on the same cores.
-const TIMED: [&str; 8] = ["faults", "five", "hops", "nat", "nats", "roaming", "rolling", "walk"];
+const TIMED: [&str; 10] =
+    ["faults", "five", "hops", "nat", "nats", "roaming", "rolling", "share", "share_paths", "walk"];
 /// The slowest program, which starts first.
 const SLOWEST: &str = "machines";
 /// With more failures than this, the cause is not the machine's load, and no test runs again.
