@@ -111,6 +111,22 @@ fn shares_at_one_domain_do_not_get_each_others_cookies() {
 }
 
 #[test]
+fn chromium_opens_two_links_with_one_click_each() {
+    let internet = Internet::new();
+    let vps = internet.public("vps");
+    vps.up();
+    let owner = Member::start(&vps);
+    let _running =
+        (owner.dns(address(&vps)), owner.serve("1"), owner.serve("2"), owner.install(DOMAIN, 0).ok());
+    let [first, second] = [1, 2].map(|port| owner.url(&format!("web --port {port} --uses 1 --https")));
+    let (script, profile) = (include_str!("chromium.mjs"), vps.folder().join("profile"));
+    let browser =
+        vps.start(&["node", "--input-type=module", "-e", script, profile.to_str().unwrap(), &first, &second]);
+    let pages = browser.done(4 * DEADLINE).ok();
+    assert_eq!(pages, "port 1: GET / HTTP/1.1 session=1 0\nport 2: GET / HTTP/1.1 session=2 0\n");
+}
+
+#[test]
 fn a_stranger_with_many_connections_does_not_block_browsers() {
     let internet = Internet::new();
     let [vps, cafe, stranger] = ["vps", "cafe", "stranger"].map(|name| internet.public(name));

@@ -3,6 +3,7 @@
 //! A request names the browser, never a target. The status of the response is 200 or that of a [`Denial`].
 
 use std::convert::Infallible;
+use std::io;
 use std::net::IpAddr;
 
 use bytes::Bytes;
@@ -13,7 +14,7 @@ use hyper::upgrade::{self, Upgraded};
 use hyper::{Request, Response, StatusCode, client, server};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use program::LocalExecutor;
-use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, split};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::spawn_local;
@@ -94,19 +95,32 @@ async fn accept<T: 'static>(
     admit: impl AsyncFn(Browser) -> Result<(TcpStream, T), Denial>,
     mut closed: watch::Receiver<()>,
 ) -> Result<(), Denial> {
-    let (mut service, guard) = admit(parse_browser(&request).ok_or(Denial::Unknown)?).await?;
-    let copy = async move {
-        let mut stream = TokioIo::new(upgrade::on(request).await.ok()?);
-        copy_bidirectional(&mut stream, &mut service).await.ok()
-    };
+    let (service, guard) = admit(parse_browser(&request).ok_or(Denial::Unknown)?).await?;
     spawn_local(async move {
         tokio::select! {
-            _ = copy => {}
+            _ = carry(request, service) => {}
             _ = closed.changed() => {}
         }
         drop(guard);
     });
     Ok(())
+}
+
+/// Ends when the gateway closes the stream, even if the service ignores that. Otherwise browsers could pile up sockets.
+async fn carry(request: Request<Incoming>, mut service: TcpStream) -> io::Result<u64> {
+    let stream = TokioIo::new(upgrade::on(request).await.map_err(io::Error::other)?);
+    let ((mut from_gateway, mut to_gateway), (mut from_service, mut to_service)) =
+        (split(stream), service.split());
+    let responses = async {
+        copy(&mut from_service, &mut to_gateway).await?;
+        to_gateway.shutdown().await?;
+        std::future::pending().await
+    };
+    tokio::select! {
+        biased;
+        failure = responses => failure,
+        result = copy(&mut from_gateway, &mut to_service) => result,
+    }
 }
 
 fn parse_browser(request: &Request<Incoming>) -> Option<Browser> {

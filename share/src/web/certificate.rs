@@ -1,21 +1,23 @@
 //! `hopmesh share certificate`: copies a certificate from the ACME client, which runs as root, to the agent.
 
 use std::fs::{self, Permissions};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use https::Certificate;
 use program::Options;
 use program::control::call;
+use rustix::process::{Gid, Uid, geteuid};
+use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
 use serde_json::{Value, json};
 
 use crate::PROGRAM;
 use crate::commands::Request;
+use crate::store::write_atomically;
 
 /// The file in the agent's directory: one line with the domain, then the chain and the key. Empty means none.
 const FILE: &str = "certificate";
@@ -23,8 +25,6 @@ const FILE: &str = "certificate";
 const LINEAGES: &str = "/etc/letsencrypt/live";
 /// certbot runs the programs in this folder after each renewal.
 const HOOKS: &str = "/etc/letsencrypt/renewal-hooks/deploy";
-/// Replaces the file `$0` with standard input.
-const REPLACE: &str = r#"umask 077 && cat >"$0.new" && sync "$0.new" && mv "$0.new" "$0""#;
 
 /// The arguments of the command.
 #[derive(Debug, clap::Args)]
@@ -139,17 +139,25 @@ fn write_hook(hook: &Path, options: &Options, domain: &str) -> io::Result<()> {
 /// Stores the file even if the agent is stopped, so that no renewal is lost. Returns whether the agent runs.
 async fn deliver(options: &Options, content: &str) -> Result<bool> {
     let directory = options.create_directory(PROGRAM)?;
-    let failed = || format!("cannot write to {}; use sudo, and check the disk", directory.display());
-    // The agent's user writes the file. Root would follow links that a compromised agent has put there.
-    let (owner, mut shell) = (directory.metadata()?, Command::new("/bin/sh"));
-    shell.args(["-c", REPLACE]).arg(directory.canonicalize()?.join(FILE)).current_dir("/").env_clear();
-    shell.uid(owner.uid()).gid(owner.gid()).stdin(Stdio::piped());
-    let mut child = shell.spawn().with_context(failed)?;
-    let written = child.stdin.take().is_some_and(|mut input| input.write_all(content.as_bytes()).is_ok());
-    ensure!(child.wait()?.success() && written, failed());
+    write_as_owner(&directory, content)
+        .with_context(|| format!("cannot write to {}; use sudo, and check the disk", directory.display()))?;
     let is_running = UnixStream::connect(options.socket(PROGRAM)).is_ok();
     if is_running {
         call::<()>(options, PROGRAM, &Request::ReloadCertificate).await?;
     }
     Ok(is_running)
+}
+
+/// Writes in a thread with the agent's user. Root would follow links that a compromised agent has put there.
+fn write_as_owner(directory: &Path, content: &str) -> io::Result<()> {
+    let owner = directory.metadata()?;
+    let write = || {
+        if geteuid().is_root() {
+            set_thread_groups(&[])?;
+            set_thread_gid(Gid::from_raw(owner.gid()))?;
+            set_thread_uid(Uid::from_raw(owner.uid()))?;
+        }
+        write_atomically(&directory.join(FILE), content.as_bytes())
+    };
+    std::thread::scope(|scope| scope.spawn(write).join().expect("writing a file does not panic"))
 }
