@@ -220,3 +220,18 @@ fn a_udp_service_answers_each_client_at_all_sizes() {
         }
     }
 }
+
+#[test]
+fn a_terminal_shows_a_qr_code_that_fits_its_width() {
+    let internet = Internet::new();
+    let owner = internet.public("owner");
+    owner.up();
+    let _agent = Share::start(&owner, &[], &[]);
+    let (program, state) = (hopmesh().display().to_string(), owner.state_dir().display().to_string());
+    let terminal = ["/usr/bin/python3", "-c", "import pty, sys; pty.spawn(sys.argv[1:])"];
+    let text = owner.run(&[&terminal[..], &[&program, "--state-dir", &state, "share"], &WEB].concat()).ok();
+    eprintln!("{text}");
+    let code: Vec<_> = text.lines().filter(|line| line.starts_with('█')).collect();
+    assert!(code.len() > 20 && code.iter().all(|line| line.chars().count() <= 80));
+    assert!(text.contains("hopmesh open hopshare1"));
+}

@@ -13,10 +13,11 @@ use program::{Node, Notifier, Options, Socket};
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
+use crate::address::public_ips;
 use crate::discovery::Bootstrap;
 use crate::limits::{HTTPS_PORT, PORT, RECORD_TTL, REGISTER_INTERVAL};
 use crate::link::Link;
-use crate::location::{Location, public_ips};
+use crate::location::Location;
 use crate::message::RendezvousId;
 use crate::network::Network;
 use crate::registration::Registrations;
@@ -44,7 +45,7 @@ pub(crate) struct Settings {
     #[arg(long, env = "HOPMESH_SHARE_NO_DHT", value_parser = BoolishValueParser::new())]
     pub(crate) no_dht: bool,
     #[command(flatten)]
-    bootstrap: Bootstrap,
+    pub(crate) bootstrap: Bootstrap,
 }
 
 /// The parts that all tasks share.
@@ -96,8 +97,8 @@ pub(crate) async fn maintain(agent: Rc<Agent>, shared: Rc<Shared>) {
     spawn_local(web::owner::serve(agent.clone(), shared.clone()));
     tokio::select! {
         () = agent.shares.retire(&shared) => {}
-        never = directory::advertise(&agent, &shared), if !agent.settings.no_dht => never,
-        never = rendezvous::publish(&agent, &shared), if !agent.settings.no_dht => never,
+        never = directory::advertise(&agent, &shared), if agent.uses_dht(&shared.share) => never,
+        never = rendezvous::publish(&agent, &shared), if agent.uses_dht(&shared.share) => never,
     }
 }
 
@@ -117,6 +118,17 @@ impl Agent {
         let node = Node::connect(options).await?;
         let web = Web::new(&node).await?;
         Ok(Self { settings, directory, node, network, shares, web, registrations: Registrations::default() })
+    }
+
+    pub(crate) fn uses_dht(&self, share: &Share) -> bool {
+        !self.settings.no_dht && !share.no_dht
+    }
+
+    /// Whether the member with this node ID is an admin; `None` if the node does not know.
+    pub(crate) async fn is_admin(&self, id: &str) -> Option<bool> {
+        let address = self.node.grants(id).await.ok()?.addresses.into_iter().next()?;
+        let machine = self.node.client().ok()?.identity().who_is(api::WhoIsRequest { address }).await.ok()?;
+        Some(machine.get_ref().roles.iter().any(|role| role == "admin"))
     }
 
     /// A link with the current location. All links of a share are equivalent.

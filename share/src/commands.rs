@@ -14,7 +14,7 @@ use crate::directory::{self, Listing};
 use crate::limits::{READY_INTERVAL, READY_TIMEOUT};
 use crate::link::{Protocol, derive};
 use crate::shares::{Refusal, Shared};
-use crate::store::{RendezvousKey, Share, VisitEntry};
+use crate::store::{Share, VisitEntry};
 use crate::target;
 use crate::web::{choice, site};
 
@@ -44,6 +44,8 @@ pub(crate) struct Order {
     pub(crate) domain: Option<String>,
     pub(crate) uses_max: Option<u32>,
     pub(crate) listing: Option<Listing>,
+    /// The node's `[dht] enabled`; `None` if the node does not answer.
+    pub(crate) node_uses_dht: Option<bool>,
 }
 
 /// A share as the owner sees it.
@@ -93,6 +95,7 @@ pub(crate) async fn answer(agent: &Rc<Agent>, request: Request, mut caller: Call
 }
 
 async fn create(agent: &Rc<Agent>, order: Order) -> Result<Summary> {
+    let no_dht = node_forbids_dht(agent, &order)?;
     let protocol = match order.port {
         Some((_, protocol)) => protocol,
         None => target::await_published(&agent.node, &order.name).await?,
@@ -103,8 +106,6 @@ async fn create(agent: &Rc<Agent>, order: Order) -> Result<Summary> {
         None
     };
     let (all, is_public) = (agent.shares.all(), order.listing.is_some());
-    // Each rendezvous causes idle traffic, so shares have one in common. Public ones must not reveal that of the others.
-    let sibling = all.iter().find(|other| other.share.listing.is_some() == is_public);
     let shared = agent.shares.add(Share {
         seed: if is_public {
             derive(&agent.shares.seed, format!("public {}", order.name).as_bytes())
@@ -112,12 +113,13 @@ async fn create(agent: &Rc<Agent>, order: Order) -> Result<Summary> {
             random()
         },
         secret: random(),
-        rendezvous: sibling.map_or_else(|| RendezvousKey(random()), |sibling| sibling.share.rendezvous),
+        rendezvous: agent.shares.choose_rendezvous(is_public),
         port: order.port.map(|(port, _)| port),
         expires_unix: order.lifetime_s.map(|lifetime| unix_time().as_secs().saturating_add(lifetime)),
         uses_max: order.uses_max,
         name: order.name,
         web,
+        no_dht,
         protocol,
         listing: order.listing,
     })?;
@@ -130,9 +132,22 @@ async fn create(agent: &Rc<Agent>, order: Order) -> Result<Summary> {
     Ok(summarize(agent, &shared))
 }
 
+/// The agent follows the node, unless it has its own setting.
+fn node_forbids_dht(agent: &Agent, order: &Order) -> Result<bool> {
+    if agent.settings.no_dht || !agent.settings.bootstrap.is_default() {
+        return Ok(false);
+    }
+    let uses_dht = order.node_uses_dht.context("the node does not answer: run `sudo hopmesh up`")?;
+    ensure!(
+        uses_dht || order.listing.is_none(),
+        "the public directory needs the DHT, but this node has `[dht] enabled = false`: enable it, or leave out --public"
+    );
+    Ok(!uses_dht)
+}
+
 async fn await_location(agent: &Agent, shared: &Shared) {
     let has_tried_listing = || shared.share.listing.is_none() || shared.is_listed.get().is_some();
-    let has_dht = || agent.settings.no_dht || (shared.has_tried_dht.get() && has_tried_listing());
+    let has_dht = || !agent.uses_dht(&shared.share) || (shared.has_tried_dht.get() && has_tried_listing());
     let lacks_tunnel = || shared.share.web.as_ref().is_some_and(|web| agent.web.is_pending(web));
     while !has_dht() || lacks_tunnel() || agent.registrations.is_pending(shared.rendezvous) {
         sleep(READY_INTERVAL).await;
@@ -156,11 +171,15 @@ fn summarize(agent: &Agent, shared: &Shared) -> Summary {
     if state == ShareState::Open
         && [&location.direct, &location.gateways, &location.reflexive].iter().all(|way| way.is_empty())
     {
-        problems.push(
-            "most visitors cannot reach this machine, because it is offline, blocks UDP or is behind a \
-             strict NAT: run hopmesh-share on a member with a public address"
-                .into(),
-        );
+        let cause = if agent.uses_dht(share) {
+            "is offline, blocks UDP or is behind a strict NAT"
+        } else {
+            "has no public address and does not use the DHT"
+        };
+        problems.push(format!(
+            "most visitors cannot reach this machine, because it {cause}: run hopmesh-share on a member with a \
+             public address"
+));
     }
     problems.extend(share.web.as_ref().and_then(|web| agent.web.problem(web)));
     problems.extend(directory::problem(agent, shared));

@@ -25,6 +25,12 @@ pub(crate) struct Bootstrap {
     hosts: Vec<String>,
 }
 
+impl Bootstrap {
+    pub(crate) fn is_default(&self) -> bool {
+        self.hosts == dht::ROUTERS
+    }
+}
+
 /// A handle of the DHT client.
 #[derive(Clone)]
 pub(crate) struct Dht(Rc<Driver>);

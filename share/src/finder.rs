@@ -16,6 +16,7 @@ use dht::Event;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use crate::address::may_refer;
 use crate::discovery::{ipv4, mailbox};
 use crate::limits::{
     LOOKUP_DELAY, LOOKUP_PAUSE, LOOKUP_PAUSE_MAX, PATH_PENALTY, PATH_TIMEOUT, PING_INTERVAL, PUNCH_TIMEOUT,
@@ -41,6 +42,7 @@ pub(crate) struct Finder {
     network: Rc<Network>,
     link: Link,
     nonce: u64,
+    is_restricted: bool,
     path: watch::Sender<Option<Path>>,
     search: RefCell<Search>,
 }
@@ -70,7 +72,20 @@ impl Finder {
             avoided: BTreeMap::new(),
         };
         let nonce = u64::from_be_bytes(program::random());
-        Self { network, link, nonce, path: watch::Sender::new(None), search: search.into() }
+        Self {
+            network,
+            link,
+            nonce,
+            is_restricted: false,
+            path: watch::Sender::new(None),
+            search: search.into(),
+        }
+    }
+
+    /// For a link that the user has not chosen. Its author must not direct datagrams into the user's LAN.
+    pub(crate) fn restricted(network: Rc<Network>, mut link: Link) -> Self {
+        link.location.restrict();
+        Self { is_restricted: true, ..Self::new(network, link) }
     }
 
     /// Searches and checks paths. Returns if the DHT has the owner's statement that the share has ended.
@@ -164,7 +179,9 @@ impl Finder {
             let request = self.request(if is_searching { Kind::Call } else { Kind::Ping });
             socket.send(socket.add_relayed(from, message), &request);
         } else if message.kind == Kind::Pong && is_answer {
-            if is_searching && is_alias(from) && message.address.is_ipv4() {
+            let is_introduction =
+                socket.gateway(from).is_some_and(|gateway| may_refer(gateway, message.address));
+            if is_searching && is_introduction && message.address.is_ipv4() {
                 search.location.reflexive = vec![message.address];
                 socket.send(message.address, &self.request(Kind::Ping));
             }
@@ -226,6 +243,9 @@ impl Finder {
                 match Record::open(secret, item.value).filter(|_| item.sequence > search.sequence) {
                     Some(Record::Stopped) => return,
                     Some(Record::Located(mut location)) => {
+                        if self.is_restricted {
+                            location.restrict();
+                        }
                         // An agent that has just started does not know all its ways yet.
                         let old = std::mem::take(&mut search.location);
                         if location.reflexive.is_empty() {

@@ -4,15 +4,17 @@
 //! asked for it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
 use anyhow::Result;
 use program::Records;
 
+use crate::address::prefix;
 use crate::agent::Agent;
 use crate::limits::{
-    COOKIE_PERIOD_S, REGISTRATION_TTL, REGISTRATIONS_MAX, RELAY_RATE, RELAY_RATE_TOTAL, RENDEZVOUS_MAX,
+    COOKIE_PERIOD_S, REGISTRATION_TTL, REGISTRATIONS_MAX, RELAY_RATE, RELAY_RATE_SOURCE, RELAY_RATE_TOTAL,
+    RENDEZVOUS_MAX,
 };
 use crate::link::{derive, is_signed};
 use crate::message::{Kind, Message, RendezvousId};
@@ -31,6 +33,8 @@ struct Gateway {
     /// The rendezvous keys of current members.
     keys: BTreeMap<RendezvousId, BTreeSet<[u8; 32]>>,
     owners: BTreeMap<RendezvousId, Owner>,
+    /// The budgets of the owners' address prefixes.
+    sources: BTreeMap<IpAddr, Budget>,
     budget: Budget,
 }
 
@@ -73,13 +77,14 @@ pub(crate) async fn run(agent: &Agent) -> Result<()> {
 
 impl Gateway {
     fn new(now: Instant) -> Self {
-        let (keys, owners) = Default::default();
+        let (keys, owners, sources) = Default::default();
         Self {
             secret: program::random(),
             started: now,
             address: None,
             keys,
             owners,
+            sources,
             budget: Budget::new(now),
         }
     }
@@ -91,6 +96,8 @@ impl Gateway {
                 self.keys.entry(key.as_chunks().0[0]).or_default().insert(*key);
             }
         }
+        // A member that keeps changing its keys must not fill the table.
+        self.owners.retain(|id, _| self.keys.contains_key(id));
     }
 
     /// Returns the datagram to send, if any.
@@ -131,6 +138,7 @@ impl Gateway {
             return None;
         }
         self.owners.retain(|_, owner| now < owner.renewed + REGISTRATION_TTL);
+        self.sources.retain(|_, budget| now < budget.updated + REGISTRATION_TTL);
         let budget = self.owners.remove(&message.id).map_or(Budget::new(now), |owner| owner.budget);
         (self.owners.len() < REGISTRATIONS_MAX).then(|| {
             self.owners.insert(message.id, Owner { address: from, renewed: now, budget });
@@ -152,7 +160,9 @@ impl Gateway {
             return None;
         }
         let datagram = Message { kind: Kind::Deliver, ..message }.encode(payload);
+        let source = self.sources.entry(prefix(owner.address.ip())).or_insert(Budget::new(now));
         let is_allowed = owner.budget.spend(datagram.len(), RELAY_RATE, now)
+            && source.spend(datagram.len(), RELAY_RATE_SOURCE, now)
             && self.budget.spend(datagram.len(), RELAY_RATE_TOTAL, now);
         is_allowed.then_some((if from == visitor { owner.address } else { visitor }, datagram))
     }

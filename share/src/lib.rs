@@ -8,6 +8,7 @@
 //!
 #![doc = include_str!("../PROTOCOL.md")]
 
+mod address;
 mod agent;
 pub mod cli;
 mod commands;
@@ -28,6 +29,8 @@ mod shares;
 mod socket;
 mod store;
 mod target;
+#[cfg(test)]
+mod tests;
 mod text;
 mod tunnel;
 mod visitor;

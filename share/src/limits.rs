@@ -14,13 +14,21 @@ pub(crate) const LIFETIME_MAX_S: u64 = 3650 * 86_400;
 pub(crate) const ADDRESSES_MAX: usize = 2;
 /// Bytes that `open` reads from standard input: a link within a message.
 pub(crate) const INPUT_BYTES_MAX: u64 = 16 << 10;
+/// Lines of that input. The text is parsed again after each one.
+pub(crate) const INPUT_LINES_MAX: usize = 100;
+/// Characters of a link: twice the longest one. Each word within them may cost a signature check.
+pub(crate) const LINK_DIGITS_MAX: usize = 900;
 /// Shares of an agent, including ended ones. Each has a record in the DHT.
 pub(crate) const SHARES_MAX: usize = 64;
 /// An ended share is kept this many seconds, so that the owner sees its visits and late visitors get the reason.
 pub(crate) const ENDED_KEPT_S: u64 = 86_400;
+/// Gateways lead to an ended share for this many seconds. After that, its link no longer shows that the owner is online.
+pub(crate) const ENDED_REGISTERED_S: u64 = 600;
+/// Private shares with a rendezvous key of their own. Each key costs almost three DHT queries a second.
+pub(crate) const PRIVATE_RENDEZVOUS_MAX: usize = 4;
 /// Largest value of `--uses`. The agent stores each use.
 pub(crate) const USES_MAX: i64 = 1000;
-/// Visitors of one share at a time.
+/// Visitors of one share at a time. Each QUIC connection counts, because it has its own buffers.
 pub(crate) const VISITORS_MAX: usize = 256;
 /// Entries in the log of a share: all connected visitors, and as many earlier ones.
 pub(crate) const VISITS_MAX: usize = 2 * VISITORS_MAX;
@@ -66,6 +74,8 @@ pub(crate) const OPENER_TTL: u32 = 4;
 pub(crate) const PUNCH_PAUSES_MS: [u64; 5] = [150, 250, 600, 1000, 2000];
 /// Addresses that an owner punches at a time. Strangers can name them, so this bounds the traffic that they cause.
 pub(crate) const PUNCHES_MAX: usize = 256;
+/// The same for the ports of one subscriber, so that this traffic cannot all go to one victim.
+pub(crate) const SOURCE_PUNCHES_MAX: usize = SOURCE_CONNECTIONS_MAX;
 /// Time for the owner to read its mailbox. After it, a visitor pings the owner's NAT without having received a punch.
 pub(crate) const PUNCH_TIMEOUT: Duration = Duration::from_secs(4);
 /// Duration of the attempt to replace a relayed path. It covers all punches.
@@ -87,20 +97,24 @@ pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
 pub(crate) const RECORD_TTL: Duration = Duration::from_secs(1200);
 /// Gateways that an owner tries, because a firewall may block some.
 pub(crate) const GATEWAYS_MAX: usize = 8;
+/// A gateway's role is reused this long, so that changing records cannot keep the node busy.
+pub(crate) const ROLE_TTL: Duration = Duration::from_secs(600);
 /// Interval of registrations. It keeps the NAT's mapping, and bounds the outage after a change of address.
 pub(crate) const REGISTER_INTERVAL: Duration = Duration::from_secs(5);
 /// First pause between registrations after a change, while our record reaches the gateway. It doubles each time.
 pub(crate) const REGISTER_RETRY: Duration = Duration::from_millis(250);
 /// A registration ends after three lost renewals.
 pub(crate) const REGISTRATION_TTL: Duration = Duration::from_secs(20);
-/// Rendezvous keys of a member: one for private shares, and one for public ones.
-pub(crate) const RENDEZVOUS_MAX: usize = 2;
+/// Rendezvous keys of a member: those of private shares, one for all public shares, and some of ended shares.
+pub(crate) const RENDEZVOUS_MAX: usize = 2 * PRIVATE_RENDEZVOUS_MAX;
 /// Registrations at a gateway.
 pub(crate) const REGISTRATIONS_MAX: usize = 1024;
 /// A cookie is valid for one or two periods of this many seconds. After that, a visitor that has left gets no traffic.
 pub(crate) const COOKIE_PERIOD_S: u64 = 15;
 /// Bytes per second that a gateway relays for one registration: 40 Mbit/s, the uplink of a home.
 pub(crate) const RELAY_RATE: f64 = 5e6;
+/// The same for all registrations from one subscriber, so that one member leaves room for others.
+pub(crate) const RELAY_RATE_SOURCE: f64 = 2.0 * RELAY_RATE;
 /// Bytes per second that a gateway relays in total.
 pub(crate) const RELAY_RATE_TOTAL: f64 = 4.0 * RELAY_RATE;
 
@@ -108,8 +122,15 @@ pub(crate) const RELAY_RATE_TOTAL: f64 = 4.0 * RELAY_RATE;
 
 /// Time for the handshake and the admission: three round trips, with losses, while a crowd arrives.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Connections that are not yet admitted.
+/// Direct connections that are not yet admitted.
 pub(crate) const HANDSHAKES_MAX: usize = 512;
+/// The same through each gateway. It can invent addresses, and must not use up the handshakes of other paths.
+pub(crate) const RELAYED_HANDSHAKES_MAX: usize = 128;
+/// Open files that the agent plans with, unless its limit is lower. The systemd unit allows this many.
+pub(crate) const FILES_MAX: u64 = 16_384;
+/// Sockets to services get 1/N of these files: in total, for one share, and for one subscriber at a share. The rest keeps
+/// `share stop` working.
+pub(crate) const FILE_DIVISORS: [u64; 3] = [2, 4, 16];
 /// Connections from one IPv4 address or IPv6 /56: a school class behind one NAT.
 pub(crate) const SOURCE_CONNECTIONS_MAX: usize = 64;
 /// A connection survives an outage of this length, which is enough to find an owner at a new address.

@@ -8,6 +8,7 @@ use ed25519_dalek::{Signature, Signer, VerifyingKey};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 
+use crate::limits::LINK_DIGITS_MAX;
 use crate::location::Location;
 use crate::message::{RendezvousId, take};
 use crate::store::Share;
@@ -46,6 +47,8 @@ pub(crate) enum LinkError {
     Missing,
     #[error("this is an invite to a whole network, not a link to one service: use it with `hopmesh join`")]
     Invite,
+    #[error("this is a link for browsers: open it in one")]
+    Browser,
     #[error("this link is from a newer version of Hopmesh: update this machine")]
     Version,
     #[error("this link is incomplete or was altered: copy all of it again, or ask its owner for a new one")]
@@ -114,13 +117,16 @@ impl FromStr for Link {
             return Err(match (has_version("hopmesh"), has_version("hopshare")) {
                 (true, _) => LinkError::Invite,
                 (false, true) => LinkError::Version,
+                (false, false) if text.contains("https://") => LinkError::Browser,
                 (false, false) => LinkError::Missing,
             });
         };
         let mut digits = String::new();
-        let link = rest.split(|character: char| !character.is_ascii_alphanumeric()).find_map(|word| {
+        let words = rest.split(|character: char| !character.is_ascii_alphanumeric());
+        let link = words.filter(|word| !word.is_empty()).find_map(|word| {
             digits += &word.to_ascii_uppercase();
-            Self::decode(&BASE32_NOPAD.decode(digits.as_bytes()).ok()?)
+            let digits = Some(digits.as_bytes()).filter(|digits| digits.len() <= LINK_DIGITS_MAX)?;
+            Self::decode(&BASE32_NOPAD.decode(digits).ok()?)
         });
         link.ok_or(LinkError::Altered)
     }
@@ -148,13 +154,10 @@ mod tests {
     use super::*;
 
     fn link() -> Link {
-        let share = serde_json::json!({
-            "name": "web", "protocol": "udp", "expires_unix": 1000,
-            "seed": vec![1; 32], "secret": vec![2; 16], "rendezvous": vec![3; 32],
-        });
+        let share = Share { protocol: Protocol::Udp, expires_unix: Some(1000), ..crate::tests::share() };
         let addresses = vec!["192.0.2.1:1".parse().unwrap(), "[2001:db8::1]:2".parse().unwrap()];
         let location = Location { port: 7, gateways: addresses, ..Location::default() };
-        let link = Link::sign(&serde_json::from_value(share).unwrap(), &location);
+        let link = Link::sign(&share, &location);
         assert_eq!((&link.location, link.protocol), (&location, Protocol::Udp));
         link
     }
@@ -180,8 +183,12 @@ mod tests {
 
     #[test]
     fn other_texts_are_explained() {
-        let errors = ["hopmesh1abc", "hopshare2abc", "web"].map(|text| text.parse::<Link>().err());
-        assert_eq!(errors, [LinkError::Invite, LinkError::Version, LinkError::Missing].map(Some));
+        let errors = ["hopmesh1abc", "hopshare2abc", "https://a.example/", "web"]
+            .map(|text| text.parse::<Link>().err());
+        assert_eq!(
+            errors,
+            [LinkError::Invite, LinkError::Version, LinkError::Browser, LinkError::Missing].map(Some)
+        );
         assert!(matches!(link().check_expiry(), Err(LinkError::Expired(_))));
     }
 }

@@ -1,10 +1,11 @@
 //! The ways to reach an owner. A link has those of its first day, and a record in the DHT has the current ones.
 
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 
-use crate::limits::ADDRESSES_MAX;
+use crate::address::is_public;
+use crate::limits::{ADDRESSES_MAX, PORT};
 use crate::link::derive;
 use crate::message::take;
 
@@ -30,6 +31,14 @@ pub(crate) enum Record {
 }
 
 impl Location {
+    /// Removes the ways that lead to other programs on this machine or in its LAN.
+    pub(crate) fn restrict(&mut self) {
+        self.port = PORT;
+        for addresses in [&mut self.direct, &mut self.reflexive, &mut self.gateways, &mut self.nodes] {
+            addresses.retain(|address| is_public(address.ip()));
+        }
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = self.port.to_be_bytes().to_vec();
         for (role, addresses) in (0..).zip([&self.direct, &self.reflexive, &self.gateways, &self.nodes]) {
@@ -91,26 +100,4 @@ impl Record {
 fn cipher(secret: &[u8; 16]) -> LessSafeKey {
     let key = UnboundKey::new(&CHACHA20_POLY1305, &derive::<32>(secret, b"location"));
     LessSafeKey::new(key.expect("the key has 32 bytes"))
-}
-
-/// The source addresses of this machine's default routes, if they are public. IPv4 is first.
-pub(crate) fn public_ips() -> Vec<IpAddr> {
-    // Connecting a UDP socket selects a route, and sends nothing.
-    let source = |(local, remote)| {
-        let socket = UdpSocket::bind(local).ok()?;
-        socket.connect(remote).and_then(|()| socket.local_addr()).ok().map(|address| address.ip())
-    };
-    let routes = [("0.0.0.0:0", "203.0.113.1:9"), ("[::]:0", "[2001:db8:ffff::1]:9")];
-    routes.into_iter().filter_map(source).filter(|&ip| is_public(ip)).collect()
-}
-
-fn is_public(ip: IpAddr) -> bool {
-    match ip {
-        IpAddr::V4(ip) => {
-            let is_special =
-                matches!(ip.octets(), [0 | 127 | 224.., ..] | [100, 64..128, ..] | [192, 0, 0, _]);
-            !(is_special || ip.is_private() || ip.is_link_local())
-        }
-        IpAddr::V6(ip) => ip.segments()[0] >> 13 == 1,
-    }
 }

@@ -154,10 +154,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_visitor_accepts_only_the_key_of_its_link() {
-        let share = serde_json::json!({
-            "name": "web", "protocol": "tcp", "seed": vec![1; 32], "secret": vec![2; 16], "rendezvous": vec![3; 32],
-        });
-        let share: Share = serde_json::from_value(share).unwrap();
+        let share = crate::tests::share();
         let other = Share { seed: [4; 32], ..share.clone() };
         let config = server([&share].into_iter()).unwrap();
         let endpoint = quinn::Endpoint::server(config, "127.0.0.1:0".parse().unwrap()).unwrap();

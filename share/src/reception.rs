@@ -1,6 +1,6 @@
 //! The owner's end of a connection: validates the visitor's address, admits it, and connects it to the service.
 
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::rc::Rc;
 
 use anyhow::{Context, Result};
@@ -11,20 +11,24 @@ use tokio::net::UdpSocket;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::{sleep, timeout};
 
+use crate::address::prefix;
 use crate::agent::Agent;
 use crate::limits::{
-    HANDSHAKE_TIMEOUT, HANDSHAKES_MAX, PAYLOAD_BYTES_MAX, PING_INTERVAL, SOURCE_CONNECTIONS_MAX, STREAMS_MAX,
+    HANDSHAKE_TIMEOUT, HANDSHAKES_MAX, PAYLOAD_BYTES_MAX, PING_INTERVAL, RELAYED_HANDSHAKES_MAX,
+    SOURCE_CONNECTIONS_MAX, STREAMS_MAX,
 };
 use crate::link::{Protocol, share_id};
 use crate::quic;
-use crate::shares::{Refusal, Visit};
+use crate::shares::{Refusal, Shares, Visit};
+use crate::socket::is_alias;
 use crate::store::Way;
 use crate::tunnel::{self, Flows, Payloads, UNREACHABLE};
 
 /// Accepts connections while there are shares.
 pub(crate) async fn run(agent: &Rc<Agent>) -> Result<()> {
     let (endpoint, mut changes) = (&agent.network.endpoint, agent.shares.changes());
-    let (handshakes, sources) = (Quota::new(HANDSHAKES_MAX), Quota::new(SOURCE_CONNECTIONS_MAX));
+    let [direct, relayed] = [HANDSHAKES_MAX, RELAYED_HANDSHAKES_MAX].map(Quota::new);
+    let sources = Quota::new(SOURCE_CONNECTIONS_MAX);
     changes.mark_changed();
     loop {
         let incoming = tokio::select! {
@@ -40,24 +44,21 @@ pub(crate) async fn run(agent: &Rc<Agent>) -> Result<()> {
             let _refused = incoming.retry();
             continue;
         }
-        let from = agent.network.socket.visitor(incoming.remote_address()).ip();
-        match sources.acquire(prefix(from)).zip(handshakes.acquire(())) {
-            Some((source, handshake)) => drop(spawn_local(serve(agent.clone(), incoming, source, handshake))),
+        let (path, socket) = (incoming.remote_address(), &agent.network.socket);
+        let (from, gateway) = (socket.visitor(path).ip(), socket.gateway(path));
+        let handshakes = if is_alias(path) { &relayed } else { &direct };
+        match sources.acquire((gateway, prefix(from))).zip(handshakes.acquire(gateway)) {
+            Some((source, handshake)) => {
+                drop(spawn_local(serve(agent.clone(), incoming, from, source, handshake)))
+            }
             None => incoming.refuse(),
         }
     }
 }
 
-/// The part of an address that one subscriber cannot vary.
-fn prefix(address: IpAddr) -> IpAddr {
-    match address {
-        IpAddr::V4(_) => address,
-        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 72 << 72).into(),
-    }
-}
-
-async fn serve(agent: Rc<Agent>, incoming: Incoming, _source: Permit, handshake: Permit) {
-    let Ok(Ok((connection, visit))) = timeout(HANDSHAKE_TIMEOUT, admit(&agent, incoming)).await else {
+async fn serve(agent: Rc<Agent>, incoming: Incoming, from: IpAddr, _source: Permit, handshake: Permit) {
+    let Ok(Ok((connection, visit))) = timeout(HANDSHAKE_TIMEOUT, admit(&agent.shares, incoming, from)).await
+    else {
         return;
     };
     drop(handshake);
@@ -72,18 +73,17 @@ async fn serve(agent: Rc<Agent>, incoming: Incoming, _source: Permit, handshake:
     }
 }
 
-async fn admit(agent: &Agent, incoming: Incoming) -> Result<(Connection, Visit)> {
+pub(crate) async fn admit(shares: &Shares, incoming: Incoming, from: IpAddr) -> Result<(Connection, Visit)> {
     let path = incoming.remote_address();
     let connection = incoming.await?;
     let (mut answer, mut request) = connection.accept_bi().await?;
     let (secret, visitor) = (request.read_u128().await?, request.read_u128().await?);
     // The lookup uses a hash, so its duration reveals nothing about the secret.
-    let shared = agent.shares.find(&share_id(&secret.to_be_bytes()));
+    let shared = shares.find(&share_id(&secret.to_be_bytes()));
     let shared = shared.filter(|shared| u128::from_be_bytes(shared.share.secret) == secret);
-    let from = agent.network.socket.visitor(path).ip();
     let visit = shared
         .ok_or(Refusal::Unknown)
-        .and_then(|shared| agent.shares.admit(&shared, visitor.to_be_bytes(), from, Way::of(path)))
+        .and_then(|shared| shares.admit(&shared, visitor.to_be_bytes(), from, Way::of(path)))
         .inspect_err(|&reason| refuse(&connection, reason))?;
     quic::widen(&connection, visit.shared.share.protocol);
     answer.write_all(&[0]).await?;
@@ -106,7 +106,7 @@ async fn serve_tcp(agent: &Agent, connection: &Connection, visit: &Rc<Visit>, ta
         tasks.spawn_local(async move {
             let Ok(0) = receive.read_u8().await else { return };
             match visit.connect(&node).await {
-                Ok(service) => drop(tunnel::splice(service, send, receive).await),
+                Ok((service, _permit)) => drop(tunnel::splice(service, send, receive).await),
                 Err(error) => {
                     tracing::debug!("cannot connect to {}: {error:#}", visit.shared.share.name);
                     let _closed = send.reset(UNREACHABLE);
@@ -122,6 +122,7 @@ async fn serve_udp(agent: &Agent, connection: &Connection, visit: &Visit) {
     let mut large = JoinSet::new();
     while let Some((flow, payload)) = payloads.receive(&mut large).await {
         if flows.find(|&(number, _, _, _): &(u32, _, _, _)| number == flow).is_none() {
+            let Some(permit) = visit.reserve_socket() else { continue };
             let Ok(service) = visit.shared.target.service(&agent.node).await else { continue };
             let Ok(socket) = service.bind(visit.source).await else { continue };
             let (socket, mut reader) = (Rc::new(socket), JoinSet::new());
@@ -131,7 +132,7 @@ async fn serve_udp(agent: &Agent, connection: &Connection, visit: &Visit) {
                 payloads.clone(),
                 flow,
             ));
-            flows.add((flow, service.address, socket, reader));
+            flows.add((flow, service.address, socket, (reader, permit)));
         }
         if let Some((_, service, socket, _)) = flows.find(|&(number, _, _, _)| number == flow) {
             let _lost = socket.send_to(&payload, *service).await;

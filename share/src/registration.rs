@@ -1,4 +1,9 @@
 //! Registers an owner at the gateways of its network.
+//!
+//! Any member can announce a gateway, and a gateway in a link sees and can disturb its visitors. So links name the
+//! gateways of other members only if no admin's gateway works.
+
+mod announced;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -7,33 +12,46 @@ use std::time::Instant;
 
 use anyhow::Result;
 use ed25519_dalek::{Signer, SigningKey};
-use program::Records;
+use tokio::sync::watch;
 use tokio::time::sleep_until;
 
+use crate::address::may_refer;
 use crate::agent::Agent;
-use crate::gateway::{GATEWAY_RECORD, OWNER_RECORD};
+use crate::gateway::OWNER_RECORD;
 use crate::limits::{GATEWAYS_MAX, REGISTER_INTERVAL, REGISTER_RETRY, REGISTRATION_TTL};
 use crate::link::derive;
 use crate::message::{Kind, Message, RendezvousId};
 use crate::store::RendezvousKey;
+use announced::Announced;
 
 #[derive(Default)]
 pub(crate) struct Registrations {
-    /// The gateways that this owner tries.
+    announced: watch::Sender<Announced>,
+    /// The gateways that this owner tries, best first.
     candidates: RefCell<Vec<SocketAddr>>,
     confirmed: RefCell<BTreeMap<(SocketAddr, RendezvousId), Instant>>,
     reflexive: Cell<Option<SocketAddr>>,
 }
 
 impl Registrations {
-    /// The gateways that have confirmed a registration, IPv4 first.
+    /// The gateways for a link, best first. All have confirmed a registration.
     pub(crate) fn gateways(&self, id: RendezvousId) -> Vec<SocketAddr> {
-        self.confirmed.borrow().keys().filter(|key| key.1 == id).map(|key| key.0).collect()
+        let mut gateways = self.candidates.borrow().clone();
+        gateways.retain(|&gateway| self.confirmed.borrow().contains_key(&(gateway, id)));
+        if gateways.first().is_some_and(|best| self.is_admin(best)) {
+            gateways.retain(|gateway| self.is_admin(gateway));
+        }
+        gateways
     }
 
-    /// Whether the network has gateways, and none has confirmed yet.
+    /// Whether a new link should wait for a gateway, or for that of an admin.
     pub(crate) fn is_pending(&self, id: RendezvousId) -> bool {
-        !self.candidates.borrow().is_empty() && self.gateways(id).is_empty()
+        let rank = |gateways: &[SocketAddr]| gateways.first().map(|best| self.is_admin(best));
+        rank(&self.gateways(id)) < rank(&self.candidates.borrow())
+    }
+
+    fn is_admin(&self, gateway: &SocketAddr) -> bool {
+        self.announced.borrow().get(gateway) == Some(&true)
     }
 
     /// The socket's IPv4 address as a gateway has last seen it.
@@ -42,15 +60,20 @@ impl Registrations {
     }
 
     pub(crate) async fn run(&self, agent: &Agent) -> Result<()> {
-        let value = || keys(agent).values().flat_map(RendezvousKey::public).collect();
-        tokio::try_join!(agent.announce(OWNER_RECORD, value), self.register(agent)).map(drop)
+        let value = || agent.shares.rendezvous_keys().values().flat_map(RendezvousKey::public).collect();
+        tokio::try_join!(
+            agent.announce(OWNER_RECORD, value),
+            announced::follow(agent, &self.announced),
+            self.register(agent)
+        )
+        .map(drop)
     }
 
     async fn register(&self, agent: &Agent) -> Result<()> {
-        let (mut records, mut changes) = (agent.node.records(GATEWAY_RECORD).await?, agent.shares.changes());
+        let (mut announced, mut changes) = (self.announced.subscribe(), agent.shares.changes());
         let (mut messages, nonce) = (agent.network.socket.messages(), u64::from_be_bytes(program::random()));
         // The first attempts follow quickly, because the gateway may not have our record yet.
-        let (mut due, mut pause) = (Instant::now(), REGISTER_RETRY);
+        let (started, mut due, mut pause) = (Instant::now(), Instant::now(), REGISTER_RETRY);
         loop {
             tokio::select! {
                 (from, message, _) = messages.next() => {
@@ -58,10 +81,13 @@ impl Registrations {
                         self.handle(agent, from, message);
                     }
                 }
-                Ok(()) = records.changed() => (due, pause) = (due.min(Instant::now() + REGISTER_RETRY), REGISTER_RETRY),
+                Ok(()) = announced.changed() => {
+                    self.choose(agent, started);
+                    (due, pause) = (due.min(Instant::now() + REGISTER_RETRY), REGISTER_RETRY);
+                }
                 Ok(()) = changes.changed() => (due, pause) = (Instant::now(), REGISTER_RETRY),
                 () = sleep_until(due.into()) => {
-                    self.choose(agent, &records.borrow());
+                    self.choose(agent, started);
                     self.greet(agent, nonce);
                     (due, pause) = (Instant::now() + pause, REGISTER_INTERVAL.min(pause * 2));
                 }
@@ -69,22 +95,17 @@ impl Registrations {
         }
     }
 
-    /// Keeps the gateways that work. Each owner has its own order of the others, which spreads the load.
-    fn choose(&self, agent: &Agent, records: &Records) {
-        let others = records
-            .values()
-            .filter(|record| record.name == GATEWAY_RECORD && record.owner_id != agent.node.id);
-        let mut all: Vec<SocketAddr> =
-            others.filter_map(|record| str::from_utf8(&record.value).ok()?.parse().ok()).collect();
+    /// Keeps the gateways that work, and tries the others in turn. Each owner has its own order, which spreads the load.
+    fn choose(&self, agent: &Agent, started: Instant) {
+        let mut all: Vec<_> = self.announced.borrow().keys().copied().collect();
         let mut confirmed = self.confirmed.borrow_mut();
         confirmed.retain(|(gateway, _), time| time.elapsed() < REGISTRATION_TTL && all.contains(gateway));
         all.sort_by_cached_key(|gateway| {
             let is_new = confirmed.keys().all(|key| key.0 != *gateway);
-            (
-                gateway.is_ipv6(),
-                is_new,
-                derive::<8>(&agent.shares.seed, format!("gateway {gateway}").as_bytes()),
-            )
+            let turn = if is_new { started.elapsed().as_secs() / REGISTRATION_TTL.as_secs() } else { 0 };
+            // The order of working gateways is stable, because each change is published.
+            let order = derive::<8>(&agent.shares.seed, format!("gateway {gateway} {turn}").as_bytes());
+            (gateway.is_ipv6(), !self.is_admin(gateway), is_new, order)
         });
         all.truncate(GATEWAYS_MAX);
         agent.network.socket.accept_visitors_from(all.clone());
@@ -92,7 +113,7 @@ impl Registrations {
     }
 
     fn greet(&self, agent: &Agent, nonce: u64) {
-        for id in keys(agent).into_keys() {
+        for id in agent.shares.rendezvous_keys().into_keys() {
             for &gateway in self.candidates.borrow().iter() {
                 agent.network.socket.send(gateway, &Message::new(Kind::Hello, id, nonce).encode(&[]));
             }
@@ -100,7 +121,7 @@ impl Registrations {
     }
 
     fn handle(&self, agent: &Agent, gateway: SocketAddr, message: Message) {
-        let Some(key) = keys(agent).remove(&message.id) else { return };
+        let Some(key) = agent.shares.rendezvous_keys().remove(&message.id) else { return };
         if message.kind == Kind::Cookie {
             // The signature covers the gateway's address, so that one gateway cannot register as us at another.
             let request = Message { kind: Kind::Register, address: gateway, ..message };
@@ -111,14 +132,12 @@ impl Registrations {
                 tracing::info!("registered at the gateway {gateway}");
             }
             // Some NATs show each gateway another port, and the location must not alternate between them.
-            if message.address.is_ipv4() && self.gateways(message.id).first() == Some(&gateway) {
+            if message.address.is_ipv4()
+                && may_refer(gateway, message.address)
+                && self.gateways(message.id).first() == Some(&gateway)
+            {
                 self.reflexive.set(Some(message.address));
             }
         }
     }
-}
-
-/// The keys of all shares. Those of ended shares remain, so that late visitors get the reason.
-fn keys(agent: &Agent) -> BTreeMap<RendezvousId, RendezvousKey> {
-    agent.shares.all().iter().map(|shared| (shared.rendezvous, shared.share.rendezvous)).collect()
 }

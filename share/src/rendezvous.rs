@@ -11,18 +11,24 @@ use program::unix_time;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
 
+use crate::address::{may_refer, prefix};
 use crate::agent::Agent;
 use crate::discovery::mailbox;
-use crate::limits::{CHECK_INTERVAL, DHT_RETRY, PUNCH_PAUSES_MS, PUNCHES_MAX};
+use crate::limits::{CHECK_INTERVAL, DHT_RETRY, PUNCH_PAUSES_MS, PUNCHES_MAX, SOURCE_PUNCHES_MAX};
 use crate::location::Record;
 use crate::message::{Kind, Message, RendezvousId};
 use crate::shares::Shared;
-use crate::socket::is_alias;
 
 struct Rendezvous {
     agent: Rc<Agent>,
-    /// Each ID has its own limit, so that a flood at a public share does not block private ones.
-    punching: RefCell<BTreeSet<(RendezvousId, SocketAddr)>>,
+    punching: RefCell<BTreeSet<(Origin, SocketAddr)>>,
+}
+
+/// The source of a request to punch. Each has its own limit, so that a flood blocks no other share and no other way.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Origin {
+    Mailbox(RendezvousId),
+    Gateways(RendezvousId),
 }
 
 /// Keeps the record of a share in the DHT up to date.
@@ -63,7 +69,7 @@ pub(crate) async fn run(agent: &Rc<Agent>) -> ! {
     loop {
         tokio::select! {
             (from, message, _) = messages.next() => rendezvous.answer(from, message, run),
-            _ = changes.changed(), if !agent.settings.no_dht => rendezvous.update(&mut readers),
+            _ = changes.changed() => rendezvous.update(&mut readers),
         }
     }
 }
@@ -75,7 +81,13 @@ impl Rendezvous {
         }
         let socket = &self.agent.network.socket;
         let mut pong = Message { token: run, ..Message::new(Kind::Pong, request.id, request.nonce) };
-        if request.kind == Kind::Call && is_alias(from) && self.punch(request.id, socket.visitor(from)) {
+        let visitor = socket.visitor(from);
+        // The holder of an ended link gets the reason on the relayed path, but not the owner's address.
+        if request.kind == Kind::Call
+            && self.agent.shares.is_open(request.id)
+            && socket.gateway(from).is_some_and(|gateway| may_refer(gateway, visitor))
+            && self.punch(Origin::Gateways(request.id), visitor)
+        {
             pong.address = self.agent.registrations.reflexive().unwrap_or(pong.address);
         }
         socket.send(from, &pong.encode(&[]));
@@ -83,7 +95,12 @@ impl Rendezvous {
 
     /// Starts and ends the readers of mailboxes. Dropping a set ends its task.
     fn update(self: &Rc<Self>, readers: &mut BTreeMap<RendezvousId, JoinSet<()>>) {
-        let live = self.agent.shares.all().into_iter().filter(|shared| shared.end().is_none());
+        let live = self
+            .agent
+            .shares
+            .all()
+            .into_iter()
+            .filter(|shared| shared.end().is_none() && self.agent.uses_dht(&shared.share));
         let ids: BTreeSet<_> = live.map(|shared| shared.rendezvous).collect();
         readers.retain(|id, _| ids.contains(id));
         for id in ids {
@@ -101,16 +118,18 @@ impl Rendezvous {
             dht.start(|client| client.watch(mailbox(&id), unix_time().as_secs(), Instant::now()));
         while let Some(event) = events.next().await {
             if let Event::Visitor(visitor) = event {
-                self.punch(id, visitor.into());
+                self.punch(Origin::Mailbox(id), visitor.into());
             }
         }
     }
 
     /// Opens our NAT for a visitor now, and sends it a few punches later. Returns whether the NAT is open.
-    fn punch(self: &Rc<Self>, id: RendezvousId, visitor: SocketAddr) -> bool {
+    fn punch(self: &Rc<Self>, origin: Origin, visitor: SocketAddr) -> bool {
         let mut punching = self.punching.borrow_mut();
-        if punching.iter().filter(|(other, _)| *other == id).count() < PUNCHES_MAX
-            && punching.insert((id, visitor))
+        let others = || punching.iter().filter(|(other, _)| *other == origin).map(|(_, to)| prefix(to.ip()));
+        if others().count() < PUNCHES_MAX
+            && others().filter(|&to| to == prefix(visitor.ip())).count() < SOURCE_PUNCHES_MAX
+            && punching.insert((origin, visitor))
         {
             // The address is unverified, so the punch does not reveal the ID.
             let (own, punch) = (self.clone(), Message::new(Kind::Punch, [0; 8], 0).encode(&[]));
@@ -121,9 +140,9 @@ impl Rendezvous {
                     sleep(Duration::from_millis(pause)).await;
                     own.agent.network.socket.send(visitor, &punch);
                 }
-                own.punching.borrow_mut().remove(&(id, visitor));
+                own.punching.borrow_mut().remove(&(origin, visitor));
             });
         }
-        punching.contains(&(id, visitor))
+        punching.contains(&(origin, visitor))
     }
 }

@@ -1,22 +1,26 @@
-//! The shares of an agent: their creation, the admission of visitors, and their end.
+//! The shares of an agent: their creation, their rendezvous keys, and their end.
+
+mod visit;
 
 use std::cell::{Cell, RefCell};
-use std::net::{IpAddr, Ipv4Addr};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::rc::Rc;
 
 use anyhow::{Context, Result};
-use data_encoding::HEXLOWER;
-use program::Node;
-use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
-use crate::limits::{CHECK_INTERVAL, ENDED_KEPT_S, SAVE_INTERVAL, SHARES_MAX, VISITORS_MAX, VISITS_MAX};
-use crate::link::derive;
+use crate::limits::{
+    CHECK_INTERVAL, ENDED_KEPT_S, ENDED_REGISTERED_S, PRIVATE_RENDEZVOUS_MAX, RENDEZVOUS_MAX, SAVE_INTERVAL,
+    SHARES_MAX,
+};
 use crate::message::RendezvousId;
-use crate::store::{History, Share, Stored, VisitEntry, Way, write_atomically};
+use crate::store::{History, RendezvousKey, Share, Stored, write_atomically};
 use crate::target::Target;
+use visit::Sockets;
+pub(crate) use visit::{Refusal, SocketPermit, Visit};
 
 pub(crate) struct Shares {
     pub(crate) seed: [u8; 32],
@@ -24,6 +28,7 @@ pub(crate) struct Shares {
     all: RefCell<Vec<Rc<Shared>>>,
     changes: watch::Sender<()>,
     unsaved: Rc<Notify>,
+    sockets: Rc<Sockets>,
 }
 
 /// A share in a running agent.
@@ -39,37 +44,19 @@ pub(crate) struct Shared {
     ending: Notify,
 }
 
-/// An admitted visitor. The log shows it as connected until this is dropped.
-pub(crate) struct Visit {
-    pub(crate) shared: Rc<Shared>,
-    /// The visitor's address as the service sees it. A mesh address would lend it the identity of this node.
-    pub(crate) source: Ipv4Addr,
-    visitor: String,
-    address: IpAddr,
-    unsaved: Rc<Notify>,
-}
-
-/// Why a visitor is rejected or disconnected. The number is QUIC's error code.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refusal {
-    #[error("this link has expired: ask its owner for a new one")]
-    Expired = 1,
-    #[error("the owner has stopped sharing this service: ask for a new link")]
-    Stopped,
-    #[error("this link is used up, because it admits only a few visitors: ask its owner for a new one")]
-    UsedUp,
-    #[error("the owner cannot admit more visitors now: try again later")]
-    Busy,
-    #[error("the owner does not know this link: ask for a new one")]
-    Unknown,
-}
-
 impl Shares {
     pub(crate) fn open(path: PathBuf) -> Result<Self> {
         let Stored { seed, shares } = Stored::read(&path)?;
         let all =
             RefCell::new(shares.into_iter().map(|(share, history)| Shared::new(share, history)).collect());
-        Ok(Self { seed, path, all, changes: watch::Sender::new(()), unsaved: Rc::default() })
+        Ok(Self {
+            seed,
+            path,
+            all,
+            changes: watch::Sender::new(()),
+            unsaved: Rc::default(),
+            sockets: Sockets::new().into(),
+        })
     }
 
     /// All shares, including those that have ended lately. Oldest first.
@@ -83,6 +70,34 @@ impl Shares {
 
     pub(crate) fn has_rendezvous(&self, id: RendezvousId) -> bool {
         self.all.borrow().iter().any(|shared| shared.rendezvous == id)
+    }
+
+    /// Whether a share with this ID has not ended.
+    pub(crate) fn is_open(&self, id: RendezvousId) -> bool {
+        self.all.borrow().iter().any(|shared| shared.rendezvous == id && shared.end().is_none())
+    }
+
+    /// The key for a new share. A link locates the owner while its key is in use, so a private share gets a new key
+    /// if the idle traffic allows it. Otherwise it gets that of the newest private share.
+    pub(crate) fn choose_rendezvous(&self, is_public: bool) -> RendezvousKey {
+        let mut siblings = self.all();
+        siblings.retain(|other| other.end().is_none() && other.share.listing.is_some() == is_public);
+        let ids: BTreeSet<_> = siblings.iter().map(|other| other.rendezvous).collect();
+        let sibling = siblings.last().filter(|_| is_public || ids.len() >= PRIVATE_RENDEZVOUS_MAX);
+        sibling.map_or_else(|| RendezvousKey(program::random()), |sibling| sibling.share.rendezvous)
+    }
+
+    /// The keys to register at gateways. Those of ended shares remain for a while, so that late visitors get the reason.
+    pub(crate) fn rendezvous_keys(&self) -> BTreeMap<RendezvousId, RendezvousKey> {
+        let end = |shared: &Shared| shared.history.borrow().ended_unix.unwrap_or(u64::MAX);
+        let (mut all, mut keys) = (self.all(), BTreeMap::new());
+        all.sort_by_key(|shared| Reverse(end(shared)));
+        for shared in all {
+            if keys.len() < RENDEZVOUS_MAX && now_unix().saturating_sub(end(&shared)) < ENDED_REGISTERED_S {
+                keys.insert(shared.rendezvous, shared.share.rendezvous);
+            }
+        }
+        keys
     }
 
     /// Changes when a share is added, ends or is removed.
@@ -103,71 +118,6 @@ impl Shares {
         Ok(shared)
     }
 
-    /// Admits and logs a visitor that has proved its right. Equal values of `visitor` are one use.
-    pub(crate) fn admit(
-        &self,
-        shared: &Rc<Shared>,
-        visitor: [u8; 16],
-        from: IpAddr,
-        way: Way,
-    ) -> Result<Visit, Refusal> {
-        shared.end().map_or(Ok(()), Err)?;
-        let pseudonym = derive::<4>(&visitor, b"pseudonym");
-        let name = HEXLOWER.encode(&pseudonym);
-        let is_own = |entry: &VisitEntry| entry.visitor == name && entry.address == from;
-        let is_other = |entry: &&VisitEntry| entry.connections > 0 && !is_own(entry);
-        if shared.history.borrow().visits.iter().filter(is_other).count() >= VISITORS_MAX {
-            return Err(Refusal::Busy);
-        }
-        self.count_use(shared, visitor)?;
-        let mut history = shared.history.borrow_mut();
-        if !history.visits.iter().any(is_own) {
-            tracing::info!("visitor {name} from {from} has opened {}", shared.share.name);
-            let oldest = history.visits.iter().position(|entry| entry.connections == 0);
-            if let Some(oldest) = oldest.filter(|_| history.visits.len() >= VISITS_MAX) {
-                history.visits.remove(oldest);
-            }
-            let (visitor, now) = (name.clone(), now_unix());
-            history.visits.push(VisitEntry {
-                visitor,
-                address: from,
-                way,
-                first_unix: now,
-                last_unix: now,
-                connections: 0,
-            });
-        }
-        drop(history);
-        let source = Ipv4Addr::new(127, 88, pseudonym[0], pseudonym[1]);
-        let visit = Visit {
-            shared: shared.clone(),
-            source,
-            visitor: name,
-            address: from,
-            unsaved: self.unsaved.clone(),
-        };
-        visit.update(|entry| (entry.way, entry.connections) = (way, entry.connections + 1));
-        Ok(visit)
-    }
-
-    /// A use is on disk before the visitor is admitted, so that a crash cannot return it.
-    fn count_use(&self, shared: &Shared, visitor: [u8; 16]) -> Result<(), Refusal> {
-        let Some(maximum) = shared.share.uses_max else { return Ok(()) };
-        let users = || std::cell::RefMut::map(shared.history.borrow_mut(), |history| &mut history.users);
-        if users().contains(&visitor) {
-            return Ok(());
-        }
-        if users().len() >= maximum as usize {
-            return Err(Refusal::UsedUp);
-        }
-        users().insert(visitor);
-        self.save().map_err(|error| {
-            tracing::warn!("{error:#}");
-            users().remove(&visitor);
-            Refusal::Busy
-        })
-    }
-
     /// Ends a share and its connections. The file follows soon, or with [`Shares::save`].
     pub(crate) fn stop(&self, shared: &Shared) {
         shared.history.borrow_mut().ended_unix.get_or_insert(now_unix());
@@ -183,7 +133,7 @@ impl Shares {
             let ended = shared.history.borrow().ended_unix;
             if ended.is_none() && shared.end().is_some() {
                 self.stop(shared);
-            } else if ended.is_some_and(|time| now_unix() >= time + ENDED_KEPT_S) {
+            } else if ended.is_some_and(|time| now_unix().saturating_sub(time) >= ENDED_KEPT_S) {
                 self.all.borrow_mut().retain(|other| !Rc::ptr_eq(other, shared));
                 self.changes.send_replace(());
                 self.unsaved.notify_one();
@@ -240,31 +190,6 @@ impl Shared {
                 None => self.ending.notified().await,
             }
         }
-    }
-}
-
-impl Visit {
-    /// Opens a connection to the shared service.
-    pub(crate) async fn connect(&self, node: &Node) -> Result<TcpStream> {
-        self.shared.target.connect(node, self.source).await
-    }
-
-    /// Changes the visitor's entry in the log.
-    pub(crate) fn update(&self, change: impl FnOnce(&mut VisitEntry)) {
-        let visits = &mut self.shared.history.borrow_mut().visits;
-        if let Some(entry) =
-            visits.iter_mut().find(|entry| entry.visitor == self.visitor && entry.address == self.address)
-        {
-            entry.last_unix = now_unix();
-            change(entry);
-            self.unsaved.notify_one();
-        }
-    }
-}
-
-impl Drop for Visit {
-    fn drop(&mut self) {
-        self.update(|entry| entry.connections -= 1);
     }
 }
 

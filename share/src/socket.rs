@@ -142,6 +142,11 @@ impl Socket {
         self.paths().relayed.get(&path).map_or(canonical(path), |(_, header)| header.address)
     }
 
+    /// The gateway of a relayed path.
+    pub(crate) fn gateway(&self, path: SocketAddr) -> Option<SocketAddr> {
+        self.paths().relayed.get(&path).map(|&(gateway, _)| gateway)
+    }
+
     /// Returns the source and the QUIC part of a datagram, or queues the datagram for another task.
     fn sort<'d>(&self, mut from: SocketAddr, mut datagram: &'d [u8]) -> Option<(SocketAddr, &'d [u8])> {
         if let Some((header @ Message { kind: Kind::Deliver, .. }, payload)) = Message::decode(datagram) {

@@ -40,6 +40,9 @@ pub(crate) struct Share {
     pub(crate) expires_unix: Option<u64>,
     pub(crate) uses_max: Option<u32>,
     pub(crate) web: Option<WebLink>,
+    /// The node had the DHT disabled when the share was created.
+    #[serde(default)]
+    pub(crate) no_dht: bool,
 }
 
 /// The private key behind a [`RendezvousId`].
@@ -129,8 +132,9 @@ impl Way {
 
 /// Replaces a file that only this user may read. After a crash, it has either the old or the new content.
 pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let temporary = path.with_extension(format!("{}.new", std::process::id()));
-    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+    // Root may write here while another user owns the directory, so no existing file or symlink is opened.
+    let temporary = path.with_extension(format!("{:x}.new", u64::from_be_bytes(program::random())));
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
     let written =
         file.write_all(bytes).and_then(|()| file.sync_all()).and_then(|()| fs::rename(&temporary, path));
     written.inspect_err(|_| drop(fs::remove_file(&temporary)))?;

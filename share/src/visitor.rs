@@ -172,7 +172,7 @@ async fn serve_tcp(listener: &TcpListener, connection: &Connection, tasks: &mut 
         tasks.spawn_local(async move {
             let Err(error) = tunnel::splice(client, send, receive).await else { return };
             if error.downcast::<ReadError>().is_ok_and(|error| error == ReadError::Reset(UNREACHABLE)) {
-                eprintln!("The link works, but the service does not answer: ask its owner to start it.");
+                eprintln!("The link works, but the service does not answer or is busy: ask its owner.");
             }
         });
     }
@@ -204,7 +204,7 @@ async fn serve_udp(socket: &UdpSocket, connection: &Connection) -> Option<()> {
 
 /// The round-trip time to the owner of a link. It does not present the secret, so it is neither a use nor a visit.
 pub(crate) async fn probe(network: &Rc<Network>, link: &Link) -> Option<Duration> {
-    let finder = Finder::new(network.clone(), link.clone());
+    let finder = Finder::restricted(network.clone(), link.clone());
     let connect = async { handshake(network, link, finder.next_path(None).await.address).await };
     tokio::select! {
         connection = timeout(PROBE_TIMEOUT, connect) => Some(connection.ok()?.ok()?.rtt()),

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::directory::Known;
 use crate::discovery::Bootstrap;
-use crate::limits::INPUT_BYTES_MAX;
+use crate::limits::{INPUT_BYTES_MAX, INPUT_LINES_MAX};
 use crate::link::{Link, LinkError, Protocol};
 use crate::network::Network;
 use crate::visitor::{Port, Progress, Visitor};
@@ -80,7 +80,7 @@ fn read_link() -> Result<Link, LinkError> {
     if is_terminal {
         eprintln!("Paste the link, then press Enter twice:");
     }
-    for line in input.take(INPUT_BYTES_MAX).lines().map_while(Result::ok) {
+    for line in input.take(INPUT_BYTES_MAX).lines().take(INPUT_LINES_MAX).map_while(Result::ok) {
         text = format!("{text}{line}\n");
         if text.parse::<Link>().is_ok() || (is_terminal && line.is_empty()) {
             break;

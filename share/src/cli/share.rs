@@ -7,11 +7,12 @@ use clap::{Parser, Subcommand, value_parser};
 use program::control::call;
 use program::{Options, print_line, unix_time};
 use serde_json::json;
+use tokio::time::timeout;
 
 use crate::agent::{self, Settings};
 use crate::commands::{Order, Request, ShareState, Summary};
 use crate::directory::ListingOptions;
-use crate::limits::{LIFETIME_DEFAULT_S, LIFETIME_MAX_S, USES_MAX};
+use crate::limits::{LIFETIME_DEFAULT_S, LIFETIME_MAX_S, TARGET_TIMEOUT, USES_MAX};
 use crate::link::Protocol;
 use crate::{PROGRAM, text, web};
 
@@ -89,8 +90,10 @@ impl ShareCommand {
         let (json, text) = match self.action {
             Some(Action::Run(settings)) => return agent::run(options, settings).await,
             None => {
-                let (summary, _) =
-                    call(options, PROGRAM, &Request::Create(self.create.order()?.into())).await?;
+                let order = self
+                    .create
+                    .order(timeout(TARGET_TIMEOUT, node_uses_dht(options)).await.ok().flatten())?;
+                let (summary, _) = call(options, PROGRAM, &Request::Create(order.into())).await?;
                 (json!(summary), describe_new(&summary))
             }
             Some(Action::Certificate(install)) => install.run(options).await?,
@@ -109,7 +112,7 @@ impl ShareCommand {
 }
 
 impl Create {
-    fn order(self) -> Result<Order> {
+    fn order(self, node_uses_dht: Option<bool>) -> Result<Order> {
         let listing = self.listing.listing();
         Ok(Order {
             name: self.name.context("name a service, as in `hopmesh share web`")?,
@@ -121,8 +124,15 @@ impl Create {
             wants_https: self.https.is_some(),
             domain: self.https.flatten(),
             listing,
+            node_uses_dht,
         })
     }
+}
+
+/// Only operators may ask the node for this, so the agent cannot.
+async fn node_uses_dht(options: &Options) -> Option<bool> {
+    let client = api::connect(&options.daemon_socket()).await.ok()?;
+    Some(client.diagnosis().netcheck(api::NetcheckRequest::default()).await.ok()?.into_inner().dht?.enabled)
 }
 
 fn describe_new(share: &Summary) -> String {
@@ -137,7 +147,7 @@ fn describe_new(share: &Summary) -> String {
         parts.push(format!("Or open this in a browser (served by {gateway}):\n\n  {url}"));
     }
     parts.push(format!(
-        "Anyone with this link can use the service. End it with `hopmesh share stop {}`.",
+        "Anyone with this link can use the service. End it with `sudo hopmesh share stop {}`.",
         share.name
     ));
     parts.extend(share.public.iter().map(|listing| format!("The link is public, as {listing}.")));

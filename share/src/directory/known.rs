@@ -129,7 +129,8 @@ pub(super) fn fingerprint(key: &[u8; 32]) -> String {
     BASE32_NOPAD.encode(&key[..15]).to_ascii_lowercase()
 }
 
-/// Case, spaces and punctuation do not make a title new.
+/// Case, spaces and punctuation do not make a title new, unless it has only symbols.
 fn normalise(title: &str) -> String {
-    title.to_lowercase().replace(|c: char| !c.is_alphanumeric(), "")
+    let letters = title.to_lowercase().replace(|c: char| !c.is_alphanumeric(), "");
+    if letters.is_empty() { title.to_owned() } else { letters }
 }

@@ -12,7 +12,7 @@ const VISITOR: SocketAddr = host(3);
 const OTHER: SocketAddr = host(4);
 
 const fn host(number: u8) -> SocketAddr {
-    SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, number)), 1)
+    SocketAddr::new(IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, number)), 1)
 }
 
 /// A gateway with a registered owner, and the header of a visitor.

@@ -150,7 +150,9 @@ async fn deliver(options: &Options, content: &str) -> Result<bool> {
 
 /// Writes in a thread with the agent's user. Root would follow links that a compromised agent has put there.
 fn write_as_owner(directory: &Path, content: &str) -> io::Result<()> {
-    let owner = directory.metadata()?;
+    // The directory itself may be such a link. Only root may choose its target.
+    let entry = directory.symlink_metadata()?;
+    let owner = if entry.uid() == 0 { directory.metadata()? } else { entry };
     let write = || {
         if geteuid().is_root() {
             set_thread_groups(&[])?;

@@ -53,7 +53,7 @@ async fn choose(agent: &Agent, wanted: Option<&str>) -> Result<Candidate> {
     let mut candidates = candidates(agent);
     candidates.retain(|candidate| wanted.is_none_or(|wanted| wanted == candidate.domain));
     for candidate in &candidates {
-        if candidate.id == agent.node.id || is_admin(agent, &candidate.id).await == Some(true) {
+        if candidate.id == agent.node.id || agent.is_admin(&candidate.id).await == Some(true) {
             return Ok(candidate.clone());
         }
     }
@@ -67,7 +67,7 @@ async fn choose(agent: &Agent, wanted: Option<&str>) -> Result<Candidate> {
         ),
         ([Candidate { name, domain, .. }, ..], None) => {
             bail!(
-                "{name} can serve this link, but is no admin and would see the traffic: to agree, use `--https {domain}`"
+                "{name} can serve this link, but is not an admin and would see the traffic: to agree, use `--https {domain}`"
             )
         }
     }
@@ -84,12 +84,6 @@ fn candidates(agent: &Agent) -> Vec<Candidate> {
     let others =
         records.values().filter(|record| record.name == DOMAIN_RECORD && record.owner_id != agent.node.id);
     agent.web.site.domain().map(own).into_iter().chain(others.filter_map(parse)).collect()
-}
-
-async fn is_admin(agent: &Agent, id: &str) -> Option<bool> {
-    let address = agent.node.grants(id).await.ok()?.addresses.into_iter().next()?;
-    let machine = agent.node.client().ok()?.identity().who_is(api::WhoIsRequest { address }).await.ok()?;
-    Some(machine.get_ref().roles.iter().any(|role| role == "admin"))
 }
 
 fn explain_absence(agent: &Agent, wanted: Option<&str>) -> String {

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use super::{Offer, WebLink, site};
 use crate::agent::Agent;
 use crate::limits::{HTTPS_PORT, WEB_OFFER_BYTES_MAX, WEB_PORT, WEB_RETRY, WEB_RETRY_MAX, WEB_TIMEOUT};
-use crate::shares::{Refusal, Shared, Visit};
+use crate::shares::{Refusal, Shared, SocketPermit, Visit};
 use crate::store::Way;
 
 /// A connection to another agent, or to this one.
@@ -109,14 +109,19 @@ async fn check_policy(agent: &Agent, gateway: &str) -> Result<()> {
     Ok(())
 }
 
-async fn admit(agent: &Agent, shared: &Rc<Shared>, browser: Browser) -> Result<(TcpStream, Visit), Denial> {
+async fn admit(
+    agent: &Agent,
+    shared: &Rc<Shared>,
+    browser: Browser,
+) -> Result<(TcpStream, (Visit, SocketPermit)), Denial> {
     let denial = |refusal| match refusal {
         Refusal::Expired | Refusal::Stopped | Refusal::Unknown => Denial::Unknown,
         Refusal::UsedUp => Denial::UsedUp,
         Refusal::Busy => Denial::Unavailable,
     };
     let visit = agent.shares.admit(shared, browser.id, browser.address, Way::Browser).map_err(denial)?;
-    Ok((visit.connect(&agent.node).await.map_err(|_| Denial::Unavailable)?, visit))
+    let (service, permit) = visit.connect(&agent.node).await.map_err(|_| Denial::Unavailable)?;
+    Ok((service, (visit, permit)))
 }
 
 impl Offer {

@@ -1,0 +1,116 @@
+//! Hostile visitors and members against the owner of a share, and the owner's privacy.
+
+use std::io::{Read, Write};
+use std::net::{TcpStream, UdpSocket};
+
+use netns_tests::{AddOn, DEADLINE, Echo, Internet, Machine, NatKind, Share, Visitor, wait_until};
+
+const WEB: [&str; 3] = ["web", "--port", "8000"];
+
+fn decode(machine: &Machine, link: &str) -> Vec<u8> {
+    let script = format!("echo {} | base32 -d | od -An -vtu1", link[9..].to_uppercase());
+    machine.run(&["sh", "-c", &script]).ok().split_whitespace().filter_map(|byte| byte.parse().ok()).collect()
+}
+
+fn contains_address(bytes: &[u8], machine: &Machine) -> bool {
+    machine.underlay4().is_some_and(|ip| bytes.windows(4).any(|window| window == ip.octets()))
+}
+
+fn await_gateway(owner: &Machine, gateway: &Machine) {
+    wait_until("the gateway is announced", DEADLINE, || {
+        owner.hopmesh(&["record", "get", "share/gateway"]).stdout.find(gateway.name())
+    });
+}
+
+#[test]
+fn a_visitor_cannot_use_up_the_files_of_the_agent() {
+    let internet = Internet::new();
+    let [owner, hostile, friend] = ["owner", "hostile", "friend"].map(|name| internet.public(name));
+    owner.up();
+    let _echo = Echo::start(&owner, 8000);
+    let _agent = AddOn::start(&owner, &["prlimit", "--nofile=64"], &["share", "run", "--no-dht"]);
+    let link = owner.json(&[&["share"], &WEB[..]].concat())["link"].take();
+    let [greedy, visitor] = [&hostile, &friend].map(|at| Visitor::open(at, link.as_str().unwrap(), &[]));
+    let address = greedy.address;
+    let connect = |_| {
+        let mut stream = hostile.enter(|| TcpStream::connect(address)).ok()?;
+        stream.set_read_timeout(Some(DEADLINE)).unwrap();
+        stream.write_all(b"x").and_then(|()| stream.read_exact(&mut [0])).ok().map(|()| stream)
+    };
+    let held: Vec<_> = (0..64).map_while(connect).collect();
+    assert!(!held.is_empty());
+    visitor.must_echo();
+    owner.json(&["share", "stop", "web"]);
+}
+
+#[test]
+fn a_link_names_a_members_gateway_only_if_no_admin_has_one() {
+    let internet = Internet::new();
+    let [admin, member, owner] = internet.anchors(["founder", "mallory", "owner"]);
+    let _member = Share::start(&member, &[], &[]);
+    let agent = Share::start(&owner, &[], &[]);
+    let _link = agent.create(&WEB);
+    let named =
+        |link: &str| [&admin, &member].map(|gateway| contains_address(&decode(&owner, link), gateway));
+    let current = || named(agent.list()[0]["link"].as_str().unwrap());
+    wait_until("the member is used", DEADLINE, || (current() == [false, true]).then_some(()));
+    let _admin = Share::start(&admin, &[], &[]);
+    wait_until("the admin has replaced it", DEADLINE, || (current() == [true, false]).then_some(()));
+    assert_eq!(named(&agent.create(&WEB)), [true, false]);
+}
+
+#[test]
+fn a_stopped_link_no_longer_locates_the_owner() {
+    let internet = Internet::new();
+    let ([anchor], friend) = (internet.anchors(["anchor"]), internet.public("friend"));
+    let home = internet.home(NatKind::PortRestricted);
+    let owner = home.machine("owner");
+    let _gateway = Share::start(&anchor, &[], &[]);
+    owner.join(&anchor.invite(&[]));
+    await_gateway(&owner, &anchor);
+    let agent = Share::start(&owner, &[], &[]);
+    let (_other, link) = (agent.create(&["other", "--port", "8000"]), agent.create(&WEB));
+    let id = decode(&friend, &link)[48..56].to_vec();
+    // Hello, then a Call within a Forward, as in share/PROTOCOL.md. The Pong ends with the owner's address.
+    let locate = || {
+        let socket = friend.enter(|| UdpSocket::bind("0.0.0.0:0")).unwrap();
+        socket.connect((anchor.underlay4().unwrap(), 7890)).unwrap();
+        socket.set_read_timeout(Some(DEADLINE)).unwrap();
+        let (message, mut answer) = (|kind| [&[kind][..], &id, &[0; 34]].concat(), [0; 86]);
+        socket.send(&message(5)).and_then(|_| socket.recv(&mut answer)).unwrap();
+        socket.send(&[&[9], &answer[1..43], &message(2)].concat()).unwrap();
+        assert_eq!(socket.recv(&mut answer).unwrap(), answer.len());
+        answer[80..84].to_vec()
+    };
+    assert_eq!(locate(), home.wan4().octets());
+    owner.json(&["share", "stop", "web"]);
+    assert_eq!(locate(), [0; 4]);
+    let late = Visitor::launch(&friend, &link, &[]).done(DEADLINE);
+    assert!(late.stderr.contains("stopped sharing"), "{late:?}");
+}
+
+#[test]
+fn the_agent_follows_a_node_that_has_disabled_the_dht() {
+    let internet = Internet::new();
+    let home = internet.home(NatKind::PortRestricted);
+    let owner = home.machine("owner");
+    owner.configure("[dht]\nenabled = false\n");
+    owner.up();
+    let _agent = AddOn::start(&owner, &[], &["share", "run"]);
+    let share = owner.json(&[&["share"], &WEB[..]].concat());
+    assert!(share["problems"].to_string().contains("does not use the DHT"), "{share}");
+    let public = owner.hopmesh(&[&["share"], &WEB[..], &["--public", "Chess", "--topic", "chess"]].concat());
+    assert!(public.code == Some(1) && public.stderr.contains("enabled = false"), "{public:?}");
+}
+
+#[test]
+fn root_does_not_follow_a_symlink_of_the_agents_user() {
+    let internet = Internet::new();
+    let machine = internet.public("gateway");
+    let (link, target) = (machine.state_dir().join("share"), machine.folder().join("of-root"));
+    [&machine.state_dir(), &target].into_iter().try_for_each(std::fs::create_dir_all).unwrap();
+    std::os::unix::fs::symlink(&target, &link).unwrap();
+    std::os::unix::fs::lchown(&link, Some(65_534), Some(65_534)).unwrap();
+    let done = machine.hopmesh(&["share", "certificate", "--remove"]);
+    assert!(done.stderr.contains("cannot write") && target.read_dir().unwrap().count() == 0, "{done:?}");
+}

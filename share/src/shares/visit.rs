@@ -1,0 +1,180 @@
+//! The admission of visitors, their log, and their sockets.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+use std::rc::Rc;
+
+use anyhow::{Context, Result};
+use data_encoding::HEXLOWER;
+use program::{Node, Permit, Quota};
+use rustix::process::{Resource, getrlimit};
+use tokio::net::TcpStream;
+use tokio::sync::Notify;
+
+use super::{Shared, Shares, now_unix};
+use crate::address::prefix;
+use crate::limits::{FILE_DIVISORS, FILES_MAX, VISITORS_MAX, VISITS_MAX};
+use crate::link::derive;
+use crate::store::{VisitEntry, Way};
+
+/// An admitted visitor. The log shows it as connected until this is dropped.
+pub(crate) struct Visit {
+    pub(crate) shared: Rc<Shared>,
+    /// The visitor's address as the service sees it. A mesh address would lend it the identity of this node.
+    pub(crate) source: Ipv4Addr,
+    visitor: String,
+    address: IpAddr,
+    unsaved: Rc<Notify>,
+    sockets: Rc<Sockets>,
+}
+
+/// Why a visitor is rejected or disconnected. The number is QUIC's error code.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error("this link has expired: ask its owner for a new one")]
+    Expired = 1,
+    #[error("the owner has stopped sharing this service: ask for a new link")]
+    Stopped,
+    #[error("this link is used up, because it admits only a few visitors: ask its owner for a new one")]
+    UsedUp,
+    #[error("the owner cannot admit more visitors now: try again later")]
+    Busy,
+    #[error("the owner does not know this link: ask for a new one")]
+    Unknown,
+}
+
+/// Limits the sockets to services. Without a free file, the agent could neither accept nor store a `share stop`.
+pub(super) struct Sockets {
+    total: Quota<()>,
+    by_share: Quota<String>,
+    by_source: Quota<(String, IpAddr)>,
+}
+
+/// Counts one socket against all these limits until it is dropped.
+pub(crate) type SocketPermit = [Permit; 3];
+
+impl Shares {
+    /// Admits and logs a visitor that has proved its right. Equal values of `visitor` are one use.
+    pub(crate) fn admit(
+        &self,
+        shared: &Rc<Shared>,
+        visitor: [u8; 16],
+        from: IpAddr,
+        way: Way,
+    ) -> Result<Visit, Refusal> {
+        shared.end().map_or(Ok(()), Err)?;
+        let pseudonym = derive::<4>(&visitor, b"pseudonym");
+        let name = HEXLOWER.encode(&pseudonym);
+        let is_own = |entry: &VisitEntry| entry.visitor == name && entry.address == from;
+        let count = |entry: &VisitEntry| match entry.way {
+            Way::Browser => usize::from(entry.connections > 0 && !is_own(entry)),
+            Way::Direct | Way::Relayed => entry.connections,
+        };
+        if shared.history.borrow().visits.iter().map(count).sum::<usize>() >= VISITORS_MAX {
+            return Err(Refusal::Busy);
+        }
+        self.count_use(shared, visitor)?;
+        let mut history = shared.history.borrow_mut();
+        if !history.visits.iter().any(is_own) {
+            tracing::info!("visitor {name} from {from} has opened {}", shared.share.name);
+            if history.visits.len() >= VISITS_MAX {
+                shorten(&mut history.visits);
+            }
+            let (visitor, now) = (name.clone(), now_unix());
+            history.visits.push(VisitEntry {
+                visitor,
+                address: from,
+                way,
+                first_unix: now,
+                last_unix: now,
+                connections: 0,
+            });
+        }
+        drop(history);
+        let source = Ipv4Addr::new(127, 88, pseudonym[0], pseudonym[1]);
+        let visit = Visit {
+            shared: shared.clone(),
+            source,
+            visitor: name,
+            address: from,
+            unsaved: self.unsaved.clone(),
+            sockets: self.sockets.clone(),
+        };
+        visit.update(|entry| (entry.way, entry.connections) = (way, entry.connections + 1));
+        Ok(visit)
+    }
+
+    /// A use is on disk before the visitor is admitted, so that a crash cannot return it.
+    fn count_use(&self, shared: &Shared, visitor: [u8; 16]) -> Result<(), Refusal> {
+        let Some(maximum) = shared.share.uses_max else { return Ok(()) };
+        let users = || std::cell::RefMut::map(shared.history.borrow_mut(), |history| &mut history.users);
+        if users().contains(&visitor) {
+            return Ok(());
+        }
+        if users().len() >= maximum as usize {
+            return Err(Refusal::UsedUp);
+        }
+        users().insert(visitor);
+        self.save().map_err(|error| {
+            tracing::warn!("{error:#}");
+            users().remove(&visitor);
+            Refusal::Busy
+        })
+    }
+}
+
+/// Removes the oldest ended visit of the subscriber that has the most, so that one visitor cannot erase the others.
+fn shorten(visits: &mut Vec<VisitEntry>) {
+    let mut by_source = BTreeMap::<_, Vec<_>>::new();
+    for (index, entry) in visits.iter().enumerate().filter(|(_, entry)| entry.connections == 0) {
+        by_source.entry(prefix(entry.address)).or_default().push(index);
+    }
+    if let Some(indices) =
+        by_source.values().max_by_key(|indices| (indices.len(), std::cmp::Reverse(indices[0])))
+    {
+        visits.remove(indices[0]);
+    }
+}
+
+impl Sockets {
+    pub(super) fn new() -> Self {
+        let files = getrlimit(Resource::Nofile).current.map_or(FILES_MAX, |files| files.min(FILES_MAX));
+        let [total, share, source] = FILE_DIVISORS.map(|divisor| (files / divisor) as usize);
+        Self { total: Quota::new(total), by_share: Quota::new(share), by_source: Quota::new(source) }
+    }
+}
+
+impl Visit {
+    /// Opens a connection to the shared service.
+    pub(crate) async fn connect(&self, node: &Node) -> Result<(TcpStream, SocketPermit)> {
+        let permit = self.reserve_socket().context("visitors have too many connections")?;
+        Ok((self.shared.target.connect(node, self.source).await?, permit))
+    }
+
+    pub(crate) fn reserve_socket(&self) -> Option<SocketPermit> {
+        let (Sockets { total, by_share, by_source }, id) = (&*self.sockets, self.shared.share.id());
+        Some([
+            total.acquire(())?,
+            by_share.acquire(id.clone())?,
+            by_source.acquire((id, prefix(self.address)))?,
+        ])
+    }
+
+    /// Changes the visitor's entry in the log.
+    pub(crate) fn update(&self, change: impl FnOnce(&mut VisitEntry)) {
+        let visits = &mut self.shared.history.borrow_mut().visits;
+        if let Some(entry) =
+            visits.iter_mut().find(|entry| entry.visitor == self.visitor && entry.address == self.address)
+        {
+            entry.last_unix = now_unix();
+            change(entry);
+            self.unsaved.notify_one();
+        }
+    }
+}
+
+impl Drop for Visit {
+    fn drop(&mut self) {
+        self.update(|entry| entry.connections -= 1);
+    }
+}

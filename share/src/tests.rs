@@ -1,0 +1,150 @@
+//! Hostile visitors, texts and files.
+
+use std::net::IpAddr;
+
+use quinn::ConnectionError;
+
+use crate::limits::{PRIVATE_RENDEZVOUS_MAX, RENDEZVOUS_MAX, VISITORS_MAX, VISITS_MAX};
+use crate::link::{Link, derive};
+use crate::location::{Location, Record};
+use crate::message::Message;
+use crate::shares::{Refusal, Shares};
+use crate::store::{Share, Way};
+use crate::{quic, reception};
+
+pub(crate) fn share() -> Share {
+    let share = serde_json::json!({
+        "name": "web", "protocol": "tcp", "seed": vec![1; 32], "secret": vec![2; 16], "rendezvous": vec![3; 32],
+    });
+    serde_json::from_value(share).unwrap()
+}
+
+fn shares() -> (tempfile::TempDir, Shares) {
+    let folder = tempfile::tempdir().unwrap();
+    let shares = Shares::open(folder.path().join("shares")).unwrap();
+    (folder, shares)
+}
+
+fn host(number: u8) -> IpAddr {
+    [192, 0, 2, number].into()
+}
+
+/// Gateways see the server name, so the handshake alone must admit nobody.
+#[tokio::test]
+async fn a_wrong_secret_is_rejected_and_uses_nothing_up() {
+    let ((_folder, shares), share) = (shares(), Share { uses_max: Some(1), ..share() });
+    let shared = shares.add(share.clone()).unwrap();
+    let config = quic::server([&share].into_iter()).unwrap();
+    let mut endpoint = quinn::Endpoint::server(config, "127.0.0.1:0".parse().unwrap()).unwrap();
+    endpoint.set_default_client_config(quic::client(share.key().verifying_key().to_bytes()).unwrap());
+    for (secret, is_admitted) in [([9; 16], false), (share.secret, true)] {
+        let visitor = async {
+            let connect = endpoint.connect(endpoint.local_addr().unwrap(), &quic::server_name(&share.secret));
+            let connection = connect.unwrap().await.unwrap();
+            let (mut request, answer) = connection.open_bi().await.unwrap();
+            request.write_all(&[secret, secret].concat()).await.unwrap();
+            (connection, answer)
+        };
+        let owner = async { reception::admit(&shares, endpoint.accept().await.unwrap(), host(1)).await };
+        let ((connection, _answer), admitted) = tokio::join!(visitor, owner);
+        assert_eq!(admitted.is_ok(), is_admitted);
+        assert_eq!(shared.history.borrow().visits.len(), usize::from(is_admitted));
+        if !is_admitted {
+            let ConnectionError::ApplicationClosed(close) = connection.closed().await else {
+                panic!("no reason")
+            };
+            assert_eq!(close.error_code.into_inner(), Refusal::Unknown as u64);
+        }
+    }
+}
+
+#[test]
+fn one_visitor_can_neither_erase_the_log_nor_connect_without_limit() {
+    let (_folder, shares) = shares();
+    let shared = shares.add(share()).unwrap();
+    let admit =
+        |token: usize, from| shares.admit(&shared, (token as u128).to_be_bytes(), host(from), Way::Direct);
+    assert!(admit(0, 1).is_ok() && (0..2 * VISITS_MAX).all(|token| admit(token, 2).is_ok()));
+    let visits = shared.history.borrow().visits.clone();
+    assert_eq!((visits.len(), visits[0].address), (VISITS_MAX, host(1)));
+    let _held: Vec<_> = (0..VISITORS_MAX).map(|_| admit(0, 2).unwrap()).collect();
+    assert_eq!(admit(0, 2).err(), Some(Refusal::Busy));
+}
+
+#[test]
+fn rendezvous_keys_end_with_their_shares_and_are_few() {
+    let (_folder, shares) = shares();
+    let add = || shares.add(Share { rendezvous: shares.choose_rendezvous(false), ..share() }).unwrap();
+    let (first, ended) = (
+        add(),
+        [(); RENDEZVOUS_MAX].map(|()| {
+            let shared = add();
+            shares.stop(&shared);
+            shared
+        }),
+    );
+    let open = [(); RENDEZVOUS_MAX].map(|()| add());
+    assert!(ended.iter().all(|shared| !shares.is_open(shared.rendezvous)));
+    let keys = shares.rendezvous_keys();
+    assert_eq!(keys.len(), RENDEZVOUS_MAX);
+    assert!(open.iter().chain([&first]).all(|shared| keys.contains_key(&shared.rendezvous)));
+    ended.iter().for_each(|shared| shared.history.borrow_mut().ended_unix = Some(0));
+    assert_eq!(shares.rendezvous_keys().len(), PRIVATE_RENDEZVOUS_MAX);
+}
+
+#[test]
+fn a_damaged_file_is_reported_and_kept() {
+    let (folder, shares) = shares();
+    shares.add(share()).unwrap();
+    let path = folder.path().join("shares");
+    let bytes = std::fs::read(&path).unwrap();
+    for damaged in [&[], &bytes[..bytes.len() / 2], &[0; 100]] {
+        std::fs::write(&path, damaged).unwrap();
+        assert!(Shares::open(path.clone()).is_err_and(|error| error.to_string().contains("is damaged")));
+        assert_eq!(std::fs::read(&path).unwrap(), damaged);
+    }
+}
+
+#[test]
+fn an_entry_cannot_direct_probes_into_the_lan() {
+    let public = vec![(host(1), 53).into()];
+    for local in
+        ["127.0.0.1:53", "192.168.1.1:53", "224.0.0.251:5353", "[::ffff:10.0.0.1]:53", "[fd00::1]:53"]
+    {
+        let location = |port, all: Vec<_>| Location {
+            port,
+            direct: all.clone(),
+            reflexive: all.clone(),
+            gateways: all.clone(),
+            nodes: all,
+        };
+        let mut hostile = location(53, vec![local.parse().unwrap(), public[0]]);
+        hostile.restrict();
+        assert_eq!(hostile, location(crate::limits::PORT, public.clone()));
+    }
+}
+
+#[test]
+fn parsers_survive_garbage() {
+    let (mut messages, mut locations) = (0, 0);
+    for seed in 0..3000usize {
+        // Small bytes are valid kinds and tags, so they get further.
+        let mask = [0xff, 0x0f, 0x01][seed / 1000];
+        let blocks = (0..10).flat_map(|block| derive::<32>(&seed.to_be_bytes(), &[block]));
+        let bytes: Vec<_> = blocks.take(seed % 320).map(|byte| byte & mask).collect();
+        if let Some((message, payload)) = Message::decode(&bytes) {
+            assert_eq!(message.encode(payload), bytes, "seed {seed}");
+            messages += 1;
+        }
+        if let Some(location) = Location::decode(&bytes) {
+            assert_eq!(Location::decode(&location.encode()), Some(location), "seed {seed}");
+            locations += 1;
+        }
+        for text in [data_encoding::BASE32_NOPAD.encode(&bytes), String::from_utf8_lossy(&bytes).into()] {
+            assert!(format!("hopshare1{text}").parse::<Link>().is_err(), "seed {seed}");
+        }
+        assert_eq!(Record::open(&[2; 16], bytes), None, "seed {seed}");
+    }
+    assert!(messages > 100 && locations > 100, "{messages} and {locations}");
+    assert!(format!("hopshare1{}", " a".repeat(100_000)).parse::<Link>().is_err());
+}
