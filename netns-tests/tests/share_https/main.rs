@@ -175,7 +175,7 @@ fn each_obstacle_to_https_is_explained() {
     assert!(gateway.install("other.example.org", 0).stderr.contains("is not valid for"));
     assert!(gateway.install(DOMAIN, 100).stderr.contains("has expired"));
     let _ = gateway.install(DOMAIN, 0).ok();
-    owner.explains(WEB, "is no admin");
+    owner.explains(WEB, "is not an admin");
     set_policy(owner.explains(&named, "lacks a rule").split_once("\n\n").unwrap().1);
     owner.explains(&named, "was not found in the DNS");
     let wrong = owner.dns(address(&admin));
