@@ -94,6 +94,22 @@ fn two_machines_work_unattended_after_installation() {
 }
 
 #[test]
+fn the_service_runs_an_open_network() {
+    let debian = match debian() {
+        Ok(tree) => tree,
+        Err(why) => return not_run("machines that boot", &why),
+    };
+    let lab = Lab::new();
+    let (net, stranger) = (lab.machine("ada"), lab.machine("bob"));
+    let ada = Booted::start(&net, &debian);
+    ada.put(&build("hopmesh", net.folder()), "root/hopmesh.deb");
+    install(&ada, "hopmesh.deb");
+    let printed = ada.shell("hopmesh up --network garden --open");
+    assert!(printed.contains("does not expire") && printed.contains("hopmesh@garden"), "{printed}");
+    stranger.join(printed.lines().find(|line| line.starts_with("hopmesh1")).expect("a link"));
+}
+
+#[test]
 fn the_hub_is_installed_runs_and_is_purged() {
     let debian = match debian() {
         Ok(tree) => tree,

@@ -12,6 +12,7 @@
 //!   the initiation's length.
 
 mod copies;
+mod link;
 
 use crate::drops::DropReason;
 use crate::limits::{
@@ -97,6 +98,8 @@ struct Counts {
     shares: Box<[Counter]>,
     latest: Seen,
     earlier: Seen,
+    /// Enrolments with the public link. A proof of work takes the place of the cookie.
+    link: Seen,
     /// Whether an initiation has arrived since the cookie secret changed.
     is_used: AtomicBool,
     /// Whether a budget is exhausted, so that the Node must renew it after this second.
@@ -121,6 +124,7 @@ impl HandshakeLimiter {
             shares: (0..SHARES_COUNTED).map(|_| Counter::default()).collect(),
             latest: Seen::default(),
             earlier: Seen::default(),
+            link: Seen::default(),
             is_used: AtomicBool::new(false),
             is_spent: AtomicBool::new(false),
         };

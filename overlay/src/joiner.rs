@@ -5,8 +5,10 @@
 //! chosen address stops replying, the joiner starts over at all of them. If none replies, it publishes a rendezvous
 //! record in the DHT, and contacts the issuer at the addresses in the issuer's reply (`rendezvous`).
 
+mod link;
 mod rendezvous;
 
+pub(crate) use link::{Renewal, admin_for};
 pub use rendezvous::RendezvousParams;
 
 use crate::answer::open_answer;
@@ -19,6 +21,7 @@ use crate::noise::{EnrolmentNoise, Handshake, RawKeys};
 use crate::random::Random;
 use crate::secrets::Secrets;
 use crate::state::{Contact, Network};
+use link::Link;
 use nat::{Remote, SocketId};
 use rendezvous::Rendezvous;
 use std::collections::VecDeque;
@@ -90,6 +93,8 @@ pub struct Joiner {
     /// Connections over TCP, in case UDP is blocked.
     streams: Vec<Remote>,
     rendezvous: Option<Rendezvous>,
+    /// Present if the invite is the public link of an open network.
+    link: Option<Link>,
     /// The socket that received the issuer's reply.
     socket: SocketId,
     identity: Identity,
@@ -117,8 +122,10 @@ impl Joiner {
         now: Instant,
     ) -> Self {
         let mut random = Random::new(seed);
-        let stage = begin(&invite, &identity, &mut random);
+        let link = (invite.id == wire::open::LINK_ID).then(|| Link::new(random.bytes()));
+        let stage = begin(&invite, &identity, link.as_ref(), &mut random);
         Self {
+            link,
             conversation: random.u32(),
             random,
             attempts: 1,
@@ -151,6 +158,12 @@ impl Joiner {
 
     /// Processes an event from the DHT.
     pub fn handle_dht(&mut self, event: DhtEvent, now: Instant) {
+        if let DhtEvent::Peers(addresses) = &event {
+            let socket = self.rendezvous.as_ref().map_or(SocketId::MAIN, Rendezvous::socket);
+            self.handle_entrances(
+                addresses.iter().map(|it| Remote::Udp { socket, address: it.socket_address() }),
+            );
+        }
         let Some(rendezvous) = &mut self.rendezvous else { return };
         if rendezvous.handle_dht(event, &self.invite, now) {
             self.next = now;
@@ -176,8 +189,11 @@ impl Joiner {
             && message.passes(&self.invite.mac_key());
         if ours {
             match message.stage {
+                2 if self.link.is_some() && message.body.len() == wire::mac::MAC_LENGTH => {
+                    self.consume_challenge(message.body, remote)
+                }
                 2 => self.consume_second(&message, remote, now),
-                4 => self.consume_answer(&message, remote),
+                4 => self.consume_answer(&message, remote, now),
                 _ => {}
             }
         }
@@ -185,8 +201,15 @@ impl Joiner {
 
     fn consume_second(&mut self, message: &Enrolment<'_>, remote: Remote, now: Instant) {
         let Stage::AwaitSecond { handshake, .. } = &mut self.stage else { return };
-        if handshake.read(message.body).is_err() {
-            return;
+        let Ok(payload) = handshake.read(message.body) else { return };
+        if let Some(link) = &self.link {
+            let Some(admin) = link.accept_admin(&payload, handshake.remote(), remote, &self.invite.network)
+            else {
+                // Reading has advanced the handshake. The same seed restores it for the next reply.
+                self.stage = begin(&self.invite, &self.identity, Some(link), &mut self.random);
+                return;
+            };
+            self.invite.issuer = admin;
         }
         let request = Request {
             node: self.identity.node(),
@@ -194,7 +217,10 @@ impl Joiner {
             name: self.name.clone(),
             name_is_firm: self.name_is_firm,
         };
-        let third = handshake.write(&cbor::encode(&request));
+        let third = handshake.write(&match &self.link {
+            Some(link) => cbor::encode(&link.application(request)),
+            None => cbor::encode(&request),
+        });
         let issuer = handshake.remote();
         let Stage::AwaitSecond { handshake, first } = std::mem::replace(&mut self.stage, Stage::Over) else {
             return;
@@ -212,7 +238,7 @@ impl Joiner {
         self.next = now;
     }
 
-    fn consume_answer(&mut self, message: &Enrolment<'_>, remote: Remote) {
+    fn consume_answer(&mut self, message: &Enrolment<'_>, remote: Remote, now: Instant) {
         let Stage::AwaitAnswer { keys, issuer, .. } = &self.stage else { return };
         let Some(answer) = open_answer(keys, message.body) else { return };
         if let Remote::Udp { socket, .. } = remote {
@@ -226,6 +252,7 @@ impl Joiner {
                         JoinOutput::Done(Box::new(Network { policy_number, ..network }), contacts)
                     })
             }
+            Answer::Refused { refusal } if self.link.is_some() => return self.try_other_admins(refusal, now),
             Answer::Refused { refusal } => JoinOutput::Failed(refusal.into()),
         };
         self.stage = Stage::Over;
@@ -294,6 +321,7 @@ impl Joiner {
         for (remote, bytes) in rendezvous.pings(&mut self.random, now) {
             self.outputs.push_back(JoinOutput::Ping { remote, bytes });
         }
+        self.outputs.extend(rendezvous.meet(&self.invite, now).into_iter().map(JoinOutput::Dht));
         let request = rendezvous.request(&self.invite, &self.identity, &mut self.random, now);
         self.outputs.extend(request.map(JoinOutput::Dht));
         self.outputs.pop_front()
@@ -306,6 +334,10 @@ impl Joiner {
         }
         if matches!(self.stage, Stage::Over) {
             return JoinOutput::Wait(now + ENROLMENT_PATIENCE);
+        }
+        if let Some(refusal) = self.link.as_ref().and_then(|link| link.final_refusal(&self.stage, now)) {
+            self.stage = Stage::Over;
+            return JoinOutput::Failed(refusal.into());
         }
         let end = self.started + self.patience();
         if now >= end {
@@ -325,48 +357,66 @@ impl Joiner {
         }
         self.next = now + ENROLMENT_RETRY;
         let patience = ENROLMENT_BEGIN_AGAIN_AFTER * self.attempts;
-        if matches!(self.stage, Stage::AwaitAnswer { since, .. } if now >= since + patience) {
-            self.attempts += 1;
-            self.stage = begin(&self.invite, &self.identity, &mut self.random);
-            self.conversation = self.random.u32();
+        if self.link.as_ref().is_some_and(|link| link.is_stuck(&self.stage))
+            || matches!(self.stage, Stage::AwaitAnswer { since, .. } if now >= since + patience)
+        {
+            // With a link, a silent address is more likely hostile than slow.
+            self.attempts += u32::from(self.link.is_none());
+            self.begin_again();
         }
-        let mut remotes: Vec<Remote> = self
-            .invite
-            .addresses
-            .iter()
-            .map(|c| Remote::udp(c.socket_address()))
-            .chain(self.streams.iter().copied())
-            .chain(self.rendezvous.iter().flat_map(Rendezvous::remotes))
-            .collect();
-        let (stage, body) = match &self.stage {
-            Stage::AwaitSecond { first, .. } => (1, first),
-            Stage::AwaitAnswer { third, remote, .. } => {
-                // The third message proves our address to the remote that replied, and to no other.
-                remotes = vec![*remote];
-                (3, third)
-            }
-            Stage::Over => return JoinOutput::Wait(now + ENROLMENT_PATIENCE),
-        };
-        let bytes = write_enrolment(stage, &self.invite.id, self.conversation, body, &self.invite.mac_key());
-        if stage == 1 {
-            self.outputs.push_back(JoinOutput::Group(bytes.clone()));
-        }
-        for remote in remotes {
-            self.outputs.push_back(JoinOutput::Transmit { remote, bytes: bytes.clone() });
-        }
+        self.transmit();
         self.outputs.pop_front().unwrap_or(JoinOutput::Wait(self.next))
+    }
+
+    fn begin_again(&mut self) {
+        let silent = self.answered_by();
+        self.link.iter_mut().for_each(|link| link.begin_again(silent, self.random.bytes()));
+        self.stage = begin(&self.invite, &self.identity, self.link.as_ref(), &mut self.random);
+        let random = self.random.u32();
+        self.conversation =
+            self.link.as_ref().map_or(random, |link| link.conversation(self.conversation, random));
+    }
+
+    /// Queues the current message for all remotes.
+    fn transmit(&mut self) {
+        let entrances = self.link.as_mut().map(|link| link.next_round(&self.stage)).unwrap_or_default();
+        let remotes: Vec<Remote> = match self.answered_by() {
+            // The third message proves our address to the remote that replied, and to no other.
+            Some(remote) => vec![remote],
+            None => {
+                self.outputs.extend(self.datagram(None).map(JoinOutput::Group));
+                let named = self.invite.addresses.iter().map(|c| Remote::udp(c.socket_address()));
+                let met = self.rendezvous.iter().flat_map(Rendezvous::remotes);
+                named.chain(self.streams.iter().copied()).chain(met).chain(entrances).collect()
+            }
+        };
+        remotes.into_iter().for_each(|remote| self.transmit_to(remote));
+    }
+
+    fn transmit_to(&mut self, remote: Remote) {
+        self.outputs.extend(self.datagram(Some(remote)).map(|bytes| JoinOutput::Transmit { remote, bytes }));
+    }
+
+    fn datagram(&self, remote: Option<Remote>) -> Option<Vec<u8>> {
+        let (stage, mut body) = match &self.stage {
+            Stage::AwaitSecond { first, .. } => (1, first.clone()),
+            Stage::AwaitAnswer { third, .. } => (3, third.clone()),
+            Stage::Over => return None,
+        };
+        body.extend(self.link.iter().flat_map(|link| link.nonce(remote)));
+        Some(write_enrolment(stage, &self.invite.id, self.conversation, &body, &self.invite.mac_key()))
     }
 }
 
 /// Starts a new handshake, and creates its first message.
-fn begin(invite: &Invite, identity: &Identity, random: &mut Random) -> Stage {
+fn begin(invite: &Invite, identity: &Identity, link: Option<&Link>, random: &mut Random) -> Stage {
     let noise = EnrolmentNoise {
         secret: &identity.noise,
         network: &invite.network,
         invite: &invite.id,
         psk: &invite.psk(),
     };
-    let mut handshake = noise.initiator(random);
+    let mut handshake = noise.initiator(link.map(Link::random).as_mut().unwrap_or(random));
     let first = handshake.write(b"").expect("the first message of XX always fits");
     Stage::AwaitSecond { handshake: Box::new(handshake), first }
 }

@@ -21,6 +21,7 @@ mod mac1_keys;
 mod members;
 mod node;
 mod noise;
+pub mod open;
 mod peer;
 mod peers;
 mod random;
@@ -42,13 +43,13 @@ pub use guest::{Guest, GuestRequest, GuestView, HostedGuest, HostedGuests};
 pub use health_check::{HealthCheck, HealthCheckError, HttpPath};
 pub use identity::Identity;
 pub use joiner::{JoinError, JoinOutput, Joiner, RendezvousParams};
-pub use members::found;
+pub use members::{found, found_open};
 pub use nat::{HOPS_MAX, MTU_ASSUMED, MTU_MAX, MTU_MIN, Mtu, Remote, SocketId};
 pub use node::{
-    AddressRecordSource, AnchorView, AppRecordError, Carriers, CommandError, DhtEvent, DhtRequest, DhtState,
-    DhtView, DialStreams, Event, ExitParams, ExitState, ExitView, HeldView, HopParams, HostRoutes,
-    InviteRequest, Ipv6View, MeshNode, MeshView, NameStatus, Netcheck, Node, Observed, Output, Params,
-    PathView, PeerView, PolicyView, PortMappingView, PublishError, Reach, RegoRequest, RouteRefusal,
+    AddressRecordSource, AdmissionView, AnchorView, AppRecordError, Carriers, CommandError, DhtEvent,
+    DhtRequest, DhtState, DhtView, DialStreams, Event, ExitParams, ExitState, ExitView, HeldView, HopParams,
+    HostRoutes, InviteRequest, Ipv6View, MeshNode, MeshView, NameStatus, Netcheck, Node, Observed, Output,
+    Params, PathView, PeerView, PolicyView, PortMappingView, PublishError, Reach, RegoRequest, RouteRefusal,
     RouteState, RouteView, RouterView, Selected, Side, Situation, View, WaitReason, WhoIs, Why, WhyAttempt,
     add_service, advise, is_private, nat_words, reason, rough_time,
 };
@@ -58,7 +59,7 @@ pub use registry::zone::{Instance, Zone, ZoneNode, ZoneService};
 pub use registry::zone_change::{ZoneChange, ZoneChangeKind, changes};
 pub use registry::{Sequence, ZoneGuest};
 pub use replay::{ReplayWindow, WINDOW};
-pub use routing::range::{RangeError, choose_ipv4_range};
+pub use routing::range::{RangeError, choose_ipv4_range, choose_large_ipv4_range};
 pub use secrets::Secrets;
 pub use sent::{Counter, Handshakes, TrafficStats};
 pub use service::PublishedService;

@@ -1,5 +1,9 @@
 //! Every limit and every duration of the overlay, with its reason. Nothing in this crate grows or waits without a bound.
 
+mod open;
+
+pub use open::*;
+
 use std::time::Duration;
 
 /// A session is replaced at this age. This is WireGuard's value: keys live for minutes, not hours.

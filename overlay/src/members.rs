@@ -4,6 +4,10 @@
 //! one that the root key signed takes precedence, then the one with the highest serial. If two nodes have the same
 //! address or name, [`Claims::precedence`] decides.
 
+mod open;
+
+pub use open::found_open;
+
 use crate::identity::Identity;
 use crate::limits::CREDENTIAL_LIFE_S;
 use crate::random::Random;
@@ -47,7 +51,7 @@ pub fn found(
         prefixes: vec![],
         tags: vec![],
         services: vec![],
-        roles: Roles { admin: true, hop: false },
+        roles: Roles { admin: true, ..Roles::default() },
         serial: serial(unix_s, &mut random),
         not_before_s: unix_s,
         expires_s: unix_s + CREDENTIAL_LIFE_S,
@@ -85,6 +89,8 @@ pub(crate) struct Members {
     chains: BTreeMap<NodeId, Chain>,
     revocations: BTreeMap<NodeId, Revocation>,
     book: AddressBook<NodeId>,
+    /// Public members whose member record we hold, and when its credential expires, in seconds since 1970.
+    listed: BTreeMap<NodeId, u64>,
 }
 
 impl Members {
@@ -95,6 +101,7 @@ impl Members {
             chains: BTreeMap::new(),
             revocations: BTreeMap::new(),
             book: AddressBook::default(),
+            listed: BTreeMap::new(),
         };
         members.note_chain(chain);
         members
@@ -125,8 +132,11 @@ impl Members {
         let node = chain.claims().node;
         let better = self.chains.get(&node).is_none_or(|known| self.outranks(&chain, known));
         if better {
+            self.book.remove(node);
+            if !self.is_revoked(&chain) {
+                self.book.claim(node, chain.claims().precedence(), &chain.claims().exclusive_prefixes());
+            }
             self.chains.insert(node, chain);
-            self.rebuild_book();
         }
         better
     }
@@ -301,9 +311,10 @@ impl Members {
 
     /// Addresses and blocks of the network's range that are in use.
     pub(crate) fn taken(&self) -> Taken {
+        let pools = crate::open::pools(self.range()).filter(|_| self.is_open());
         Taken {
             addresses: self.iter().map(|claims| claims.ipv4.addr()).collect(),
-            blocks: self.iter().flat_map(Claims::guest_blocks).collect(),
+            blocks: self.iter().flat_map(Claims::guest_blocks).chain(pools).collect(),
         }
     }
 
@@ -321,7 +332,7 @@ impl Members {
                     .iter()
                     .any(|prefix| self.book.owner(*prefix) != Some(claims.node))
         };
-        self.iter().filter(lost).map(|claims| claims.node).collect()
+        self.invited().filter(lost).map(|claims| claims.node).collect()
     }
 }
 

@@ -20,7 +20,7 @@
 //! * `access`: the access policy, and the workers' filter.
 //!
 //! The modules beside them connect the components. `sessions` drives peering, `replication` the directory, `credentials`
-//! membership, `names` naming, and `policies` access.
+//! membership, `names` naming, and `policies` access. `open` does the upkeep of an open network.
 //! `control` passes on messages of peers, and `changes` new records. `timers` finds the
 //! next deadline, `snapshot` builds the workers' tables, and `files` writes what must survive a restart.
 //!
@@ -44,6 +44,7 @@ mod membership;
 mod mesh;
 mod names;
 mod naming;
+mod open;
 mod output;
 mod peering;
 mod policies;
@@ -71,6 +72,7 @@ pub use naming::{
     ExitParams, ExitState, ExitView, HostRoutes, NameStatus, PublishError, RouteRefusal, RouteState,
     RouteView, RouterView,
 };
+pub use open::AdmissionView;
 pub use output::{Event, Output, WaitReason};
 pub use peering::{
     AddressRecordSource, Carriers, DhtEvent, DhtRequest, DhtState, DialStreams, HopParams, is_private,
@@ -165,6 +167,7 @@ pub struct Node {
     membership: Membership,
     naming: Naming,
     access: Access,
+    sweep: open::Sweep,
 }
 
 impl Node {
@@ -191,7 +194,8 @@ impl Node {
             tables: TableState::default(),
             peering,
             directory,
-            access: Access::new(params.network.policy_number, now),
+            access: Access::new(open::required_policy(&params.network), now),
+            sweep: open::Sweep::default(),
             membership: Membership::new(params.network, params.invites, now),
             naming: Naming::new(zone, params.published_services, params.guests, params.exit, now),
             identity: params.identity,
@@ -200,7 +204,11 @@ impl Node {
         node
     }
 
-    fn restore(&mut self, records: Vec<Record>, leases: Leases, contacts: &[Contact], now: Instant) {
+    fn restore(&mut self, records: Vec<Record>, mut leases: Leases, contacts: &[Contact], now: Instant) {
+        if self.membership.members().is_open() {
+            self.membership.restore_places(leases.places.take(), self.random.u32());
+            self.report_listing(self.identity.node(), now);
+        }
         for record in records {
             self.with_directory(|directory, context| directory.restore(record, context, now), now);
         }
@@ -214,6 +222,7 @@ impl Node {
         self.with_directory(|directory, context| directory.publish_app_records(context, now), now);
         self.make_first_zone(now);
         self.run_access(now);
+        self.start_open_network(now);
         for output in std::mem::take(&mut self.outputs) {
             // The caller starts with the current state, but changes must still reach the disk.
             if let Output::Persist { file, .. } = output {

@@ -108,7 +108,13 @@ impl Document {
     pub fn services(&self) -> impl Iterator<Item = &Name> {
         let selectors = self.sections.iter().flat_map(Section::selectors);
         selectors
-            .filter_map(|selector| if let Selector::Service(name) = selector { Some(name) } else { None })
+            .filter_map(|selector| if let Selector::Service(name) = selector { name.as_ref() } else { None })
+    }
+
+    /// Whether the document contains `service:*`, so that its inventory needs all services.
+    #[must_use]
+    pub fn names_all_services(&self) -> bool {
+        self.sections.iter().flat_map(Section::selectors).any(|selector| *selector == Selector::Service(None))
     }
 
     pub(crate) fn rules(&self) -> impl Iterator<Item = &Section> {

@@ -124,13 +124,16 @@ impl Inventory {
         } else {
             selectors.extend(machine.node_names().chain([None]).map(Selector::Node));
         }
-        selectors.extend(self.services_of(machine).map(|service| Selector::Service(service.name.clone())));
+        let services = self.services_of(machine).flat_map(|service| [Some(service.name.clone()), None]);
+        selectors.extend(services.map(Selector::Service));
         selectors
     }
 
-    /// The ports on which the machine at a position publishes a service.
-    pub(crate) fn service_ports(&self, at: usize, name: &Name) -> Ports {
-        let instances = self.services_of(&self.machines[at]).filter(|service| service.name == *name);
+    /// The ports on which the machine at a position publishes a service, or any service.
+    pub(crate) fn service_ports(&self, at: usize, name: Option<&Name>) -> Ports {
+        let instances = self
+            .services_of(&self.machines[at])
+            .filter(|service| name.is_none_or(|name| service.name == *name));
         instances.map(|service| service.traffic.into()).collect()
     }
 

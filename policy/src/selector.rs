@@ -24,7 +24,7 @@ pub(crate) enum Selector {
     /// Hosts behind subnet routers.
     Net(IpNet),
     /// The instances of a service. Only a destination.
-    Service(Name),
+    Service(Option<Name>),
     /// The internet behind an exit. Only a destination.
     Exit(Option<Name>),
     /// Matches no party. Only a destination.
@@ -118,7 +118,7 @@ impl FromStr for Selector {
                 Ok(Self::Guest { name: pattern(guest)?, host: Some(name(host)?) })
             }
             Some(("net", prefix)) => parse_prefix(prefix).map(Self::Net),
-            Some(("service", service)) => name(service).map(Self::Service),
+            Some(("service", service)) => pattern(service).map(Self::Service),
             Some(("exit", node)) => pattern(node).map(Self::Exit),
             Some(_) if Resource::has_kind(text) => text.parse().map(Self::Resource),
             Some(_) | None => Err(format!(
@@ -150,7 +150,7 @@ impl fmt::Display for Selector {
             Self::Guest { host: None, .. } => f.write_str("guest:*"),
             Self::Guest { name, host: Some(host) } => write!(f, "guest:{}@{host}", pattern(name)),
             Self::Net(prefix) => write!(f, "net:{prefix}"),
-            Self::Service(name) => write!(f, "service:{name}"),
+            Self::Service(name) => write!(f, "service:{}", pattern(name)),
             Self::Exit(name) => write!(f, "exit:{}", pattern(name)),
             Self::Resource(resource) => resource.fmt(f),
             Self::User(machines, uid) => write!(f, "{machines} uid/{uid}"),

@@ -186,7 +186,8 @@ impl Table {
             let exits: Vec<usize> = destinations.iter().filter_map(exit).collect();
             self.add_row(sources, &exits, &dns(), origin());
         }
-        if matches!(&to.selector, Selector::Service(name) if self.inventory.unknown_services.contains(name)) {
+        if matches!(&to.selector, Selector::Service(Some(name)) if self.inventory.unknown_services.contains(name))
+        {
             sources.iter().for_each(|source| self.has_unknown_service[*source] = true);
         }
     }
@@ -283,7 +284,7 @@ impl Table {
         };
         let mut groups = BTreeMap::<_, Vec<usize>>::new();
         for machine in parties {
-            let published = self.inventory.service_ports(*machine, name);
+            let published = self.inventory.service_ports(*machine, name.as_ref());
             let ports = published.intersection(to.ports.as_ref().unwrap_or(&published));
             if !ports.is_empty() {
                 groups.entry(Some(ports)).or_default().push(*machine);

@@ -47,6 +47,8 @@ pub const BESIDE_MAX: usize = 8192;
 /// admin's quota ([`wire::record::OWNER_ATTESTATIONS_MAX`]). It allows 64 members with this many names, and far more
 /// with the few names of a normal machine.
 pub const ATTESTATIONS_PER_CLAIM: usize = 64;
+/// Records of one kind from a public member of an open network: enough for a few peer-to-peer programs.
+pub const RESTRICTED_RECORDS_MAX: usize = 8;
 /// How long the sequence of an ended lease is remembered, unless its kind has longer leases.
 pub const SEQUENCE_LIFE: Duration = Duration::from_secs(TTL_S_MAX as u64);
 

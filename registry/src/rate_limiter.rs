@@ -19,12 +19,17 @@ pub struct RateLimiter {
 impl RateLimiter {
     /// Takes one record from the owner's allowance. Returns whether it may be forwarded.
     pub fn take(&mut self, owner: NodeId, now: Instant) -> bool {
+        self.take_weighted(owner, 1, now)
+    }
+
+    /// Like [`RateLimiter::take`], for a record that counts `weight` times.
+    pub fn take_weighted(&mut self, owner: NodeId, weight: u32, now: Instant) -> bool {
         self.prune(now);
         if !self.paid.contains_key(&owner) && self.paid.len() >= RATE_LIMIT_OWNERS_MAX {
             return false;
         }
         let paid = self.paid.entry(owner).or_insert(now);
-        let after = (*paid).max(now) + GOSSIP_INTERVAL;
+        let after = (*paid).max(now) + GOSSIP_INTERVAL * weight;
         let has_some = after <= now + GOSSIP_INTERVAL * GOSSIP_BURST;
         if has_some {
             *paid = after;

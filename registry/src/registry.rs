@@ -7,7 +7,7 @@ mod shard_state;
 
 pub use lease::Sequence;
 
-use crate::limits::{FULL_REPLICATION_MAX, Quota, quota};
+use crate::limits::{FULL_REPLICATION_MAX, Quota, RESTRICTED_RECORDS_MAX, quota};
 use crate::range::Range;
 use entry::Entry;
 use revision_digests::RevisionDigests;
@@ -40,6 +40,8 @@ pub struct Registry {
     revision_digests: RevisionDigests,
     quota: fn(Kind) -> Quota,
     shard_state: ShardState,
+    /// Owners whose quota is [`RESTRICTED_RECORDS_MAX`].
+    restricted: BTreeSet<NodeId>,
 }
 
 /// The result of merging a record.
@@ -107,6 +109,7 @@ impl Registry {
             agenda: BTreeSet::new(),
             totals: BTreeMap::new(),
             records: 0,
+            restricted: BTreeSet::new(),
             revision_digests: RevisionDigests::default(),
             quota,
             shard_state: ShardState::new(NodeId([0; 32]), FULL_REPLICATION_MAX),
@@ -153,10 +156,27 @@ impl Registry {
         Merge::New
     }
 
+    /// Sets whether an owner has only a small quota. Call it before merging the owner's records.
+    pub fn restrict(&mut self, owner: NodeId, is_restricted: bool) {
+        if is_restricted {
+            self.restricted.insert(owner);
+        } else {
+            self.restricted.remove(&owner);
+        }
+    }
+
+    fn quota_of(&self, kind: Kind, owner: &NodeId) -> Quota {
+        let mut quota = (self.quota)(kind);
+        if self.restricted.contains(owner) {
+            quota.per_owner = quota.per_owner.min(RESTRICTED_RECORDS_MAX);
+        }
+        quota
+    }
+
     /// Whether there is room for a new key of this owner without removing another one.
     #[must_use]
     pub fn has_room(&self, kind: Kind, owner: NodeId) -> bool {
-        let quota = (self.quota)(kind);
+        let quota = self.quota_of(kind, &owner);
         self.owners.get(&(kind, owner)).map_or(0, BTreeMap::len) < quota.per_owner
             && self.totals.get(&kind).is_none_or(|total| *total < quota.total)
     }
@@ -166,7 +186,7 @@ impl Registry {
     /// The lowest keys are kept, per owner and per kind, including those of ended leases. A key of the final set is
     /// therefore never removed on the way there, and a removed key could not have stayed.
     fn room_for(&self, key: &Key, hash: u64) -> Result<Option<u64>, RefusalReason> {
-        let quota = (self.quota)(key.kind);
+        let quota = self.quota_of(key.kind, &key.owner);
         let of_owner = self.owners.get_key_value(&(key.kind, key.owner));
         let (last, reason) = if of_owner.is_some_and(|(_, names)| names.len() >= quota.per_owner) {
             (of_owner, RefusalReason::OwnerQuota)

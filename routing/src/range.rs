@@ -84,6 +84,19 @@ pub fn choose_ipv4_range(routes: &[IpNet], seed: u64) -> Result<Ipv4Net, RangeEr
     candidates(seed).into_iter().find(|range| !overlaps(routes, *range)).ok_or(RangeError::Exhausted)
 }
 
+/// Like [`choose_ipv4_range`], for an open network: a /12 in 10.0.0.0/8 with as few popular ranges as possible, or an
+/// ordinary range if none is free.
+///
+/// # Errors
+/// [`RangeError::Exhausted`] if every candidate overlaps a route.
+pub fn choose_large_ipv4_range(routes: &[IpNet], seed: u64) -> Result<Ipv4Net, RangeError> {
+    let popular =
+        |range: &Ipv4Net| POPULAR_10.iter().filter(|x| range.contains(&Ipv4Addr::new(10, **x, 0, 0))).count();
+    let all = Order(seed).shuffled(0..=15, |x| (Ipv4Addr::new(10, x << 4, 0, 0), 12));
+    let best = all.into_iter().filter(|range| !overlaps(routes, *range)).min_by_key(popular);
+    best.map_or_else(|| choose_ipv4_range(routes, seed), Ok)
+}
+
 /// Whether a range overlaps any of these routes, except catch-alls.
 fn overlaps(routes: &[IpNet], range: Ipv4Net) -> bool {
     routes.iter().any(|route| match route {
@@ -133,8 +146,7 @@ impl Order {
     ) -> Vec<Ipv4Net> {
         let mut keyed: Vec<_> = octets.map(|octet| (self.next(), range(octet))).collect();
         keyed.sort_unstable();
-        let net =
-            |(_, (address, length))| Ipv4Net::new(address, length).expect("16 and 24 are valid lengths");
+        let net = |(_, (address, length))| Ipv4Net::new(address, length).expect("the lengths are at most 24");
         keyed.into_iter().map(net).collect()
     }
 }

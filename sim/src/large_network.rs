@@ -7,12 +7,14 @@
 mod event;
 mod graph;
 mod link_conditions;
+mod open;
 mod sessions;
 
 use crate::Random;
 use crate::world::beginning;
 use event::{Events, Letter, What};
 pub use link_conditions::{LinkConditions, Traffic};
+pub use open::{COSTS, Costs, OpenNetwork, Tally};
 use registry::{HyParView, HyParViewOutput, Plumtree, PlumtreeOutput};
 use sessions::Sessions;
 use std::collections::BTreeSet;

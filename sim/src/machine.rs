@@ -122,6 +122,8 @@ pub struct Machine {
     pub(crate) wake: Option<Instant>,
     /// Its activity counters.
     pub activity: Activity,
+    /// Bytes of UDP payload received.
+    pub received: u64,
 }
 
 /// Activity counters of a machine.
@@ -159,6 +161,7 @@ impl Machine {
             incarnation: 0,
             wake: None,
             activity: Activity::default(),
+            received: 0,
         }
     }
 

@@ -56,6 +56,7 @@ pub(super) fn run(
     context.global.network = Some(network.clone());
     let is_new = !daemon::is_member(&context.paths.state_dir);
     let has_invite = matches!(launch, Launch::Up) && is_new;
+    let has_link = matches!(launch, Launch::Open);
     if is_new {
         enrol(context, err, node_name, launch)?;
     } else if let Launch::Join { .. } = launch {
@@ -68,7 +69,10 @@ pub(super) fn run(
         make_way(&context.paths.state_dir)?;
     }
     systemd.start(&network)?;
-    let ready = ready(context, has_invite)?;
+    let mut ready = ready(context, has_invite)?;
+    if has_link {
+        ready.invite = Some(link(context)?);
+    }
     announce(context, &ready)?;
     if context.json() {
         return Ok(());
@@ -83,7 +87,7 @@ fn network_of(context: &Context<'_>, launch: &Launch) -> Result<String, Failure>
             let invite: Invite = invite.parse().map_err(|error| Failure::Failed(format!("{error}")))?;
             Ok(invite.network_name.to_string())
         }
-        (Launch::Up | Launch::Join { .. }, _) => Ok(context.network().to_owned()),
+        (Launch::Up | Launch::Open | Launch::Join { .. }, _) => Ok(context.network().to_owned()),
     }
 }
 
@@ -128,6 +132,13 @@ fn ready(context: &Context<'_>, has_invite: bool) -> Result<Ready, Failure> {
         false => None,
     };
     Ok(ready_of(status, invite))
+}
+
+fn link(context: &Context<'_>) -> Result<String, Failure> {
+    let request = api::AdmissionRequest::default();
+    Ok(Daemon::reach(context)?
+        .ask(ANSWER_TIMEOUT, async |client| client.membership().admission(request).await)?
+        .link)
 }
 
 fn ready_of(status: api::StatusReply, invite: Option<String>) -> Ready {

@@ -34,6 +34,9 @@ pub(super) struct Up {
     /// Run the node in the foreground, even if the systemd service is installed
     #[arg(long)]
     foreground: bool,
+    /// Create a network that anyone can join with a public link, to use its published services
+    #[arg(long)]
+    open: bool,
 }
 
 /// Join a network with an invite, and start this machine's node
@@ -69,7 +72,13 @@ pub(super) struct Leave {
 
 impl Up {
     pub(super) fn run(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
-        go_up(context, err, self.node_name, self.foreground, Launch::Up)
+        go_up(
+            context,
+            err,
+            self.node_name,
+            self.foreground,
+            if self.open { Launch::Open } else { Launch::Up },
+        )
     }
 }
 
@@ -231,7 +240,12 @@ pub(super) fn announce(context: &mut Context<'_>, ready: &Ready) -> Result<(), F
     context.print_lines(summary(ready))?;
     if let Some(invite) = &ready.invite {
         context.print_line("")?;
-        context.print_line("The node is up. To add another machine, run `hopmesh join` there and paste this invite. It is secret and works only once:")?;
+        let is_link = invite.parse().is_ok_and(|invite: Invite| invite.id == wire::open::LINK_ID);
+        context.print_line(if is_link {
+            "The node is up. Anyone can run `hopmesh join` with this link, and use the published services. It does not expire:"
+        } else {
+            "The node is up. To add another machine, run `hopmesh join` there and paste this invite. It is secret and works only once:"
+        })?;
         context.print_line("")?;
         context.print_line(invite)?;
         context.print_line("")?;

@@ -174,6 +174,7 @@ impl Revoke {
         if context.json() {
             return context.print_json(&json!({ "ok": true, "node": reply.node, "id": reply.id }));
         }
-        context.print_line(format!("revoked {} (id {}); rotating the network key", reply.node, reply.id))
+        let rotation = if reply.keeps_key { "" } else { "; rotating the network key" };
+        context.print_line(format!("revoked {} (id {}){rotation}", reply.node, reply.id))
     }
 }

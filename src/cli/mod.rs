@@ -26,6 +26,7 @@ mod live;
 mod log;
 mod membership;
 mod metrics;
+mod network;
 mod observe;
 mod ping;
 mod policy;
@@ -108,6 +109,7 @@ enum Command {
     Assign(membership::Assign),
     Delegate(membership::Delegate),
     Revoke(membership::Revoke),
+    Network(network::Network),
     Policy(policy::Policy),
     Tag(access::Tag),
     Can(access::Can),
@@ -228,6 +230,7 @@ fn dispatch(command: Command, context: &mut Context<'_>, err: &mut dyn Write) ->
         Command::Assign(command) => command.run(context),
         Command::Delegate(command) => command.run(context),
         Command::Revoke(command) => command.run(context),
+        Command::Network(command) => command.run(context),
         Command::Policy(command) => command.run(context),
         Command::Tag(command) => command.run(context),
         Command::Can(command) => command.run(context),

@@ -146,6 +146,7 @@ fn summary(reply: &StatusReply) -> Vec<String> {
         let id = short(&network.id);
         let api::Network { name, ipv4_range, ipv6_prefix, epoch, .. } = network;
         row("network", format!("{name}  {ipv4_range}  {ipv6_prefix}  id {id}  epoch {epoch}"));
+        network.admission.iter().for_each(|state| row("admission", super::network::describe(state)));
     }
     if let Some(node) = &reply.node {
         row("node", format!("{}  {}  id {}", node.name, node.roles.join(" "), short(&node.id)));

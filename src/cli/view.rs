@@ -116,6 +116,8 @@ struct NetworkJson<'a> {
     ipv4_range: &'a str,
     ipv6_prefix: &'a str,
     epoch: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    admission: Option<serde_json::Value>,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -194,6 +196,7 @@ impl<'a> From<&'a api::StatusReply> for Status<'a> {
             ipv4_range: &network.ipv4_range,
             ipv6_prefix: &network.ipv6_prefix,
             epoch: network.epoch,
+            admission: network.admission.as_ref().map(super::network::json),
         });
         let node = reply.node.as_ref().map(|node| Node {
             name: &node.name,

@@ -74,6 +74,7 @@ impl Driver {
         let now = clock::now();
         let view = self.node.view(now);
         let around = Inputs {
+            admission: self.admission_state(),
             interface: self.host.name(),
             mtu: self.host.mtu(),
             listen: self.shared.udp.local_addresses().iter().map(ToString::to_string).collect(),

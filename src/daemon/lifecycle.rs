@@ -190,7 +190,9 @@ impl Driver {
             replaces: None,
             tags: vec![],
         };
-        let invite = is_new.then(|| self.invite(&request).ok()).flatten();
+        let admits = self.node.admission().is_ok_and(|admission| admission.is_open && admission.places > 0);
+        let link = self.node.link(clock::now()).ok().filter(|_| admits);
+        let invite = link.or_else(|| is_new.then(|| self.invite(&request).ok()).flatten());
         Ready {
             network_name: view.network_name.to_string(),
             network_id: view.own.network.to_string(),

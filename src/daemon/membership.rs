@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use overlay::{CommandError, InviteRequest, Selected};
+use overlay::{AdmissionView, CommandError, InviteRequest, Selected};
 use tonic::{Request, Response, Status};
 use wire::invite::InviteRole;
 use wire::recovery::SHARES;
@@ -56,6 +56,14 @@ impl api::membership_server::Membership for ControlThread {
         self.run(move |driver| driver.revoke(&node)).await.map(Response::new)
     }
 
+    async fn admission(
+        &self,
+        call: Request<api::AdmissionRequest>,
+    ) -> Result<Response<api::AdmissionReply>, Status> {
+        let api::AdmissionRequest { is_open, limit } = call.into_inner();
+        self.run(move |driver| driver.admission(is_open, limit)).await.map(Response::new)
+    }
+
     async fn create_recovery_key(
         &self,
         call: Request<api::CreateRecoveryKeyRequest>,
@@ -87,6 +95,9 @@ impl api::membership_server::Membership for ControlThread {
     ) -> Result<Response<api::RotateKeyReply>, Status> {
         let invite =
             call.into_inner().invite.map(|line| line.parse::<Invite>().map_err(invalid)).transpose()?;
+        if invite.as_ref().is_some_and(|invite| invite.role == InviteRole::Public) {
+            return Err(invalid("a public link cannot replace keys: use `hopmesh invite --replace`").into());
+        }
         self.ask(move |driver, answer| driver.rotate_key(invite, answer)).await.map(Response::new)
     }
 }
@@ -163,11 +174,31 @@ impl Driver {
     }
 
     fn revoke(&mut self, node: &str) -> Result<api::RevokeReply, CallError> {
+        let keeps_key = self.node.claims().roles.admission != wire::Admission::Private;
         let revoked = self.node.revoke(node, clock::now());
         self.answer_written(revoked, |Selected { node, name }| api::RevokeReply {
+            keeps_key,
             node: name.to_string(),
             id: node.to_string(),
         })
+    }
+
+    fn admission(
+        &mut self,
+        is_open: Option<bool>,
+        limit: Option<u32>,
+    ) -> Result<api::AdmissionReply, CallError> {
+        if is_open.is_some() || limit.is_some() {
+            let changed = self.node.set_admission(is_open, limit, clock::now());
+            self.answer_written(changed, drop)?;
+        }
+        let link = self.node.link(clock::now()).map_err(|error| refusal(&error))?;
+        Ok(api::AdmissionReply { link: link.to_string(), state: self.admission_state() })
+    }
+
+    pub(super) fn admission_state(&self) -> Option<api::AdmissionState> {
+        let AdmissionView { is_open, limit, places, places_taken } = self.node.admission().ok()?;
+        Some(api::AdmissionState { is_open, limit, places, places_taken })
     }
 
     fn recover(&mut self, keys: &[RecoveryKey]) -> Result<api::UseRecoveryKeyReply, CallError> {

@@ -79,6 +79,8 @@ use crate::store::StateDirectory;
 pub enum Launch {
     /// With its existing state, or by creating a network if there is none.
     Up,
+    /// Like `Up`, for a network that anyone can join.
+    Open,
     /// By joining a network with an invite.
     Join {
         /// The invite, as text.

@@ -124,10 +124,15 @@ impl ControlThread {
         self.run(|driver| Ok(driver.node.policy().clone())).await
     }
 
-    /// The inventory with these services. Those of other shards are looked up.
+    /// The inventory with all known services, and these. Those of other shards are looked up.
     async fn inventory(&self, services: BTreeSet<Name>) -> Result<Inventory, Status> {
         let (mut inventory, zone) =
             self.run(|driver| Ok((driver.node.inventory(), driver.node.zone()))).await?;
+        // `service:*` needs all of them.
+        zone.services
+            .keys()
+            .filter(|name| zone.knows(name))
+            .for_each(|name| add_service(&mut inventory, &zone, name));
         for name in services {
             let found = if zone.knows(&name) { None } else { self.find(name.clone()).await.ok() };
             add_service(&mut inventory, found.as_ref().unwrap_or(&zone), &name);

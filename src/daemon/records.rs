@@ -204,9 +204,10 @@ fn no(error: &AppRecordError) -> CallError {
     let kind = match error {
         AppRecordError::TooLong | AppRecordError::Ttl => CallErrorKind::InvalidArgument,
         AppRecordError::NotFound(_) => CallErrorKind::NotFound,
-        AppRecordError::Revoked | AppRecordError::NamespaceFull(_) | AppRecordError::TooManyNames => {
-            CallErrorKind::Precondition
-        }
+        AppRecordError::Revoked
+        | AppRecordError::Public
+        | AppRecordError::NamespaceFull(_)
+        | AppRecordError::TooManyNames => CallErrorKind::Precondition,
     };
     CallError::new(kind, error.to_string())
 }

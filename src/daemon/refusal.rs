@@ -88,6 +88,8 @@ pub(super) fn refusal(error: &CommandError) -> CallError {
         | CommandError::NoExit(_)
         | CommandError::Oneself(_)
         | CommandError::LastRoot
+        | CommandError::NotOpen
+        | CommandError::Public(_)
         | CommandError::PolicyMissing
         | CommandError::PolicyAhead
         | CommandError::NameInPolicy(_)

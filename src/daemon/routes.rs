@@ -356,6 +356,9 @@ impl Driver {
 
     /// Saves the routes that this machine advertises before the Node advertises them.
     pub(super) fn offer_routes(&mut self, offers: Vec<AdvertisedRoute>) -> Result<(), CallError> {
+        if !offers.is_empty() {
+            self.node.must_be_invited().map_err(|error| refusal(&error))?;
+        }
         state::save_offers(self.files.directory(), &offers)
             .map_err(|error| CallError::new(CallErrorKind::Internal, error.to_string()))?;
         self.routes.offers.clone_from(&offers);

@@ -406,6 +406,7 @@ fn no(error: &PublishError) -> CallError {
         | PublishError::GuestName(_)
         | PublishError::Taken { .. }
         | PublishError::TooManyShared
+        | PublishError::NotShared(_)
         | PublishError::TooMany => CallErrorKind::Precondition,
     };
     CallError::new(kind, error.to_string())

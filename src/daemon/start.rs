@@ -4,13 +4,14 @@
 //! the TUN device is created first.
 
 use anyhow::{Context, Result, anyhow, bail};
+use overlay::limits::OPEN_RANGE_LENGTH_MAX;
 use overlay::state::{Contact, Network, StateFile};
-use overlay::{Identity, choose_ipv4_range, found};
+use overlay::{CommandError, Identity, choose_ipv4_range, choose_large_ipv4_range, found, found_open};
 use program::Paths;
 use program::Socket;
 use std::net::SocketAddr;
 use wire::handshake::Suite;
-use wire::{Invite, Name};
+use wire::{Admission, Invite, Name};
 
 use super::discovery::dht_settings;
 use super::enrol::{DhtWay, Joined, Ways};
@@ -45,7 +46,7 @@ pub(super) struct Started {
 /// Prepares everything that is needed to create the Node.
 pub(super) async fn start(params: LaunchParams, on_progress: &mut dyn FnMut(&Progress)) -> Result<Started> {
     let invite = match &params.launch {
-        Launch::Up => None,
+        Launch::Up | Launch::Open => None,
         Launch::Join { invite } => Some(invite.parse::<Invite>()?),
     };
     check_invite(&params, invite.as_ref())?;
@@ -138,6 +139,9 @@ fn check_invite(params: &LaunchParams, invite: Option<&Invite>) -> Result<()> {
 
 fn check_membership(params: &LaunchParams, loaded: &Loaded, invite: Option<&Invite>) -> Result<()> {
     let network = &loaded.network;
+    if matches!(params.launch, Launch::Open) && network.chain.claims().roles.admission == Admission::Private {
+        bail!(CommandError::NotOpen);
+    }
     if let Some(invite) = invite {
         if invite.network == network.id() {
             bail!(
@@ -240,15 +244,23 @@ async fn create(
     network_name: Name,
     netlink: &Netlink,
 ) -> Result<Loaded> {
+    let is_open = matches!(params.launch, Launch::Open);
     let range = match params.settings.network.ipv4_range {
+        Some(range) if is_open && range.prefix_len() > OPEN_RANGE_LENGTH_MAX => {
+            bail!(
+                "{range} is too small for an open network: set `ipv4_range` to at least a /{OPEN_RANGE_LENGTH_MAX}"
+            )
+        }
         Some(range) => range,
         None => {
             let [a, b, c, d, e, f, g, h, ..] = entropy::seed();
-            choose_ipv4_range(&netlink.routes().await?, u64::from_le_bytes([a, b, c, d, e, f, g, h]))?
+            let choose = if is_open { choose_large_ipv4_range } else { choose_ipv4_range };
+            choose(&netlink.routes().await?, u64::from_le_bytes([a, b, c, d, e, f, g, h]))?
         }
     };
     let (name, _) = node_name(params)?;
     let identity = identity_of(directory)?;
+    let found = if is_open { found_open } else { found };
     let network = found(network_name, name, range, &identity, clock::unix_s(), entropy::seed());
     state::write(directory, StateFile::Network, &network.encode())?;
     Ok(fresh(identity, network, vec![]))

@@ -8,7 +8,9 @@ mod binding;
 mod claims;
 
 pub use binding::KeyBinding;
-pub use claims::{Claims, FormerName, PREFIXES_MAX, Roles, SERIAL_BITS, SERVICES_MAX, TAGS_MAX, is_routable};
+pub use claims::{
+    Admission, Claims, FormerName, PREFIXES_MAX, Roles, SERIAL_BITS, SERVICES_MAX, TAGS_MAX, is_routable,
+};
 pub(crate) use claims::{parse_prefix, prefix_bytes};
 
 use crate::cbor::CborError;

@@ -432,7 +432,7 @@ fn parse_enrolment(bytes: &[u8]) -> Option<Datagram<'_>> {
     let length = usize::from(u16::from_le_bytes([covered[24], covered[25]]));
     let (body, padding) = covered[ENROLMENT_HEADER..].split_at_checked(length)?;
     let zeros = padding.iter().all(|&byte| byte == 0);
-    let padded = if stage == 1 { bytes.len() == ENROLMENT_FIRST_LENGTH } else { padding.is_empty() };
+    let padded = if stage == 1 { bytes.len() == first_length(body) } else { padding.is_empty() };
     (zeros && padded).then_some(Datagram::Enrolment(Enrolment {
         stage,
         invite: covered[4..20].try_into().ok()?,
@@ -441,6 +441,15 @@ fn parse_enrolment(bytes: &[u8]) -> Option<Datagram<'_>> {
         covered,
         mac: bytes[covered.len()..].try_into().ok()?,
     }))
+}
+
+/// The length of the first datagram of an enrolment with this body.
+fn first_length(body: &[u8]) -> usize {
+    if body.len() == crate::open::FIRST_BODY_LENGTH {
+        crate::open::FIRST_DATAGRAM_LENGTH
+    } else {
+        ENROLMENT_FIRST_LENGTH
+    }
 }
 
 /// Writes an initiation with padding and MACs. `cookie` is the latest cookie from the receiver, if any.
@@ -499,7 +508,7 @@ pub fn write_enrolment(
     bytes.extend((body.len() as u16).to_le_bytes());
     bytes.extend(body);
     if stage == 1 {
-        bytes.resize(ENROLMENT_FIRST_LENGTH - MAC_LENGTH, 0);
+        bytes.resize(first_length(body) - MAC_LENGTH, 0);
     }
     let mac = mac::mac(key, &[&bytes]);
     bytes.extend(mac);

@@ -141,6 +141,20 @@ pub enum EnrolmentRefusal {
     #[n(5)]
     #[error("the machine that created the invite cannot enrol anyone now: check `hopmesh status` there")]
     Unable,
+    /// An admin has closed the open network.
+    #[n(6)]
+    #[error("this network is closed to new members: ask one of its admins for an invite")]
+    Closed,
+    /// The open network has reached its limit.
+    #[n(7)]
+    #[error("this network is full: try again later, or ask one of its admins for an invite")]
+    Full,
+    /// The joiner's address prefix holds too many places.
+    #[n(8)]
+    #[error(
+        "too many members have joined from addresses near yours: try again in an hour, or ask an admin for an invite"
+    )]
+    Crowded,
 }
 
 #[cfg(test)]

@@ -113,6 +113,12 @@ id! {
 }
 
 impl NodeId {
+    /// Parses a whole printed id.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        unbase32(text)?.try_into().ok().map(Self)
+    }
+
     /// The first ten characters of the printed id, for people. It is not unique.
     #[must_use]
     pub fn short(&self) -> String {

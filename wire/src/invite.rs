@@ -23,6 +23,9 @@ pub enum InviteRole {
     /// A member that may invite machines, assign addresses and revoke nodes.
     #[n(1)]
     Admin,
+    /// A public member of an open network. The invite is its link, and admits any number of machines.
+    #[n(2)]
+    Public,
 }
 
 /// An invite as the joiner has it. Every reader of the line can join with it, but only one machine in total.

@@ -28,6 +28,7 @@ pub mod mss;
 mod name;
 mod nat_profile;
 pub mod offload;
+pub mod open;
 pub mod packet;
 pub mod policy;
 pub mod record;
@@ -44,7 +45,7 @@ pub mod view;
 
 pub use address::Candidate;
 pub use address_record::{AddressRecord, AddressRecordError, SealKey};
-pub use credential::{Chain, Claims, Credential, CredentialError, KeyBinding, Roles};
+pub use credential::{Admission, Chain, Claims, Credential, CredentialError, KeyBinding, Roles};
 pub use id::{ChunkId, Commitment, GuestKey, InviteId, NetworkId, NodeId, NoisePublicKey};
 pub use invite::{Invite, InviteError};
 pub use name::{Name, NameError};

@@ -58,7 +58,7 @@ fn chain() -> Chain {
         prefixes: vec!["192.168.1.0/24".parse().unwrap()],
         tags: vec!["t".parse().unwrap()],
         services: vec![],
-        roles: Roles { admin: true, hop: false },
+        roles: Roles { admin: true, ..Roles::default() },
         serial: 7,
         not_before_s: 100,
         expires_s: 1000,

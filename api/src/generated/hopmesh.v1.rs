@@ -52,6 +52,22 @@ pub struct Exit {
     #[prost(bool, tag = "6")]
     pub is_chosen: bool,
 }
+/// The admission of public members to an open network.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdmissionState {
+    /// Whether new machines may join with the link.
+    #[prost(bool, tag = "1")]
+    pub is_open: bool,
+    /// Maximum number of public members.
+    #[prost(uint32, tag = "2")]
+    pub limit: u32,
+    /// The part of the limit that this node hands out; 0 unless it is an admin.
+    #[prost(uint32, tag = "3")]
+    pub places: u32,
+    /// Number of those places that are taken.
+    #[prost(uint32, tag = "4")]
+    pub places_taken: u32,
+}
 /// Transport protocol of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -757,6 +773,9 @@ pub struct Network {
     /// Number of the current epoch. Each revocation starts a new epoch with a new network secret.
     #[prost(uint32, tag = "5")]
     pub epoch: u32,
+    /// Absent in a private network, and until this node has the access policy.
+    #[prost(message, optional, tag = "6")]
+    pub admission: ::core::option::Option<AdmissionState>,
 }
 /// The node of this daemon.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3375,6 +3394,26 @@ pub mod identity_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// Changes to the settings of an open network.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdmissionRequest {
+    /// Whether new machines may join with the link; absent: unchanged.
+    #[prost(bool, optional, tag = "1")]
+    pub is_open: ::core::option::Option<bool>,
+    /// Maximum number of public members; absent: unchanged.
+    #[prost(uint32, optional, tag = "2")]
+    pub limit: ::core::option::Option<u32>,
+}
+/// The link and the settings of an open network.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdmissionReply {
+    /// One line of text for `hopmesh join`. It is public and does not expire.
+    #[prost(string, tag = "1")]
+    pub link: ::prost::alloc::string::String,
+    /// The settings.
+    #[prost(message, optional, tag = "2")]
+    pub state: ::core::option::Option<AdmissionState>,
+}
 /// Request for an invite.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InviteRequest {
@@ -3496,6 +3535,9 @@ pub struct RevokeReply {
     /// Node ID in base32.
     #[prost(string, tag = "2")]
     pub id: ::prost::alloc::string::String,
+    /// Whether the network key stays the same, as in an open network.
+    #[prost(bool, tag = "3")]
+    pub keeps_key: bool,
 }
 /// Request for copies of the root key.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3869,6 +3911,29 @@ pub mod membership_client {
                 .insert(GrpcMethod::new("hopmesh.v1.Membership", "RotateKey"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the link and the settings of an open network, after changing those that the request contains. Changes
+        /// require an admin. FAILED_PRECONDITION means that the network was not created with `--open`.
+        pub async fn admission(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AdmissionRequest>,
+        ) -> std::result::Result<tonic::Response<super::AdmissionReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Membership/Admission",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Membership", "Admission"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -3933,6 +3998,12 @@ pub mod membership_server {
             &self,
             request: tonic::Request<super::RotateKeyRequest>,
         ) -> std::result::Result<tonic::Response<super::RotateKeyReply>, tonic::Status>;
+        /// Returns the link and the settings of an open network, after changing those that the request contains. Changes
+        /// require an admin. FAILED_PRECONDITION means that the network was not created with `--open`.
+        async fn admission(
+            &self,
+            request: tonic::Request<super::AdmissionRequest>,
+        ) -> std::result::Result<tonic::Response<super::AdmissionReply>, tonic::Status>;
     }
     /// Adds, changes and removes nodes, and manages keys.
     #[derive(Debug)]
@@ -4349,6 +4420,51 @@ pub mod membership_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RotateKeySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Membership/Admission" => {
+                    #[allow(non_camel_case_types)]
+                    struct AdmissionSvc<T: Membership>(pub Arc<T>);
+                    impl<
+                        T: Membership,
+                    > tonic::server::UnaryService<super::AdmissionRequest>
+                    for AdmissionSvc<T> {
+                        type Response = super::AdmissionReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AdmissionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Membership>::admission(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AdmissionSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -535,8 +535,12 @@ fn states() -> Vec<Seed> {
     };
     let claim = leases().swap_remove(1).2;
     let sequence = overlay::Sequence { key: claim.key(), floor: 1 };
-    let leases =
-        Leases { written_s: 9, claims: vec![(claim, Duration::from_secs(3))], sequences: vec![sequence] };
+    let leases = Leases {
+        written_s: 9,
+        claims: vec![(claim, Duration::from_secs(3))],
+        sequences: vec![sequence],
+        places: None,
+    };
     let contact =
         Contact { node: identity.node(), noise_key: identity.noise_key(), candidates: candidates() };
     let app_record =

@@ -51,7 +51,7 @@ pub fn claims(key: &SigningKey, host: u8, is_admin: bool) -> Claims {
         prefixes: vec![],
         tags: vec![],
         services: vec![],
-        roles: Roles { admin: is_admin, hop: false },
+        roles: Roles { admin: is_admin, ..Roles::default() },
         serial: u64::from(host),
         not_before_s: NOT_BEFORE_S,
         expires_s: NOT_BEFORE_S + 1000,

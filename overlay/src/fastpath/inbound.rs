@@ -64,6 +64,15 @@ pub fn inbound(tables: &Tables, datagram: &mut [u8], remote: Remote) -> Inbound 
             let passes = || tables.mac1_keys.admit(reply.mark, |keys| reply.passes(keys));
             slow(tables.handshake_limiter.admit_copy(&reply.mac, passes), datagram, remote)
         }
+        Some(Datagram::Enrolment(enrolment))
+            if enrolment.invite == wire::open::LINK_ID && remote.is_direct() =>
+        {
+            match tables.handshake_limiter.admit_link(&enrolment, &tables.invites, remote) {
+                Verdict::Admit => slow(Ok(()), datagram, remote),
+                Verdict::Reply(bytes) => Inbound::Answer(bytes),
+                Verdict::Refuse(reason) => Inbound::Drop(reason),
+            }
+        }
         Some(Datagram::Enrolment(enrolment)) => slow(admit_enrolment(tables, &enrolment), datagram, remote),
         Some(Datagram::AddressRecord(message)) => {
             slow(tables.address_records.admit(&message), datagram, remote)

@@ -3,11 +3,13 @@
 //! DHT nodes report the reflexive address of the joiner's socket, so a machine without peers can learn it. The joiner
 //! publishes that address in the slot for the issuer. From the slot for the joiner, it only accepts replies to its own
 //! records: by then, the issuer has opened its own NAT for this joiner.
+//!
+//! Anyone could overwrite the slots of a public link. Its joiners and admins announce their addresses instead (BEP 5).
 
 use crate::identity::Identity;
 use crate::limits::{
     DHT_LOOKUP_TIME, DHT_PING_INTERVAL, DHT_PINGED_MAX, JOINER_LOOK_INTERVAL, JOINER_PUT_AGAIN,
-    JOINER_WORDS_KEPT, RENDEZVOUS_PUT_PAUSE,
+    JOINER_WORDS_KEPT, MEETING_INTERVAL, RENDEZVOUS_PUT_PAUSE,
 };
 use crate::node::{DhtEvent, DhtRequest, DhtState};
 use crate::random::Random;
@@ -17,8 +19,8 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use wire::address_record::{ADDRESS_RECORD_CANDIDATES_MAX, AddressRecord, AddressRecordBody, SealKey};
 use wire::bep5::{NODE_ID_LENGTH, PingAnswer, TRANSACTION_LENGTH, write_ping};
-use wire::rendezvous::Slot;
-use wire::{Candidate, Invite};
+use wire::rendezvous::{Slot, day, days};
+use wire::{Candidate, Invite, open};
 
 /// A joiner waits this long for its reflexive address before it publishes a record without one. If the first DHT node
 /// does not reply, another one does by then.
@@ -57,6 +59,8 @@ pub(super) struct Rendezvous {
     next_look: Instant,
     /// The issuer's reply: when it was created, and the issuer's addresses.
     answer: Option<(u64, Vec<Candidate>)>,
+    /// With a public link: when to announce us and look for entrances again.
+    next_meeting: Option<Instant>,
 }
 
 /// The record that we published last.
@@ -85,6 +89,7 @@ impl Rendezvous {
             answers: VecDeque::new(),
             next_look: now,
             answer: None,
+            next_meeting: (invite.id == open::LINK_ID).then_some(now),
         }
     }
 
@@ -192,6 +197,32 @@ impl Rendezvous {
         pings
     }
 
+    pub(super) fn socket(&self) -> SocketId {
+        self.params.socket
+    }
+
+    /// The DHT requests for a public link that are due now.
+    pub(super) fn meet(&mut self, invite: &Invite, now: Instant) -> Vec<DhtRequest> {
+        if self.meeting_due().is_none_or(|at| now < at) {
+            return vec![];
+        }
+        (self.next_meeting, self.has_published_rendezvous) = (Some(now + MEETING_INTERVAL), true);
+        let unix_s = self.params.unix_s + now.saturating_duration_since(self.began).as_secs();
+        let info_hash = open::joiners(&invite.network, day(unix_s));
+        let port = self.candidates().first().map(|own| own.socket_address().port());
+        let lookup = |day| DhtRequest::Lookup { info_hash: open::entrances(&invite.network, day) };
+        days(unix_s)
+            .into_iter()
+            .map(lookup)
+            .chain(port.map(|port| DhtRequest::Announce { info_hash, port }))
+            .collect()
+    }
+
+    fn meeting_due(&self) -> Option<Instant> {
+        let at = self.next_meeting.filter(|_| self.state.is_entered)?;
+        Some(if self.seen.is_empty() { at.max(self.entered + SEEN_PATIENCE) } else { at })
+    }
+
     /// The DHT request that is due now, if any.
     pub(super) fn request(
         &mut self,
@@ -247,7 +278,7 @@ impl Rendezvous {
     /// When to publish our record: as soon as we know our addresses, again soon after they change, and at a regular interval.
     fn rendezvous_due(&self) -> Option<Instant> {
         let candidates = self.candidates();
-        if !self.state.is_entered || candidates.is_empty() {
+        if !self.state.is_entered || candidates.is_empty() || self.next_meeting.is_some() {
             return None;
         }
         let Some(last) = &self.word else {
@@ -258,10 +289,14 @@ impl Rendezvous {
     }
 
     fn look_due(&self) -> Option<Instant> {
-        (self.state.is_entered && self.has_published_rendezvous()).then_some(self.next_look)
+        (self.state.is_entered && self.has_published_rendezvous() && self.next_meeting.is_none())
+            .then_some(self.next_look)
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        [self.ping_due(), self.rendezvous_due(), self.look_due()].into_iter().flatten().min()
+        [self.ping_due(), self.rendezvous_due(), self.look_due(), self.meeting_due()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }

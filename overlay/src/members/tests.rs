@@ -115,7 +115,7 @@ fn credentials_from_a_revoked_admin_rank_lowest_but_do_not_revoke_the_node() {
     let f = fixture();
     let admin = Identity::generate([8; 32]);
     let claims = Claims {
-        roles: Roles { admin: true, hop: false },
+        roles: Roles { admin: true, ..Roles::default() },
         node: admin.node(),
         ..f.member(8, "admin", 8, 2).claims().clone()
     };

@@ -18,6 +18,7 @@ impl Node {
         match content {
             Content::Member { chain, candidates } => {
                 let node = chain.claims().node;
+                self.membership.handle_listing(&chain);
                 self.learn_chain(chain);
                 self.take_in(node, &candidates, now);
             }
@@ -92,7 +93,7 @@ impl Node {
     }
 
     /// Drops the leases and advertised routes of a node that is no longer a member.
-    fn forget_offers(&mut self, node: NodeId, now: Instant) {
+    pub(super) fn forget_offers(&mut self, node: NodeId, now: Instant) {
         self.directory.forget(&Key { kind: Kind::Routes, owner: node, name: String::new() });
         for kind in Kind::all().filter(|kind| kind.can_be_withdrawn()) {
             self.directory.forget_owner(kind, node);
@@ -145,6 +146,7 @@ impl Node {
             |peering, context| peering.handle_member(node, noise_key, candidates, context, now),
             now,
         );
+        self.report_listing(node, now);
     }
 
     fn announced_candidates(&self, node: NodeId) -> Vec<Candidate> {

@@ -124,6 +124,16 @@ pub enum CommandError {
     /// More tags than a credential can hold.
     #[error("a machine can have at most {TAGS_MAX} tags")]
     TooManyTags,
+    /// The network is a private one.
+    #[error(
+        "this network is private: add a machine with `hopmesh invite`, or create another network with `hopmesh up --network NAME --open`"
+    )]
+    NotOpen,
+    /// Public members cannot do or get this.
+    #[error(
+        "{0} joined with the public link, which gives access to services only: for more, it must leave and join with an invite"
+    )]
+    Public(Name),
     /// The root key cannot be recovered.
     #[error(transparent)]
     Recovery(#[from] RecoveryError),

@@ -69,6 +69,8 @@ impl Node {
                 self.with_directory(|directory, _| directory.send_record(&to, &record, None), now);
             }
             MembershipOutput::Write(file) => self.write_file(file, now),
+            MembershipOutput::WriteBy(file, at) => self.files.write_by(file, at),
+            MembershipOutput::LeaseRenewed => self.handle_new_lease(now),
             MembershipOutput::WriteFirst { file, bytes } => {
                 let ticket = self.persist(file, bytes);
                 self.membership.handle_ticket(file, ticket);
@@ -88,6 +90,7 @@ impl Node {
             }
             MembershipOutput::RenewalChecked { is_admin } => {
                 self.naming.look_for_used_up(now);
+                self.review_open_network(now);
                 if is_admin {
                     self.enter_naming(|naming, around| naming.refresh_guest_hosts(around, now), now);
                 }
@@ -112,6 +115,7 @@ impl Node {
             |peering, context| peering.handle_admitted(node, noise_key, candidate, context, now),
             now,
         );
+        self.assign_pools(now);
         if is_dialled {
             // Write this now, so that we can dial the new node even after a crash.
             self.files.write_by(StateFile::Contacts, now);

@@ -9,6 +9,7 @@
 //! * `gossip` forwards new records to the neighbours that `neighbours` chooses.
 //! * `sync` compares records with peers and finds those that got lost.
 //! * `sharding` decides which shard this node holds, and `lookup` queries the nodes of other shards.
+//! * `listing` keeps the unlisted members of an open network at the edge of the gossip.
 //! * `app_records` publishes records of other programs.
 //! * `peers` stores the state of each peer, and `output` lists the directory's effects.
 //!
@@ -18,6 +19,7 @@
 mod app_records;
 mod gossip;
 mod leases;
+mod listing;
 mod lookup;
 mod neighbours;
 mod output;
@@ -80,6 +82,8 @@ pub(super) struct Directory {
     shares: Sharding,
     lookups: Lookups,
     gossip: Gossip,
+    /// Limits how often new records of public members are accepted.
+    public_rate: registry::RateLimiter,
     neighbours: Neighbours,
     applications: Applications,
     outputs: VecDeque<DirectoryOutput>,
@@ -109,6 +113,7 @@ impl Directory {
             shares: Sharding::new(now),
             lookups: Lookups::new(random.u64()),
             gossip: Gossip::default(),
+            public_rate: registry::RateLimiter::default(),
             neighbours: Neighbours::new(own, random.u64(), now),
             applications: Applications::new(app_records, now),
             outputs: VecDeque::new(),

@@ -3,7 +3,7 @@
 use super::timers::{Timer, due};
 use super::{Node, Output, WaitReason};
 use crate::limits::PERSIST_RETRY;
-use crate::state::StateFile;
+use crate::state::{Leases, StateFile, encode_leases};
 use std::collections::BTreeMap;
 use std::time::Instant;
 use zeroize::Zeroizing;
@@ -70,7 +70,11 @@ impl Node {
             StateFile::Services => _ = self.persist(file, self.naming.encode_services()),
             StateFile::Guests => _ = self.persist(file, self.naming.encode_guests()),
             StateFile::Leases => {
-                self.persist(file, self.directory.encoded_leases(self.unix_s(now), now));
+                let leases = self.directory.stored_leases(self.unix_s(now), now);
+                self.persist(
+                    file,
+                    encode_leases(&Leases { places: self.membership.stored_places(), ..leases }),
+                );
             }
             StateFile::AppRecords => _ = self.persist(file, self.directory.encoded_app_records()),
             // Only the daemon writes it.

@@ -8,6 +8,7 @@
 //! * `status` determines which nodes are members, and whether this one still is. `selection` finds them by name.
 //! * `invites` and `signing` carry out an admin's commands, and `credential_renewal` an admin's duties.
 //! * `issuer` admits machines with an invite, and `enrolment_relay` helps those that cannot reach their admin.
+//! * In an open network, `admission` admits machines with the link, `link_relay` helps them, and `lease` keeps them members.
 //! * `epoch` replaces the network secret after a revocation.
 //! * `rotation`, `renaming` and `recovery` replace a node's keys, its name, and a lost root key.
 //! * `approval` and `policy` sign routes and tags; `counters` limits the numbers that admins share.
@@ -15,6 +16,7 @@
 //! Membership must not call the other components: `context` contains everything that it reads from them, and `output`
 //! lists its effects.
 
+mod admission;
 mod approval;
 mod context;
 mod counters;
@@ -23,6 +25,8 @@ mod enrolment_relay;
 mod epoch;
 mod invites;
 mod issuer;
+mod lease;
+mod link_relay;
 mod output;
 mod policy;
 mod recovery;
@@ -66,6 +70,9 @@ pub(super) struct Membership {
     issuing: Issuing,
     relay: EnrolmentRelay,
     epochs: Epochs,
+    admitting: admission::Admitting,
+    link_relay: link_relay::LinkRelay,
+    lease: lease::Lease,
     wanted_name: Option<WantedName>,
     /// Node names in the rules of the access policy.
     policy_names: BTreeSet<Name>,
@@ -85,6 +92,9 @@ impl Membership {
             issuing: Issuing::default(),
             relay: EnrolmentRelay::default(),
             epochs: Epochs::default(),
+            admitting: admission::Admitting::default(),
+            link_relay: link_relay::LinkRelay::default(),
+            lease: lease::Lease::default(),
             wanted_name: None,
             policy_names: BTreeSet::new(),
             next_renewal: now + RENEWAL_CHECK_INTERVAL,
@@ -115,7 +125,9 @@ impl Membership {
     /// The MAC keys of all invites whose joiners may send us enrolments: our own invites, and those that we relay for.
     pub(super) fn invite_keys(&self) -> impl Iterator<Item = (InviteId, [u8; 32])> + '_ {
         let own = self.invites.iter().map(|issued| (issued.id, wire::invite::mac_key(&issued.secret)));
-        own.chain(self.relayed_invites())
+        let uses_link = self.is_entrance() || self.is_renewing();
+        let link = uses_link.then(|| (wire::open::LINK_ID, self.link_key()));
+        own.chain(self.relayed_invites()).chain(link)
     }
 
     /// The network's state file.
@@ -135,6 +147,7 @@ impl Membership {
         self.issuing.forget(now);
         self.run_enrolment_relay(context, now);
         self.run_renewal(context, now);
+        self.run_lease(context, now);
     }
 
     /// When to call [`Membership::handle_timeout`], and why.
@@ -144,6 +157,7 @@ impl Membership {
             (self.wanted_name.as_ref().map(WantedName::deadline), WaitReason::Rename),
             (self.issuing.deadline(), WaitReason::Enrolment),
             (self.relay.deadline(), WaitReason::Enrolment),
+            (self.lease.deadline(), WaitReason::Enrolment),
             (Some(self.next_renewal), WaitReason::CredentialRenewal),
         ];
         deadlines.into_iter().filter_map(|(at, reason)| Some((at?, reason))).min_by_key(|(at, _)| *at)

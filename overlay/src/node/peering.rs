@@ -29,6 +29,7 @@ mod indices;
 mod keepalive;
 mod link_state;
 mod messages;
+mod open;
 mod output;
 mod path_mtu;
 mod ping;

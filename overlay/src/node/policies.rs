@@ -116,6 +116,11 @@ impl Node {
     pub(super) fn run_access(&mut self, now: Instant) {
         if self.access.handle_records(self.directory.registry(), &self.membership.members().id(), now) {
             self.tables.outdate();
+            if let Some(files) = self.policy().files.as_ref().filter(|_| self.membership.members().is_open())
+            {
+                self.membership.handle_settings(crate::open::Settings::read(files));
+                self.peering.connections_changed(now);
+            }
             if self.membership.handle_policy(self.access.required(), self.policy().document.node_names()) {
                 // In this order, so that a crash does not leave us waiting for a version that we had.
                 self.write_file(StateFile::Records, now);
@@ -132,10 +137,9 @@ impl Node {
         let own = self.identity.node();
         if self.access.needs_inventory() {
             let mut inventory = self.inventory();
-            self.policy()
-                .document
-                .services()
-                .for_each(|name| add_service(&mut inventory, self.naming.zone(), name));
+            let (document, zone) = (&self.policy().document, self.naming.zone());
+            let all = document.names_all_services().then(|| zone.services.keys()).into_iter().flatten();
+            document.services().chain(all).for_each(|name| add_service(&mut inventory, zone, name));
             let (exit, routers) =
                 (self.exit().map_or(own, |exit| exit.node), self.membership.members().routers());
             self.access.handle_inventory(Placement { inventory, own, exit, routers }, &mut self.random);

@@ -28,6 +28,7 @@ impl Node {
             return vec![text.to_owned()];
         }
         let mut problems: Vec<String> = self.own_dates(now).into_iter().collect();
+        problems.extend(self.membership.lease_problem());
         problems.extend(self.duplicates(now));
         problems.extend(self.access.problems());
         problems.extend(self.naming.exit_problem(self.naming_context()));

@@ -19,7 +19,9 @@ impl Node {
     /// # Errors
     /// [`PublishError`]; nothing has changed then.
     pub fn publish(&mut self, published: PublishedService, now: Instant) -> Result<(), PublishError> {
-        self.enter_naming(|naming, around| naming.publish(published, around, now), now)
+        self.enter_naming(|naming, around| naming.publish(published, around, now), now)?;
+        self.review_lease(now);
+        Ok(())
     }
 
     /// Like [`Node::publish`], for services from the configuration. They are not written to disk, and if another node
@@ -86,6 +88,7 @@ impl Node {
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
     pub fn add_guest(&mut self, request: GuestRequest, now: Instant) -> Result<(), CommandError> {
+        self.must_be_invited()?;
         self.enter_naming(|naming, around| naming.add_guest(request, around), now)
     }
 
@@ -94,6 +97,7 @@ impl Node {
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
     pub fn add_transient_guest(&mut self, request: GuestRequest, now: Instant) -> Result<u32, CommandError> {
+        self.must_be_invited()?;
         self.enter_naming(|naming, around| naming.add_transient_guest(request, around), now)
     }
 

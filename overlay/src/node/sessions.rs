@@ -51,7 +51,10 @@ impl Node {
             PeeringOutput::RoutesChanged => self.tables.outdate_routes(),
             PeeringOutput::PublishTables => self.publish_tables(),
             PeeringOutput::Retry { node, packet } => self.retry_packet(node, packet, now),
-            PeeringOutput::Added(node) => self.directory.handle_known(node, now),
+            PeeringOutput::Added(node) if self.membership.members().is_listed(&node) => {
+                self.directory.handle_known(node, now)
+            }
+            PeeringOutput::Added(node) => self.directory.handle_unlisted(node),
             PeeringOutput::Removed(node) => self.directory.handle_removed(&node, now),
             PeeringOutput::Established { node, path, is_new } => {
                 self.handle_established(node, path, is_new, now);
@@ -106,6 +109,7 @@ impl Node {
 
     /// Tells the other components about a new session.
     fn handle_established(&mut self, node: NodeId, path: Option<Remote>, is_new: bool, now: Instant) {
+        self.report_listing(node, now);
         self.directory.handle_session(&node, now);
         self.files.write_by(StateFile::Contacts, now + PERSIST_DELAY);
         if let Some(remote) = path {

@@ -19,6 +19,7 @@ mod impostor;
 pub(crate) mod lab;
 mod life;
 mod names;
+mod open;
 mod path_mtu;
 mod policy;
 mod record;

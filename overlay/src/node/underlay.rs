@@ -163,6 +163,7 @@ impl Node {
 
     /// Handles an event from the DHT.
     pub fn handle_dht(&mut self, event: DhtEvent, now: Instant) {
+        self.membership.handle_dht(&event, now);
         self.with_peering(|peering, context| peering.handle_dht(event, context, now), now);
     }
 

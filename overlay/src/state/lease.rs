@@ -7,6 +7,7 @@
 use super::StateError;
 use crate::app_record::OwnAppRecord;
 use crate::guest::Guest;
+use crate::open::StoredPlaces;
 use crate::service::PublishedService;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
@@ -25,6 +26,8 @@ pub struct Leases {
     pub claims: Vec<(Record, Duration)>,
     /// The last known sequences of all leases.
     pub sequences: Vec<Sequence>,
+    /// The places that an admin of an open network has handed out.
+    pub places: Option<StoredPlaces>,
 }
 
 #[derive(Encode, Decode)]
@@ -35,6 +38,8 @@ struct LeasesForm {
     claims: Vec<ClaimForm>,
     #[n(2)]
     sequences: Vec<SequenceForm>,
+    #[n(3)]
+    places: Option<StoredPlaces>,
 }
 
 #[derive(Encode, Decode)]
@@ -74,6 +79,7 @@ pub fn encode_leases(leases: &Leases) -> Zeroizing<Vec<u8>> {
         written_s: leases.written_s,
         claims: leases.claims.iter().map(claim).collect(),
         sequences: leases.sequences.iter().map(sequence).collect(),
+        places: leases.places.clone(),
     }))
 }
 
@@ -91,6 +97,7 @@ pub fn decode_leases(bytes: &[u8]) -> Result<Leases, StateError> {
         written_s: form.written_s,
         claims: form.claims.iter().filter_map(claim).collect(),
         sequences: form.sequences.into_iter().map(sequence).collect(),
+        places: form.places,
     })
 }
 
@@ -198,7 +205,8 @@ mod tests {
         let record = claim.sign_lease(lease, &key).unwrap();
         let sequence = Sequence { key: record.key(), floor: 3 };
         let age = Duration::from_secs(7);
-        let leases = Leases { written_s: 5, claims: vec![(record, age)], sequences: vec![sequence] };
+        let leases =
+            Leases { written_s: 5, claims: vec![(record, age)], sequences: vec![sequence], places: None };
         let read = decode_leases(&encode_leases(&leases)).unwrap();
         assert_eq!(read.claims, leases.claims);
         assert_eq!((read.written_s, read.sequences), (5, leases.sequences));

@@ -28,6 +28,7 @@ impl World {
     }
 
     pub(super) fn inbound(&mut self, machine: usize, remote: Remote, mut bytes: Vec<u8>) {
+        self.machines[machine].received += bytes.len() as u64;
         let now = self.now();
         match &mut self.machines[machine].state {
             MachineState::Off => {}
@@ -210,7 +211,7 @@ impl World {
             JoinOutput::Done(network, contacts) => {
                 self.trace.note(self.at, machine, "has joined", &[]);
                 let id = self.machines[machine].id();
-                if *self.enrolled.entry(invite).or_insert(id) != id {
+                if invite != wire::open::LINK_ID && *self.enrolled.entry(invite).or_insert(id) != id {
                     self.violate(format!("machine {machine} was enrolled by an invite that was used"));
                 }
                 let member = &mut self.machines[machine];

@@ -63,10 +63,20 @@ impl World {
     /// # Panics
     /// If `range` is not a valid IPv4 range.
     pub fn found(&mut self, machine: usize, range: &str) {
+        self.found_network(machine, range, false);
+    }
+
+    /// Like [`World::found`], for an open network.
+    pub fn found_open(&mut self, machine: usize, range: &str) {
+        self.found_network(machine, range, true);
+    }
+
+    fn found_network(&mut self, machine: usize, range: &str, is_open: bool) {
+        let found = if is_open { overlay::found_open } else { overlay::found };
         let (unix_s, seed) = (self.unix_s(machine), self.random.bytes());
         let founder = &mut self.machines[machine];
         let (home, range) = ("home".parse().expect("a label"), range.parse().expect("an IPv4 range"));
-        let network = overlay::found(home, founder.name.clone(), range, &founder.identity, unix_s, seed);
+        let network = found(home, founder.name.clone(), range, &founder.identity, unix_s, seed);
         self.secrets.add("the network secret", network.secrets.current().bytes());
         if let Some(root) = &network.root {
             self.secrets.add("the root key", &root.to_bytes());

@@ -184,7 +184,7 @@ pub(super) fn admin() -> FakeDaemon {
         .on(move |api::DelegateRequest { node, services }| {
             Ok(api::DelegateReply { node, id: id(), services })
         })
-        .on(move |api::RevokeRequest { node }| Ok(api::RevokeReply { node, id: id() }))
+        .on(move |api::RevokeRequest { node }| Ok(api::RevokeReply { keeps_key: false, node, id: id() }))
         .on(|_: api::DownRequest| Ok(api::DownReply {}))
         .on(|_: api::LeaveRequest| Ok(api::LeaveReply {}))
 }

@@ -97,13 +97,7 @@ pub(super) fn status() -> api::StatusReply {
         is_root_key_only_here: false,
         wires: vec![],
         version: text("0.1.0"),
-        network: Some(api::Network {
-            name: text("home"),
-            id: text("00112233445566778899aabbccddeeff"),
-            ipv4_range: text("10.7.0.0/16"),
-            ipv6_prefix: text("fd12::/48"),
-            epoch: 3,
-        }),
+        network: Some(network()),
         node: Some(api::Node {
             name: text("a"),
             id: text("a0a1a2a3a4a5a6a7"),
@@ -141,5 +135,16 @@ pub(super) fn status() -> api::StatusReply {
         guests: vec![],
         proxied_services: vec![proxied(); 4],
         problems: vec![text("UDP is blocked: open port 41641")],
+    }
+}
+
+fn network() -> api::Network {
+    api::Network {
+        name: "home".to_owned(),
+        id: "00112233445566778899aabbccddeeff".to_owned(),
+        ipv4_range: "10.7.0.0/16".to_owned(),
+        ipv6_prefix: "fd12::/48".to_owned(),
+        epoch: 3,
+        admission: None,
     }
 }

@@ -15,6 +15,7 @@ use crate::proxy::ProxiedServiceView;
 pub(super) struct Inputs<'a> {
     pub(super) interface: &'a str,
     pub(super) mtu: u32,
+    pub(super) admission: Option<api::AdmissionState>,
     pub(super) listen: Vec<String>,
     pub(super) uptime: Duration,
     pub(super) drops: &'a Drops,
@@ -51,6 +52,7 @@ pub(super) fn status(view: &View, around: Inputs<'_>) -> api::StatusReply {
             ipv4_range: own.ipv4.trunc().to_string(),
             ipv6_prefix: ipv6_prefix(&own.network).to_string(),
             epoch: view.epoch,
+            admission: around.admission,
         }),
         node: Some(api::Node {
             name: own.name.to_string(),
@@ -109,6 +111,9 @@ pub(in crate::daemon) fn addresses(claims: &Claims) -> Vec<String> {
 /// The names of a node's roles.
 pub(in crate::daemon) fn roles(claims: &Claims) -> Vec<String> {
     let mut roles = vec![if claims.roles.admin { "admin" } else { "member" }.to_owned()];
+    if claims.roles.is_public() {
+        roles.push("public".to_owned());
+    }
     if claims.roles.hop {
         roles.push("hop".to_owned());
     }

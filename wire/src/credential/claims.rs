@@ -46,15 +46,40 @@ pub struct Roles {
     pub admin: bool,
     /// May forward datagrams of other nodes.
     pub hop: bool,
+    /// How the node became a member.
+    pub admission: Admission,
+}
+
+/// How a node became a member. Versions without open networks reject all credentials of such a network.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Admission {
+    /// It founded a private network, or was invited to one.
+    #[default]
+    Private = 0,
+    /// It founded an open network, or was invited to one.
+    Invited = 1,
+    /// It used the public link, and may publish no records.
+    Unlisted = 2,
+    /// It used the public link, and may publish its addresses, its links and instances of services.
+    Listed = 3,
 }
 
 impl Roles {
+    /// Whether the node joined an open network with its public link.
+    #[must_use]
+    pub fn is_public(self) -> bool {
+        matches!(self.admission, Admission::Unlisted | Admission::Listed)
+    }
+
     fn to_bits(self) -> u8 {
-        u8::from(self.admin) | u8::from(self.hop) << 1
+        u8::from(self.admin) | u8::from(self.hop) << 1 | (self.admission as u8) << 2
     }
 
     fn from_bits(bits: i128) -> Option<Self> {
-        matches!(bits, 0..=3).then_some(Self { admin: bits & 1 != 0, hop: bits & 2 != 0 })
+        let all = [Admission::Private, Admission::Invited, Admission::Unlisted, Admission::Listed];
+        let admission = *all.get(usize::try_from(bits >> 2).ok()?)?;
+        let roles = Self { admin: bits & 1 != 0, hop: bits & 2 != 0, admission };
+        (!(roles.admin && roles.is_public())).then_some(roles)
     }
 }
 
@@ -103,11 +128,15 @@ impl Claims {
 
     /// Rank among nodes that claim the same name or address: the lowest keeps it.
     ///
-    /// Admins rank before members, then lower serials before higher ones. Because only the root key signs admins, no
+    /// Admins rank first and public members last, then lower serials before higher ones. Because only the root key signs admins, no
     /// admin can issue a credential that takes a name or address from another admin.
     #[must_use]
     pub fn precedence(&self) -> u64 {
         const OF_MEMBERS: u64 = 1 << 63;
+        const OF_PUBLIC: u64 = 3 << 62;
+        if self.roles.is_public() {
+            return self.serial | OF_PUBLIC;
+        }
         if self.roles.admin { self.serial & !OF_MEMBERS } else { self.serial | OF_MEMBERS }
     }
 

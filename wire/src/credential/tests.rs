@@ -27,7 +27,7 @@ fn claims(network: NetworkId, node: &SigningKey, name: &str, ipv4: &str, admin: 
         prefixes: vec![],
         tags: vec![],
         services: vec![],
-        roles: Roles { admin, hop: true },
+        roles: Roles { admin, hop: true, ..Roles::default() },
         serial: 7,
         not_before_s: NOW,
         expires_s: NOW + 1000,

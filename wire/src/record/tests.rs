@@ -15,7 +15,7 @@ fn claims(network: NetworkId, key: &SigningKey, host: u8, admin: bool) -> Claims
         prefixes: vec![],
         tags: vec![],
         services: vec![],
-        roles: Roles { admin, hop: false },
+        roles: Roles { admin, ..Roles::default() },
         serial: 1,
         not_before_s: 1,
         expires_s: 2,

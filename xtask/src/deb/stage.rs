@@ -29,6 +29,7 @@ const FILES: &[(&str, &str)] = &[
     ("docs/exits.md", "usr/share/doc/hopmesh/docs/exits.md"),
     ("docs/guests.md", "usr/share/doc/hopmesh/docs/guests.md"),
     ("docs/mtu.md", "usr/share/doc/hopmesh/docs/mtu.md"),
+    ("docs/open.md", "usr/share/doc/hopmesh/docs/open.md"),
     ("docs/paths.md", "usr/share/doc/hopmesh/docs/paths.md"),
     ("docs/policy.md", "usr/share/doc/hopmesh/docs/policy.md"),
     ("docs/recovery.md", "usr/share/doc/hopmesh/docs/recovery.md"),

@@ -28,6 +28,9 @@ use zeroize::Zeroizing;
 /// Why an application record cannot be changed. The text contains the solution.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AppRecordError {
+    /// This node is a public member of an open network.
+    #[error("a machine that joined with the public link cannot publish records: ask an admin for an invite")]
+    Public,
     /// This node was revoked.
     #[error("this machine was revoked: run `hopmesh leave`, then join again with a new invite")]
     Revoked,
@@ -120,6 +123,9 @@ impl Directory {
     ) -> Result<(), AppRecordError> {
         if context.is_revoked {
             return Err(AppRecordError::Revoked);
+        }
+        if context.members.is_public(&self.own) {
+            return Err(AppRecordError::Public);
         }
         if name.as_str().len() + value.len() > APP_RECORD_LENGTH_MAX {
             return Err(AppRecordError::TooLong);

@@ -78,7 +78,7 @@ impl Directory {
 
     /// Whether to forward a new record of an owner. Our own records are always forwarded.
     pub(super) fn may_forward(&mut self, owner: NodeId, from: Option<NodeId>, now: Instant) -> bool {
-        from.is_none() || self.gossip.rate_limiter.take(owner, now)
+        from.is_none() || (!self.peers.are_we_unlisted && self.gossip.rate_limiter.take(owner, now))
     }
 
     /// Notes a new record that is not forwarded.
@@ -205,7 +205,9 @@ impl Directory {
         let neighbours: BTreeSet<NodeId> = if self.peers.is_full_mesh() {
             self.peers.connected().map(|peer| peer.node).collect()
         } else {
-            self.neighbours.active().collect()
+            let edge =
+                self.peers.connected().map(|peer| peer.node).filter(|node| !self.peers.are_listed(node));
+            self.neighbours.active().chain(edge).collect()
         };
         for node in self.gossip.neighbours.difference(&neighbours) {
             self.gossip.broadcast.handle_neighbour_left(node);

@@ -4,13 +4,12 @@
 use super::{ChangedLease, Context, Directory, DirectoryOutput};
 use crate::drops::DropReason;
 use crate::limits::{AGE_SLACK, APP_RECORDS_STORED_MAX, LEASE_SLACK, LEASES_DELAY};
-use crate::state::{Leases, StateFile, encode_leases};
+use crate::state::{Leases, StateFile};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use wire::credential::CLOCK_SKEW_S;
 use wire::record::{APP_RECORD_MEMORY_S, Authority, Content, Key, Lease};
 use wire::{Kind, Record};
-use zeroize::Zeroizing;
 
 impl Directory {
     /// Signs a lease of ours with the next sequence number and broadcasts it. Does nothing if the kind is newer than
@@ -91,7 +90,7 @@ impl Directory {
 
     /// The stored leases and the sequences of all leases, for the state file. `unix_s` is the wall clock, in seconds since
     /// 1970.
-    pub(in crate::node) fn encoded_leases(&self, unix_s: u64, now: Instant) -> Zeroizing<Vec<u8>> {
+    pub(in crate::node) fn stored_leases(&self, unix_s: u64, now: Instant) -> Leases {
         let lease = |record: &Record| (record.clone(), self.registry.age(record, now).unwrap_or_default());
         let kinds = Kind::all().filter(|kind| kind.can_be_withdrawn() && kind.rules().is_stored);
         // Other nodes hold the application records that do not fit. Tombstones are short, and must not be lost.
@@ -102,12 +101,12 @@ impl Directory {
             !is_limited || app_bytes <= APP_RECORDS_STORED_MAX
         };
         let kept = kinds.flat_map(|kind| self.registry.of_kind(kind)).filter(fits);
-        let leases = Leases {
+        Leases {
+            places: None,
             written_s: unix_s,
             claims: kept.map(lease).collect(),
             sequences: self.registry.sequences().collect(),
-        };
-        encode_leases(&leases)
+        }
     }
 
     /// Restores leases from before the restart. They have aged by the time that the wall clock shows since they were
@@ -149,7 +148,10 @@ pub(super) fn may_sign(record: &Record, context: &Context<'_>) -> bool {
     match body.kind.rules().authority {
         Authority::Proven => true,
         // The owner's member record may not have arrived yet. Peers will send this record again.
-        Authority::AnyMember => context.members.credentials(&body.owner).is_some(),
+        Authority::AnyMember => context.members.credentials(&body.owner).is_some_and(|claims| {
+            let is_for_all = matches!(body.kind, Kind::LinkState | Kind::Service);
+            !claims.roles.is_public() || (is_for_all && context.members.is_listed(&body.owner))
+        }),
         Authority::AnyAdmin => {
             context.members.credentials(&body.owner).is_some_and(|claims| claims.roles.admin)
         }

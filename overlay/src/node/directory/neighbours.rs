@@ -56,7 +56,9 @@ impl Directory {
     /// A peer that had no session is connected.
     pub(in crate::node) fn handle_connected(&mut self, node: NodeId, now: Instant) {
         self.neighbours.tried.remove(&node);
-        self.neighbours.views.handle_connected(node, now);
+        if self.peers.are_listed(&node) {
+            self.neighbours.views.handle_connected(node, now);
+        }
         self.neighbours.next = now;
         self.gossip_neighbours_changed(now);
         self.peer_came_or_went(now);
@@ -75,6 +77,10 @@ impl Directory {
     /// Removes a node that is no longer a peer.
     pub(in crate::node) fn handle_removed(&mut self, node: &NodeId, now: Instant) {
         self.peers.handle_removed(node);
+        self.forget_neighbour(node, now);
+    }
+
+    pub(super) fn forget_neighbour(&mut self, node: &NodeId, now: Instant) {
         self.neighbours.tried.remove(node);
         self.neighbours.views.handle_gone(node, now);
         self.neighbours.next = now;
@@ -83,6 +89,9 @@ impl Directory {
 
     /// Handles a message about the active and passive views.
     pub(in crate::node) fn handle_view(&mut self, node: NodeId, message: &ViewMessage, now: Instant) {
+        if !self.peers.are_listed(&node) {
+            return;
+        }
         self.neighbours.views.handle_message(node, message, now);
         self.neighbours.next = now;
         self.neighbours.is_asked = true;
@@ -90,7 +99,8 @@ impl Directory {
 
     /// The next deadline; `None` in a small network without messages to answer.
     pub(super) fn neighbours_deadline(&self) -> Option<Instant> {
-        (self.neighbours.is_asked || !self.peers.is_full_mesh()).then_some(self.neighbours.next)
+        let is_needed = self.neighbours.is_asked || !self.peers.is_full_mesh();
+        (is_needed && !self.peers.are_we_unlisted).then_some(self.neighbours.next)
     }
 
     pub(super) fn run_neighbours(&mut self, random: &mut Random, now: Instant) {
@@ -117,7 +127,7 @@ impl Directory {
     }
 
     fn try_neighbour(&mut self, node: NodeId, now: Instant) {
-        match self.peers.get(&node) {
+        match self.peers.get(&node).filter(|_| self.peers.are_listed(&node)) {
             None => self.neighbours.views.handle_unreachable(&node, now),
             Some(peer) if peer.is_connected() => self.neighbours.views.handle_connected(node, now),
             Some(_) => {
@@ -129,7 +139,8 @@ impl Directory {
 
     /// Offers random known peers as candidates when HyParView has run out of them.
     fn find_more_peers(&mut self, random: &mut Random, now: Instant) {
-        let known: Vec<NodeId> = self.peers.values().map(|peer| peer.node).collect();
+        let known: Vec<NodeId> =
+            self.peers.values().map(|peer| peer.node).filter(|node| self.peers.are_listed(node)).collect();
         for node in random.some_of(known, RECALLED_MAX) {
             self.neighbours.views.handle_known(node, now);
         }

@@ -72,6 +72,9 @@ pub(super) struct DirectoryPeers {
     by_node: BTreeMap<NodeId, DirectoryPeer>,
     /// Most peers of a large network are idle, so the connected ones are listed separately.
     connected: BTreeSet<NodeId>,
+    /// Peers in an open network that have no records.
+    pub(super) unlisted: BTreeSet<NodeId>,
+    pub(super) are_we_unlisted: bool,
 }
 
 impl DirectoryPeers {
@@ -81,6 +84,7 @@ impl DirectoryPeers {
 
     pub(super) fn handle_removed(&mut self, node: &NodeId) {
         self.by_node.remove(node);
+        self.unlisted.remove(node);
         self.connected.remove(node);
     }
 
@@ -119,7 +123,12 @@ impl DirectoryPeers {
 
     /// Whether the network is small enough to keep sessions with all peers.
     pub(super) fn is_full_mesh(&self) -> bool {
-        self.by_node.len() <= FULL_MESH_MAX
+        !self.are_we_unlisted && self.by_node.len() - self.unlisted.len() <= FULL_MESH_MAX
+    }
+
+    /// Whether we and a peer are both listed, so that we can be neighbours.
+    pub(super) fn are_listed(&self, node: &NodeId) -> bool {
+        !self.are_we_unlisted && !self.unlisted.contains(node)
     }
 
     /// The revision of the session with a peer; the first one if there is no session.

@@ -86,6 +86,7 @@ impl Directory {
         if !may_sign(&record, context)
             || has_expired(&record, context)
             || self.is_invalid(&record, &content, context)
+            || self.restrain(record.body().owner, &content, context, now)
         {
             return self.push(DirectoryOutput::Dropped(DropReason::Record));
         }
@@ -127,7 +128,9 @@ impl Directory {
         }
         // In a large network, some link always changes, and a comparison costs more than the record. The digests in the
         // regular probes find a link state that got lost.
-        let is_routine = key.kind == Kind::LinkState && was_there && !self.peers.is_full_mesh();
+        let is_routine = (key.kind == Kind::LinkState || self.peers.are_we_unlisted)
+            && was_there
+            && !self.peers.is_full_mesh();
         if !self.peers.is_alone() && !is_routine {
             self.sync.handle_new_record(now);
         }
@@ -148,6 +151,7 @@ impl Directory {
     fn is_invalid(&mut self, record: &Record, content: &Content, context: &Context<'_>) -> bool {
         !self.speaks_of(record.body().kind)
             || is_of_former_admin(content, context.members)
+            || Members::exceeds_lease(content, context.unix_s)
             || context.members.is_ahead(record, content, context.unix_s)
             || self.is_past_epoch(content, context.epoch)
     }

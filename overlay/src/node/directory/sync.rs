@@ -125,7 +125,7 @@ impl Directory {
         self.sync.handle_doubt(now);
         // With few peers, send the summary at once: a peer that could forward a record may be gone in a moment.
         let are_many = self.peers.connected().nth(SYNC_AGREED).is_some();
-        if lately || (are_many && self.sync.is_early(now)) {
+        if lately || (are_many && self.sync.is_early(now)) || !self.is_our_turn(&node, now) {
             return;
         }
         if let Some(peer) = self.peers.get_mut(&node) {
@@ -135,6 +135,21 @@ impl Directory {
         for message in self.registry.summary(common, self.peers.revision_with(&node)) {
             self.send(&node, message);
         }
+    }
+
+    /// Whether we begin a comparison with a peer. An unlisted member begins all of its own, one at a time, or it would
+    /// receive each record from every peer. No peer waits for long, so a hostile one cannot keep the others out.
+    fn is_our_turn(&mut self, node: &NodeId, now: Instant) -> bool {
+        if !self.peers.are_we_unlisted {
+            return self.peers.are_listed(node);
+        }
+        let is_first = self.sync.last_summary == self.started;
+        is_first
+            || now >= self.sync.last_summary + SYNC_RETRY
+            || self
+                .peers
+                .get_mut(node)
+                .is_some_and(|peer| now >= *peer.last_summary.get_or_insert(now) + SYNC_WAIT_MAX)
     }
 
     /// Handles a peer's summary of a range of key hashes: sends the records that it lacks, and requests those that we

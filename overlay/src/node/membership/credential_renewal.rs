@@ -34,7 +34,7 @@ impl Membership {
         let mut losers: BTreeSet<NodeId> = self.members.losers().into_iter().collect();
         let has_lost =
             |claims: &&Claims| context.naming.named_node(&claims.name, &self.members) != Some(claims.node);
-        losers.extend(self.members.iter().filter(has_lost).map(|claims| claims.node));
+        losers.extend(self.members.invited().filter(has_lost).map(|claims| claims.node));
         for node in losers {
             self.push(MembershipOutput::Continue(Step::Settle(node)));
         }
@@ -44,7 +44,8 @@ impl Membership {
     /// Finds credentials that expire soon.
     pub(super) fn find_expiring(&mut self, context: &Context<'_>) {
         let ends_soon = |claims: &&Claims| claims.expires_s < context.unix_s + CREDENTIAL_LIFE_S / 3;
-        let expiring: Vec<NodeId> = self.members.iter().filter(ends_soon).map(|claims| claims.node).collect();
+        let expiring: Vec<NodeId> =
+            self.members.invited().filter(ends_soon).map(|claims| claims.node).collect();
         for node in expiring {
             self.push(MembershipOutput::Continue(Step::Renew(node)));
         }

@@ -174,6 +174,7 @@ impl Membership {
     /// only if there are no others, because a joiner would probably not reach them.
     fn relaying_members(&self, context: &Context<'_>) -> Vec<NodeId> {
         let mut links = context.peers.links();
+        links.retain(|(node, _)| !self.members.is_public(node));
         if links.iter().any(|(node, _)| can_be_dialled(node, context)) {
             links.retain(|(node, _)| can_be_dialled(node, context));
         }
@@ -206,12 +207,21 @@ impl Membership {
     /// Members behind NATs are left out: datagrams that they did not ask for make hole punching harder, and the new
     /// member meets them through the first contact.
     pub(super) fn contacts_for(&self, way: &Way, context: &Context<'_>) -> Vec<Contact> {
+        self.contacts_among(self.relaying_members(context), way, context)
+    }
+
+    pub(super) fn contacts_among(
+        &self,
+        others: Vec<NodeId>,
+        way: &Way,
+        context: &Context<'_>,
+    ) -> Vec<Contact> {
         let through = match way {
             Way::Through { member, .. } => Some(*member),
             Way::Straight(_) => None,
         };
-        let others = self.relaying_members(context).into_iter();
-        let others = others.filter(|node| Some(*node) != through && can_be_dialled(node, context));
+        let others =
+            others.into_iter().filter(|node| Some(*node) != through && can_be_dialled(node, context));
         let contact = |node: NodeId| {
             let mut candidates = self.dialled_at(&node, context);
             candidates.truncate(CONTACT_CANDIDATES_MAX);
@@ -221,7 +231,7 @@ impl Membership {
     }
 
     /// The addresses that a member advertises, or else the one at which we reach it.
-    fn dialled_at(&self, node: &NodeId, context: &Context<'_>) -> Vec<Candidate> {
+    pub(super) fn dialled_at(&self, node: &NodeId, context: &Context<'_>) -> Vec<Candidate> {
         let mut candidates = announced_candidates(node, context.peers, context.registry, &self.members.id());
         candidates.retain(|candidate| !context.naming.is_inside(candidate.socket_address(), &self.members));
         if candidates.is_empty() {
@@ -239,12 +249,12 @@ impl Membership {
 }
 
 /// Whether a member can be dialled from outside, according to its link state.
-fn can_be_dialled(node: &NodeId, context: &Context<'_>) -> bool {
+pub(super) fn can_be_dialled(node: &NodeId, context: &Context<'_>) -> bool {
     context.topology.state(node).is_some_and(|state| state.is_anchor || !state.may_translate())
 }
 
 /// Sorts public addresses before private ones.
-fn public_first(mut candidates: Vec<Candidate>) -> Vec<Candidate> {
+pub(super) fn public_first(mut candidates: Vec<Candidate>) -> Vec<Candidate> {
     candidates.sort_by_key(|candidate| !is_public(candidate));
     candidates
 }

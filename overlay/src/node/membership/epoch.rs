@@ -137,6 +137,10 @@ impl Membership {
     /// Schedules a new secret if one is needed: after revocations that no secret covers yet, or if no peer has the
     /// latest secret.
     pub(super) fn refresh_epoch(&mut self, now: Instant) {
+        if self.members.is_open() {
+            // Anyone can get the secret of an open network, so a new one would exclude no machine.
+            return;
+        }
         let is_covered = self.members.revocation_count() <= self.epochs.cover();
         if is_covered && self.missing_epoch().is_none() {
             self.epochs.named.clear();
@@ -173,7 +177,7 @@ impl Membership {
     /// Schedules a new secret after we have revoked a node: now, or together with other recent revocations.
     pub(super) fn begin_epoch_soon(&mut self, now: Instant) {
         let at = self.epochs.begun.map_or(now, |begun| begun + EPOCH_PAUSE).max(now);
-        if self.epochs.pending_epoch.is_none() {
+        if self.epochs.pending_epoch.is_none() && !self.members.is_open() {
             self.epochs.due = Some(self.epochs.due.map_or(at, |due| due.min(at)));
         }
     }

@@ -86,6 +86,9 @@ impl Membership {
         if selected.node == context.identity.node() {
             return Err(CommandError::Oneself(selected.name));
         }
+        if self.members.is_public(&selected.node) {
+            return Err(CommandError::Public(selected.name));
+        }
         let is_admin = self.members.chain(&selected.node).is_some_and(|chain| chain.claims().roles.admin);
         let role = if is_admin { InviteRole::Admin } else { InviteRole::Member };
         Ok((Some(selected.node), role))

@@ -27,6 +27,7 @@ use wire::credential::Claims;
 use wire::datagram::write_enrolment;
 use wire::enrolment::{ANSWER_LENGTH_MAX, Answer, Contact, EnrolmentRefusal, FIRST_LENGTH, Request};
 use wire::invite::InviteRole;
+use wire::open::LINK_ID;
 use wire::{Chain, InviteId, KeyBinding, Name, NodeId, NoisePublicKey, cbor, mac};
 use zeroize::Zeroizing;
 
@@ -115,7 +116,9 @@ impl Membership {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Option<()> {
-        if self.invites.iter().any(|invite| invite.id == message.invite) {
+        if message.invite == LINK_ID {
+            self.handle_link(message, remote, context, now)
+        } else if self.invites.iter().any(|invite| invite.id == message.invite) {
             self.take_enrolment(message, Way::Straight(remote), context, now)
         } else {
             self.relay_enrolment(message, remote, context, now)
@@ -162,8 +165,7 @@ impl Membership {
         seed: &[u8; 32],
         context: &Context<'_>,
     ) -> Option<(Handshake, Vec<u8>)> {
-        let invite = self.invites.iter().find(|invite| invite.id == message.invite)?;
-        let (psk, network) = (wire::invite::psk(&invite.secret), self.members.id());
+        let (psk, network) = (wire::invite::psk(&self.secret_of(&message.invite)?), self.members.id());
         let noise = EnrolmentNoise {
             secret: &context.identity.noise,
             network: &network,
@@ -177,11 +179,18 @@ impl Membership {
         ephemeral[16..].copy_from_slice(&half(b"2"));
         let mut handshake = noise.responder(&mut Random::new(ephemeral));
         handshake.read(first).ok()?;
-        let second = handshake.write(b"").ok()?;
+        // Anyone knows the secret of a link, so we prove that we are an admin.
+        let proof = if message.invite == LINK_ID { self.members.own().encode() } else { vec![] };
+        let second = handshake.write(&proof).ok()?;
         Some((handshake, second))
     }
 
-    fn begin_enrolment(
+    fn secret_of(&self, invite: &InviteId) -> Option<[u8; 16]> {
+        let link = (*invite == LINK_ID).then(|| wire::open::link_secret(&self.members.id()));
+        link.or_else(|| self.invites.iter().find(|issued| issued.id == *invite).map(|issued| *issued.secret))
+    }
+
+    pub(super) fn begin_enrolment(
         &mut self,
         message: &wire::datagram::Enrolment<'_>,
         way: Way,
@@ -191,9 +200,25 @@ impl Membership {
         self.issuing.seeds.renew(context.random, now);
         let (_, seed) = self.issuing.seeds.0.front()?;
         let (_, second) = self.respond(message, message.body, way, seed, context)?;
-        let key = wire::invite::mac_key(&self.invites.iter().find(|i| i.id == message.invite)?.secret);
+        let key = wire::invite::mac_key(&self.secret_of(&message.invite)?);
         self.answer(way, write_enrolment(2, &message.invite, message.conversation, &second, &key));
         Some(())
+    }
+
+    /// The handshake after a third message, and its payload.
+    pub(super) fn read_third(
+        &self,
+        message: &wire::datagram::Enrolment<'_>,
+        way: Way,
+        context: &Context<'_>,
+    ) -> Option<(Handshake, Vec<u8>)> {
+        let (first, third) = message.body.split_at_checked(FIRST_LENGTH)?;
+        let read = |(_, seed): &(Instant, Zeroizing<[u8; 32]>)| {
+            let (mut handshake, _) = self.respond(message, first, way, seed, context)?;
+            let payload = handshake.read(third).ok()?;
+            Some((handshake, payload))
+        };
+        self.issuing.seeds.0.iter().find_map(read)
     }
 
     fn consume_request(
@@ -203,13 +228,7 @@ impl Membership {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Option<()> {
-        let (first, third) = message.body.split_at_checked(FIRST_LENGTH)?;
-        let read = |(_, seed): &(Instant, Zeroizing<[u8; 32]>)| {
-            let (mut handshake, _) = self.respond(message, first, way, seed, context)?;
-            let payload = handshake.read(third).ok()?;
-            Some((handshake, payload))
-        };
-        let (handshake, payload) = self.issuing.seeds.0.iter().find_map(read)?;
+        let (handshake, payload) = self.read_third(message, way, context)?;
         let noise_key = handshake.remote()?;
         let request: Request = cbor::decode(&payload).ok()?;
         request.binding.verify(&self.members.id(), &request.node, &noise_key).ok()?;
@@ -251,7 +270,7 @@ impl Membership {
         self.issuing.lately.push(Enrolment { invite, since: now, waiting });
     }
 
-    fn send_answer(
+    pub(super) fn send_answer(
         &mut self,
         invite: &InviteId,
         conversation: u32,
@@ -260,8 +279,8 @@ impl Membership {
         way: Way,
         context: &mut Context<'_>,
     ) {
-        let Some(issued) = self.invites.iter().find(|i| i.id == *invite) else { return };
-        let key = wire::invite::mac_key(&issued.secret);
+        let Some(secret) = self.secret_of(invite) else { return };
+        let key = wire::invite::mac_key(&secret);
         let body = seal_answer(keys, answer, context.random.bytes());
         self.answer(way, write_enrolment(4, invite, conversation, &body, &key));
     }
@@ -413,6 +432,10 @@ impl Membership {
     }
 
     fn accepted(&self, chain: &Chain, way: &Way, context: &Context<'_>) -> Answer {
+        self.accepted_with(chain, self.contacts_for(way, context))
+    }
+
+    pub(super) fn accepted_with(&self, chain: &Chain, mut contacts: Vec<Contact>) -> Answer {
         let answer = |contacts: &[Contact]| Answer::Accepted {
             network_name: self.members.network.name.clone(),
             chain: chain.encode().into(),
@@ -421,7 +444,7 @@ impl Membership {
             contacts: contacts.to_vec(),
             policy_number: self.members.network.policy_number,
         };
-        let mut contacts = self.contacts_for(way, context);
+
         while cbor::encode(&answer(&contacts)).len() > ANSWER_LENGTH_MAX && contacts.pop().is_some() {}
         answer(&contacts)
     }

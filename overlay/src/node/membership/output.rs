@@ -60,6 +60,10 @@ pub(in crate::node) enum MembershipOutput {
     },
     /// Write this state file now.
     Write(StateFile),
+    /// Write this state file at the latest at this time.
+    WriteBy(StateFile, std::time::Instant),
+    /// This public member has a new lease.
+    LeaseRenewed,
     /// Write this content now. Pass the ticket to [`super::Membership::handle_ticket`] and the result to
     /// [`super::Membership::handle_written`], because something waits for them.
     WriteFirst {

@@ -45,6 +45,9 @@ impl Membership {
         if claims.name == name {
             return Ok(selected);
         }
+        if claims.roles.is_public() {
+            return Err(CommandError::Public(claims.name));
+        }
         self.must_be_free_for(&claims, &name, context)?;
         let is_own = claims.node == context.identity.node();
         if is_own && !self.may_choose(&claims, &name) {
@@ -106,6 +109,7 @@ impl Membership {
         let unix_s = context.unix_s;
         let is_lately = |former| unix_s < since(former) + RENAME_PAUSE_S;
         if claims.name != name
+            && !claims.roles.is_public()
             && self.may_choose(&claims, &name)
             && !claims.former_name.as_ref().is_some_and(is_lately)
             && self.must_be_free_for(&claims, &name, context).is_ok()

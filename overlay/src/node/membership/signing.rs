@@ -73,7 +73,7 @@ impl Membership {
             prefixes: vec![],
             tags: vec![],
             services: vec![],
-            roles: Roles { admin, hop: false },
+            roles: Roles { admin, hop: false, admission: self.members.own().claims().roles.admission },
             serial: serial(unix_s, context.random),
             not_before_s: unix_s,
             expires_s: unix_s + CREDENTIAL_LIFE_S,
@@ -113,6 +113,9 @@ impl Membership {
         address: Ipv4Addr,
         context: &Context<'_>,
     ) -> Result<(), CommandError> {
+        if old.roles.is_public() {
+            return Err(CommandError::Public(old.name.clone()));
+        }
         let unix_s = context.unix_s;
         let claims = Claims {
             former_name: former_name(old, &name, unix_s),
@@ -149,7 +152,9 @@ impl Membership {
     ) -> Result<Selected, CommandError> {
         self.must_be_admin()?;
         // Include admins that have left: their signatures stay valid until the root key revokes them.
-        let selected = self.select_or_departed(selector, context.naming, |claims| claims.roles.admin)?;
+        let selected = self
+            .select_or_departed(selector, context.naming, |claims| claims.roles.admin)
+            .or_else(|error| self.select_unlisted(selector).ok_or(error))?;
         if selected.node == context.identity.node() {
             return Err(CommandError::Oneself(selected.name));
         }
@@ -197,7 +202,8 @@ impl Membership {
         if self.members.network.root.is_some() && others && !force {
             return Err(CommandError::LastRoot);
         }
-        if !self.is_revoked {
+        // The lease of a public member ends by itself.
+        if !self.is_revoked && !self.is_public() {
             self.publish_revocation(self.members.own().claims().node, false);
         }
         Ok(())

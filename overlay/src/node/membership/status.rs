@@ -58,6 +58,22 @@ impl Membership {
         self.members.note_chain(chain)
     }
 
+    /// Notes the credential in a member record.
+    pub(in crate::node) fn handle_listing(&mut self, chain: &Chain) {
+        self.members.note_listing(chain.claims());
+    }
+
+    /// Ends the leases of public members that are due. Returns the members that are no longer listed.
+    pub(in crate::node) fn end_leases(&mut self, unix_s: u64) -> Vec<NodeId> {
+        self.admitting.places.expire(unix_s);
+        self.members.end_listings(unix_s)
+    }
+
+    /// Forgets the credentials of unlisted members that are not peers.
+    pub(in crate::node) fn forget_unlisted(&mut self, context: &Context<'_>) {
+        self.members.forget_unlisted(|node| context.peers.contains_key(node));
+    }
+
     /// Handles a revocation by an admin, the root key or the node itself.
     ///
     /// If we are revoked ourselves, our peers are dropped; if the admins that revoked us were revoked themselves, we
@@ -65,6 +81,7 @@ impl Membership {
     /// may be on their way.
     pub(in crate::node) fn handle_revocation(&mut self, node: NodeId, by: NodeId, by_root: bool) {
         self.members.note_revocation(node, by, by_root);
+        self.admitting.places.handle_revocation(&node);
         self.push(MembershipOutput::RoutesChanged);
         let is_revoked = self.members.is_revoked_itself(self.members.own().claims());
         if std::mem::replace(&mut self.is_revoked, is_revoked) != is_revoked {
@@ -74,7 +91,7 @@ impl Membership {
 
     /// Signs and broadcasts our member record if its content has changed.
     pub(in crate::node) fn announce(&mut self, context: &Context<'_>, now: Instant) {
-        if self.is_revoked {
+        if self.is_revoked || self.members.own().claims().roles.admission == wire::Admission::Unlisted {
             return;
         }
         let chain = self.members.own().clone();

@@ -73,7 +73,7 @@ impl Bench {
             noise_key: identity.noise_key(),
             name: name(text),
             ipv4: "10.7.0.9/24".parse().unwrap(),
-            roles: Roles { admin: false, hop: false },
+            roles: Roles { admin: false, ..Roles::default() },
             ..network.chain.claims().clone()
         };
         let root = network.root.clone().unwrap();

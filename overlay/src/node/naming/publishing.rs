@@ -15,7 +15,7 @@
 
 use super::services::NameStatus;
 use super::{Facts, Naming, NamingContext, NamingOutput, Step};
-use crate::limits::{CLAIM_LOOK, CLAIM_PATIENCE};
+use crate::limits::{CLAIM_LOOK, CLAIM_PATIENCE, PUBLIC_TTL_S_MIN};
 use crate::node::Event;
 use crate::random::Random;
 use crate::service::PublishedService;
@@ -185,6 +185,7 @@ impl Naming {
         let is_offered = self.publishing.offers_under(&name);
         let status = self.name_status_of(&name, around);
         let claims = match status {
+            NameStatus::Waiting if around.own().roles.is_public() => false,
             NameStatus::Waiting => is_offered && self.publishing.has_looked_around && facts.may_judge(&name),
             NameStatus::Held => is_offered || self.others_publish_under(&name, around),
             NameStatus::Taken(_) | NameStatus::Shared(_) => {
@@ -268,8 +269,12 @@ impl Naming {
     /// Signs our instances under a name that are missing, have changed, or are due for renewal.
     fn renew_instances(&mut self, name: &Name, around: NamingContext<'_>, random: &mut Random, now: Instant) {
         let node = around.own().node;
+        if !around.members.is_listed(&node) {
+            return self.publishing.instances_of(name).for_each(|(_, offered)| offered.renewal = None);
+        }
+        let ttl_s_min = if around.own().roles.is_public() { PUBLIC_TTL_S_MIN } else { 0 };
         for (version, offered) in self.publishing.instances_of(name) {
-            let (published, ttl_s) = (&offered.published, offered.published.ttl_s);
+            let (published, ttl_s) = (&offered.published, offered.published.ttl_s.max(ttl_s_min));
             let key = key_of_service(node, name, version);
             let content = content_of(node, published, offered.is_healthy);
             let says_it = |record: &Record| {

@@ -36,6 +36,11 @@ pub enum PublishError {
     /// The name belongs to a guest.
     #[error("{0} is the name of a WireGuard guest in this network: choose another name for the service")]
     GuestName(Name),
+    /// A public member cannot own a name.
+    #[error(
+        "a machine that joined with the public link can only publish shared services: ask an admin to publish {0} with `--allow-publisher any`"
+    )]
+    NotShared(Name),
     /// Port 0.
     #[error("port 0 is not valid: use the port on which the service listens")]
     Port,
@@ -102,7 +107,12 @@ impl Naming {
     ) -> Result<(), PublishError> {
         match self.check_service(&published, around) {
             Ok(())
-            | Err(PublishError::Taken { .. } | PublishError::NodeName(_) | PublishError::GuestName(_)) => {}
+            | Err(
+                PublishError::Taken { .. }
+                | PublishError::NodeName(_)
+                | PublishError::GuestName(_)
+                | PublishError::NotShared(_),
+            ) => {}
             Err(error) => return Err(error),
         }
         self.offer(published, false, now);
@@ -198,6 +208,9 @@ impl Naming {
         match self.name_status_of(name, around) {
             NameStatus::Taken(holder) if !self.services.is_claimed_by(name, &own) => {
                 Err(PublishError::Taken { name: name.clone(), holder: around.members.name_of(&holder) })
+            }
+            NameStatus::Waiting if around.own().roles.is_public() && self.is_settled() => {
+                Err(PublishError::NotShared(name.clone()))
             }
             NameStatus::NodeName(_) => Err(PublishError::NodeName(name.clone())),
             NameStatus::Waiting | NameStatus::Held | NameStatus::Shared(_) | NameStatus::Taken(_) => Ok(()),

@@ -265,7 +265,9 @@ impl Peering {
     ) -> Result<(), CircuitEnd> {
         let Wanted { origin, passed, .. } = wanted;
         // Accept only peers whose record we have. Other nodes can connect when their record has arrived.
-        if !self.peers.contains_key(origin) || passed.is_empty() {
+        // Unlisted members of an open network have no record.
+        let is_stranger = !self.peers.contains_key(origin);
+        if (is_stranger && self.connections.open.is_none()) || passed.is_empty() {
             return Err(CircuitEnd::Refused);
         }
         self.make_room(origin, now);
@@ -274,6 +276,9 @@ impl Peering {
         let random = context.random.u64();
         let own =
             self.circuits.table.insert(Circuit::End(end), random, LABELS_MAX).ok_or(CircuitEnd::Refused)?;
+        if is_stranger {
+            self.note_stranger_circuit(own, now);
+        }
         // Workers must know the label before the first datagram arrives.
         self.push(PeeringOutput::PublishTables);
         self.send(&from, &Message::CircuitOpened { label, forward: own }, None);
@@ -371,7 +376,7 @@ impl Peering {
     }
 
     /// Closes a circuit that ends here.
-    fn close_circuit(&mut self, label: u64, reason: CircuitEnd, now: Instant) {
+    pub(super) fn close_circuit(&mut self, label: u64, reason: CircuitEnd, now: Instant) {
         let Some(Circuit::End(end)) = self.circuits.table.remove(label) else { return };
         if let Some(forward) = end.forward {
             self.send(&end.hop, &Message::CircuitClosed { label: forward, reason }, None);

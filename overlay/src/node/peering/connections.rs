@@ -12,10 +12,11 @@
 //! its connections and not on the size of the network.
 
 use super::circuit::Circuit;
+use super::open::OpenConnections;
 use super::{Context, Peering};
 use crate::limits::{
     ANCHOR_CONNECTIONS_MAX, ANCHORS_KEPT, APPROACHED_MAX, CONNECTIONS_INTERVAL, FULL_MESH_MAX,
-    NEIGHBOUR_TRIES, REPLICAS_KEPT, REST_INTERVAL,
+    NEIGHBOUR_TRIES, REPLICAS_KEPT, REST_INTERVAL, UNLISTED_USED_LIFE, USED_LIFE,
 };
 use crate::peer::{ConnectState, Peer, PeerState};
 use crate::wires::WireEnds;
@@ -32,18 +33,20 @@ pub(super) struct ConnectionManager {
     anchors: BTreeSet<NodeId>,
     /// Our ends of wires, by the node of the other end.
     pub(super) wires: BTreeMap<NodeId, WireEnds>,
+    /// Present in an open network, from the first review on.
+    pub(super) open: Option<OpenConnections>,
 }
 
 impl ConnectionManager {
     pub(super) fn new(now: Instant) -> Self {
-        Self { next: Some(now), anchors: BTreeSet::new(), wires: BTreeMap::new() }
+        Self { next: Some(now), anchors: BTreeSet::new(), wires: BTreeMap::new(), open: None }
     }
 }
 
 impl Peering {
     /// Whether the network is small enough to keep sessions with all peers.
     pub(in crate::node) fn is_full_mesh(&self) -> bool {
-        self.peers.len() <= FULL_MESH_MAX
+        self.connections.open.as_ref().map_or(self.peers.len() <= FULL_MESH_MAX, |open| open.is_full_mesh)
     }
 
     /// Schedules a review now, because something that influences the choice has changed.
@@ -55,12 +58,14 @@ impl Peering {
         self.connections.next
     }
 
-    pub(super) fn run_connections(&mut self, context: &Context<'_>, now: Instant) {
+    pub(super) fn run_connections(&mut self, context: &mut Context<'_>, now: Instant) {
         if self.connections.next.is_none_or(|at| now < at) {
             return;
         }
-        self.connections.next = (!self.is_full_mesh()).then_some(now + CONNECTIONS_INTERVAL);
-        let kept = self.wanted_peers(context, now);
+        let mut kept = self.wanted_in_open_network(context, now);
+        let has_idle_peers = !self.is_full_mesh() || context.members().is_open();
+        self.connections.next = has_idle_peers.then_some(now + CONNECTIONS_INTERVAL);
+        kept.extend(self.wanted_peers(context, now));
         let is_other = |peer: &&Peer| peer.keep_reason.is_kept != kept.contains(&peer.node);
         let others: Vec<NodeId> = self.peers.values().filter(is_other).map(|peer| peer.node).collect();
         for node in others {
@@ -70,21 +75,24 @@ impl Peering {
                 peer.start_handshake(now);
             }
         }
-        if !self.is_full_mesh() {
-            self.rest_the_others(now);
+        if has_idle_peers {
+            let life = if context.members().is_listed(&self.own) { USED_LIFE } else { UNLISTED_USED_LIFE };
+            self.rest_the_others(life, now);
         }
     }
 
     /// The peers to keep sessions with.
     fn wanted_peers(&mut self, context: &Context<'_>, now: Instant) -> BTreeSet<NodeId> {
         if self.is_full_mesh() {
-            return self.peers.keys().copied().collect();
+            return self.peers.keys().copied().filter(|node| context.members().is_listed(node)).collect();
         }
-        self.choose_anchors();
-        let mut kept = self.connections.anchors.clone();
-        kept.extend(self.connections.wires.keys());
-        kept.extend(self.wanted_replicas(context, now));
-        kept.extend(context.directory.neighbours().wanted());
+        let mut kept: BTreeSet<NodeId> = self.connections.wires.keys().copied().collect();
+        if context.members().is_listed(&self.own) {
+            self.choose_anchors();
+            kept.extend(&self.connections.anchors);
+            kept.extend(self.wanted_replicas(context, now));
+            kept.extend(context.directory.neighbours().wanted());
+        }
         for (_, circuit) in self.circuits.table.iter() {
             match circuit {
                 Circuit::End(end) => {
@@ -99,7 +107,7 @@ impl Peering {
 
     /// Whether our link state lists this link. Sessions that last only as long as their traffic are left out.
     pub(super) fn is_lasting(&self, node: &NodeId, context: &Context<'_>) -> bool {
-        self.is_full_mesh()
+        (self.is_full_mesh() && context.members().is_listed(node))
             || context.directory.neighbours().is_active(node)
             || self.connections.anchors.contains(node)
     }
@@ -152,8 +160,8 @@ impl Peering {
     }
 
     /// Proposes to end each session that we do not need. A session that has carried packets since the last review is
-    /// needed.
-    fn rest_the_others(&mut self, now: Instant) {
+    /// needed for `life`.
+    fn rest_the_others(&mut self, life: Duration, now: Instant) {
         let traffic = |peer: &Peer| peer.shared.traffic();
         let connected: Vec<NodeId> = self.peers.connected().map(|peer| peer.node).collect();
         for node in connected {
@@ -166,7 +174,7 @@ impl Peering {
             let Some(peer) = self.peers.get_mut(&node) else { continue };
             if flows {
                 peer.keep_reason.traffic = traffic(peer);
-                peer.use_it(now);
+                peer.keep_reason.note(life, now);
                 continue;
             }
             peer.keep_reason.offered = Some(now);
@@ -207,6 +215,9 @@ impl Peering {
 
     /// Whether we have so few sessions that a new address of an idle peer justifies a handshake.
     pub(super) fn below_min_connections(&self) -> bool {
+        if self.connections.open.is_some() {
+            return self.peers.is_alone();
+        }
         !self.is_full_mesh() && self.peers.connected().count() < ANCHORS_KEPT
     }
 }

@@ -14,11 +14,13 @@
 //! * `asks` sends queries to addresses without a known key.
 //! * `dht` decides when to publish and look up records in the DHT.
 //! * `earlier` helps members that were away during a change of the network secret.
+//! * `entrance` lets the joiners and admins of an open network find each other.
 //! * `rendezvous` helps joiners that reach no member of the network.
 
 mod asks;
 mod dht;
 mod earlier;
+mod entrance;
 mod pace;
 mod rate_limiter;
 mod rendezvous;
@@ -95,6 +97,7 @@ pub(super) struct Discovery {
     asks: asks::Asks,
     dht: dht::Policy,
     earlier: earlier::Turn,
+    entrance: entrance::Schedule,
     rendezvous_points: rendezvous::RendezvousPoints,
 }
 
@@ -120,6 +123,7 @@ impl Discovery {
             asks: asks::Asks::default(),
             dht: dht::Policy::default(),
             earlier: earlier::Turn::default(),
+            entrance: entrance::Schedule::default(),
             rendezvous_points: rendezvous::RendezvousPoints::default(),
         }
     }
@@ -161,6 +165,7 @@ impl Peering {
     fn begin_discovery(&mut self, context: &Context<'_>, now: Instant) {
         let is_on_lan = self.discovery.carriers.lan;
         self.discovery.beacons = Beacons { count: 0, next: is_on_lan.then_some((now, now)) };
+        self.discovery.entrance = entrance::Schedule::default();
         self.restart_asks(now);
         self.restart_dht(context, now);
         self.discovery.rendezvous_points.restart(now);

@@ -23,6 +23,9 @@ impl Peering {
         peer.last_handshake = Some(now);
         peer.refusal = None;
         peer.paths.handle_handshake(remote, now);
+        if let Some(observed) = self.connections.open.as_mut().and_then(|open| open.take_circuit(remote)) {
+            peer.paths.handle_observed(&observed);
+        }
         if !is_rekey {
             self.report_observed(|_, relayed| relayed.from == node, context, now);
             self.links_changed(now);

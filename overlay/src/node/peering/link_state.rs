@@ -117,7 +117,7 @@ impl Peering {
     }
 
     fn advertise_links(&mut self, context: &Context<'_>, now: Instant) {
-        if context.membership.is_revoked() {
+        if context.membership.is_revoked() || !context.members().is_listed(&self.own) {
             return;
         }
         let key = Key { kind: Kind::LinkState, owner: self.own, name: String::new() };

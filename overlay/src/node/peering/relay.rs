@@ -212,6 +212,8 @@ impl Peering {
             Some(Circuit::End(end)) if end.hop == from => {
                 if let Some(peer) = self.peers.get_mut(&end.peer) {
                     peer.paths.handle_observed(&addresses);
+                } else if let Some(open) = &mut self.connections.open {
+                    open.handle_observed(label, addresses);
                 }
             }
             Some(Circuit::Relayed(RelayedCircuit { from: sender, next, forward: Some(label), .. }))

@@ -114,7 +114,7 @@ impl Peering {
             if let Some(interval) = self.keepalive.interval() {
                 peer.paths.handle_idle_interval(interval);
             }
-            peer.keep_reason.is_kept = self.peers.len() < FULL_MESH_MAX;
+            peer.keep_reason.is_kept = self.peers.len() < FULL_MESH_MAX && !context.members().is_open();
             peer.start_handshake(now);
             self.connections_changed(now);
             self.peers.insert(node, peer);

@@ -104,6 +104,9 @@ impl Membership {
         now: Instant,
     ) {
         let outcome = match Datagram::parse(bytes) {
+            Some(Datagram::Enrolment(message)) if message.invite == wire::open::LINK_ID => {
+                self.handle_relayed_link(from, joiner, &message, context, now)
+            }
             Some(Datagram::Enrolment(message)) if matches!(message.stage, 1 | 3) => {
                 let issued = self.invites.iter().find(|issued| issued.id == message.invite);
                 let key = issued.map(|issued| wire::invite::mac_key(&issued.secret));

@@ -162,6 +162,7 @@ impl Peering {
             }
             DhtEvent::Value { seed, bytes } => self.take_value(&seed, &bytes, context, now),
             DhtEvent::Peers(addresses) => {
+                self.open_nat_for(&addresses, context);
                 if self.discovery.carriers.dht && self.peers.is_alone() {
                     let addresses: Vec<SocketAddr> =
                         addresses.iter().map(Candidate::socket_address).collect();
@@ -231,6 +232,7 @@ impl Peering {
             self.ping_servers(context, now);
         }
         self.run_rendezvous(context, now);
+        self.run_entrance(context, now);
     }
 
     fn note_missing(&mut self, now: Instant) {
@@ -305,16 +307,21 @@ impl Peering {
 
     /// Announces us under the rendezvous key and looks up other nodes there.
     fn meet(&mut self, context: &Context<'_>, now: Instant) {
-        let is_v4 = |candidate: &&Candidate| candidate.socket_address().is_ipv4();
-        let seen = self.reachability.seen.public(now);
-        let port = seen.iter().chain(&self.discovery.dht.candidates).find(is_v4).copied();
+        let port = self.public_port(now);
         for day in rendezvous::days(context.unix_s) {
             let info_hash = rendezvous::rendezvous(context.secrets().current(), day);
-            if let Some(port) = port.map(|candidate| candidate.socket_address().port()) {
+            if let Some(port) = port {
                 self.emit(Output::Dht(DhtRequest::Announce { info_hash, port }));
             }
             self.emit(Output::Dht(DhtRequest::Lookup { info_hash }));
         }
+    }
+
+    /// The port of our public IPv4 address.
+    pub(super) fn public_port(&self, now: Instant) -> Option<u16> {
+        let seen = self.reachability.seen.public(now);
+        let mut all = seen.iter().chain(&self.discovery.dht.candidates).map(Candidate::socket_address);
+        all.find(SocketAddr::is_ipv4).map(|address| address.port())
     }
 
     /// When to ask DHT nodes for our public address. We need them only while fewer than two members have reported it.

@@ -29,7 +29,7 @@ use wire::rendezvous::Slot;
 use wire::{Candidate, InviteId};
 
 /// Payload of an opener. It has no meaning: the datagram only opens our NAT.
-const OPENER: [u8; 16] = [0; 16];
+pub(super) const OPENER: [u8; 16] = [0; 16];
 
 /// The rendezvous points of our open invites.
 #[derive(Default)]

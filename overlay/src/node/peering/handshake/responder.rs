@@ -83,6 +83,9 @@ impl Peering {
                     });
                 }
             };
+        if !self.has_room_for(chain.claims(), context) {
+            return Err(DropReason::HandshakeFlood);
+        }
         let noise_key = chain.claims().noise_key;
         self.push(PeeringOutput::Credential(Box::new(chain)));
         let peer = self.ensure_peer(node, noise_key, context, now).ok_or(DropReason::HandshakeFlood)?;

@@ -1,0 +1,91 @@
+//! The members of an open network. A node knows a public member only while it has the member's record or a session.
+
+use super::{Members, found};
+use crate::identity::Identity;
+use crate::limits::CLOCK_SKEW_S;
+use crate::state::Network;
+use ipnet::Ipv4Net;
+use wire::record::Content;
+use wire::{Admission, Chain, Claims, Name, NodeId};
+
+/// Like [`found`], for a network that anyone can join. Its Node signs the first policy when it starts.
+#[must_use]
+pub fn found_open(
+    network_name: Name,
+    node_name: Name,
+    range: Ipv4Net,
+    identity: &Identity,
+    unix_s: u64,
+    seed: [u8; 32],
+) -> Network {
+    let mut network = found(network_name, node_name, range, identity, unix_s, seed);
+    let mut claims = network.chain.claims().clone();
+    claims.roles.admission = Admission::Invited;
+    if let Some(root) = &network.root {
+        network.chain = Chain::of_root(claims, network.chain.binding(), root);
+    }
+    network
+}
+
+impl Members {
+    /// Whether the network was created as an open one. That remains so while it is closed to new members.
+    pub(crate) fn is_open(&self) -> bool {
+        self.own().claims().roles.admission != Admission::Private
+    }
+
+    /// Whether we know a node to have joined with the public link.
+    pub(crate) fn is_public(&self, node: &NodeId) -> bool {
+        self.chain(node).is_some_and(|chain| chain.claims().roles.is_public())
+    }
+
+    /// Whether all members know a node.
+    pub(crate) fn is_listed(&self, node: &NodeId) -> bool {
+        let is_invited = || self.chain(node).is_some_and(|chain| !chain.claims().roles.is_public());
+        !self.is_open() || self.listed.contains_key(node) || is_invited()
+    }
+
+    /// All members except public ones.
+    pub(crate) fn invited(&self) -> impl Iterator<Item = &Claims> {
+        self.iter().filter(|claims| !claims.roles.is_public())
+    }
+
+    /// Notes the credential in a member record.
+    pub(crate) fn note_listing(&mut self, claims: &Claims) {
+        if claims.roles.is_public() {
+            self.listed.insert(claims.node, claims.expires_s);
+        }
+    }
+
+    /// Ends the listings whose credentials have expired, and returns their nodes.
+    pub(crate) fn end_listings(&mut self, unix_s: u64) -> Vec<NodeId> {
+        let ended = self.listed.iter().filter(|(_, expires_s)| has_ended(**expires_s, unix_s));
+        let ended: Vec<NodeId> = ended.map(|(node, _)| *node).collect();
+        self.listed.retain(|_, expires_s| !has_ended(*expires_s, unix_s));
+        ended
+    }
+
+    /// Forgets the credentials of unlisted members, except our own and those that are still needed.
+    pub(crate) fn forget_unlisted(&mut self, is_needed: impl Fn(&NodeId) -> bool) {
+        let own = self.own().claims().node;
+        let is_gone = |node: &NodeId| *node != own && !self.is_listed(node) && !is_needed(node);
+        for node in self.chains.keys().copied().filter(is_gone).collect::<Vec<_>>() {
+            self.chains.remove(&node);
+            self.book.remove(node);
+        }
+    }
+
+    /// Whether a record contains a public member's credential that does not permit it. Such a member cannot even
+    /// revoke itself, because revocations are permanent.
+    pub(crate) fn exceeds_lease(content: &Content, unix_s: u64) -> bool {
+        if let Content::Member { chain, .. } = content {
+            let Claims { roles, expires_s, .. } = chain.claims();
+            return roles.admission == Admission::Unlisted
+                || (roles.is_public() && has_ended(*expires_s, unix_s));
+        }
+        matches!(content, Content::Revocation { by, .. } if by.claims().roles.is_public())
+    }
+}
+
+fn has_ended(expires_s: u64, unix_s: u64) -> bool {
+    unix_s > expires_s.saturating_add(CLOCK_SKEW_S)
+}

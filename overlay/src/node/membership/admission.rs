@@ -1,0 +1,208 @@
+//! An admin's side of enrolments with the public link: decides with its [`Places`], and signs a lease.
+//!
+//! The admin publishes nothing about the new member, and does not add it to its peers.
+
+use super::enrolment_relay::{Way, can_be_dialled, public_first};
+use super::{Context, Membership, MembershipOutput};
+use crate::limits::{PLACES_DELAY, PLACES_UNWRITTEN_MAX};
+use crate::node::{Event, Selected};
+use crate::open::{Applicant, Places, Prefix, Settings, Share, StoredPlaces};
+use crate::state::StateFile;
+use std::net::Ipv4Addr;
+use std::time::Instant;
+use wire::datagram::Enrolment;
+use wire::enrolment::{Answer, CONTACTS_MAX, EnrolmentRefusal};
+use wire::invite::ADDRESSES_MAX;
+use wire::open::{Application, LINK_ID, NONCE_LENGTH};
+use wire::{Admission, Chain, Invite, KeyBinding, Name, NodeId, NoisePublicKey, cbor};
+
+/// The settings of an open network, and the places of this admin.
+#[derive(Default)]
+pub(super) struct Admitting {
+    settings: Settings,
+    pub(super) places: Places,
+    /// Leases since the start.
+    granted: u32,
+}
+
+/// A verified application.
+struct Verified {
+    applicant: Applicant,
+    noise_key: NoisePublicKey,
+    binding: KeyBinding,
+    /// The name without its number.
+    name: Name,
+    /// The serial of the previous credential, or 0.
+    serial: u64,
+}
+
+impl Membership {
+    /// The public link, with addresses of this node if it is an entrance, and of other entrances.
+    pub(in crate::node) fn link(&self, context: &Context<'_>) -> Invite {
+        let own = context.identity.node();
+        let mut entrances: Vec<_> = self.members.invited().filter(|claims| claims.node != own).collect();
+        entrances.retain(|claims| claims.roles.admin || can_be_dialled(&claims.node, context));
+        entrances.sort_by_key(|claims| claims.precedence());
+        let mut lists: Vec<_> =
+            self.is_entrance().then(|| public_first(context.candidates.to_vec())).into_iter().collect();
+        lists.extend(
+            entrances.iter().take(ADDRESSES_MAX).map(|claims| self.dialled_at(&claims.node, context)),
+        );
+        let in_turn = (0..ADDRESSES_MAX).flat_map(|at| lists.iter().filter_map(move |list| list.get(at)));
+        let mut addresses = public_first(in_turn.copied().collect());
+        addresses.truncate(ADDRESSES_MAX);
+        wire::open::link(self.members.id(), self.members.network.name.clone(), own, addresses)
+    }
+
+    pub(in crate::node) fn settings(&self) -> &Settings {
+        &self.admitting.settings
+    }
+
+    pub(in crate::node) fn handle_settings(&mut self, settings: Settings) {
+        self.admitting.settings = settings;
+    }
+
+    /// The part of the network that this node hands out.
+    pub(in crate::node) fn share(&self) -> Option<Share> {
+        let is_gone =
+            |admin: &NodeId| self.members.chain(admin).is_some_and(|it| self.members.is_revoked(it));
+        let own = self.members.own().claims().node;
+        self.settings().share(&own, self.members.range(), is_gone).filter(|_| self.is_admin())
+    }
+
+    pub(in crate::node) fn places_taken(&self) -> u32 {
+        self.admitting.places.taken()
+    }
+
+    pub(in crate::node) fn restore_places(&mut self, stored: Option<StoredPlaces>, cursor: u32) {
+        self.admitting.places = stored.map_or_else(|| Places::new(cursor), Places::restore);
+    }
+
+    pub(in crate::node) fn stored_places(&self) -> Option<StoredPlaces> {
+        (self.members.is_open() && self.is_admin()).then(|| self.admitting.places.stored())
+    }
+
+    /// Handles a joiner's message with the link.
+    pub(super) fn take_application(
+        &mut self,
+        message: &Enrolment<'_>,
+        way: Way,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) -> Option<()> {
+        let share = self.share()?;
+        let (body, _nonce) = message.body.split_last_chunk::<NONCE_LENGTH>()?;
+        let message = Enrolment { body, ..*message };
+        if message.stage == 1 {
+            return self.begin_enrolment(&message, way, context, now);
+        }
+        let (handshake, payload) = self.read_third(&message, way, context)?;
+        let verified = self.verify(cbor::decode(&payload).ok()?, handshake.remote()?, way)?;
+        let keys = handshake.finish().ok()?;
+        let answer = match self.grant(&verified, share, context, now) {
+            Ok(chain) => {
+                // Different contacts for each joiner, so that no member serves all of them.
+                let listed = context.topology.states().filter(|(_, state)| state.may_be_dialled());
+                let contacts = context.random.some_of(listed.map(|(node, _)| *node).collect(), CONTACTS_MAX);
+                self.accepted_with(&chain, self.contacts_among(contacts, &way, context))
+            }
+            Err(refusal) => Answer::Refused { refusal },
+        };
+        self.send_answer(&LINK_ID, message.conversation, &keys, &answer, way, context);
+        Some(())
+    }
+
+    fn verify(&self, application: Application, noise_key: NoisePublicKey, way: Way) -> Option<Verified> {
+        let prefix = match way {
+            Way::Straight(remote) => Prefix::of_remote(remote),
+            Way::Through { joiner, .. } => Prefix::of_joiner_number(joiner),
+        };
+        match application {
+            Application::Join(request) => {
+                request.binding.verify(&self.members.id(), &request.node, &noise_key).ok()?;
+                let applicant = Applicant { node: request.node, prefix, former: None, listing: None };
+                Some(Verified {
+                    applicant,
+                    noise_key,
+                    binding: request.binding,
+                    name: request.name,
+                    serial: 0,
+                })
+            }
+            Application::Renew { chain, listing } => {
+                let chain = Chain::verify(&chain, &self.members.id()).ok()?;
+                let claims =
+                    Some(chain.claims()).filter(|it| it.noise_key == noise_key && it.roles.is_public())?;
+                // A revoked admin can still sign credentials, so they prove no former membership.
+                let former = Some(claims).filter(|_| !self.members.signer_is_revoked(&chain));
+                Some(Verified {
+                    applicant: Applicant {
+                        node: claims.node,
+                        prefix,
+                        former: former.map(|it| it.ipv4.addr()),
+                        listing,
+                    },
+                    noise_key,
+                    binding: chain.binding(),
+                    name: claims.name.as_str().rsplit_once('-')?.0.parse().ok()?,
+                    serial: former.map_or(0, |it| it.serial),
+                })
+            }
+        }
+    }
+
+    fn grant(
+        &mut self,
+        verified: &Verified,
+        share: Share,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) -> Result<Chain, EnrolmentRefusal> {
+        let node = verified.applicant.node;
+        // A lease would outrank the credential of an invited member.
+        let was_invited = self.members.chain(&node).is_some() && !self.members.is_public(&node);
+        if was_invited || self.members.is_revoked_by_others(&node, false) {
+            return Err(EnrolmentRefusal::Revoked);
+        }
+        self.must_know_the_time(context.unix_s).map_err(|_| EnrolmentRefusal::Unable)?;
+        let grant = self.admitting.places.admit(verified.applicant, share, context.unix_s)?;
+        let is_urgent = self.admitting.granted.is_multiple_of(PLACES_UNWRITTEN_MAX);
+        self.admitting.granted = self.admitting.granted.wrapping_add(1);
+        self.push(MembershipOutput::WriteBy(
+            StateFile::Leases,
+            if is_urgent { now } else { now + PLACES_DELAY },
+        ));
+        let name = self.public_name(verified, grant.address, context);
+        let mut claims =
+            self.new_claims(node, verified.noise_key, name.clone(), grant.address, false, context);
+        claims.roles.admission = if grant.is_listed { Admission::Listed } else { Admission::Unlisted };
+        claims.expires_s = grant.expires_s;
+        claims.serial = claims.serial.max(verified.serial.saturating_add(1));
+        if verified.applicant.former != Some(grant.address) {
+            self.push(MembershipOutput::Event(Event::Enrolled(node, name)));
+        }
+        self.sign_claims(claims, verified.binding, context).map_err(|_| EnrolmentRefusal::Unable)
+    }
+
+    /// The requested name and the number of the address, which no other public member has.
+    fn public_name(&self, verified: &Verified, address: Ipv4Addr, context: &Context<'_>) -> Name {
+        let (node, number) = (verified.applicant.node, (address & self.members.range().hostmask()).to_bits());
+        let name = verified.name.numbered(number);
+        let is_free = context.naming.user_of_name(&name, &self.members).is_none_or(|user| user == node);
+        if is_free && !self.policy_names.contains(&name) {
+            return name;
+        }
+        node.short().parse::<Name>().expect("base32 digits make a label").numbered(number)
+    }
+
+    /// Finds a public member that is not our peer: by its whole id, or by its name or address if we admitted it.
+    pub(super) fn select_unlisted(&self, selector: &str) -> Option<Selected> {
+        let number = selector.rsplit_once('-').and_then(|(_, number)| number.parse::<u32>().ok());
+        let address = number.map(|number| self.members.range().network() | Ipv4Addr::from(number));
+        let admitted =
+            address.or(selector.parse().ok()).and_then(|address| self.admitting.places.holder(address));
+        let node = admitted.or(NodeId::parse(selector)).filter(|_| self.members.is_open())?;
+        let name = number.and_then(|_| selector.parse().ok()).unwrap_or_else(|| self.members.name_of(&node));
+        Some(Selected { node, name })
+    }
+}

@@ -1,0 +1,154 @@
+//! A public member renews its lease halfway through, and when it needs a listing.
+//!
+//! A renewal is another enrolment with the link. It needs no session, so it also works after the lease has expired, and
+//! an admin needs no peer for each of its members.
+
+use super::{Context, Membership, MembershipOutput};
+use crate::joiner::{JoinError, JoinOutput, Joiner, Renewal};
+use crate::limits::{ENTRANCES_MAX, LEASE_PAUSE, LEASE_RETRY, PUBLIC_MEMBERS_DEFAULT, UPLINK_OFFER_S};
+use crate::node::DhtEvent;
+use nat::Remote;
+use std::time::{Duration, Instant};
+use wire::open::Listing;
+use wire::{Admission, Claims, NodeId};
+
+/// The state of renewals.
+#[derive(Default)]
+pub(super) struct Lease {
+    /// The renewal in progress, and when to poll it.
+    attempt: Option<(Box<Joiner>, Instant)>,
+    /// The listing that the last renewal asked for.
+    asked: Option<Listing>,
+    paused_until: Option<Instant>,
+    /// Why the last renewal failed, and the pause after it.
+    failure: Option<(JoinError, Duration)>,
+}
+
+impl Lease {
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.attempt.as_ref().map(|(_, next)| *next)
+    }
+
+    pub(super) fn handle_datagram(&mut self, bytes: &[u8], remote: Remote, now: Instant) -> Option<()> {
+        self.attempt.as_mut().map(|(joiner, _)| joiner.handle_datagram(bytes, remote, now))
+    }
+}
+
+impl Membership {
+    /// Whether this node joined with the public link.
+    pub(in crate::node) fn is_public(&self) -> bool {
+        self.members.own().claims().roles.is_public()
+    }
+
+    pub(in crate::node) fn is_renewing(&self) -> bool {
+        self.lease.attempt.is_some()
+    }
+
+    /// Passes entrances from the DHT to the renewal.
+    pub(in crate::node) fn handle_dht(&mut self, event: &DhtEvent, now: Instant) {
+        if let Some((joiner, _)) = &mut self.lease.attempt {
+            joiner.handle_dht(event.clone(), now);
+        }
+    }
+
+    /// Starts a renewal if one is due.
+    pub(in crate::node) fn review_lease(
+        &mut self,
+        listing: Option<Listing>,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
+        if !self.is_public() || self.is_revoked || self.is_renewing() {
+            return;
+        }
+        let chain = self.members.own();
+        let Claims { not_before_s, expires_s, roles, name, .. } = chain.claims();
+        let (left_s, life_s) = (expires_s.saturating_sub(context.unix_s), expires_s - not_before_s);
+        let lacks_listing = listing == Some(Listing::Publisher) && roles.admission == Admission::Unlisted;
+        let is_void = self.members.signer_is_revoked(chain);
+        let is_news =
+            (lacks_listing && self.lease.asked != listing) || (is_void && self.lease.failure.is_none());
+        let is_paused = self.lease.paused_until.is_some_and(|until| now < until) && !is_news;
+        let is_large = self.settings().limit > PUBLIC_MEMBERS_DEFAULT;
+        let is_unheard = is_large
+            && roles.admission == Admission::Unlisted
+            && listing.is_some()
+            && self.lease.asked.is_none();
+        let is_offer_due = is_unheard && context.unix_s >= not_before_s + UPLINK_OFFER_S;
+        if is_paused || !(left_s <= life_s / 2 || is_offer_due || lacks_listing || is_void) {
+            return;
+        }
+        let may_move = self.lease.failure.is_some_and(|(error, _)| {
+            matches!(error, JoinError::Refused(_)) || left_s <= life_s / 4 || lacks_listing
+        });
+        let admin = chain.admin().map(|admin| admin.node).filter(|_| !may_move && !is_void);
+        let revoked = self.members.revoked().filter(|it| it.roles.admin).map(|it| it.node).collect();
+        let link = wire::Invite { addresses: vec![], ..self.link(context) };
+        let mut joiner =
+            Joiner::new(link, context.identity.clone(), name.clone(), false, context.random.bytes(), now);
+        joiner.handle_renewal(Renewal { chain: chain.clone(), listing, admin, revoked });
+        joiner.handle_entrances(self.entrances(admin, context).into_iter().rev());
+        (self.lease.attempt, self.lease.asked) = (Some((Box::new(joiner), now)), listing);
+        self.push(MembershipOutput::InvitesChanged);
+    }
+
+    /// The addresses of invited members and stored contacts, those of `admin` first.
+    fn entrances(&self, admin: Option<NodeId>, context: &mut Context<'_>) -> Vec<Remote> {
+        let others =
+            context.peers.keys().filter(|node| !self.members.is_public(node) && Some(**node) != admin);
+        let others = context.random.some_of(others.copied().collect(), ENTRANCES_MAX);
+        let peers = admin.iter().chain(&others).filter_map(|node| context.peers.get(node));
+        let remotes = peers.flat_map(|peer| {
+            context
+                .peers
+                .straight_remote(&peer.node)
+                .map_or_else(|| peer.paths.targets(), |remote| vec![remote])
+        });
+        remotes.filter(Remote::is_direct).take(ENTRANCES_MAX).collect()
+    }
+
+    pub(super) fn run_lease(&mut self, context: &mut Context<'_>, now: Instant) {
+        while let Some((joiner, next)) = &mut self.lease.attempt {
+            match joiner.poll_output(now) {
+                JoinOutput::Transmit { remote, bytes } => {
+                    self.push(MembershipOutput::Transmit { remote, bytes })
+                }
+                JoinOutput::Group(_) | JoinOutput::Ping { .. } | JoinOutput::Dht(_) => {}
+                JoinOutput::Wait(until) => {
+                    *next = until;
+                    return;
+                }
+                JoinOutput::Failed(error) => {
+                    let pause =
+                        self.lease.failure.map_or(LEASE_RETRY, |(_, last)| (last * 2).min(LEASE_PAUSE));
+                    self.lease.failure = Some((error, pause));
+                    self.end_attempt(now + context.random.jitter(pause));
+                }
+                JoinOutput::Done(network, _) => {
+                    self.lease.failure = None;
+                    self.end_attempt(now + LEASE_PAUSE);
+                    self.adopt(network.chain, context, now);
+                    self.push(MembershipOutput::LeaseRenewed);
+                }
+            }
+        }
+    }
+
+    fn end_attempt(&mut self, paused_until: Instant) {
+        (self.lease.attempt, self.lease.paused_until) = (None, Some(paused_until));
+        self.push(MembershipOutput::InvitesChanged);
+    }
+
+    /// A sentence about a failed renewal or a refused listing.
+    pub(in crate::node) fn lease_problem(&self) -> Option<String> {
+        let is_unlisted = self.members.own().claims().roles.admission == Admission::Unlisted;
+        match self.lease.failure {
+            Some((JoinError::Refused(refusal), _)) => Some(format!("An admin refuses to renew this membership: {refusal}.")),
+            Some(_) => Some("No admin answers, so this machine cannot renew its membership or begin to publish. It keeps trying.".to_owned()),
+            None if is_unlisted && self.lease.asked == Some(Listing::Publisher) && !self.is_renewing() => {
+                Some("Others cannot see this machine's services, because the network has too many publishers. It keeps trying.".to_owned())
+            }
+            None => None,
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! Routes enrolment datagrams with the public link. Every invited member is an *entrance*: it relays them to an admin.
+//!
+//! The entrance's workers demand the proof of work, and its number for the joiner contains the joiner's prefix. An admin
+//! must therefore never accept a datagram that a public member relays.
+
+use super::enrolment_relay::Way;
+use super::{Context, Membership, MembershipOutput};
+use crate::joiner::admin_for;
+use crate::limits::{LINK_JOINERS_MAX, LINK_WITH_WORK};
+use crate::open::Prefix;
+use crate::peer::Peer;
+use nat::Remote;
+use std::collections::VecDeque;
+use std::time::Instant;
+use wire::control::Message;
+use wire::datagram::Enrolment;
+use wire::enrolment::LENGTH_MAX;
+use wire::{Admission, NodeId};
+
+/// Relayed datagrams that wait for an answer, the latest first.
+#[derive(Default)]
+pub(super) struct LinkRelay(VecDeque<Relayed>);
+
+struct Relayed {
+    admin: NodeId,
+    remote: Remote,
+    conversation: u32,
+    stage: u8,
+}
+
+impl Membership {
+    /// Whether this node answers joiners with the link.
+    pub(in crate::node) fn is_entrance(&self) -> bool {
+        self.members.own().claims().roles.admission == Admission::Invited && !self.is_revoked
+    }
+
+    pub(super) fn link_key(&self) -> [u8; 32] {
+        wire::invite::mac_key(&wire::open::link_secret(&self.members.id()))
+    }
+
+    /// Handles a datagram that a worker has admitted. Returns `None` if it is dropped.
+    pub(super) fn handle_link(
+        &mut self,
+        message: &Enrolment<'_>,
+        remote: Remote,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) -> Option<()> {
+        let Enrolment { conversation, stage, .. } = *message;
+        let bytes = [message.covered, &message.mac].concat();
+        if !matches!(stage, 1 | 3) {
+            return self.lease.handle_datagram(&bytes, remote, now);
+        }
+        if !self.is_entrance() || !remote.is_direct() || bytes.len() > LENGTH_MAX {
+            return None;
+        }
+        // Admins relay too, so that a link with the address of one admin leads to the places of all.
+        let own = context.identity.node();
+        let is_ready =
+            |admin: &&NodeId| **admin == own || context.peers.get(admin).is_some_and(Peer::is_connected);
+        let admins: Vec<NodeId> = self.settings().pools.iter().filter(is_ready).copied().collect();
+        let admin = admin_for(conversation, &admins)?;
+        if admin == own {
+            return self.take_application(message, Way::Straight(remote), context, now);
+        }
+        self.link_relay.0.truncate(LINK_JOINERS_MAX - 1);
+        self.link_relay.0.push_front(Relayed { admin, remote, conversation, stage });
+        self.send(admin, Message::Enrolment { joiner: Prefix::joiner_number(remote), bytes: bytes.into() });
+        Some(())
+    }
+
+    /// Handles a datagram from a session: a joiner's message to us, or an admin's answer to a joiner.
+    pub(super) fn handle_relayed_link(
+        &mut self,
+        from: NodeId,
+        joiner: u64,
+        message: &Enrolment<'_>,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) -> Option<()> {
+        self.members.credentials(&from).filter(|claims| claims.roles.admission == Admission::Invited)?;
+        if matches!(message.stage, 1 | 3) {
+            context.limiter.take_share("relayed links", LINK_WITH_WORK).then_some(())?;
+            return self.take_application(message, Way::Through { member: from, joiner }, context, now);
+        }
+        let is_answered = |it: &Relayed| {
+            (it.admin, it.conversation, it.stage + 1) == (from, message.conversation, message.stage)
+                && Prefix::joiner_number(it.remote) == joiner
+        };
+        let at = self.link_relay.0.iter().position(is_answered)?;
+        let remote = self.link_relay.0.remove(at)?.remote;
+        self.push(MembershipOutput::Transmit { remote, bytes: [message.covered, &message.mac].concat() });
+        Some(())
+    }
+}

@@ -1,0 +1,80 @@
+//! `network`: the link and the settings of an open network.
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use super::client::{ANSWER_TIMEOUT, Daemon};
+use super::context::Context;
+use super::failure::Failure;
+
+/// Manage a network that anyone can join
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  hopmesh network link\n  hopmesh network limit 50\n\n\
+    `hopmesh up --open` creates such a network, and `hopmesh revoke` removes a member.")]
+pub(super) struct Network {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Print the permanent public link, for `hopmesh join`
+    #[command(after_help = "Example:\n  hopmesh network link")]
+    Link,
+    /// Show whether the network is open, and how many places are taken
+    #[command(after_help = "Example:\n  hopmesh network status")]
+    Status,
+    /// Admit new machines with the link again
+    #[command(after_help = "Example:\n  hopmesh network open")]
+    Open,
+    /// Admit no new machines with the link; members stay, and invites still work
+    #[command(after_help = "Example:\n  hopmesh network close")]
+    Close,
+    /// Limit the number of machines that join with the link
+    #[command(after_help = "Example:\n  hopmesh network limit 50\n\n\
+        Members beyond a lower limit lose their place when their lease ends.")]
+    Limit {
+        /// Maximum number of public members
+        #[arg(value_name = "N")]
+        limit: u32,
+    },
+}
+
+impl Network {
+    pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
+        let (is_open, limit) = match self.action {
+            Action::Link | Action::Status => (None, None),
+            Action::Open => (Some(true), None),
+            Action::Close => (Some(false), None),
+            Action::Limit { limit } => (None, Some(limit)),
+        };
+        let request = api::AdmissionRequest { is_open, limit };
+        let api::AdmissionReply { link, state } = Daemon::reach(context)?
+            .ask(ANSWER_TIMEOUT, async |client| client.membership().admission(request).await)?;
+        if context.json() {
+            return context.print_json(&json!({ "link": link, "admission": state.as_ref().map(json) }));
+        }
+        match state {
+            _ if matches!(self.action, Action::Link) => context.print_line(link),
+            Some(state) => context.print_line(describe(&state)),
+            None => {
+                context.print_line("this machine has not received the settings yet: try again in a moment")
+            }
+        }
+    }
+}
+
+pub(super) fn json(state: &api::AdmissionState) -> Value {
+    let api::AdmissionState { is_open, limit, places, places_taken } = state;
+    json!({ "is_open": is_open, "limit": limit, "places": places, "places_taken": places_taken })
+}
+
+/// Example: `open, limit 1000; 3 of this admin's 500 places are taken`.
+pub(super) fn describe(state: &api::AdmissionState) -> String {
+    let api::AdmissionState { is_open, limit, places, places_taken } = *state;
+    let settings = format!("{}, limit {limit}", if is_open { "open" } else { "closed to new members" });
+    if places == 0 && places_taken == 0 {
+        return settings;
+    }
+    format!("{settings}; {places_taken} of this admin's {places} places are taken")
+}
