@@ -72,13 +72,8 @@ pub(super) struct Leave {
 
 impl Up {
     pub(super) fn run(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
-        go_up(
-            context,
-            err,
-            self.node_name,
-            self.foreground,
-            if self.open { Launch::Open } else { Launch::Up },
-        )
+        let launch = if self.open { Launch::Open } else { Launch::Up };
+        go_up(context, err, self.node_name, self.foreground, launch)
     }
 }
 

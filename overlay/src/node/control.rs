@@ -131,6 +131,8 @@ impl Node {
                 let record = record.as_ref().map(|bytes| &bytes[..]);
                 self.consume_found(node, LookupAnswer { nonce, count, record, age_s }, now);
             }
+            // A stranger must not make us advise the user to leave the network.
+            Message::Duplicate if self.membership.members().is_public(&node) => {}
             Message::Duplicate => self.membership.handle_duplicate(now),
             Message::Rename { name } => {
                 self.with_membership(|membership, context| membership.handle_rename(node, name, context), now)

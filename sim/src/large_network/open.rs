@@ -6,7 +6,7 @@
 
 use super::{LargeNetwork, LinkConditions, id, number};
 use crate::Random;
-use overlay::limits::{ADDRESS_REST_S, CLOCK_SKEW_S, UNLISTED_PEERS_MAX, UPLINK_OFFER_S};
+use overlay::limits::{ADDRESS_REST_S, CLOCK_SKEW_S, UNLISTED_PEERS_MAX, UPLINK_OFFER_S, UPLINKS_KEPT};
 use overlay::open::{Applicant, Grant, Places, Prefix, Settings, Share, Uplinks};
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -16,6 +16,8 @@ use wire::open::Listing;
 
 /// Time between two steps, in seconds.
 const STEP_S: u64 = 60;
+/// Members whose uplinks work look for better ones at this interval, in seconds. Real ones do so sooner.
+const REVIEW_S: u64 = 600;
 /// Pairs of uplinks that a member tries in one step: it gives one up after about 10 s.
 const TRIES_PER_STEP: usize = 6;
 /// Members per thousand that can be dialled.
@@ -78,6 +80,8 @@ pub struct OpenNetwork {
     records: BTreeMap<NodeId, u64>,
     /// The unlisted peers of each listed member.
     loads: Vec<usize>,
+    /// Members that were listed since the last review.
+    new: Vec<NodeId>,
     /// The last holder of each address, and until when a node may accept its credential.
     addresses: BTreeMap<Ipv4Addr, (NodeId, u64)>,
     random: Random,
@@ -101,6 +105,7 @@ impl OpenNetwork {
             listed,
             admins: settings.pools.iter().map(admin).collect(),
             members: vec![],
+            new: vec![],
             records: settings.pools.iter().map(|admin| (*admin, u64::MAX)).collect(),
             loads: vec![0; admins as usize],
             addresses: BTreeMap::new(),
@@ -117,7 +122,7 @@ impl OpenNetwork {
     pub fn step(&mut self, size: usize, stay: Duration) {
         self.unix_s += STEP_S;
         self.records.retain(|_, until_s| self.unix_s <= *until_s);
-        let (mut members, known) = (std::mem::take(&mut self.members), self.loads.len() as u32);
+        let mut members = std::mem::take(&mut self.members);
         let listings = self.tally.listings;
         members.retain_mut(|member| {
             let stays = self.random.u64() % stay.as_secs() >= STEP_S
@@ -129,7 +134,7 @@ impl OpenNetwork {
         });
         members.extend((members.len()..size).filter_map(|_| self.join()));
         let all: Vec<NodeId> = self.records.keys().copied().collect();
-        let new: Vec<NodeId> = (known..self.loads.len() as u32).map(id).collect();
+        let new = if self.unix_s.is_multiple_of(REVIEW_S) { std::mem::take(&mut self.new) } else { vec![] };
         for member in members.iter_mut().filter(|member| member.listed.is_none()) {
             self.connect(member, &all, &new);
             self.tally.cut_off_s += if member.uplinks.is_empty() { STEP_S } else { 0 };
@@ -228,6 +233,7 @@ impl OpenNetwork {
             self.disconnect(member);
             let at = *member.listed.get_or_insert_with(|| {
                 self.listed.join(1, Duration::ZERO);
+                self.new.push(id(self.loads.len() as u32));
                 self.loads.push(0);
                 self.loads.len() as u32 - 1
             });
@@ -239,9 +245,13 @@ impl OpenNetwork {
 
     /// Updates a member's uplinks. While they work, only a `new` listed member can outrank them.
     fn connect(&mut self, member: &mut Public, all: &[NodeId], new: &[NodeId]) {
+        let working = member.uplinks.iter().filter(|node| self.listed.is_alive(number(node))).count();
+        if working == UPLINKS_KEPT && new.is_empty() {
+            return;
+        }
         let before = self.disconnect(member);
         let few = [&before, new].concat();
-        let mut candidates = if before.len() < overlay::limits::UPLINKS_KEPT { all } else { &few };
+        let mut candidates = if before.len() < UPLINKS_KEPT { all } else { &few };
         let accepts = |node: &NodeId| {
             self.listed.is_alive(number(node)) && self.loads[number(node) as usize] < UNLISTED_PEERS_MAX
         };

@@ -40,7 +40,7 @@ fn garden() -> (Lab, Invite) {
 fn is_accepted(lab: &mut Lab, content: &Content, ttl_s: u32) -> bool {
     let lease =
         Lease { sequence: (1 << 60) + lab.sent.len() as u64, not_before_s: UNIX_S, ttl_s, labels: [].into() };
-    let record = content.sign_lease(lease, &lab.machines[1].identity.signing).unwrap();
+    let record = content.sign_lease(lease, &lab.machines[1].node.identity.signing).unwrap();
     record.content(&lab.view(0).own.network).expect("the record is well-formed");
     let (to, message) = (lab.id(0), Message::Record { bytes: record.bytes().to_vec().into(), age_s: None });
     lab.command(1, |node, now| node.send(&to, &message, now));
@@ -116,7 +116,7 @@ fn a_joiner_with_the_link_continues_only_with_an_admin() {
     let Some(Datagram::Enrolment(first)) = Datagram::parse(&sent) else { panic!() };
     // The member answers first, with the admin's credential and then with its own.
     for shown in [0, 1] {
-        let (secret, psk) = (&lab.machines[1].identity.noise, &link.psk());
+        let (secret, psk) = (&lab.machines[1].node.identity.noise, &link.psk());
         let noise = EnrolmentNoise { secret, network: &link.network, invite: &link.id, psk };
         let mut handshake = noise.responder(&mut Random::new([9; 32]));
         handshake.read(&first.body[..FIRST_LENGTH]).unwrap();
@@ -146,7 +146,7 @@ fn a_member_of_an_open_network_denies_everything_without_a_policy() {
     lab.machines[0].is_up = false;
     let network = crate::state::Network { policy_number: None, ..lab.machines[1].network().clone() };
     lab.machines[1].files.remove(&StateFile::Records);
-    lab.restart_as(1, lab.machines[1].identity.clone(), &network);
+    lab.restart_as(1, lab.machines[1].node.identity.clone(), &network);
     assert!(!lab.machines[1].node.policy().document.allows_all());
     assert!(lab.machines[1].tables.peer(0).unwrap().filter.is_some());
 }
