@@ -8,8 +8,6 @@ use serde_json::Value;
 
 const TITLE: &str = "Chess for beginners";
 const PUBLIC: [&str; 7] = ["web", "--port", "8000", "--public", TITLE, "--topic", "chess"];
-/// An invite with the public role and no other content.
-const NETWORK: &str = "hopmesh1raaaaaaaaaaafadvvqars";
 
 fn find(machine: &Machine, nodes: &[String], options: &[&str]) -> Vec<Value> {
     let found = machine.json(&[&["find", "chess", "--bootstrap", &nodes.join(",")], options].concat());
@@ -82,12 +80,13 @@ fn libtorrent_alone_holds_an_entry_that_leads_to_a_network_and_to_more_nodes() {
     let dht = internet.mainline();
     let nodes = dht.entries(Implementation::Libtorrent);
     let [owner, reader] = ["owner", "reader"].map(|name| internet.public(name));
-    owner.up();
+    let founder = owner.run_node(&["up", "--open", "--node-name", "owner"]);
+    let network = owner.json(&["network", "link"]);
     let agent = Share::start(&owner, &nodes, &[]);
-    let _link = agent.create(&[&PUBLIC[..], &["--join", NETWORK]].concat());
+    let _link = agent.create(&[&PUBLIC[..], &["--join", text(&network, "link")]].concat());
     let entry = wait_until("the entry is listed", DEADLINE, || list(&reader, &nodes[..1]).pop());
     let selected = reader.json(&["find", "chess", "--bootstrap", &nodes[0], "--join", text(&entry, "key")]);
-    assert_eq!(selected["join"], NETWORK);
+    assert_eq!(reader.join(text(&selected, "join")).network, founder.network);
 
     let gone = "127.0.0.1:9";
     assert_eq!(list(&reader, &[gone.into()])[0]["trust"], "known");

@@ -9,7 +9,7 @@ use super::super::{Cli, Command as Parsed};
 use super::{FakeDaemon, assert_sends, hopmesh};
 
 /// Every command with its required arguments.
-const COMMANDS: [&[&str]; 45] = [
+const COMMANDS: [&[&str]; 46] = [
     &["up"],
     &["invite"],
     &["join", "hopmesh1x"],
