@@ -7,7 +7,7 @@ use super::{HandshakeLimiter, Verdict, address_of, prefix_of};
 use crate::drops::DropReason;
 use crate::limits::{
     CHALLENGE_LIFE_S, COOKIE_REPLIES_MAX, LINK_PER_PREFIX, LINK_PER_PROOF, LINK_PER_WIDE_PREFIX,
-    LINK_WITH_WORK, LINK_WITHOUT_WORK,
+    LINK_REPLY_GROUPS, LINK_WITH_WORK, LINK_WITHOUT_WORK,
 };
 use crate::open::Prefix;
 use nat::Remote;
@@ -32,7 +32,11 @@ impl HandshakeLimiter {
         match (message.stage, message.body.len()) {
             (1, FIRST_BODY_LENGTH) | (3, FIRST_BODY_LENGTH..) => {}
             // A reply to our own renewal. Its source is unproved, so it must not use the budget of a prefix.
-            (2 | 4, _) => return verdict(self.take_share("link replies", LINK_WITH_WORK)),
+            (2 | 4, _) => {
+                let hash = mac::mac(&self.secrets[0], &[b"reply group", &prefix.wide().to_le_bytes()]);
+                let group = ("link replies", u32::from(hash[0]) % LINK_REPLY_GROUPS);
+                return verdict(self.take_share(group, LINK_WITH_WORK / LINK_REPLY_GROUPS));
+            }
             _ => return Verdict::Refuse(DropReason::Enrolment),
         }
         let period = self.second() / CHALLENGE_LIFE_S;

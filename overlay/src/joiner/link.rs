@@ -4,7 +4,11 @@
 //! credential for its Noise key. Every admin has its own places, so a refusal is final only if no other admin answers.
 
 use super::{Joiner, Stage};
-use crate::limits::{CHALLENGES_SOLVED_MAX, ENROLMENT_BEGIN_AGAIN_AFTER, ENTRANCES_AT_ONCE, ENTRANCES_MAX};
+use crate::limits::{
+    CHALLENGES_SOLVED_MAX, ENROLMENT_BEGIN_AGAIN_AFTER, ENTRANCES_AT_ONCE, ENTRANCES_MAX,
+    REFUSALS_DOUBTED_MAX,
+};
+use crate::open::Prefix;
 use crate::random::Random;
 use nat::Remote;
 use std::collections::VecDeque;
@@ -32,14 +36,15 @@ pub(super) struct Link {
     renewal: Option<Renewal>,
     /// Unverified addresses, the next to contact first.
     entrances: VecDeque<Remote>,
-    /// Remotes that passed on an admin's reply and then fell silent.
-    silent: Vec<Remote>,
+    /// Prefixes of remotes that passed on an admin's reply and then fell silent.
+    silent: Vec<Prefix>,
     /// Retries of the first message in this attempt.
     rounds: usize,
     solutions: VecDeque<(Remote, [u8; NONCE_LENGTH])>,
     /// Remotes whose challenges we have solved since the last retry.
     challengers: Vec<Remote>,
-    refused_by: Vec<NodeId>,
+    /// Admins that have refused us: through entrances in one prefix, or through any.
+    refused_by: Vec<(NodeId, Option<Prefix>)>,
     /// The latest refusal, and when it becomes final.
     refusal: Option<(EnrolmentRefusal, Instant)>,
 }
@@ -91,8 +96,12 @@ impl Joiner {
     }
 
     pub(super) fn try_other_admins(&mut self, refusal: EnrolmentRefusal, now: Instant) {
+        // A false entrance can pass our messages on as its own, from a prefix that it has filled.
+        let is_unnamed = |it: &Remote| it.candidate().is_some_and(|it| !self.invite.addresses.contains(&it));
+        let suspect = self.answered_by().filter(|it| refusal == EnrolmentRefusal::Crowded && is_unnamed(it));
         if let Some(link) = &mut self.link {
-            link.refused_by.push(self.invite.issuer);
+            let suspect = suspect.filter(|_| link.refused_by.len() < REFUSALS_DOUBTED_MAX);
+            link.refused_by.push((self.invite.issuer, suspect.map(Prefix::of_remote)));
             link.refusal = Some((refusal, now + ENROLMENT_BEGIN_AGAIN_AFTER));
         }
         self.stage = Stage::Over;
@@ -112,7 +121,7 @@ impl Link {
 
     pub(super) fn begin_again(&mut self, silent: Option<Remote>, seed: [u8; 32]) {
         (self.seed, self.rounds) = (seed.into(), 0);
-        self.silent.extend(silent);
+        self.silent.extend(silent.map(Prefix::of_remote));
     }
 
     /// A conversation number that leads to the wanted admin, or to the one after that of `last`.
@@ -155,16 +164,17 @@ impl Link {
         remote: Remote,
         network: &NetworkId,
     ) -> Option<NodeId> {
+        let prefix = Prefix::of_remote(remote);
         // A silent remote gets another chance only after all others have had theirs.
-        if self.silent.contains(&remote) && self.rounds <= self.rounds_for_all() {
+        if self.silent.contains(&prefix) && self.rounds <= self.rounds_for_all() {
             return None;
         }
         let chain = Chain::verify(payload, network).ok()?;
         let node = chain.claims().node;
         let is_admin = chain.claims().roles.admin && key == Some(chain.claims().noise_key);
         let suits = |it: &Renewal| it.admin.is_none_or(|admin| admin == node) && !it.revoked.contains(&node);
-        (is_admin && self.renewal.as_ref().is_none_or(suits) && !self.refused_by.contains(&node))
-            .then_some(node)
+        let has_refused = [None, Some(prefix)].iter().any(|way| self.refused_by.contains(&(node, *way)));
+        (is_admin && self.renewal.as_ref().is_none_or(suits) && !has_refused).then_some(node)
     }
 
     pub(super) fn application(&self, request: Request) -> Application {

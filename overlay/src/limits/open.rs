@@ -74,6 +74,10 @@ pub const LINK_PER_PREFIX: u32 = 8;
 pub const LINK_PER_WIDE_PREFIX: u32 = 32;
 /// Of those, with the same proof: the first and the third message.
 pub const LINK_PER_PROOF: u32 = 2;
+/// Replies to a renewal share [`LINK_WITH_WORK`] in this many groups of sources, so that one sender exhausts only one.
+pub const LINK_REPLY_GROUPS: u32 = 8;
+/// Refusals that a joiner blames on an entrance. An honest refusal still becomes final within seconds.
+pub const REFUSALS_DOUBTED_MAX: usize = 4;
 /// Challenges change after this many seconds, and the previous one still counts, so work cannot be saved up.
 pub const CHALLENGE_LIFE_S: u32 = 4;
 /// A joiner solves at most this many challenges between two retries: any address that it contacts can send one.

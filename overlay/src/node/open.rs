@@ -1,7 +1,7 @@
 //! Open networks: the public functions, and the upkeep that concerns several components. See [`crate::open`].
 
 use super::{CommandError, Node};
-use crate::limits::{POOLS_MAX, SWEEP_INTERVAL};
+use crate::limits::{POOLS_MAX, SWEEP_INTERVAL, UNLISTED_PEERS_MAX};
 use crate::open::{Settings, first_policy};
 use crate::state::{Network, StateFile};
 use std::collections::BTreeSet;
@@ -173,10 +173,12 @@ impl Node {
     fn forget_absent(&mut self, now: Instant) {
         let (members, peers, unix_s) = (self.membership.members(), self.peering.peers(), self.unix_s(now));
         let (before, mut gone) = (std::mem::take(&mut self.sweep.absent), vec![]);
+        // A contact whose credential we do not know yet may be our only way into the network. But if stored contacts
+        // leave no room for a newcomer, we would stay alone forever.
+        let keeps_contacts = peers.is_alone() && self.directory.unlisted_count() < UNLISTED_PEERS_MAX;
         for peer in peers.values().filter(|peer| !members.is_listed(&peer.node)) {
             let chain = members.chain(&peer.node);
-            // A contact whose credential we do not know yet may be our only way into the network.
-            let is_absent = !peer.is_connected() && (chain.is_some() || !peers.is_alone());
+            let is_absent = !peer.is_connected() && (chain.is_some() || !keeps_contacts);
             if chain.is_some_and(|chain| chain.check_dates(unix_s).is_err())
                 || (is_absent && before.contains(&peer.node))
             {

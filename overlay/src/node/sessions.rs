@@ -110,6 +110,9 @@ impl Node {
     /// Tells the other components about a new session.
     fn handle_established(&mut self, node: NodeId, path: Option<Remote>, is_new: bool, now: Instant) {
         self.report_listing(node, now);
+        if self.membership.members().is_public(&node) {
+            self.directory.handle_public(node);
+        }
         self.directory.handle_session(&node, now);
         self.files.write_by(StateFile::Contacts, now + PERSIST_DELAY);
         if let Some(remote) = path {

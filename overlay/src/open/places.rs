@@ -232,6 +232,11 @@ impl Places {
         self.count(Group::All)
     }
 
+    /// Whether the next new address lies far ahead of the stored cursor.
+    pub(crate) fn will_skip(&self) -> bool {
+        self.skipped > 0
+    }
+
     /// The member with this address.
     pub(crate) fn holder(&self, address: Ipv4Addr) -> Option<NodeId> {
         self.by_address.get(&address.into()).copied()

@@ -16,6 +16,11 @@ impl Directory {
         self.peers.unlisted.insert(node);
     }
 
+    /// Notes that a peer joined with the public link.
+    pub(in crate::node) fn handle_public(&mut self, node: NodeId) {
+        self.peers.public.insert(node);
+    }
+
     /// Notes whether a peer or this node is listed. Returns whether that has changed.
     pub(in crate::node) fn handle_listing(&mut self, node: NodeId, is_listed: bool, now: Instant) -> bool {
         if node == self.own {

@@ -75,6 +75,8 @@ pub(super) struct DirectoryPeers {
     /// Peers in an open network that have no records.
     pub(super) unlisted: BTreeSet<NodeId>,
     pub(super) are_we_unlisted: bool,
+    /// Peers that joined with the public link.
+    pub(super) public: BTreeSet<NodeId>,
 }
 
 impl DirectoryPeers {
@@ -85,6 +87,7 @@ impl DirectoryPeers {
     pub(super) fn handle_removed(&mut self, node: &NodeId) {
         self.by_node.remove(node);
         self.unlisted.remove(node);
+        self.public.remove(node);
         self.connected.remove(node);
     }
 
@@ -124,6 +127,11 @@ impl DirectoryPeers {
     /// Whether the network is small enough to keep sessions with all peers.
     pub(super) fn is_full_mesh(&self) -> bool {
         !self.are_we_unlisted && self.by_node.len() - self.unlisted.len() <= FULL_MESH_MAX
+    }
+
+    /// Connected peers whose reports may change our shard. A stranger could make us drop nearly all services.
+    pub(super) fn trusted(&self) -> impl Iterator<Item = &DirectoryPeer> {
+        self.connected().filter(|peer| !self.public.contains(&peer.node))
     }
 
     /// Whether we and a peer are both listed, so that we can be neighbours.

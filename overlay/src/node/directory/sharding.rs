@@ -112,7 +112,7 @@ impl Directory {
     /// Whether the network is sharded, as far as we can see: we or a connected peer hold less than everything.
     pub(super) fn is_sharded(&self) -> bool {
         let is_part = |peer: &DirectoryPeer| peer.reported.is_some_and(|(_, share)| share.part.depth() > 0);
-        self.registry.part() != Shard::WHOLE || self.peers.connected().any(is_part)
+        self.registry.part() != Shard::WHOLE || self.peers.trusted().any(is_part)
     }
 
     /// The shard in which a missing record means that it does not exist. Everything if the network is not sharded or no
@@ -266,7 +266,7 @@ impl Directory {
     /// Handles a shard of which records may be missing here.
     fn learn_part(&mut self, context: &Context<'_>, now: Instant) {
         let part = self.registry.part();
-        let reported = || self.peers.connected().filter_map(|peer| peer.reported).map(|(_, share)| share);
+        let reported = || self.peers.trusted().filter_map(|peer| peer.reported).map(|(_, share)| share);
         let somebody_knows = reported().any(|share| part.is_within(share.known));
         let depths =
             reported().filter(|share| share.known != Shard::NOTHING).map(|share| share.known.depth());

@@ -165,8 +165,11 @@ impl Membership {
             return Err(EnrolmentRefusal::Revoked);
         }
         self.must_know_the_time(context.unix_s).map_err(|_| EnrolmentRefusal::Unable)?;
+        let would_skip = self.admitting.places.will_skip();
         let grant = self.admitting.places.admit(verified.applicant, share, context.unix_s)?;
-        let is_urgent = self.admitting.granted.is_multiple_of(PLACES_UNWRITTEN_MAX);
+        // Unless the skip is written, a second crash would lead to the same addresses again.
+        let has_skipped = would_skip && !self.admitting.places.will_skip();
+        let is_urgent = has_skipped || self.admitting.granted.is_multiple_of(PLACES_UNWRITTEN_MAX);
         self.admitting.granted = self.admitting.granted.wrapping_add(1);
         self.push(MembershipOutput::WriteBy(
             StateFile::Leases,

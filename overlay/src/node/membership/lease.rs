@@ -63,7 +63,8 @@ impl Membership {
         }
         let chain = self.members.own();
         let Claims { not_before_s, expires_s, roles, name, .. } = chain.claims();
-        let (left_s, life_s) = (expires_s.saturating_sub(context.unix_s), expires_s - not_before_s);
+        let (left_s, life_s) =
+            (expires_s.saturating_sub(context.unix_s), expires_s.saturating_sub(*not_before_s));
         let lacks_listing = listing == Some(Listing::Publisher) && roles.admission == Admission::Unlisted;
         let is_void = self.members.signer_is_revoked(chain);
         let is_news =
@@ -74,7 +75,7 @@ impl Membership {
             && roles.admission == Admission::Unlisted
             && listing.is_some()
             && self.lease.asked.is_none();
-        let is_offer_due = is_unheard && context.unix_s >= not_before_s + UPLINK_OFFER_S;
+        let is_offer_due = is_unheard && context.unix_s >= not_before_s.saturating_add(UPLINK_OFFER_S);
         if is_paused || !(left_s <= life_s / 2 || is_offer_due || lacks_listing || is_void) {
             return;
         }
@@ -118,11 +119,10 @@ impl Membership {
                     *next = until;
                     return;
                 }
-                JoinOutput::Failed(error) => {
-                    let pause =
-                        self.lease.failure.map_or(LEASE_RETRY, |(_, last)| (last * 2).min(LEASE_PAUSE));
-                    self.lease.failure = Some((error, pause));
-                    self.end_attempt(now + context.random.jitter(pause));
+                JoinOutput::Failed(error) => self.fail_attempt(error, context, now),
+                // A lease from an admin with a fast clock would lock us out until its date, and outrank all later ones.
+                JoinOutput::Done(network, _) if network.chain.check_dates(context.unix_s).is_err() => {
+                    self.fail_attempt(JoinError::Unusable, context, now);
                 }
                 JoinOutput::Done(network, _) => {
                     self.lease.failure = None;
@@ -132,6 +132,12 @@ impl Membership {
                 }
             }
         }
+    }
+
+    fn fail_attempt(&mut self, error: JoinError, context: &mut Context<'_>, now: Instant) {
+        let pause = self.lease.failure.map_or(LEASE_RETRY, |(_, last)| (last * 2).min(LEASE_PAUSE));
+        self.lease.failure = Some((error, pause));
+        self.end_attempt(now + context.random.jitter(pause));
     }
 
     fn end_attempt(&mut self, paused_until: Instant) {
@@ -144,6 +150,7 @@ impl Membership {
         let is_unlisted = self.members.own().claims().roles.admission == Admission::Unlisted;
         match self.lease.failure {
             Some((JoinError::Refused(refusal), _)) => Some(format!("An admin refuses to renew this membership: {refusal}.")),
+            Some((JoinError::Unusable, _)) => Some("An admin has sent a lease that is not valid now: check the clocks of both machines.".to_owned()),
             Some(_) => Some("No admin answers, so this machine cannot renew its membership or begin to publish. It keeps trying.".to_owned()),
             None if is_unlisted && self.lease.asked == Some(Listing::Publisher) && !self.is_renewing() => {
                 Some("Others cannot see this machine's services, because the network has too many publishers. It keeps trying.".to_owned())

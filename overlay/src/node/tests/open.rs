@@ -1,5 +1,7 @@
 //! Hostile strangers in an open network. `sim/tests/open` covers its ordinary life.
 
+mod availability;
+
 use super::lab::{Flight, Lab, UNIX_S};
 use crate::noise::EnrolmentNoise;
 use crate::random::Random;

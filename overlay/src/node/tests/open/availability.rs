@@ -1,0 +1,109 @@
+//! Lies, floods, crashes and wrong clocks must not keep honest machines out.
+
+use super::{Flight, Lab, SECOND, UNIX_S, garden};
+use crate::fastpath::{Inbound, inbound};
+use crate::limits::{LEASE_S_MAX, LEASE_S_MIN, LINK_WITH_WORK, SWEEP_INTERVAL, UNLISTED_PEERS_MAX};
+use crate::random::Random;
+use crate::state::{Contact, StateFile, encode_contacts};
+use nat::Remote;
+use wire::control::{Message, ShardReport};
+use wire::datagram::write_enrolment;
+use wire::{Invite, NodeId, Shard, ShardKey};
+
+fn remote(ip: [u8; 4]) -> Remote {
+    Remote::udp((ip, 7000).into())
+}
+
+fn apply(lab: &mut Lab, link: &Invite) -> usize {
+    let applicant = lab.apply(link, "c");
+    lab.run(SECOND);
+    applicant
+}
+
+#[test]
+fn a_stranger_cannot_make_a_node_doubt_its_records() {
+    let (mut lab, _) = garden();
+    let to = lab.id(0);
+    let part = Shard::around(ShardKey::of_node(&to), 8);
+    let lie =
+        Message::Ping { token: 1, digest: 1, share: Some(ShardReport { part, scope: part, known: part }) };
+    lab.command(1, |node, now| node.send(&to, &lie, now));
+    lab.machines[1].is_up = false;
+    lab.run(2 * SECOND);
+    assert_eq!(lab.machines[0].node.directory.known_part(), Shard::WHOLE);
+}
+
+#[test]
+fn stored_contacts_of_visitors_do_not_lock_newcomers_out() {
+    let (mut lab, link) = garden();
+    let (mut random, noise_key) = (Random::new([1; 32]), lab.machines[1].noise_key());
+    let contact = |_| Contact { node: NodeId(random.bytes()), noise_key, candidates: vec![] };
+    let contacts = encode_contacts(&(0..UNLISTED_PEERS_MAX).map(contact).collect());
+    lab.machines[1].is_up = false;
+    lab.machines[0].files.insert(StateFile::Contacts, contacts.to_vec());
+    lab.restart(0);
+    lab.run(2 * SWEEP_INTERVAL);
+    let applicant = apply(&mut lab, &link);
+    let member = lab.move_in(applicant);
+    lab.run(3 * SECOND);
+    assert!(lab.connected(0, member));
+}
+
+#[test]
+fn a_renewal_between_two_crashes_causes_no_duplicate_address() {
+    let (mut lab, link) = garden();
+    let [first, second] = [(); 2].map(|()| {
+        lab.restart(0);
+        lab.apply_as(lab.machines[1].identity(), &link, "b", false);
+        lab.run(SECOND);
+        apply(&mut lab, &link)
+    });
+    let [first, second] = [first, second].map(|applicant| lab.move_in(applicant));
+    assert_ne!(lab.mesh(first)[0], lab.mesh(second)[0]);
+}
+
+#[test]
+fn a_member_rejects_a_lease_from_the_future() {
+    let (mut lab, _) = garden();
+    let (before, due_s) = (lab.view(1).own.serial, UNIX_S + LEASE_S_MIN * 2 / 3);
+    lab.command(0, |node, now| node.handle_wall_clock(due_s + LEASE_S_MAX, now));
+    lab.command(1, |node, now| node.handle_wall_clock(due_s, now));
+    lab.run(10 * SECOND);
+    assert_eq!(lab.view(1).own.serial, before);
+    lab.command(0, |node, now| node.handle_wall_clock(due_s, now));
+    lab.run(60 * SECOND);
+    assert!(lab.view(1).own.serial > before);
+}
+
+#[test]
+fn a_false_entrance_in_a_crowded_prefix_cannot_turn_a_joiner_away() {
+    let (mut lab, link) = garden();
+    lab.command(0, |node, now| node.set_admission(None, Some(16), now)).unwrap();
+    for _ in 0..3 {
+        apply(&mut lab, &link);
+    }
+    let (admin, joiner) = (lab.machines[0].remote, remote([198, 51, 100, 1]));
+    let (entrance, crowded) = (remote([203, 0, 113, 1]), remote([192, 0, 2, 200]));
+    let applicant = lab.apply(&link, "d");
+    lab.applicants[applicant].remote = joiner;
+    for (from, to) in [(crowded, admin), (entrance, joiner)].repeat(2) {
+        let bytes = lab.sent.last().unwrap().bytes.clone();
+        lab.arrive(&Flight { from, to, bytes, ttl: None });
+    }
+    lab.run(5 * SECOND);
+    lab.move_in(applicant);
+}
+
+#[test]
+fn one_sender_cannot_use_up_the_budget_for_replies() {
+    let (lab, link) = garden();
+    let passes = |first: &u8| {
+        let mut reply = write_enrolment(2, &link.id, 1, &[0; 16], &link.mac_key());
+        matches!(inbound(&lab.machines[0].tables, &mut reply, remote([*first, 0, 0, 1])), Inbound::Slow(..))
+    };
+    for _ in 0..LINK_WITH_WORK {
+        passes(&11);
+    }
+    assert!(!passes(&11));
+    assert!((12..32).filter(passes).count() > 10);
+}
