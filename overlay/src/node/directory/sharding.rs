@@ -110,7 +110,7 @@ impl Directory {
     }
 
     /// Whether the network is sharded, as far as we can see: we or a connected peer hold less than everything.
-    pub(super) fn is_sharded(&self) -> bool {
+    pub(in crate::node) fn is_sharded(&self) -> bool {
         let is_part = |peer: &DirectoryPeer| peer.reported.is_some_and(|(_, share)| share.part.depth() > 0);
         self.registry.part() != Shard::WHOLE || self.peers.trusted().any(is_part)
     }

@@ -21,7 +21,7 @@ fn apply(lab: &mut Lab, link: &Invite) -> usize {
 }
 
 #[test]
-fn a_stranger_cannot_make_a_node_doubt_its_records() {
+fn a_stranger_cannot_make_the_network_look_sharded() {
     let (mut lab, _) = garden();
     let to = lab.id(0);
     let part = Shard::around(ShardKey::of_node(&to), 8);
@@ -30,7 +30,7 @@ fn a_stranger_cannot_make_a_node_doubt_its_records() {
     lab.command(1, |node, now| node.send(&to, &lie, now));
     lab.machines[1].is_up = false;
     lab.run(2 * SECOND);
-    assert_eq!(lab.machines[0].node.directory.known_part(), Shard::WHOLE);
+    assert!(!lab.machines[0].node.directory.is_sharded());
 }
 
 #[test]
