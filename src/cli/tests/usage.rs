@@ -9,7 +9,7 @@ use super::super::{Cli, Command as Parsed};
 use super::{FakeDaemon, assert_sends, hopmesh};
 
 /// Every command with its required arguments.
-const COMMANDS: [&[&str]; 45] = [
+const COMMANDS: [&[&str]; 46] = [
     &["up"],
     &["invite"],
     &["join", "hopmesh1x"],
@@ -28,6 +28,7 @@ const COMMANDS: [&[&str]; 45] = [
     &["assign", "b", "10.7.0.9"],
     &["delegate", "b", "web"],
     &["revoke", "b"],
+    &["network", "link"],
     &["policy", "show"],
     &["tag", "b", "server"],
     &["can", "a", "b:22"],
@@ -150,6 +151,7 @@ const MISTAKES: &[&[&str]] = &[
     &["assign", "b"],
     &["assign", "b", "300.1.1.1"],
     &["revoke", ""],
+    &["network", "limit", "many"],
     &["route"],
     &["route", "advertise", "192.168.9.1/24"],
     &["route", "advertise", "192.168.9.0/24", "--snat", "--no-snat"],
