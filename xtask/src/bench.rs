@@ -42,7 +42,7 @@ pub(crate) fn run_all(arguments: &[String]) -> Result<(), Failure> {
     let binary = build_hopmesh("dist")?;
     run(dist("build").args(["--package", "hopmesh-netns-tests", "--bin", program]))?;
     let path = std::env::var("PATH").unwrap_or_default();
-    let path = format!("PATH={}:{path}:/usr/sbin:/sbin", package::newest_wireguard_go().display());
+    let path = format!("PATH={}:{path}:/usr/sbin:/sbin", package::newest_tunnels().display());
     // The variables go through `env`, because sudo clears the environment.
     let mut command = privilege.command("env");
     command.args(["-u", "RUST_BACKTRACE", &path, &format!("HOPMESH_BIN={}", binary.display())]);

@@ -86,9 +86,9 @@ pub(crate) fn install() -> Result<(), Failure> {
     download_missing()
 }
 
-/// Unpacks wireguard-go from Debian unstable without installing it, and returns the folder of the program. The version in
+/// Unpacks wireguard-go and nebula from Debian unstable, and returns the folder of the programs. The wireguard-go of
 /// Debian 12 lacks segmentation offload and is four times slower. If the download fails, benchmarks use that one.
-pub(crate) fn newest_wireguard_go() -> PathBuf {
+pub(crate) fn newest_tunnels() -> PathBuf {
     const SCRIPT: &str = r#"
         mkdir -p "$0/lists/partial" && cd "$0"
         mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | head -n 1)
@@ -98,15 +98,15 @@ pub(crate) fn newest_wireguard_go() -> PathBuf {
                 -o Dir::State::Lists="$PWD/lists" -o Dir::Cache="$PWD" "$@"
         }
         sid update
-        sid download wireguard-go
-        dpkg --extract wireguard-go_*.deb .
+        sid download wireguard-go nebula
+        for package in *.deb; do dpkg --extract "$package" .; done
     "#;
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/newest");
     let programs = folder.join("usr/bin");
-    if !programs.join("wireguard-go").exists()
+    if !programs.join("nebula").exists()
         && run(Command::new("sh").args(["-ec", SCRIPT]).arg(&folder)).is_err()
     {
-        println!("Cannot download the newest wireguard-go: comparing with the installed one.");
+        println!("Cannot download the newest wireguard-go and nebula: comparing with the installed ones.");
     }
     programs
 }

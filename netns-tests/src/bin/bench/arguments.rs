@@ -2,22 +2,24 @@
 
 use std::path::PathBuf;
 
+use crate::measures::{self, Measure};
 use crate::peers::{self, Peer};
 
 pub(crate) const HELP: &str = "\
 Usage: bench [--rounds N] [--peers A,B,…] [--reference PEER] [--seconds N] [--quick] [--offload on|soft|off]
-             [--mtu N] [--veth-mtu N] [--json FILE] [--write]
+             [--only A,B,…] [--mtu N] [--veth-mtu N] [--json FILE] [--write]
        bench hop [--rounds N] [--seconds N] [--write]
        bench flood [--rounds N] [--seconds N] [--write]
        bench guest [--rounds N] [--seconds N] [--write]
        bench idle [--nodes N] [--minutes N] [--write]
        bench policy [--rounds N] [--write]
        bench start|work [--rounds N] [--write]
-       bench topics|wires [--rounds N] [--seconds N] [--write]
+       bench many|topics|wires [--rounds N] [--seconds N] [--write]
 
   --rounds N        measurements per peer (3)
-  --peers A,B,…     any of veth, hopmesh, wireguard-go, fastd, vpncloud, boringtun, gotatun (all that are installed)
+  --peers A,B,…     any of veth, hopmesh, wireguard-go, nebula, fastd, vpncloud, boringtun, gotatun (all that are installed)
   --reference PEER  the peer that others are compared with (wireguard-go, otherwise the first except veth)
+  --only A,B,…      any of the measurements idle, memory, ping, tcp, udp, sojourn (all)
   --seconds N       duration of each TCP stream (5)
   --quick           one round of short measurements without repetitions, to check that everything works
   --offload WHAT    offload of the underlay (on). on: superpackets cross it whole, as with veth; soft: the kernel splits
@@ -71,6 +73,7 @@ pub(crate) struct Arguments {
     /// `None` selects all installed peers.
     pub(crate) peers: Option<Vec<&'static Peer>>,
     pub(crate) reference: Option<&'static Peer>,
+    pub(crate) measures: Vec<Measure>,
     pub(crate) offload: Offload,
     pub(crate) mtu: Option<u16>,
     pub(crate) veth_mtu: u16,
@@ -88,6 +91,7 @@ impl Arguments {
             minutes: 60,
             peers: None,
             reference: None,
+            measures: measures::ALL.to_vec(),
             offload: Offload::On,
             mtu: None,
             veth_mtu: 1500,
@@ -121,6 +125,7 @@ impl Arguments {
             "--minutes" => self.minutes = value.parse().ok().filter(|n| *n > 0)?,
             "--peers" => self.peers = Some(value.split(',').map(peers::named).collect::<Option<_>>()?),
             "--reference" => self.reference = Some(peers::named(value)?),
+            "--only" => self.measures = measures::named(value)?,
             "--offload" => self.offload = Offload::parse(value)?,
             "--mtu" => self.mtu = Some(value.parse().ok()?),
             "--veth-mtu" => self.veth_mtu = value.parse().ok()?,
@@ -155,8 +160,15 @@ mod tests {
 
     #[test]
     fn unknown_arguments_are_rejected() {
-        for line in ["--rounds", "--rounds 0", "--peers hopmesh,nobody", "--offload maybe", "--mtu x", "fast"]
-        {
+        for line in [
+            "--rounds",
+            "--rounds 0",
+            "--peers hopmesh,nobody",
+            "--offload maybe",
+            "--mtu x",
+            "--only tcp,x",
+            "fast",
+        ] {
             assert!(parse(line).is_none(), "{line}");
         }
     }

@@ -13,6 +13,7 @@ mod host;
 mod idle;
 mod iperf;
 mod json;
+mod many;
 mod measures;
 mod meter;
 mod needs;
@@ -39,7 +40,7 @@ fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let (what, words) = match words.split_first() {
         Some((first, rest))
-            if ["flood", "guest", "hop", "idle", "policy", "start", "topics", "wires", "work"]
+            if ["flood", "guest", "hop", "idle", "many", "policy", "start", "topics", "wires", "work"]
                 .contains(&first.as_str()) =>
         {
             (first.clone(), rest.to_vec())
@@ -60,6 +61,7 @@ fn main() -> ExitCode {
         "guest" => guest::measure(&arguments),
         "hop" => hop::measure(&arguments),
         "idle" => idle::measure(&arguments),
+        "many" => many::measure(&arguments),
         "policy" => policy::measure(&arguments),
         "start" => start::measure(arguments.rounds, arguments.writes),
         "topics" => topics::measure(&arguments),

@@ -4,6 +4,7 @@ mod boringtun;
 mod fastd;
 mod gotatun;
 pub(crate) mod hopmesh;
+mod nebula;
 mod veth;
 mod vpncloud;
 mod wireguard;
@@ -54,10 +55,11 @@ pub(crate) enum Program {
 }
 
 /// All peers in the order of the table.
-pub(crate) static ALL: [Peer; 7] = [
+pub(crate) static ALL: [Peer; 8] = [
     veth::PEER,
     hopmesh::PEER,
     wireguard_go::PEER,
+    nebula::PEER,
     fastd::PEER,
     vpncloud::PEER,
     boringtun::PEER,

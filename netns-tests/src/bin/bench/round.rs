@@ -7,14 +7,14 @@ use netns_tests::{Lab, Machine};
 use crate::arguments::Arguments;
 use crate::attempt;
 use crate::figure::{Figure, Figures};
-use crate::measures::{self, Measure, Subject};
+use crate::measures::{Measure, Subject};
 use crate::meter::Meter;
 use crate::peers::Peer;
 
 /// Maximum time until the first packet passes through a tunnel.
 const PATIENCE: Duration = Duration::from_secs(40);
 /// If other processes use more than this share of the machine, the measurement is repeated once.
-const NOISY: f64 = 0.04;
+const NOISY: f64 = 0.02;
 /// Maximum number of attempts.
 const TRIES: usize = 2;
 
@@ -35,8 +35,8 @@ pub(crate) fn run(peer: &Peer, arguments: &Arguments) -> Vec<(&'static str, Figu
     let Arguments { seconds, is_quick, .. } = *arguments;
     let subject = Subject { machines: &machines, tunnel: &tunnel, seconds, is_quick };
     let mut all = Vec::new();
-    for measure in measures::ALL {
-        match quietest(&subject, &measure) {
+    for measure in &arguments.measures {
+        match quietest(&subject, measure) {
             Some(figures) => all.push((measure.0, figures)),
             None => eprintln!("{}: {} failed", peer.name, measure.0),
         }
