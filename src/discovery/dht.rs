@@ -8,11 +8,12 @@
 pub(super) mod entries;
 mod message;
 mod operation;
+mod polling;
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
-use crate::io::mark::mark_port;
+use crate::io::mark::{mark, socket_at};
 use config::HostPort;
 use mainline::async_dht::AsyncDht;
 use tokio::sync::mpsc;
@@ -22,6 +23,7 @@ use tokio::time::{Instant, sleep_until};
 pub use message::{Busy, Ended, Event, State};
 use operation::{OperationOutcome, Operations};
 use overlay::DhtRequest;
+use polling::Polling;
 
 /// Queued commands: room for all lookups that a Node starts at once. It retries rejected ones.
 pub const COMMANDS_MAX: usize = 64;
@@ -132,7 +134,7 @@ impl Actor {
         let mut pause = RETRY_MIN;
         loop {
             let given_up = match self.enter().await {
-                Some(node) => self.serve(node).await,
+                Some((node, polling)) => self.serve(node, polling).await,
                 None => GivenUp::CutOff,
             };
             match given_up {
@@ -151,7 +153,7 @@ impl Actor {
 
     /// Starts a DHT node with addresses for its bootstrap. Returns `None` if no name can be resolved or no socket can
     /// be opened.
-    async fn enter(&self) -> Option<AsyncDht> {
+    async fn enter(&self) -> Option<(AsyncDht, Option<Polling>)> {
         let entries = entries::resolve(self.settings.bootstrap.as_deref(), &self.settings.contacts).await;
         // Without bootstrap nodes, the crate would trust any node that sends it a request.
         if entries.is_empty() {
@@ -164,10 +166,12 @@ impl Actor {
             Ok(node) => {
                 // The DHT helps to find other nodes, including the exit, so its datagrams must not be routed through
                 // the exit.
-                if let Err(error) = mark_port(node.info().await.local_addr().port()) {
+                let socket = socket_at(node.info().await.local_addr().port());
+                let socket = socket.and_then(|socket| mark(&socket).map(|()| socket));
+                if let Err(error) = &socket {
                     tracing::warn!(%error, "datagrams of the DHT may be routed through the exit");
                 }
-                Some(node)
+                Some((node, socket.ok().map(Polling)))
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot open a socket for the DHT");
@@ -177,11 +181,14 @@ impl Actor {
     }
 
     /// Executes commands until the DHT node must be replaced. Running operations continue with the old one.
-    async fn serve(&mut self, node: AsyncDht) -> GivenUp {
+    async fn serve(&mut self, node: AsyncDht, polling: Option<Polling>) -> GivenUp {
         let born = Instant::now();
         let mut entered = false;
         let mut look = born + LOOK_EARLY;
         loop {
+            if let Some(polling) = &polling {
+                let _only_slower = polling.set_idle(entered && self.running.is_empty());
+            }
             tokio::select! {
                 command = self.commands.recv(), if self.running.len() < OPERATIONS_MAX => match command {
                     None => return GivenUp::Stopped,

@@ -12,18 +12,17 @@ use nix::sys::socket::{SockType, SockaddrStorage, getsockname, getsockopt, setso
 /// another's datagrams.
 pub const MARK: u32 = 0x484d;
 
-/// Marks everything that this process sends from an IPv4 UDP port. For sockets that belong to a library, which does
-/// not expose them.
+/// A copy of this process's socket at an IPv4 UDP port. For sockets that belong to a library, which does not expose them.
 ///
 /// # Errors
 /// Any error of the kernel, or [`io::ErrorKind::NotFound`] if there is no such socket.
-pub fn mark_port(port: u16) -> io::Result<()> {
+pub fn socket_at(port: u16) -> io::Result<UdpSocket> {
     for entry in fs::read_dir("/proc/self/fd")? {
         let Some(number) = entry?.file_name().to_str().and_then(|name| name.parse::<RawFd>().ok()) else {
             continue;
         };
         // SAFETY: the number is not -1. Even if it refers to another file by now, we only read its type and address,
-        // and set the mark only if it is a socket at that port.
+        // and copy it only if it is a socket at that port.
         #[expect(unsafe_code, reason = "the socket is a library's, which gives only its address")]
         let descriptor = unsafe { BorrowedFd::borrow_raw(number) };
         let is_datagrams =
@@ -34,7 +33,7 @@ pub fn mark_port(port: u16) -> io::Result<()> {
                 .and_then(|name| name.as_sockaddr_in().map(|v4| v4.port()))
         };
         if is_datagrams && at() == Some(port) {
-            return mark(&descriptor);
+            return descriptor.try_clone_to_owned().map(UdpSocket::from);
         }
     }
     Err(io::ErrorKind::NotFound.into())
