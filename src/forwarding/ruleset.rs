@@ -7,6 +7,7 @@
 //! mesh ──▶ prerouting: DNAT to the real subnet ──▶ forward: members to the subnet ──▶ postrouting: SNAT ──▶ subnet
 //! ```
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use ipnet::IpNet;
@@ -65,6 +66,7 @@ fn answer_names(text: &mut String, plan: &ForwardingPlan) {
         return;
     }
     text.push_str("\tchain asked {\n\t\ttype filter hook input priority security + 10; policy accept;\n");
+    skip_other_ports(text, "dport", plan.port_redirects.iter().map(|redirect| redirect.asked.port()));
     for PortRedirect { asked, port } in &plan.port_redirects {
         let (word, ip, asked_port) = (family_word(&IpNet::from(asked.ip())), asked.ip(), asked.port());
         let askers =
@@ -80,6 +82,7 @@ fn answer_names(text: &mut String, plan: &ForwardingPlan) {
         }
     }
     text.push_str("\t}\n\tchain answered {\n\t\ttype filter hook output priority raw; policy accept;\n");
+    skip_other_ports(text, "sport", plan.port_redirects.iter().map(|redirect| redirect.port));
     for PortRedirect { asked, port } in &plan.port_redirects {
         let (word, ip, asked_port) = (family_word(&IpNet::from(asked.ip())), asked.ip(), asked.port());
         for transport in ["udp", "tcp"] {
@@ -90,6 +93,13 @@ fn answer_names(text: &mut String, plan: &ForwardingPlan) {
         }
     }
     text.push_str("\t}\n");
+}
+
+/// Every packet of the machine passes these chains, so the first rule ends them for all that cannot be DNS.
+fn skip_other_ports(text: &mut String, field: &str, ports: impl Iterator<Item = u16>) {
+    let ports: BTreeSet<u16> = ports.collect();
+    let others: Vec<String> = ports.iter().map(|port| format!("th {field} != {port}")).collect();
+    let _ = writeln!(text, "\t\t{} accept", others.join(" "));
 }
 
 /// Accepts and marks our forwarded packets. The mark prevents the rules of another network on this machine from
