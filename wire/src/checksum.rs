@@ -16,8 +16,8 @@ impl Sum {
         let (words, rest) = bytes.as_chunks::<4>();
         // Input is at most 64 KiB, or 2^14 words of 32 bits, so the sum cannot overflow 64 bits.
         let sum: u64 = words.iter().map(|word| u64::from(u32::from_ne_bytes(*word))).sum();
-        let mut last = [0; 4];
-        last[..rest.len()].copy_from_slice(rest);
+        // Copying a slice of unknown length would call memcpy, which takes longer than the sum of a header.
+        let last = std::array::from_fn(|at| rest.get(at).copied().unwrap_or(0));
         Self(self.0 + sum + u64::from(u32::from_ne_bytes(last)))
     }
 

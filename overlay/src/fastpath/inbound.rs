@@ -91,18 +91,11 @@ fn inbound_labelled(tables: &Tables, labelled: Labelled, datagram: &mut [u8]) ->
         None => return Inbound::Drop(DropReason::NoCircuit),
         // `Labelled` never contains another label, so this recurses only once.
         Some(Label::End) => {
-            return match inbound(tables, inner, Remote::Circuit(labelled.label)) {
-                Inbound::Packet(opened, notice) => {
-                    let range = opened.range.start + LABEL_LENGTH..opened.range.end + LABEL_LENGTH;
-                    Inbound::Packet(Opened { range, ..opened }, notice)
-                }
-                other @ (Inbound::Fragment(..)
-                | Inbound::Slow(..)
-                | Inbound::Forward(..)
-                | Inbound::Answer(_)
-                | Inbound::WireGuard
-                | Inbound::Drop(_)) => other,
-            };
+            let mut verdict = inbound(tables, inner, Remote::Circuit(labelled.label));
+            if let Inbound::Packet(Opened { range, .. }, _) = &mut verdict {
+                *range = range.start + LABEL_LENGTH..range.end + LABEL_LENGTH;
+            }
+            return verdict;
         }
         Some(Label::Forward(forward)) => forward,
     };
@@ -178,15 +171,9 @@ fn inbound_half(
         return Inbound::Fragment(None, notice);
     };
     let range = 0..bytes.len();
-    match admit(tables, sender, &mut bytes, range, false, notice, remote) {
-        Inbound::Packet(opened, notice) => Inbound::Fragment(Some((opened, bytes)), notice),
-        other @ (Inbound::Fragment(..)
-        | Inbound::Slow(..)
-        | Inbound::Forward(..)
-        | Inbound::Answer(_)
-        | Inbound::WireGuard
-        | Inbound::Drop(_)) => other,
-    }
+    let verdict = admit(tables, sender, &mut bytes, range, false, notice, remote);
+    let Inbound::Packet(opened, notice) = verdict else { return verdict };
+    Inbound::Fragment(Some((opened, bytes)), notice)
 }
 
 /// Checks and counts a packet from a member. In a SYN, lowers the MSS for the direction back to the peer.

@@ -234,13 +234,8 @@ fn seal_slot(
     let slot = slot.ok_or(Outbound::Drop(DropReason::MalformedPacket))?;
     let end = slot.len() - TAG_LENGTH;
     write(&mut slot[HEADER_LENGTH..end]);
-    seal(way.session, counter, kind, slot)
-}
-
-/// This cannot fail with a counter that was taken and a slot that has room for header and tag. If it ever does, the
-/// slot contains an invalid datagram, which the receiver drops.
-fn seal(session: &Session, counter: u64, kind: PlaintextKind, slot: &mut [u8]) -> Result<(), Outbound> {
-    session.seal_under(counter, kind, slot).map_err(|_| Outbound::Drop(DropReason::NoSession))
+    // This cannot fail with a counter that was taken and a slot that has room for header and tag.
+    way.session.seal_under(counter, kind, slot).map_err(|_| Outbound::Drop(DropReason::NoSession))
 }
 
 /// Leaves out a TCP or UDP checksum that has not been computed yet, and computes any other. `None` if the checksum lies
