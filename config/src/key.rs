@@ -45,6 +45,7 @@ pub const KEYS: &[Key] = &[
     key("interface", "name", "1 to 15 visible ASCII characters without '/', ':' and '%'"),
     key("interface", "mtu", "a number of bytes from 1280 to 65475"),
     key("interface", "workers", "a number of threads from 1 to 16"),
+    key("interface", "realtime", "true or false"),
     key("network", "ipv4_range", "an IPv4 prefix of length 8 to 30 without host bits, like \"10.77.0.0/16\""),
     key(
         "addresses",

@@ -167,7 +167,7 @@ fn bytes_per_second(max_rate: u32) -> Option<u64> {
 }
 
 /// `[interface]`: the TUN device.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Interface {
     /// Name of the device, at most 15 bytes. `None`: `hm-` and the name of the network.
@@ -179,6 +179,14 @@ pub struct Interface {
     /// Number of worker threads. `None`: the number of cores, at most 4.
     #[serde(deserialize_with = "value::workers")]
     pub workers: Option<NonZeroUsize>,
+    /// Whether workers have real-time priority while they need only a part of a core.
+    pub realtime: bool,
+}
+
+impl Default for Interface {
+    fn default() -> Self {
+        Self { name: None, mtu: None, workers: None, realtime: true }
+    }
 }
 
 /// `[network]`: used only when this machine creates a network.

@@ -22,7 +22,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     println!("forwards to {founder}");
     let mut other = None;
     loop {
-        if poll.wait(None)?.udp_v4 {
+        if !poll.wait(None)?.sockets.is_empty() {
             drain(&udp, founder, &mut other, &mut buffers);
         }
     }

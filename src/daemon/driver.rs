@@ -47,6 +47,7 @@ use crate::guests::{GuestThread, Guests};
 use crate::io::descriptor_store::Inherited;
 use crate::io::netlink::{Changes, Netlink};
 use crate::io::nftables;
+use crate::io::timer::Timer;
 use crate::io::watch::FileWatch;
 use crate::io::{clock, entropy};
 use crate::store::StateDirectory;
@@ -135,6 +136,8 @@ struct Inputs {
     firewall: nftables::Notices,
     /// The host's resolver configuration has changed.
     resolver: Option<FileWatch>,
+    /// For the next deadline of the Node or of a command.
+    timer: Timer,
     wall_clock: Interval,
     /// When to notify the service manager, if there is one.
     heartbeat: Option<Interval>,
@@ -161,6 +164,7 @@ impl Inputs {
             changes: netlink.changes()?,
             firewall: nftables::Notices::open(),
             resolver: FileWatch::new(Path::new(RESOLV_CONF)).ok(),
+            timer: Timer::new()?,
             wall_clock: tokio::time::interval(WALL_CLOCK_INTERVAL),
             heartbeat: notifier.interval().map(tokio::time::interval),
             rego: JoinSet::new(),
@@ -378,6 +382,7 @@ impl Driver {
             changes,
             firewall,
             resolver,
+            timer,
             wall_clock,
             heartbeat,
             rego,
@@ -385,7 +390,7 @@ impl Driver {
         while self.lifecycle.must_continue(&self.node) {
             let deadlines =
                 [Some(self.lifecycle.deadline()), self.pending.guests_deadline(), self.wires.deadline()];
-            let deadline = deadlines.into_iter().flatten().min().unwrap_or_else(clock::now).into();
+            let deadline = deadlines.into_iter().flatten().min().unwrap_or_else(clock::now);
             tokio::select! {
                 message = from_worker.recv() => match message {
                     Some(message) => self.take_slow(message, from_worker, reachability),
@@ -416,7 +421,7 @@ impl Driver {
                 verdict = self.services.next_verdict() => self.take_verdict(&verdict),
                 _ = wall_clock.tick() => self.handle_wall_clock(netlink).await,
                 () = beat(heartbeat) => self.notify_supervisor(Notifier::tick),
-                () = tokio::time::sleep_until(deadline) => self.drain_outputs(),
+                () = timer.sleep_until(deadline) => self.drain_outputs(),
                 _ = interrupt.recv() => self.end(Shutdown::Down, None),
                 _ = terminate.recv() => self.end(Shutdown::Down, None),
                 _ = restart.recv() => self.end(Shutdown::Restart, None),

@@ -17,7 +17,7 @@ use super::progress::{Progress, Steps};
 use crate::io::multicast::Asker;
 use crate::io::poll::{Poll, Wake};
 use crate::io::stream::{StreamEvent, Streams};
-use crate::io::udp::{Family, ReceiveBuffers, TEST, Udp};
+use crate::io::udp::{Family, ReceiveBuffers, SocketId, TEST, Udp};
 use crate::io::{clock, entropy};
 use rendezvous::Rendezvous;
 
@@ -131,9 +131,9 @@ fn receive(joiner: &mut Joiner, udp: &Udp, lan: &Asker, buffers: &mut ReceiveBuf
             joiner.handle_datagram(datagram, from.into(), clock::now());
         };
         // Sockets report ICMP errors for earlier datagrams. The next read continues.
-        let _received = udp.receive(family, buffers, take);
+        let _received = udp.receive(SocketId::MAIN, family, buffers, take);
         // A joiner expects nothing on this socket, but unread datagrams would end every sleep at once.
-        let _stray = udp.receive_on(TEST, family, buffers, |_, _| {});
+        let _stray = udp.receive(TEST, family, buffers, |_, _| {});
     }
     let mut buffer = [0; wire::datagram::SLOW_LENGTH_MAX];
     while let Some((length, from)) = lan.receive(&mut buffer) {

@@ -8,12 +8,13 @@
 //! There is one worker per core, up to a limit. The kernel gives all datagrams of a remote to the same worker, and
 //! the packets of a flow to the worker that receives its replies, so their order is preserved.
 //!
-//! In each round, a worker loads the Node's latest tables and drains its inputs before it sleeps. If it cannot decide
+//! In each round, a worker loads the Node's latest tables and takes a batch from each input. If it cannot decide
 //! something, it passes it to the Node through a bounded channel. If the channel is full, the worker drops and counts
 //! the message instead of waiting.
 
 mod inbound;
 mod outbound;
+mod pacing;
 mod ports;
 mod wires;
 mod worker_pool;
@@ -24,10 +25,10 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc;
 use std::sync::{Arc, Mutex};
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 use arc_swap::ArcSwap;
-use overlay::fastpath::{Coalescer, Joins, Opened, RUN_MAX, SegmentBatch, SegmentBatches, SlowInput};
-use overlay::{DropReason, Drops, Node, Remote, SocketId, Tables};
+use overlay::fastpath::{Coalescer, Joins, Opened, RUN_MAX, SegmentBatches, SlowInput};
+use overlay::{DropReason, Drops, Node, Port, Remote, Tables};
 use wire::icmp::Unreachable;
 use wire::offload::OFFLOAD_LENGTH;
 
@@ -37,8 +38,9 @@ use crate::io::clock;
 use crate::io::poll::{Poll, Ready, Wake};
 use crate::io::stream::StreamSender;
 use crate::io::tun::{Offloads, Tun};
-use crate::io::udp::{Family, Lane as FurtherLane, ReceiveBuffers, SEGMENT_BATCHES_MAX, Udp};
+use crate::io::udp::{Lane as FurtherLane, ReceiveBuffers, SEGMENT_BATCHES_MAX, Udp};
 use crate::reach::stun::Budget;
+use pacing::{Load, PAUSE, Priority};
 
 pub(super) use worker_pool::{WorkerPool, count, queues};
 
@@ -87,6 +89,8 @@ pub(super) struct Shared {
     pub(super) too_long_reported: AtomicBool,
     /// Whether we query STUN servers. If not, their answers are unexpected.
     pub(super) asks_stun: bool,
+    /// Whether workers may use real-time priority.
+    is_realtime: bool,
     /// The WireGuard guests of this machine.
     pub(super) guests: Arc<Guests>,
     /// The devices of wires.
@@ -119,6 +123,7 @@ impl Shared {
             guests,
             devices: Arc::new(Devices::new(count(settings.interface.workers).get())?),
             asks_stun: !settings.stun.servers.is_empty(),
+            is_realtime: settings.interface.realtime,
             stun_budget: Mutex::new(Budget::new(clock::now())),
             report_budget: Mutex::new(Budget::new(clock::now())),
             wakes: (0..count(settings.interface.workers).get())
@@ -198,6 +203,7 @@ struct Buffers {
     received: ReceiveBuffers,
     coalescer: Coalescer,
     sending: Sending,
+    load: Load,
 }
 
 /// A worker's resources for sending packets to peers and guests.
@@ -218,6 +224,7 @@ impl Buffers {
             received: ReceiveBuffers::new(),
             coalescer: Coalescer::with_room_for(BATCH_USUAL, joins),
             sending: Sending { batches: SegmentBatches::new(), guest: Scratch::default() },
+            load: Load::default(),
         }
     }
 }
@@ -232,34 +239,39 @@ impl Worker {
             Lane::Further { lane, .. } => Poll::new_on_lane(&self.tun, lane, wake)?,
         };
         poll.add_devices(self.shared.devices.join(self.lane.number()))?;
-        loop {
+        let mut priority = self.shared.is_realtime.then(|| Priority::set(true));
+        while !self.shared.stop.load(Relaxed) {
             let ready = poll.wait(None)?;
-            if self.shared.stop.load(Relaxed) {
-                return Ok(());
+            self.round(&self.shared.tables.load(), ready, &mut buffers)?;
+            if let Some(priority) = &mut priority {
+                priority.finish_round(&buffers.load);
             }
-            let tables = self.shared.tables.load();
-            self.round(&tables, ready, &mut buffers)?;
+            if buffers.load.finish_round() {
+                std::thread::sleep(PAUSE);
+            }
         }
+        Ok(())
     }
 
     fn round(&self, tables: &Tables, ready: Ready<'_>, buffers: &mut Buffers) -> Result<()> {
         if ready.wake {
             self.take_from_node(tables, buffers);
         }
-        if ready.tun {
-            self.drain_tun(tables, buffers)?;
+        for &(socket, family) in ready.sockets {
+            self.receive(tables, socket, family, buffers);
+        }
+        // The kernel answers pings and TCP segments during our write, so replies can leave in the same round.
+        if ready.tun || !ready.sockets.is_empty() {
+            let send = |offload, packet: &mut [u8], sending: &mut Sending| {
+                self.send_packet(tables, Port::Host, offload, packet, sending);
+            };
+            self.drain(buffers, |buffer| self.tun.recv(buffer), send)
+                .map_err(|error| anyhow!("the interface {} is gone: {error}", self.tun.name()))?;
         }
         if ready.devices {
             self.drain_devices(buffers);
         }
-        for (family, is_ready) in [(Family::V4, ready.udp_v4), (Family::V6, ready.udp_v6)] {
-            if is_ready {
-                self.drain_udp(tables, SocketId::MAIN, family, buffers);
-            }
-        }
-        for &(socket, family) in ready.others {
-            self.drain_udp(tables, socket, family, buffers);
-        }
+        self.flush(&mut buffers.sending);
         Ok(())
     }
 
@@ -278,10 +290,6 @@ impl Worker {
                 }
             }
         }
-        buffers
-            .sending
-            .batches
-            .flush(&mut |segment_batch: &SegmentBatch| self.send_segment_batch(segment_batch));
     }
 
     fn notify_node(&self, message: ToNode) {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use rustix::time::{ClockId, Timespec, clock_gettime};
+use rustix::time::{ClockId, clock_gettime};
 
 /// Monotonic time, for deadlines, leases and rekeys. It stops while the machine is suspended.
 #[must_use]
@@ -13,13 +13,15 @@ pub fn now() -> Instant {
 /// How long the machine has been suspended since it booted. [`now`] does not include this time.
 #[must_use]
 pub fn suspended() -> Duration {
-    let time = |id| {
-        let Timespec { tv_sec, tv_nsec } = clock_gettime(id);
-        Duration::new(u64::try_from(tv_sec).unwrap_or(0), u32::try_from(tv_nsec).unwrap_or(0))
-    };
     // Read the smaller one first, so that the difference is never negative.
-    let running = time(ClockId::Monotonic);
-    time(ClockId::Boottime).saturating_sub(running)
+    let running = read(ClockId::Monotonic);
+    read(ClockId::Boottime).saturating_sub(running)
+}
+
+/// The CPU time that the calling thread has used.
+#[must_use]
+pub fn thread_cpu() -> Duration {
+    read(ClockId::ThreadCPUTime)
 }
 
 /// Wall-clock time in seconds since 1970, or 0 if the clock is set to an earlier time. Credentials and invites expire
@@ -33,6 +35,10 @@ pub fn unix_s() -> u64 {
 #[must_use]
 pub fn unix_ms() -> u64 {
     u64::try_from(since_1970().as_millis()).unwrap_or(u64::MAX)
+}
+
+fn read(id: ClockId) -> Duration {
+    clock_gettime(id).try_into().unwrap_or_default()
 }
 
 fn since_1970() -> Duration {

@@ -55,15 +55,10 @@ pub struct Ready<'a> {
     pub tun: bool,
     /// The device of a wire has a packet.
     pub devices: bool,
-    /// The main IPv4 socket has a datagram.
-    pub udp_v4: bool,
-    /// The main IPv6 socket has a datagram.
-    pub udp_v6: bool,
     /// Another thread called [`Wake::wake`]. The wake has been reset.
     pub wake: bool,
-    /// Other sockets with datagrams: spare ones and those on the test port. They are reported again until their
-    /// datagrams are read ([`Udp::receive_on`]). A socket in this list may have been closed since.
-    pub others: &'a [(SocketId, Family)],
+    /// The sockets with datagrams. They are reported again until their datagrams are read, and may have been closed since.
+    pub sockets: &'a [(SocketId, Family)],
 }
 
 /// The descriptors on which one thread sleeps. Each [`Udp`] or [`Lane`] can have only one `Poll` at a time, because
@@ -73,7 +68,7 @@ pub struct Poll<'a> {
     epoll: &'a Epoll,
     wake: &'a Wake,
     events: Events,
-    others: Vec<(SocketId, Family)>,
+    sockets: Vec<(SocketId, Family)>,
 }
 
 impl<'a> Poll<'a> {
@@ -94,8 +89,8 @@ impl<'a> Poll<'a> {
     }
 
     fn on(epoll: &'a Epoll, tun: Option<&'a Tun>, wake: &'a Wake) -> io::Result<Self> {
-        let (events, others) = (Events::with_room_for(EVENTS_MAX), Vec::with_capacity(EVENTS_MAX));
-        let poll = Self { tun, epoll, wake, events, others };
+        let (events, sockets) = (Events::with_room_for(EVENTS_MAX), Vec::with_capacity(EVENTS_MAX));
+        let poll = Self { tun, epoll, wake, events, sockets };
         poll.epoll.add(&wake.event, Token::Wake)?;
         if let Some(tun) = tun {
             poll.epoll.add(tun, Token::Tun)?;
@@ -116,20 +111,18 @@ impl<'a> Poll<'a> {
     /// # Errors
     /// Any error of the kernel. A signal is not an error: it ends the wait with nothing ready.
     pub fn wait(&mut self, timeout: Option<Duration>) -> io::Result<Ready<'_>> {
-        let (mut ready, others) = (Ready::default(), &mut self.others);
-        others.clear();
+        let (mut ready, sockets) = (Ready::default(), &mut self.sockets);
+        sockets.clear();
         self.epoll.wait(&mut self.events, timeout, |token| match token {
             Token::Tun => ready.tun = true,
             Token::Devices => ready.devices = true,
             Token::Wake => ready.wake = true,
-            Token::Udp(SocketId::MAIN, Family::V4) => ready.udp_v4 = true,
-            Token::Udp(SocketId::MAIN, Family::V6) => ready.udp_v6 = true,
-            Token::Udp(socket, family) => others.push((socket, family)),
+            Token::Udp(socket, family) => sockets.push((socket, family)),
         })?;
         if ready.wake {
             self.wake.clear();
         }
-        Ok(Ready { others: &self.others, ..ready })
+        Ok(Ready { sockets: &self.sockets, ..ready })
     }
 }
 

@@ -103,8 +103,7 @@ impl Udp {
     /// `InvalidInput` (not a possible destination), ECONNREFUSED, ENETUNREACH, EHOSTUNREACH, EMSGSIZE (longer than
     /// any datagram), EAFNOSUPPORT (IPv6 on a machine without it).
     pub fn send(&self, remote: SocketAddr, bytes: &[u8]) -> io::Result<()> {
-        let remote = reachable(remote)?;
-        self.main.half(remote)?.send(remote, bytes, None)
+        self.send_from(SocketId::MAIN, remote, bytes, None)
     }
 
     /// Sends `bytes` to `remote` from any of the sockets, as datagrams of `segment_size` bytes; the last one may be
@@ -202,32 +201,27 @@ impl Udp {
         }
     }
 
-    /// Receives one batch from the main socket of `family`, and calls `each` with every datagram and its sender.
-    /// Returns the number of datagrams, or 0 if the socket is empty. A sender is never an IPv4-mapped IPv6 address.
+    /// Receives one batch from a socket, and calls `each` with every datagram and its sender. Returns the number of
+    /// datagrams, or 0 if the socket is empty or does not exist. A sender is never an IPv4-mapped IPv6 address.
     ///
     /// # Errors
     /// Any error of the kernel. The socket remains usable.
     pub fn receive(
         &self,
-        family: Family,
-        buffers: &mut ReceiveBuffers,
-        each: impl FnMut(SocketAddr, &mut [u8]),
-    ) -> io::Result<usize> {
-        self.main.of(family).map_or(Ok(0), |half| half.receive(buffers, each))
-    }
-
-    /// Like [`Udp::receive`], for any of the sockets. Returns 0 if the socket does not exist.
-    ///
-    /// # Errors
-    /// See [`Udp::receive`].
-    pub fn receive_on(
-        &self,
         socket: SocketId,
         family: Family,
         buffers: &mut ReceiveBuffers,
-        each: impl FnMut(SocketAddr, &mut [u8]),
+        mut each: impl FnMut(SocketAddr, &mut [u8]),
     ) -> io::Result<usize> {
-        self.receiving(socket, family, |half| half.receive(buffers, each))
+        let mut datagrams = 0;
+        for position in 0..self.receive_batch(socket, family, buffers)? {
+            let segment_batch = buffers.segment_batch(position);
+            for datagram in segment_batch.datagrams() {
+                each(segment_batch.remote, &mut buffers.bytes()[datagram]);
+                datagrams += 1;
+            }
+        }
+        Ok(datagrams)
     }
 
     /// Receives one batch from any of the sockets. Returns the number of segment batches in `buffers`, or 0 if the socket is
@@ -241,16 +235,7 @@ impl Udp {
         family: Family,
         buffers: &mut ReceiveBuffers,
     ) -> io::Result<usize> {
-        self.receiving(socket, family, |half| half.receive_batch(buffers))
-    }
-
-    /// Calls `receive` with the socket for this id and family, if it exists.
-    fn receiving(
-        &self,
-        socket: SocketId,
-        family: Family,
-        receive: impl FnOnce(&FamilySocket) -> io::Result<usize>,
-    ) -> io::Result<usize> {
+        let receive = |half: &FamilySocket| half.receive_batch(buffers);
         let half = match (socket, family) {
             (SocketId::MAIN, _) => self.main.of(family),
             (TEST, _) => self.test.of(family),

@@ -95,7 +95,7 @@ impl Rendezvous {
                 let remote = Remote::Udp { socket: FRESH, address };
                 joiner.handle_datagram(datagram, remote, clock::now());
             };
-            let _received = fresh.as_ref().map(|fresh| fresh.receive(family, buffers, take));
+            let _received = fresh.as_ref().map(|fresh| fresh.receive(SocketId::MAIN, family, buffers, take));
         }
         Duration::ZERO
     }

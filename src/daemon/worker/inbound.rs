@@ -1,7 +1,7 @@
 //! From the network to the ports: decrypts a batch, joins consecutive segments, and writes them before it reads the
 //! next batch.
 
-use overlay::fastpath::{Coalescer, Inbound, Opened, SegmentBatch, inbound};
+use overlay::fastpath::{Coalescer, Inbound, Opened, inbound};
 use overlay::{DropReason, Port, Remote, SocketId, Tables};
 use std::ops::Range;
 use std::sync::PoisonError;
@@ -11,11 +11,8 @@ use wire::offload::Offload;
 use super::{Buffers, Lane, ToNode, Worker};
 use crate::io::clock;
 use crate::io::tun::Offloads;
-use crate::io::udp::Family;
+use crate::io::udp::{Family, SEGMENT_BATCHES_MAX};
 use crate::reach::stun::{self, looks_like_stun};
-
-/// Maximum number of batches to read from one socket before the other sockets get their turn.
-const BATCHES_MAX: usize = 4;
 
 /// Consecutive datagrams of a batch to forward to the same remote in one system call.
 struct Forwarded {
@@ -35,34 +32,24 @@ impl Forwarded {
 }
 
 impl Worker {
-    pub(super) fn drain_udp(&self, tables: &Tables, socket: SocketId, family: Family, buffers: &mut Buffers) {
-        for _ in 0..BATCHES_MAX {
-            let received = &mut buffers.received;
-            let batches = match &self.lane {
-                Lane::First(_) => self.shared.udp.receive_batch(socket, family, received),
-                Lane::Further { lane, .. } => lane.receive_batch(family, received),
-            };
-            match batches {
-                Ok(0) => return,
-                Ok(batches) => {
-                    (0..batches).for_each(|segment_batch| {
-                        self.take_segment_batch(tables, socket, segment_batch, buffers)
-                    });
-                    self.write_merged(&mut buffers.coalescer, buffers.received.bytes());
-                    buffers
-                        .sending
-                        .batches
-                        .flush(&mut |segment_batch: &SegmentBatch| self.send_segment_batch(segment_batch));
-                }
-                // The error is an ICMP report about a datagram that we sent. The socket still works.
-                Err(_) => {}
-            }
-        }
+    /// Receives and handles one batch. If the socket has more, it stays ready for the next round.
+    pub(super) fn receive(&self, tables: &Tables, socket: SocketId, family: Family, buffers: &mut Buffers) {
+        let received = match &self.lane {
+            Lane::First(_) => self.shared.udp.receive_batch(socket, family, &mut buffers.received),
+            Lane::Further { lane, .. } => lane.receive_batch(family, &mut buffers.received),
+        };
+        // An error is an ICMP report about a datagram that we sent. The socket still works.
+        let count = received.unwrap_or(0);
+        (0..count).for_each(|position| self.take_segment_batch(tables, socket, position, buffers));
+        self.write_merged(&mut buffers.coalescer, buffers.received.bytes());
+        buffers.load.unanswered = 0;
+        buffers.load.has_backlog |= count == SEGMENT_BATCHES_MAX;
     }
 
     fn take_segment_batch(&self, tables: &Tables, socket: SocketId, position: usize, buffers: &mut Buffers) {
         let segment_batch = buffers.received.segment_batch(position);
         let remote = Remote::Udp { socket, address: segment_batch.remote };
+        buffers.load.received_bytes += segment_batch.range.len();
         let mut forwarded: Option<Forwarded> = None;
         for datagram in segment_batch.datagrams() {
             let to = self.take_datagram(tables, datagram.clone(), remote, buffers);
@@ -91,18 +78,12 @@ impl Worker {
             self.take_stun(datagram, remote);
             return None;
         }
-        let verdict = match inbound(tables, datagram, remote) {
-            // The session may have been created while this batch was read. The latest tables contain it, because the
-            // Node publishes them before it replies.
-            Inbound::Drop(DropReason::NoSession) => inbound(&self.shared.tables.load(), datagram, remote),
-            verdict @ (Inbound::Packet(..)
-            | Inbound::Fragment(..)
-            | Inbound::Slow(..)
-            | Inbound::Forward(..)
-            | Inbound::Answer(_)
-            | Inbound::WireGuard
-            | Inbound::Drop(_)) => verdict,
-        };
+        let mut verdict = inbound(tables, datagram, remote);
+        // The session may have been created while this batch was read. The latest tables contain it, because the Node
+        // publishes them before it replies.
+        if let Inbound::Drop(DropReason::NoSession) = verdict {
+            verdict = inbound(&self.shared.tables.load(), datagram, remote);
+        }
         match verdict {
             Inbound::Packet(opened, notice) => {
                 let inner = range.start + opened.range.start..range.start + opened.range.end;

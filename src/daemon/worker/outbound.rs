@@ -1,42 +1,22 @@
 //! From the TUN to the network: reads all available packets, encrypts them, and sends them in batches before the
 //! worker sleeps.
 
+use std::io::{self, ErrorKind};
 use std::sync::atomic::Ordering::Relaxed;
 
 use overlay::fastpath::SegmentBatch;
-use overlay::{DropReason, Port, Remote, Tables};
-use wire::offload::OFFLOAD_LENGTH;
+use overlay::{DropReason, Remote};
+use wire::offload::{OFFLOAD_LENGTH, Offload};
 
-use super::{Buffers, Shared, ToNode, Worker};
+use super::{Buffers, Sending, Shared, ToNode, Worker};
 use crate::io::udp::SendMode;
 
-/// Maximum number of reads from the TUN before the UDP sockets get their turn.
-pub(super) const READS_MAX: usize = 64;
-/// Maximum number of bytes in these reads: a few milliseconds of bulk traffic.
-pub(super) const READ_BYTES_MAX: usize = 1 << 20;
-
-/// Whether the error means that there is nothing to read.
-fn is_empty(error: &std::io::Error) -> bool {
-    error.kind() == std::io::ErrorKind::WouldBlock
-}
+/// Maximum number of reads from a device before the other inputs get their turn.
+const READS_MAX: usize = 64;
+/// Maximum number of bytes in the reads of a round. Beyond it, each device gets one read.
+const READ_BYTES_MAX: usize = 256 << 10;
 
 impl Shared {
-    /// Sends a batch of segments.
-    fn send_segment_batch(&self, segment_batch: &SegmentBatch) -> SendMode {
-        let (bytes, segment) = segment_batch.segments();
-        match segment_batch.remote() {
-            Remote::Udp { socket, address } if segment_batch.in_fragments() && address.is_ipv4() => {
-                if self.udp.send_in_fragments(socket, address, bytes, segment).is_err() {
-                    segment_batch.datagrams().for_each(|_| self.drops.count(DropReason::SendError));
-                }
-                SendMode::Whole
-            }
-            to @ (Remote::Udp { .. } | Remote::Stream(_) | Remote::Circuit(_)) => {
-                self.send_segments(to, bytes, segment)
-            }
-        }
-    }
-
     /// Sends datagrams of equal length, the last of which may be shorter. Failures are counted.
     pub(super) fn send_segments(&self, to: Remote, bytes: &[u8], segment: usize) -> SendMode {
         let datagrams = || bytes.chunks(segment.max(1));
@@ -56,51 +36,54 @@ impl Shared {
 }
 
 impl Worker {
-    /// Reads packets from the TUN and sends them.
-    ///
-    /// # Errors
-    /// When the interface is gone.
-    pub(super) fn drain_tun(&self, tables: &Tables, buffers: &mut Buffers) -> anyhow::Result<()> {
-        let (mut bytes, mut packets, mut has_yielded) = (0, 0, false);
-        for _ in 0..READS_MAX {
-            match self.tun.recv(&mut buffers.packet) {
-                Ok((offload, length)) => {
-                    let Buffers { packet, sending, .. } = &mut *buffers;
-                    let packet = &mut packet[OFFLOAD_LENGTH..][..length];
-                    self.send_packet(tables, Port::Host, offload, packet, sending);
-                    (bytes, packets) = (bytes + length, packets + 1);
-                }
-                // After several packets, the sender may have more and be waiting for this core. Yield once, so that
-                // one system call can send them all. If the core has nothing else to do, yielding takes less time
-                // than a read.
-                Err(error) if is_empty(&error) && packets > 1 && !has_yielded => {
-                    has_yielded = true;
-                    std::thread::yield_now();
-                }
-                Err(error) if is_empty(&error) => break,
-                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-                Err(error) => {
-                    return Err(anyhow::anyhow!("the interface {} is gone: {error}", self.tun.name()));
-                }
+    /// Passes the packets of a device to `send`. Fails if the device is gone.
+    pub(super) fn drain(
+        &self,
+        Buffers { packet, sending, load, .. }: &mut Buffers,
+        read: impl Fn(&mut [u8]) -> io::Result<(Offload, usize)>,
+        send: impl Fn(Offload, &mut [u8], &mut Sending),
+    ) -> io::Result<()> {
+        for number in 0..READS_MAX {
+            let (offload, length) = match read(packet) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
+                // The kernel could not describe this packet in an offload header. It counts as malformed.
+                Err(error) if error.kind() == ErrorKind::InvalidInput => (Offload::NONE, 0),
+                read => read?,
+            };
+            send(offload, &mut packet[OFFLOAD_LENGTH..][..length], sending);
+            // A single packet must not wait for the read that finds the device empty.
+            if number == 0 && !load.is_busy {
+                self.flush(sending);
             }
-            if bytes >= READ_BYTES_MAX {
+            (load.unanswered, load.read_bytes) = (load.unanswered + 1, load.read_bytes + length);
+            if load.read_bytes >= READ_BYTES_MAX {
                 break;
             }
         }
-        buffers
-            .sending
-            .batches
-            .flush(&mut |segment_batch: &SegmentBatch| self.send_segment_batch(segment_batch));
+        load.has_backlog = true;
         Ok(())
+    }
+
+    /// Sends all batches.
+    pub(super) fn flush(&self, sending: &mut Sending) {
+        sending.batches.flush(&mut |batch| self.send_segment_batch(batch));
     }
 
     /// Sends a batch. If it was too long for the path, notifies the Node, but not again until the Node has handled
     /// the notification.
-    pub(super) fn send_segment_batch(&self, segment_batch: &SegmentBatch) {
-        if self.shared.send_segment_batch(segment_batch) == SendMode::InFragments
+    pub(super) fn send_segment_batch(&self, batch: &SegmentBatch) {
+        let (bytes, segment) = batch.segments();
+        if let Remote::Udp { socket, address } = batch.remote()
+            && batch.in_fragments()
+            && address.is_ipv4()
+        {
+            if self.shared.udp.send_in_fragments(socket, address, bytes, segment).is_err() {
+                batch.datagrams().for_each(|_| self.shared.drops.count(DropReason::SendError));
+            }
+        } else if self.shared.send_segments(batch.remote(), bytes, segment) == SendMode::InFragments
             && !self.shared.too_long_reported.swap(true, Relaxed)
         {
-            self.notify_node(ToNode::TooLong(segment_batch.remote()));
+            self.notify_node(ToNode::TooLong(batch.remote()));
         }
     }
 }

@@ -82,9 +82,7 @@ impl Worker {
         };
         let Sending { batches, guest: scratch } = sending;
         let mut send = |remote: Remote, bytes: &[u8]| {
-            batches.carry(remote, bytes, &mut |segment_batch: &SegmentBatch| {
-                self.send_segment_batch(segment_batch)
-            });
+            batches.carry(remote, bytes, &mut |batch| self.send_segment_batch(batch));
         };
         let sealed = for_guest(offload, packet, |packet| {
             self.shared.guests.send(guest, packet, scratch, &mut send);
@@ -132,26 +130,19 @@ impl Worker {
         let Buffers { received, coalescer, sending, .. } = buffers;
         let Sending { batches, guest: scratch } = sending;
         let bytes = received.bytes();
-        let mut send_segment_batch = |segment_batch: &SegmentBatch| self.send_segment_batch(segment_batch);
-        let mut send = |remote: Remote, bytes: &[u8]| batches.carry(remote, bytes, &mut send_segment_batch);
+        let mut send_batch = |segment_batch: &SegmentBatch| self.send_segment_batch(segment_batch);
+        let mut send = |remote: Remote, bytes: &[u8]| batches.carry(remote, bytes, &mut send_batch);
         let taken = self.shared.guests.take(&bytes[range.clone()], remote, scratch, &mut send);
         let Some((guest, length)) = taken else { return };
         // The packet is shorter than its datagram, and takes its place in the batch.
         let range = range.start..range.start + length;
         let packet = &mut bytes[range.clone()];
         packet.copy_from_slice(scratch.opened(length));
-        match outbound(tables, Port::Guest(guest), Offload::NONE, packet, batches, &mut send_segment_batch) {
-            Outbound::Deliver(Port::Host) => {
-                if let Some(opened) = Opened::at(range, bytes, Port::Host) {
-                    coalescer.push(&opened, bytes);
-                }
-            }
-            outcome @ (Outbound::Sealed
-            | Outbound::Deliver(Port::Guest(_) | Port::Wire(_))
-            | Outbound::Stage(_)
-            | Outbound::Unreachable(..)
-            | Outbound::TooBig(_)
-            | Outbound::Drop(_)) => self.conclude(tables, outcome, Offload::NONE, packet, sending),
+        let outcome = outbound(tables, Port::Guest(guest), Offload::NONE, packet, batches, &mut send_batch);
+        if outcome != Outbound::Deliver(Port::Host) {
+            self.conclude(tables, outcome, Offload::NONE, packet, sending);
+        } else if let Some(opened) = Opened::at(range, bytes, Port::Host) {
+            coalescer.push(&opened, bytes);
         }
     }
 

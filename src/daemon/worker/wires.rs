@@ -1,13 +1,11 @@
 //! Reads and writes the devices of wires.
 
-use std::io::ErrorKind;
 use std::iter::once;
 
 use overlay::fastpath::{Outbound, SegmentBatch, outbound_wire};
 use overlay::{DropReason, Port, Tables, WireEnd};
 use wire::offload::{OFFLOAD_LENGTH, Offload};
 
-use super::outbound::{READ_BYTES_MAX, READS_MAX};
 use super::{Buffers, Sending, ToNode, Worker};
 use crate::daemon::wires::{Attached, Target};
 
@@ -17,32 +15,14 @@ impl Worker {
         let ready = self.shared.devices.ready(self.lane.number());
         // A device becomes ready after the tables with its session are published, possibly during this round.
         let tables = self.shared.tables.load();
-        let mut bytes = 0;
         for port in ready {
-            self.shared
-                .devices
-                .with(Port::Wire(port), |from| self.drain_device(&tables, from, &mut bytes, buffers));
+            self.shared.devices.with(Port::Wire(port), |from| self.drain_device(&tables, from, buffers));
         }
-        buffers.sending.batches.flush(&mut |batch: &SegmentBatch| self.send_segment_batch(batch));
     }
 
-    /// `bytes` counts for the whole round. Beyond its limit, each device gets one read.
-    fn drain_device(&self, tables: &Tables, from: &Attached, bytes: &mut usize, buffers: &mut Buffers) {
-        let Buffers { packet, sending, .. } = buffers;
-        for _ in 0..READS_MAX {
-            let (offload, length) = match from.device.recv(packet) {
-                Ok(read) => read,
-                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
-                    return;
-                }
-                // The kernel could not describe one packet in an offload header.
-                Err(error) if error.kind() == ErrorKind::InvalidInput => {
-                    return self.shared.drops.count(DropReason::MalformedPacket);
-                }
-                Err(_) => return self.report_deleted(from),
-            };
-            let frame = &mut packet[OFFLOAD_LENGTH..][..length];
-            from.counters.tx.count(length);
+    fn drain_device(&self, tables: &Tables, from: &Attached, buffers: &mut Buffers) {
+        let send = |offload, frame: &mut [u8], sending: &mut Sending| {
+            from.counters.tx.count(frame.len());
             match &from.target {
                 Target::Remote(end) | Target::Local(end) => {
                     self.send_frame(tables, (from.port, end), offload, frame, sending)
@@ -51,10 +31,9 @@ impl Worker {
                     self.send_packet(tables, Port::Guest(*guest), offload, frame, sending)
                 }
             }
-            *bytes += length;
-            if *bytes >= READ_BYTES_MAX {
-                return;
-            }
+        };
+        if self.drain(buffers, |buffer| from.device.recv(buffer), send).is_err() {
+            self.report_deleted(from);
         }
     }
 

@@ -41,16 +41,22 @@ fn each_socket_is_told_apart() {
     let mut poll = Poll::new(None, &udp, &wake).unwrap();
     let mut buffers = ReceiveBuffers::new();
     udp.send((Ipv4Addr::LOCALHOST, udp.port()).into(), b"x").unwrap();
-    assert_eq!(poll.wait(None).unwrap(), Ready { udp_v4: true, ..Ready::default() });
-    assert_eq!(udp.receive(Family::V4, &mut buffers, |_, _| {}).unwrap(), 1);
+    assert_eq!(
+        poll.wait(None).unwrap(),
+        Ready { sockets: &[(SocketId::MAIN, Family::V4)], ..Ready::default() }
+    );
+    assert_eq!(udp.receive(SocketId::MAIN, Family::V4, &mut buffers, |_, _| {}).unwrap(), 1);
     udp.send((Ipv6Addr::LOCALHOST, udp.port()).into(), b"x").unwrap();
-    assert_eq!(poll.wait(None).unwrap(), Ready { udp_v6: true, ..Ready::default() });
-    assert_eq!(udp.receive(Family::V6, &mut buffers, |_, _| {}).unwrap(), 1);
+    assert_eq!(
+        poll.wait(None).unwrap(),
+        Ready { sockets: &[(SocketId::MAIN, Family::V6)], ..Ready::default() }
+    );
+    assert_eq!(udp.receive(SocketId::MAIN, Family::V6, &mut buffers, |_, _| {}).unwrap(), 1);
     udp.send((Ipv4Addr::LOCALHOST, udp.test_port()).into(), b"x").unwrap();
-    assert_eq!(poll.wait(None).unwrap(), Ready { others: &[(TEST, Family::V4)], ..Ready::default() });
-    assert_eq!(udp.receive_on(TEST, Family::V4, &mut buffers, |_, _| {}).unwrap(), 1);
+    assert_eq!(poll.wait(None).unwrap(), Ready { sockets: &[(TEST, Family::V4)], ..Ready::default() });
+    assert_eq!(udp.receive(TEST, Family::V4, &mut buffers, |_, _| {}).unwrap(), 1);
     udp.send((Ipv6Addr::LOCALHOST, udp.test_port()).into(), b"x").unwrap();
-    assert_eq!(poll.wait(None).unwrap(), Ready { others: &[(TEST, Family::V6)], ..Ready::default() });
+    assert_eq!(poll.wait(None).unwrap(), Ready { sockets: &[(TEST, Family::V6)], ..Ready::default() });
 }
 
 #[test]
@@ -59,7 +65,7 @@ fn an_unread_socket_is_reported_again() {
     let mut poll = Poll::new(None, &udp, &wake).unwrap();
     udp.send((Ipv4Addr::LOCALHOST, udp.port()).into(), b"x").unwrap();
     for _ in 0..3 {
-        assert!(poll.wait(Some(PATIENCE)).unwrap().udp_v4);
+        assert_eq!(poll.wait(Some(PATIENCE)).unwrap().sockets, [(SocketId::MAIN, Family::V4)]);
     }
 }
 
@@ -86,7 +92,7 @@ fn of_256_spares_exactly_the_ready_ones_are_named() {
         let (mut named, since) = (vec![], clock::now());
         // Loopback may deliver after `send` has returned. Then the sockets are reported one after the other.
         while named.len() < expected.len() {
-            named = poll.wait(Some(PATIENCE)).unwrap().others.to_vec();
+            named = poll.wait(Some(PATIENCE)).unwrap().sockets.to_vec();
             named.sort_by_key(|(id, _)| *id);
             assert!(since.elapsed() < PATIENCE, "no more than {} are named at once", named.len());
             assert!(!named.is_empty() && named.iter().all(|one| expected.contains(one)), "{named:?}");
@@ -94,8 +100,7 @@ fn of_256_spares_exactly_the_ready_ones_are_named() {
         assert_eq!(named, expected);
         for (id, family) in named {
             let mut got = vec![];
-            let count =
-                udp.receive_on(id, family, &mut buffers, |from, bytes| got.push((from, bytes.to_vec())));
+            let count = udp.receive(id, family, &mut buffers, |from, bytes| got.push((from, bytes.to_vec())));
             assert_eq!(count.unwrap(), 1);
             assert_eq!(got, [(loopback(&udp, SocketId::MAIN), id.0.to_be_bytes().to_vec())]);
         }
@@ -113,7 +118,7 @@ fn a_spare_that_is_opened_during_the_wait_ends_it() {
             udp.send(loopback(&udp, SPARE_FIRST), b"x").unwrap();
         });
         let ready = poll.wait(Some(PATIENCE)).unwrap();
-        assert_eq!(ready, Ready { others: &[(SPARE_FIRST, Family::V4)], ..Ready::default() });
+        assert_eq!(ready, Ready { sockets: &[(SPARE_FIRST, Family::V4)], ..Ready::default() });
     });
 }
 

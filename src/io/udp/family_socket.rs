@@ -185,23 +185,6 @@ impl FamilySocket {
         }
     }
 
-    /// Receives one batch, and calls `each` with every datagram. Returns the number of datagrams.
-    pub(super) fn receive(
-        &self,
-        buffers: &mut ReceiveBuffers,
-        mut each: impl FnMut(SocketAddr, &mut [u8]),
-    ) -> io::Result<usize> {
-        let mut datagrams = 0;
-        for position in 0..self.receive_batch(buffers)? {
-            let segment_batch = buffers.segment_batch(position);
-            for datagram in segment_batch.datagrams() {
-                each(segment_batch.remote, &mut buffers.bytes[datagram]);
-                datagrams += 1;
-            }
-        }
-        Ok(datagrams)
-    }
-
     /// Receives one batch. Returns the number of segment batches, or 0 if the socket is empty.
     pub(super) fn receive_batch(&self, buffers: &mut ReceiveBuffers) -> io::Result<usize> {
         let mut parts = buffers.bytes.chunks_exact_mut(RECEIVE_SIZE);

@@ -29,8 +29,11 @@ fn collect(udp: &Udp, family: Family, count: usize) -> Vec<(SocketAddr, Vec<u8>)
     let mut datagrams = Vec::new();
     while datagrams.len() < count {
         let ready = poll.wait(Some(PATIENCE)).unwrap();
-        assert!(ready.udp_v4 || ready.udp_v6, "{} of {count} datagrams came", datagrams.len());
-        udp.receive(family, &mut buffers, |remote, bytes| datagrams.push((remote, bytes.to_vec()))).unwrap();
+        assert!(!ready.sockets.is_empty(), "{} of {count} datagrams came", datagrams.len());
+        udp.receive(SocketId::MAIN, family, &mut buffers, |remote, bytes| {
+            datagrams.push((remote, bytes.to_vec()))
+        })
+        .unwrap();
     }
     datagrams
 }
@@ -208,7 +211,10 @@ fn an_empty_socket_gives_no_datagrams() {
     let udp = Udp::bind(0).unwrap();
     let mut buffers = ReceiveBuffers::new();
     for family in [Family::V4, Family::V6] {
-        assert_eq!(udp.receive(family, &mut buffers, |_, _| panic!("nobody sent")).unwrap(), 0);
+        assert_eq!(
+            udp.receive(SocketId::MAIN, family, &mut buffers, |_, _| panic!("nobody sent")).unwrap(),
+            0
+        );
     }
 }
 
@@ -252,11 +258,11 @@ fn the_test_port_is_the_next_one_or_any_other() {
 /// Receives the next datagrams from a socket other than the main ones.
 fn collect_on(udp: &Udp, socket: SocketId, family: Family) -> Vec<(SocketAddr, Vec<u8>)> {
     let wake = Wake::new().unwrap();
-    let ready = Poll::new(None, udp, &wake).unwrap().wait(Some(PATIENCE)).unwrap().others.to_vec();
+    let ready = Poll::new(None, udp, &wake).unwrap().wait(Some(PATIENCE)).unwrap().sockets.to_vec();
     assert_eq!(ready, [(socket, family)]);
     let mut datagrams = vec![];
     let each = |remote, bytes: &mut [u8]| datagrams.push((remote, bytes.to_vec()));
-    udp.receive_on(socket, family, &mut ReceiveBuffers::new(), each).unwrap();
+    udp.receive(socket, family, &mut ReceiveBuffers::new(), each).unwrap();
     datagrams
 }
 
@@ -294,7 +300,7 @@ fn spares_are_numbered_counted_and_limited() {
     let to = loopback(&udp, Family::V4);
     assert_eq!(kind(udp.send_from(ids[0], to, b"x", None)), io::ErrorKind::NotFound);
     let mut buffers = ReceiveBuffers::new();
-    assert_eq!(udp.receive_on(ids[0], Family::V4, &mut buffers, |_, _| panic!("closed")).unwrap(), 0);
+    assert_eq!(udp.receive(ids[0], Family::V4, &mut buffers, |_, _| panic!("closed")).unwrap(), 0);
     udp.open_spare(SocketId(9999)).unwrap();
 }
 

@@ -1,0 +1,104 @@
+//! Adapts a worker to its traffic, between two rounds. The measurements are in docs/performance.md.
+
+use std::time::{Duration, Instant};
+
+use crate::io::{clock, priority};
+
+/// A sender counts as streaming after this many packets without a datagram in the other direction.
+const STREAM_PACKETS: usize = 4;
+/// Lets the packets of a stream accumulate, like the interrupt moderation of a network card. Otherwise each of them
+/// costs two wake-ups and a system call.
+pub(super) const PAUSE: Duration = Duration::from_micros(100);
+/// A round of this many bytes fills two batches, so a pause would gain nothing.
+const BULK_BYTES: usize = 128 << 10;
+/// Rounds between two clock reads.
+const REVIEW_ROUNDS: u32 = 64;
+/// Shortest time over which the CPU usage is measured: many time slices of the scheduler.
+const REVIEW_TIME: Duration = Duration::from_millis(100);
+/// A worker that uses more of a core loses its real-time priority, so that a flood cannot starve other programs.
+const REALTIME_SHARE_MAX: f64 = 0.75;
+
+/// The traffic of a worker.
+#[derive(Default)]
+pub(super) struct Load {
+    /// Packets read since the last datagram or pause.
+    pub(super) unanswered: usize,
+    /// Bytes of this round, from devices and from sockets.
+    pub(super) read_bytes: usize,
+    pub(super) received_bytes: usize,
+    /// Whether this round has left an input unfinished.
+    pub(super) has_backlog: bool,
+    /// Whether the previous round suggests that more packets follow the first.
+    pub(super) is_busy: bool,
+}
+
+impl Load {
+    /// Starts the next round. Returns whether to wait for [`PAUSE`] first.
+    pub(super) fn finish_round(&mut self) -> bool {
+        let is_saturated = self.is_saturated();
+        let is_stream = self.unanswered >= STREAM_PACKETS;
+        let unanswered = if is_stream { 0 } else { self.unanswered };
+        *self = Self { unanswered, is_busy: is_stream || is_saturated, ..Self::default() };
+        is_stream && !is_saturated
+    }
+
+    fn is_saturated(&self) -> bool {
+        self.has_backlog || self.read_bytes + self.received_bytes >= BULK_BYTES
+    }
+}
+
+/// Lets the calling thread preempt other programs while it needs only a part of its core, as the kernel does with its
+/// own packet processing. At normal priority, packets wait for the end of a time slice on a busy machine.
+pub(super) struct Priority {
+    is_realtime: bool,
+    since: Instant,
+    cpu_before: Duration,
+    rounds: u32,
+    saturated_rounds: u32,
+}
+
+impl Priority {
+    pub(super) fn set(is_realtime: bool) -> Self {
+        priority::set_realtime(is_realtime);
+        Self {
+            is_realtime,
+            since: clock::now(),
+            cpu_before: clock::thread_cpu(),
+            rounds: 0,
+            saturated_rounds: 0,
+        }
+    }
+
+    pub(super) fn finish_round(&mut self, load: &Load) {
+        self.rounds += 1;
+        self.saturated_rounds += u32::from(load.is_saturated());
+        if self.rounds.is_multiple_of(REVIEW_ROUNDS) && clock::now() >= self.since + REVIEW_TIME {
+            let share = (clock::thread_cpu() - self.cpu_before).div_duration_f64(clock::now() - self.since);
+            // The workers of several networks can fill a core together, each with a small share.
+            let is_overloaded = self.is_realtime && self.saturated_rounds > self.rounds / 2;
+            *self = Self::set(share <= REALTIME_SHARE_MAX && !is_overloaded);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stream_of_single_packets_is_batched_until_it_slows_down() {
+        let mut load = Load::default();
+        let pauses = [1, 1, 1, 1, 20, 20, 1].map(|packets| {
+            load.unanswered += packets;
+            load.finish_round()
+        });
+        assert_eq!(pauses, [false, false, false, true, true, true, false]);
+        assert!(!load.is_busy);
+    }
+
+    #[test]
+    fn a_saturated_worker_never_pauses() {
+        assert!(!Load { unanswered: 64, has_backlog: true, ..Load::default() }.finish_round());
+        assert!(!Load { unanswered: 64, read_bytes: BULK_BYTES, ..Load::default() }.finish_round());
+    }
+}
