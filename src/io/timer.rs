@@ -25,7 +25,9 @@ impl Timer {
     pub fn new() -> io::Result<Self> {
         let timer =
             timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?;
-        AsyncFd::with_interest(timer, Interest::READABLE).map(Self)
+        // SAFETY: the `AsyncFd` owns the descriptor from here on.
+        #[expect(unsafe_code, reason = "tokio asks that the descriptor stays open while it is registered")]
+        Ok(Self(unsafe { AsyncFd::register_with_interest(timer, Interest::READABLE) }?))
     }
 
     /// Waits until `deadline`. Cancel-safe.

@@ -52,6 +52,10 @@ impl Gateway {
             () = driver => {}
             () = end => {}
         }
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "the order does not matter, and a tree would leak tokens by its timing"
+        )]
         self.tunnels.borrow_mut().retain(|_, tunnel| tunnel.is_open());
     }
 
