@@ -6,8 +6,11 @@
 fn main() {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/xtask/hot_functions.ld");
     println!("cargo::rerun-if-changed=xtask/hot_functions.ld");
+    // These linkers do not support the script.
+    let flags = std::env::var("CARGO_ENCODED_RUSTFLAGS").unwrap_or_default();
+    let is_supported = !flags.contains("mold") && !flags.contains("gold");
     // Cargo does not pass the name of a custom profile. Only `dist` optimises for size.
-    if std::env::var("OPT_LEVEL").is_ok_and(|level| level == "s") {
+    if is_supported && std::env::var("OPT_LEVEL").is_ok_and(|level| level == "s") {
         println!("cargo::rustc-link-arg-bins=-T{script}");
     }
 }

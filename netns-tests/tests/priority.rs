@@ -38,3 +38,15 @@ fn a_worker_has_real_time_priority_except_under_heavy_load() {
     wait_until("the worker has its priority again", PATIENCE, || realtime_threads(&a).pop());
     let _answers = stop_ping(pings);
 }
+
+#[test]
+fn a_stranger_gets_little_real_time_priority() {
+    let lab = Lab::new();
+    let (node, stranger) = (lab.machine("node"), lab.machine("stranger"));
+    node.configure("[interface]\nworkers = 1\n[listen]\nport = 4000\n");
+    node.up();
+    wait_until("the worker has its priority", DEADLINE, || realtime_threads(&node).pop());
+    let address = node.underlay4().expect("the lab has IPv4");
+    let _flood = stranger.start(&["bash", "-c", &format!("while :; do echo; done >/dev/udp/{address}/4000")]);
+    wait_until("the worker gives way", PATIENCE, || realtime_threads(&node).is_empty().then_some(()));
+}

@@ -50,6 +50,10 @@ pub(super) const SLOW_MAX: usize = 512;
 pub(super) const RELEASED_MAX: usize = 4096;
 /// Maximum length of a packet or superpacket, with the Ethernet header of a wire.
 const PACKET_LENGTH_MAX: usize = 65_535 + wire::frame::LINK_LENGTH_MAX;
+/// Maximum number of reads from a device or socket before the other inputs get their turn.
+const READS_MAX: usize = 64;
+/// Maximum number of bytes in a round from the TUN, from sockets, and from wires. Beyond it, each input gets one read.
+const READ_BYTES_MAX: usize = 256 << 10;
 /// Usual number of datagrams in a batch. Buffers grow if there are more.
 const BATCH_USUAL: usize = SEGMENT_BATCHES_MAX * RUN_MAX;
 
@@ -258,8 +262,10 @@ impl Worker {
             self.take_from_node(tables, buffers);
         }
         for &(socket, family) in ready.sockets {
-            self.receive(tables, socket, family, buffers);
+            self.drain_udp(tables, socket, family, buffers);
         }
+        // A session may have been published during this round, before a packet for it was queued.
+        let tables = &self.shared.tables.load();
         // The kernel answers pings and TCP segments during our write, so replies can leave in the same round.
         if ready.tun || !ready.sockets.is_empty() {
             let send = |offload, packet: &mut [u8], sending: &mut Sending| {
@@ -281,6 +287,7 @@ impl Worker {
             match message {
                 ToWorker::Released(mut packet) => self.send_own(tables, &mut packet, &mut buffers.sending),
                 ToWorker::Received(opened, mut bytes) => {
+                    buffers.load.received_bytes += bytes.len();
                     let Buffers { coalescer, sending, .. } = &mut *buffers;
                     self.deliver_opened(tables, &opened, &mut bytes, coalescer, sending);
                     self.write_merged(coalescer, &mut bytes);

@@ -1,6 +1,7 @@
 //! A timer that wakes its thread once (timerfd_create(2)).
 //!
-//! Tokio's timer wakes it at each level of its wheel, so twice for a second. Wake-ups are most of an idle node's CPU time.
+//! Tokio's timer wakes it at each level of its wheel, so twice in a sleep of one second.
+//! Wake-ups are most of an idle node's CPU time.
 
 use std::io;
 use std::os::fd::OwnedFd;

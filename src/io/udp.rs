@@ -279,10 +279,7 @@ impl Udp {
 
     /// Tries segmentation again on interfaces that have refused it.
     pub fn retry_segmentation(&self) {
-        [Some(&self.main.v4), self.main.v6.as_ref()]
-            .into_iter()
-            .flatten()
-            .for_each(FamilySocket::retry_segmentation);
+        self.main_sockets().for_each(FamilySocket::retry_segmentation);
     }
 
     /// The number of open spare sockets, including those for single addresses.
@@ -316,19 +313,16 @@ impl Udp {
     /// The addresses of the main sockets: `0.0.0.0:PORT`, and `[::]:PORT` if the machine has IPv6.
     #[must_use]
     pub fn local_addresses(&self) -> Vec<SocketAddr> {
-        [Some(&self.main.v4), self.main.v6.as_ref()].into_iter().flatten().map(|half| half.local).collect()
+        self.main_sockets().map(|half| half.local).collect()
     }
 
-    /// The descriptor of the main IPv4 socket.
-    #[must_use]
-    pub fn v4_fd(&self) -> BorrowedFd<'_> {
-        self.main.v4.socket.as_fd()
+    /// The descriptors of the main sockets.
+    pub fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        self.main_sockets().map(|half| half.socket.as_fd())
     }
 
-    /// The descriptor of the main IPv6 socket, if the machine has IPv6.
-    #[must_use]
-    pub fn v6_fd(&self) -> Option<BorrowedFd<'_>> {
-        self.main.v6.as_ref().map(|half| half.socket.as_fd())
+    fn main_sockets(&self) -> impl Iterator<Item = &FamilySocket> {
+        std::iter::once(&self.main.v4).chain(&self.main.v6)
     }
 
     /// The set that contains all sockets.

@@ -10,7 +10,7 @@ use crate::namespace::{add_interface, alone, give_up, ip};
 fn buffers_are_as_large_as_asked_for_whatever_the_limit() {
     alone(|| {
         let udp = Udp::bind(0).unwrap();
-        for fd in [Some(udp.v4_fd()), udp.v6_fd()].into_iter().flatten() {
+        for fd in udp.descriptors() {
             assert!(socket_recv_buffer_size(fd).unwrap() >= 4 << 20);
             assert!(socket_send_buffer_size(fd).unwrap() >= 4 << 20);
         }

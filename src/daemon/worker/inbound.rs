@@ -8,7 +8,7 @@ use std::sync::PoisonError;
 use wire::datagram::is_measure;
 use wire::offload::Offload;
 
-use super::{Buffers, Lane, ToNode, Worker};
+use super::{Buffers, Lane, READ_BYTES_MAX, READS_MAX, ToNode, Worker};
 use crate::io::clock;
 use crate::io::tun::Offloads;
 use crate::io::udp::{Family, SEGMENT_BATCHES_MAX};
@@ -32,18 +32,21 @@ impl Forwarded {
 }
 
 impl Worker {
-    /// Receives and handles one batch. If the socket has more, it stays ready for the next round.
-    pub(super) fn receive(&self, tables: &Tables, socket: SocketId, family: Family, buffers: &mut Buffers) {
-        let received = match &self.lane {
-            Lane::First(_) => self.shared.udp.receive_batch(socket, family, &mut buffers.received),
-            Lane::Further { lane, .. } => lane.receive_batch(family, &mut buffers.received),
-        };
-        // An error is an ICMP report about a datagram that we sent. The socket still works.
-        let count = received.unwrap_or(0);
-        (0..count).for_each(|position| self.take_segment_batch(tables, socket, position, buffers));
-        self.write_merged(&mut buffers.coalescer, buffers.received.bytes());
-        buffers.load.unanswered = 0;
-        buffers.load.has_backlog |= count == SEGMENT_BATCHES_MAX;
+    pub(super) fn drain_udp(&self, tables: &Tables, socket: SocketId, family: Family, buffers: &mut Buffers) {
+        for _ in 0..READS_MAX / SEGMENT_BATCHES_MAX {
+            let received = match &self.lane {
+                Lane::First(_) => self.shared.udp.receive_batch(socket, family, &mut buffers.received),
+                Lane::Further { lane, .. } => lane.receive_batch(family, &mut buffers.received),
+            };
+            // An error is an ICMP report about a datagram that we sent. The socket still works.
+            let count = received.unwrap_or(0);
+            (0..count).for_each(|position| self.take_segment_batch(tables, socket, position, buffers));
+            self.write_merged(&mut buffers.coalescer, buffers.received.bytes());
+            if count < SEGMENT_BATCHES_MAX || buffers.load.received_bytes >= READ_BYTES_MAX {
+                return;
+            }
+        }
+        buffers.load.has_backlog = true;
     }
 
     fn take_segment_batch(&self, tables: &Tables, socket: SocketId, position: usize, buffers: &mut Buffers) {
@@ -76,6 +79,7 @@ impl Worker {
         let datagram = &mut buffers.received.bytes()[range.clone()];
         if looks_like_stun(datagram) {
             self.take_stun(datagram, remote);
+            buffers.load.other_datagrams += 1;
             return None;
         }
         let mut verdict = inbound(tables, datagram, remote);
@@ -84,33 +88,28 @@ impl Worker {
         if let Inbound::Drop(DropReason::NoSession) = verdict {
             verdict = inbound(&self.shared.tables.load(), datagram, remote);
         }
+        buffers.load.other_datagrams +=
+            u32::from(!matches!(verdict, Inbound::Packet(..) | Inbound::Forward(..)));
+        let Buffers { received, coalescer, sending, .. } = buffers;
+        let notify = |(input, remote)| self.notify_node(ToNode::Slow(input, remote));
         match verdict {
-            Inbound::Packet(opened, notice) => {
-                let inner = range.start + opened.range.start..range.start + opened.range.end;
-                let opened = Opened { range: inner, ..opened };
-                let Buffers { received, coalescer, sending, .. } = buffers;
+            Inbound::Packet(mut opened, notice) => {
+                opened.range = range.start + opened.range.start..range.start + opened.range.end;
                 self.deliver_opened(tables, &opened, received.bytes(), coalescer, sending);
-                if let Some((notice, remote)) = notice {
-                    self.notify_node(ToNode::Slow(notice, remote));
-                }
+                notice.into_iter().for_each(notify);
             }
             Inbound::Fragment(packet, notice) => {
                 if let Some((opened, mut bytes)) = packet {
                     // Write the earlier packets first, to preserve their order.
-                    let Buffers { received, coalescer, sending, .. } = buffers;
                     self.write_merged(coalescer, received.bytes());
                     self.deliver_opened(tables, &opened, &mut bytes, coalescer, sending);
                     self.write_merged(coalescer, &mut bytes);
                 }
-                if let Some((notice, remote)) = notice {
-                    self.notify_node(ToNode::Slow(notice, remote));
-                }
+                notice.into_iter().for_each(notify);
             }
-            Inbound::Slow(input, remote) => self.notify_node(ToNode::Slow(input, remote)),
+            Inbound::Slow(input, remote) => notify((input, remote)),
             Inbound::Forward(to, notice) => {
-                if let Some(notice) = notice {
-                    self.notify_node(ToNode::Slow(notice, remote));
-                }
+                notice.into_iter().for_each(|notice| notify((notice, remote)));
                 return Some(to);
             }
             Inbound::Answer(bytes) => self.shared.send(remote, &bytes),

@@ -1,20 +1,15 @@
-//! From the TUN to the network: reads all available packets, encrypts them, and sends them in batches before the
-//! worker sleeps.
+//! From a device to the network: reads packets, encrypts them, and sends them in batches.
 
-use std::io::{self, ErrorKind};
+use std::io;
+use std::io::ErrorKind::{Interrupted, InvalidInput, WouldBlock};
 use std::sync::atomic::Ordering::Relaxed;
 
 use overlay::fastpath::SegmentBatch;
 use overlay::{DropReason, Remote};
 use wire::offload::{OFFLOAD_LENGTH, Offload};
 
-use super::{Buffers, Sending, Shared, ToNode, Worker};
+use super::{Buffers, READ_BYTES_MAX, READS_MAX, Sending, Shared, ToNode, Worker};
 use crate::io::udp::SendMode;
-
-/// Maximum number of reads from a device before the other inputs get their turn.
-const READS_MAX: usize = 64;
-/// Maximum number of bytes in the reads of a round. Beyond it, each device gets one read.
-const READ_BYTES_MAX: usize = 256 << 10;
 
 impl Shared {
     /// Sends datagrams of equal length, the last of which may be shorter. Failures are counted.
@@ -45,9 +40,12 @@ impl Worker {
     ) -> io::Result<()> {
         for number in 0..READS_MAX {
             let (offload, length) = match read(packet) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
-                // The kernel could not describe this packet in an offload header. It counts as malformed.
-                Err(error) if error.kind() == ErrorKind::InvalidInput => (Offload::NONE, 0),
+                Err(error) if matches!(error.kind(), WouldBlock | Interrupted) => return Ok(()),
+                // The kernel could not describe this packet in an offload header.
+                Err(error) if error.kind() == InvalidInput => {
+                    self.shared.drops.count(DropReason::MalformedPacket);
+                    continue;
+                }
                 read => read?,
             };
             send(offload, &mut packet[OFFLOAD_LENGTH..][..length], sending);

@@ -15,8 +15,10 @@ const BULK_BYTES: usize = 128 << 10;
 const REVIEW_ROUNDS: u32 = 64;
 /// Shortest time over which the CPU usage is measured: many time slices of the scheduler.
 const REVIEW_TIME: Duration = Duration::from_millis(100);
-/// A worker that uses more of a core loses its real-time priority, so that a flood cannot starve other programs.
-const REALTIME_SHARE_MAX: f64 = 0.75;
+/// A worker that uses more of a core loses its real-time priority, so that other programs can run.
+const SHARE_MAX: f64 = 0.75;
+/// The same limit while many datagrams carry no packets of members, because strangers can send those.
+const STRANGER_SHARE_MAX: f64 = 0.1;
 
 /// The traffic of a worker.
 #[derive(Default)]
@@ -26,6 +28,8 @@ pub(super) struct Load {
     /// Bytes of this round, from devices and from sockets.
     pub(super) read_bytes: usize,
     pub(super) received_bytes: usize,
+    /// Datagrams of this round that were neither a peer's packet nor relayed.
+    pub(super) other_datagrams: u32,
     /// Whether this round has left an input unfinished.
     pub(super) has_backlog: bool,
     /// Whether the previous round suggests that more packets follow the first.
@@ -35,11 +39,11 @@ pub(super) struct Load {
 impl Load {
     /// Starts the next round. Returns whether to wait for [`PAUSE`] first.
     pub(super) fn finish_round(&mut self) -> bool {
-        let is_saturated = self.is_saturated();
-        let is_stream = self.unanswered >= STREAM_PACKETS;
-        let unanswered = if is_stream { 0 } else { self.unanswered };
-        *self = Self { unanswered, is_busy: is_stream || is_saturated, ..Self::default() };
-        is_stream && !is_saturated
+        let (is_saturated, is_answered) = (self.is_saturated(), self.received_bytes > 0);
+        let is_burst = self.unanswered >= STREAM_PACKETS;
+        let unanswered = if is_burst || is_answered { 0 } else { self.unanswered };
+        *self = Self { unanswered, is_busy: is_burst || is_saturated, ..Self::default() };
+        is_burst && !is_answered && !is_saturated
     }
 
     fn is_saturated(&self) -> bool {
@@ -55,28 +59,26 @@ pub(super) struct Priority {
     cpu_before: Duration,
     rounds: u32,
     saturated_rounds: u32,
+    other_datagrams: u32,
 }
 
 impl Priority {
     pub(super) fn set(is_realtime: bool) -> Self {
         priority::set_realtime(is_realtime);
-        Self {
-            is_realtime,
-            since: clock::now(),
-            cpu_before: clock::thread_cpu(),
-            rounds: 0,
-            saturated_rounds: 0,
-        }
+        let (since, cpu_before) = (clock::now(), clock::thread_cpu());
+        Self { is_realtime, since, cpu_before, rounds: 0, saturated_rounds: 0, other_datagrams: 0 }
     }
 
     pub(super) fn finish_round(&mut self, load: &Load) {
         self.rounds += 1;
         self.saturated_rounds += u32::from(load.is_saturated());
+        self.other_datagrams += load.other_datagrams;
         if self.rounds.is_multiple_of(REVIEW_ROUNDS) && clock::now() >= self.since + REVIEW_TIME {
             let share = (clock::thread_cpu() - self.cpu_before).div_duration_f64(clock::now() - self.since);
+            let limit = if self.other_datagrams > self.rounds / 2 { STRANGER_SHARE_MAX } else { SHARE_MAX };
             // The workers of several networks can fill a core together, each with a small share.
             let is_overloaded = self.is_realtime && self.saturated_rounds > self.rounds / 2;
-            *self = Self::set(share <= REALTIME_SHARE_MAX && !is_overloaded);
+            *self = Self::set(share <= limit && !is_overloaded);
         }
     }
 }
@@ -94,6 +96,12 @@ mod tests {
         });
         assert_eq!(pauses, [false, false, false, true, true, true, false]);
         assert!(!load.is_busy);
+    }
+
+    #[test]
+    fn replies_cause_no_pause() {
+        let mut load = Load { unanswered: 64, received_bytes: 100, ..Load::default() };
+        assert!(!load.finish_round() && !load.finish_round());
     }
 
     #[test]

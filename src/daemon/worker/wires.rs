@@ -6,7 +6,7 @@ use overlay::fastpath::{Outbound, SegmentBatch, outbound_wire};
 use overlay::{DropReason, Port, Tables, WireEnd};
 use wire::offload::{OFFLOAD_LENGTH, Offload};
 
-use super::{Buffers, Sending, ToNode, Worker};
+use super::{Buffers, PAUSE, Sending, ToNode, Worker};
 use crate::daemon::wires::{Attached, Target};
 
 impl Worker {
@@ -15,6 +15,7 @@ impl Worker {
         let ready = self.shared.devices.ready(self.lane.number());
         // A device becomes ready after the tables with its session are published, possibly during this round.
         let tables = self.shared.tables.load();
+        buffers.load.read_bytes = 0;
         for port in ready {
             self.shared.devices.with(Port::Wire(port), |from| self.drain_device(&tables, from, buffers));
         }
@@ -35,14 +36,17 @@ impl Worker {
         if self.drain(buffers, |buffer| from.device.recv(buffer), send).is_err() {
             self.report_deleted(from);
         }
+        // Replies from this machine are not datagrams, so a dialogue would look like a stream.
+        if !matches!(from.target, Target::Remote(_)) {
+            buffers.load.unanswered = 0;
+        }
     }
 
     /// If the queue to the Node is full, the device stays ready, and the next round tries again.
     fn report_deleted(&self, device: &Attached) {
-        if let Ok(place) = self.to_node.try_reserve() {
-            self.shared.devices.stop_reading(device);
-            place.send(ToNode::DeviceGone(device.port));
-        }
+        let Ok(place) = self.to_node.try_reserve() else { return std::thread::sleep(PAUSE) };
+        self.shared.devices.stop_reading(device);
+        place.send(ToNode::DeviceGone(device.port));
     }
 
     fn send_frame(

@@ -57,10 +57,7 @@ impl WorkerPool {
         let mut worker_pool = Self { shared: shared.clone(), threads: vec![] };
         for (tun, lane) in workers {
             let worker = Worker { tun, lane, shared: shared.clone(), to_node: to_node.clone() };
-            if let Err(error) = worker_pool.add(worker) {
-                worker_pool.shared.stop();
-                return Err(error);
-            }
+            worker_pool.add(worker).inspect_err(|_| shared.stop())?;
         }
         Ok(worker_pool)
     }

@@ -46,7 +46,9 @@ mod tests {
     #[test]
     fn the_page_has_the_marks() {
         let page = include_str!("../../../../docs/performance.md");
-        for name in ["bench", "flood", "guest", "hop", "idle", "policy", "start", "topics", "wires", "work"] {
+        for name in
+            ["bench", "flood", "guest", "hop", "idle", "many", "policy", "start", "topics", "wires", "work"]
+        {
             assert!(replaced(page, name, "").is_some(), "{name}");
         }
     }
