@@ -1,7 +1,7 @@
 //! From the network to the ports: decrypts a batch, joins consecutive segments, and writes them before it reads the
 //! next batch.
 
-use overlay::fastpath::{Coalescer, Inbound, Opened, inbound};
+use overlay::fastpath::{Coalescer, Inbound, inbound};
 use overlay::{DropReason, Port, Remote, SocketId, Tables};
 use std::ops::Range;
 use std::sync::PoisonError;
