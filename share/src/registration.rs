@@ -27,6 +27,8 @@ use announced::Announced;
 #[derive(Default)]
 pub(crate) struct Registrations {
     announced: watch::Sender<Announced>,
+    /// Whether `announced` has been read since the agent's start.
+    is_loaded: Cell<bool>,
     /// The gateways that this owner tries, best first.
     candidates: RefCell<Vec<SocketAddr>>,
     confirmed: RefCell<BTreeMap<(SocketAddr, RendezvousId), Instant>>,
@@ -47,7 +49,8 @@ impl Registrations {
     /// Whether a new link should wait for a gateway, or for that of an admin.
     pub(crate) fn is_pending(&self, id: RendezvousId) -> bool {
         let rank = |gateways: &[SocketAddr]| gateways.first().map(|best| self.is_admin(best));
-        rank(&self.gateways(id)) < rank(&self.candidates.borrow())
+        let is_choosing = self.candidates.borrow().is_empty() && !self.announced.borrow().is_empty();
+        !self.is_loaded.get() || is_choosing || rank(&self.gateways(id)) < rank(&self.candidates.borrow())
     }
 
     fn is_admin(&self, gateway: &SocketAddr) -> bool {
@@ -139,5 +142,20 @@ impl Registrations {
                 self.reflexive.set(Some(message.address));
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_waits_until_a_new_agent_knows_the_gateways() {
+        let (registrations, id) = (Registrations::default(), RendezvousId::default());
+        assert!(registrations.is_pending(id));
+        registrations.is_loaded.set(true);
+        assert!(!registrations.is_pending(id));
+        registrations.announced.send_replace([("192.0.2.1:7890".parse().unwrap(), true)].into());
+        assert!(registrations.is_pending(id));
     }
 }

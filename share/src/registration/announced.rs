@@ -39,6 +39,7 @@ pub(super) async fn follow(agent: &Agent, announced: &watch::Sender<Announced>) 
         if *announced.borrow() != gateways {
             announced.send_replace(gateways);
         }
+        agent.registrations.is_loaded.set(true);
         timeout(REGISTER_INTERVAL, records.changed()).await.unwrap_or(Ok(()))?;
     }
 }
