@@ -27,7 +27,7 @@ Usage: cargo xtask COMMAND
   test quick         compiles everything, and runs the unit tests of the packages that you have changed
   test [GROUP...]    installs the Debian packages that the tests need, then runs everything that CI runs;
                      GROUP is lint, unit, sim, netns or long (thousands of random networks in the
-                     simulator, for releases)
+                     simulator and the slow tests, for releases)
   bench [ARGUMENTS]  runs the benchmarks, and compares Hopmesh with other tunnels;
                      `bench tunnels`: only the comparison;
                      `bench hop`: cost of a hop compared with a plain forwarder;

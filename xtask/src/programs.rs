@@ -94,6 +94,13 @@ impl Program {
         }
     }
 
+    /// Whether it has tests in a module called `long`. A program that cannot list its tests counts, so that it fails
+    /// when it runs.
+    pub(crate) fn has_long_tests(&self) -> bool {
+        let listed = output(Command::new(&self.path).args(["--list", "--format=terse", LONG_TESTS]));
+        listed.is_none_or(|tests| tests.contains(LONG_TESTS))
+    }
+
     /// Whether its tests use sockets and real time: those of the ring netns, of NSM's transport, and of the root package.
     /// All others only compute, so the machine's load cannot change their result.
     pub(crate) fn uses_real_time(&self) -> bool {
@@ -125,7 +132,7 @@ impl Runner<'_> {
         let next = || waiting.lock().unwrap_or_else(PoisonError::into_inner).next();
         let work = || {
             std::iter::from_fn(next)
-                .map(|program| self.run(program, ["--skip", LONG_TESTS]))
+                .map(|program| self.run(program, &["--skip", LONG_TESTS]))
                 .collect::<Vec<_>>()
         };
         std::thread::scope(|scope| {
@@ -135,7 +142,7 @@ impl Runner<'_> {
     }
 
     /// Runs a program and prints its output at the end, so that the output of parallel programs is not mixed.
-    pub(crate) fn run<'p>(&self, program: &'p Program, arguments: [&str; 2]) -> ProgramResult<'p> {
+    pub(crate) fn run<'p>(&self, program: &'p Program, arguments: &[&str]) -> ProgramResult<'p> {
         let wrapper: &[&str] = match self.privilege {
             Some(Privilege::Sudo) if program.ring() == "netns" => &["sudo", KEPT, "--"],
             Some(_) | None if program.uses_real_time() => &["env"],

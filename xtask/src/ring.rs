@@ -6,7 +6,7 @@
 //! 4. netns: the real binary in network namespaces, as root.
 //!
 //! Two rings only run on request: `quick` after a small change, and `long` before a release, with many more seeds in the
-//! simulator and the tests in modules called `long`.
+//! simulator and the tests in modules called `long`. Such a module may be in any ring, also in netns.
 //!
 //! All rings run even if one fails. The last line of the output is the number of passed and failed tests. A step that
 //! fails without naming a test counts as one failure, and so does a ring that ran no test.
@@ -60,17 +60,19 @@ pub(crate) fn run_rings(names: &[String]) -> Result<(), Failure> {
         )));
     }
     let wanted = |ring: &str| names.is_empty() || names.iter().any(|name| name == ring);
+    let is_long = names.iter().any(|name| name == LONG);
     let mut outcome = RingResults::default();
     if names.iter().any(|name| name == QUICK) {
         outcome.check(&mut workspace("check", ["--all-targets"]));
         quick::tests()?.iter_mut().for_each(|test| outcome.count_any(test));
     }
     // Report missing privileges before the first ring, not before the last.
-    let privilege = if wanted("netns") { Some(Privilege::find("the test group netns")?) } else { None };
+    let privilege = (is_long || wanted("netns")).then(|| Privilege::find("testing in network namespaces"));
+    let privilege = privilege.transpose()?;
     if privilege.is_some() {
         package::install()?;
     }
-    let built = if ["unit", "sim", "netns"].into_iter().any(wanted) {
+    let built = if is_long || ["unit", "sim", "netns"].into_iter().any(wanted) {
         programs::build()
     } else {
         Ok(Built::default())
@@ -88,7 +90,6 @@ pub(crate) fn run_rings(names: &[String]) -> Result<(), Failure> {
             results.iter().filter(|result| result.program.ring() == ring).map(|result| result.counts);
         outcome.expect_tests(ring, of_ring.find(|counts| !counts.is_empty()).unwrap_or_default());
     }
-    let is_long = names.iter().any(|name| name == LONG);
     let may_repeat = !is_long && results.iter().map(|result| result.counts.failed).sum::<u64>() <= FLAKY_MAX;
     for mut result in results {
         if may_repeat && passes_alone(&runner, &result) {
@@ -102,10 +103,21 @@ pub(crate) fn run_rings(names: &[String]) -> Result<(), Failure> {
         outcome.count(&mut workspace("test", ["--no-fail-fast", "--doc"]));
     }
     if is_long {
-        outcome.count(&mut workspace("test", ["--lib", "--tests", LONG_TESTS]));
-        outcome.count(workspace("test", ["--test", "seeds"]).env("HOPMESH_SIM_SEEDS", LONG_SEEDS));
+        long(&runner, &built.programs, &mut outcome);
     }
     outcome.report()
+}
+
+/// Runs the tests in modules called `long`, one program at a time, and then the simulator with many seeds.
+fn long(runner: &Runner<'_>, programs: &[Program], outcome: &mut RingResults) {
+    let mut total = TestCounts::default();
+    for program in programs.iter().filter(|program| program.has_long_tests()) {
+        let result = runner.run(program, &[LONG_TESTS]);
+        total += result.counts;
+        outcome.add(program.name.clone(), result.counts, result.is_success);
+    }
+    outcome.expect_tests(LONG, total);
+    outcome.count(workspace("test", ["--test", "seeds"]).env("HOPMESH_SIM_SEEDS", LONG_SEEDS));
 }
 
 fn lint(outcome: &mut RingResults) {
@@ -138,7 +150,7 @@ fn run_programs<'p>(
 /// Whether a program in real time has failed tests, and each of them passes twice when nothing else runs.
 fn passes_alone(runner: &Runner<'_>, result: &ProgramResult<'_>) -> bool {
     let passes = |test: &str| {
-        let again = runner.run(result.program, ["--exact", test]);
+        let again = runner.run(result.program, &["--exact", test]);
         again.is_success && again.counts.passed > 0
     };
     result.program.uses_real_time()
