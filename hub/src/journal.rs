@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use bytes::{Buf, BufMut, Bytes};
+use program::durable::{self, PRIVATE, Replacement};
 
 use crate::limits::JOURNAL_SLACK;
 
@@ -73,7 +74,7 @@ fn read(path: &Path) -> io::Result<Entries> {
     while !rest.is_empty() {
         if decode_batch(&mut rest, &mut entries).is_none() {
             let copy = path.with_extension("damaged");
-            fs::write(&copy, &file)?;
+            durable::write(&copy, &file, PRIVATE)?;
             tracing::warn!(
                 "the end of {} is unreadable and is skipped; {} is a copy",
                 path.display(),
@@ -86,17 +87,15 @@ fn read(path: &Path) -> io::Result<Entries> {
 }
 
 fn rewrite(path: &Path, entries: &Entries) -> io::Result<Journal> {
-    let fresh = path.with_extension("new");
-    let mut file = io::BufWriter::new(File::create(&fresh)?);
+    let replacement = Replacement::begin(path, PRIVATE)?;
+    let mut file = io::BufWriter::new(replacement.file());
     for (key, value) in entries {
         let mut change = vec![];
         encode_change(&mut change, key, Some(value));
         file.write_all(&encode_batch(&change))?;
     }
-    let file = file.into_inner()?;
-    file.sync_data()?;
-    fs::rename(&fresh, path)?;
-    File::open(path.parent().unwrap_or(path))?.sync_all()?;
+    file.into_inner()?;
+    let file = replacement.commit()?;
     Ok(Journal { path: path.to_owned(), room: file.metadata()?.len() + JOURNAL_SLACK, file, batch: vec![] })
 }
 

@@ -6,6 +6,7 @@
 
 mod accounts;
 pub mod control;
+pub mod durable;
 mod limits;
 mod listen;
 mod node;

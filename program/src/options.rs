@@ -1,11 +1,10 @@
 //! The global options that `hopmesh` passes to an external command, and the paths that follow from them.
 
-use std::fs::DirBuilder;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 
+use crate::durable;
 use crate::{DEFAULT_NETWORK, Paths};
 
 /// The options that select a network and the form of the output.
@@ -51,8 +50,8 @@ impl Options {
             Some(directory) => directory.join(program),
             None => format!("/var/lib/hopmesh-{program}/{}", self.network).into(),
         };
-        let parents = path.parent().map_or(Ok(()), std::fs::create_dir_all);
-        let created = parents.and_then(|()| DirBuilder::new().recursive(true).mode(0o700).create(&path));
+        let parents = path.parent().map_or(Ok(()), |parent| durable::create_directory(parent, 0o777));
+        let created = parents.and_then(|()| durable::create_directory(&path, 0o700));
         created
             .with_context(|| format!("cannot create {}; run this as root or as a service", path.display()))?;
         Ok(path)

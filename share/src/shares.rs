@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use anyhow::{Context, Result};
+use program::durable;
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
@@ -17,7 +18,7 @@ use crate::limits::{
     SHARES_MAX,
 };
 use crate::message::RendezvousId;
-use crate::store::{History, RendezvousKey, Share, Stored, write_atomically};
+use crate::store::{History, RendezvousKey, Share, Stored};
 use crate::target::Target;
 use visit::Sockets;
 pub(crate) use visit::{Refusal, SocketPermit, Visit};
@@ -156,8 +157,12 @@ impl Shares {
     pub(crate) fn save(&self) -> Result<()> {
         let shares =
             self.all().iter().map(|shared| (shared.share.clone(), shared.history.borrow().clone())).collect();
-        write_atomically(&self.path, &serde_json::to_vec(&Stored { seed: self.seed, shares })?)
-            .with_context(|| format!("cannot write {}; check the disk", self.path.display()))
+        durable::write(
+            &self.path,
+            &serde_json::to_vec(&Stored { seed: self.seed, shares })?,
+            durable::PRIVATE,
+        )
+        .with_context(|| format!("cannot write {}; check the disk", self.path.display()))
     }
 }
 

@@ -1,10 +1,9 @@
 //! The agent's state on disk: one JSON file with its seed, its shares and their visits.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::fs;
+use std::io::ErrorKind;
 use std::net::IpAddr;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use anyhow::{Context, Result};
@@ -128,15 +127,4 @@ impl Way {
             Self::Browser => "browser",
         }
     }
-}
-
-/// Replaces a file that only this user may read. After a crash, it has either the old or the new content.
-pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    // Root may write here while another user owns the directory, so no existing file or symlink is opened.
-    let temporary = path.with_extension(format!("{:x}.new", u64::from_be_bytes(program::random())));
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    let written =
-        file.write_all(bytes).and_then(|()| file.sync_all()).and_then(|()| fs::rename(&temporary, path));
-    written.inspect_err(|_| drop(fs::remove_file(&temporary)))?;
-    path.parent().map_or(Ok(()), |directory| File::open(directory)?.sync_all())
 }

@@ -1,13 +1,13 @@
 //! The visitor's end: connects to the owner of a link, and offers the service at a local port.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use program::Options;
+use program::durable;
 use quinn::{Connection, ConnectionError, ReadError};
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, UdpSocket};
@@ -21,7 +21,7 @@ use crate::network::Network;
 use crate::quic;
 use crate::shares::Refusal;
 use crate::socket::OWNER;
-use crate::store::{Way, write_atomically};
+use crate::store::Way;
 use crate::tunnel::{self, Flows, Payloads, UNREACHABLE};
 
 const NO_ANSWER: &str = "the owner does not answer: its machine may be off, the link may have ended, or this \
@@ -229,7 +229,9 @@ fn refusal(error: ConnectionError) -> Option<Refusal> {
 fn stored_seed(options: &Options) -> Option<[u8; 32]> {
     let path = state_directory(options)?.join("visitor");
     let read = || std::fs::read(&path).ok()?.try_into().ok();
-    read().or_else(|| write_atomically(&path, &program::random::<32>()).ok().and_then(|()| read()))
+    read().or_else(|| {
+        durable::write(&path, &program::random::<32>(), durable::PRIVATE).ok().and_then(|()| read())
+    })
 }
 
 /// Creates this user's directory for `open` and `find`, if possible.
@@ -237,6 +239,5 @@ pub(crate) fn state_directory(options: &Options) -> Option<PathBuf> {
     let variable = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let base = variable("XDG_STATE_HOME").or_else(|| Some(variable("HOME")?.join(".local/state")));
     let directory = options.state_dir.clone().or_else(|| Some(base?.join("hopmesh")))?;
-    let mut builder = std::fs::DirBuilder::new();
-    builder.recursive(true).mode(0o700).create(&directory).is_ok().then_some(directory)
+    durable::create_directory(&directory, 0o700).is_ok().then_some(directory)
 }

@@ -4,12 +4,13 @@
 //! If the file has changed since, only our lines are removed: an old copy never replaces a newer file. If the file has
 //! become a link or has disappeared, another program manages it and we leave it alone.
 
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::net::IpAddr;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::{MetadataExt, fchown};
+use std::path::Path;
 
+use program::durable::{self, Replacement};
 use rustix::io::Errno;
 
 use super::error::ResolverError;
@@ -36,7 +37,7 @@ pub(super) fn apply(host: &Host, plan: &ResolverPlan, state: &StateDirectory) ->
     let path = host.resolv_conf();
     let place = "on this machine";
     let server = server(plan).ok_or(ResolverError::NoServer { resolver: "/etc/resolv.conf", place })?;
-    edit(&path, &plan.interface, |found| {
+    edit(&path, |found| {
         let before = text::remove(found, &plan.interface);
         let after =
             text::insert(&before, &plan.interface, server).map_err(|refusal| refused(refusal, &path))?;
@@ -47,7 +48,7 @@ pub(super) fn apply(host: &Host, plan: &ResolverPlan, state: &StateDirectory) ->
 }
 
 pub(super) fn undo(host: &Host, lines: &Lines) -> Result<(), ResolverError> {
-    edit(&host.resolv_conf(), &lines.interface, |found| {
+    edit(&host.resolv_conf(), |found| {
         // If the file is written in place, we may have been killed in the middle.
         if lines.after.starts_with(found) {
             return Ok(lines.before.clone());
@@ -60,7 +61,7 @@ pub(super) fn undo(host: &Host, lines: &Lines) -> Result<(), ResolverError> {
 
 /// Removes all lines that are marked with an interface, without a journal.
 pub(super) fn remove_marked(host: &Host, interface: &str) -> Result<(), ResolverError> {
-    edit(&host.resolv_conf(), interface, |found| Ok(text::remove(found, interface)))
+    edit(&host.resolv_conf(), |found| Ok(text::remove(found, interface)))
 }
 
 fn refused(refusal: InsertError, path: &Path) -> ResolverError {
@@ -75,13 +76,10 @@ fn refused(refusal: InsertError, path: &Path) -> ResolverError {
 /// Replaces the content of the file with the result of `change`. Does nothing if it is not a regular file.
 fn edit(
     path: &Path,
-    interface: &str,
     mut change: impl FnMut(&[u8]) -> Result<Vec<u8>, ResolverError>,
 ) -> Result<(), ResolverError> {
     let os = |source| ResolverError::File { path: path.to_owned(), source };
-    let temporary = temporary(path, interface);
-    // Left by a run that was killed.
-    remove_if_there(&temporary).map_err(os)?;
+    durable::remove_leftovers(path);
     for _ in 0..EDITS_MAX {
         let Some(found) = read(path).map_err(os)? else { return Ok(()) };
         if found.text.len() > FILE_SIZE_MAX {
@@ -91,9 +89,7 @@ fn edit(
         if text == found.text {
             return Ok(());
         }
-        let replaced = replace(path, &temporary, &found, &text);
-        remove_if_there(&temporary).map_err(os)?;
-        if replaced.map_err(os)? {
+        if replace(path, &found, &text).map_err(os)? {
             return Ok(());
         }
     }
@@ -115,8 +111,8 @@ fn read(path: &Path) -> io::Result<Option<Found>> {
 
 /// Replaces the file with `text`. Returns `false` if it has changed since it was read. If it cannot be replaced by a
 /// rename, because it is a mount point as in containers or its directory is read-only, it is written in place.
-fn replace(path: &Path, temporary: &Path, found: &Found, text: &[u8]) -> io::Result<bool> {
-    match rename_over(path, temporary, found, text) {
+fn replace(path: &Path, found: &Found, text: &[u8]) -> io::Result<bool> {
+    match rename_over(path, found, text) {
         Err(error) if is_fixed_in_place(&error) => {
             fs::write(path, text)?;
             Ok(true)
@@ -131,26 +127,18 @@ fn is_fixed_in_place(error: &io::Error) -> bool {
 }
 
 /// Keeps the owner and mode of the file.
-fn rename_over(path: &Path, temporary: &Path, found: &Found, text: &[u8]) -> io::Result<bool> {
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(temporary)?;
+fn rename_over(path: &Path, found: &Found, text: &[u8]) -> io::Result<bool> {
+    let replacement = Replacement::begin(path, found.metadata.mode() & 0o777)?;
+    let mut file = replacement.file();
     file.write_all(text)?;
-    fchown(&file, Some(found.metadata.uid()), Some(found.metadata.gid()))?;
-    file.set_permissions(Permissions::from_mode(found.metadata.mode() & 0o7777))?;
+    fchown(file, Some(found.metadata.uid()), Some(found.metadata.gid()))?;
+    // Sync before the comparison, so that little time passes between it and the rename.
     file.sync_all()?;
     if read(path)?.is_none_or(|now| now.text != found.text) {
         return Ok(false);
     }
-    fs::rename(temporary, path)?;
-    File::open(directory(path))?.sync_all()?;
+    replacement.commit()?;
     Ok(true)
-}
-
-fn temporary(path: &Path, interface: &str) -> PathBuf {
-    directory(path).join(format!(".resolv.conf.hopmesh-{interface}"))
-}
-
-fn directory(path: &Path) -> &Path {
-    path.parent().expect("a file of /etc is in a directory")
 }
 
 pub(super) fn remove_if_there(path: &Path) -> io::Result<()> {

@@ -3,11 +3,10 @@
 //! If the file remains after our process has ended, mesh names fail to resolve and all others still work.
 
 use std::fmt::Write as _;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::{Path, PathBuf};
 
+use program::durable;
 use zbus::wire::OwnedVariant;
 
 use super::bus::{Bus, Object};
@@ -61,9 +60,8 @@ pub(super) fn is_configured(host: &Host, interface: &str) -> bool {
 
 pub(super) async fn undo(host: &Host, interface: &str) -> Result<(), ResolverError> {
     let path = path(host, interface);
-    for path in [temporary(&path), path] {
-        remove_if_there(&path).map_err(|source| ResolverError::File { path, source })?;
-    }
+    durable::remove_leftovers(&path);
+    remove_if_there(&path).map_err(|source| ResolverError::File { path, source })?;
     // If the bus or NetworkManager is not running, no dnsmasq has read the file.
     let Ok(bus) = Bus::connect(host).await else { return Ok(()) };
     if bus.has_owner(MANAGER.service).await { reload(&bus).await } else { Ok(()) }
@@ -96,24 +94,10 @@ fn path(host: &Host, interface: &str) -> PathBuf {
     host.dnsmasq_directory().join(format!("hopmesh-{interface}.conf"))
 }
 
-/// dnsmasq ignores files whose names end in `~`.
-fn temporary(path: &Path) -> PathBuf {
-    path.with_extension("conf~")
-}
-
-/// Writes a temporary file and renames it, so that dnsmasq never reads half a file: it refuses to start if a line is
-/// cut short.
+/// dnsmasq must never read half a file: it refuses to start if a line is cut short.
 fn write(path: &Path, text: &str) -> io::Result<()> {
-    let directory = path.parent().expect("the file is in dnsmasq's directory");
-    fs::create_dir_all(directory)?;
-    let temporary = temporary(path);
-    // Left by a run that was killed.
-    remove_if_there(&temporary)?;
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o644).open(&temporary)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)?;
-    File::open(directory)?.sync_all()
+    durable::create_directory(path.parent().expect("the file is in dnsmasq's directory"), 0o755)?;
+    durable::write(path, text.as_bytes(), durable::PUBLIC)
 }
 
 #[cfg(test)]

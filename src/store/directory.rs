@@ -1,14 +1,15 @@
 //! Opens, reads, writes and wipes the state directory.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::{self, Read};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, lchown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
 use std::path::{Path, PathBuf};
 
+use program::durable::{self, sync_directory};
 use zeroize::Zeroizing;
 
+use super::erase::{erase, is_temporary};
 use super::error::{Precaution, StoreError};
-use super::write::{erase, is_temporary, sync_directory, write_atomically};
 use super::{CONTENT_SIZE_MAX, EXTENSION, StateFile, frame};
 use crate::io::host::effective_uid;
 use crate::io::lock::{LOCK_FILE, StateLock};
@@ -46,7 +47,7 @@ impl StateDirectory {
     /// [`StoreError`] if a daemon has the directory open, if it belongs to another user, if other users can access it,
     /// or if it is not writable.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
-        DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|error| {
+        durable::create_directory(path, 0o700).map_err(|error| {
             // `path` is a file.
             if error.kind() == io::ErrorKind::AlreadyExists {
                 StoreError::NotADirectory { path: path.to_owned() }
@@ -147,9 +148,8 @@ impl StateDirectory {
         if content.len() > CONTENT_SIZE_MAX {
             return Err(StoreError::TooLarge { path, size: content.len() });
         }
-        let head = frame::head(file, content);
-        write_atomically(&self.path, &file.file_name(), &[&head, content])
-            .map_err(|error| StoreError::new(&path, error))
+        let framed = Zeroizing::new([&frame::head(file, content)[..], content].concat());
+        durable::write(&path, &framed, durable::PRIVATE).map_err(|error| StoreError::new(&path, error))
     }
 
     /// Renames a damaged file to `NAME.state.corrupt-N`, so that a new one can be written. Returns the new path.
@@ -164,9 +164,7 @@ impl StateDirectory {
         let numbered = |n| self.path.join(format!("{}{CORRUPT}{n}", file.file_name()));
         let aside =
             (1..CORRUPT_MAX).map(numbered).find(|path| !path.exists()).unwrap_or(numbered(CORRUPT_MAX));
-        fs::rename(&path, &aside)
-            .and_then(|()| sync_directory(&self.path))
-            .map_err(|error| StoreError::new(&path, error))?;
+        durable::rename(&path, &aside).map_err(|error| StoreError::new(&path, error))?;
         Ok(aside)
     }
 

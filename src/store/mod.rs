@@ -7,10 +7,10 @@
 //! Must never: interpret the content of a file, or set aside a damaged identity.
 
 mod directory;
+mod erase;
 mod error;
 mod frame;
 mod survey;
-mod write;
 
 use std::path::{Path, PathBuf};
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::directory::is_ours;
-use super::write::is_temporary;
+use super::erase::is_temporary;
 use super::{Damage, EXTENSION, frame};
 use zeroize::Zeroizing;
 

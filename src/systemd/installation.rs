@@ -2,10 +2,12 @@
 //!
 //! The first line of each file marks it as ours. Must never: replace or remove a file without this mark.
 
-use std::fs::{self, Permissions};
+use std::fs;
 use std::io;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+
+use program::durable;
 
 use super::{Systemd, SystemdError, UNIT, UNIT_FOLDERS};
 
@@ -215,11 +217,7 @@ fn quoted(path: &Path) -> String {
     if text.contains([' ', '\'', '"', '\\']) { format!("\"{text}\"") } else { text }
 }
 
-/// Writes to a temporary file and renames it, so that no reader sees a partial file.
 fn write(path: &Path, text: &str) -> io::Result<()> {
-    fs::create_dir_all(path.parent().expect("each file lies in a directory"))?;
-    let temporary = path.with_extension("hopmesh-new");
-    fs::write(&temporary, text)?;
-    fs::set_permissions(&temporary, Permissions::from_mode(0o644))?;
-    fs::rename(&temporary, path)
+    durable::create_directory(path.parent().expect("each file lies in a directory"), 0o755)?;
+    durable::write(path, text.as_bytes(), durable::PUBLIC)
 }

@@ -100,7 +100,11 @@ pub(crate) const CRATES: [Crate; 35] = [
             "hopmesh-work-runtime",
         ],
     ),
-    above("hopmesh-work-consensus", "work/consensus", &["hopmesh-work-model", "hopmesh-work-placement"]),
+    above(
+        "hopmesh-work-consensus",
+        "work/consensus",
+        &["hopmesh-program", "hopmesh-work-model", "hopmesh-work-placement"],
+    ),
     above("hopmesh-work-model", "work/model", &[]),
     below("hopmesh-work-placement", "work/placement", &[]),
     above("hopmesh-work-kube", "work/kube", &["hopmesh-program", "hopmesh-work-model"]),

@@ -7,6 +7,7 @@ mod bans;
 mod claims;
 mod graph;
 mod licences;
+mod renames;
 mod sources;
 
 use std::path::{Path, PathBuf};

@@ -1,8 +1,8 @@
 //! The current head of each object, and the manifests by their SHA-256. A change is on disk before it has any effect.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
-use std::io::{ErrorKind, Write};
+use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
@@ -10,6 +10,7 @@ use anyhow::{Context, Result, ensure};
 use data_encoding::HEXLOWER;
 use model::{Content, Key, Manifest, Workload};
 use placement::Head;
+use program::durable;
 use ring::digest::SHA256;
 use serde::de::DeserializeOwned;
 
@@ -62,7 +63,7 @@ impl Store {
     /// A damaged manifest counts as missing, so it is fetched again.
     pub(crate) fn open(directory: &Path) -> Result<Self> {
         let (index, manifests) = (directory.join("heads.json"), directory.join("manifests"));
-        fs::create_dir_all(&manifests)?;
+        durable::create_directory(&manifests, 0o700)?;
         let saved: Vec<(Key, Head, Option<Head>, bool)> = read(&index)?.unwrap_or_default();
         let load = |(key, _, arrived, _): &(Key, Head, Option<Head>, bool)| {
             let head = arrived.as_ref()?;
@@ -160,12 +161,5 @@ pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
 
 /// Replaces a file atomically.
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<()> {
-    let temporary = path.with_extension("new");
-    let written = File::create(&temporary).and_then(|mut file| {
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)?;
-        File::open(path.parent().unwrap_or(path))?.sync_all()
-    });
-    written.with_context(|| format!("cannot write {}", path.display()))
+    durable::write(path, bytes, durable::PRIVATE).with_context(|| format!("cannot write {}", path.display()))
 }

@@ -3,15 +3,14 @@
 //! Only keys are stored. They never change, because a token is verified with the certificate that its sender showed
 //! at the start of the connection, which may have been before a renewal.
 
-use std::fs::{self, File};
-use std::io::{ErrorKind, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use program::unix_time;
+use program::{durable, unix_time};
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair, SanType};
 use rcgen::{ExtendedKeyUsagePurpose, KeyUsagePurpose};
 use tokio_rustls::rustls::pki_types::CertificateDer;
@@ -41,7 +40,8 @@ impl Authority {
     /// If a key cannot be read or written.
     pub fn open(directory: &Path, network: &str, node: &str) -> Result<Arc<Self>> {
         let directory = directory.join("keys");
-        fs::create_dir_all(&directory).with_context(|| format!("cannot create {}", directory.display()))?;
+        durable::create_directory(&directory, 0o700)
+            .with_context(|| format!("cannot create {}", directory.display()))?;
         let trust_domain = format!("spiffe://{}", network.to_ascii_lowercase());
         let (key, own_key) =
             (stored_key(&directory.join("authority"))?, stored_key(&directory.join("manager"))?);
@@ -136,12 +136,8 @@ fn stored_key(path: &Path) -> Result<KeyPair> {
 }
 
 fn create_key(path: &Path) -> Result<Vec<u8>> {
-    let (key, temporary) =
-        (KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?.serialize_der(), path.with_extension("new"));
-    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-    file.write_all(&key)?;
-    file.sync_all()?;
-    fs::rename(temporary, path)?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?.serialize_der();
+    durable::write(path, &key, durable::PRIVATE)?;
     Ok(key)
 }
 

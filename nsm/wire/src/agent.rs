@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, anyhow};
+use program::durable::{PRIVATE, Replacement};
 use program::{Notifier, Options, print_line};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
@@ -69,12 +70,10 @@ impl Agent {
     }
 
     pub(crate) fn enter(&self, options: &Options) -> Result<Entry> {
-        let new = directory(options)?.join(format!("{}.new", self.pid));
-        let (file, path) = (File::create(&new)?, new.with_extension("agent"));
-        file.lock()?;
-        serde_json::to_writer(&file, self)?;
-        fs::rename(new, &path)?;
-        Ok(Entry { path, _lock: file })
+        let path = directory(options)?.join(format!("{}.agent", self.pid));
+        let replacement = Replacement::begin(&path, PRIVATE)?;
+        serde_json::to_writer(replacement.file(), self)?;
+        Ok(Entry { path, _lock: replacement.commit()? })
     }
 
     /// This user's agents. Removes the files of killed ones.

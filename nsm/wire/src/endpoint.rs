@@ -2,8 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::Write;
+use std::fs::File;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -11,6 +10,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use ipnet::IpNet;
+use program::durable;
 use protocol::connection::Connection;
 use protocol::connectioncontext::{ConnectionContext, DnsConfig, DnsContext, IpContext, Route};
 use protocol::networkservice::NetworkServiceRequest;
@@ -195,11 +195,7 @@ impl Addressing {
 
     fn store(&self) -> Result<()> {
         let Some((path, _lock)) = &self.file else { return Ok(()) };
-        let new = path.with_extension("new");
-        let mut file = File::create(&new)?;
-        file.write_all(&serde_json::to_vec(self.pool.borrow().leases())?)?;
-        file.sync_data()?;
-        Ok(fs::rename(new, path)?)
+        Ok(durable::write(path, &serde_json::to_vec(self.pool.borrow().leases())?, durable::PRIVATE)?)
     }
 }
 

@@ -9,10 +9,10 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use data_encoding::BASE32_NOPAD;
 use program::Options;
+use program::durable;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::{KNOWN_NODES_MAX, KNOWN_TITLES_MAX};
-use crate::store::write_atomically;
 use crate::visitor::state_directory;
 
 const FILE: &str = "directory.json";
@@ -78,7 +78,7 @@ impl Known {
         let before = self.clone();
         change(self);
         if *self != before {
-            write_atomically(&path, &serde_json::to_vec(self)?).with_context(advice)?;
+            durable::write(&path, &serde_json::to_vec(self)?, durable::PRIVATE).with_context(advice)?;
         }
         Ok(())
     }

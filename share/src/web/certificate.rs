@@ -1,8 +1,8 @@
 //! `hopmesh share certificate`: copies a certificate from the ACME client, which runs as root, to the agent.
 
-use std::fs::{self, Permissions};
+use std::fs;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,13 +11,13 @@ use anyhow::{Context, Result, ensure};
 use https::Certificate;
 use program::Options;
 use program::control::call;
+use program::durable;
 use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
 use serde_json::{Value, json};
 
 use crate::PROGRAM;
 use crate::commands::Request;
-use crate::store::write_atomically;
 
 /// The file in the agent's directory: one line with the domain, then the chain and the key. Empty means none.
 const FILE: &str = "certificate";
@@ -131,9 +131,8 @@ fn write_hook(hook: &Path, options: &Options, domain: &str) -> io::Result<()> {
          [ \"$RENEWED_LINEAGE\" = {LINEAGES}/{domain} ] && cd \"$RENEWED_LINEAGE\" || exit 0\n\
          exec {program} certificate {domain} --chain fullchain.pem --key privkey.pem\n"
     );
-    fs::create_dir_all(HOOKS)?;
-    fs::write(hook, script)?;
-    fs::set_permissions(hook, Permissions::from_mode(0o755))
+    durable::create_directory(Path::new(HOOKS), 0o755)?;
+    durable::write(hook, script.as_bytes(), 0o755)
 }
 
 /// Stores the file even if the agent is stopped, so that no renewal is lost. Returns whether the agent runs.
@@ -159,7 +158,7 @@ fn write_as_owner(directory: &Path, content: &str) -> io::Result<()> {
             set_thread_gid(Gid::from_raw(owner.gid()))?;
             set_thread_uid(Uid::from_raw(owner.uid()))?;
         }
-        write_atomically(&directory.join(FILE), content.as_bytes())
+        durable::write(&directory.join(FILE), content.as_bytes(), durable::PRIVATE)
     };
     std::thread::scope(|scope| scope.spawn(write).join().expect("writing a file does not panic"))
 }

@@ -4,11 +4,12 @@
 //! 2. A member that has answered never starts without its data again. The agent stores that fact, and `member.sh` enforces it.
 //! 3. Every other member is added by a quorum (`repair.rs`), with a new ID and a new data directory.
 
-use std::fs::{self, File};
-use std::io::{ErrorKind, Write};
+use std::fs;
+use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
+use program::durable;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -129,15 +130,8 @@ impl Membership {
 
     fn save(&self, seat: &Seat) -> Result<()> {
         let path = Self::path(seat);
-        let part = path.with_extension("part");
-        let write = || {
-            let mut file = File::create(&part)?;
-            file.write_all(&serde_json::to_vec(self)?)?;
-            file.sync_all()?;
-            fs::rename(&part, &path)?;
-            File::open(&seat.directory)?.sync_all()
-        };
-        write().with_context(|| format!("cannot write {}", path.display()))
+        durable::write(&path, &serde_json::to_vec(self)?, durable::PRIVATE)
+            .with_context(|| format!("cannot write {}", path.display()))
     }
 }
 

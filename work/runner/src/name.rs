@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use data_encoding::HEXLOWER;
+use program::durable;
 use ring::digest::{SHA256, digest};
 use runtime::check::label;
 
@@ -34,8 +35,7 @@ impl Name {
 
     /// Replaces a file atomically.
     pub(crate) fn write(&self, file: &str, content: impl AsRef<[u8]>) -> io::Result<()> {
-        fs::write(self.path("new"), content)?;
-        fs::rename(self.path("new"), self.path(file))
+        durable::write(&self.path(file), content.as_ref(), durable::PUBLIC)
     }
 
     pub(crate) fn number(&self, file: &str) -> Option<u64> {
