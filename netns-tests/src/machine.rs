@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::preconditions::Namespace;
 use crate::segment::{Plug, Segment};
-use crate::{Done, LinkConditions, Process, Router, Underlay, Wire};
+use crate::{DEADLINE, Done, LinkConditions, Process, Router, Underlay, Wire, wait_until};
 
 /// Timeout for commands. The slowest transfers a gigabyte through a debug build on a busy machine.
 const COMMAND: Duration = Duration::from_secs(180);
@@ -96,6 +96,15 @@ impl Machine {
     #[must_use]
     pub fn namespace(&self) -> &str {
         self.namespace.name()
+    }
+
+    /// Waits until duplicate address detection has ended, up to two seconds after `eth0` came up. The link-local
+    /// address appears only then, and Chromium aborts the connections that it is opening when an address appears.
+    pub fn await_stable_addresses(&self) {
+        let show = |filter: &str| self.run(&["sh", "-c", &format!("ip -6 address show {filter}")]).ok();
+        wait_until("the addresses are stable", DEADLINE, || {
+            (!show("dev eth0 scope link").is_empty() && show("tentative").is_empty()).then_some(())
+        });
     }
 
     /// A folder for this machine, which is removed with the lab.

@@ -162,6 +162,7 @@ fn node(machine: &Machine, script: &str, options: &Value) -> Process {
 }
 
 fn page(machine: &Machine, script: &str, options: &Value) -> Process {
+    machine.await_stable_addresses();
     let browser = concat!(env!("CARGO_MANIFEST_DIR"), "/clients/browser.mjs");
     machine.start(&["node", browser, &bundle(machine, script), &options.to_string()])
 }

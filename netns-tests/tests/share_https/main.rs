@@ -120,6 +120,7 @@ fn chromium_opens_two_links_with_one_click_each() {
         (owner.dns(address(&vps)), owner.serve("1"), owner.serve("2"), owner.install(DOMAIN, 0).ok());
     let [first, second] = [1, 2].map(|port| owner.url(&format!("web --port {port} --uses 1 --https")));
     let (script, profile) = (include_str!("chromium.mjs"), vps.folder().join("profile"));
+    vps.await_stable_addresses();
     let browser =
         vps.start(&["node", "--input-type=module", "-e", script, profile.to_str().unwrap(), &first, &second]);
     let pages = browser.done(4 * DEADLINE).ok();
