@@ -385,12 +385,14 @@ fn mac_labels(mac1_label: &str, cookie_label: &str, mac_base_key: &[u8; 32]) {
 }
 
 fn example_payloads() -> Vec<(&'static str, Vec<u8>)> {
+    // The examples are frozen, so they must not follow the current revision.
+    let revisions = Revisions::new(Revision::FIRST, Revision::FOURTH).unwrap();
     let initiation = InitiationPayload {
         timestamp: (1 << 42) + 5,
         unix_s: 100,
         suites: vec![Suite::Aes256Gcm],
         chain: vec![1].into(),
-        revisions: Revisions::OURS,
+        revisions,
         secret: Some(7),
         run: Some(8),
     };
@@ -399,9 +401,8 @@ fn example_payloads() -> Vec<(&'static str, Vec<u8>)> {
         observed,
         chain: vec![1].into(),
         unix_s: 100,
-        revisions: Revisions::OURS,
+        revisions,
     };
-    let revisions = Revisions::OURS;
     let refused = |refusal, latest| ResponsePayload::Refused { refusal, unix_s: 100, revisions, latest };
     // Of a later revision, with a field more than are known.
     let mut later = cbor::encode(&initiation);
