@@ -7,8 +7,8 @@ use crate::{Done, Machine, Process};
 
 /// The size of the disk. The state of a test node is some dozens of kB.
 const SIZE: &str = "1m";
-/// Mounts the disk at `$0` and keeps running.
-const SCRIPT: &str = r#"mkdir -p "$0" && mount -t tmpfs -o "size=$1,mode=700" none "$0" && echo mounted && exec sleep infinity"#;
+/// Mounts the disk at `$0` and an empty `/run`, and keeps running.
+const SCRIPT: &str = r#"mkdir -p "$0" && mount -t tmpfs -o "size=$1,mode=700,nr_inodes=64" none "$0" && mount -t tmpfs none /run && echo mounted && exec sleep infinity"#;
 /// Writes to `$0` until the disk is full.
 const FILL: &str = r#"dd if=/dev/zero of="$0/filler" bs=4k status=none 2>&1 | grep -q 'No space left'"#;
 /// Timeout for commands.

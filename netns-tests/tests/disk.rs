@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use netns_tests::{DEADLINE, Done, Lab, Machine, OwnDisk, Up, refused, stop_ping, wait_until};
+use netns_tests::{DEADLINE, Done, Lab, Machine, OwnDisk, Up, peer, refused, stop_ping, wait_until};
 use serde_json::{Value, json};
 
 /// Runs `hopmesh` in the mount namespace of the disk.
@@ -80,12 +80,11 @@ fn carries_on(fault: &Fault) {
     a.stop();
     (fault.make)(&disk, &a);
     let before = files(&a, &disk);
-    refused(hopmesh(&a, &disk, &["up"]), &fault.words);
-    assert_eq!(files(&a, &disk), before, "what is there is as it was");
-    (fault.mend)(&disk, &a);
     let again = starts(&a, &disk, &["up"]);
     assert_eq!((&again.id, again.addresses()), (&up.id, up.addresses()));
     a.await_ping(joined.v4.into(), DEADLINE);
+    refused(hopmesh(&a, &disk, &["invite"]), &fault.words);
+    assert_eq!(files(&a, &disk), before, "what is there is as it was");
     let published_services = said(&a, &disk, &["services"]).to_string();
     assert!(
         published_services.contains("web"),
@@ -101,6 +100,100 @@ fn a_node_keeps_running_on_a_full_disk() {
 #[test]
 fn a_node_keeps_running_on_a_read_only_disk() {
     carries_on(&LOCKED);
+}
+
+/// Runs a script in the state directory.
+fn shell(machine: &Machine, disk: &OwnDisk, script: &str) -> String {
+    disk.run(machine, &["sh", "-ec", &format!("cd {}; {script}", machine.state_dir().display())]).ok()
+}
+
+fn reboots(machine: &Machine, disk: &OwnDisk) -> Up {
+    machine.kill();
+    shell(machine, disk, "rm -rf /run/*");
+    starts(machine, disk, &["up"])
+}
+
+fn problems(machine: &Machine, disk: &OwnDisk) -> String {
+    said(machine, disk, &["status"])["problems"].to_string()
+}
+
+/// A server that uses an exit starts after the script `make` has broken the disk of its state and of `/etc`.
+fn starts_anyway(make: &str, mend: &str) {
+    let lab = Lab::new();
+    let (a, b, c) = (lab.machine("a"), lab.machine("b"), lab.machine("c"));
+    let disk = OwnDisk::new(&b);
+    shell(&b, &disk, "mkdir etc; echo nameserver 192.0.2.53 >etc/resolv.conf; mount --bind etc /etc");
+    b.configure_resolver("");
+    a.up();
+    a.json(&["exit", "offer"]);
+    let server = starts(&b, &disk, &["join", &a.invite(&[])]);
+    c.join(&a.invite(&[]));
+    c.await_ping(server.v4.into(), DEADLINE);
+    c.kill();
+    wait_until("b uses the exit", DEADLINE, || {
+        hopmesh(&b, &disk, &["exit", "use", "a"]).code.filter(|code| *code == 0)
+    });
+    b.stop();
+    shell(&b, &disk, make);
+    for _ in 0..2 {
+        reboots(&b, &disk);
+        a.await_ping(server.v4.into(), DEADLINE);
+    }
+    let told = problems(&b, &disk);
+    assert!(told.contains("Not saved: ") && !told.contains("routes"), "{told}");
+
+    let knows_revocation = || peer(&said(&b, &disk, &["peers", "--all"]), "c")["state"] == "revoked";
+    a.json(&["revoke", "c"]);
+    wait_until("b has the revocation", DEADLINE, || knows_revocation().then_some(()));
+    a.stop();
+    b.kill();
+    starts(&b, &disk, &["up"]);
+    assert!(knows_revocation(), "a restart of the node has lost the revocation");
+
+    shell(&b, &disk, mend);
+    wait_until("b has caught up", 3 * DEADLINE, || {
+        let told = problems(&b, &disk);
+        (!told.contains("Cannot save") && !told.contains("does not resolve")).then_some(())
+    });
+    let resolv_conf = shell(&b, &disk, "cat /etc/resolv.conf");
+    assert!(resolv_conf.contains("nameserver 127.") && resolv_conf.contains("192.0.2.53"), "{resolv_conf}");
+    reboots(&b, &disk);
+    assert!(knows_revocation(), "the revocation was not saved");
+}
+
+#[test]
+fn a_node_starts_on_a_full_disk_and_catches_up() {
+    starts_anyway("! cat /dev/zero >filler", "rm filler");
+}
+
+#[test]
+fn a_node_starts_without_free_inodes_and_catches_up() {
+    starts_anyway("rm lock; seq -f filler%g 64 | xargs touch || true", "rm filler*");
+}
+
+#[test]
+fn a_node_starts_on_a_read_only_disk_and_catches_up() {
+    starts_anyway("mount -o remount,ro $PWD", "mount -o remount,rw $PWD");
+}
+
+#[test]
+fn new_keys_survive_a_disk_that_fills_during_their_rotation() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    let disk = OwnDisk::new(&a);
+    let old = starts(&a, &disk, &["up"]);
+    wait_until("the node has written its files", DEADLINE, || {
+        shell(&a, &disk, "ls").contains("records.state").then_some(())
+    });
+    // There is room for the file with the new keys, but not for the writes that put them to use.
+    shell(&a, &disk, "! cat /dev/zero >filler; truncate -s -4096 filler");
+    let _ = hopmesh(&a, &disk, &["rotate-key"]).ok();
+    let new = reboots(&a, &disk);
+    assert_ne!(new.id, old.id);
+    assert!(problems(&a, &disk).contains("Cannot save"));
+    disk.make_room(&a);
+    assert_eq!(reboots(&a, &disk).id, new.id);
+    assert!(!shell(&a, &disk, "ls").contains("rotation"));
 }
 
 #[test]

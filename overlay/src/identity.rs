@@ -5,6 +5,9 @@ use ed25519_dalek::SigningKey;
 use wire::{KeyBinding, NetworkId, NodeId, NoisePublicKey};
 use x25519_dalek::StaticSecret;
 
+/// A start has 2^32 seconds for its sequences. This leaves eight years of them.
+const HEAD_START_S_MAX: u64 = (1 << 32) - (1 << 28);
+
 /// The two key pairs of a node, and the number of its starts.
 #[derive(Clone)]
 pub struct Identity {
@@ -15,6 +18,8 @@ pub struct Identity {
     /// Number of starts. It is the upper part of the timestamps in initiations, so that these grow even if the clock is
     /// set back.
     pub starts: u64,
+    /// Seconds that are added to the time since the start; see [`Identity::start_uncounted`]. It is not saved.
+    pub(crate) head_start_s: u64,
     /// The key that guests use for this machine, if it is older than the other keys.
     pub(crate) kept_guest_key: Option<StaticSecret>,
 }
@@ -28,8 +33,16 @@ impl Identity {
             signing: SigningKey::from_bytes(&random.bytes()),
             noise: random.bytes::<32>().into(),
             starts: 0,
+            head_start_s: 0,
             kept_guest_key: None,
         }
+    }
+
+    /// Prepares a start whose count could not be saved. It continues the last counted start, as if that had been in 1970.
+    /// Its timestamps and sequences are then above those of earlier runs, and below those of the next counted start.
+    /// If the clock is wrong, peers correct them as they do after a backup was restored.
+    pub fn start_uncounted(&mut self, unix_s: u64) {
+        self.head_start_s = unix_s.min(HEAD_START_S_MAX);
     }
 
     /// The secret key of this machine towards its guests.

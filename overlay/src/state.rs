@@ -123,6 +123,7 @@ impl Identity {
             signing: SigningKey::from_bytes(&signing),
             noise: noise.into(),
             starts: form.starts,
+            head_start_s: 0,
             kept_guest_key: form.kept_guest_key.map(|key| <[u8; 32]>::from(key).into()),
         })
     }

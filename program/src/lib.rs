@@ -17,6 +17,7 @@ mod peers;
 mod process;
 mod quota;
 mod socket;
+pub mod spare;
 
 pub use accounts::Accounts;
 pub use listen::{accept, bind, listen_on_mesh};

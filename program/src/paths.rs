@@ -1,13 +1,16 @@
 //! The paths of a network's files on this machine. The command line and the daemon both use them, so that they agree.
 
+use std::io::ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
 use std::path::{Path, PathBuf};
+
+use crate::{Socket, SocketError, spare};
 
 /// The network that a command uses if none is named.
 pub const DEFAULT_NETWORK: &str = "home";
 /// Contains one state directory per network.
 const STATE_ROOT: &str = "/var/lib/hopmesh";
 /// Contains one control socket per network. Emptied at boot.
-const RUN_ROOT: &str = "/run/hopmesh";
+pub(crate) const RUN_ROOT: &str = "/run/hopmesh";
 /// Contains one configuration file per network.
 const CONFIG_ROOT: &str = "/etc/hopmesh";
 /// Name of the control socket inside a state directory that was given explicitly.
@@ -27,13 +30,17 @@ pub struct Paths {
 impl Paths {
     /// The paths of `network` (`None`: [`DEFAULT_NETWORK`]), which must be a valid name. An explicit `state_dir` also
     /// contains the control socket, so that a test or a second network of the same name needs only a directory.
+    /// If [`Paths::bind`] had to put the socket elsewhere, this finds it there.
     #[must_use]
     pub fn new(network: Option<&str>, state_dir: Option<&Path>) -> Self {
         let network = network.unwrap_or(DEFAULT_NETWORK);
         let config = Path::new(CONFIG_ROOT).join(format!("{network}.toml"));
         match state_dir {
             Some(directory) => {
-                Self { state_dir: directory.to_owned(), socket: directory.join(SOCKET_NAME), config }
+                let moved = spare::find(directory).map(|spare| spare.join(SOCKET_NAME));
+                let socket =
+                    moved.filter(|moved| moved.exists()).unwrap_or_else(|| directory.join(SOCKET_NAME));
+                Self { state_dir: directory.to_owned(), socket, config }
             }
             None => Self {
                 state_dir: Path::new(STATE_ROOT).join(network),
@@ -41,6 +48,24 @@ impl Paths {
                 config,
             },
         }
+    }
+
+    /// Creates the control socket. If it belongs in the state directory, whose disk is full or read-only, it moves to
+    /// the [`spare`] directory.
+    ///
+    /// # Errors
+    /// Like [`Socket::bind`].
+    pub fn bind(&mut self) -> Result<Socket, SocketError> {
+        let bound = Socket::bind(&self.socket);
+        if let Err(SocketError::Os { error, .. }) = &bound
+            && matches!(error.kind(), StorageFull | QuotaExceeded | ReadOnlyFilesystem)
+            && self.socket.starts_with(&self.state_dir)
+            && let Ok(spare) = spare::create(&self.state_dir)
+        {
+            self.socket = spare.join(SOCKET_NAME);
+            return Socket::bind(&self.socket);
+        }
+        bound
     }
 }
 

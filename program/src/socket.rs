@@ -96,7 +96,7 @@ fn check_free(path: &Path) -> Result<(), SocketError> {
     }
 }
 
-fn create_directory(directory: &Path) -> io::Result<()> {
+pub(crate) fn create_directory(directory: &Path) -> io::Result<()> {
     if directory.as_os_str().is_empty() || directory.is_dir() {
         return Ok(());
     }

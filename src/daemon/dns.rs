@@ -12,11 +12,14 @@ use wire::address::ipv6_prefix;
 use wire::credential::Claims;
 
 use crate::dns::{Counted, Dns, Domain, Forwarding, LookupRequest, PortRedirect, loopback_address};
-use crate::resolver::{Host, Resolver, ResolverKind, ResolverPlan, Zone, restore};
+use crate::resolver::{Host, Resolver, ResolverError, ResolverKind, ResolverPlan, Zone, restore};
 use crate::store::StateDirectory;
 
 /// The port that resolvers query. Most cannot use another one.
 const PORT: u16 = 53;
+
+/// At least one in this many calls of [`NameService::retry`] is an attempt: about one in five minutes.
+const RETRY_CALLS_MAX: u32 = 32;
 
 /// The DNS server and the host's resolver, if they are enabled.
 #[derive(Default)]
@@ -27,6 +30,8 @@ pub(super) struct NameService {
     is_everything: bool,
     /// Why the server is not running, or why the host does not use it.
     problem: Option<String>,
+    /// Calls of [`NameService::retry`] since a disk may have prevented the change of the host's resolver.
+    retries: Option<u32>,
     /// Where queries for names outside the mesh go, and for which clients. It outlives a restart of the server.
     forwarding: Forwarding,
 }
@@ -137,6 +142,16 @@ impl NameService {
         is_lost
     }
 
+    /// Tries again to change the host's resolver, because nothing reports that a disk is writable again. Call it
+    /// regularly; it skips more and more calls.
+    pub(super) async fn retry(&mut self, own: &Claims, state: &StateDirectory) {
+        let Some(calls) = self.retries.map(|calls| calls.wrapping_add(1)) else { return };
+        if calls.is_power_of_two() || calls.is_multiple_of(RETRY_CALLS_MAX) {
+            self.configure_resolver(own, state).await;
+        }
+        self.retries = self.retries.and(Some(calls));
+    }
+
     /// Makes the host send us queries for all names, or only for mesh names again.
     pub(super) async fn resolve_all_names(
         &mut self,
@@ -195,12 +210,18 @@ impl NameService {
         }
         let plan = server.plan(own, self.is_everything);
         self.problem = None;
+        self.retries = None;
         // Programs that query only the first server must get every answer from it.
         self.forwarding.serve_host(resolver.kind().asks_everything());
         if plan.servers.is_empty() {
             self.problem =
                 Some("This machine cannot resolve names of the mesh, because its resolver only queries port 53: add an address with port 53 to `dns.listen`.".to_owned());
         } else if let Err(error) = resolver.apply(&plan, state).await {
+            let may_be_disk = matches!(
+                error,
+                ResolverError::File { .. } | ResolverError::Store(_) | ResolverError::Helper { .. }
+            );
+            self.retries = may_be_disk.then_some(0);
             self.problem = Some(format!("This machine does not resolve names of the mesh: {error}."));
         }
         if let Some(problem) = &self.problem {

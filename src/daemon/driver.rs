@@ -357,6 +357,8 @@ impl Driver {
     async fn handle_wall_clock(&mut self, netlink: &Netlink) {
         self.node.handle_wall_clock(clock::unix_s(), clock::now());
         self.notice_suspension();
+        self.files.catch_up();
+        self.dns.retry(&self.own(), self.files.directory()).await;
         self.retry_configured();
         self.keep_guest_places();
         self.reopen_proxies();

@@ -1,6 +1,6 @@
 //! The state directory, and the writes that failed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::refusal::{CallError, CallErrorKind};
 use super::state::{self, GuestEndpoint};
@@ -13,6 +13,8 @@ pub(super) struct StateFiles {
     failure: Option<String>,
     /// State files whose last write failed, with the error.
     unwritten: BTreeMap<overlay::state::StateFile, String>,
+    /// Why deferred writes could not be saved at the last attempt.
+    behind: Option<String>,
     /// The guests' last known addresses, as last saved.
     guest_places: Vec<GuestEndpoint>,
 }
@@ -20,19 +22,31 @@ pub(super) struct StateFiles {
 impl StateFiles {
     pub(super) fn new(directory: StateDirectory) -> Self {
         let guest_places = state::load_places(&directory);
-        Self { directory, failure: None, unwritten: BTreeMap::new(), guest_places }
+        let mut files =
+            Self { directory, failure: None, unwritten: BTreeMap::new(), behind: None, guest_places };
+        files.catch_up();
+        files
     }
 
-    /// One sentence if a state file cannot be saved.
+    /// Tries to save the deferred writes. The Node also repeats its own writes.
+    pub(super) fn catch_up(&mut self) {
+        let behind = self.directory.catch_up().err().map(|error| error.to_string());
+        match (&self.behind, &behind) {
+            (None, Some(error)) => tracing::warn!("{error}"),
+            (Some(_), None) => tracing::info!("saved the state files that the disk had rejected"),
+            (None, None) | (Some(_), Some(_)) => {}
+        }
+        self.behind = behind;
+    }
+
+    /// A description of the state files that cannot be saved, if there are any.
     pub(super) fn problem(&self) -> Option<String> {
-        let (_, why) = self.unwritten.first_key_value()?;
-        let others = match self.unwritten.len() {
-            1 => String::new(),
-            2 => " and another file".to_owned(),
-            all => format!(" and {} other files", all - 1),
-        };
+        let why = self.unwritten.values().chain(&self.behind).next()?;
+        let unwritten = self.unwritten.keys().map(|file| file.name().to_owned());
+        let names: BTreeSet<String> = unwritten.chain(self.directory.deferred()).collect();
         Some(format!(
-            "Cannot save a state file{others}: {why}. The node retries every few seconds; until then, a restart loses new changes."
+            "Cannot save a state file: {why}. Not saved: {}. The node retries every few seconds; until then, it enrols no machines, and a reboot loses new changes.",
+            Vec::from_iter(names).join(", ")
         ))
     }
 
@@ -40,15 +54,20 @@ impl StateFiles {
         &self.directory
     }
 
-    /// Saves a file for the Node. Returns whether it was written.
+    /// Saves a file for the Node. Returns whether it is on the disk. If not, the write is deferred, so that a revocation
+    /// or a policy still applies after a restart of the node.
     pub(super) fn write(&mut self, file: overlay::state::StateFile, bytes: &[u8]) -> bool {
         let Err(error) = state::write(&self.directory, file, bytes) else {
-            self.unwritten.remove(&file);
+            if self.unwritten.remove(&file).is_some() && self.unwritten.is_empty() {
+                self.catch_up();
+            }
             return true;
         };
-        tracing::error!("{error}");
+        let _retried_from_memory = self.directory.defer(state::store_file(file), bytes);
         self.failure = Some(error.to_string());
-        self.unwritten.insert(file, error.to_string());
+        if self.unwritten.insert(file, error.to_string()).is_none() {
+            tracing::error!("{error}");
+        }
         false
     }
 
@@ -68,7 +87,7 @@ impl StateFiles {
             None => Ok(()),
             Some(failure) => Err(CallError::new(
                 CallErrorKind::Internal,
-                format!("done, but not saved, so a restart would undo it: {failure}"),
+                format!("done, but not saved, so a reboot would undo it: {failure}"),
             )),
         }
     }

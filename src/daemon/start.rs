@@ -50,7 +50,7 @@ pub(super) async fn start(params: LaunchParams, on_progress: &mut dyn FnMut(&Pro
         Launch::Join { invite } => Some(invite.parse::<Invite>()?),
     };
     check_invite(&params, invite.as_ref())?;
-    let paths = paths_of(&params, invite.as_ref().map(|invite| invite.network_name.as_str()));
+    let mut paths = paths_of(&params, invite.as_ref().map(|invite| invite.network_name.as_str()));
     let directory = open(&paths).await?;
     let loaded = state::load(&directory)?;
     if let Some(loaded) = &loaded {
@@ -62,7 +62,7 @@ pub(super) async fn start(params: LaunchParams, on_progress: &mut dyn FnMut(&Pro
     let queues = worker::queues(worker::count(params.settings.interface.workers));
     let tun = Tun::create(&interface_name(&params.settings, &network_name)?, queues)?;
     let exit = Exit::start(&directory, &netlink, tun.name(), network_name.as_str()).await?;
-    let socket = Socket::bind(&paths.socket)?;
+    let socket = paths.bind()?;
     let is_new = loaded.is_none() && invite.is_none();
     let mut loaded = match (loaded, invite) {
         (Some(loaded), _) => {
@@ -84,7 +84,7 @@ pub(super) async fn start(params: LaunchParams, on_progress: &mut dyn FnMut(&Pro
             let ways = Ways { udp: &udp, lan: &lan, tcp: params.settings.stream.enabled, dht };
             let (loaded, sockets) = join(&directory, &params, invite, ways, on_progress).await?;
             if let Some(sockets) = sockets {
-                state::save_port(&directory, sockets.port())?;
+                state::save_port(&directory, sockets.port());
                 udp = sockets;
             }
             loaded
@@ -94,7 +94,7 @@ pub(super) async fn start(params: LaunchParams, on_progress: &mut dyn FnMut(&Pro
             create(&directory, &params, network_name, &netlink).await?
         }
     };
-    state::count_start(&directory, &mut loaded.identity)?;
+    state::count_start(&directory, &mut loaded.identity);
     Ok(Started {
         paths,
         directory,
@@ -208,7 +208,7 @@ fn bind(directory: &StateDirectory, configured: u16) -> Result<Udp> {
         Err(error) => return Err(error.into()),
     };
     if last != Some(udp.port()) {
-        state::save_port(directory, udp.port())?;
+        state::save_port(directory, udp.port());
     }
     Ok(udp)
 }
@@ -229,11 +229,9 @@ fn node_name(params: &LaunchParams) -> Result<(Name, bool)> {
 }
 
 fn identity_of(directory: &StateDirectory) -> Result<Identity> {
-    if let Some(identity) = state::load_identity(directory)? {
-        return Ok(identity);
-    }
-    let identity = Identity::generate(entropy::seed());
-    // Save the keys before another node sees them, so that an interrupted joiner retries as the same node.
+    let identity = state::load_identity(directory)?.unwrap_or_else(|| Identity::generate(entropy::seed()));
+    // Save the keys before another node sees them, so that an interrupted joiner retries as the same node. This also
+    // keeps a machine with a full disk from using up an invite.
     state::write(directory, StateFile::Identity, &identity.encode())?;
     Ok(identity)
 }
@@ -281,7 +279,10 @@ async fn join(
             .await
             .context("cannot join")?;
     state::write(directory, StateFile::Network, &network.encode())?;
-    state::write(directory, StateFile::Contacts, &overlay::state::encode_contacts(&contacts))?;
+    directory.write_or_defer(
+        state::store_file(StateFile::Contacts),
+        &overlay::state::encode_contacts(&contacts),
+    )?;
     Ok((Loaded { by_tcp, ..fresh(identity, network, contacts) }, sockets))
 }
 

@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Result, anyhow};
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use overlay::state::{self, Contact, IssuedInvite, Leases, Network, StateError};
@@ -11,6 +11,7 @@ use wire::record::{AdvertisedRoute, ROUTE_OFFERS_MAX};
 use wire::{Candidate, GuestKey, Invite, Record};
 use zeroize::Zeroizing;
 
+use crate::io::clock;
 use crate::store::{StateDirectory, StateFile, StoreError};
 
 /// The UDP port of the last start.
@@ -65,6 +66,8 @@ impl Rotation {
 
 /// Saves the progress of a key rotation.
 pub(super) fn save_rotation(directory: &StateDirectory, rotation: &Rotation) -> Result<(), StoreError> {
+    // The file may still hold the only saved copy of the present keys.
+    directory.catch_up()?;
     directory.write(ROTATION, &Zeroizing::new(wire::cbor::encode(rotation)))
 }
 
@@ -84,17 +87,24 @@ pub(super) fn load_asked(directory: &StateDirectory) -> Option<(Identity, Invite
     }
 }
 
-/// Replaces this machine's keys with the new ones. After a crash, the next start does it again.
+/// Replaces this machine's keys with the new ones. The rotation's file stays until they are on the disk, so that the
+/// next start can do it again.
 fn take_new_keys(directory: &StateDirectory) -> Result<()> {
     let Some(bytes) = directory.read(ROTATION)? else { return Ok(()) };
     let rotation =
         wire::cbor::decode(&bytes).map_err(|error| unreadable(directory, "rotation", error.into()))?;
-    if let Rotation::Agreed { identity, network } = rotation {
-        write(directory, state::StateFile::Identity, &identity)?;
-        write(directory, state::StateFile::Network, &network)?;
+    let Rotation::Agreed { identity, network } = rotation else { return Ok(()) };
+    let next = Identity::decode(&identity).map_err(|error| unreadable(directory, "rotation", error))?;
+    let has_keys = load_identity(directory).is_ok_and(|own| own.is_some_and(|own| own.node() == next.node()));
+    let saved = directory.read(store_file(state::StateFile::Network)).ok().flatten();
+    if !has_keys || saved.is_none_or(|saved| Network::decode(&saved, &next).is_err()) {
         // If the old keys were stolen, so were the invites.
-        directory.remove(store_file(state::StateFile::Invites))?;
-        forget_rotation(directory)?;
+        directory.write_or_defer(store_file(state::StateFile::Invites), &state::encode_invites(&vec![]))?;
+        directory.write_or_defer(store_file(state::StateFile::Identity), &identity)?;
+        directory.write_or_defer(store_file(state::StateFile::Network), &network)?;
+    }
+    if let Err(error) = directory.catch_up().and_then(|()| forget_rotation(directory)) {
+        tracing::warn!("{error}");
     }
     Ok(())
 }
@@ -239,8 +249,15 @@ fn load_rebuildable<T: Default>(
         Err(error @ StoreError::Corrupt { .. }) => error.to_string(),
         Err(error) => return Err(error.into()),
     };
-    let aside = directory.set_aside(stored)?;
-    tracing::warn!("{why}; the file was moved to {} and will be rebuilt from other nodes", aside.display());
+    match directory.set_aside(stored) {
+        Ok(aside) => {
+            tracing::warn!(
+                "{why}; the file was moved to {} and will be rebuilt from other nodes",
+                aside.display()
+            );
+        }
+        Err(error) => tracing::warn!("{why}; the file will be rebuilt from other nodes, but {error}"),
+    }
     Ok(T::default())
 }
 
@@ -254,10 +271,17 @@ pub(super) fn write(
 }
 
 /// Increments the start counter and saves it. This must happen before anything is signed or sent, because handshake
-/// timestamps depend on it.
-pub(super) fn count_start(directory: &StateDirectory, identity: &mut Identity) -> Result<()> {
+/// timestamps and the sequences of records depend on it. If the disk rejects it, the start is not counted.
+pub(super) fn count_start(directory: &StateDirectory, identity: &mut Identity) {
+    let file = store_file(state::StateFile::Identity);
     identity.starts += 1;
-    write(directory, state::StateFile::Identity, &identity.encode()).context("cannot save the node's keys")
+    if let Err(error) = directory.write(file, &identity.encode()) {
+        tracing::warn!("{error}; the node starts anyway");
+        identity.starts -= 1;
+        identity.start_uncounted(clock::unix_s());
+        // `status` then reports the disk from the beginning, until it accepts a write.
+        let _reported_after_the_next_write = directory.defer(file, &identity.encode());
+    }
 }
 
 /// The UDP port of the last start.
@@ -267,8 +291,10 @@ pub(super) fn load_port(directory: &StateDirectory) -> Option<u16> {
 }
 
 /// Saves the UDP port.
-pub(super) fn save_port(directory: &StateDirectory, port: u16) -> Result<(), StoreError> {
-    directory.write(LISTEN, &port.to_be_bytes())
+pub(super) fn save_port(directory: &StateDirectory, port: u16) {
+    if let Err(error) = directory.write_or_defer(LISTEN, &port.to_be_bytes()) {
+        tracing::warn!("{error}");
+    }
 }
 
 /// The guests' addresses before the restart. Empty if the file is missing or damaged.
@@ -279,7 +305,7 @@ pub(super) fn load_places(directory: &StateDirectory) -> Vec<GuestEndpoint> {
 
 /// Saves the guests' addresses.
 pub(super) fn save_places(directory: &StateDirectory, places: &Vec<GuestEndpoint>) -> Result<(), StoreError> {
-    directory.write(PLACES, &wire::cbor::encode(places))
+    directory.write_or_defer(PLACES, &wire::cbor::encode(places))
 }
 
 /// The DHT contacts before the restart. Empty if the file is missing or damaged.
@@ -298,7 +324,7 @@ pub(super) fn save_dht(directory: &StateDirectory, contacts: &[SocketAddrV4]) ->
     let contacts = contacts.iter().take(DHT_CONTACTS_MAX);
     let bytes: Vec<u8> =
         contacts.flat_map(|c| c.ip().octets().into_iter().chain(c.port().to_be_bytes())).collect();
-    directory.write(DHT, &bytes)
+    directory.write_or_defer(DHT, &bytes)
 }
 
 #[cfg(test)]

@@ -75,7 +75,10 @@ impl KillSwitch {
     ) -> Result<(), ExitError> {
         let before = self.record.clone();
         let record = Record { choice, table: self.table.clone() };
-        record::write(state, Some(&record))?;
+        // At a start, the choice is saved already, and the disk may be full.
+        if before.as_ref() != Some(&record) {
+            record::write(state, Some(&record))?;
+        }
         self.record = Some(record);
         let closed = self.apply(plan).await;
         if closed.is_err() {

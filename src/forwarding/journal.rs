@@ -54,7 +54,7 @@ pub(super) fn write(state: &StateDirectory, undo: &Undo) -> Result<(), Forwardin
     }
     let content =
         if is_nothing { vec![] } else { minicbor::to_vec(undo).expect("writing to memory does not fail") };
-    Ok(state.write(JOURNAL, &content)?)
+    Ok(state.write_or_defer(JOURNAL, &content)?)
 }
 
 /// Moves a damaged journal aside, so that it does not block the next start.

@@ -1,6 +1,10 @@
 //! Allows only one daemon per state directory. The advisory lock ends with its process, even after kill -9.
+//!
+//! A daemon locks the lock file exclusively, and the directory in shared mode. If a full or read-only disk has no lock
+//! file, it locks the directory exclusively instead.
 
 use std::fs::{File, OpenOptions};
+use std::io::ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
 use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -24,6 +28,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub struct StateLock {
     file: File,
+    _directory: File,
 }
 
 /// The reason why a [`StateLock`] was not acquired.
@@ -50,7 +55,7 @@ fn pid_text(pid: Option<u32>) -> String {
 }
 
 impl StateLock {
-    /// Acquires the lock of `directory` and writes this process's id into the lock file. Waits only if the
+    /// Acquires the lock of `directory` and writes this process's id into the lock file if it can. Waits only if the
     /// daemon that took the lock has ended.
     ///
     /// # Errors
@@ -60,15 +65,16 @@ impl StateLock {
         let os = |source| LockError::Os { path: path.clone(), source };
         let deadline = clock::now() + ORPHAN_WAIT;
         loop {
-            let mut file = OpenOptions::new()
-                .read(true)
-                .write(true)
-                .create(true)
-                .truncate(false)
-                .mode(0o600)
-                .open(&path)
-                .map_err(os)?;
-            match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+            let whole = File::open(directory).map_err(os)?;
+            let (mut file, is_directory) = match open(&path).map_err(os)? {
+                Some(file) => (file, false),
+                None => (whole.try_clone().map_err(os)?, true),
+            };
+            let locked = match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+                Ok(()) if !is_directory => share(&whole),
+                locked => locked,
+            };
+            match locked {
                 Ok(()) => {}
                 Err(Errno::WOULDBLOCK) => {
                     let pid = read_pid(&mut file);
@@ -83,11 +89,11 @@ impl StateLock {
             }
             // A node that leaves its network removes the lock file while it holds the lock. A lock on a file that is
             // no longer in the directory protects nothing, so try again.
-            if !is_same_file(&file, &path) {
+            if !is_directory && !is_same_file(&file, &path) {
                 continue;
             }
-            write_pid(&mut file).map_err(os)?;
-            return Ok(Self { file });
+            let _only_for_error_messages = write_pid(&mut file);
+            return Ok(Self { file, _directory: whole });
         }
     }
 }
@@ -96,6 +102,24 @@ impl Drop for StateLock {
     fn drop(&mut self) {
         // Closing the file releases the lock. Emptying it shows that this process no longer holds it.
         let _ = self.file.set_len(0);
+    }
+}
+
+/// Opens or creates the lock file. Returns `None` if there is none, and the disk does not accept one.
+fn open(path: &Path) -> io::Result<Option<File>> {
+    match OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path) {
+        Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded | ReadOnlyFilesystem) => {
+            Ok(File::open(path).ok())
+        }
+        opened => opened.map(Some),
+    }
+}
+
+/// Fails only if another daemon has locked the directory: some network file systems cannot lock directories.
+fn share(directory: &File) -> Result<(), Errno> {
+    match flock(directory, FlockOperation::NonBlockingLockShared) {
+        Err(Errno::WOULDBLOCK) => Err(Errno::WOULDBLOCK),
+        Ok(()) | Err(_) => Ok(()),
     }
 }
 

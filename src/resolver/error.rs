@@ -145,6 +145,7 @@ fn advice(error: &io::Error) -> &'static str {
         Some(Errno::ROFS) => {
             "; it is read-only: if hopmesh runs as a service, run `systemctl start hopmesh-resolver.socket`; otherwise, add our DNS server to the container's settings"
         }
+        Some(Errno::NOSPC | Errno::DQUOT) => "; free some space",
         Some(Errno::PERM | Errno::ACCESS) => {
             "; run hopmesh as root, and run `chattr -i` on the file if it is immutable"
         }

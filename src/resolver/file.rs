@@ -11,6 +11,7 @@ use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 
 use program::durable::{self, Replacement};
+use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 
 use super::error::ResolverError;
@@ -50,7 +51,7 @@ pub(super) fn apply(host: &Host, plan: &ResolverPlan, state: &StateDirectory) ->
 pub(super) fn undo(host: &Host, lines: &Lines) -> Result<(), ResolverError> {
     edit(&host.resolv_conf(), |found| {
         // If the file is written in place, we may have been killed in the middle.
-        if lines.after.starts_with(found) {
+        if lines.after.starts_with(found) || found.trim_ascii_end() == lines.before.trim_ascii_end() {
             return Ok(lines.before.clone());
         }
         let rest = text::remove(found, &lines.interface);
@@ -110,20 +111,33 @@ fn read(path: &Path) -> io::Result<Option<Found>> {
 }
 
 /// Replaces the file with `text`. Returns `false` if it has changed since it was read. If it cannot be replaced by a
-/// rename, because it is a mount point as in containers or its directory is read-only, it is written in place.
+/// rename, because it is a mount point as in containers, or its directory is read-only or full, it is written in place.
 fn replace(path: &Path, found: &Found, text: &[u8]) -> io::Result<bool> {
     match rename_over(path, found, text) {
-        Err(error) if is_fixed_in_place(&error) => {
-            fs::write(path, text)?;
-            Ok(true)
-        }
+        Err(error) if is_fixed_in_place(&error) => overwrite(path, text, found.text.len()).map(|()| true),
         outcome => outcome,
     }
 }
 
 fn is_fixed_in_place(error: &io::Error) -> bool {
     let errno = error.raw_os_error().map(Errno::from_raw_os_error);
-    matches!(errno, Some(Errno::BUSY | Errno::XDEV | Errno::ROFS))
+    matches!(errno, Some(Errno::BUSY | Errno::XDEV | Errno::ROFS | Errno::NOSPC | Errno::DQUOT))
+}
+
+/// Overwrites a file of `old_length` bytes. It never gives up its blocks, because a full disk would not return them.
+fn overwrite(path: &Path, text: &[u8], old_length: usize) -> io::Result<()> {
+    let mut file = File::options().write(true).open(path)?;
+    if let Err(full @ (Errno::NOSPC | Errno::DQUOT)) =
+        fallocate(&file, FallocateFlags::KEEP_SIZE, 0, text.len() as u64)
+    {
+        return Err(full.into());
+    }
+    // Empty lines replace the old end, so that the file is valid before it is shortened.
+    let mut padded = text.to_vec();
+    padded.resize(old_length.max(text.len()), b'\n');
+    file.write_all(&padded)?;
+    file.set_len(text.len() as u64)?;
+    file.sync_all()
 }
 
 /// Keeps the owner and mode of the file.

@@ -90,12 +90,12 @@ pub(super) fn read(state: &StateDirectory) -> Result<Option<Undo>, ResolverError
 /// Records a change. Must be called before the change is made.
 pub(super) fn write(state: &StateDirectory, undo: &Undo) -> Result<(), ResolverError> {
     let content = minicbor::to_vec(undo).expect("writing to memory does not fail");
-    Ok(state.write(JOURNAL, &content)?)
+    Ok(state.write_or_defer(JOURNAL, &content)?)
 }
 
 /// Records that everything is undone.
 pub(super) fn clear(state: &StateDirectory) -> Result<(), ResolverError> {
-    Ok(state.write(JOURNAL, &[])?)
+    Ok(state.write_or_defer(JOURNAL, &[])?)
 }
 
 /// Moves a damaged journal aside, so that it does not block the next start.

@@ -45,7 +45,7 @@ impl StateDirectory {
     ///
     /// # Errors
     /// [`StoreError`] if a daemon has the directory open, if it belongs to another user, if other users can access it,
-    /// or if it is not writable.
+    /// or if it does not exist and cannot be created.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
         durable::create_directory(path, 0o700).map_err(|error| {
             // `path` is a file.
@@ -116,7 +116,7 @@ impl StateDirectory {
     /// # Errors
     /// [`StoreError`]; [`StoreError::Corrupt`] if the content differs from what was written.
     pub fn read(&self, file: StateFile) -> Result<Option<Zeroizing<Vec<u8>>>, StoreError> {
-        let path = self.path_of(file);
+        let path = self.copy_of(file).unwrap_or_else(|| self.path_of(file));
         let os = |error| StoreError::new(&path, error);
         let mut opened = match File::open(&path) {
             Ok(opened) => opened,
@@ -148,8 +148,8 @@ impl StateDirectory {
         if content.len() > CONTENT_SIZE_MAX {
             return Err(StoreError::TooLarge { path, size: content.len() });
         }
-        let framed = Zeroizing::new([&frame::head(file, content)[..], content].concat());
-        durable::write(&path, &framed, durable::PRIVATE).map_err(|error| StoreError::new(&path, error))
+        durable::write(&path, &frame::seal(file, content), durable::PRIVATE)
+            .map_err(|error| StoreError::new(&path, error))
     }
 
     /// Renames a damaged file to `NAME.state.corrupt-N`, so that a new one can be written. Returns the new path.
@@ -174,8 +174,11 @@ impl StateDirectory {
     /// [`StoreError`].
     pub fn remove(&self, file: StateFile) -> Result<(), StoreError> {
         let path = self.path_of(file);
-        match erase(&path) {
-            Ok(()) => sync_directory(&self.path).map_err(|error| StoreError::new(&path, error)),
+        // Rename it first: a power failure while it is overwritten must not leave a damaged file under its name.
+        let doomed = self.path.join(format!(".{}{}0", file.file_name(), durable::TEMPORARY));
+        let copy = self.copy_of(file).map_or(Ok(()), fs::remove_file);
+        match copy.and_then(|()| durable::rename(&path, &doomed)).and_then(|()| erase(&doomed)) {
+            Ok(()) => Ok(()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(error) => Err(StoreError::new(&path, error)),
         }
@@ -197,9 +200,15 @@ impl StateDirectory {
                 wiped.left.push(name);
             }
         }
+        for copy in self.copies() {
+            fs::remove_file(&copy).map_err(|error| StoreError::new(&copy, error))?;
+        }
+        self.remove_spare();
         let lock = self.path.join(LOCK_FILE);
-        fs::remove_file(&lock).map_err(|error| StoreError::new(&lock, error))?;
-        wiped.removed.push(LOCK_FILE.to_owned());
+        if lock.exists() {
+            fs::remove_file(&lock).map_err(|error| StoreError::new(&lock, error))?;
+            wiped.removed.push(LOCK_FILE.to_owned());
+        }
         if wiped.left.is_empty() {
             // A mount point, or a directory whose parent belongs to another user, cannot be removed. It is left empty.
             let _ = fs::remove_dir(&self.path);
@@ -215,8 +224,7 @@ impl StateDirectory {
 
     fn remove_leftovers(&self) -> Result<(), StoreError> {
         for name in self.names()?.iter().filter(|name| is_temporary(name)) {
-            let path = self.path.join(name);
-            erase(&path).map_err(|error| StoreError::new(&path, error))?;
+            let _disk_may_be_read_only = erase(&self.path.join(name));
         }
         Ok(())
     }

@@ -144,7 +144,6 @@ impl StoreError {
     pub(super) fn of_lock(directory: &Path, error: LockError) -> Self {
         match error {
             LockError::AlreadyRunning { .. } => Self::AlreadyRunning(error),
-            // Creating the lock file is the first write, so its error applies to the whole directory.
             LockError::Os { source, .. } => Self::new(directory, source),
         }
     }

@@ -45,6 +45,11 @@ pub enum Damage {
     Digest,
 }
 
+/// The bytes of a file with this content.
+pub(super) fn seal(file: StateFile, content: &[u8]) -> Zeroizing<Vec<u8>> {
+    Zeroizing::new([&head(file, content)[..], content].concat())
+}
+
 /// The part of the frame that precedes the content.
 pub(super) fn head(file: StateFile, content: &[u8]) -> Vec<u8> {
     let mut head = front(file.name().as_bytes(), content.len());

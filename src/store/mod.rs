@@ -2,10 +2,11 @@
 //!
 //! The disk may be full, and files may be truncated or corrupted. Each file is framed and written atomically, so a read
 //! returns the complete content or [`StoreError::Corrupt`]. The directory has mode 0700 and its files 0600. Only one
-//! process can have it open.
+//! process can have it open. It can be opened and read on a full or read-only disk, and writes can then be deferred.
 //!
 //! Must never: interpret the content of a file, or set aside a damaged identity.
 
+mod deferred;
 mod directory;
 mod erase;
 mod error;

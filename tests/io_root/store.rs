@@ -38,17 +38,48 @@ fn a_full_disk_keeps_the_old_content() {
 }
 
 #[test]
-fn a_read_only_disk_is_named_at_once() {
+fn a_read_only_disk_is_read_and_locked_even_without_a_lock_file() {
     on_a_small_disk(|path| {
-        let directory = StateDirectory::open(path).unwrap();
-        directory.write(IDENTITY, b"key").unwrap();
-        drop(directory);
+        StateDirectory::open(path).unwrap().write(IDENTITY, b"key").unwrap();
+        fs::remove_file(path.join("lock")).unwrap();
+        fs::write(path.join(".peers.state.tmp-1"), "interrupted").unwrap();
         mount_remount(path, MountFlags::RDONLY, c"").unwrap();
-        for path in [path.to_owned(), path.join("below")] {
-            let error = StateDirectory::open(&path).unwrap_err();
+        let directory = StateDirectory::open(path).unwrap();
+        assert_eq!(directory.read(IDENTITY).unwrap().unwrap().as_slice(), b"key");
+        for error in
+            [directory.write(PEERS, b"").unwrap_err(), StateDirectory::open(&path.join("below")).unwrap_err()]
+        {
             assert!(matches!(error, StoreError::Unwritable { .. }), "{error}");
             assert!(error.to_string().contains(&path.display().to_string()), "{error}");
         }
+        mount_remount(path, MountFlags::empty(), c"").unwrap();
+        assert!(matches!(StateDirectory::open(path), Err(StoreError::AlreadyRunning(_))));
+    });
+}
+
+#[test]
+fn a_deferred_write_is_read_and_saved_later_unless_the_file_was_replaced() {
+    on_a_small_disk(|path| {
+        let read = |directory: &StateDirectory, file| directory.read(file).unwrap().unwrap().to_vec();
+        let directory = StateDirectory::open(path).unwrap();
+        directory.write(IDENTITY, b"backup").unwrap();
+        let backup = fs::read(path.join("identity.state")).unwrap();
+        directory.write(IDENTITY, b"old").unwrap();
+        fs::write(path.join("filler"), [1; 1 << 16]).unwrap_err();
+        directory.write_or_defer(IDENTITY, b"new").unwrap();
+        directory.write_or_defer(PEERS, b"first").unwrap();
+        drop(directory);
+
+        let directory = StateDirectory::open(path).unwrap();
+        assert!(matches!(directory.catch_up(), Err(StoreError::Full { .. })));
+        assert_eq!(directory.deferred(), ["identity", "peers"]);
+        assert_eq!(read(&directory, IDENTITY), b"new");
+        fs::remove_file(path.join("filler")).unwrap();
+        program::durable::write(&path.join("identity.state"), &backup, 0o600).unwrap();
+        directory.catch_up().unwrap();
+        assert_eq!(program::spare::find(path), None);
+        assert_eq!(read(&directory, IDENTITY), b"backup");
+        assert_eq!(read(&directory, PEERS), b"first");
     });
 }
 

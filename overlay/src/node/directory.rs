@@ -71,8 +71,8 @@ pub(super) struct Context<'a> {
 pub(super) struct Directory {
     own: NodeId,
     signing: SigningKey,
-    /// Number of this node's starts.
-    starts: u64,
+    /// The lowest sequence of this run.
+    first_sequence: u64,
     started: Instant,
     /// The highest protocol revision that this node speaks.
     revision: Revision,
@@ -104,7 +104,7 @@ impl Directory {
         Self {
             own,
             signing: identity.signing.clone(),
-            starts: identity.starts,
+            first_sequence: (identity.starts << 32) + identity.head_start_s,
             started: now,
             revision,
             peers: DirectoryPeers::default(),

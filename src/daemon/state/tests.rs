@@ -26,7 +26,7 @@ fn member(directory: &StateDirectory) {
     save_offers(directory, &vec![AdvertisedRoute { prefix, behind, is_masqueraded: true }]).unwrap();
     let place = Candidate::new("192.0.2.9:51820".parse().unwrap()).unwrap();
     save_places(directory, &vec![(GuestKey([1; 32]), place)]).unwrap();
-    save_port(directory, 41_820).unwrap();
+    save_port(directory, 41_820);
     save_dht(directory, &["192.0.2.1:6881".parse().unwrap()]).unwrap();
 }
 

@@ -204,7 +204,6 @@ impl Directory {
     /// The sequence for our next record with this key: higher than any that an earlier run may have signed without
     /// writing it.
     pub(in crate::node) fn next_sequence(&self, key: &Key, now: Instant) -> u64 {
-        let first = self.starts << 32;
         // An expired lease is forgotten at some point. If we reused its sequences, nodes that still remember them would
         // reject our record, and an old record could become valid again.
         let passed = if key.kind.can_be_withdrawn() {
@@ -212,7 +211,7 @@ impl Directory {
         } else {
             0
         };
-        self.registry.next_sequence(key).max(first.saturating_add(passed))
+        self.registry.next_sequence(key).max(self.first_sequence.saturating_add(passed))
     }
 
     /// Signs a record with the next sequence and broadcasts it. Uses the root key if that owns the record, and our own

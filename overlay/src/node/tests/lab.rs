@@ -183,7 +183,7 @@ impl Lab {
     }
 
     /// The true wall clock, in seconds since 1970.
-    fn unix_s(&self) -> u64 {
+    pub(crate) fn unix_s(&self) -> u64 {
         UNIX_S + (self.now - self.began).as_secs()
     }
 

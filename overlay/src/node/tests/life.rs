@@ -28,6 +28,43 @@ fn a_machine_with_an_old_count_of_starts_is_in_at_once() {
 }
 
 #[test]
+fn starts_that_cannot_be_counted_reuse_no_sequence() {
+    let mut lab = Lab::with(&["b"]);
+    let key = wire::record::Key { kind: wire::Kind::Member, owner: lab.id(1), name: String::new() };
+    let counted = lab.machines[1].identity.starts;
+    let files = lab.machines[1].files.clone();
+    let mut highest = lab.machines[1].node.directory.next_sequence(&key, lab.now);
+    for port in 81..84 {
+        lab.machines[1].files.clone_from(&files);
+        let unix_s = lab.unix_s();
+        lab.machines[1].identity.start_uncounted(unix_s);
+        lab.restart_as_start(1, counted);
+        let sequence = lab.machines[1].node.directory.next_sequence(&key, lab.now);
+        assert!(highest < sequence && sequence < (counted + 1) << 32, "{highest} {sequence}");
+        publish(&mut lab, 1, crate::PublishedService { port, ..web() }).unwrap();
+        lab.run(30 * SECOND);
+        assert_eq!(lab.machines[0].node.zone().services[&web().name].instances[0].port, port);
+        highest = lab.machines[1].node.directory.next_sequence(&key, lab.now);
+    }
+}
+
+#[test]
+fn a_machine_with_neither_a_disk_nor_a_clock_is_reachable_after_each_start() {
+    let mut lab = Lab::with(&["b"]);
+    let counted = lab.machines[1].identity.starts;
+    let files = lab.machines[1].files.clone();
+    for (port, unix_s) in [(81, 9), (82, 8), (83, 7)] {
+        lab.machines[1].files.clone_from(&files);
+        lab.machines[1].identity.start_uncounted(unix_s);
+        lab.restart_as_start(1, counted);
+        publish(&mut lab, 1, crate::PublishedService { port, ..web() }).unwrap();
+        lab.run(60 * SECOND);
+        assert!(lab.connected(0, 1) && lab.connected(1, 0));
+        assert_eq!(lab.machines[0].node.zone().services[&web().name].instances[0].port, port);
+    }
+}
+
+#[test]
 fn of_two_machines_with_the_same_keys_one_has_sessions_and_all_know() {
     let mut lab = Lab::with(&["b", "c"]);
     let clone = lab.clone_machine(1);

@@ -155,7 +155,9 @@ impl Peering {
     /// the peer remembers, from a run that we have forgotten.
     fn timestamp(&mut self, node: &NodeId, context: &Context<'_>, now: Instant) -> u64 {
         let since_start = now.saturating_duration_since(self.handshakes.started).as_millis() as u64;
-        let timestamp = context.identity.starts << TIMESTAMP_MS_BITS | since_start;
+        let timestamp = (context.identity.starts << TIMESTAMP_MS_BITS)
+            + context.identity.head_start_s * 1000
+            + since_start;
         let Some(peer) = self.peers.get_mut(node) else { return timestamp };
         peer.shown_timestamp = timestamp.max(peer.shown_timestamp.saturating_add(1));
         peer.shown_timestamp

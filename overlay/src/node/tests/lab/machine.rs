@@ -59,7 +59,7 @@ pub(crate) struct Machine {
     pub(crate) suites: Vec<Suite>,
     /// From its next start on.
     pub(crate) revisions: Revisions,
-    pub(super) identity: Identity,
+    pub(crate) identity: Identity,
     pub(super) network: Network,
     pub(super) deadline: Instant,
 }
@@ -105,6 +105,7 @@ pub(crate) fn params_of(
     let file = |file| files.get(&file).map(Vec::as_slice);
     let mut seed = identity.node().0;
     seed[0] ^= identity.starts as u8;
+    seed[1] ^= identity.head_start_s as u8;
     Params {
         identity: identity.clone(),
         network: network.clone(),
