@@ -107,6 +107,11 @@ fn shell(machine: &Machine, disk: &OwnDisk, script: &str) -> String {
     disk.run(machine, &["sh", "-ec", &format!("cd {}; {script}", machine.state_dir().display())]).ok()
 }
 
+fn restarts(machine: &Machine, disk: &OwnDisk) -> Up {
+    machine.kill();
+    starts(machine, disk, &["up"])
+}
+
 fn reboots(machine: &Machine, disk: &OwnDisk) -> Up {
     machine.kill();
     shell(machine, disk, "rm -rf /run/*");
@@ -117,8 +122,9 @@ fn problems(machine: &Machine, disk: &OwnDisk) -> String {
     said(machine, disk, &["status"])["problems"].to_string()
 }
 
-/// A server that uses an exit starts after the script `make` has broken the disk of its state and of `/etc`.
-fn starts_anyway(make: &str, mend: &str) {
+/// A server that uses an exit starts after the script `make` has broken the disk of its state and of `/etc`. A
+/// revocation that arrives then survives `restart`.
+fn starts_anyway(make: &str, mend: &str, restart: fn(&Machine, &OwnDisk) -> Up) {
     let lab = Lab::new();
     let (a, b, c) = (lab.machine("a"), lab.machine("b"), lab.machine("c"));
     let disk = OwnDisk::new(&b);
@@ -146,9 +152,8 @@ fn starts_anyway(make: &str, mend: &str) {
     a.json(&["revoke", "c"]);
     wait_until("b has the revocation", DEADLINE, || knows_revocation().then_some(()));
     a.stop();
-    b.kill();
-    starts(&b, &disk, &["up"]);
-    assert!(knows_revocation(), "a restart of the node has lost the revocation");
+    restart(&b, &disk);
+    assert!(knows_revocation(), "the restart has lost the revocation");
 
     shell(&b, &disk, mend);
     wait_until("b has caught up", 3 * DEADLINE, || {
@@ -163,17 +168,17 @@ fn starts_anyway(make: &str, mend: &str) {
 
 #[test]
 fn a_node_starts_on_a_full_disk_and_catches_up() {
-    starts_anyway("! cat /dev/zero >filler", "rm filler");
+    starts_anyway("! cat /dev/zero >filler", "rm filler", reboots);
 }
 
 #[test]
 fn a_node_starts_without_free_inodes_and_catches_up() {
-    starts_anyway("rm lock; seq -f filler%g 64 | xargs touch || true", "rm filler*");
+    starts_anyway("rm lock; seq -f filler%g 64 | xargs touch || true", "rm filler*", reboots);
 }
 
 #[test]
 fn a_node_starts_on_a_read_only_disk_and_catches_up() {
-    starts_anyway("mount -o remount,ro $PWD", "mount -o remount,rw $PWD");
+    starts_anyway("mount -o remount,ro $PWD", "mount -o remount,rw $PWD", restarts);
 }
 
 #[test]

@@ -45,7 +45,7 @@ impl StateFiles {
         let unwritten = self.unwritten.keys().map(|file| file.name().to_owned());
         let names: BTreeSet<String> = unwritten.chain(self.directory.deferred()).collect();
         Some(format!(
-            "Cannot save a state file: {why}. Not saved: {}. The node retries every few seconds; until then, it enrols no machines, and a reboot loses new changes.",
+            "Cannot save a state file: {why}. Not saved: {}. The node retries every few seconds; until then, it enrols no machines, and a reboot may lose new changes.",
             Vec::from_iter(names).join(", ")
         ))
     }
@@ -57,7 +57,17 @@ impl StateFiles {
     /// Saves a file for the Node. Returns whether it is on the disk. If not, the write is deferred, so that a revocation
     /// or a policy still applies after a restart of the node.
     pub(super) fn write(&mut self, file: overlay::state::StateFile, bytes: &[u8]) -> bool {
-        let Err(error) = state::write(&self.directory, file, bytes) else {
+        let written = state::write(&self.directory, file, bytes);
+        if file == overlay::state::StateFile::Records {
+            let reserved = match written {
+                Ok(()) => self.directory.reserve(bytes.len()),
+                Err(_) => self.directory.write_reserve(state::store_file(file), bytes),
+            };
+            if let Err(error) = reserved {
+                tracing::debug!(%error, "cannot use the reserve");
+            }
+        }
+        let Err(error) = written else {
             if self.unwritten.remove(&file).is_some() && self.unwritten.is_empty() {
                 self.catch_up();
             }
@@ -87,7 +97,7 @@ impl StateFiles {
             None => Ok(()),
             Some(failure) => Err(CallError::new(
                 CallErrorKind::Internal,
-                format!("done, but not saved, so a reboot would undo it: {failure}"),
+                format!("done, but not saved, so a reboot may undo it: {failure}"),
             )),
         }
     }

@@ -182,6 +182,7 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
         None => vec![],
     };
     let leases = load_rebuildable(directory, state::StateFile::Leases, state::decode_leases)?;
+    directory.resume_reserve(store_file(state::StateFile::Records));
     let records = load_rebuildable(directory, state::StateFile::Records, state::decode_records)?;
     let contacts = load_rebuildable(directory, state::StateFile::Contacts, state::decode_contacts)?;
     let offers = load_offers(directory)?;

@@ -92,7 +92,7 @@ impl StateDirectory {
 }
 
 /// The name of the copy that replaces the present version of the file `name`.
-fn copy_name(directory: &Path, name: &str) -> String {
+pub(super) fn copy_name(directory: &Path, name: &str) -> String {
     match fs::metadata(directory.join(name)) {
         Ok(file) => format!("{name}{REPLACES}{}-{}.{}", file.ino(), file.mtime(), file.mtime_nsec()),
         Err(_) => format!("{name}{REPLACES}none"),

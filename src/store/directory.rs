@@ -10,6 +10,7 @@ use zeroize::Zeroizing;
 
 use super::erase::{erase, is_temporary};
 use super::error::{Precaution, StoreError};
+use super::reserve::RESERVE_FILE;
 use super::{CONTENT_SIZE_MAX, EXTENSION, StateFile, frame};
 use crate::io::host::effective_uid;
 use crate::io::lock::{LOCK_FILE, StateLock};
@@ -192,7 +193,7 @@ impl StateDirectory {
     pub fn wipe(self) -> Result<Wiped, StoreError> {
         let mut wiped = Wiped::default();
         for name in self.names()? {
-            if is_ours(&name) {
+            if is_ours(&name) || name == RESERVE_FILE {
                 let path = self.path.join(&name);
                 erase(&path).map_err(|error| StoreError::new(&path, error))?;
                 wiped.removed.push(name);
@@ -240,7 +241,7 @@ impl StateDirectory {
     }
 }
 
-/// Whether `name` is one of our files. The lock file does not count.
+/// Whether `name` is one of our files. The lock file and the reserve do not count.
 pub(super) fn is_ours(name: &str) -> bool {
     let is_set_aside = || {
         let Some((file, number)) = name.rsplit_once(CORRUPT) else { return false };

@@ -11,6 +11,7 @@ mod directory;
 mod erase;
 mod error;
 mod frame;
+mod reserve;
 mod survey;
 
 use std::path::{Path, PathBuf};
