@@ -49,7 +49,11 @@ pub fn debian_for_workloads() -> Result<PathBuf, String> {
 }
 
 /// Creates a tree unless it exists with this recipe. Other threads and programs wait for it.
-fn once(name: &str, recipe: &str, create: impl FnOnce(&Path) -> io::Result<()>) -> Result<PathBuf, String> {
+pub(crate) fn once(
+    name: &str,
+    recipe: &str,
+    create: impl FnOnce(&Path) -> io::Result<()>,
+) -> Result<PathBuf, String> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(FOLDER);
     let tree = folder.join(name);
     let created = fs::create_dir_all(folder).and_then(|()| {

@@ -8,7 +8,7 @@ use crate::privilege::Privilege;
 use crate::process::{Failure, announce, run};
 
 /// Packages for `netns-tests` and for tests with other projects' programs, in addition to Debian's base system.
-const PACKAGES: [&str; 43] = [
+const PACKAGES: [&str; 44] = [
     "bind9-dnsutils",
     // A browser without a user interface, for the tests of `hopmesh web`: 64 MB.
     "chromium-headless-shell",
@@ -23,6 +23,8 @@ const PACKAGES: [&str; 43] = [
     // Contains only the program. The package `dnsmasq` would also start it as a service.
     "dnsmasq-base",
     "dnsperf",
+    // Formats the disk of the emulated computer.
+    "e2fsprogs",
     "ethtool",
     // Contains the library that gives a daemon a separate clock.
     "faketime",

@@ -1,0 +1,194 @@
+//! A whole computer in QEMU, with its own kernel and an ext4 disk. Unlike a namespace, it can lose power and be
+//! suspended. It uses software emulation, so it runs everywhere, and slowly.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::Ipv4Addr;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use rustix::process::Signal;
+use serde_json::Value;
+
+use crate::debian::{once, run};
+use crate::{Done, Machine, Process, Up, hopmesh, wait_for};
+
+/// Timeout for a boot or a command.
+pub const EMULATED_DEADLINE: Duration = Duration::from_secs(300);
+const UNPACK: &str = include_str!("emulator.sh");
+/// Adds the programs `$@` and their libraries to the guest's files in the tree `$0`, and creates an empty disk.
+const PREPARE: &str = r#"cp -a "$0/guest" guest
+for program; do
+    program=$(command -v "$program")
+    strip -o "guest/bin/${program##*/}" "$program"
+    for library in $(ldd "$program" | grep -o '/[^ ]*'); do install -D "$library" "guest$library"; done
+done
+install -D /dev/stdin guest/etc/hopmesh/home.toml <<END
+[dns]
+host = 'off'
+[dht]
+enabled = false
+END
+(cd guest && find . | busybox cpio -o -H newc >../initrd)
+truncate -s 32M disk
+mkfs.ext4 -q -b 4096 disk"#;
+/// Runs QEMU from the tree `$0`, with the kernel's arguments `$1`. The second serial port is a shell.
+const QEMU: &str = r#"export LD_LIBRARY_PATH="$0/host/usr/lib/x86_64-linux-gnu:$0/host/lib/x86_64-linux-gnu"
+export QEMU_MODULE_DIR="$0/host/usr/lib/x86_64-linux-gnu/qemu"
+exec "$0/host/usr/bin/qemu-system-x86_64" -L "$0/host/usr/share/qemu" -L "$0/host/usr/share/seabios" \
+    -accel tcg -cpu qemu64,+rdrand -m 512 -nodefaults -display none -no-reboot -serial stdio -serial unix:shell \
+    -kernel "$0/kernel" -initrd initrd -drive file=disk,format=raw,if=virtio \
+    -netdev tap,id=lan,ifname=tap0,script=no,downscript=no -device virtio-net-pci,netdev=lan,romfile= \
+    -append "console=ttyS0 quiet panic=-1 mitigations=off cryptomgr.notests no_timer_check $1""#;
+/// `hopmesh` in the guest, with its state on the disk.
+const HOPMESH: &str = "hopmesh --state-dir /disk/state --json";
+/// The guest's shell prints this and a number after each command.
+const EXIT_CODE: &str = "exit code ";
+
+/// A computer that takes over the cable and the IPv4 address of a machine. Its disk outlasts each [`Running`].
+pub struct Emulated {
+    machine: Machine,
+    tree: PathBuf,
+    address: Ipv4Addr,
+    listener: UnixListener,
+}
+
+impl Emulated {
+    /// Prepares a computer with BusyBox, `hopmesh` and `wg`, and an empty disk at `/disk`.
+    ///
+    /// # Panics
+    /// If QEMU or the kernel cannot be downloaded.
+    #[must_use]
+    pub fn new(machine: Machine) -> Self {
+        let tree = once("emulator", UNPACK, |tree| {
+            fs::create_dir(tree)?;
+            run(Command::new("sh").args(["-ec", UNPACK]).current_dir(tree))
+        });
+        let tree = tree.unwrap_or_else(|why| panic!("{why}"));
+        let mut prepare = Command::new("sh");
+        prepare.args(["-ec", PREPARE]).arg(&tree).arg(hopmesh()).arg("wg").current_dir(machine.folder());
+        run(&mut prepare).expect("cannot prepare the guest's files");
+        let address = machine.underlay4().expect("the machine has IPv4");
+        machine.ip("address flush dev eth0\ntuntap add tap0 mode tap\nlink add br0 up type bridge");
+        machine.ip("link set eth0 master br0\nlink set tap0 up master br0");
+        let listener = UnixListener::bind(machine.folder().join("shell")).expect("the folder is ours");
+        listener.set_nonblocking(true).expect("the socket is ours");
+        Self { machine, tree, address, listener }
+    }
+
+    /// Switches the computer on, and waits for its shell.
+    ///
+    /// # Panics
+    /// If it does not boot.
+    #[must_use]
+    pub fn boot(&self) -> Running {
+        let folder = self.machine.folder().display().to_string();
+        let tree = self.tree.display().to_string();
+        let address = format!("address={}/24", self.address);
+        let qemu = self.machine.start(&["env", "-C", &folder, "sh", "-c", QEMU, &tree, &address]);
+        let accepted = wait_for(EMULATED_DEADLINE, || self.listener.accept().ok());
+        let (stream, _) = accepted.unwrap_or_else(|| panic!("QEMU does not start: {}", qemu.stderr()));
+        stream.set_read_timeout(Some(EMULATED_DEADLINE)).expect("the socket is ours");
+        let shell = BufReader::new(stream);
+        let running = Running { qemu: qemu.into(), shell: shell.into() };
+        let _ = running.read_result("mounting the disk").unwrap_or_else(|| running.fail("the boot")).ok();
+        running
+    }
+
+    /// The file that contains the disk.
+    #[must_use]
+    pub fn disk(&self) -> PathBuf {
+        self.machine.folder().join("disk")
+    }
+}
+
+/// A computer that is switched on. Dropping it cuts the power: the disk keeps only what the kernel has written to it.
+pub struct Running {
+    qemu: Mutex<Process>,
+    shell: Mutex<BufReader<UnixStream>>,
+}
+
+impl Running {
+    /// Runs one line in the shell. Its `stdout` includes standard error. Returns `None` if the power was cut first.
+    #[must_use]
+    pub fn try_shell(&self, line: &str) -> Option<Done> {
+        writeln!(self.shell.lock().ok()?.get_ref(), "{line}").ok()?;
+        self.read_result(line)
+    }
+
+    /// Runs one line in the shell, and returns its output.
+    ///
+    /// # Panics
+    /// If it fails.
+    pub fn shell(&self, line: &str) -> String {
+        self.try_shell(line).unwrap_or_else(|| self.fail(line)).ok()
+    }
+
+    /// Runs a command of `hopmesh`, and returns its JSON. Returns `None` if the power was cut first.
+    ///
+    /// # Panics
+    /// If it fails.
+    #[must_use]
+    pub fn try_json(&self, arguments: &str) -> Option<Value> {
+        let text = self.try_shell(&format!("{HOPMESH} {arguments}"))?.ok();
+        Some(serde_json::from_str(&text).unwrap_or_else(|error| panic!("{arguments}: {error}\n{text}")))
+    }
+
+    /// Like [`Running::try_json`].
+    ///
+    /// # Panics
+    /// Also if the computer does not answer.
+    pub fn json(&self, arguments: &str) -> Value {
+        self.try_json(arguments).unwrap_or_else(|| self.fail(arguments))
+    }
+
+    /// Runs `up` or `join`, and waits until the node is up. Its log is in `/tmp/log`.
+    ///
+    /// # Panics
+    /// If the node ends instead.
+    pub fn run_node(&self, arguments: &str) -> Up {
+        let start = format!("mkfifo /tmp/out; {HOPMESH} {arguments} >/tmp/out 2>/tmp/log & exec 3</tmp/out");
+        let text = self.shell(&format!("{start}; grep -m 1 '\"listen\"' <&3 || cat /tmp/log"));
+        Up::parse(&text).unwrap_or_else(|| panic!("the node does not start: {text}"))
+    }
+
+    /// Cuts the power. Another thread may be waiting for a command.
+    pub fn cut_power(&self) {
+        self.qemu().signal(Signal::KILL);
+    }
+
+    /// Whether the computer is still running.
+    #[must_use]
+    pub fn has_power(&self) -> bool {
+        self.qemu().runs()
+    }
+
+    fn qemu(&self) -> MutexGuard<'_, Process> {
+        self.qemu.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn read_result(&self, what: &str) -> Option<Done> {
+        let mut shell = self.shell.lock().ok()?;
+        let mut text = String::new();
+        while shell.read_line(&mut text).ok()? > 0 {
+            if let Some((stdout, code)) = text.strip_suffix('\n')?.rsplit_once(EXIT_CODE) {
+                let code = code.parse().ok();
+                return Some(Done {
+                    what: what.to_owned(),
+                    code,
+                    stdout: stdout.to_owned(),
+                    stderr: String::new(),
+                });
+            }
+        }
+        None
+    }
+
+    fn fail(&self, what: &str) -> ! {
+        let qemu = self.qemu();
+        panic!("{what} does not end\n{}\n{}", qemu.stdout(), qemu.stderr())
+    }
+}
