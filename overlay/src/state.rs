@@ -14,7 +14,7 @@ pub use lease::{
 
 use crate::identity::Identity;
 use crate::secrets::{PreviousSecret, Secrets};
-use ed25519_dalek::SigningKey;
+use ed25519_dalek::{SIGNATURE_LENGTH, SigningKey};
 use minicbor::bytes::{ByteArray, ByteVec};
 use minicbor::{Decode, Encode};
 use std::net::Ipv4Addr;
@@ -79,6 +79,9 @@ pub enum StateError {
     /// The credential does not verify or belongs to another node.
     #[error("the credentials in it do not belong to this node's keys")]
     Credential,
+    /// The credential has the format from before key bindings. It cannot be converted, because it is signed.
+    #[error("it was written by a version of Hopmesh that is no longer supported")]
+    Obsolete,
 }
 
 impl From<CborError> for StateError {
@@ -228,6 +231,9 @@ impl Network {
     /// [`StateError`].
     pub fn decode(bytes: &[u8], identity: &Identity) -> Result<Self, StateError> {
         let form: NetworkForm = cbor::decode(bytes)?;
+        if lacks_key_binding(&form.chain) {
+            return Err(StateError::Obsolete);
+        }
         let chain = Chain::verify(&form.chain, &form.id).map_err(|_| StateError::Credential)?;
         let claims = chain.claims();
         if claims.node != identity.node() || claims.noise_key != identity.noise_key() {
@@ -249,6 +255,12 @@ impl Network {
             policy_number: form.policy_number,
         })
     }
+}
+
+/// Whether an encoded chain ends with a credential, which is longer than the signature that now follows it.
+fn lacks_key_binding(chain: &[u8]) -> bool {
+    let parts: Vec<ByteVec> = cbor::decode(chain).unwrap_or_default();
+    parts.last().is_some_and(|last| last.len() > SIGNATURE_LENGTH)
 }
 
 /// An invite, as its issuer stores it.

@@ -228,10 +228,12 @@ pub(super) fn load_identity(directory: &StateDirectory) -> Result<Option<Identit
 }
 
 fn unreadable(directory: &StateDirectory, file: &str, error: StateError) -> anyhow::Error {
-    anyhow!(
-        "cannot use {}/{file}.state: {error}; if a later version of Hopmesh wrote it, install that version again; otherwise restore it from a backup, or run `hopmesh leave --force` and join again",
-        directory.path().display()
-    )
+    let advice = if error == StateError::Obsolete {
+        "run `hopmesh leave --force` on every machine, create the network again with `hopmesh up`, and invite the others"
+    } else {
+        "if a later version of Hopmesh wrote it, install that version again; otherwise restore it from a backup, or run `hopmesh leave --force` and join again"
+    };
+    anyhow!("cannot use {}/{file}.state: {error}; {advice}", directory.path().display())
 }
 
 /// Reads a file that can be rebuilt from other nodes. A damaged one is set aside, and the start continues.
