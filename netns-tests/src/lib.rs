@@ -33,6 +33,7 @@ mod npm;
 mod nsm;
 mod observe;
 mod office;
+mod oldest;
 mod own_clock;
 mod own_dht;
 mod own_disk;
@@ -77,6 +78,7 @@ pub use npm::npm;
 pub use nsm::Nsm;
 pub use observe::{Dependence, Observed, Outside, Ports, gets_in, heard_until, hears, mapping};
 pub use office::Office;
+pub use oldest::oldest_hopmesh;
 pub use own_clock::OwnClock;
 pub use own_dht::OwnDht;
 pub use own_disk::OwnDisk;
@@ -115,7 +117,7 @@ pub fn wait_until<T>(what: &str, patience: Duration, look: impl FnMut() -> Optio
 }
 
 /// Calls `look` until it returns a value, and returns that value, or `None` if this takes longer than `patience`.
-fn wait_for<T>(patience: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
+pub fn wait_for<T>(patience: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
     let start = Instant::now();
     loop {
         let found = look();

@@ -22,6 +22,8 @@ pub struct Machine {
     pub(crate) name: String,
     pub(crate) folder: PathBuf,
     pub(crate) config: RefCell<Option<PathBuf>>,
+    /// The words that start `hopmesh`, if it is not just the binary under test.
+    pub(crate) command: RefCell<Option<Vec<OsString>>>,
     pub(crate) daemon: RefCell<Option<Process>>,
     pub(crate) logs: RefCell<String>,
     plug: RefCell<Plug>,
@@ -51,6 +53,7 @@ impl Machine {
             name: name.to_owned(),
             folder,
             config: RefCell::new(None),
+            command: RefCell::new(None),
             daemon: RefCell::new(None),
             logs: RefCell::new(String::new()),
             plug: RefCell::new(plug),

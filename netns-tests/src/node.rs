@@ -129,6 +129,13 @@ impl Machine {
         *self.config.borrow_mut() = Some(path);
     }
 
+    /// Selects the `hopmesh` binary for all later commands, with the add-ons next to it. `wrap` is a command that runs
+    /// its arguments, or empty.
+    pub fn install(&self, wrap: &[String], binary: &Path) {
+        let words = wrap.iter().map(Into::into).chain([binary.into()]);
+        self.command.replace(Some(words.collect()));
+    }
+
     /// Deletes the state of the node.
     pub fn wipe(&self) {
         let _never_existed = fs::remove_dir_all(self.state_dir());
@@ -168,7 +175,8 @@ impl Machine {
         if self.config.borrow().is_none() {
             self.configure("");
         }
-        let mut words = vec![hopmesh().into(), "--state-dir".into(), state_dir];
+        let mut words = self.command.borrow().clone().unwrap_or_else(|| vec![hopmesh().into()]);
+        words.extend(["--state-dir".into(), state_dir]);
         if let Some(path) = &*self.config.borrow() {
             words.extend(["--config".into(), path.into()]);
         }

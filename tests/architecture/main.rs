@@ -8,6 +8,7 @@ mod claims;
 mod graph;
 mod licences;
 mod renames;
+mod samples;
 mod sources;
 
 use std::path::{Path, PathBuf};
@@ -28,6 +29,13 @@ fn text(path: &Path) -> String {
 
 /// All Rust source files below a folder, sorted.
 fn sources_below(folder: &Path) -> Vec<PathBuf> {
+    let mut found = files_below(folder);
+    found.retain(|path| path.extension().is_some_and(|extension| extension == "rs"));
+    found
+}
+
+/// All files below a folder, sorted.
+fn files_below(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut folders = vec![folder.to_owned()];
     while let Some(folder) = folders.pop() {
@@ -35,7 +43,7 @@ fn sources_below(folder: &Path) -> Vec<PathBuf> {
         for path in entries.map(|entry| entry.expect("a folder that could be opened").path()) {
             if path.is_dir() {
                 folders.push(path);
-            } else if path.extension().is_some_and(|extension| extension == "rs") {
+            } else {
                 found.push(path);
             }
         }

@@ -146,3 +146,26 @@ impl Agent {
 pub(crate) fn update<T: PartialEq>(sender: &watch::Sender<T>, value: T) -> bool {
     sender.send_if_modified(|current| std::mem::replace(current, value) != *current)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    #[test]
+    fn the_offer_and_the_workload_of_the_oldest_version_are_read() {
+        let directory =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/compatibility/3b3775b/host/work");
+        let settings: Settings = store::read(&directory.join(SETTINGS)).unwrap().unwrap();
+        let offer = settings.offer.unwrap();
+        assert_eq!((offer.memory_bytes, offer.millicpus), (4 << 30, 2000));
+        assert_eq!(offer.labels["gpu"], "yes");
+
+        let (store, key) = (Store::open(&directory).unwrap(), crate::objects::workload_key("db"));
+        let version = store.current(&key).unwrap();
+        assert_eq!(version.workload().unwrap().etcd_members, 3);
+        assert!(store.submitted.contains(&key));
+        assert!(version.head.founders.iter().any(|founder| founder.disk == settings.disk));
+    }
+}

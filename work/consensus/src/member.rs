@@ -193,4 +193,13 @@ mod tests {
         assert_eq!(start(&seat).await, None, "it was replaced");
         Ok(())
     }
+
+    #[test]
+    fn the_membership_of_the_oldest_version_is_read() {
+        let text =
+            include_str!("../../../tests/compatibility/3b3775b/host/work/etcd-abfcaef56bdca070-1.json");
+        let Membership { id, url, peers, stage } = serde_json::from_str(text).unwrap();
+        assert!(id.is_none() && stage == Stage::Answered, "a founder that must not found again");
+        assert!(url.ends_with(".host.home.internal:2380") && peers.len() == 3 && peers.contains(&url));
+    }
 }
