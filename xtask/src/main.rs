@@ -6,6 +6,7 @@
 
 mod bench;
 mod deb;
+mod formats;
 mod node;
 mod package;
 mod privilege;

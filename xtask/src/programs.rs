@@ -15,7 +15,8 @@ use crate::process::{Failure, WHEN_IDLE, announce, not_started, output, words, w
 use crate::tally::TestCounts;
 
 /// The environment variables that sudo preserves for test programs.
-const KEPT: &str = "--preserve-env=HOPMESH_BIN,HOPMESH_POWER_CUTS,HOPMESH_SIM_SEEDS,CARGO,CI";
+const KEPT: &str =
+    "--preserve-env=HOPMESH_BIN,HOPMESH_OLDEST_BIN,HOPMESH_POWER_CUTS,HOPMESH_SIM_SEEDS,CARGO,CI";
 
 /// A compiled test program.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -17,6 +17,7 @@
 use std::process::Command;
 use std::time::Instant;
 
+use crate::formats::{self, Fingerprint};
 use crate::package;
 use crate::privilege::Privilege;
 use crate::process::{Failure, announce, cargo, run, run_counting, when_idle, words, workspace};
@@ -102,10 +103,29 @@ pub(crate) fn run_rings(names: &[String]) -> Result<(), Failure> {
     if wanted("unit") {
         outcome.count(&mut workspace("test", ["--no-fail-fast", "--doc"]));
     }
+    if wanted("netns") {
+        changed_formats(&runner, &built.programs, &mut outcome);
+    }
     if is_long {
         long(&runner, &built.programs, &mut outcome);
     }
     outcome.report()
+}
+
+/// Runs the tests of mixed networks if a format has changed since they last passed.
+fn changed_formats(runner: &Runner<'_>, programs: &[Program], outcome: &mut RingResults) {
+    let Some(fingerprint) = Fingerprint::untested() else { return };
+    let Some(program) = programs.iter().find(|program| program.name == formats::PROGRAM) else { return };
+    announce("a format may have changed: testing networks with the oldest supported version");
+    let result = runner.run(program, &[LONG_TESTS]);
+    outcome.expect_tests(formats::PROGRAM, result.counts);
+    outcome.add(program.name.clone(), result.counts, result.is_success);
+    if result.is_success
+        && !result.counts.is_empty()
+        && let Err(failure) = fingerprint.save()
+    {
+        outcome.fail(program.name.clone(), &failure);
+    }
 }
 
 /// Runs the tests in modules called `long`, one program at a time, and then the simulator with many seeds.

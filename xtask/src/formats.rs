@@ -1,0 +1,97 @@
+//! Notices changes of the code that defines formats, so that the tests of mixed networks run after each of them.
+
+use std::fs;
+use std::hash::{DefaultHasher, Hasher};
+use std::path::Path;
+use std::process::Command;
+
+use crate::process::{Failure, output};
+
+/// The test program whose long tests run the oldest supported version.
+pub(crate) const PROGRAM: &str = "compatibility";
+/// Contains the fingerprint with which these tests last passed.
+const TESTED: &str = "tests/compatibility/tested";
+/// Formats that are not derived: the protocols, the policy language, links, journals and the frame of state files.
+const HANDWRITTEN: [&str; 7] = [
+    "wire/src/",
+    "policy/src/",
+    "nsm/protocol/src/",
+    "share/src/link.rs",
+    "share/https/src/token.rs",
+    "hub/src/journal.rs",
+    "src/store/frame.rs",
+];
+/// Traits that the types of all other formats derive or implement.
+const READERS: [&str; 2] = ["Decode", "Deserialize"];
+
+/// A hash of all source files that define a format.
+pub(crate) struct Fingerprint(String);
+
+impl Fingerprint {
+    /// Returns the fingerprint of the working tree if the tests of mixed networks have not passed with it. Outside a
+    /// git checkout, there is neither a change nor an old version, so this returns `None`.
+    pub(crate) fn untested() -> Option<Self> {
+        let arguments = ["ls-files", "--cached", "--others", "--exclude-standard", "*.rs"];
+        let listed = output(Command::new("git").current_dir(root()).args(arguments))?;
+        let read = |path| Some((path, fs::read_to_string(root().join(path)).ok()?));
+        let current = Self::of(listed.lines().filter_map(read).collect());
+        let tested = fs::read_to_string(root().join(TESTED)).unwrap_or_default();
+        (tested != current.0).then_some(current)
+    }
+
+    /// Records that the tests have passed.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub(crate) fn save(&self) -> Result<(), Failure> {
+        println!("mixed networks work with the changed formats: commit {TESTED}");
+        let written = fs::write(root().join(TESTED), &self.0);
+        written.map_err(|error| Failure::Failed(format!("cannot write {TESTED}: {error}")))
+    }
+
+    /// `files` are paths with their contents. Another Rust version may hash differently, which only costs a run.
+    fn of(mut files: Vec<(&str, String)>) -> Self {
+        files.retain(|(path, text)| defines_format(path, text));
+        files.sort();
+        let mut hasher = DefaultHasher::new();
+        for (_, text) in &files {
+            let code = text.lines().map(str::trim).filter(|line| !line.starts_with("//"));
+            code.for_each(|line| hasher.write(line.as_bytes()));
+        }
+        Self(format!("{:016x}\n", hasher.finish()))
+    }
+}
+
+fn defines_format(path: &str, text: &str) -> bool {
+    let is_handwritten = HANDWRITTEN.iter().any(|prefix| path.starts_with(prefix));
+    let is_derived = READERS.iter().any(|name| text.contains(name));
+    (is_handwritten || is_derived) && !path.contains("tests") && !path.starts_with("xtask/")
+}
+
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is a folder of the workspace")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_code_of_formats_changes_the_fingerprint() {
+        let matters =
+            |path, text: &str| Fingerprint::of(vec![(path, text.into())]).0 != Fingerprint::of(vec![]).0;
+        assert!(matters("wire/src/invite.rs", "const LENGTH: usize = 1;"));
+        assert!(matters("work/src/new.rs", "#[derive(Deserialize)] struct New;"));
+        assert!(!matters("wire/src/invite.rs", "/// A comment."));
+        assert!(!matters("wire/src/record/tests.rs", "fn test() {}"));
+        assert!(!matters("src/cli/top.rs", "fn draw() {}"));
+    }
+
+    #[test]
+    fn the_listed_sources_and_the_test_program_exist() {
+        let program = format!("netns-tests/tests/{PROGRAM}/long.rs");
+        for path in HANDWRITTEN.into_iter().chain([program.as_str()]) {
+            assert!(root().join(path).exists(), "{path} has moved");
+        }
+    }
+}
