@@ -1,4 +1,4 @@
-//! Finds the `hopmesh` binary under test.
+//! Finds the `hopmesh` binary under test, and that of the oldest supported version.
 
 use std::path::PathBuf;
 
@@ -20,4 +20,17 @@ pub fn hopmesh() -> PathBuf {
     found.unwrap_or_else(|| {
         panic!("no hopmesh binary near {}: run `cargo xtask test`, which builds it first", own.display())
     })
+}
+
+/// The `hopmesh` of the oldest supported version, with its add-ons in the same folder: `$HOPMESH_OLDEST_BIN`, or the
+/// one that `cargo xtask test` has built from the git history.
+///
+/// # Panics
+/// If there is none.
+#[must_use]
+pub fn oldest_hopmesh() -> PathBuf {
+    let built = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/oldest/target/debug/hopmesh");
+    let path = PathBuf::from(std::env::var_os("HOPMESH_OLDEST_BIN").unwrap_or_else(|| built.into()));
+    assert!(path.is_file(), "there is no {}: run `cargo xtask test long`, which builds it", path.display());
+    path
 }

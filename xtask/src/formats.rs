@@ -1,14 +1,17 @@
-//! Notices changes of the code that defines formats, so that the tests of mixed networks run after each of them.
+//! Prepares the tests of mixed networks: builds the oldest supported version, and notices changes of the code that
+//! defines formats, after which these tests must run.
 
 use std::fs;
 use std::hash::{DefaultHasher, Hasher};
 use std::path::Path;
 use std::process::Command;
 
-use crate::process::{Failure, output};
+use crate::process::{Failure, cargo, output, run};
 
 /// The test program whose long tests run the oldest supported version.
 pub(crate) const PROGRAM: &str = "compatibility";
+/// The oldest supported version.
+const OLDEST: &str = "3b3775b";
 /// Contains the fingerprint with which these tests last passed.
 const TESTED: &str = "tests/compatibility/tested";
 /// Formats that are not derived: the protocols, the policy language, links, journals and the frame of state files.
@@ -23,6 +26,28 @@ const HANDWRITTEN: [&str; 7] = [
 ];
 /// Traits that the types of all other formats derive or implement.
 const READERS: [&str; 2] = ["Decode", "Deserialize"];
+
+/// Builds the oldest supported version in `target/oldest`, unless `HOPMESH_OLDEST_BIN` names its binary.
+///
+/// # Errors
+/// If the git history lacks that commit, or the build fails.
+pub(crate) fn build_oldest() -> Result<(), Failure> {
+    if std::env::var_os("HOPMESH_OLDEST_BIN").is_some() {
+        return Ok(());
+    }
+    let folder = root().join("target/oldest");
+    // The files get the time of the commit, so cargo builds them only once.
+    let extract = r#"mkdir -p "$0" && git archive --output "$0.tar" "$1" && tar -xf "$0.tar" -C "$0""#;
+    run(Command::new("sh").current_dir(root()).args(["-c", extract]).arg(&folder).arg(OLDEST)).map_err(
+        |_| {
+            Failure::Failed(format!(
+                "cannot extract {OLDEST}: run `git fetch --unshallow`, or set HOPMESH_OLDEST_BIN"
+            ))
+        },
+    )?;
+    // A target directory from the environment would replace the binaries under test.
+    run(cargo(["build", "--locked", "--workspace", "--bins", "--target-dir", "target"]).current_dir(folder))
+}
 
 /// A hash of all source files that define a format.
 pub(crate) struct Fingerprint(String);

@@ -117,6 +117,9 @@ fn changed_formats(runner: &Runner<'_>, programs: &[Program], outcome: &mut Ring
     let Some(fingerprint) = Fingerprint::untested() else { return };
     let Some(program) = programs.iter().find(|program| program.name == formats::PROGRAM) else { return };
     announce("a format may have changed: testing networks with the oldest supported version");
+    if let Err(failure) = formats::build_oldest() {
+        return outcome.fail(program.name.clone(), &failure);
+    }
     let result = runner.run(program, &[LONG_TESTS]);
     outcome.expect_tests(formats::PROGRAM, result.counts);
     outcome.add(program.name.clone(), result.counts, result.is_success);
@@ -130,6 +133,9 @@ fn changed_formats(runner: &Runner<'_>, programs: &[Program], outcome: &mut Ring
 
 /// Runs the tests in modules called `long`, one program at a time, and then the simulator with many seeds.
 fn long(runner: &Runner<'_>, programs: &[Program], outcome: &mut RingResults) {
+    if let Err(failure) = formats::build_oldest() {
+        outcome.fail(formats::PROGRAM.into(), &failure);
+    }
     let mut total = TestCounts::default();
     for program in programs.iter().filter(|program| program.has_long_tests()) {
         let result = runner.run(program, &[LONG_TESTS]);
