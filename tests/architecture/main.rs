@@ -7,6 +7,7 @@ mod bans;
 mod claims;
 mod graph;
 mod licences;
+mod links;
 mod renames;
 mod samples;
 mod sources;
