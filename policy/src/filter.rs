@@ -12,9 +12,11 @@
 
 mod flow;
 mod flow_table;
+mod inbound;
 mod verdicts;
 
 pub use flow_table::FlowTable;
+pub use inbound::InboundFilter;
 
 use crate::{Party, Table, Traffic};
 use flow::{Flow, Role};

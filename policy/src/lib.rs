@@ -28,7 +28,7 @@ mod workload;
 pub use check::{AccessChange, Findings, compare};
 pub use document::{Document, DocumentError};
 pub use explain::{Explanation, Question};
-pub use filter::{Filter, FlowTable};
+pub use filter::{Filter, FlowTable, InboundFilter};
 pub use history::History;
 pub use inventory::{Inventory, Machine, Party, ServicePort};
 pub use ports::{Ports, Traffic};

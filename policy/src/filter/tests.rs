@@ -1,4 +1,4 @@
-use super::{Filter, FlowTable};
+use super::{Filter, FlowTable, InboundFilter};
 use crate::Table;
 use crate::limits::FLOW_LIFE_INTERVALS;
 use crate::tests::{compile, deny_except, network};
@@ -189,5 +189,38 @@ fn an_icmp_error_must_quote_a_flow_with_its_sender() {
         assert!(gets_error(node.peer, 22) && !gets_error(node.third, 22) && !gets_error(node.peer, 23));
         node.note(&sent(node.peer, 23));
         assert!(gets_error(node.peer, 23), "the rejection of our own attempt must arrive");
+    }
+}
+
+#[test]
+fn the_inbound_filter_accepts_only_open_ports_and_replies() {
+    for Receiver { us, peer, .. } in Receiver::both(&[]) {
+        let flows = Arc::new(FlowTable::new([1, 2]));
+        let filter_of = |open: &str| InboundFilter::new(open.parse().unwrap(), flows.clone(), keys());
+        let accepts =
+            |filter: &InboundFilter, bytes: &[u8]| filter.accepts(&Packet::parse(bytes).unwrap(), bytes);
+        let gets = |filter: &InboundFilter, protocol, from, to, flags| {
+            accepts(filter, &packet(peer, us, protocol, &header(from, to, flags)))
+        };
+        let filter = filter_of("tcp/50000 udp/7");
+        let send = |bytes: &[u8]| filter.note_sent(&Packet::parse(bytes).unwrap(), bytes);
+        assert!(gets(&filter, 6, 9, 50_000, SYN) && gets(&filter, 17, 9, 7, 0));
+        for flags in [SYN, SYN | ACK, SYN | RST, ACK, 0] {
+            assert!(!gets(&filter, 6, CLIENT_PORT, 22, flags), "{flags}");
+        }
+        assert!(!gets(&filter, 6, 80, CLIENT_PORT, SYN) && gets(&filter, 6, 80, CLIENT_PORT, ACK));
+        assert!(!gets(&filter, 17, 53, CLIENT_PORT, 0) && !accepts(&filter, &echo(peer, us, false)));
+        send(&request(us, peer, 17, 53));
+        send(&echo(us, peer, true));
+        send(&packet(us, peer, 17, &header(7, 9, 0)));
+        assert!(gets(&filter, 17, 53, CLIENT_PORT, 0) && accepts(&filter, &echo(peer, us, false)));
+        assert!(!gets(&filter, 17, 54, CLIENT_PORT, 0) && !accepts(&filter, &echo(peer, us, true)));
+
+        // Closing a port ends its flows, and no others.
+        let filter = filter_of("");
+        assert!(!gets(&filter, 6, 9, 50_000, ACK) && !gets(&filter, 17, 9, 7, 0));
+        assert!(gets(&filter, 17, 53, CLIENT_PORT, 0));
+        (0..FLOW_LIFE_INTERVALS).for_each(|_| filter.age_flows());
+        assert!(!gets(&filter, 17, 53, CLIENT_PORT, 0));
     }
 }
