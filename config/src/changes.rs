@@ -18,12 +18,13 @@ pub enum Effect {
 
 /// Tables and keys that a running node can reload. The others affect sockets, threads and devices that are created at
 /// the start.
-const AT_ONCE: [(&str, Option<&str>); 9] = [
+const AT_ONCE: [(&str, Option<&str>); 10] = [
     ("hop", None),
     ("exit", None),
     ("addresses", None),
     ("session", None),
     ("routes", None),
+    ("inbound", None),
     ("log", None),
     ("dns", None),
     ("metrics", None),

@@ -74,6 +74,11 @@ pub const KEYS: &[Key] = &[
         "accept",
         "at most 64 prefixes without host bits, like [\"192.168.0.0/16\", \"fd00::/8\"], or [] for none",
     ),
+    key(
+        "inbound",
+        "allow",
+        "at most 64 entries like \"published\", \"everything\", \"ping\", \"tcp/22\" or \"udp/53,6000-6100\", or [] for none",
+    ),
     key("dns", "enabled", "true or false"),
     key("dns", "suffix", "DNS labels separated by dots, at most 62 characters, like \"internal\""),
     key("dns", "listen", "1 to 8 addresses with ports, like [\"127.0.0.1:5353\"]"),

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::dns::Dns;
 use crate::host::HostPort;
+use crate::inbound::Inbound;
 use crate::service::Service;
 use crate::value;
 
@@ -49,6 +50,8 @@ pub struct Settings {
     pub registry: Registry,
     /// `[routes]`
     pub routes: Routes,
+    /// `[inbound]`
+    pub inbound: Inbound,
     /// `[dns]`
     pub dns: Dns,
     /// `[metrics]`
@@ -75,18 +78,13 @@ impl Default for Registry {
 }
 
 /// `[routes]`: subnets behind other nodes.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Routes {
-    /// Prefixes within which this node accepts routes that an admin has approved.
+    /// Prefixes within which this node accepts routes that an admin has approved. An entry that equals the network's range
+    /// also lets members have public and local addresses. `None`: private prefixes, or none on a public member.
     #[serde(deserialize_with = "value::accept")]
-    pub accept: Vec<IpNet>,
-}
-
-impl Default for Routes {
-    fn default() -> Self {
-        Self { accept: ["0.0.0.0/0", "::/0"].map(|all| all.parse().expect("a prefix")).to_vec() }
-    }
+    pub accept: Option<Vec<IpNet>>,
 }
 
 /// `[node]`: this machine.

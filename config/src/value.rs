@@ -87,9 +87,12 @@ pub(crate) fn workers<'de, D: Deserializer<'de>>(input: D) -> Result<Option<NonZ
     allowed(workers <= WORKERS_MAX, Some(workers))
 }
 
-pub(crate) fn accept<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<IpNet>, D::Error> {
+pub(crate) fn accept<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Vec<IpNet>>, D::Error> {
     let list: Vec<IpNet> = Vec::deserialize(input)?;
-    allowed(list.iter().all(|prefix| prefix.trunc() == *prefix) && list.len() <= ACCEPT_LENGTH_MAX, list)
+    allowed(
+        list.iter().all(|prefix| prefix.trunc() == *prefix) && list.len() <= ACCEPT_LENGTH_MAX,
+        Some(list),
+    )
 }
 
 pub(crate) fn full_replication_max<'de, D: Deserializer<'de>>(input: D) -> Result<usize, D::Error> {

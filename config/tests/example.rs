@@ -38,8 +38,19 @@ fn the_example_has_every_key_once_in_the_order_of_the_code() {
 #[test]
 fn only_what_has_no_fixed_default_is_off() {
     let off: Vec<_> = keys().into_iter().filter(|(_, _, off)| *off).map(|(_, key, _)| key).collect();
-    let expected =
-        ["name", "listen", "name", "mtu", "workers", "ipv4_range", "bootstrap", "listen", "listen"];
+    let expected = [
+        "name",
+        "listen",
+        "name",
+        "mtu",
+        "workers",
+        "ipv4_range",
+        "bootstrap",
+        "accept",
+        "allow",
+        "listen",
+        "listen",
+    ];
     assert_eq!(off[..expected.len()], expected);
     let of_services = KEYS.iter().filter(|key| key.table == "service").map(|key| key.name);
     assert!(

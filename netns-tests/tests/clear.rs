@@ -111,6 +111,7 @@ fn announcements_of_a_member_do_not_divert_packets_for_a_subnet() {
     let subnet = "203.0.113.0/24";
     founder.up();
     router.join(&founder.invite(&[]));
+    member.configure(&format!("[routes]\naccept = ['{subnet}']\n"));
     member.join(&founder.invite(&[]));
     liar.configure("[addresses]\nadvertise = ['203.0.113.77:41820']\n");
     let lies = liar.join(&founder.invite(&[]));

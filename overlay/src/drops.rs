@@ -41,6 +41,8 @@ reasons! {
     Destination = "destination",
     /// The access policy does not allow the packet. Rules only allow, so the default of this document has decided.
     Policy = "policy:access.toml",
+    /// The inbound filter of this machine does not allow the packet.
+    InboundFilter = "inbound_filter",
     /// A multicast or broadcast packet from this host or a guest, for example multicast DNS. The mesh does not carry these.
     Multicast = "multicast",
     /// A packet from this host or from a guest, with a source address that is not behind that port.

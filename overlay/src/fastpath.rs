@@ -122,12 +122,14 @@ pub enum SlowInput {
         /// The plaintext.
         message: Vec<u8>,
     },
-    /// A packet that the access policy has rejected, and whose sender should get an answer.
+    /// A packet that a filter has rejected, and whose sender should get an answer.
     Rejected {
         /// Index of its session.
         session: u32,
         /// The packet.
         packet: Vec<u8>,
+        /// The filter that has rejected it.
+        reason: DropReason,
     },
     /// A reply that must return over a circuit, whose hops only the Node knows.
     Answer(Vec<u8>),

@@ -286,8 +286,11 @@ impl Joiner {
         let chain = Chain::verify(chain, &self.invite.network).ok()?;
         let claims = chain.claims();
         let is_ours = claims.node == self.identity.node() && claims.noise_key == self.identity.noise_key();
+        // An invited member accepts routes and opens its ports, to which the holder of a link has not agreed.
+        let is_link = self.link.is_some() || self.invite.role == wire::invite::InviteRole::Public;
+        let is_as_asked = !is_link || claims.roles.is_public();
         let secrets = Secrets::new(secret);
-        is_ours.then_some(Network {
+        (is_ours && is_as_asked).then_some(Network {
             name,
             chain,
             secrets,

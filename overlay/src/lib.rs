@@ -46,12 +46,13 @@ pub use joiner::{JoinError, JoinOutput, Joiner, RendezvousParams};
 pub use members::{found, found_open};
 pub use nat::{HOPS_MAX, MTU_ASSUMED, MTU_MAX, MTU_MIN, Mtu, Remote, SocketId};
 pub use node::{
-    AddressRecordSource, AdmissionView, AnchorView, AppRecordError, Carriers, CommandError, DhtEvent,
-    DhtRequest, DhtState, DhtView, DialStreams, Event, ExitParams, ExitState, ExitView, HeldView, HopParams,
-    HostRoutes, InviteRequest, Ipv6View, MeshNode, MeshView, NameStatus, Netcheck, Node, Observed, Output,
-    Params, PathView, PeerView, PolicyView, PortMappingView, PublishError, Reach, RegoRequest, RouteRefusal,
-    RouteState, RouteView, RouterView, Selected, Side, Situation, View, WaitReason, WhoIs, Why, WhyAttempt,
-    add_service, advise, is_private, nat_words, reason, rough_time,
+    AddressRecordSource, AdmissionView, AnchorView, AppRecordError, Carriers, CommandError, Consent,
+    DhtEvent, DhtRequest, DhtState, DhtView, DialStreams, Event, ExitParams, ExitState, ExitView, Exposure,
+    HeldView, HopParams, HostAddresses, HostNetworks, HostRoutes, InviteRequest, Ipv6View, MeshNode,
+    MeshView, NameStatus, Netcheck, Node, Observed, Output, Params, PathView, PeerView, PolicyView,
+    PortMappingView, PublishError, Reach, RegoRequest, RouteRefusal, RouteState, RouteView, RouterView,
+    Selected, Side, Situation, View, WaitReason, WhoIs, Why, WhyAttempt, add_service, advise, is_private,
+    nat_words, reason, rough_time,
 };
 pub use peer::PeerState;
 pub use registry::claim::OwnershipBasis;

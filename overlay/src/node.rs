@@ -20,7 +20,8 @@
 //! * `access`: the access policy, and the workers' filter.
 //!
 //! The modules beside them connect the components. `sessions` drives peering, `replication` the directory, `credentials`
-//! membership, `names` naming, and `policies` access. `open` does the upkeep of an open network.
+//! membership, `names` naming, and `policies` access. `open` does the upkeep of an open network, and `inbound` keeps
+//! the owner's filter.
 //! `control` passes on messages of peers, and `changes` new records. `timers` finds the
 //! next deadline, `snapshot` builds the workers' tables, and `files` writes what must survive a restart.
 //!
@@ -40,6 +41,7 @@ mod credentials;
 mod diagnosis;
 mod directory;
 mod files;
+mod inbound;
 mod membership;
 mod mesh;
 mod names;
@@ -67,10 +69,11 @@ pub use diagnosis::{
     Why, WhyAttempt, advise, nat_words, reason,
 };
 pub use directory::AppRecordError;
+pub use inbound::Exposure;
 pub use mesh::{MeshNode, MeshView};
 pub use naming::{
-    ExitParams, ExitState, ExitView, HostRoutes, NameStatus, PublishError, RouteRefusal, RouteState,
-    RouteView, RouterView,
+    Consent, ExitParams, ExitState, ExitView, HostAddresses, HostNetworks, HostRoutes, NameStatus,
+    PublishError, RouteRefusal, RouteState, RouteView, RouterView,
 };
 pub use open::AdmissionView;
 pub use output::{Event, Output, WaitReason};
@@ -84,7 +87,7 @@ pub use view::{HeldView, PeerView, View};
 pub use whois::WhoIs;
 
 use crate::app_record::OwnAppRecord;
-use crate::drops::{DropReason, Drops};
+use crate::drops::Drops;
 use crate::fastpath::SlowInput;
 use crate::guest::Guest;
 use crate::identity::Identity;
@@ -167,6 +170,7 @@ pub struct Node {
     membership: Membership,
     naming: Naming,
     access: Access,
+    inbound: inbound::InboundState,
     sweep: open::Sweep,
 }
 
@@ -195,11 +199,13 @@ impl Node {
             peering,
             directory,
             access: Access::new(open::required_policy(&params.network), now),
+            inbound: inbound::InboundState::new(now),
             sweep: open::Sweep::default(),
             membership: Membership::new(params.network, params.invites, now),
             naming: Naming::new(zone, params.published_services, params.guests, params.exit, now),
             identity: params.identity,
         };
+        node.handle_host_networks(HostNetworks::default(), None);
         node.restore(params.records, params.leases, &params.contacts, now);
         node
     }
@@ -246,8 +252,8 @@ impl Node {
             }
             SlowInput::HopBudgetExhausted => self.peering.refill_hop_budgets(now),
             SlowInput::ExitBudgetExhausted { peer } => self.refill_exit_budget(peer, now),
-            SlowInput::Rejected { session, packet } => {
-                self.drops.count(DropReason::Policy);
+            SlowInput::Rejected { session, packet, reason } => {
+                self.drops.count(reason);
                 if let Some(node) = self.session_used(session, remote, now) {
                     self.answer_rejected(&node, packet, now);
                 }

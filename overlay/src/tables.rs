@@ -11,7 +11,7 @@ use crate::session::{PlaintextKind, Session};
 use crate::wires::{WireEnds, WireRoute};
 use ipnet::IpNet;
 use nat::{Mtu, Remote};
-use policy::Filter;
+use policy::{Filter, InboundFilter};
 use routing::RouteTable;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -206,6 +206,8 @@ pub struct Tables {
     pub(crate) wires: BTreeMap<NodeId, WireRoute>,
     /// The access policy between our own ports; `None` if everything is allowed.
     pub(crate) local_filter: Option<Arc<Filter>>,
+    /// The owner's filter for packets of peers; `None` if everything is open.
+    pub(crate) inbound_filter: Option<Arc<InboundFilter>>,
     pub(crate) mac1_keys: Arc<Mac1Keys>,
     pub(crate) handshake_limiter: Arc<HandshakeLimiter>,
     /// Whether our response to an initiation would exceed half of its length. Then the sender needs a cookie first, to
@@ -256,6 +258,12 @@ impl Tables {
         let mut datagram = [&[0; HEADER_LENGTH], message, &[0; TAG_LENGTH]].concat();
         row.session.as_ref()?.seal(PlaintextKind::Control, &mut datagram).ok()?;
         Some((row.remote.filter(Remote::is_direct)?, datagram))
+    }
+
+    /// The owner's filter, if there is one and this is one of our own addresses.
+    #[inline]
+    pub(crate) fn inbound_filter_at(&self, address: IpAddr) -> Option<&InboundFilter> {
+        self.inbound_filter.as_deref().filter(|_| self.routes.own.contains(&address))
     }
 
     pub(crate) fn peer(&self, position: usize) -> Option<&PeerRow> {

@@ -89,6 +89,10 @@ impl Driver {
             exits: self.exits(),
         };
         let mut status = status::status(&view, around);
+        if let Some(node) = &mut status.node {
+            // Programs listen at and connect to these, so a ceded address is left out.
+            node.addresses = self.host.own_ips().iter().map(ToString::to_string).collect();
+        }
         status.peers.retain(|peer| former_members || peer.state() != api::PeerState::Revoked);
         status
     }

@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use config::DnsHost;
+use ipnet::IpNet;
+use overlay::HostAddresses;
 use tokio::sync::mpsc;
 use wire::address::ipv6_prefix;
 use wire::credential::Claims;
@@ -34,6 +36,8 @@ pub(super) struct NameService {
     retries: Option<u32>,
     /// Where queries for names outside the mesh go, and for which clients. It outlives a restart of the server.
     forwarding: Forwarding,
+    /// The addresses that the network has on this machine.
+    addresses: HostAddresses,
 }
 
 /// The running server and its settings.
@@ -61,6 +65,11 @@ pub(super) struct Sources {
 }
 
 impl NameService {
+    /// Sets the addresses for the next [`Self::start`] or [`Self::readdress`].
+    pub(super) fn set_addresses(&mut self, addresses: HostAddresses) {
+        self.addresses = addresses;
+    }
+
     /// Starts the server and configures the host's resolver. The interface must have its addresses.
     pub(super) async fn start(
         &mut self,
@@ -81,6 +90,7 @@ impl NameService {
         let started = Domain::new(&network, &settings.suffix, own.ipv4.trunc(), v6)
             .map_err(|error| error.to_string())
             .and_then(|domain| {
+                let domain = domain.without(self.addresses.ceded.clone());
                 let name = domain.name();
                 let dns = Dns::start_with_lookups(zone, domain, [], lookups, self.forwarding.clone())
                     .map_err(|error| error.to_string())?;
@@ -97,7 +107,7 @@ impl NameService {
         };
         // Configured addresses are bound with exactly their ports, so other programs must leave these free.
         let is_led = listen.is_none();
-        dns.rebind(addresses(listen.as_deref(), own), is_led);
+        dns.rebind(addresses(listen.as_deref(), own, &self.addresses), is_led);
         tracing::info!(%domain, addresses = ?dns.addresses(), "the DNS server is running");
         self.server = Some(Server { dns, domain, listen, is_led, interface, index });
         self.resolver = match settings.host {
@@ -110,7 +120,7 @@ impl NameService {
     /// Moves the server to this machine's new mesh addresses.
     pub(super) async fn readdress(&mut self, own: &Claims, state: &StateDirectory) {
         if let Some(Server { dns, listen, is_led, .. }) = &mut self.server {
-            dns.rebind(addresses(listen.as_deref(), own), *is_led);
+            dns.rebind(addresses(listen.as_deref(), own, &self.addresses), *is_led);
             self.configure_resolver(own, state).await;
         }
     }
@@ -208,7 +218,7 @@ impl NameService {
         if matches!(resolver.kind(), ResolverKind::Nothing(_)) {
             return;
         }
-        let plan = server.plan(own, self.is_everything);
+        let plan = server.plan(own, &self.addresses.ceded, self.is_everything);
         self.problem = None;
         self.retries = None;
         // Programs that query only the first server must get every answer from it.
@@ -235,7 +245,7 @@ impl NameService {
     }
 
     /// Sets the clients that may query outside names.
-    pub(super) fn permit(&self, clients: &[ipnet::IpNet]) {
+    pub(super) fn permit(&self, clients: &[IpNet]) {
         self.forwarding.permit(clients);
     }
 }
@@ -243,7 +253,7 @@ impl NameService {
 impl Server {
     /// The host's resolver settings. The mesh addresses come first, because every resolver can reach them through the
     /// interface.
-    fn plan(&self, own: &Claims, is_everything: bool) -> ResolverPlan {
+    fn plan(&self, own: &Claims, ceded: &[IpNet], is_everything: bool) -> ResolverPlan {
         let mut servers: Vec<IpAddr> = self
             .dns
             .addresses()
@@ -252,7 +262,8 @@ impl Server {
             .map(|address| address.ip())
             .collect();
         servers.sort_by_key(|address| (address.is_loopback(), address.is_ipv6()));
-        let ranges = own.network_prefixes().into_iter();
+        let ranges =
+            own.network_prefixes().into_iter().filter(|range| !ceded.iter().any(|part| range.contains(part)));
         let zones = Zone::new(&self.domain).into_iter().chain(ranges.flat_map(Zone::reverse));
         let (interface, index) = (self.interface.clone(), self.index);
         ResolverPlan { interface, index, servers, zones: zones.collect(), is_everything }
@@ -268,11 +279,10 @@ pub(super) async fn restore_host(state: &StateDirectory) {
     }
 }
 
-fn addresses(configured: Option<&[SocketAddr]>, own: &Claims) -> Vec<SocketAddr> {
+fn addresses(configured: Option<&[SocketAddr]>, own: &Claims, host: &HostAddresses) -> Vec<SocketAddr> {
     if let Some(configured) = configured {
         return configured.to_vec();
     }
     let loopback = IpAddr::V4(loopback_address(&own.network));
-    let mesh = [IpAddr::V4(own.ipv4.addr()), IpAddr::V6(own.ipv6())];
-    mesh.into_iter().chain([loopback]).map(|address| SocketAddr::new(address, PORT)).collect()
+    host.own.iter().map(IpNet::addr).chain([loopback]).map(|address| SocketAddr::new(address, PORT)).collect()
 }

@@ -183,6 +183,7 @@ pub(super) async fn run(
     let guest_key = loaded.identity.guest_key();
     let routes = Routes::new(&loaded.network, &loaded.offers, &settings.routes);
     let mut node = make_node(loaded, &settings, udp.test_port());
+    node.handle_exposure(super::consent::exposure(&settings.inbound));
     node.handle_offers(routes.offers().to_vec(), clock::now());
     let (guests, guest_datagrams) = Guests::new(guest_key, node.drops());
     let (to_node, from_worker) = channel::channel(SLOW_MAX);
@@ -331,7 +332,6 @@ impl Driver {
         self.start_names(&settings.dns).await;
         self.telemetry.listen(settings.metrics.listen, jobs).await;
         self.discovery.refresh_links(netlink).await;
-        self.refresh_prefixes(netlink).await;
         self.refresh_addresses(netlink).await;
         self.apply_routes(netlink).await;
         self.node.handle_carriers(self.discovery.carriers(), clock::now());
@@ -365,9 +365,10 @@ impl Driver {
         self.route_dns_to_exit();
         self.shared.udp.retry_segmentation();
         self.lifecycle.release_memory(clock::now());
-        if self.exit.choice().is_some_and(|choice| choice.allow_lan) {
-            // Changes of routes via a gateway are not reported, so read them regularly.
+        if self.node.claims().roles.is_public() || self.exit.choice().is_some_and(|choice| choice.allow_lan) {
+            // Changes of name servers and of routes via a gateway are not reported, so read them regularly.
             self.refresh_prefixes(netlink).await;
+            self.drain_outputs();
         }
     }
 
@@ -443,14 +444,7 @@ impl Driver {
         self.apply_exit(netlink).await;
         self.apply_routes(netlink).await;
         self.run_reload(netlink).await;
-        if self.host.take_address_change() {
-            self.host.readdress(&self.own(), netlink).await;
-            self.dns.readdress(&self.own(), self.files.directory()).await;
-            self.permit_names();
-            self.routes.reapply();
-            self.apply_routes(netlink).await;
-            self.refresh_services();
-        }
+        self.apply_addresses(netlink).await;
     }
 
     /// Runs a call of the API.

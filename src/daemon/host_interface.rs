@@ -5,9 +5,8 @@ use std::time::Instant;
 
 use anyhow::Result;
 use ipnet::IpNet;
+use overlay::HostAddresses;
 use wire::Candidate;
-use wire::address::ipv6_prefix;
-use wire::credential::Claims;
 
 use super::driver::Driver;
 use super::upkeep::{Part, Upkeep};
@@ -23,7 +22,9 @@ pub(super) struct HostInterface {
     is_mtu_fixed: bool,
     /// The MTU that the Node wants for the interface, until it is applied.
     wanted_mtu: Option<u32>,
-    /// Whether an admin has assigned other mesh addresses that the interface does not have yet.
+    /// The addresses that were applied last.
+    addresses: HostAddresses,
+    /// Whether the Node may have other addresses by now.
     has_new_addresses: bool,
     /// Whether IPv6 is switched off on this machine.
     is_ipv4_only: bool,
@@ -40,6 +41,7 @@ impl HostInterface {
             mtu: settings.interface.mtu.unwrap_or(overlay::MTU_ASSUMED).into(),
             is_mtu_fixed: settings.interface.mtu.is_some(),
             wanted_mtu: None,
+            addresses: HostAddresses::default(),
             has_new_addresses: false,
             is_ipv4_only: false,
             problem: None,
@@ -78,14 +80,18 @@ impl HostInterface {
         self.has_new_addresses = true;
     }
 
-    /// Whether the mesh addresses have changed since the last call.
-    pub(super) fn take_address_change(&mut self) -> bool {
-        std::mem::take(&mut self.has_new_addresses)
+    pub(super) fn addresses(&self) -> &HostAddresses {
+        &self.addresses
     }
 
-    pub(super) async fn readdress(&mut self, own: &Claims, netlink: &Netlink) {
-        let addresses = interface_addresses(own);
-        if let Err(error) = netlink.replace_addresses(&self.name, &addresses, &[]).await {
+    /// The mesh addresses that this machine uses, IPv4 first.
+    pub(super) fn own_ips(&self) -> Vec<IpAddr> {
+        self.addresses.own.iter().map(IpNet::addr).collect()
+    }
+
+    async fn readdress(&mut self, addresses: HostAddresses, netlink: &Netlink) {
+        self.addresses = addresses;
+        if let Err(error) = netlink.replace_addresses(&self.name, &self.addresses.own, &[]).await {
             let problem = format!(
                 "Cannot assign the new addresses to the interface: {error}. Restart the node to try again."
             );
@@ -114,12 +120,39 @@ impl HostInterface {
 }
 
 impl Driver {
+    /// Gives the interface those of its addresses that do not belong to another network of this machine.
     pub(super) async fn configure_host(&mut self, netlink: &Netlink) -> Result<()> {
-        let applied = netlink
-            .configure(&self.host.name, &interface_addresses(&self.own()), &[], self.host.mtu, true)
-            .await?;
+        netlink.label(&self.host.name, self.node.claims().roles.is_public()).await?;
+        self.refresh_prefixes(netlink).await;
+        self.host.addresses = self.node.host_addresses();
+        let applied =
+            netlink.configure(&self.host.name, &self.host.addresses.own, &[], self.host.mtu, true).await?;
         self.note_ipv6(applied.ipv6);
         Ok(())
+    }
+
+    /// Follows a change of the mesh addresses, by an admin or because this machine's other networks have changed.
+    pub(super) async fn apply_addresses(&mut self, netlink: &Netlink) {
+        if !std::mem::take(&mut self.host.has_new_addresses) {
+            return;
+        }
+        let addresses = self.node.host_addresses();
+        if addresses == self.host.addresses {
+            return;
+        }
+        let has_other_zones = addresses.ceded != self.host.addresses.ceded;
+        self.host.readdress(addresses, netlink).await;
+        if has_other_zones {
+            self.dns.close(self.files.directory()).await;
+            self.start_names(&self.reload.dns().clone()).await;
+        } else {
+            self.dns.set_addresses(self.host.addresses.clone());
+            self.dns.readdress(&self.own(), self.files.directory()).await;
+            self.permit_names();
+        }
+        self.routes.reapply();
+        self.apply_routes(netlink).await;
+        self.refresh_services();
     }
 
     /// Updates whether the machine has IPv6. If not, the Node tells its peers to use only its IPv4 mesh address.
@@ -154,11 +187,4 @@ impl Driver {
         self.node.handle_candidates(candidates, clock::now());
         self.drain_outputs();
     }
-}
-
-/// Our mesh addresses, each with the prefix length of its network.
-pub(super) fn interface_addresses(own: &Claims) -> Vec<IpNet> {
-    let length = ipv6_prefix(&own.network).prefix_len();
-    let v6 = IpNet::new(IpAddr::V6(own.ipv6()), length).expect("the network's own prefix length");
-    vec![IpNet::V4(own.ipv4), v6]
 }

@@ -17,6 +17,7 @@
 //! building the reply: `diagnosis`, `identity`, `membership`, `services`, `records`, `guests`, `wires`, `routes`, `exit` and
 //! `lifecycle`. `control_thread` explains how a call reaches the driver.
 
+mod consent;
 mod control_thread;
 mod diagnosis;
 mod discovery;

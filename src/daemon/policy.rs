@@ -90,7 +90,10 @@ impl api::policy_server::Policy for ControlThread {
             questions.iter().take(REGO_PAIRS_MAX).map(|question| (question.from, question.to)).collect();
         let table = with_rego(table, files, pairs).await;
         let is_set = files.contains_key(RULES);
-        compute(move || answer(&table, &questions, is_set)).await.map(Response::new)
+        let reply = compute(move || answer(&table, &questions, is_set)).await?;
+        self.run(move |driver| Ok(with_inbound_filter(reply, &driver.node, &to, ports)))
+            .await
+            .map(Response::new)
     }
 
     async fn grants(&self, call: Request<api::GrantsRequest>) -> Result<Response<api::GrantsReply>, Status> {
@@ -217,6 +220,22 @@ fn answer(table: &Table, questions: &[Question], is_set: bool) -> api::AllowedRe
     let first =
         questions.iter().min_by_key(|question| (table.is_allowed(question), question.from == question.to));
     reply(table.explain(first.expect("there is at least one question")), is_set)
+}
+
+/// Denies what the policy allows if the destination is this machine, and its inbound filter is closed for it.
+fn with_inbound_filter(
+    reply: api::AllowedReply,
+    node: &overlay::Node,
+    to: &str,
+    ports: Option<Ports>,
+) -> api::AllowedReply {
+    let open = node.exposed_ports();
+    let is_open = ports.map_or(!open.is_empty(), |ports| open.union(&ports) == open);
+    if !reply.is_allowed || is_open || to != node.name().as_str() {
+        return reply;
+    }
+    let reason = "the policy allows it, but this machine's inbound filter does not: publish the port, or add it to `inbound.allow`";
+    api::AllowedReply { reason: reason.to_owned(), ..api::AllowedReply::default() }
 }
 
 fn reply(explanation: Explanation, is_set: bool) -> api::AllowedReply {

@@ -39,6 +39,11 @@ impl Reload {
         Self { started: settings.clone(), current: settings, source, lookups, jobs, link, asked: None }
     }
 
+    /// The DNS settings that apply.
+    pub(super) fn dns(&self) -> &config::Dns {
+        &self.current.dns
+    }
+
     /// Whether this node may dial others over TCP.
     pub(super) fn may_stream(&self) -> bool {
         self.started.stream.enabled
@@ -101,6 +106,9 @@ impl Driver {
             self.routes.apply_settings(&settings.routes);
             self.refresh_prefixes(netlink).await;
         }
+        if has("inbound") {
+            self.node.handle_exposure(super::consent::exposure(&settings.inbound));
+        }
         if has("service") {
             self.reconfigure_services(settings.service.clone());
         }
@@ -124,6 +132,7 @@ impl Driver {
             index: self.reload.link,
         };
         let is_everything = self.exit.choice().is_some();
+        self.dns.set_addresses(self.host.addresses().clone());
         self.dns.start(settings, sources, &self.own(), self.files.directory(), is_everything).await;
         self.permit_names();
     }

@@ -107,6 +107,9 @@ impl Driver {
     pub(super) fn finish_rotation(&mut self, outcome: Result<Joined>) {
         let Some(PendingRotation { next, reply, .. }) = self.pending.take_rotation() else { return };
         let written = match outcome {
+            Ok(joined) if joined.network.chain.claims().ipv4.trunc() != self.own().ipv4.trunc() => {
+                Err("the keys were not replaced: the admin has sent an address in another range".to_owned())
+            }
             Ok(joined) => {
                 state::save_rotation(self.files.directory(), &Rotation::agreed(&next, &joined.network))
                     .map_err(|error| unwritten(error).message)

@@ -13,6 +13,7 @@ use wire::NetworkId;
 use wire::credential::{PREFIXES_MAX, is_routable};
 use wire::record::AdvertisedRoute;
 
+use super::consent::host_networks;
 use super::control_thread::ControlThread;
 use super::driver::Driver;
 use super::parse::parse_node;
@@ -99,8 +100,8 @@ pub(super) struct Routes {
     content: Table,
     /// The routes that this machine advertises, as chosen by the user.
     offers: Vec<AdvertisedRoute>,
-    /// Subnet routes of other members are accepted within these prefixes.
-    accept: Vec<IpNet>,
+    /// Subnet routes of other members are accepted within these prefixes, if the configuration sets any.
+    accept: Option<Vec<IpNet>>,
     /// The routes to apply next, if any.
     wanted: Option<HostRoutes>,
     /// The routes that were applied last.
@@ -268,7 +269,7 @@ pub(super) fn everything() -> [IpNet; 2] {
 
 /// The number of a network's routing table: "HM" and two bytes of the network's id, which keeps several networks on
 /// one machine apart.
-fn table(network: &NetworkId) -> u32 {
+pub(super) fn table(network: &NetworkId) -> u32 {
     u32::from_be_bytes([b'H', b'M', network.0[0], network.0[1]])
 }
 
@@ -287,7 +288,9 @@ impl Driver {
         match netlink.reached_beside(self.host.name()).await {
             Ok(reached) => {
                 self.exit.see_prefixes(&reached.routes);
-                self.node.handle_host_prefixes(reached.attached, self.routes.accept.clone());
+                let networks = host_networks(reached, &self.node.claims().network);
+                self.node.handle_host_networks(networks, self.routes.accept.clone());
+                self.host.note_new_addresses();
             }
             Err(error) => tracing::warn!("{error}; using the previous list of routes"),
         }
@@ -296,8 +299,7 @@ impl Driver {
     /// Applies changed routes to the kernel.
     pub(super) async fn apply_routes(&mut self, netlink: &Netlink) {
         let Some(wanted) = self.routes.wanted.take() else { return };
-        let claims = self.own();
-        let own = vec![claims.ipv4.addr().into(), claims.ipv6().into()];
+        let own = self.host.own_ips();
         let (interface, port) = (self.host.name(), self.shared.udp.port());
         let directory = self.files.directory();
         let followed = self.routes.update(wanted, netlink, interface, own, port, directory).await;

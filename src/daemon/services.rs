@@ -203,12 +203,12 @@ impl Driver {
         self.services.configured.remove(&identity);
         self.refresh_services();
         self.files.check_saved()?;
-        let addresses = self.mesh_addresses().map(|address| SocketAddr::new(address, port));
+        let addresses = self.host.own_ips().into_iter().map(|address| SocketAddr::new(address, port));
         let (name, version) = identity;
         Ok(api::PublishReply {
             name: name.to_string(),
             version: version.map(|version| version.to_string()),
-            addresses: addresses.iter().map(ToString::to_string).collect(),
+            addresses: addresses.map(|address| address.to_string()).collect(),
             to,
         })
     }
@@ -289,7 +289,7 @@ impl Driver {
             .published_services()
             .any(|ours| (&ours.name, &ours.version) == (&identity.0, &identity.1));
         let now = clock::now();
-        let addresses = self.mesh_addresses();
+        let addresses = self.host.own_ips();
         let offered = match self.services.proxied_services.open(&definition, &addresses) {
             Err(error) => Err(cannot_proxy(&error)),
             Ok(()) if is_declared => {
@@ -312,7 +312,7 @@ impl Driver {
     /// Updates proxies and health checks after a change of services or addresses.
     pub(super) fn refresh_services(&mut self) {
         self.drain_outputs();
-        let addresses = self.mesh_addresses();
+        let addresses = self.host.own_ips();
         self.services.proxied_services.keep(self.node.published_services(), &addresses);
         self.refresh_health_checks();
         self.refresh_proxy_health();
@@ -333,9 +333,9 @@ impl Driver {
     }
 
     fn refresh_health_checks(&mut self) {
-        let (own, Services { health, guests, .. }) = (self.mesh_addresses(), &mut self.services);
+        let (own, Services { health, guests, .. }) = (self.host.own_ips(), &mut self.services);
         health.keep(self.node.published_services(), |ours| {
-            ours.guest().and_then(|guest| guests.get(guest).cloned()).unwrap_or_else(|| own.into())
+            ours.guest().and_then(|guest| guests.get(guest).cloned()).unwrap_or_else(|| own.clone())
         });
     }
 
@@ -370,11 +370,6 @@ impl Driver {
     fn target(&self, (name, version): &Identity) -> Option<&Target> {
         let mut ours = self.node.published_services();
         ours.find(|ours| (&ours.name, &ours.version) == (name, version))?.target.as_ref()
-    }
-
-    fn mesh_addresses(&self) -> [IpAddr; 2] {
-        let own = self.own();
-        [IpAddr::V4(own.ipv4.addr()), IpAddr::V6(own.ipv6())]
     }
 }
 

@@ -17,9 +17,9 @@ use super::discovery::dht_settings;
 use super::enrol::{DhtWay, Joined, Ways};
 use super::exit::Exit;
 use super::state::{self, Loaded};
-use super::{Launch, LaunchParams, Progress, Source, dns, enrol, paths_of, routes, worker};
+use super::{Launch, LaunchParams, Progress, Source, consent, dns, enrol, paths_of, routes, worker};
 use crate::io::multicast::Asker;
-use crate::io::netlink::Netlink;
+use crate::io::netlink::{Netlink, Reached};
 use crate::io::tun::{NAME_LENGTH_MAX, Tun};
 use crate::io::udp::{BindError, Udp};
 use crate::io::{clock, entropy, host};
@@ -72,6 +72,7 @@ pub(super) async fn start(params: LaunchParams, on_progress: &mut dyn FnMut(&Pro
             loaded
         }
         (None, Some(invite)) => {
+            let reached = netlink.reached_beside(tun.name()).await?;
             let lan = match params.settings.lan.enabled {
                 true => Asker::new(&netlink.lan_interfaces().await?),
                 false => Asker::default(),
@@ -82,7 +83,7 @@ pub(super) async fn start(params: LaunchParams, on_progress: &mut dyn FnMut(&Pro
             let dht = dht_settings(&params.settings, state::load_dht(&directory));
             let dht = dht.map(|settings| DhtWay { settings, local, may_move });
             let ways = Ways { udp: &udp, lan: &lan, tcp: params.settings.stream.enabled, dht };
-            let (loaded, sockets) = join(&directory, &params, invite, ways, on_progress).await?;
+            let (loaded, sockets) = join(&directory, &params, invite, ways, reached, on_progress).await?;
             if let Some(sockets) = sockets {
                 state::save_port(&directory, sockets.port());
                 udp = sockets;
@@ -269,8 +270,10 @@ async fn join(
     params: &LaunchParams,
     invite: Invite,
     ways: Ways<'_>,
+    reached: Reached,
     on_progress: &mut dyn FnMut(&Progress),
 ) -> Result<(Loaded, Option<Udp>)> {
+    consent::check_network(&invite, &reached, &params.settings)?;
     let (name, is_firm) = node_name(params)?;
     let identity = identity_of(directory)?;
     tracing::info!(network = %invite.network_name, "joining");
@@ -278,6 +281,7 @@ async fn join(
         enrol::enrol(ways, invite, identity.clone(), name, is_firm, on_progress)
             .await
             .context("cannot join")?;
+    consent::check_range(network.chain.claims(), reached, &params.settings)?;
     state::write(directory, StateFile::Network, &network.encode())?;
     directory.write_or_defer(
         state::store_file(StateFile::Contacts),

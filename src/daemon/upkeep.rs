@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use super::driver::Driver;
-use super::host_interface::interface_addresses;
 use crate::io::clock;
 use crate::io::netlink::Netlink;
 
@@ -107,8 +106,7 @@ impl Driver {
     async fn put_back(&mut self, part: Part, netlink: &Netlink) -> Result<bool, String> {
         match part {
             Part::Interface => {
-                let addresses = interface_addresses(&self.own());
-                let held = netlink.hold_interface(self.host.name(), &addresses).await;
+                let held = netlink.hold_interface(self.host.name(), &self.host.addresses().own).await;
                 let held = held.map_err(|error| error.to_string())?;
                 self.note_ipv6(held.ipv6);
                 Ok(held.is_restored)

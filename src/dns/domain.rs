@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use hickory_proto::rr::Name;
-use ipnet::{Ipv4Net, Ipv6Net};
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use wire::NetworkId;
 
 use super::limits::SUFFIX_LENGTH_MAX;
@@ -14,6 +14,8 @@ pub struct Domain {
     apex: Name,
     v4: Ipv4Net,
     v6: Ipv6Net,
+    /// Parts of the ranges that do not lead into the mesh on this machine.
+    ceded: Vec<IpNet>,
 }
 
 /// Why a suffix cannot be used.
@@ -48,7 +50,14 @@ impl Domain {
         let labels = labels.map_err(|reason| DomainError::Label { suffix: suffix.to_owned(), reason })?;
         let labels = std::iter::once(network).chain(&labels).map(|label| label.as_str().as_bytes());
         let apex = Name::from_labels(labels).expect("labels that are valid, of at most 127 bytes together");
-        Ok(Self { apex, v4: v4.trunc(), v6: v6.trunc() })
+        Ok(Self { apex, v4: v4.trunc(), v6: v6.trunc(), ceded: vec![] })
+    }
+
+    /// Leaves these parts of the ranges to other networks: no answer contains their addresses, and their reverse names
+    /// are not ours.
+    #[must_use]
+    pub fn without(self, ceded: Vec<IpNet>) -> Self {
+        Self { ceded, ..self }
     }
 
     /// `<network>.<suffix>`, without a dot at the end.
@@ -62,12 +71,18 @@ impl Domain {
         &self.apex
     }
 
-    /// Whether an address is in the network's mesh ranges.
+    /// Whether an address is in the network's mesh ranges, and not ceded.
     pub(super) fn contains(&self, address: IpAddr) -> bool {
-        match address {
+        let is_in_range = match address {
             IpAddr::V4(address) => self.v4.contains(&address),
             IpAddr::V6(address) => self.v6.contains(&address),
-        }
+        };
+        is_in_range && !self.is_ceded(address)
+    }
+
+    /// Whether an address in the ranges leads to another network.
+    pub(super) fn is_ceded(&self, address: IpAddr) -> bool {
+        self.ceded.iter().any(|part| part.contains(&address))
     }
 
     /// Whether a source address may send queries: this machine and the mesh may. Mesh source addresses are verified

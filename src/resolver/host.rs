@@ -9,6 +9,9 @@ use super::text;
 /// The paths of `resolvconf` on Debian, Arch and Alpine.
 const RESOLVCONF: [&str; 4] =
     ["usr/sbin/resolvconf", "sbin/resolvconf", "usr/bin/resolvconf", "bin/resolvconf"];
+/// The files in which local stub resolvers list their servers, in the format of resolv.conf.
+const UPSTREAM_LISTS: [&str; 2] =
+    ["run/systemd/resolve/resolv.conf", "run/NetworkManager/no-stub-resolv.conf"];
 
 /// A host: the root of its file system, and its system bus.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,6 +48,21 @@ impl Host {
     /// The servers that the C library uses, in order.
     pub(crate) fn servers(&self) -> Vec<IpAddr> {
         self.resolv_conf_text().map_or(vec![], |text| text::servers(&text).collect())
+    }
+
+    /// The servers that the C library uses, and those behind systemd-resolved and NetworkManager's dnsmasq.
+    pub(crate) fn all_servers(&self) -> Vec<IpAddr> {
+        self.all_texts().flat_map(|text| text::servers(&text).collect::<Vec<_>>()).collect()
+    }
+
+    /// The domains that the host appends to short names, in lower case and without a final dot.
+    pub(crate) fn search_domains(&self) -> Vec<String> {
+        self.all_texts().flat_map(|text| text::search_domains(&text)).collect()
+    }
+
+    fn all_texts(&self) -> impl Iterator<Item = Vec<u8>> {
+        let behind_stubs = UPSTREAM_LISTS.iter().filter_map(|path| fs::read(self.root.join(path)).ok());
+        self.resolv_conf_text().into_iter().chain(behind_stubs)
     }
 
     /// Whether the C library queries systemd-resolved directly, through its NSS module.

@@ -81,6 +81,13 @@ pub(super) fn servers(text: &[u8]) -> impl Iterator<Item = IpAddr> {
     lines(text).filter_map(address)
 }
 
+/// The domains in the `search` and `domain` lines of `text`, in lower case and without a final dot.
+pub(super) fn search_domains(text: &[u8]) -> Vec<String> {
+    let text = String::from_utf8_lossy(text).to_ascii_lowercase();
+    let lists = text.lines().filter_map(|line| line.strip_prefix("search").or(line.strip_prefix("domain")));
+    lists.flat_map(str::split_whitespace).map(|domain| domain.trim_end_matches('.').to_owned()).collect()
+}
+
 fn mark(interface: &str) -> String {
     format!("{MARK}{interface}{REASON}")
 }

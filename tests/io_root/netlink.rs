@@ -351,6 +351,41 @@ fn a_table_keeps_packets_back_when_its_interface_goes_and_until_it_is_removed() 
 }
 
 #[test]
+fn a_strangers_mesh_yields_to_other_meshes_and_none_is_dialable() {
+    alone_with_netlink(|netlink| async move {
+        let meshes =
+            [("first", "10.1.0.1/16", true), ("second", "10.2.0.1/16", true), ("home", "10.3.0.1/16", false)];
+        for (interface, address, is_public) in meshes {
+            add_interface(interface);
+            netlink.label(interface, is_public).await.unwrap();
+            let _applied = netlink.configure(interface, &prefixes([address]), &[], 1400, true).await.unwrap();
+        }
+        let seen_by = async |interface| netlink.reached_beside(interface).await.unwrap();
+        let ranges = |attached: Vec<IpNet>| {
+            attached.into_iter().filter(|it| it.prefix_len() == 16).collect::<Vec<_>>()
+        };
+        assert_eq!(ranges(seen_by("home").await.attached), []);
+        assert_eq!(ranges(seen_by("first").await.attached), prefixes(["10.3.0.0/16"]));
+        assert_eq!(ranges(seen_by("second").await.attached), prefixes(["10.1.0.0/16", "10.3.0.0/16"]));
+        assert_eq!(netlink.local_addresses("first").await.unwrap(), []);
+
+        // A subnet without a router stays its network's, unless that network has left it to another.
+        let table = u32::from_be_bytes(*b"HM12");
+        let [lost, left] = prefixes(["192.168.8.0/24", "192.168.9.0/24"]);
+        let content = Table { blocked: vec![lost, left], beside: vec![left], ..Table::default() };
+        netlink.fill_table(table, "home", &content).await.unwrap();
+        assert_eq!(seen_by("first").await.held, [(table, lost)]);
+
+        // A mesh that has ceded its range does not remove the fallback route of the mesh that has it.
+        let range = prefixes(["10.3.0.0/16"]).to_vec();
+        let kept = Table { mesh: range.clone(), ..Table::default() };
+        netlink.fill_table(table, "home", &kept).await.unwrap();
+        netlink.fill_table(table + 1, "first", &Table { beside: range, ..Table::default() }).await.unwrap();
+        assert!(!netlink.fill_table(table, "home", &kept).await.unwrap());
+    });
+}
+
+#[test]
 fn unmarked_packets_are_diverted_to_a_table_until_the_diversion_ends() {
     const TABLE: u32 = 4_800_000;
     alone_with_netlink(|netlink| async move {

@@ -195,7 +195,12 @@ fn admit(
     if let Some(filter) = &peer.filter
         && !filter.accepts(&packet, bytes, move |address| tables.routes.permits(address, session.peer))
     {
-        return reject(Sender { session, peer }, bytes, notice.is_some(), remote);
+        return reject(Sender { session, peer }, bytes, DropReason::Policy, notice.is_some(), remote);
+    }
+    if let Some(filter) = tables.inbound_filter_at(packet.destination)
+        && !filter.accepts(&packet, bytes)
+    {
+        return reject(Sender { session, peer }, bytes, DropReason::InboundFilter, notice.is_some(), remote);
     }
     if peer.mtu.is_measured && is_syn(&packet, bytes) {
         clamp_mss(&packet, bytes, peer.mtu.whole(), !is_checksum_offloaded);
@@ -223,11 +228,20 @@ fn admit(
 /// Passes the first rejected packets of a peer to the Node, which answers them, and drops the others. A notice must reach
 /// the Node in any case.
 #[cold]
-fn reject(Sender { session, peer }: Sender<'_>, packet: &[u8], has_notice: bool, remote: Remote) -> Inbound {
+fn reject(
+    Sender { session, peer }: Sender<'_>,
+    packet: &[u8],
+    reason: DropReason,
+    has_notice: bool,
+    remote: Remote,
+) -> Inbound {
     if peer.shared.rejections.fetch_add(1, Relaxed) >= REJECTIONS_MAX && !has_notice {
-        return Inbound::Drop(DropReason::Policy);
+        return Inbound::Drop(reason);
     }
-    Inbound::Slow(SlowInput::Rejected { session: session.local_index, packet: packet.to_vec() }, remote)
+    Inbound::Slow(
+        SlowInput::Rejected { session: session.local_index, packet: packet.to_vec(), reason },
+        remote,
+    )
 }
 
 fn inbound_control(tables: &Tables, sealed: Sealed, datagram: &mut [u8], remote: Remote) -> Inbound {

@@ -150,6 +150,9 @@ fn way<'a>(tables: &'a Tables, from: Port, parsed: &Packet, packet: &[u8]) -> Re
     if let Some(filter) = &row.filter {
         filter.note_sent(parsed, packet);
     }
+    if let Some(filter) = tables.inbound_filter_at(parsed.source) {
+        filter.note_sent(parsed, packet);
+    }
     Ok(way)
 }
 

@@ -29,7 +29,10 @@ pub(super) use context::{Facts, NamingContext};
 pub use exit_budgets::ExitParams;
 pub(super) use output::NamingOutput;
 pub(super) use routes::RouteChanges;
-pub use routes::{ExitState, ExitView, HostRoutes, RouteRefusal, RouteState, RouteView, RouterView};
+pub use routes::{
+    Consent, ExitState, ExitView, HostAddresses, HostNetworks, HostRoutes, RouteRefusal, RouteState,
+    RouteView, RouterView,
+};
 pub use services::{NameStatus, PublishError};
 
 use crate::guest::Guest;

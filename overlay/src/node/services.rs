@@ -1,6 +1,6 @@
 //! The public functions for services, guests, subnet routes and exits.
 
-use super::naming::{ExitView, NameStatus, PublishError, RouteView};
+use super::naming::{Consent, ExitView, HostAddresses, HostNetworks, NameStatus, PublishError, RouteView};
 use super::{CommandError, Node, Selected};
 use crate::guest::{GuestRequest, GuestView, HostedGuests};
 use crate::service::PublishedService;
@@ -20,6 +20,7 @@ impl Node {
     /// [`PublishError`]; nothing has changed then.
     pub fn publish(&mut self, published: PublishedService, now: Instant) -> Result<(), PublishError> {
         self.enter_naming(|naming, around| naming.publish(published, around, now), now)?;
+        self.tables.outdate();
         self.review_lease(now);
         Ok(())
     }
@@ -34,6 +35,7 @@ impl Node {
         published: PublishedService,
         now: Instant,
     ) -> Result<(), PublishError> {
+        self.tables.outdate();
         self.enter_naming(|naming, around| naming.publish_configured(published, around, now), now)
     }
 
@@ -47,6 +49,7 @@ impl Node {
         version: Option<&Version>,
         now: Instant,
     ) -> Result<(), PublishError> {
+        self.tables.outdate();
         self.enter_naming(|naming, around| naming.unpublish(name, version, around, now), now)
     }
 
@@ -130,9 +133,16 @@ impl Node {
         self.enter_naming(|naming, around| naming.handle_offers(offers, around), now);
     }
 
-    /// Sets the prefixes of this machine's other networks, and those within which it accepts routes.
-    pub fn handle_host_prefixes(&mut self, attached: Vec<IpNet>, accept: Vec<IpNet>) {
-        self.naming.handle_host_prefixes(attached, accept);
+    /// Sets what this machine reaches without the mesh, and `routes.accept` if its owner has set it.
+    pub fn handle_host_networks(&mut self, networks: HostNetworks, accept: Option<Vec<IpNet>>) {
+        self.naming.handle_consent(Consent::new(networks, accept, self.membership.members().own().claims()));
+    }
+
+    /// The addresses that the network has on this machine. They change with [`Node::handle_host_networks`] and
+    /// [`crate::Output::Addresses`].
+    #[must_use]
+    pub fn host_addresses(&self) -> HostAddresses {
+        self.naming.host_addresses(self.claims())
     }
 
     /// All prefixes that are advertised or approved, in order.

@@ -3,6 +3,7 @@
 use super::naming::{NamingContext, RouteChanges};
 use super::{Node, Output};
 use crate::tables::{Routes, Tables};
+use ipnet::IpNet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -52,6 +53,7 @@ impl Node {
         }
         let mut tables = self.peering.tables(self.tables.routes.clone(), &self.membership);
         self.add_filters(&mut tables);
+        tables.inbound_filter = self.inbound_filter();
         self.tables.routes_are_old = false;
         self.tables.are_old = false;
         Arc::new(tables)
@@ -80,21 +82,23 @@ impl Node {
             return routes;
         }
         let own = self.membership.members().own().claims();
-        routes.own = vec![IpAddr::V4(own.ipv4.addr()), IpAddr::V6(own.ipv6())];
+        routes.own = self.host_addresses().own.iter().map(IpNet::addr).collect();
+        // An admin can sign any address, also one outside the network's range.
+        let is_usable = |prefix: &IpNet| own.is_of_network(prefix) && self.naming.consent().grants(prefix);
         for (position, guest) in self.hosted_guests() {
             let addresses = guest.v4.map(IpAddr::V4).into_iter().chain([IpAddr::V6(guest.v6)]);
             routes.guests.extend(addresses.map(|address| (address, position)));
         }
         for guest in self.guests() {
             // The IPv4 addresses of guests are in prefixes that belong to their hosts.
-            let v6 = guest.addresses.into_iter().filter(IpAddr::is_ipv6);
+            let v6 = guest.addresses.into_iter().filter(IpAddr::is_ipv6).map(IpNet::from);
             if let Some(peer) = self.peering.peer(&guest.host) {
-                for address in v6 {
-                    routes.table.insert(address.into(), peer.position);
+                for address in v6.filter(is_usable) {
+                    routes.table.insert(address, peer.position);
                 }
             }
         }
-        for (prefix, owner) in self.membership.members().owners() {
+        for (prefix, owner) in self.membership.members().owners().filter(|(prefix, _)| is_usable(prefix)) {
             if let Some(peer) = self.peering.peer(&owner) {
                 routes.table.insert(prefix, peer.position);
             }

@@ -1,6 +1,6 @@
 //! Deadlines of all components. Each component lists its own timers.
 
-use super::{Node, WaitReason, credentials, files, names, policies, replication, sessions};
+use super::{Node, WaitReason, credentials, files, inbound, names, policies, replication, sessions};
 use std::time::Instant;
 
 /// Work that a component does at a deadline.
@@ -25,6 +25,7 @@ fn all() -> impl Iterator<Item = &'static Timer> {
         sessions::TIMERS,
         names::TIMERS,
         policies::TIMERS,
+        inbound::TIMERS,
         files::TIMERS,
     ]
     .into_iter()

@@ -6,7 +6,7 @@ mod admission;
 mod large;
 mod members;
 
-use overlay::{HealthCheck, InviteRequest, JoinError, Node, PublishedService, Sharing};
+use overlay::{Exposure, HealthCheck, InviteRequest, JoinError, Node, PublishedService, Sharing};
 use sim::{Family, World, any_member};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -83,7 +83,14 @@ fn allow_packets(world: &mut World) {
     world.run_for(SECOND).unwrap();
 }
 
+/// Whether the policy and the network let a packet through. The receiver's owner allows it.
 fn reaches(world: &mut World, from: usize, to: usize) -> bool {
+    let exposure = Exposure { has_published: true, ports: "proto/253".parse().unwrap() };
+    let expose = |node: &mut Node, _| {
+        node.handle_exposure(Some(exposure));
+        Ok(())
+    };
+    world.command(to, expose).unwrap().unwrap();
     let number = world.send(from, to, Family::V4).unwrap();
     world.run_for(3 * SECOND).unwrap();
     world.ledger().packet(number).arrived.is_some()

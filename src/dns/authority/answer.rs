@@ -33,8 +33,9 @@ pub(in crate::dns) struct Answer {
 /// The addresses at which programs can reach a member.
 #[derive(Clone, Copy)]
 struct Usable {
-    v4: Ipv4Addr,
-    /// `None` if the member's machine has no IPv6.
+    /// `None` if the address is ceded, or the guest has none.
+    v4: Option<Ipv4Addr>,
+    /// `None` if the address is ceded, or the member's machine has no IPv6.
     v6: Option<Ipv6Addr>,
 }
 
@@ -66,12 +67,9 @@ impl Authority {
             (Meaning::Node(node), _) => {
                 Answer::of(address(owner, NODE_TTL_S, self.usable(&node.node, node.v4, node.v6), wanted))
             }
-            (Meaning::Guest(guest), Wanted::Aaaa) => {
-                Answer::of([Record::from_rdata(owner.clone(), NODE_TTL_S, RData::AAAA(guest.v6.into()))])
+            (Meaning::Guest(guest), _) => {
+                Answer::of(address(owner, NODE_TTL_S, self.not_ceded(guest.v4, Some(guest.v6)), wanted))
             }
-            (Meaning::Guest(guest), Wanted::A) => Answer::of(
-                guest.v4.map(|v4| Record::from_rdata(owner.clone(), NODE_TTL_S, RData::A(v4.into()))),
-            ),
             (Meaning::Instances(instances), _) => self.instances(instances, owner, wanted),
             (Meaning::ServiceType(offers), Wanted::Ptr) => self.browse(offers, owner),
             (Meaning::ServiceType(offers), Wanted::Srv) => {
@@ -102,7 +100,14 @@ impl Authority {
 
     /// The addresses at which programs can reach a member.
     fn usable(&self, node: &NodeId, v4: Ipv4Addr, v6: Ipv6Addr) -> Usable {
-        Usable { v4, v6: self.zone.usable_ipv6(node, v6) }
+        self.not_ceded(Some(v4), self.zone.usable_ipv6(node, v6))
+    }
+
+    fn not_ceded(&self, v4: Option<Ipv4Addr>, v6: Option<Ipv6Addr>) -> Usable {
+        Usable {
+            v4: v4.filter(|v4| !self.domain.is_ceded((*v4).into())),
+            v6: v6.filter(|v6| !self.domain.is_ceded((*v6).into())),
+        }
     }
 
     /// Address, SRV or TXT records of instances.
@@ -229,7 +234,7 @@ fn ttl_s(instances: &[&Instance]) -> u32 {
 }
 
 fn address(owner: &Name, ttl_s: u32, usable: Usable, wanted: Wanted) -> Option<Record> {
-    let v4 = (wanted == Wanted::A).then(|| RData::A(usable.v4.into()));
+    let v4 = usable.v4.filter(|_| wanted == Wanted::A).map(|v4| RData::A(v4.into()));
     let address =
         v4.or_else(|| usable.v6.filter(|_| wanted == Wanted::Aaaa).map(|v6| RData::AAAA(v6.into())))?;
     Some(Record::from_rdata(owner.clone(), ttl_s, address))

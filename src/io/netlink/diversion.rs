@@ -20,17 +20,12 @@ use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleFlags, RuleMe
 use rtnetlink::{IpVersion, RouteMessageBuilder};
 use rustix::io::Errno;
 
-use super::{
-    Netlink, NetlinkError, destination, errno, failure, is_cached, is_choosable, is_ipv6_off,
-    prefix_of_address,
-};
+use super::{Netlink, NetlinkError, destination, errno, failure, is_cached, is_ipv6_off};
 
 /// The metric of `unreachable` routes. It gives them the lowest priority.
 const LAST: u32 = u32::MAX;
 /// The number of the main table.
 const MAIN: u32 = RouteHeader::RT_TABLE_MAIN as u32;
-/// Minimum prefix length of a network, for IPv4 and IPv6. Other VPNs use shorter prefixes to capture all traffic.
-const NETWORK_LENGTH_MIN: [u8; 2] = [8, 16];
 /// Priority of our rule: before the kernel's rule for the main table (32766), after its rule for local addresses (0).
 const PRIORITY: u32 = 30_000;
 
@@ -58,16 +53,6 @@ enum Way {
 /// A route: its effect, the number of its table, and its prefix.
 type Entry = (Way, u32, IpNet);
 
-/// The networks that this machine reaches through interfaces other than ours.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Reached {
-    /// All prefixes that have a route.
-    pub routes: Vec<IpNet>,
-    /// Networks in which the machine has an address, or which it reaches through a tunnel. A DHCP server can add
-    /// routes, but none of these.
-    pub attached: Vec<IpNet>,
-}
-
 impl Table {
     /// The routes that belong in our table, which has this number, and in the main table.
     fn entries(&self, number: u32) -> BTreeSet<Entry> {
@@ -82,11 +67,11 @@ impl Table {
         own.chain(self.mesh.iter().map(|prefix| (Way::Nowhere, MAIN, prefix.trunc()))).collect()
     }
 
-    /// Whether we added this route to the main table for the mesh. Its prefix may have become another network's
-    /// since.
-    fn has_put(&self, route: &RouteMessage) -> bool {
-        is_last_in_main(route)
-            && prefix_of(route).is_some_and(|p| self.mesh.contains(&p) || self.beside.contains(&p))
+    /// Whether we added this route to the main table for the mesh. If its prefix has become another network's since, only
+    /// our own fallbacks (`backed`) tell it from the route of another mesh.
+    fn has_put(&self, route: &RouteMessage, backed: &[IpNet]) -> bool {
+        let is_ours = |p: IpNet| self.mesh.contains(&p) || (self.beside.contains(&p) && backed.contains(&p));
+        is_last_in_main(route) && prefix_of(route).is_some_and(is_ours)
     }
 }
 
@@ -165,9 +150,13 @@ impl Netlink {
         let index = self.index(interface).await?;
         let mut missing = content.entries(number);
         let mut stale = vec![];
-        for route in self.dump_routes()? {
+        let routes = self.dump_routes()?;
+        let is_fallback =
+            |it: &&RouteMessage| table_of(it) == number && it.header.kind == RouteType::Unreachable;
+        let backed: Vec<IpNet> = routes.iter().filter(is_fallback).filter_map(prefix_of).collect();
+        for route in routes {
             let table = table_of(&route);
-            if is_cached(&route) || (table != number && !content.has_put(&route)) {
+            if is_cached(&route) || (table != number && !content.has_put(&route, &backed)) {
                 continue;
             }
             let entry = way_of(&route, index).zip(prefix_of(&route));
@@ -223,35 +212,6 @@ impl Netlink {
             Err(error) => Err(failure(what, error)),
         }
     }
-
-    /// The networks that this machine reaches through interfaces other than `interface`.
-    ///
-    /// # Errors
-    /// [`NetlinkError`].
-    pub async fn reached_beside(&self, interface: &str) -> Result<Reached, NetlinkError> {
-        let index = self.index(interface).await?;
-        let tunnels = self.tunnels().await?;
-        let (mut routes, mut attached) = (BTreeSet::new(), BTreeSet::new());
-        for route in self.dump_routes()? {
-            let output = output_of(&route);
-            let is_reached = matches!(route.header.kind, RouteType::Unicast | RouteType::Local);
-            if output == Some(index) || !is_reached || is_cached(&route) {
-                continue;
-            }
-            let prefix = destination(&route);
-            routes.extend(prefix);
-            attached.extend(prefix.filter(|prefix| {
-                output.is_some_and(|output| tunnels.contains(&output))
-                    && prefix.prefix_len() >= NETWORK_LENGTH_MIN[usize::from(prefix.addr().is_ipv6())]
-            }));
-        }
-        for message in self.dump_addresses().await?.iter().filter(|message| message.header.index != index) {
-            routes.extend(prefix_of_address(message));
-            attached.extend(prefix_of_address(message));
-        }
-        let choosable = |prefixes: BTreeSet<IpNet>| prefixes.into_iter().filter(is_choosable).collect();
-        Ok(Reached { routes: choosable(routes), attached: choosable(attached) })
-    }
 }
 
 fn way_of(route: &RouteMessage, interface: u32) -> Option<Way> {
@@ -269,7 +229,7 @@ fn is_last_in_main(route: &RouteMessage) -> bool {
         && route.attributes.contains(&RouteAttribute::Priority(LAST))
 }
 
-fn output_of(route: &RouteMessage) -> Option<u32> {
+pub(super) fn output_of(route: &RouteMessage) -> Option<u32> {
     route
         .attributes
         .iter()
@@ -287,7 +247,7 @@ fn prefix_of(route: &RouteMessage) -> Option<IpNet> {
     })
 }
 
-fn table_of(route: &RouteMessage) -> u32 {
+pub(super) fn table_of(route: &RouteMessage) -> u32 {
     let long = route
         .attributes
         .iter()

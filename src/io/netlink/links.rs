@@ -1,7 +1,5 @@
 //! The interfaces that lead to neighbours on a local network.
 
-use std::collections::BTreeSet;
-
 use futures_util::TryStreamExt;
 use rtnetlink::packet_route::link::{InfoKind, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
 
@@ -18,12 +16,6 @@ impl Netlink {
         let mut interfaces: Vec<_> = self.dump_links().await?.iter().filter_map(lan_interface).collect();
         interfaces.sort();
         Ok(interfaces)
-    }
-
-    /// The indices of interfaces that lead to a tunnel or to this machine itself. There is no DHCP server on these.
-    pub(super) async fn tunnels(&self) -> Result<BTreeSet<u32>, NetlinkError> {
-        let links = self.dump_links().await?;
-        Ok(links.iter().filter(|link| !has_neighbours(link)).map(|link| link.header.index).collect())
     }
 
     pub(super) async fn dump_links(&self) -> Result<Vec<LinkMessage>, NetlinkError> {
@@ -48,7 +40,7 @@ pub(super) fn has_neighbours(link: &LinkMessage) -> bool {
 }
 
 /// Whether this is a TUN or TAP device, whose other end is a program.
-fn is_tun(link: &LinkMessage) -> bool {
+pub(super) fn is_tun(link: &LinkMessage) -> bool {
     link.attributes.iter().any(|attribute| {
         let LinkAttribute::LinkInfo(infos) = attribute else { return false };
         infos.iter().any(|info| matches!(info, LinkInfo::Kind(InfoKind::Tun)))

@@ -7,6 +7,7 @@ mod configure;
 mod diversion;
 mod gateway;
 mod links;
+mod reached;
 mod route_dump;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,8 +31,9 @@ use links::has_neighbours;
 use overlay::is_private;
 
 use crate::io::mark::addresses_to_internet;
-pub use diversion::{Reached, Table};
+pub use diversion::Table;
 pub use gateway::DefaultGateway;
+pub use reached::Reached;
 
 /// An open netlink socket.
 #[derive(Debug)]
@@ -127,7 +129,7 @@ impl Netlink {
     }
 
     /// The addresses at which other machines may dial this one: usable, of global scope, and on interfaces that are
-    /// up, except for our own interface `except`. The addresses that this machine uses towards the internet come
+    /// up, except for our own interface `except` and those of other meshes. The addresses that this machine uses towards the internet come
     /// first, because there may be dozens of container networks.
     ///
     /// # Errors
@@ -139,7 +141,9 @@ impl Netlink {
             Err(error) => return Err(error),
         };
         let is_wanted = |link: &&LinkMessage| {
-            link.header.flags.contains(LinkFlags::Up) && Some(link.header.index) != excluded
+            link.header.flags.contains(LinkFlags::Up)
+                && Some(link.header.index) != excluded
+                && !reached::is_mesh(link)
         };
         let links = self.dump_links().await?;
         let up: BTreeMap<u32, bool> =

@@ -119,8 +119,13 @@ impl Membership {
         self.duplicate.is_some_and(|at| now < at + DUPLICATE_REPORT_TIME)
     }
 
-    /// Adopts new credentials for this node, with another address, name or expiry date.
+    /// Adopts new credentials for this node, with another address, name or expiry date. The range and the kind of
+    /// membership are what the owner has agreed to, so a credential that changes them is dropped.
     pub(in crate::node) fn adopt(&mut self, chain: Chain, context: &Context<'_>, now: Instant) {
+        let terms = |claims: &wire::Claims| (claims.ipv4.trunc(), claims.roles.is_public());
+        if terms(chain.claims()) != terms(self.members.own().claims()) {
+            return self.push(MembershipOutput::Dropped(crate::DropReason::Credential));
+        }
         let moved = chain.claims().ipv4 != self.members.own().claims().ipv4;
         self.members.adopt(chain);
         self.push(MembershipOutput::RoutesChanged);

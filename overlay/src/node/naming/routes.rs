@@ -13,12 +13,14 @@
 //! own networks. Addresses that members advertise have no influence: packets to an approved subnet go to a router or
 //! are dropped.
 
+mod consent;
 mod exit;
 mod host;
 mod view;
 
+pub use consent::{Consent, HostNetworks};
 pub use exit::{ExitState, ExitView};
-pub use host::HostRoutes;
+pub use host::{HostAddresses, HostRoutes};
 pub use view::{RouteView, RouterView};
 
 use super::{Naming, NamingContext};
@@ -52,6 +54,12 @@ pub enum RouteRefusal {
     /// The configuration excludes it.
     #[error("`routes.accept` in the configuration excludes it")]
     NotAccepted,
+    /// This machine is a public member, and its owner has not asked for routes.
+    #[error("a machine that joined with a public link accepts only the routes in `routes.accept`")]
+    PublicMember,
+    /// It contains public addresses, and the owner has not asked for it.
+    #[error("it contains public addresses, which are accepted only if `routes.accept` lists them")]
+    PublicAddresses,
     /// It overlaps with the mesh.
     #[error("it overlaps with the network's own addresses")]
     Network,
@@ -70,10 +78,7 @@ pub(super) struct Subnets {
     own: Vec<AdvertisedRoute>,
     /// The exit that was chosen for this machine, whether it is available or not.
     exit: Option<NodeId>,
-    /// Prefixes of this machine's own networks, without the mesh.
-    attached: Vec<IpNet>,
-    /// Prefixes within which routes are accepted.
-    accept: Vec<IpNet>,
+    consent: Consent,
     /// The state of all approved prefixes.
     judged: BTreeMap<IpNet, RouteState>,
     emitted: HostRoutes,
@@ -93,13 +98,11 @@ pub(in crate::node) struct RouteChanges {
 
 impl Subnets {
     pub(super) fn new(now: Instant) -> Self {
-        let everything = ["0.0.0.0/0", "::/0"].map(|all| all.parse().expect("a prefix"));
         Self {
             offers: BTreeMap::new(),
             own: vec![],
             exit: None,
-            attached: vec![],
-            accept: everything.to_vec(),
+            consent: Consent::default(),
             judged: BTreeMap::new(),
             emitted: HostRoutes::default(),
             has_choice: false,
@@ -112,16 +115,11 @@ impl Subnets {
         self.has_choice.then_some(self.next_look)
     }
 
-    /// Whether the configuration accepts routes within this prefix.
-    fn accepts(&self, prefix: &IpNet) -> bool {
-        self.accept.iter().any(|accept| accept.contains(prefix))
-    }
-
     /// Prefixes that this machine reaches without the mesh: those of its own networks, and those that it is a router
     /// for.
     fn reached(&self) -> impl Iterator<Item = IpNet> {
         let offered = self.own.iter().filter(|offer| !offer.is_exit()).map(AdvertisedRoute::subnet);
-        self.attached.iter().copied().chain(offered)
+        self.consent.networks.attached.iter().copied().chain(offered)
     }
 
     /// A node's advertised route to a prefix.
@@ -131,8 +129,12 @@ impl Subnets {
 
     /// Why this machine does not accept a prefix.
     fn refusal_of(&self, prefix: &IpNet) -> Option<RouteRefusal> {
-        if !self.accepts(prefix) {
-            return Some(RouteRefusal::NotAccepted);
+        if !self.consent.accepts(prefix) {
+            return Some(match (self.consent.is_configured(), self.consent.is_public) {
+                (true, _) => RouteRefusal::NotAccepted,
+                (false, true) => RouteRefusal::PublicMember,
+                (false, false) => RouteRefusal::PublicAddresses,
+            });
         }
         self.reached().find(|local| host::overlap(prefix, local).is_some()).map(RouteRefusal::Local)
     }
@@ -162,11 +164,14 @@ impl Naming {
         self.outdate_routes();
     }
 
-    /// Sets the prefixes of this machine's other networks, and those within which it accepts routes.
-    pub(in crate::node) fn handle_host_prefixes(&mut self, attached: Vec<IpNet>, accept: Vec<IpNet>) {
-        if attached != self.subnets.attached || accept != self.subnets.accept {
-            self.subnets.attached = attached;
-            self.subnets.accept = accept;
+    /// The addresses that the network may have on this machine.
+    pub(in crate::node) fn consent(&self) -> &Consent {
+        &self.subnets.consent
+    }
+
+    pub(in crate::node) fn handle_consent(&mut self, consent: Consent) {
+        if consent != self.subnets.consent {
+            self.subnets.consent = consent;
             self.outdate_routes();
         }
     }

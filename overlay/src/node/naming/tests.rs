@@ -327,8 +327,8 @@ fn an_approved_subnet_goes_to_its_router_unless_it_is_here() {
     assert!(!world.naming.has_new_routes());
     assert_eq!(world.refresh_routes().1, RouteChanges::default());
 
-    let everything = vec![net("0.0.0.0/0"), net("::/0")];
-    world.naming.handle_host_prefixes(vec![net("192.168.0.0/16")], everything);
+    let networks = HostNetworks { attached: vec![net("192.168.0.0/16")], ..HostNetworks::default() };
+    world.naming.handle_consent(Consent::new(networks, None, world.others.members.own().claims()));
     let (routes, changes) = world.refresh_routes();
     assert_eq!((routes.next(printer), changes.host.unwrap().blocked), (None, vec![net(OFFICE)]));
     let refusal = RouteRefusal::Local(net("192.168.0.0/16"));

@@ -40,6 +40,7 @@ impl Peering {
         Tables {
             routes,
             local_filter: None,
+            inbound_filter: None,
             wires: self.wire_routes(),
             peers,
             sessions: self.indices.sessions(),

@@ -1,6 +1,7 @@
 //! Hostile strangers in an open network. `sim/tests/open` covers its ordinary life.
 
 mod availability;
+mod consent;
 
 use super::lab::{Flight, Lab, UNIX_S};
 use crate::noise::EnrolmentNoise;

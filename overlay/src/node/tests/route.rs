@@ -2,7 +2,7 @@
 
 use super::lab::{Lab, packet};
 use crate::fastpath::Outbound;
-use crate::{CommandError, DropReason, RouteRefusal, RouteState};
+use crate::{CommandError, Consent, DropReason, HostNetworks, RouteRefusal, RouteState};
 use ipnet::IpNet;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -29,6 +29,12 @@ fn offer(lab: &mut Lab, at: usize, prefixes: &[&str]) {
 fn approve(lab: &mut Lab, router: &str, prefix: &str) {
     lab.command(0, |node, now| node.approve_route(router, net(prefix), now)).unwrap();
     lab.run(SECOND);
+}
+
+/// The networks of a machine that is connected to these local ones.
+fn lans(prefixes: &[&str]) -> HostNetworks {
+    let local: Vec<IpNet> = prefixes.iter().copied().map(net).collect();
+    HostNetworks { attached: local.clone(), local, ..HostNetworks::default() }
 }
 
 /// How a machine routes packets to a prefix.
@@ -153,9 +159,8 @@ fn a_route_that_would_misdirect_packets_is_rejected_and_reported() {
         Some(RouteState::Rejected(refusal)) => Some(refusal),
         _ => None,
     };
-    let everything = vec![net("0.0.0.0/0"), net("::/0")];
     for local in ["192.168.0.0/16", "192.168.9.128/25", "192.168.9.77/32"] {
-        lab.command(3, |node, _| node.handle_host_prefixes(vec![net(local)], everything.clone()));
+        lab.command(3, |node, _| node.handle_host_networks(lans(&[local]), None));
         assert_eq!(refused(&lab, OFFICE), Some(RouteRefusal::Local(net(local))));
         assert!(lab.view(3).problems.iter().any(|problem| problem.contains(OFFICE)), "{local}");
         let host = &lab.machines[3].host_routes;
@@ -168,16 +173,17 @@ fn a_route_that_would_misdirect_packets_is_rejected_and_reported() {
         lab.run(SECOND / 10);
         assert_eq!(lab.received(3), Vec::<Vec<u8>>::new(), "nothing is believed of a prefix that is refused");
     }
-    lab.command(3, |node, _| node.handle_host_prefixes(vec![], vec![net("10.0.0.0/8")]));
+    lab.command(3, |node, _| node.handle_host_networks(lans(&[]), Some(vec![net("10.0.0.0/8")])));
     assert_eq!(refused(&lab, OFFICE), Some(RouteRefusal::NotAccepted));
     assert_eq!(lab.machines[3].host_routes.blocked, [], "people want it to go where it went");
-    lab.command(3, |node, _| node.handle_host_prefixes(vec![net("192.168.8.0/24")], everything));
+    lab.command(3, |node, _| node.handle_host_networks(lans(&["192.168.8.0/24"]), None));
     assert!(matches!(state(&lab, 3, OFFICE), Some(RouteState::Active(_))));
 }
 
 #[test]
 fn an_address_that_members_announce_keeps_no_prefix_from_being_taken() {
     let mut lab = Lab::with(&["b", "c"]);
+    lab.command(2, |node, _| node.handle_host_networks(lans(&[]), Some(vec![net("0.0.0.0/0")])));
     // Where all of the lab's machines are dialled. Datagrams to them are marked, and take no route of the mesh.
     for prefix in ["192.0.2.0/24", "192.0.0.0/8"] {
         offer(&mut lab, 1, &[prefix]);
@@ -210,11 +216,12 @@ fn members_keep_their_addresses_in_a_local_network_with_addresses_of_the_mesh() 
     let mut lab = Lab::with(&["b", "c"]);
     let range = net("10.7.0.0/24");
     assert!(lab.machines[2].host_routes.mesh.contains(&range));
-    let everything = vec![net("0.0.0.0/0"), net("::/0")];
     for (attached, part) in
         [("10.7.0.0/28", "10.7.0.0/28"), ("10.7.0.0/24", "10.7.0.0/24"), ("10.0.0.0/8", "10.7.0.0/24")]
     {
-        lab.command(2, |node, _| node.handle_host_prefixes(vec![net(attached)], everything.clone()));
+        // Only a wide network needs no consent.
+        let accept = (attached != "10.0.0.0/8").then(|| vec![range]);
+        lab.command(2, |node, _| node.handle_host_networks(lans(&[attached]), accept));
         let host = &lab.machines[2].host_routes;
         assert_eq!(host.local, [net(part)], "{attached}");
         assert_eq!(host.mesh.contains(&range), net(part) != range, "{attached}");
@@ -223,8 +230,54 @@ fn members_keep_their_addresses_in_a_local_network_with_addresses_of_the_mesh() 
         }
         assert!(lab.view(2).problems.iter().any(|problem| problem.contains(attached)), "{attached}");
     }
-    lab.command(2, |node, _| node.handle_host_prefixes(vec![], everything));
+    lab.command(2, |node, _| node.handle_host_networks(lans(&[]), None));
     assert_eq!((&lab.machines[2].host_routes.local[..], lab.view(2).problems.len()), (&[][..], 0));
+}
+
+#[test]
+fn an_address_that_a_member_and_a_lan_claim_belongs_to_neither() {
+    let mut lab = Lab::with(&["b", "c"]);
+    let [router, other] = [0, 1].map(|member| IpNet::from(lab.mesh(member)[0]));
+    // To accept all subnets is no consent to this.
+    let accept = Some(vec![net("0.0.0.0/0")]);
+    lab.command(2, |node, _| node.handle_host_networks(lans(&["10.0.0.0/8", "10.7.0.1/32"]), accept));
+    let host = &lab.machines[2].host_routes;
+    assert!(host.blocked == [router] && !host.local.contains(&router) && !host.members.contains(&router));
+    assert!(host.members.contains(&other));
+    assert!(lab.view(2).problems[0].contains("`routes.accept = [\"0.0.0.0/0\", \"10.7.0.0/24\"]`"));
+    lab.command(2, |node, _| node.handle_host_networks(lans(&["10.7.0.0/24"]), None));
+    assert_eq!(lab.machines[2].tables.own_addresses(), &lab.mesh(2)[1..]);
+    let objection = |accept| Consent::new(lans(&["10.0.0.0/8"]), accept, &lab.view(2).own).objection();
+    assert!(objection(None).is_some() && objection(Some(vec![net("10.7.0.0/24")])).is_none());
+}
+
+#[test]
+fn a_subnet_with_public_addresses_needs_consent() {
+    let mut lab = Lab::with(&["b", "c"]);
+    let prefixes = ["172.0.0.0/8", "203.0.113.0/24", "2001:db8::/32"];
+    offer(&mut lab, 1, &prefixes);
+    for prefix in prefixes {
+        approve(&mut lab, "b", prefix);
+        assert_eq!(state(&lab, 2, prefix), Some(RouteState::Rejected(RouteRefusal::PublicAddresses)));
+        assert!(lab.view(2).problems.iter().any(|problem| problem.contains(&format!("\"{prefix}\"]`"))));
+    }
+    offer(&mut lab, 1, &[]);
+    lab.run(SECOND);
+    assert_eq!(lab.machines[2].host_routes.blocked, []);
+}
+
+#[test]
+fn an_address_in_another_mesh_is_not_advertised_even_if_others_report_it() {
+    let mut lab = Lab::with(&["b"]);
+    let networks = HostNetworks { mesh_addresses: vec![ip("11.7.0.1")], ..HostNetworks::default() };
+    let [inside, outside] =
+        ["11.7.0.1:9", "11.8.0.1:9"].map(|it| wire::Candidate::new(it.parse().unwrap()).unwrap());
+    lab.command(1, |node, now| {
+        node.handle_host_networks(networks, None);
+        node.handle_port_mapping(vec![inside, outside], now);
+    });
+    let advertised = lab.machines[1].node.peering.candidates();
+    assert!(advertised.contains(&outside) && !advertised.contains(&inside));
 }
 
 #[test]

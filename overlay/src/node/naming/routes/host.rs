@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! networks of this machine          ──▶ their own routes, except for addresses of members
+//! members in ceded prefixes         ──▶ dropped; on a public member, the machine's own routes
 //! the mesh, active subnets          ──▶ the interface
 //! approved subnets without a route  ──▶ dropped
 //! ```
@@ -11,6 +12,8 @@ use crate::members::Members;
 use ipnet::IpNet;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use wire::Claims;
+use wire::address::ipv6_prefix;
 use wire::record::AdvertisedRoute;
 
 /// The routes that the host needs for the mesh and for subnets. The longest prefix wins.
@@ -23,7 +26,7 @@ pub struct HostRoutes {
     pub members: Vec<IpNet>,
     /// Subnets that other nodes are routers for. They are routed to the interface.
     pub taken: Vec<IpNet>,
-    /// Approved subnets without a usable router. Packets to them are dropped.
+    /// Approved subnets without a usable router, and addresses that both a member and a local network claim. Packets to them are dropped.
     pub blocked: Vec<IpNet>,
     /// Parts of the mesh's prefixes and of blocked subnets that this machine reaches without the mesh.
     pub local: Vec<IpNet>,
@@ -31,28 +34,53 @@ pub struct HostRoutes {
     pub served: Vec<AdvertisedRoute>,
 }
 
+/// The addresses that the network has on this machine.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct HostAddresses {
+    /// This node's addresses, IPv4 first, each with the prefix length of its network. One that is ceded is left out.
+    pub own: Vec<IpNet>,
+    /// Parts of the network's own prefixes that do not lead into the mesh. DNS must not answer with or for them.
+    pub ceded: Vec<IpNet>,
+}
+
 impl Naming {
+    pub(in crate::node) fn host_addresses(&self, claims: &Claims) -> HostAddresses {
+        let consent = &self.subnets.consent;
+        let v6 = IpNet::new_assert(claims.ipv6().into(), ipv6_prefix(&claims.network).prefix_len());
+        let both = [IpNet::V4(claims.ipv4), v6].into_iter();
+        let (own, withheld): (Vec<_>, Vec<_>) = both.partition(|own| consent.grants(&own.addr().into()));
+        // Without an address of our own, no member can be reached in that family.
+        let ceded = withheld.iter().map(IpNet::trunc).chain(consent.ceded.iter().copied()).collect();
+        HostAddresses { own, ceded }
+    }
+
     pub(super) fn host_routes(&self, around: NamingContext<'_>) -> HostRoutes {
         let of = |wanted: fn(&RouteState) -> bool| {
             self.subnets.judged.iter().filter(move |(_, state)| wanted(state)).map(|(prefix, _)| *prefix)
         };
         let own = around.own();
+        let consent = &self.subnets.consent;
         let exit = self.subnets.own.iter().filter(|offer| offer.is_exit() && !around.is_revoked);
         // Approved routers of a prefix do not drop packets to it, because they may reach it without the mesh.
-        let is_blocked = |prefix: &IpNet| self.subnets.accepts(prefix) && !own.prefixes.contains(prefix);
-        let blocked: Vec<IpNet> = of(is_lost).filter(is_blocked).collect();
+        let is_blocked = |prefix: &IpNet| consent.accepts(prefix) && !own.prefixes.contains(prefix);
+        let mut blocked: Vec<IpNet> = of(is_lost).filter(is_blocked).collect();
         let network = own.network_prefixes();
         let parts = network
             .iter()
             .chain(&blocked)
             .flat_map(|prefix| self.subnets.reached().filter_map(|reached| overlap(prefix, &reached)));
-        let mut local: BTreeSet<IpNet> = parts.collect();
+        let mut local: BTreeSet<IpNet> = parts.chain(consent.ceded.iter().copied()).collect();
         let mesh = network.into_iter().filter(|prefix| !local.contains(prefix)).collect();
-        // A member's address belongs to the member, even within a network of this machine. Otherwise a DHCP server
-        // could redirect packets for the member to itself.
         let is_local = |address: &IpNet| local.iter().any(|part| part.contains(address));
-        let members: Vec<IpNet> = self.member_prefixes(around.members).filter(is_local).collect();
-        local.retain(|part| !members.contains(part));
+        let nearby = self.member_prefixes(around.members).filter(|it| own.is_of_network(it) && is_local(it));
+        let (members, contested): (Vec<IpNet>, Vec<IpNet>) = nearby.partition(|it| consent.grants(it));
+        // Neither side gets a contested address. An admin could pose as the router, and a DHCP server as a member. A
+        // stranger's network does not even block it.
+        let is_host = |prefix: &IpNet| prefix.prefix_len() == prefix.max_prefix_len();
+        let contested: Vec<IpNet> =
+            contested.into_iter().filter(|it| is_host(it) && !consent.is_public).collect();
+        local.retain(|part| !members.contains(part) && !contested.contains(part));
+        blocked.extend(contested);
         HostRoutes {
             mesh,
             members,
@@ -72,21 +100,40 @@ impl Naming {
         members.owners().map(|(prefix, _)| prefix).chain(guests)
     }
 
-    /// Whether a datagram to this address would travel through the mesh that it is supposed to carry. An address in the
-    /// mesh's range may also belong to a host on the local network, for example in a hotel that uses the same range.
+    /// Whether a datagram to this address would travel through the mesh that it is supposed to carry, or the address is
+    /// this machine's in another mesh. An address in the mesh's range may also belong to a host on the local network, for
+    /// example in a hotel that uses the same range.
     pub(in crate::node) fn is_inside(&self, address: SocketAddr, members: &Members) -> bool {
         let ip = address.ip();
-        let is_nearby = || self.subnets.attached.iter().any(|prefix| prefix.contains(&ip));
+        let consent = &self.subnets.consent;
+        let is_nearby = || consent.networks.attached.iter().any(|prefix| prefix.contains(&ip));
         let is_members = || members.owners().any(|(prefix, _)| prefix.contains(&ip));
-        members.is_inside(ip) && (!is_nearby() || is_members())
+        let is_ours = members.is_inside(ip) && consent.grants(&ip.into()) && (!is_nearby() || is_members());
+        is_ours || consent.networks.mesh_addresses.contains(&ip)
     }
 
-    /// One sentence if a network of this machine overlaps with the mesh.
+    /// One sentence if the mesh overlaps with a network of this machine, or with the internet.
     pub(in crate::node) fn range_problem(&self, members: &Members) -> Option<String> {
-        let (range, other) = members.own().claims().network_prefixes().into_iter().find_map(|range| {
-            let other = self.subnets.attached.iter().find(|other| overlap(&range, other).is_some())?;
-            Some((range, *other))
-        })?;
+        let consent = &self.subnets.consent;
+        let ranges = members.own().claims().network_prefixes();
+        let overlap_with = |others: &[IpNet]| {
+            ranges.into_iter().find_map(|range| {
+                let other = others.iter().find(|other| overlap(&range, other).is_some())?;
+                Some((range, *other))
+            })
+        };
+        if let Some((range, part)) = overlap_with(&consent.ceded) {
+            let effect = if consent.is_public {
+                "this machine does not use them in the mesh"
+            } else {
+                "those that members have are blocked"
+            };
+            return Some(format!(
+                "The network's range {range} overlaps with addresses that this machine uses otherwise, in {part}, so {effect}. To give them to the members, set {} and run `hopmesh reload`.",
+                consent.setting_with(&range)
+            ));
+        }
+        let (range, other) = overlap_with(&consent.networks.attached)?;
         Some(format!(
             "The network's range {range} overlaps with {other}, to which this machine is connected, so machines there that have the address of a member are not reachable. Renumber {other}, or create a new Hopmesh network with another `network.ipv4_range`."
         ))
@@ -98,9 +145,11 @@ fn is_lost(state: &RouteState) -> bool {
     match state {
         RouteState::PendingApproval
         | RouteState::Rejected(RouteRefusal::Network | RouteRefusal::Local(_)) => true,
-        RouteState::Active(_) | RouteState::Serving | RouteState::Rejected(RouteRefusal::NotAccepted) => {
-            false
-        }
+        RouteState::Active(_)
+        | RouteState::Serving
+        | RouteState::Rejected(
+            RouteRefusal::NotAccepted | RouteRefusal::PublicMember | RouteRefusal::PublicAddresses,
+        ) => false,
     }
 }
 

@@ -65,13 +65,17 @@ impl Naming {
             .collect()
     }
 
-    /// One sentence for each approved prefix that is rejected, unless the configuration excludes it.
+    /// One sentence for each approved prefix that is rejected, unless the owner does not want it.
     pub(in crate::node) fn refused_routes(&self) -> impl Iterator<Item = String> {
         self.subnets.judged.iter().filter_map(|(prefix, state)| match state {
-            RouteState::Rejected(RouteRefusal::NotAccepted)
+            RouteState::Rejected(RouteRefusal::NotAccepted | RouteRefusal::PublicMember)
             | RouteState::Active(_)
             | RouteState::Serving
             | RouteState::PendingApproval => None,
+            RouteState::Rejected(RouteRefusal::PublicAddresses) => Some(format!(
+                "The route to {prefix} is rejected, because it contains public addresses. Packets to it do not use the mesh. To accept it, set {} and run `hopmesh reload`.",
+                self.subnets.consent.setting_with(prefix)
+            )),
             RouteState::Rejected(refusal) => Some(format!("The route to {prefix} is rejected: {refusal}.")),
         })
     }

@@ -1,0 +1,97 @@
+//! The inbound filter: what other members may reach at this machine's own addresses, whatever the policy allows.
+//!
+//! It **must never** depend on records, only on the owner's settings and on the services that this node publishes.
+
+use super::timers::{Timer, due};
+use super::{Node, WaitReason};
+use crate::service::PublishedService;
+use policy::limits::FLOW_AGE_INTERVAL;
+use policy::{FlowTable, InboundFilter, Ports, Traffic};
+use std::sync::Arc;
+use std::time::Instant;
+use wire::packet::protocol::{TCP, UDP};
+use wire::service::Protocol;
+
+/// The timer of the inbound filter.
+pub(super) const TIMERS: &[Timer] = &[Timer {
+    next: |node, _| due(node.inbound.filter.as_ref().map(|_| node.inbound.next_aging), WaitReason::Policy),
+    run: |node, now| node.inbound.age_flows(now),
+}];
+
+/// The traffic that the owner lets other members send to this machine.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Exposure {
+    /// Whether the ports of the services that this node publishes are open, and ping while there are any.
+    pub has_published: bool,
+    /// Traffic that is always open.
+    pub ports: Ports,
+}
+
+/// The state of the inbound filter.
+pub(super) struct InboundState {
+    /// `None` if the owner has set nothing.
+    exposure: Option<Exposure>,
+    /// `None` if everything is open.
+    filter: Option<Arc<InboundFilter>>,
+    next_aging: Instant,
+}
+
+impl InboundState {
+    pub(super) fn new(now: Instant) -> Self {
+        Self { exposure: None, filter: None, next_aging: now + FLOW_AGE_INTERVAL }
+    }
+
+    fn age_flows(&mut self, now: Instant) {
+        if now >= self.next_aging {
+            self.next_aging = now + FLOW_AGE_INTERVAL;
+            self.filter.iter().for_each(|filter| filter.age_flows());
+        }
+    }
+}
+
+impl Node {
+    /// Sets the owner's inbound filter. With `None`, a public member exposes what it publishes, and any other member
+    /// everything.
+    pub fn handle_exposure(&mut self, exposure: Option<Exposure>) {
+        self.inbound.exposure = exposure;
+        self.tables.outdate();
+    }
+
+    /// The traffic that the inbound filter accepts. The policy may allow less.
+    #[must_use]
+    pub fn exposed_ports(&self) -> Ports {
+        let published = || self.published_services().filter_map(ports_of).collect::<Ports>();
+        match &self.inbound.exposure {
+            Some(Exposure { has_published: true, ports }) => ports.union(&published()),
+            Some(Exposure { has_published: false, ports }) => ports.clone(),
+            None if self.claims().roles.is_public() => published(),
+            None => Ports::all(),
+        }
+    }
+
+    /// The filter for a new snapshot.
+    pub(super) fn inbound_filter(&mut self) -> Option<Arc<InboundFilter>> {
+        let open = self.exposed_ports();
+        let random = &mut self.random;
+        self.inbound.filter = match self.inbound.filter.take() {
+            _ if open.is_all() => None,
+            Some(before) if *before.open() == open => Some(before),
+            before => {
+                let new_flows = || Arc::new(FlowTable::new([random.u64(), random.u64()]));
+                let flows = before.map_or_else(new_flows, |before| before.flows());
+                Some(Arc::new(InboundFilter::new(open, flows, std::array::from_fn(|_| random.u64()))))
+            }
+        };
+        self.inbound.filter.clone()
+    }
+}
+
+/// The port of a service, and ping. `None` if it runs on a guest.
+fn ports_of(service: &PublishedService) -> Option<Ports> {
+    let protocol = match service.protocol {
+        Protocol::Tcp => TCP,
+        Protocol::Udp => UDP,
+    };
+    let port = Ports::from(Traffic::new(protocol, service.port));
+    service.guest().is_none().then(|| port.union(&Traffic::PING.into()))
+}

@@ -1,0 +1,128 @@
+//! Which addresses the machine's owner lets the network have.
+//!
+//! | | invited member | public member |
+//! |---|---|---|
+//! | subnets, unless `routes.accept` is set | private ones | none |
+//! | a range that is public, or overlaps when joining | the machine does not join | ceded |
+//! | parts of the range in a local network | ceded, unless that network is wide | ceded |
+//! | parts of the range in another route or mesh | members keep their addresses | ceded |
+//!
+//! Nothing is ceded of a range that `routes.accept` names. No admin can change a member's range or make a public member
+//! an invited one, so all this depends only on the machine and on how it joined.
+
+use super::host::overlap;
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use wire::Claims;
+
+/// The private address space: RFC 1918, RFC 6598 and RFC 4193.
+const PRIVATE: [IpNet; 5] = [
+    IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(10, 0, 0, 0), 8)),
+    IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(100, 64, 0, 0), 10)),
+    IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(172, 16, 0, 0), 12)),
+    IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(192, 168, 0, 0), 16)),
+    IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::new(0xfc00, 0, 0, 0, 0, 0, 0, 0), 7)),
+];
+/// A local network with a shorter prefix, for IPv4 and IPv6, is wide. Hotels and VPNs claim 10.0.0.0/8 and use little of
+/// it.
+const NARROW_LENGTH_MIN: [u8; 2] = [16, 48];
+
+/// What this machine reaches without this mesh.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HostNetworks {
+    /// Networks in which it has an address or which it reaches through a tunnel, including other meshes.
+    pub attached: Vec<IpNet>,
+    /// Those of them that are no mesh, and the address of its router.
+    pub local: Vec<IpNet>,
+    /// Prefixes of its other routes, and the addresses of its name servers. A DHCP server can choose these freely.
+    pub routed: Vec<IpNet>,
+    /// Its addresses in other meshes, which it never advertises.
+    pub mesh_addresses: Vec<IpAddr>,
+}
+
+/// The addresses that a network may have on this machine.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Consent {
+    pub(super) networks: HostNetworks,
+    /// `routes.accept`, if the owner has set it.
+    accept: Option<Vec<IpNet>>,
+    pub(super) is_public: bool,
+    /// The network's own prefixes, except those that `accept` names.
+    unnamed: Vec<IpNet>,
+    /// The parts of these in which the network gets no address.
+    pub(super) ceded: Vec<IpNet>,
+}
+
+impl Consent {
+    /// The consent of the member with these claims. `accept` is `routes.accept`, if the owner has set it.
+    #[must_use]
+    pub fn new(networks: HostNetworks, accept: Option<Vec<IpNet>>, own: &Claims) -> Self {
+        let is_public = own.roles.is_public();
+        let is_named = |range: &IpNet| accept.iter().flatten().any(|named| named == range);
+        let unnamed: Vec<IpNet> = own.network_prefixes().into_iter().filter(|it| !is_named(it)).collect();
+        let rivals: Vec<IpNet> = if is_public {
+            let public = unnamed.iter().filter(|range| !is_private(range));
+            public.chain(&networks.attached).chain(&networks.local).chain(&networks.routed).copied().collect()
+        } else {
+            networks.local.iter().copied().filter(is_narrow).collect()
+        };
+        let parts = unnamed.iter().flat_map(|range| rivals.iter().filter_map(|rival| overlap(range, rival)));
+        let ceded = parts.collect::<BTreeSet<IpNet>>().into_iter().collect();
+        Self { networks, accept, is_public, unnamed, ceded }
+    }
+
+    /// Why this machine must not join with an invite, and how its owner can consent. A public member can always join,
+    /// because it cedes whatever conflicts.
+    #[must_use]
+    pub fn objection(&self) -> Option<String> {
+        self.unnamed.iter().filter(|_| !self.is_public).find_map(|range| {
+            let conflict = match self.networks.attached.iter().find(|other| overlap(range, other).is_some()) {
+                Some(other) => format!("overlaps with {other}, to which this machine is connected"),
+                None if is_private(range) => return None,
+                None => "contains public addresses".to_owned(),
+            };
+            Some(format!(
+                "the network's range {range} {conflict}. To let its members have addresses there, set {} in the configuration, and join again with the same invite",
+                self.setting_with(range)
+            ))
+        })
+    }
+
+    /// Whether a prefix within the network's own may lead into the mesh.
+    pub(in crate::node) fn grants(&self, prefix: &IpNet) -> bool {
+        self.ceded.iter().all(|part| overlap(part, prefix).is_none())
+    }
+
+    /// Whether routes to subnets within this prefix are accepted.
+    pub(super) fn accepts(&self, prefix: &IpNet) -> bool {
+        self.accepted().iter().any(|accepted| accepted.contains(prefix))
+    }
+
+    /// Whether the owner has set `routes.accept`.
+    pub(super) fn is_configured(&self) -> bool {
+        self.accept.is_some()
+    }
+
+    /// The setting that accepts a prefix in addition to those that are accepted now.
+    pub(super) fn setting_with(&self, prefix: &IpNet) -> String {
+        let all: Vec<String> = self.accepted().iter().chain([prefix]).map(|it| format!("\"{it}\"")).collect();
+        format!("`routes.accept = [{}]`", all.join(", "))
+    }
+
+    fn accepted(&self) -> &[IpNet] {
+        match &self.accept {
+            Some(accept) => accept,
+            None if self.is_public => &[],
+            None => &PRIVATE,
+        }
+    }
+}
+
+fn is_private(prefix: &IpNet) -> bool {
+    PRIVATE.iter().any(|private| private.contains(prefix))
+}
+
+fn is_narrow(prefix: &IpNet) -> bool {
+    prefix.prefix_len() >= NARROW_LENGTH_MIN[usize::from(prefix.addr().is_ipv6())]
+}

@@ -1,0 +1,142 @@
+//! What a hostile admin can take on the machine of a public member.
+
+use super::{SECOND, garden, list, name};
+use crate::node::tests::lab::{Lab, UNIX_S, packet};
+use crate::{DropReason, Exposure, HostNetworks, Identity, RouteRefusal, RouteState};
+use ipnet::IpNet;
+use std::net::IpAddr;
+use wire::record::{AdvertisedRoute, Content};
+use wire::{Admission, Claims};
+
+const ADMIN: usize = 0;
+const MEMBER: usize = 1;
+
+fn net(text: &str) -> IpNet {
+    text.parse().unwrap()
+}
+
+/// Lets the admin sign another credential for a node, and gives it to the member.
+fn reissue(lab: &mut Lab, of: usize, change: impl FnOnce(&mut Claims)) {
+    let (admin, subject) = (lab.machines[ADMIN].network().clone(), lab.machines[of].network().chain.clone());
+    let mut claims = subject.claims().clone();
+    claims.serial += 1;
+    change(&mut claims);
+    let chain = wire::Chain::of_root(claims, subject.binding(), admin.root.as_ref().unwrap());
+    lab.command(MEMBER, |node, now| node.apply(Content::Reissue { chain }, now));
+    lab.run(SECOND);
+}
+
+/// Whether a TCP SYN of the admin reaches the member's host.
+fn connects(lab: &mut Lab, port: u16) -> bool {
+    let header = [&[200, 0][..], &port.to_be_bytes(), &[0; 8], &[0x50, 2], &[0; 6]].concat();
+    let mut syn = packet(lab.mesh(ADMIN)[0], lab.mesh(MEMBER)[0], &header);
+    syn[9] = wire::packet::protocol::TCP;
+    lab.outbound(ADMIN, &syn);
+    lab.run(SECOND / 10);
+    lab.received(MEMBER).contains(&header)
+}
+
+fn allow_everything(lab: &mut Lab) {
+    let policy = lab.machines[ADMIN].node.policy().clone();
+    let files = policy::files::with(&policy.files.unwrap(), policy::files::RULES, "default = 'allow'\n");
+    lab.command(ADMIN, |node, now| node.set_policy(&files, policy.history.heads(), now)).unwrap();
+    lab.run(SECOND);
+    assert!(lab.machines[MEMBER].node.policy().document.allows_all());
+}
+
+#[test]
+fn no_policy_opens_more_than_the_owner_of_a_machine_does() {
+    let (mut lab, _) = garden();
+    allow_everything(&mut lab);
+    let open = |lab: &mut Lab| [1, 22].map(|port| connects(lab, port));
+    assert_eq!(open(&mut lab), [false, false]);
+    assert_eq!(lab.drops(MEMBER, DropReason::InboundFilter), 2);
+    list(&mut lab);
+    assert_eq!(open(&mut lab), [true, false]);
+    let exposure = Exposure { has_published: false, ports: "tcp/22".parse().unwrap() };
+    lab.command(MEMBER, |node, _| node.handle_exposure(Some(exposure)));
+    assert_eq!(open(&mut lab), [false, true]);
+    lab.command(MEMBER, |node, _| node.handle_exposure(None));
+    lab.command(MEMBER, |node, now| node.unpublish(&name("chess"), None, now)).unwrap();
+    assert_eq!(open(&mut lab), [false, false]);
+}
+
+#[test]
+fn an_admin_changes_neither_the_range_nor_the_kind_of_a_membership() {
+    let (mut lab, _) = garden();
+    let before = lab.machines[MEMBER].node.claims().clone();
+    reissue(&mut lab, MEMBER, |claims| claims.roles.admission = Admission::Invited);
+    reissue(&mut lab, MEMBER, |claims| claims.ipv4 = "203.0.113.5/8".parse().unwrap());
+    assert_eq!(*lab.machines[MEMBER].node.claims(), before);
+    reissue(&mut lab, MEMBER, |claims| claims.ipv4 = "10.160.0.9/12".parse().unwrap());
+    assert_eq!(lab.machines[MEMBER].node.host_addresses().own[0], net("10.160.0.9/12"));
+}
+
+#[test]
+fn an_address_outside_the_range_leads_to_no_member() {
+    let (mut lab, _) = garden();
+    reissue(&mut lab, ADMIN, |claims| claims.ipv4 = "203.0.113.5/24".parse().unwrap());
+    let address: IpAddr = "203.0.113.5".parse().unwrap();
+    assert!(lab.machines[MEMBER].node.membership.members().owners().any(|(it, _)| it == address.into()));
+    assert_eq!(lab.machines[MEMBER].tables.routes.next(address), None);
+}
+
+#[test]
+fn a_public_member_accepts_only_the_routes_that_its_owner_lists() {
+    let (mut lab, _) = garden();
+    let prefixes = ["192.168.9.0/24", "203.0.0.0/8"].map(net);
+    let offers = prefixes.map(|prefix| AdvertisedRoute { prefix, behind: None, is_masqueraded: true });
+    lab.command(ADMIN, |node, now| node.handle_offers(offers.to_vec(), now));
+    // Without a router, an accepted prefix would be blocked.
+    for prefix in prefixes.into_iter().chain([net("172.16.0.0/12")]) {
+        lab.command(ADMIN, |node, now| node.approve_route("a", prefix, now)).unwrap();
+        lab.run(SECOND);
+    }
+    let member = &lab.machines[MEMBER];
+    assert_eq!(member.node.routes()[2].state, RouteState::Rejected(RouteRefusal::PublicMember));
+    assert!(member.host_routes.taken.is_empty() && member.host_routes.blocked.is_empty());
+    assert_eq!(lab.view(MEMBER).problems, [""; 0]);
+    lab.command(MEMBER, |node, _| {
+        node.handle_host_networks(HostNetworks::default(), Some(vec![prefixes[0]]))
+    });
+    assert_eq!(lab.machines[MEMBER].host_routes.taken, prefixes[..1]);
+}
+
+#[test]
+fn a_public_member_cedes_what_the_machine_reaches_otherwise() {
+    let (mut lab, _) = garden();
+    let (admin, range) = (lab.mesh(ADMIN)[0], net("10.160.0.0/12"));
+    let attached = HostNetworks { attached: vec![net("10.160.0.0/24")], ..HostNetworks::default() };
+    let name_server = HostNetworks { routed: vec![admin.into()], ..HostNetworks::default() };
+    for networks in [attached, name_server] {
+        lab.command(MEMBER, |node, _| node.handle_host_networks(networks.clone(), None));
+        let (host, tables) = (&lab.machines[MEMBER].host_routes, &lab.machines[MEMBER].tables);
+        assert!(host.local[0].contains(&admin) && host.members.is_empty() && host.blocked.is_empty());
+        assert_eq!(tables.routes.next(admin), None);
+        assert!(lab.view(MEMBER).problems[0].contains("`routes.accept = [\"10.160.0.0/12\"]`"));
+        lab.command(MEMBER, |node, _| node.handle_host_networks(networks, Some(vec![range])));
+        assert!(lab.machines[MEMBER].tables.routes.next(admin).is_some());
+    }
+    let everything = HostNetworks { routed: vec![net("10.0.0.0/8")], ..HostNetworks::default() };
+    lab.command(MEMBER, |node, _| node.handle_host_networks(everything, None));
+    assert_eq!(lab.machines[MEMBER].tables.own_addresses(), &lab.mesh(MEMBER)[1..]);
+    assert!(!lab.machines[MEMBER].host_routes.mesh.contains(&range));
+}
+
+#[test]
+fn a_public_member_does_not_use_a_range_of_public_addresses() {
+    let mut lab = Lab::new();
+    let (identity, range) = (Identity::generate([3; 32]), "203.0.0.0/8".parse().unwrap());
+    let network = crate::found_open(name("garden"), name("a"), range, &identity, UNIX_S, [4; 32]);
+    lab.machines[ADMIN].files.clear();
+    lab.restart_as(ADMIN, identity, &network);
+    let link = lab.command(ADMIN, |node, now| node.link(now)).unwrap();
+    let applicant = lab.apply(&link, "b");
+    lab.run(SECOND);
+    lab.move_in(applicant);
+    lab.run(3 * SECOND);
+    let member = &lab.machines[MEMBER];
+    let is_v6 = |prefixes: &[IpNet]| matches!(prefixes, [IpNet::V6(_)]);
+    assert!(is_v6(&member.node.host_addresses().own) && is_v6(&member.host_routes.mesh));
+    assert!(member.host_routes.members.is_empty() && lab.connected(MEMBER, ADMIN));
+}

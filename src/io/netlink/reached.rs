@@ -1,0 +1,201 @@
+//! What this machine reaches without one mesh, and which of its interfaces belong to other meshes.
+//!
+//! Each node labels its interface with an alias. The addresses and routes of a public member count only for public
+//! members that start later, so that a stranger's network yields to all others, and two of them never yield to each other.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use rtnetlink::LinkUnspec;
+use rtnetlink::packet_route::link::{LinkAttribute, LinkMessage};
+use rtnetlink::packet_route::route::{RouteMessage, RouteType};
+
+use super::diversion::{output_of, table_of};
+use super::links::{has_neighbours, is_tun};
+use super::{
+    Netlink, NetlinkError, address_of, destination, failure, is_cached, is_choosable, prefix_of_address,
+};
+
+/// The alias of a mesh interface, and that of a public member's.
+const ALIAS: &str = "hopmesh";
+const PUBLIC_ALIAS: &str = "hopmesh public";
+/// The start of the default name of a mesh interface. Earlier versions set no alias.
+const NAME_START: &str = "hm-";
+/// The first two bytes of the number of a mesh's routing table.
+const TABLE_START: [u8; 2] = *b"HM";
+/// Minimum prefix length of a network, for IPv4 and IPv6. Other VPNs use shorter prefixes to capture all traffic.
+const NETWORK_LENGTH_MIN: [u8; 2] = [8, 16];
+
+/// The networks that this machine reaches through interfaces other than ours. All lists are sorted.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Reached {
+    /// All prefixes that have a route.
+    pub routes: Vec<IpNet>,
+    /// Networks in which the machine has an address, or which it reaches through a tunnel. A DHCP server can add
+    /// routes, but none of these.
+    pub attached: Vec<IpNet>,
+    /// Prefixes that a mesh holds, even without a usable route, each after the number of its table. That may be ours.
+    pub held: Vec<(u32, IpNet)>,
+    /// Those of them that belong to no mesh, and the address of the default gateway.
+    pub local: Vec<IpNet>,
+    /// Networks with a route that belongs to no mesh.
+    pub routed: Vec<IpNet>,
+    /// The machine's addresses in other meshes.
+    pub mesh_addresses: Vec<IpAddr>,
+    /// The addresses of our interface.
+    pub own_addresses: Vec<IpAddr>,
+}
+
+/// How the addresses and routes of an interface count for a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Standing {
+    Own,
+    /// No mesh, with neighbours.
+    Lan,
+    /// No mesh, without neighbours.
+    Tunnel,
+    /// A mesh that keeps what it has.
+    Mesh,
+    /// A mesh that gives way to ours.
+    YieldingMesh,
+}
+
+impl Netlink {
+    /// Labels `interface` as that of a mesh, for the other nodes on this machine. Call it before it gets addresses.
+    ///
+    /// # Errors
+    /// [`NetlinkError`].
+    pub async fn label(&self, interface: &str, is_public_member: bool) -> Result<(), NetlinkError> {
+        let alias = LinkAttribute::IfAlias(if is_public_member { PUBLIC_ALIAS } else { ALIAS }.to_owned());
+        let link = LinkUnspec::new_with_index(self.index(interface).await?).append_extra_attribute(alias);
+        let labelled = self.handle.link().set(link.build()).execute().await;
+        labelled.map_err(|error| failure(format!("setting the alias of {interface}"), error))
+    }
+
+    /// The networks that this machine reaches through interfaces other than `interface`.
+    ///
+    /// # Errors
+    /// [`NetlinkError`].
+    pub async fn reached_beside(&self, interface: &str) -> Result<Reached, NetlinkError> {
+        let own = self.link(interface).await?;
+        let links = self.dump_links().await?;
+        let standing_of = |index: Option<u32>| {
+            let link = links.iter().find(|link| Some(link.header.index) == index);
+            link.map_or(Standing::Lan, |link| standing(link, &own))
+        };
+        let mut reached = Reached::default();
+        let routes: Vec<RouteMessage> = self.dump_routes()?.into_iter().filter(|it| !is_cached(it)).collect();
+        for route in
+            routes.iter().filter(|it| matches!(it.header.kind, RouteType::Unicast | RouteType::Local))
+        {
+            if let Some(prefix) = destination(route) {
+                reached.add_route(prefix, standing_of(output_of(route)));
+            }
+        }
+        for message in self.dump_addresses().await? {
+            if let Some((address, prefix)) = address_of(&message).zip(prefix_of_address(&message)) {
+                reached.add_address(address, prefix, standing_of(Some(message.header.index)));
+            }
+        }
+        let counts_not = |route: &&RouteMessage| {
+            matches!(standing_of(output_of(route)), Standing::Own | Standing::YieldingMesh)
+        };
+        let ignored = routes.iter().filter(counts_not).map(table_of).collect();
+        reached.held = held(&routes, &ignored);
+        let gateway = self.default_gateway().await?.map(|found| IpAddr::from(found.gateway));
+        reached.local.extend(gateway.map(IpNet::from));
+        Ok(reached.sorted())
+    }
+}
+
+impl Reached {
+    fn add_route(&mut self, prefix: IpNet, standing: Standing) {
+        if standing != Standing::Own {
+            self.routes.push(prefix);
+        }
+        if prefix.prefix_len() < NETWORK_LENGTH_MIN[usize::from(prefix.addr().is_ipv6())] {
+            return;
+        }
+        match standing {
+            Standing::Own | Standing::YieldingMesh => {}
+            Standing::Lan => self.routed.push(prefix),
+            Standing::Tunnel => self.add_local(prefix),
+            Standing::Mesh => self.attached.push(prefix),
+        }
+    }
+
+    fn add_address(&mut self, address: IpAddr, prefix: IpNet, standing: Standing) {
+        match standing {
+            Standing::Own => return self.own_addresses.push(address),
+            Standing::Lan | Standing::Tunnel => self.add_local(prefix),
+            Standing::Mesh => {
+                self.attached.push(prefix);
+                self.mesh_addresses.push(address);
+            }
+            Standing::YieldingMesh => self.mesh_addresses.push(address),
+        }
+        self.routes.push(prefix);
+    }
+
+    fn add_local(&mut self, prefix: IpNet) {
+        self.attached.push(prefix);
+        self.local.push(prefix);
+    }
+
+    fn sorted(mut self) -> Self {
+        for prefixes in [&mut self.routes, &mut self.attached, &mut self.local, &mut self.routed] {
+            prefixes.retain(is_choosable);
+            prefixes.sort_unstable();
+            prefixes.dedup();
+        }
+        self.held.sort_unstable();
+        self.mesh_addresses.sort_unstable();
+        self.own_addresses.sort_unstable();
+        self
+    }
+}
+
+/// The prefixes that other meshes hold without a route, because a subnet has no router or the node is restarting. A mesh
+/// does not hold a prefix of which it leaves a part to others.
+fn held(routes: &[RouteMessage], ignored_tables: &BTreeSet<u32>) -> Vec<(u32, IpNet)> {
+    let of_kind = |kind| {
+        let all = routes.iter().filter(move |route| route.header.kind == kind);
+        all.filter_map(|route| Some((table_of(route), destination(route)?))).filter(|(table, _)| {
+            table.to_be_bytes().starts_with(&TABLE_START) && !ignored_tables.contains(table)
+        })
+    };
+    let left: Vec<(u32, IpNet)> = of_kind(RouteType::Throw).collect();
+    let is_whole = |(table, prefix): &(u32, IpNet)| {
+        !left.iter().any(|(other, part)| other == table && prefix.contains(part))
+    };
+    of_kind(RouteType::Unreachable).filter(is_whole).collect()
+}
+
+fn standing(link: &LinkMessage, own: &LinkMessage) -> Standing {
+    let is_earlier = link.header.index < own.header.index;
+    if link.header.index == own.header.index {
+        Standing::Own
+    } else if !is_mesh(link) {
+        if has_neighbours(link) { Standing::Lan } else { Standing::Tunnel }
+    } else if !has_alias(link, PUBLIC_ALIAS) || (has_alias(own, PUBLIC_ALIAS) && is_earlier) {
+        Standing::Mesh
+    } else {
+        Standing::YieldingMesh
+    }
+}
+
+/// Whether this is the interface of a Hopmesh network.
+pub(super) fn is_mesh(link: &LinkMessage) -> bool {
+    let is_named =
+        |it: &LinkAttribute| matches!(it, LinkAttribute::IfName(name) if name.starts_with(NAME_START));
+    has_alias(link, ALIAS)
+        || has_alias(link, PUBLIC_ALIAS)
+        || (is_tun(link) && link.attributes.iter().any(is_named))
+}
+
+fn has_alias(link: &LinkMessage, alias: &str) -> bool {
+    link.attributes
+        .iter()
+        .any(|attribute| matches!(attribute, LinkAttribute::IfAlias(found) if found == alias))
+}
