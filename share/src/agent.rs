@@ -13,7 +13,7 @@ use program::{Node, Notifier, Options, Socket};
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
-use crate::address::public_ips;
+use crate::address::{is_in_mesh, public_ips};
 use crate::discovery::Bootstrap;
 use crate::limits::{HTTPS_PORT, PORT, RECORD_TTL, REGISTER_INTERVAL};
 use crate::link::Link;
@@ -151,7 +151,8 @@ impl Agent {
 
     /// The socket's address as the DHT or a gateway sees it.
     pub(crate) fn reflexive(&self) -> Option<SocketAddr> {
-        self.network.dht.with(|client| client.reflexive()).map(Into::into).or(self.registrations.reflexive())
+        let by_dht = self.network.dht.with(|client| client.reflexive()).map(SocketAddr::from);
+        by_dht.filter(|address| !is_in_mesh(address.ip())).or(self.registrations.reflexive())
     }
 
     /// The socket's public addresses, IPv4 first. A firewall may still block them.

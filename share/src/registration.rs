@@ -15,7 +15,7 @@ use ed25519_dalek::{Signer, SigningKey};
 use tokio::sync::watch;
 use tokio::time::sleep_until;
 
-use crate::address::may_refer;
+use crate::address::{is_in_mesh, may_refer};
 use crate::agent::Agent;
 use crate::gateway::OWNER_RECORD;
 use crate::limits::{GATEWAYS_MAX, REGISTER_INTERVAL, REGISTER_RETRY, REGISTRATION_TTL};
@@ -139,7 +139,7 @@ impl Registrations {
                 && may_refer(gateway, message.address)
                 && self.gateways(message.id).first() == Some(&gateway)
             {
-                self.reflexive.set(Some(message.address));
+                self.reflexive.set(Some(message.address).filter(|address| !is_in_mesh(address.ip())));
             }
         }
     }
