@@ -48,8 +48,8 @@ pub use nat::{HOPS_MAX, MTU_ASSUMED, MTU_MAX, MTU_MIN, Mtu, Remote, SocketId};
 pub use node::{
     AddressRecordSource, AdmissionView, AnchorView, AppRecordError, Carriers, CommandError, Consent,
     DhtEvent, DhtRequest, DhtState, DhtView, DialStreams, Event, ExitParams, ExitState, ExitView, Exposure,
-    HeldView, HopParams, HostAddresses, HostNetworks, HostRoutes, InviteRequest, Ipv6View, MeshNode,
-    MeshView, NameStatus, Netcheck, Node, Observed, Output, Params, PathView, PeerView, PolicyView,
+    HeldView, HopParams, HostAddresses, HostNetworks, HostRoutes, InviteRequest, Ipv6View, MachinePolicy,
+    MeshNode, MeshView, NameStatus, Netcheck, Node, Observed, Output, Params, PathView, PeerView, PolicyView,
     PortMappingView, PublishError, Reach, RegoRequest, RouteRefusal, RouteState, RouteView, RouterView,
     Selected, Side, Situation, View, WaitReason, WhoIs, Why, WhyAttempt, add_service, advise, is_private,
     nat_words, reason, rough_time,

@@ -1,7 +1,9 @@
 //! Every limit and every duration of the overlay, with its reason. Nothing in this crate grows or waits without a bound.
 
+mod clock;
 mod open;
 
+pub use clock::*;
 pub use open::*;
 
 use std::time::Duration;
@@ -99,9 +101,6 @@ pub const COUNTED_PREFIXES_MAX: usize = 1024;
 /// Previous network secrets that a member keeps. A node that missed this many revocations can still reconnect. An
 /// unauthenticated datagram costs the same, however many there are.
 pub const EARLIER_SECRETS_MAX: usize = 16;
-/// Previous network secrets are deleted this long after their replacement, in seconds (400 days): a machine that is
-/// used once a year can still reconnect.
-pub const EARLIER_SECRET_LIFE_S: u64 = 400 * 24 * 3600;
 /// Handshake messages under previous secrets that workers may queue each time before the Node runs: a fraction of their
 /// channel's capacity. A revoked node can create any number of them.
 pub const EARLIER_HANDED_OVER_MAX: u32 = 8;
@@ -185,8 +184,6 @@ pub const ENROLMENT_PATIENCE: Duration = Duration::from_secs(20);
 /// time. Meanwhile, packets that are too long are segmented or rejected.
 pub const INTERFACE_MTU_KEPT: Duration = Duration::from_secs(600);
 
-/// Validity of a credential, in seconds. Admins renew the credentials that they signed when a third of it is left.
-pub const CREDENTIAL_LIFE_S: u64 = 3 * 365 * 24 * 3600;
 /// Interval at which an admin looks for credentials to renew, and for names or addresses that two nodes have.
 pub const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 

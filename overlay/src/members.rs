@@ -7,6 +7,7 @@
 mod open;
 
 pub use open::found_open;
+pub(crate) use open::has_lease_ended;
 
 use crate::identity::Identity;
 use crate::limits::CREDENTIAL_LIFE_S;

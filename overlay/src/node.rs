@@ -20,10 +20,11 @@
 //! * `access`: the access policy, and the workers' filter.
 //!
 //! The modules beside them connect the components. `sessions` drives peering, `replication` the directory, `credentials`
-//! membership, `names` naming, and `policies` access. `open` does the upkeep of an open network, and `inbound` keeps
-//! the owner's filter.
+//! membership, `names` naming, and `policies` and `policy_reports` access. `open` does the upkeep of an open network, and
+//! `inbound` keeps the owner's filter.
 //! `control` passes on messages of peers, and `changes` new records. `timers` finds the
-//! next deadline, `snapshot` builds the workers' tables, and `files` writes what must survive a restart.
+//! next deadline, `clock` agrees on the date with peers, `snapshot` builds the workers' tables, and `files` writes
+//! what must survive a restart.
 //!
 //! The public functions are in `underlay` (addresses, packets and ways to find peers), `administration` (members, invites
 //! and keys), `services` (services, guests and routes), `wires` and `programs` (application records and lookups); `command`
@@ -50,6 +51,7 @@ mod open;
 mod output;
 mod peering;
 mod policies;
+mod policy_reports;
 mod problem;
 mod programs;
 mod replication;
@@ -63,6 +65,7 @@ mod whois;
 mod wires;
 
 pub use access::{PolicyView, RegoRequest, add_service};
+pub(crate) use clock::ClockReading;
 pub use command::{CommandError, InviteRequest, Selected};
 pub use diagnosis::{
     AnchorView, DhtView, Ipv6View, Netcheck, Observed, PathView, PortMappingView, Reach, Side, Situation,
@@ -81,7 +84,7 @@ pub use peering::{
     AddressRecordSource, Carriers, DhtEvent, DhtRequest, DhtState, DialStreams, HopParams, is_private,
 };
 pub(crate) use peering::{KeepReason, Punching};
-pub(crate) use problem::ClockReading;
+pub use policy_reports::MachinePolicy;
 pub use problem::rough_time;
 pub use view::{HeldView, PeerView, View};
 pub use whois::WhoIs;
@@ -198,7 +201,7 @@ impl Node {
             tables: TableState::default(),
             peering,
             directory,
-            access: Access::new(open::required_policy(&params.network), now),
+            access: Access::new(open::required_policy(&params.network), params.revisions.highest(), now),
             inbound: inbound::InboundState::new(now),
             sweep: open::Sweep::default(),
             membership: Membership::new(params.network, params.invites, now),
@@ -228,6 +231,7 @@ impl Node {
         self.with_directory(|directory, context| directory.publish_app_records(context, now), now);
         self.make_first_zone(now);
         self.run_access(now);
+        self.report_policy(now);
         self.start_open_network(now);
         for output in std::mem::take(&mut self.outputs) {
             // The caller starts with the current state, but changes must still reach the disk.
@@ -262,20 +266,6 @@ impl Node {
                 self.session_used(session, remote, now);
             }
         }
-    }
-
-    /// Sets the wall clock, in seconds since 1970. Leases and sessions use monotonic time, so it does not affect them.
-    pub fn handle_wall_clock(&mut self, unix_s: u64, now: Instant) {
-        let was_wrong = self.membership.must_know_the_time(self.unix_s(now)).is_err();
-        self.clock.set(unix_s, now);
-        if was_wrong && self.membership.must_know_the_time(self.unix_s(now)).is_ok() {
-            // While the clock was wrong, we and our peers refused each other.
-            self.with_peering(|peering, _| peering.retry_all_peers(now), now);
-        }
-    }
-
-    fn unix_s(&self, now: Instant) -> u64 {
-        self.clock.unix_s(now)
     }
 
     /// Counters of dropped packets, shared with the workers.

@@ -301,6 +301,8 @@ pub(crate) struct Peer {
     pub(crate) sessions: Sessions,
     pub(crate) connect_state: ConnectState,
     pub(crate) attempts: VecDeque<SentInitiation>,
+    /// When we last sent an initiation, unless that has led to a session. `attempts` forgets refused ones.
+    pub(crate) last_initiation: Option<Instant>,
     /// Highest timestamp in its initiations, and in our initiations to it.
     pub(crate) highest_timestamp: u64,
     pub(crate) shown_timestamp: u64,
@@ -348,6 +350,7 @@ impl Peer {
             sessions: Sessions::default(),
             connect_state: ConnectState::Idle,
             attempts: VecDeque::new(),
+            last_initiation: None,
             highest_timestamp: 0,
             shown_timestamp: 0,
             runs: Runs::default(),
@@ -428,8 +431,7 @@ impl Peer {
     /// Sends the next initiation now instead of after a long wait, but at most one per [`HANDSHAKE_RETRY`].
     pub(crate) fn retry_now(&mut self, now: Instant) {
         self.start_handshake(now);
-        let last = self.attempts.back().map(|attempt| attempt.sent);
-        let soon = last.map_or(now, |sent| now.max(sent + HANDSHAKE_RETRY));
+        let soon = self.last_initiation.map_or(now, |sent| now.max(sent + HANDSHAKE_RETRY));
         if let ConnectState::Handshaking { next, .. } = &mut self.connect_state {
             *next = soon.min(*next);
         }

@@ -1,17 +1,17 @@
 //! The current network secret and previous ones.
 //!
 //! A member that was offline during a revocation returns with a previous secret. It can still connect with that, within
-//! narrow limits, and then receives the latest one. Therefore a limited number of previous secrets is kept for a
-//! limited time.
+//! narrow limits, and then receives the latest one. Therefore a limited number of previous secrets is kept. They do
+//! not expire, because a wrong clock would then lock such a member out.
 
-use crate::limits::{EARLIER_SECRET_LIFE_S, EARLIER_SECRETS_MAX};
+use crate::limits::EARLIER_SECRETS_MAX;
 use wire::NetworkSecret;
 
 /// A secret that was replaced.
 #[derive(Debug, Clone)]
 pub(crate) struct PreviousSecret {
     pub(crate) secret: NetworkSecret,
-    /// When it was replaced, in seconds since 1970.
+    /// When it was replaced, in seconds since 1970. Only older versions read this from the state file.
     pub(crate) until_s: u64,
 }
 
@@ -50,14 +50,16 @@ impl Secrets {
         std::iter::once(&self.current).chain(self.earlier.iter().map(|earlier| &earlier.secret))
     }
 
-    /// Starts to use a new secret. `unix_s` is the current time in seconds since 1970. Expired secrets are deleted only
-    /// here, when a new one is added, so that a clock that is wrong for an hour does not prevent a member from
-    /// reconnecting.
+    /// The secret for an attempt with this number, if attempts try all of them in turn. Attempt 0 uses the current one.
+    pub(crate) fn in_turn(&self, attempt: usize) -> &NetworkSecret {
+        self.all().nth(attempt % (self.earlier.len() + 1)).unwrap_or(&self.current)
+    }
+
+    /// Starts to use a new secret. `unix_s` is the current time in seconds since 1970.
     pub fn replace(&mut self, secret: NetworkSecret, unix_s: u64) {
         self.earlier.retain(|earlier| earlier.secret.bytes() != secret.bytes());
         let last = std::mem::replace(&mut self.current, secret);
         self.earlier.insert(0, PreviousSecret { secret: last, until_s: unix_s });
-        self.earlier.retain(|earlier| earlier.until_s.saturating_add(EARLIER_SECRET_LIFE_S) > unix_s);
         self.earlier.truncate(EARLIER_SECRETS_MAX);
     }
 }
@@ -75,15 +77,15 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_are_kept_for_a_while() {
+    fn the_latest_are_kept_whatever_the_clock_shows() {
         let mut secrets = Secrets::new(secret(1));
         for epoch in 2..=40 {
             secrets.replace(secret(epoch), 1000);
         }
         let kept: Vec<u32> = (40 - EARLIER_SECRETS_MAX as u32..=40).rev().collect();
         assert_eq!(epochs(&secrets), kept);
-        secrets.replace(secret(41), 1000 + EARLIER_SECRET_LIFE_S);
-        assert_eq!(epochs(&secrets), [41, 40], "one that was in use until now is as young as can be");
+        secrets.replace(secret(41), u64::MAX);
+        assert_eq!(epochs(&secrets).len(), kept.len());
     }
 
     #[test]

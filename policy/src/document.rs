@@ -8,8 +8,8 @@ use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use toml::Spanned;
-use wire::Name;
 use wire::policy::FILES_LENGTH_MAX;
+use wire::{Name, Revision};
 
 /// A parsed document. The default value denies everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -115,6 +115,13 @@ impl Document {
     #[must_use]
     pub fn names_all_services(&self) -> bool {
         self.sections.iter().flat_map(Section::selectors).any(|selector| *selector == Selector::Service(None))
+    }
+
+    /// The first protocol revision whose nodes can read this document. Older nodes deny all traffic.
+    #[must_use]
+    pub fn revision(&self) -> Revision {
+        let selectors = self.sections.iter().flat_map(Section::selectors);
+        selectors.map(Selector::revision).fold(Revision::THIRD, Revision::max)
     }
 
     pub(crate) fn rules(&self) -> impl Iterator<Item = &Section> {

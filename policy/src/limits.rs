@@ -11,7 +11,7 @@ pub const EXPECTATIONS_MAX: usize = 1024;
 /// Maximum length of a resource's name or filter, in bytes. A wildcard covers longer topics.
 pub(crate) const PATTERN_LENGTH_MAX: usize = 256;
 /// Maximum number of concurrent versions that are merged: more admins than ever edit during one partition.
-pub(crate) const HEADS_MAX: usize = 16;
+pub(crate) const HEADS_MAX: usize = wire::record::REPORTED_VERSIONS_MAX;
 
 /// Number of flows whose verdict is remembered, per direction (32 KiB). Other flows only cost a lookup in the rules.
 pub(crate) const VERDICTS_MAX: usize = 4096;

@@ -44,6 +44,23 @@ pub(crate) struct Destination {
 }
 
 impl Selector {
+    /// The first protocol revision whose nodes can parse this. New syntax needs a new revision, so that `policy set` can
+    /// name the nodes that lack it.
+    pub(crate) fn revision(&self) -> wire::Revision {
+        match self {
+            Self::Everyone
+            | Self::Node(_)
+            | Self::Tag(_)
+            | Self::Guest { .. }
+            | Self::Net(_)
+            | Self::Service(Some(_))
+            | Self::Exit(_) => wire::Revision::THIRD,
+            Self::Work(_) | Self::Service(None) | Self::Resource(_) | Self::User(..) => {
+                wire::Revision::FOURTH
+            }
+        }
+    }
+
     /// Parses an entry of `from`.
     pub(crate) fn source(text: &str) -> Result<Self, String> {
         let (machines, uid) = split_user(text)?;

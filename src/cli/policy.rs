@@ -1,6 +1,7 @@
 //! `policy`: shows, tests and changes the access policy. `access` contains `can` and `tag`.
 
 mod editor;
+mod status;
 
 use std::io::{IsTerminal, Read, stdin};
 use std::path::{Path, PathBuf};
@@ -82,6 +83,9 @@ enum Action {
         /// A TOML file, NAME.rego, or - for TOML on standard input
         file: PathBuf,
     },
+    /// Show which version each machine applies
+    #[command(after_help = "Example:\n  hopmesh policy status")]
+    Status,
     /// Show the changes with their authors and times, latest first
     #[command(after_help = "Example:\n  hopmesh policy log -n 5")]
     Log {
@@ -108,6 +112,7 @@ impl Policy {
                 let effect = test(read(&file)?, context)?;
                 if context.json() { context.print_json(&effect_json(&effect)) } else { Ok(()) }
             }
+            Action::Status => status::show(context),
             Action::Log { count } => log(count, context),
         }
     }

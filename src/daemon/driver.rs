@@ -268,7 +268,11 @@ fn make_node(loaded: Loaded, settings: &config::Settings, test_port: u16) -> Nod
         seed: entropy::seed(),
         unix_s: clock::unix_s(),
     };
-    Node::new(params, clock::now())
+    let mut node = Node::new(params, clock::now());
+    if crate::rego::IS_SUPPORTED {
+        node.handle_rego_support(clock::now());
+    }
+    node
 }
 
 /// Limits for the traffic that this machine relays for other members.

@@ -9,12 +9,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use overlay::limits::REGO_PAIRS_MAX;
-use overlay::{CommandError, PolicyView, RegoRequest, add_service};
+use overlay::{CommandError, MachinePolicy, PolicyView, RegoRequest, add_service};
 use policy::files::{self, RULES};
 use policy::{Explanation, History, Inventory, Ports, Question, Resource, Table};
 use tonic::{Request, Response, Status};
-use wire::Name;
 use wire::policy::{PolicyFiles, PolicyVersion};
+use wire::{ChunkId, Kind, Name};
 
 use super::control_thread::ControlThread;
 use super::parse::{parse_node, parse_tags};
@@ -68,6 +68,19 @@ impl api::policy_server::Policy for ControlThread {
         let list =
             move || history.versions().into_iter().take(count).map(|it| log_entry(&history, it)).collect();
         Ok(Response::new(api::PolicyLogReply { versions: compute(list).await? }))
+    }
+
+    async fn machines(
+        &self,
+        _: Request<api::PolicyMachinesRequest>,
+    ) -> Result<Response<api::PolicyMachinesReply>, Status> {
+        let (latest, machines) = self
+            .run(|driver| Ok((driver.node.policy().history.heads(), driver.node.machine_policies())))
+            .await?;
+        Ok(Response::new(api::PolicyMachinesReply {
+            versions: latest.iter().map(ToString::to_string).collect(),
+            machines: machines.iter().map(|machine| machine_entry(machine, &latest)).collect(),
+        }))
     }
 
     async fn allowed(
@@ -185,6 +198,19 @@ fn log_entry(history: &History, version: &PolicyVersion) -> api::PolicyVersion {
         signed_unix: version.header.signed_s,
         changes,
     }
+}
+
+fn machine_entry(machine: &MachinePolicy, latest: &[ChunkId]) -> api::MachinePolicy {
+    let is_old = machine.revision.is_some_and(|revision| revision < Kind::PolicyReport.revision());
+    let state = match &machine.report {
+        Some(report) if report.is_closed => api::PolicyState::Closed,
+        Some(report) if report.versions == latest => api::PolicyState::Current,
+        Some(_) => api::PolicyState::Different,
+        None if is_old => api::PolicyState::OldNode,
+        None => api::PolicyState::Unspecified,
+    };
+    let versions = machine.report.iter().flat_map(|report| &report.versions).map(ToString::to_string);
+    api::MachinePolicy { name: machine.name.to_string(), state: state.into(), versions: versions.collect() }
 }
 
 /// A number alone is a TCP port.

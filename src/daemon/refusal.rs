@@ -75,7 +75,6 @@ pub(super) fn refusal(error: &CommandError) -> CallError {
         CommandError::NotAdmin
         | CommandError::NotRoot
         | CommandError::Revoked
-        | CommandError::Clock
         | CommandError::NameTaken(_)
         | CommandError::Address(_)
         | CommandError::Ipv6(..)

@@ -1,4 +1,4 @@
-//! Checks the clock. It determines whether credentials and invites are valid, with an hour of tolerance.
+//! Checks the clock. It determines when invites, links and leases expire.
 
 use std::fs;
 use std::time::UNIX_EPOCH;
@@ -66,7 +66,7 @@ fn judge(facts: &Facts) -> Outcome {
     let by_kernel = match is_synchronised {
         Some(true) => Outcome::ok(format!("synchronized by a time service; {}", agreement(peers))),
         Some(false) => Outcome::warning(
-            "the clock is not synchronized; credentials are rejected once it is wrong by an hour",
+            "the clock is not synchronized; invites and links expire at the wrong time if it drifts",
             "turn on a time service: `timedatectl set-ntp true` (systemd-timesyncd), or install chrony",
         ),
         None => Outcome::skipped(format!(
@@ -106,7 +106,7 @@ fn judge_peers(peers: &[(String, i64)]) -> Option<Outcome> {
     });
     Some(Outcome::warning(
         each.collect::<Vec<_>>().join(", "),
-        "set the clock that is wrong: peers reject credentials that are outdated according to their own clock",
+        "set the clock that is wrong: until then, invites and links may expire at the wrong time",
     ))
 }
 

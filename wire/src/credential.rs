@@ -19,7 +19,7 @@ use coset::{CborSerializable, CoseSign1, CoseSign1Builder, HeaderBuilder, iana};
 use ed25519_dalek::{Signature, Signer, SigningKey, VerifyingKey};
 use minicbor::bytes::ByteVec;
 
-/// Tolerated clock difference in seconds when the validity of a credential is checked.
+/// Tolerated clock difference in seconds when the end of a lease is checked.
 pub const CLOCK_SKEW_S: u64 = 3600;
 
 /// Maximum length of a chain in bytes. A member record with a chain and the member's addresses must fit in one
@@ -47,12 +47,6 @@ pub enum CredentialError {
     /// The signer is not an admin, or a credential not signed by the root key claims the admin role.
     #[error("credential is not signed by an admin of the network")]
     Authority,
-    /// The credential becomes valid more than an hour from now.
-    #[error("credential is not valid yet: compare the clocks of both machines")]
-    NotYetValid,
-    /// The credential expired more than an hour ago.
-    #[error("credential has expired: an admin must renew it, or a clock is wrong")]
-    Expired,
 }
 
 /// Claims with a verified signature.
@@ -157,7 +151,7 @@ impl Chain {
         Ok(chain)
     }
 
-    /// Parses and verifies a chain for a given network. [`Chain::check_dates`] checks the dates.
+    /// Parses and verifies a chain for a given network. Its dates are not checked.
     ///
     /// # Errors
     /// [`CredentialError`] if any part of the chain is invalid.
@@ -214,22 +208,6 @@ impl Chain {
             }
             _ => Ok(()),
         }
-    }
-
-    /// Checks that every credential of the chain is valid at a given time, with a tolerance of [`CLOCK_SKEW_S`].
-    ///
-    /// # Errors
-    /// [`CredentialError::NotYetValid`] or [`CredentialError::Expired`].
-    pub fn check_dates(&self, unix_s: u64) -> Result<(), CredentialError> {
-        for claims in self.admin.iter().chain([&self.leaf]).map(Credential::claims) {
-            if unix_s.saturating_add(CLOCK_SKEW_S) < claims.not_before_s {
-                return Err(CredentialError::NotYetValid);
-            }
-            if unix_s > claims.expires_s.saturating_add(CLOCK_SKEW_S) {
-                return Err(CredentialError::Expired);
-            }
-        }
-        Ok(())
     }
 
     /// Whether the root key signed the node's credential. Only the root key can then replace it.

@@ -47,7 +47,7 @@ pub struct InitiationPayload {
     /// responder rejects a timestamp that does not exceed the highest one seen. It does not depend on the wall clock.
     #[n(0)]
     pub timestamp: u64,
-    /// The sender's clock in seconds since 1970. It only serves to report a wrong clock to people.
+    /// The sender's clock in seconds since 1970. Nodes compare clocks to agree on the date.
     #[n(1)]
     pub unix_s: u64,
     /// Ciphers that are fast on the initiator's CPU.
@@ -102,7 +102,7 @@ pub enum ResponsePayload {
         /// ([`crate::Chain::encode_without_root`]).
         #[n(2)]
         chain: ByteVec,
-        /// The responder's clock in seconds since 1970. It only serves to report a wrong clock to people.
+        /// The responder's clock in seconds since 1970. Nodes compare clocks to agree on the date.
         #[n(3)]
         unix_s: u64,
         /// The revisions that the responder supports.

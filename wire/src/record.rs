@@ -31,6 +31,7 @@ pub use lease::{
     Lease, SHARED_NODES_MAX, TTL_S_MAX, TTL_S_MIN, key_of_attestation, key_of_claim, key_of_service,
 };
 pub use lookup_name::LookupName;
+pub use policy::{PolicyReport, REPORTED_VERSIONS_MAX};
 pub use route::{AdvertisedRoute, ROUTE_OFFERS_MAX};
 
 use crate::credential::verify_signature;

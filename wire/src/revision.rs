@@ -22,10 +22,14 @@ impl Revision {
     pub const THIRD: Self = Self(3);
     /// Adds the datagrams of virtual wires.
     pub const FOURTH: Self = Self(4);
+    /// Adds policy reports. The credentials of invited members no longer expire.
+    pub const FIFTH: Self = Self(5);
+    /// The revision of the oldest version that is supported. Earlier ones still connect.
+    pub const OLDEST_SUPPORTED: Self = Self::FOURTH;
     /// The lowest revision that this code supports.
     pub const LOWEST: Self = Self::FIRST;
     /// The highest revision that this code supports.
-    pub const CURRENT: Self = Self::FOURTH;
+    pub const CURRENT: Self = Self::FIFTH;
 
     /// Creates a revision; `None` for 0, which does not exist.
     #[must_use]

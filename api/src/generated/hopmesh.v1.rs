@@ -4570,7 +4570,8 @@ pub struct PolicyEffect {
     /// One sentence for each expectation that fails.
     #[prost(string, repeated, tag = "4")]
     pub failures: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// One sentence for each probable mistake, such as a tag that no machine has.
+    /// One sentence for each probable mistake, such as a tag that no machine has, and for machines that would not
+    /// apply the change as it is written.
     #[prost(string, repeated, tag = "5")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Whether the documents stay as they are. Set then signs nothing.
@@ -4634,6 +4635,32 @@ pub struct PolicyVersion {
     /// One line for each difference to the parents. Additions start with "+", removals with "-".
     #[prost(string, repeated, tag = "7")]
     pub changes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Request for the policy on each machine.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PolicyMachinesRequest {}
+/// The policy on each machine.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PolicyMachinesReply {
+    /// IDs of the latest versions that this node holds, latest first: none without a policy, several if they are merged.
+    #[prost(string, repeated, tag = "1")]
+    pub versions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// All invited members, including this one, ordered by name. Public members of an open network do not report.
+    #[prost(message, repeated, tag = "2")]
+    pub machines: ::prost::alloc::vec::Vec<MachinePolicy>,
+}
+/// The policy on one machine. The machine reports this itself, so it proves nothing about a malicious one.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MachinePolicy {
+    /// Name of the node.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// How its policy compares with PolicyMachinesReply.versions.
+    #[prost(enumeration = "PolicyState", tag = "2")]
+    pub state: i32,
+    /// IDs of the versions that it applies, latest first.
+    #[prost(string, repeated, tag = "3")]
+    pub versions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A question to the policy.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4723,6 +4750,47 @@ pub struct TagReply {
     /// Its tags now.
     #[prost(string, repeated, tag = "2")]
     pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// How the policy on a machine compares with the latest one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum PolicyState {
+    /// No running node has a report of the machine.
+    Unspecified = 0,
+    /// It applies the latest versions.
+    Current = 1,
+    /// It applies other versions, or none.
+    Different = 2,
+    /// It denies all traffic, because it lacks the policy or cannot read it.
+    Closed = 3,
+    /// It runs an older Hopmesh, which does not report.
+    OldNode = 4,
+}
+impl PolicyState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "POLICY_STATE_UNSPECIFIED",
+            Self::Current => "POLICY_STATE_CURRENT",
+            Self::Different => "POLICY_STATE_DIFFERENT",
+            Self::Closed => "POLICY_STATE_CLOSED",
+            Self::OldNode => "POLICY_STATE_OLD_NODE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "POLICY_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "POLICY_STATE_CURRENT" => Some(Self::Current),
+            "POLICY_STATE_DIFFERENT" => Some(Self::Different),
+            "POLICY_STATE_CLOSED" => Some(Self::Closed),
+            "POLICY_STATE_OLD_NODE" => Some(Self::OldNode),
+            _ => None,
+        }
+    }
 }
 /// Generated client implementations.
 pub mod policy_client {
@@ -4894,6 +4962,31 @@ pub mod policy_client {
             req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Policy", "Log"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the version that each invited member last reported to apply.
+        pub async fn machines(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PolicyMachinesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PolicyMachinesReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Policy/Machines",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Policy", "Machines"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Returns the policy's decision and its reason. NOT_FOUND: the source or the destination does not exist.
         pub async fn allowed(
             &mut self,
@@ -5012,6 +5105,14 @@ pub mod policy_server {
             &self,
             request: tonic::Request<super::PolicyLogRequest>,
         ) -> std::result::Result<tonic::Response<super::PolicyLogReply>, tonic::Status>;
+        /// Returns the version that each invited member last reported to apply.
+        async fn machines(
+            &self,
+            request: tonic::Request<super::PolicyMachinesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PolicyMachinesReply>,
+            tonic::Status,
+        >;
         /// Returns the policy's decision and its reason. NOT_FOUND: the source or the destination does not exist.
         async fn allowed(
             &self,
@@ -5275,6 +5376,51 @@ pub mod policy_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = LogSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Policy/Machines" => {
+                    #[allow(non_camel_case_types)]
+                    struct MachinesSvc<T: Policy>(pub Arc<T>);
+                    impl<
+                        T: Policy,
+                    > tonic::server::UnaryService<super::PolicyMachinesRequest>
+                    for MachinesSvc<T> {
+                        type Response = super::PolicyMachinesReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PolicyMachinesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Policy>::machines(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = MachinesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

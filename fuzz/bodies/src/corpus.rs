@@ -383,19 +383,19 @@ fn messages_about_paths() -> Vec<Seed> {
 }
 
 fn handshakes(observed: Option<Candidate>) -> Vec<Seed> {
+    let revisions = Revisions::new(wire::Revision::FIRST, wire::Revision::FOURTH).expect("in order");
     let initiation = InitiationPayload {
         timestamp: (1 << 42) + 5,
         unix_s: world::NOT_BEFORE_S,
         suites: vec![Suite::Aes256Gcm, Suite::ChaCha20Poly1305],
         chain: world::member_chain().encode().into(),
-        revisions: Revisions::OURS,
+        revisions,
         secret: Some(7),
         run: Some(8),
     };
     let mut later = cbor::encode(&initiation);
     later[0] += 2;
     later.extend([0x81, 0, 0xf6]);
-    let revisions = Revisions::OURS;
     let chain = world::admin_chain().encode().into();
     let accepted =
         ResponsePayload::Accepted { suite: Suite::Aes256Gcm, observed, chain, unix_s: 9, revisions };

@@ -55,8 +55,4 @@ fn check(chain: &Chain, bytes: &[u8]) {
     assert!(chain.admin().is_none_or(|admin| admin.roles.admin && !claims.roles.admin));
     assert!(claims.not_before_s < claims.expires_s);
     assert!(claims.owned_prefixes().iter().all(|prefix| prefix.prefix_len() > 0), "never the default route");
-    assert!(
-        chain.check_dates(claims.not_before_s.max(chain.admin().map_or(0, |a| a.not_before_s))).is_ok()
-            || chain.admin().is_some_and(|admin| admin.expires_s < claims.not_before_s)
-    );
 }

@@ -28,6 +28,7 @@ pub(crate) fn content(bytes: &[u8]) -> bool {
         96.. => Kind::Guest,
         67 => Kind::AppRecord,
         66 => Kind::AppLease,
+        65 => Kind::PolicyReport,
         64.. => Kind::Attestation,
         32 => Kind::Service,
         33 => Kind::Claim,
@@ -117,6 +118,9 @@ fn judge(record: &Record) -> Option<Content> {
         Content::Policy { chunk, by } => {
             assert!(by.claims().node == owner && by.claims().roles.admin);
             assert!(chunk.bytes.len() <= wire::policy::CHUNK_LENGTH_MAX);
+        }
+        Content::PolicyReport { node, report } => {
+            assert!(*node == owner && report.versions.len() <= wire::record::REPORTED_VERSIONS_MAX);
         }
         Content::Reissue { chain } => assert!(chain.admin().is_none_or(|admin| admin.node == owner)),
     }

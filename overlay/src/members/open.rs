@@ -78,12 +78,17 @@ impl Members {
     /// revoke itself, because revocations are permanent.
     pub(crate) fn exceeds_lease(content: &Content, unix_s: u64) -> bool {
         if let Content::Member { chain, .. } = content {
-            let Claims { roles, expires_s, .. } = chain.claims();
-            return roles.admission == Admission::Unlisted
-                || (roles.is_public() && has_ended(*expires_s, unix_s));
+            let claims = chain.claims();
+            return claims.roles.admission == Admission::Unlisted || has_lease_ended(claims, unix_s);
         }
         matches!(content, Content::Revocation { by, .. } if by.claims().roles.is_public())
     }
+}
+
+/// Whether these are the claims of a public member whose lease has ended. The credential of an invited member is valid
+/// until it is revoked, so that neither an absent admin nor a wrong clock locks a machine out.
+pub(crate) fn has_lease_ended(claims: &Claims, unix_s: u64) -> bool {
+    claims.roles.is_public() && has_ended(claims.expires_s, unix_s)
 }
 
 fn has_ended(expires_s: u64, unix_s: u64) -> bool {

@@ -31,7 +31,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 use wire::policy::PolicyFiles;
-use wire::{Kind, NetworkId, NodeId, Record};
+use wire::record::PolicyReport;
+use wire::{Kind, NetworkId, NodeId, Record, Revision};
+
+/// The number of the first version of a policy.
+const FIRST_VERSION: u64 = 1;
 
 /// The policy of a node at one moment.
 #[derive(Debug, Clone, Default)]
@@ -51,6 +55,8 @@ pub(super) struct Access {
     policy: PolicyView,
     /// The highest version number that we know to exist.
     required: Option<u64>,
+    /// What this node tells the others about its policy.
+    report: PolicyReport,
     /// Sentences about files that cannot be parsed or merged, or were dropped.
     file_problems: Vec<String>,
     /// `None` until it is needed: most networks have no policy.
@@ -70,10 +76,16 @@ pub(super) struct Access {
 }
 
 impl Access {
-    pub(super) fn new(required: Option<u64>, now: Instant) -> Self {
+    pub(super) fn new(required: Option<u64>, revision: Revision, now: Instant) -> Self {
         Self {
             policy: PolicyView::default(),
             required,
+            report: PolicyReport {
+                versions: vec![],
+                is_closed: true,
+                has_rego: false,
+                revision: revision.number(),
+            },
             file_problems: vec![],
             enforcement: None,
             rego: RegoCache::default(),
@@ -95,9 +107,20 @@ impl Access {
         self.enforcement.as_ref().filter(|_| self.required.is_some()).map(|enforcement| &enforcement.table)
     }
 
-    /// The number of the latest version, which must survive a restart.
+    /// The number of the latest version, which must survive a restart. The numbers of a revoked admin do not count: no
+    /// other admin may ever reach them.
     pub(super) fn required(&self) -> Option<u64> {
-        self.required
+        let remaining = self.policy.history.latest_number().unwrap_or(FIRST_VERSION);
+        if self.handover_ends.is_some() { self.required.min(Some(remaining)) } else { self.required }
+    }
+
+    pub(super) fn report(&self) -> &PolicyReport {
+        &self.report
+    }
+
+    /// Notes that the caller can evaluate Rego documents.
+    pub(super) fn handle_rego_support(&mut self) {
+        self.report.has_rego = true;
     }
 
     /// Notes that policy records have changed.
@@ -141,6 +164,10 @@ impl Access {
         // The rules of a revoked admin may give way to earlier rules, but never to the absence of rules.
         let is_rollback = latest < self.required && is_handover_over && files.contains_key(RULES);
         self.policy.history = history;
+        if is_handover_over && !is_rollback && latest < self.required {
+            // No other rules are left. Keep the revoked admin's until any admin signs a version.
+            self.required = self.required.min(Some(latest.map_or(FIRST_VERSION, |number| number + 1)));
+        }
         self.policy.is_outdated = latest < self.required && !is_rollback;
         if self.policy.is_outdated {
             return false;
@@ -159,11 +186,14 @@ impl Access {
     fn apply(&mut self, files: PolicyFiles, conflicts: &[String]) {
         let conflict = |name| {
             format!(
-                "Two admins changed {name} at the same time, and only the later change applies: `hopmesh policy log` shows both."
+                "Two admins changed {name} at the same time, and only one of the changes applies: `hopmesh policy log` shows both."
             )
         };
         self.file_problems = conflicts.iter().map(conflict).collect();
-        self.policy.document = Arc::new(Document::parse(files::rules(&files)).unwrap_or_else(|error| {
+        let document = Document::parse(files::rules(&files));
+        self.report.is_closed = document.is_err();
+        self.report.versions = self.policy.history.heads();
+        self.policy.document = Arc::new(document.unwrap_or_else(|error| {
             self.file_problems.push(format!(
                 "This machine denies all traffic, because it cannot read the access policy ({RULES} {error}). Upgrade Hopmesh, or run `hopmesh policy edit` as an admin."
             ));

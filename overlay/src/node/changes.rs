@@ -1,6 +1,7 @@
 //! Routes new records to the components that they concern.
 
 use super::directory::ChangedLease;
+use super::policy_reports::key_of_report;
 use super::{Event, Node, Output};
 use crate::drops::DropReason;
 use crate::limits::LEASES_DELAY;
@@ -42,6 +43,8 @@ impl Node {
             Content::Routes { node, offers } => {
                 self.naming.handle_advertised_routes(node, offers, self.membership.members());
             }
+            // Reports are read on demand.
+            Content::PolicyReport { .. } => {}
             // Leases do not affect membership: see `apply_lease`.
             Content::Service { .. }
             | Content::Claim { .. }
@@ -181,6 +184,7 @@ impl Node {
         // Its link state is no longer accepted, so drop it too. Nodes that received the revocation first never had it,
         // and records would differ forever.
         self.directory.forget(&Key { kind: Kind::LinkState, owner: node, name: String::new() });
+        self.directory.forget(&key_of_report(node));
         self.peering.forget_links_of(node);
         self.forget_offers(node, now);
         self.forget_epochs(node, now);

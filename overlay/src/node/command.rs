@@ -86,11 +86,6 @@ pub enum CommandError {
     /// The credential is too long for a record.
     #[error("the machine's credential is full: remove service names, tags or prefixes from it first")]
     TooLong,
-    /// Our clock is wrong, so new credentials would get wrong dates.
-    #[error(
-        "according to this machine's clock, its own credentials are outdated, so others would reject everything that it signs: set the clock, or see `hopmesh status`"
-    )]
-    Clock,
     /// The selected node is this node.
     #[error("{0} is this machine itself")]
     Oneself(Name),
@@ -111,7 +106,9 @@ pub enum CommandError {
     )]
     PolicyMissing,
     /// No higher version number is valid yet.
-    #[error("the latest version of the policy is dated in the future: check the clock, and try again")]
+    #[error(
+        "another admin has used the highest version number of the policy that is valid now: try again in a few seconds"
+    )]
     PolicyAhead,
     /// A member may not take a name to which rules grant access.
     #[error(

@@ -35,6 +35,7 @@ impl Node {
             candidates: self.peering.candidates(),
             limiter: self.peering.handshake_limiter(),
             unix_s: self.clock.unix_s(now),
+            system_s: self.clock.system_s(now),
             random: &mut self.random,
         };
         let result = input(&mut self.membership, &mut context);
@@ -89,6 +90,8 @@ impl Node {
                 self.enter_naming(|naming, around| naming.handle_own_credential(around), now);
             }
             MembershipOutput::RenewalChecked { is_admin } => {
+                self.review_clock(now);
+                self.report_policy(now);
                 self.naming.look_for_used_up(now);
                 self.review_open_network(now);
                 if is_admin {

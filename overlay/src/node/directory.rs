@@ -65,6 +65,8 @@ pub(super) struct Context<'a> {
     pub(super) own_services: &'a dyn Fn() -> BTreeSet<Name>,
     /// Wall clock, in seconds since 1970.
     pub(super) unix_s: u64,
+    /// This machine's own clock, in seconds since 1970.
+    pub(super) system_s: u64,
 }
 
 /// The state of the directory.

@@ -70,7 +70,7 @@ impl Node {
             StateFile::Services => _ = self.persist(file, self.naming.encode_services()),
             StateFile::Guests => _ = self.persist(file, self.naming.encode_guests()),
             StateFile::Leases => {
-                let leases = self.directory.stored_leases(self.unix_s(now), now);
+                let leases = self.directory.stored_leases(self.clock.system_s(now), now);
                 self.persist(
                     file,
                     encode_leases(&Leases { places: self.membership.stored_places(), ..leases }),

@@ -37,6 +37,7 @@ mod signing;
 mod status;
 
 pub(super) use context::Context;
+pub(super) use counters::is_ahead;
 pub(super) use invites::{is_promised, taken};
 pub(super) use output::{MembershipOutput, Step};
 

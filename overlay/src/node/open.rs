@@ -2,6 +2,7 @@
 
 use super::{CommandError, Node};
 use crate::limits::{POOLS_MAX, SWEEP_INTERVAL, UNLISTED_PEERS_MAX};
+use crate::members::has_lease_ended;
 use crate::open::{Settings, first_policy};
 use crate::state::{Network, StateFile};
 use std::collections::BTreeSet;
@@ -179,7 +180,7 @@ impl Node {
         for peer in peers.values().filter(|peer| !members.is_listed(&peer.node)) {
             let chain = members.chain(&peer.node);
             let is_absent = !peer.is_connected() && (chain.is_some() || !keeps_contacts);
-            if chain.is_some_and(|chain| chain.check_dates(unix_s).is_err())
+            if chain.is_some_and(|chain| has_lease_ended(chain.claims(), unix_s))
                 || (is_absent && before.contains(&peer.node))
             {
                 gone.push(peer.node);

@@ -54,14 +54,12 @@ impl Node {
     ) -> Result<ChunkId, CommandError> {
         let signed_s = self.unix_s(now);
         self.membership.must_be_admin()?;
-        self.membership.must_know_the_time(signed_s)?;
         if self.policy().files.is_none() && !files.contains_key(files::RULES) {
             return Err(CommandError::PolicyMissing);
         }
-        // All admins share this number, see `Members::is_ahead`.
+        // A plain count, so that no clock decides which version applies. `membership::is_ahead` limits it.
         let numbers = self.directory.registry().of_kind(Kind::Policy).map(|record| record.body().sequence);
-        let number =
-            numbers.chain(self.access.required()).map(|it| it.saturating_add(1)).fold(signed_s, u64::max);
+        let number = numbers.chain(self.access.required()).max().unwrap_or(0).saturating_add(1);
         let header = VersionHeader { number, signed_s, parents };
         let chunks =
             PolicyVersion::sign(header, files, self.membership.members().own(), &self.identity.signing);
@@ -114,21 +112,30 @@ impl Node {
 
     /// Applies new policy records, and does what is due.
     pub(super) fn run_access(&mut self, now: Instant) {
-        if self.access.handle_records(self.directory.registry(), &self.membership.members().id(), now) {
+        let has_changed =
+            self.access.handle_records(self.directory.registry(), &self.membership.members().id(), now);
+        if has_changed {
             self.tables.outdate();
+            self.report_policy(now);
             if let Some(files) = self.policy().files.as_ref().filter(|_| self.membership.members().is_open())
             {
                 self.membership.handle_settings(crate::open::Settings::read(files));
                 self.peering.connections_changed(now);
             }
-            if self.membership.handle_policy(self.access.required(), self.policy().document.node_names()) {
-                // In this order, so that a crash does not leave us waiting for a version that we had.
-                self.write_file(StateFile::Records, now);
-                self.write_file(StateFile::Network, now);
-            }
+        }
+        if has_changed || self.access.required() != self.membership.members().network.policy_number {
+            self.store_policy_number(now);
         }
         if self.access.handle_timeout(now) {
             self.peering.peers().values().for_each(|peer| peer.shared.rejections.store(0, Relaxed));
+        }
+    }
+
+    fn store_policy_number(&mut self, now: Instant) {
+        if self.membership.handle_policy(self.access.required(), self.policy().document.node_names()) {
+            // In this order, so that a crash does not leave us waiting for a version that we had.
+            self.write_file(StateFile::Records, now);
+            self.write_file(StateFile::Network, now);
         }
     }
 

@@ -1,24 +1,16 @@
 //! The problems that a Node knows of: one sentence for each, the worst first, with the solution.
 
 use super::{NameStatus, Node, PeerView};
+use crate::limits::EXPIRY_WARNING_S;
 use crate::peer::{Peer, PeerState};
 use std::collections::BTreeMap;
 use std::time::Instant;
-use wire::credential::{CLOCK_SKEW_S, CredentialError};
+use wire::credential::CLOCK_SKEW_S;
 use wire::handshake::HandshakeRefusal;
-use wire::{Name, NodeId, Revisions};
+use wire::{Name, NodeId, Revision, Revisions};
 
 /// Most names that one sentence lists.
 const LISTED_MAX: usize = 3;
-
-/// The time that a peer's clock showed.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct ClockReading {
-    /// Seconds since 1970.
-    pub(crate) unix_s: u64,
-    /// When we received it.
-    pub(crate) at: Instant,
-}
 
 impl Node {
     /// One sentence for each problem. `peers` must be from the same view.
@@ -27,7 +19,8 @@ impl Node {
             let text = "This machine was revoked. To rejoin the network, run `hopmesh leave`, then `hopmesh join` with a new invite.";
             return vec![text.to_owned()];
         }
-        let mut problems: Vec<String> = self.own_dates(now).into_iter().collect();
+        let mut problems: Vec<String> = self.own_clock(peers, now).into_iter().collect();
+        problems.extend(self.expiry(peers, now));
         problems.extend(self.membership.lease_problem());
         problems.extend(self.duplicates(now));
         problems.extend(self.access.problems());
@@ -46,16 +39,30 @@ impl Node {
         problems
     }
 
-    fn own_dates(&self, now: Instant) -> Option<String> {
-        let (own, unix_s) = (self.membership.members().own(), self.unix_s(now));
-        if own.check_dates(unix_s).err()? != CredentialError::NotYetValid {
-            return Some("According to this machine's clock, its credentials have expired, so it cannot start new sessions. If the clock is wrong, set it. Otherwise, start an admin's machine, which renews the credentials.".to_owned());
-        }
-        let begun_s =
-            own.admin().into_iter().chain([own.claims()]).map(|claims| claims.not_before_s).max()?;
-        Some(format!(
-            "This machine's clock is {} before the date of its own credentials, so it cannot start new sessions: set it with `timedatectl set-ntp true` or `date --set`.",
-            rough_time(begun_s.saturating_sub(unix_s))
+    /// Reports a clock that is earlier than our own credential, unless a peer confirms it.
+    fn own_clock(&self, peers: &[PeerView], now: Instant) -> Option<String> {
+        let issued_s = self.membership.members().own().claims().not_before_s;
+        let early_s = issued_s.saturating_sub(self.clock.system_s(now));
+        let is_confirmed =
+            peers.iter().filter_map(|peer| peer.clock_ahead_s).any(|ahead_s| !is_apart(ahead_s));
+        (early_s > CLOCK_SKEW_S && !is_confirmed).then(|| format!(
+            "This machine's clock is {} before the date of its own credentials: set it with `timedatectl set-ntp true` or `date --set`.",
+            rough_time(early_s)
+        ))
+    }
+
+    /// Warns of the expiry date of our credential. It matters only to peers before [`Revision::FIFTH`].
+    fn expiry(&self, peers: &[PeerView], now: Instant) -> Option<String> {
+        let own = self.membership.members().own();
+        let expires_s = own.admin().into_iter().chain([own.claims()]).map(|claims| claims.expires_s).min()?;
+        let left_s = expires_s.checked_sub(self.unix_s(now))?;
+        let is_old =
+            |peer: &&PeerView| peer.revisions.is_some_and(|theirs| theirs.highest() < Revision::FIFTH);
+        let old: Vec<Name> = peers.iter().filter(is_old).map(|peer| peer.name.clone()).collect();
+        (left_s < EXPIRY_WARNING_S && !old.is_empty() && !self.membership.is_public()).then(|| format!(
+            "In {}, this machine's credentials expire for the older Hopmesh on {}: upgrade it there, or start an admin's machine, which renews them.",
+            rough_time(left_s),
+            listed(&old)
         ))
     }
 
@@ -155,17 +162,10 @@ impl Node {
         let apart_s = meant.first()?.clock_ahead_s?;
         let names: Vec<Name> = meant.iter().map(|peer| peer.name.clone()).collect();
         Some(format!(
-            "The clock of {} was {} this machine's at the last handshake: set the clock that is wrong, before credentials or invites are rejected.",
+            "The clock of {} was {} this machine's at the last handshake: set the clock that is wrong. Until then, invites and links may expire at the wrong time.",
             listed(&names),
             apart(apart_s)
         ))
-    }
-
-    /// How far a peer's clock is ahead of ours, in seconds, by its latest reading.
-    pub(super) fn clock_ahead_s(&self, peer: &Peer, now: Instant) -> Option<i64> {
-        let ClockReading { unix_s, at } = peer.clock?;
-        let theirs_s = unix_s.saturating_add(now.saturating_duration_since(at).as_secs());
-        Some(i64::try_from(theirs_s).ok()?.saturating_sub(i64::try_from(self.unix_s(now)).ok()?))
     }
 
     /// Names that we publish under although they belong to other nodes: one sentence for each owner, and one for names
@@ -195,7 +195,7 @@ impl Node {
 fn silence(peers: &[PeerView]) -> Option<String> {
     let is = |state| move |peer: &PeerView| peer.state == state;
     let is_silent = peers.iter().any(is(PeerState::Offline)) && !peers.iter().any(is(PeerState::Connected));
-    is_silent.then(|| "No peer answers: check that this machine's network allows outgoing UDP; `hopmesh netcheck` and `hopmesh why NODE` show details. After more than 400 days offline, or 16 revocations, rejoin with `hopmesh leave` and a new invite.".to_owned())
+    is_silent.then(|| "No peer answers: check that this machine's network allows outgoing UDP; `hopmesh netcheck` and `hopmesh why NODE` show details. After missing more than 16 revocations, rejoin with `hopmesh leave` and a new invite.".to_owned())
 }
 
 fn is_apart(ahead_s: i64) -> bool {

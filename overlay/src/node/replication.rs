@@ -43,6 +43,7 @@ impl Node {
             epoch: self.membership.latest_epoch(),
             own_services: &own_services,
             unix_s,
+            system_s: self.clock.system_s(now),
         };
         let result = input(&mut self.directory, &context, &mut self.random);
         // An output can lead to another input. Its outputs come before the remaining ones.

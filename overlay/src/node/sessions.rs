@@ -32,6 +32,7 @@ impl Node {
             directory: &self.directory,
             naming: &self.naming,
             unix_s: self.clock.unix_s(now),
+            system_s: self.clock.system_s(now),
             random: &mut self.random,
         };
         let result = input(&mut self.peering, &mut context);
@@ -80,6 +81,7 @@ impl Node {
                 self.naming.handle_reachability(&node);
             }
             PeeringOutput::RefusedBy(node, refusal) => {
+                self.handle_clock_reading(&node, now);
                 self.report(Event::RefusedBy(self.name_of(&node), refusal));
             }
             PeeringOutput::Credential(chain) => self.learn_chain(*chain),
@@ -109,6 +111,7 @@ impl Node {
 
     /// Tells the other components about a new session.
     fn handle_established(&mut self, node: NodeId, path: Option<Remote>, is_new: bool, now: Instant) {
+        self.handle_clock_reading(&node, now);
         self.report_listing(node, now);
         if self.membership.members().is_public(&node) {
             self.directory.handle_public(node);

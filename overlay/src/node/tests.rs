@@ -22,6 +22,7 @@ mod names;
 mod open;
 mod path_mtu;
 mod policy;
+mod policy_reports;
 mod record;
 mod recovery;
 mod rendezvous;

@@ -95,7 +95,7 @@ living-room-9  10.107.134.109  offline    none                     -       -
 fn problems_come_first_and_each_has_a_solution() {
     let mut reply = ordinary();
     reply.problems = [
-        "No peer answers: check that this machine's network allows outgoing UDP; `hopmesh netcheck` and `hopmesh why NODE` show details. After more than 400 days offline, or 16 revocations, rejoin with `hopmesh leave` and a new invite.",
+        "No peer answers: check that this machine's network allows outgoing UDP; `hopmesh netcheck` and `hopmesh why NODE` show details. After missing more than 16 revocations, rejoin with `hopmesh leave` and a new invite.",
         "Cannot save a state file: no space is left to write /var/lib/hopmesh/home/records.state: free some; the previous state is kept. The node retries every few seconds; until then, a restart loses new changes.",
         "The configuration of listen.port, interface.mtu has changed: restart the node to apply it.",
         "This machine does not resolve names of the mesh: the system bus (unix:path=/run/dbus/system_bus_socket) does not answer: no such file; start dbus.",

@@ -12,6 +12,7 @@ use wire::policy::PolicyFiles;
 
 use super::{compute, with_rego};
 use crate::daemon::control_thread::ControlThread;
+use crate::io::clock;
 use crate::rego;
 
 /// Maximum number of names in the list of changes, which keeps the reply far below the 4 MiB that gRPC clients accept.
@@ -31,6 +32,10 @@ impl ControlThread {
         let current = policy.files.clone().unwrap_or_default();
         let files = apply(&change, &current).await?;
         let documents = [policy.document.clone(), Arc::new(parse(files::rules(&files))?)];
+        let (new_files, new_rules) = (files.clone(), documents[1].clone());
+        let old_nodes = self
+            .run(move |driver| Ok(driver.node.policy_warnings(&new_files, &new_rules, clock::now())))
+            .await?;
         let services = documents.iter().flat_map(|document| document.services()).cloned().collect();
         let inventory = self.inventory(services).await?;
         let [before, after] = compute(move || {
@@ -46,6 +51,7 @@ impl ControlThread {
         let mut effect = compute(move || effect(&before, &after)).await?;
         let parents = policy.history.heads();
         effect.is_unchanged = files == *current && parents.len() <= 1 && !policy.is_outdated;
+        effect.warnings.extend(old_nodes);
         if is_partial {
             effect.warnings.push(format!("Rego was only evaluated for {REGO_PAIRS_MAX} pairs of machines"));
         }

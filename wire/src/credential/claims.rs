@@ -112,9 +112,10 @@ pub struct Claims {
     /// The time of the first issue in seconds since 1970, times 2^20, plus bits that distinguish credentials issued in
     /// the same second. Each reissue adds one. The highest serial of a node counts.
     pub serial: u64,
-    /// Start of validity, seconds since 1970.
+    /// When the node joined or got its lease, in seconds since 1970.
     pub not_before_s: u64,
-    /// End of validity, seconds since 1970.
+    /// End of a public member's lease, in seconds since 1970. For invited members, only nodes before
+    /// [`crate::Revision::FIFTH`] enforce it.
     pub expires_s: u64,
 }
 

@@ -173,15 +173,6 @@ fn a_member_cannot_leave_the_range_or_the_network() {
 }
 
 #[test]
-fn dates_tolerate_an_hour_of_skew() {
-    let chain = network().member();
-    assert_eq!(chain.check_dates(NOW - CLOCK_SKEW_S), Ok(()));
-    assert_eq!(chain.check_dates(NOW - CLOCK_SKEW_S - 1), Err(CredentialError::NotYetValid));
-    assert_eq!(chain.check_dates(NOW + 1000 + CLOCK_SKEW_S), Ok(()));
-    assert_eq!(chain.check_dates(NOW + 1001 + CLOCK_SKEW_S), Err(CredentialError::Expired));
-}
-
-#[test]
 fn addresses_and_prefixes_that_lead_nowhere_or_everywhere_are_refused() {
     let network = network();
     let node = SigningKey::from_bytes(&[3; 32]);

@@ -4,7 +4,7 @@ use super::app::encode_value;
 use super::epoch::{Epoch, EpochPayload};
 use super::guest::GuestPayload;
 use super::lease::{AttestationPayload, ClaimPayload, ServicePayload, split_name};
-use super::policy::PolicyPayload;
+use super::policy::{PolicyPayload, PolicyReport};
 use super::route::{AdvertisedRoute, RoutesPayload};
 use super::{
     AppRecordName, Body, Key, Kind, Lease, Record, RecordError, key_of_app_record, key_of_attestation,
@@ -23,7 +23,7 @@ use std::net::Ipv4Addr;
 /// Maximum number of candidates in a member record: two of each kind (host IPv4 and IPv6, reflexive, port-mapped).
 pub const CANDIDATES_MAX: usize = 8;
 
-/// The validated content of a record. The reader must check the dates of credential chains by its own clock.
+/// The validated content of a record. The reader must check whether the lease of a public member has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Content {
     /// A member's credentials and candidates.
@@ -92,6 +92,13 @@ pub enum Content {
         chunk: PolicyChunk,
         /// Credentials of the admin that publishes it: the version's author, or the admin that revoked the author.
         by: Box<Chain>,
+    },
+    /// The versions of the access policy that a node applies.
+    PolicyReport {
+        /// The node. The reader must check that it is a member.
+        node: NodeId,
+        /// Its report.
+        report: PolicyReport,
     },
     /// An attestation that a node was the first to claim a service name.
     Attestation {
@@ -244,6 +251,7 @@ impl Content {
             Self::Policy { chunk, by } => {
                 (Kind::Policy, chunk.record_name(), cbor::encode(&PolicyPayload::of(chunk, by)))
             }
+            Self::PolicyReport { report, .. } => (Kind::PolicyReport, String::new(), cbor::encode(report)),
             Self::Attestation { by, node, name } => {
                 let payload = AttestationPayload { node: *node };
                 (Kind::Attestation, key_of_attestation(*by, name).name, cbor::encode(&payload))
@@ -334,16 +342,7 @@ impl Record {
                 }
                 (Content::LinkState { node: *owner, state }, true, String::new())
             }
-            Kind::Service => {
-                let (service, version) = split_name(*kind, name)?;
-                let ServicePayload { protocol, port, is_healthy } = cbor::decode(payload)?;
-                if port == 0 {
-                    return Err(RecordError::Malformed);
-                }
-                let node = *owner;
-                let content = Content::Service { node, name: service, version, protocol, port, is_healthy };
-                (content, true, name.clone())
-            }
+            Kind::Service => (self.service()?, true, name.clone()),
             Kind::Claim => {
                 let (service, _) = split_name(*kind, name)?;
                 let sharing = cbor::decode::<ClaimPayload>(payload)?.sharing()?;
@@ -351,6 +350,10 @@ impl Record {
             }
             Kind::Epoch => self.epoch(network)?,
             Kind::Policy => self.policy(network)?,
+            Kind::PolicyReport => {
+                let report = self.policy_report().ok_or(RecordError::Malformed)?;
+                (Content::PolicyReport { node: *owner, report }, true, String::new())
+            }
             Kind::Attestation => {
                 let (service, _) = split_name(*kind, name)?;
                 let AttestationPayload { node } = cbor::decode(payload)?;
@@ -379,6 +382,17 @@ impl Record {
             (false, _) => Err(RecordError::Authority),
             (true, false) => Err(RecordError::Malformed),
         }
+    }
+
+    /// The instance in a service record.
+    fn service(&self) -> Result<Content, RecordError> {
+        let Body { kind, owner, name, payload, .. } = &*self.body;
+        let (name, version) = split_name(*kind, name)?;
+        let ServicePayload { protocol, port, is_healthy } = cbor::decode(payload)?;
+        if port == 0 {
+            return Err(RecordError::Malformed);
+        }
+        Ok(Content::Service { node: *owner, name, version, protocol, port, is_healthy })
     }
 
     /// The revocation in the record, whether the owner is authorized to publish it, and the name that the record must

@@ -91,6 +91,9 @@ pub enum Kind {
     /// A fact of a program that is true until the program deletes it.
     #[n(13)]
     AppRecord = 13,
+    /// The versions of the access policy that a node applies.
+    #[n(14)]
+    PolicyReport = 14,
 }
 
 /// The rules for the records of one kind.
@@ -182,12 +185,13 @@ type Row = (Kind, Revision, Authority, Life, Holders, usize, bool, Propagation, 
 const FIRST: Revision = Revision::FIRST;
 const SECOND: Revision = Revision::SECOND;
 const THIRD: Revision = Revision::THIRD;
+const FIFTH: Revision = Revision::FIFTH;
 /// The usual [`Holders`].
 const ALL_NODES: Holders = Everyone(KIND_RECORDS_MAX);
 
 /// One row for each kind, in the order of their numbers.
 #[rustfmt::skip]
-static KINDS: [Row; 13] = [
+static KINDS: [Row; 14] = [
     // kind             revision authority  life                            holders                 per owner                stored spread    component
     (Kind::Member,      FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_RECORDS_MAX,       true,  Gossip,   Membership),
     (Kind::Revocation,  FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
@@ -202,6 +206,7 @@ static KINDS: [Row; 13] = [
     (Kind::Routes,      SECOND,  AnyMember, Replaced,                       ALL_NODES,              1,                       true,  Gossip,   Naming),
     (Kind::AppLease,    THIRD,   AnyMember, Leased(APP_LEASE_TTL_S_MAX),    Shard(0),               OWNER_APP_LEASES_MAX,    false, Gossip,   Applications),
     (Kind::AppRecord,   THIRD,   AnyMember, Withdrawn(APP_RECORD_MEMORY_S), Shard(0),               OWNER_APP_RECORDS_MAX,   true,  Gossip,   Applications),
+    (Kind::PolicyReport, FIFTH,  AnyMember, Replaced,                       ALL_NODES,              1,                       false, Gossip,   Access),
 ];
 
 impl Kind {

@@ -1,12 +1,32 @@
-//! Policy records. Each carries one [`PolicyChunk`] of a [`crate::policy::PolicyVersion`].
+//! Policy records and policy reports. A policy record carries one [`PolicyChunk`] of a [`crate::policy::PolicyVersion`].
 //!
 //! A record's name and sequence follow from its chunk, so not even its owner can replace it with other content.
 
 use super::{Content, Kind, Record, RecordError};
 use crate::policy::{CHUNK_LENGTH_MAX, PolicyChunk};
-use crate::{Chain, NetworkId, cbor};
+use crate::{Chain, ChunkId, NetworkId, cbor};
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
+
+/// Maximum number of versions in a [`PolicyReport`]: as many as nodes merge.
+pub const REPORTED_VERSIONS_MAX: usize = 16;
+
+/// A node's statement about the access policy that it applies. It is information for people, and grants nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct PolicyReport {
+    /// The versions that the node applies, latest first: none without a policy, several if it merges them.
+    #[n(0)]
+    pub versions: Vec<ChunkId>,
+    /// Whether the node denies all traffic, because it lacks the policy or cannot read it.
+    #[n(1)]
+    pub is_closed: bool,
+    /// Whether the node can evaluate Rego documents.
+    #[n(2)]
+    pub has_rego: bool,
+    /// The highest protocol revision that the node supports. It determines which rules the node can read.
+    #[n(3)]
+    pub revision: u16,
+}
 
 #[derive(Encode, Decode)]
 pub(super) struct PolicyPayload {
@@ -23,6 +43,14 @@ impl PolicyPayload {
 }
 
 impl Record {
+    /// The report in a record; `None` if the record is of another kind or malformed.
+    #[must_use]
+    pub fn policy_report(&self) -> Option<PolicyReport> {
+        let report: PolicyReport = cbor::decode(&self.body.payload).ok()?;
+        (self.body.kind == Kind::PolicyReport && report.versions.len() <= REPORTED_VERSIONS_MAX)
+            .then_some(report)
+    }
+
     /// The chunk in a policy record. Unlike [`Record::content`], this does not verify the owner's authority.
     #[must_use]
     pub fn policy_chunk(&self) -> Option<PolicyChunk> {

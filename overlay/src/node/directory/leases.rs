@@ -88,9 +88,9 @@ impl Directory {
         self.registry.deadline().map(|at| at + LEASE_SLACK)
     }
 
-    /// The stored leases and the sequences of all leases, for the state file. `unix_s` is the wall clock, in seconds since
+    /// The stored leases and the sequences of all leases, for the state file. `system_s` is the system clock, in seconds since
     /// 1970.
-    pub(in crate::node) fn stored_leases(&self, unix_s: u64, now: Instant) -> Leases {
+    pub(in crate::node) fn stored_leases(&self, system_s: u64, now: Instant) -> Leases {
         let lease = |record: &Record| (record.clone(), self.registry.age(record, now).unwrap_or_default());
         let kinds = Kind::all().filter(|kind| kind.can_be_withdrawn() && kind.rules().is_stored);
         // Other nodes hold the application records that do not fit. Tombstones are short, and must not be lost.
@@ -103,7 +103,7 @@ impl Directory {
         let kept = kinds.flat_map(|kind| self.registry.of_kind(kind)).filter(fits);
         Leases {
             places: None,
-            written_s: unix_s,
+            written_s: system_s,
             claims: kept.map(lease).collect(),
             sequences: self.registry.sequences().collect(),
         }
@@ -112,7 +112,7 @@ impl Directory {
     /// Restores leases from before the restart. They have aged by the time that the wall clock shows since they were
     /// written, even if the clock was set in between.
     pub(in crate::node) fn restore_leases(&mut self, leases: Leases, context: &Context<'_>, now: Instant) {
-        let off = Duration::from_secs(context.unix_s.saturating_sub(leases.written_s));
+        let off = Duration::from_secs(context.system_s.saturating_sub(leases.written_s));
         for (record, age) in leases.claims {
             let Ok(content) = record.content(&context.members.id()) else { continue };
             let kind = record.body().kind;

@@ -5,6 +5,7 @@ use super::{Context, Directory, DirectoryOutput};
 use crate::drops::DropReason;
 use crate::limits::PERSIST_DELAY;
 use crate::members::Members;
+use crate::node::membership::is_ahead;
 use crate::state::{StateFile, encode_records};
 use ed25519_dalek::SigningKey;
 use registry::Merge;
@@ -85,6 +86,7 @@ impl Directory {
     ) {
         if !may_sign(&record, context)
             || has_expired(&record, context)
+            || is_ahead(&record, &content, context.system_s)
             || self.is_invalid(&record, &content, context)
             || self.restrain(record.body().owner, &content, context, now)
         {
@@ -147,12 +149,11 @@ impl Directory {
     }
 
     /// Whether no node may publish this record: our revision does not include its kind, its signer is no longer an
-    /// admin, or it has a number that is too high or outdated.
+    /// admin, or it belongs to a past epoch.
     fn is_invalid(&mut self, record: &Record, content: &Content, context: &Context<'_>) -> bool {
         !self.speaks_of(record.body().kind)
             || is_of_former_admin(content, context.members)
             || Members::exceeds_lease(content, context.unix_s)
-            || context.members.is_ahead(record, content, context.unix_s)
             || self.is_past_epoch(content, context.epoch)
     }
 

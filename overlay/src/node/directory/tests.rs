@@ -67,6 +67,7 @@ impl Bench {
             epoch: 0,
             own_services: &own_services,
             unix_s: UNIX_S,
+            system_s: UNIX_S,
         };
         input(&mut self.directory, &context, self.now)
     }

@@ -164,7 +164,6 @@ impl Membership {
         if was_invited || self.members.is_revoked_by_others(&node, false) {
             return Err(EnrolmentRefusal::Revoked);
         }
-        self.must_know_the_time(context.unix_s).map_err(|_| EnrolmentRefusal::Unable)?;
         let would_skip = self.admitting.places.will_skip();
         let grant = self.admitting.places.admit(verified.applicant, share, context.unix_s)?;
         // Unless the skip is written, a second crash would lead to the same addresses again.
@@ -179,6 +178,7 @@ impl Membership {
         let mut claims =
             self.new_claims(node, verified.noise_key, name.clone(), grant.address, false, context);
         claims.roles.admission = if grant.is_listed { Admission::Listed } else { Admission::Unlisted };
+        claims.not_before_s = context.unix_s;
         claims.expires_s = grant.expires_s;
         claims.serial = claims.serial.max(verified.serial.saturating_add(1));
         if verified.applicant.former != Some(grant.address) {

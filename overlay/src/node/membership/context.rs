@@ -25,8 +25,10 @@ pub(in crate::node) struct Context<'a> {
     pub(in crate::node) candidates: &'a [Candidate],
     /// Protects against floods of enrolments.
     pub(in crate::node) limiter: &'a HandshakeLimiter,
-    /// Wall clock, in seconds since 1970.
+    /// The network time, in seconds since 1970.
     pub(in crate::node) unix_s: u64,
+    /// This machine's own clock, in seconds since 1970.
+    pub(in crate::node) system_s: u64,
     /// For keys, ids and choices.
     pub(in crate::node) random: &'a mut Random,
 }

@@ -1,35 +1,39 @@
 //! Numbers that several admins share: each new epoch, policy or credential must have a higher one than the last.
 //!
-//! If such a number reached its maximum, there could be no new network secret, policy or credential. Therefore it must
-//! never exceed the current time in seconds since 1970, plus an hour for differing clocks. Even if one admin uses
-//! numbers up to this limit, the others get a new one every second, which is far more than they need. The rule needs no
-//! memory, so nodes that were offline reach the same verdict as all others.
+//! If such a number reached its maximum, there could be no new network secret, policy or credential. Therefore it has a
+//! limit that grows by one every second: even if one admin uses all numbers up to the limit, the others get new ones.
+//! The rule needs no memory, so nodes that were offline reach the same verdict as all others.
+//!
+//! The limit is so far ahead of the time that the numbers of honest admins are valid by every clock. It follows
+//! the system clock: an admin could move the network time with the votes of members that it invents.
 
-use crate::members::Members;
-use wire::credential::CLOCK_SKEW_S;
+use crate::limits::{CLOCK_ERROR_S_MAX, EPOCH_LEAD_MAX};
 use wire::record::Content;
 use wire::{Chain, Record};
 
-impl Members {
-    /// The highest valid number at this time, in seconds since 1970. There is no limit while our own clock is known to be
-    /// wrong.
-    pub(super) fn number_max(&self, unix_s: u64) -> u64 {
-        let is_right = self.own().check_dates(unix_s).is_ok();
-        if is_right { unix_s.saturating_add(CLOCK_SKEW_S) } else { u64::MAX }
+/// Whether a record's number is too high by this clock, in seconds since 1970. All nodes reject such a record, so that
+/// their records do not differ permanently.
+pub(in crate::node) fn is_ahead(record: &Record, content: &Content, system_s: u64) -> bool {
+    let number = record.body().sequence;
+    if let Content::Member { chain, .. } | Content::Reissue { chain } = content {
+        is_issued_ahead(chain, system_s)
+    } else if let Content::Epoch { .. } = content {
+        number > epoch_max(system_s)
+    } else {
+        matches!(content, Content::Policy { .. }) && number > number_max(system_s)
     }
+}
 
-    /// Whether a record's number is too high for the current time. All nodes reject such a record, so that their
-    /// records do not differ permanently.
-    pub(in crate::node) fn is_ahead(&self, record: &Record, content: &Content, unix_s: u64) -> bool {
-        if matches!(content, Content::Epoch { .. } | Content::Policy { .. }) {
-            return record.body().sequence > self.number_max(unix_s);
-        }
-        let (Content::Member { chain, .. } | Content::Reissue { chain }) = content else { return false };
-        self.is_issued_ahead(chain, unix_s)
-    }
+/// Whether an admin has signed a credential whose serial is too high at this time. The root key is trusted.
+pub(super) fn is_issued_ahead(chain: &Chain, system_s: u64) -> bool {
+    !chain.is_of_root() && chain.claims().issued_s() > number_max(system_s)
+}
 
-    /// Whether an admin has signed a credential whose serial is too high for the current time. The root key is trusted.
-    pub(in crate::node) fn is_issued_ahead(&self, chain: &Chain, unix_s: u64) -> bool {
-        !chain.is_of_root() && chain.claims().issued_s() > self.number_max(unix_s)
-    }
+/// The highest valid number of an epoch.
+pub(super) fn epoch_max(system_s: u64) -> u64 {
+    system_s.saturating_add(EPOCH_LEAD_MAX)
+}
+
+fn number_max(system_s: u64) -> u64 {
+    system_s.saturating_add(CLOCK_ERROR_S_MAX)
 }

@@ -1,4 +1,4 @@
-//! Credential renewal: an admin renews credentials that expire soon, and settles names and addresses that two nodes
+//! Credential renewal: an admin renews credentials that older nodes will soon reject, and settles names and addresses that two nodes
 //! claim.
 
 use super::{Context, Membership, MembershipOutput, Step};
@@ -18,6 +18,7 @@ impl Membership {
             self.announce(context, now);
         }
         self.next_renewal = now + RENEWAL_CHECK_INTERVAL;
+        self.end_future_invites(context.system_s);
         let is_admin = self.is_admin();
         if is_admin {
             // We may have become an admin since the last review.
@@ -54,8 +55,7 @@ impl Membership {
     /// Renews a node's credential, if it is our task to sign it.
     pub(super) fn renew(&mut self, node: &NodeId, context: &mut Context<'_>) {
         if let Some(claims) = self.claims_signed_here(node) {
-            // Only the root key can renew an admin's credential. Without it, `status` shows the expiry date until the
-            // founder renews it.
+            // Only the root key can renew an admin's credential.
             let _ = self.reissue(&claims, claims.name.clone(), claims.ipv4.addr(), context);
         }
     }

@@ -110,7 +110,7 @@ impl Membership {
     }
 
     fn notify_relaying_members(&mut self, context: &Context<'_>, now: Instant) {
-        let open = self.open_invites(context.unix_s);
+        let open = self.open_invites(context.system_s);
         if open.is_empty() && self.relay.announced.is_empty() {
             return;
         }
@@ -155,7 +155,7 @@ impl Membership {
     }
 
     /// Our open invites with the seconds that they remain open: the latest ones, as many as a member accepts.
-    pub(in crate::node) fn open_invites(&self, unix_s: u64) -> Vec<(InviteId, u64)> {
+    pub(in crate::node) fn open_invites(&self, system_s: u64) -> Vec<(InviteId, u64)> {
         if !self.is_admin() {
             return vec![];
         }
@@ -163,7 +163,7 @@ impl Membership {
             // A joiner that has just used the invite may have to request its answer again, perhaps through a member.
             let is_asked = self.relay.is_announced(&issued.id)
                 && self.issuing.lately.iter().any(|enrolment| enrolment.is_of(&issued.id));
-            let left_s = if issued.used_by.is_none() { issued.expires_s.saturating_sub(unix_s) } else { 0 };
+            let left_s = if issued.used_by.is_none() { issued.seconds_left(system_s) } else { 0 };
             let open_s = if is_asked { left_s.max(ENROLMENT_LIFE.as_secs()) } else { left_s };
             (open_s > 0).then_some((issued.id, open_s))
         });

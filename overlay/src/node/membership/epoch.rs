@@ -11,6 +11,7 @@
 //! therefore agree on one epoch. Records of lower numbers are deleted. A secret without a record gives way to one of
 //! the same or a higher number that has a record.
 
+use super::counters::epoch_max;
 use super::{Context, Membership, MembershipOutput, Step};
 use crate::drops::DropReason;
 use crate::limits::{
@@ -196,7 +197,7 @@ impl Membership {
     fn make_epoch(&mut self, context: &mut Context<'_>, now: Instant) {
         let current = self.members.network.secrets.current().epoch();
         let number = current.max(self.epochs.latest()).saturating_add(1);
-        if u64::from(number) > self.members.number_max(context.unix_s) {
+        if u64::from(number) > epoch_max(context.system_s) {
             // An admin has used the highest number that the clock allows. Another number becomes valid every second.
             self.epochs.due = Some(now + PERSIST_RETRY);
             return;
@@ -276,7 +277,7 @@ impl Membership {
     /// Whether a peer may have the secret: only a member in good standing that is not named in the latest epoch. If
     /// that epoch's author knew more revocations than we do, the peer may be one of the revoked nodes, so the answer is
     /// no.
-    fn may_have_secret(&self, node: &NodeId, unix_s: u64) -> bool {
+    fn may_have_secret(&self, node: &NodeId, context: &Context<'_>) -> bool {
         if self.members.revocation_count() < self.epochs.cover() {
             return false;
         }
@@ -284,7 +285,10 @@ impl Membership {
         let is_admin = self.members.credentials(node).is_some_and(|claims| claims.roles.admin);
         let is_named =
             !is_admin && self.epochs.latest.as_ref().is_some_and(|epoch| epoch.nodes.contains(node));
-        let is_member = self.members.chain(node).is_some_and(|chain| self.refusal(chain, unix_s).is_none());
+        let is_member = self
+            .members
+            .chain(node)
+            .is_some_and(|chain| self.refusal(chain, context.unix_s, context.system_s).is_none());
         is_member && !is_named
     }
 
@@ -298,8 +302,7 @@ impl Membership {
     fn send_secret(&mut self, node: NodeId, context: &Context<'_>, now: Instant) {
         self.epochs.sent_at.retain(|_, at| now < *at + SECRET_SEND_PAUSE);
         let is_peer = context.peers.contains_key(&node);
-        if !is_peer || self.epochs.sent_at.contains_key(&node) || !self.may_have_secret(&node, context.unix_s)
-        {
+        if !is_peer || self.epochs.sent_at.contains_key(&node) || !self.may_have_secret(&node, context) {
             return;
         }
         self.epochs.sent_at.insert(node, now);
@@ -318,7 +321,7 @@ impl Membership {
         let current = self.members.network.secrets.current();
         let shown = context.peers.get(&node).and_then(|peer| peer.epoch);
         let is_behind = shown.is_some_and(|epoch| epoch < current.epoch());
-        if !is_behind || self.missing_epoch().is_some() || !self.may_have_secret(&node, context.unix_s) {
+        if !is_behind || self.missing_epoch().is_some() || !self.may_have_secret(&node, context) {
             return;
         }
         let own = Commitment::of(&self.members.id(), current).to_string();

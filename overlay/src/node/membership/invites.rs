@@ -9,11 +9,35 @@ use routing::Taken;
 use routing::range::{AddressError, allocate_ipv4};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
+use wire::credential::CLOCK_SKEW_S;
 use wire::credential::{Claims, SERVICES_MAX, TAGS_MAX};
 use wire::invite::InviteRole;
 use wire::{Invite, InviteId, Name, NodeId};
 
+impl IssuedInvite {
+    /// Seconds until the invite expires, by this machine's own clock.
+    pub(super) fn seconds_left(&self, system_s: u64) -> u64 {
+        if self.is_from_the_future(system_s) { 0 } else { self.expires_s.saturating_sub(system_s) }
+    }
+
+    /// Whether the invite would outlast every valid one: the clock was set back since it was issued.
+    fn is_from_the_future(&self, system_s: u64) -> bool {
+        self.expires_s.saturating_sub(system_s) > INVITE_LIFE_MAX.as_secs() + CLOCK_SKEW_S
+    }
+}
+
 impl Membership {
+    /// Ends the invites that were issued while the clock was fast, because they would become valid when their date
+    /// approaches. If the clock is now earlier than our own credential, it is more likely to be wrong than they are.
+    pub(super) fn end_future_invites(&mut self, system_s: u64) {
+        let mut future =
+            self.invites.iter_mut().filter(|issued| issued.is_from_the_future(system_s)).peekable();
+        if future.peek().is_some() && system_s >= self.members.own().claims().not_before_s {
+            future.for_each(|issued| issued.expires_s = system_s);
+            self.push(MembershipOutput::Write(StateFile::Invites));
+        }
+    }
+
     /// Creates an invite, and writes the state file.
     pub(in crate::node) fn invite(
         &mut self,
@@ -21,7 +45,6 @@ impl Membership {
         context: &mut Context<'_>,
     ) -> Result<Invite, CommandError> {
         self.must_be_admin()?;
-        self.must_know_the_time(context.unix_s)?;
         let (replaces, role) = self.replaced(request, context)?;
         if role == InviteRole::Admin && self.members.network.root.is_none() {
             return Err(CommandError::NotRoot);
@@ -36,7 +59,7 @@ impl Membership {
         self.check_tags(request, role, context)?;
         let requested = request.address.map(|address| self.requested_ipv4(address)).transpose()?;
         let address = requested.map(|requested| self.free_address(Some(requested), None)).transpose()?;
-        let unix_s = context.unix_s;
+        let unix_s = context.system_s;
         self.invites.retain(|i| i.expires_s + INVITE_MEMORY_S > unix_s);
         if self.invites.len() >= INVITES_MAX {
             return Err(CommandError::TooManyInvites);

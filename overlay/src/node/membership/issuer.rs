@@ -11,7 +11,6 @@
 //! only the address for the answers differs.
 
 use super::enrolment_relay::Way;
-use super::rotation::successor_claims;
 use super::{Context, Membership, MembershipOutput, is_promised};
 use crate::answer::seal_answer;
 use crate::limits::{ENROLMENT_LIFE, ENROLMENTS_PER_SECOND};
@@ -135,7 +134,7 @@ impl Membership {
     ) -> Option<()> {
         let issued = self.invites.iter().find(|invite| invite.id == message.invite)?;
         // Holders of used and expired invites get an answer too, but from a budget of their own.
-        let is_open = issued.used_by.is_none() && context.unix_s < issued.expires_s;
+        let is_open = issued.used_by.is_none() && issued.seconds_left(context.system_s) > 0;
         if !context.limiter.take_share(("enrolments", is_open), ENROLMENTS_PER_SECOND) {
             return None;
         }
@@ -310,10 +309,9 @@ impl Membership {
             (Some(_), _) => return Err(EnrolmentRefusal::Used),
             (None, _) => {}
         }
-        if context.unix_s >= issued.expires_s {
+        if issued.seconds_left(context.system_s) == 0 {
             return Err(EnrolmentRefusal::Expired);
         }
-        self.must_know_the_time(context.unix_s).map_err(|_| EnrolmentRefusal::Unable)?;
         let claims = match issued.replaces {
             Some(old) => self.claims_in_place_of(&old, joiner, context)?,
             None => self.claims_of_invite(&issued, joiner, context)?,
@@ -363,7 +361,7 @@ impl Membership {
         if old.node == joiner.node {
             Err(EnrolmentRefusal::Unable)
         } else {
-            Ok(successor_claims(old, joiner.node, joiner.noise_key, context))
+            Ok(self.successor_claims(old, joiner.node, joiner.noise_key, context))
         }
     }
 

@@ -6,9 +6,11 @@
 use super::{Context, Membership, MembershipOutput};
 use crate::joiner::{JoinError, JoinOutput, Joiner, Renewal};
 use crate::limits::{ENTRANCES_MAX, LEASE_PAUSE, LEASE_RETRY, PUBLIC_MEMBERS_DEFAULT, UPLINK_OFFER_S};
+use crate::members::has_lease_ended;
 use crate::node::DhtEvent;
 use nat::Remote;
 use std::time::{Duration, Instant};
+use wire::credential::CLOCK_SKEW_S;
 use wire::open::Listing;
 use wire::{Admission, Claims, NodeId};
 
@@ -76,7 +78,9 @@ impl Membership {
             && listing.is_some()
             && self.lease.asked.is_none();
         let is_offer_due = is_unheard && context.unix_s >= not_before_s.saturating_add(UPLINK_OFFER_S);
-        if is_paused || !(left_s <= life_s / 2 || is_offer_due || lacks_listing || is_void) {
+        // If the lease seems to lie in the future, our clock cannot tell when it ends.
+        let is_due = left_s <= life_s / 2 || context.unix_s.saturating_add(CLOCK_SKEW_S) < *not_before_s;
+        if is_paused || !(is_due || is_offer_due || lacks_listing || is_void) {
             return;
         }
         let may_move = self.lease.failure.is_some_and(|(error, _)| {
@@ -120,8 +124,7 @@ impl Membership {
                     return;
                 }
                 JoinOutput::Failed(error) => self.fail_attempt(error, context, now),
-                // A lease from an admin with a fast clock would lock us out until its date, and outrank all later ones.
-                JoinOutput::Done(network, _) if network.chain.check_dates(context.unix_s).is_err() => {
+                JoinOutput::Done(network, _) if self.is_useless(network.chain.claims(), context) => {
                     self.fail_attempt(JoinError::Unusable, context, now);
                 }
                 JoinOutput::Done(network, _) => {
@@ -132,6 +135,11 @@ impl Membership {
                 }
             }
         }
+    }
+
+    /// Whether a new lease has already ended, and earlier than ours: the admin's clock is slow.
+    fn is_useless(&self, lease: &Claims, context: &Context<'_>) -> bool {
+        has_lease_ended(lease, context.unix_s) && lease.expires_s < self.members.own().claims().expires_s
     }
 
     fn fail_attempt(&mut self, error: JoinError, context: &mut Context<'_>, now: Instant) {

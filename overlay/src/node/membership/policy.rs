@@ -14,7 +14,6 @@ impl Membership {
         tags: Vec<Name>,
         context: &Context<'_>,
     ) -> Result<Selected, CommandError> {
-        self.must_know_the_time(context.unix_s)?;
         let (selected, mut claims) = self.select_claims(selector, context.naming)?;
         if claims.tags != tags {
             claims.tags = tags;

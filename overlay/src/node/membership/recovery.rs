@@ -32,8 +32,6 @@ impl Membership {
 
     /// Restores the root key from its copies. This node then becomes an admin and can do everything that requires the
     /// root key.
-    ///
-    /// The clock does not matter: a network whose credentials have all expired can be recovered too.
     pub(in crate::node) fn recover(
         &mut self,
         keys: &[RecoveryKey],

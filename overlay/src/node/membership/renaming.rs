@@ -95,7 +95,6 @@ impl Membership {
         context: &mut Context<'_>,
     ) -> Result<(), CommandError> {
         self.must_be_admin()?;
-        self.must_know_the_time(context.unix_s)?;
         self.reissue(claims, name, claims.ipv4.addr(), context)
     }
 

@@ -29,7 +29,7 @@ impl Membership {
             return Err(CommandError::NotRoot);
         }
         let old = self.members.own().claims().clone();
-        let claims = successor_claims(&old, next.node(), next.noise_key(), context);
+        let claims = self.successor_claims(&old, next.node(), next.noise_key(), context);
         let chain = self.sign_claims(claims, next.binding(&self.members.id()), context)?;
         Ok(Network { chain, replaces: Some(old.node), ..self.members.network.clone() })
     }
@@ -49,24 +49,25 @@ impl Membership {
             let _ = self.revoke_node(node, is_admin, context);
         }
     }
-}
 
-/// Claims for a node that replaces another one: everything except the keys stays the same.
-pub(super) fn successor_claims(
-    old: &Claims,
-    node: NodeId,
-    noise_key: NoisePublicKey,
-    context: &mut Context<'_>,
-) -> Claims {
-    let unix_s = context.unix_s;
-    Claims {
-        node,
-        noise_key,
-        kept_ipv6: Some(old.ipv6()),
-        serial: serial(unix_s, context.random),
-        // The start date influences who owns a service name.
-        not_before_s: old.not_before_s.min(unix_s),
-        expires_s: unix_s + CREDENTIAL_LIFE_S,
-        ..old.clone()
+    /// Claims for a node that replaces another one: everything except the keys stays the same.
+    pub(super) fn successor_claims(
+        &self,
+        old: &Claims,
+        node: NodeId,
+        noise_key: NoisePublicKey,
+        context: &mut Context<'_>,
+    ) -> Claims {
+        let unix_s = self.signing_time_s(context);
+        Claims {
+            node,
+            noise_key,
+            kept_ipv6: Some(old.ipv6()),
+            serial: serial(unix_s, context.random),
+            // The start date influences who owns a service name.
+            not_before_s: old.not_before_s.min(unix_s),
+            expires_s: unix_s + CREDENTIAL_LIFE_S,
+            ..old.clone()
+        }
     }
 }

@@ -20,7 +20,6 @@ impl Membership {
         context: &mut Context<'_>,
     ) -> Result<Selected, CommandError> {
         self.must_be_admin()?;
-        self.must_know_the_time(context.unix_s)?;
         let selected = self.select(selector, context.naming)?;
         let requested = self.requested_ipv4(address)?;
         let no_such = || CommandError::NoSuchNode(selector.to_owned());
@@ -41,7 +40,6 @@ impl Membership {
         context: &mut Context<'_>,
     ) -> Result<Selected, CommandError> {
         self.must_be_admin()?;
-        self.must_know_the_time(context.unix_s)?;
         self.check_delegation(&services, context)?;
         let (selected, mut claims) = self.select_claims(selector, context.naming)?;
         if claims.services != services {
@@ -60,7 +58,7 @@ impl Membership {
         admin: bool,
         context: &mut Context<'_>,
     ) -> Claims {
-        let unix_s = context.unix_s;
+        let unix_s = self.signing_time_s(context);
         let length = self.members.range().prefix_len();
         Claims {
             network: self.members.id(),
@@ -78,6 +76,12 @@ impl Membership {
             not_before_s: unix_s,
             expires_s: unix_s + CREDENTIAL_LIFE_S,
         }
+    }
+
+    /// The date for credentials that we sign. An earlier date gives precedence for names and addresses, so a slow clock
+    /// must not put it before our own.
+    pub(super) fn signing_time_s(&self, context: &Context<'_>) -> u64 {
+        context.unix_s.max(self.members.own().claims().not_before_s)
     }
 
     /// A node's signature over its Noise key, which each new credential of the node includes.
@@ -116,14 +120,14 @@ impl Membership {
         if old.roles.is_public() {
             return Err(CommandError::Public(old.name.clone()));
         }
-        let unix_s = context.unix_s;
+        let unix_s = self.signing_time_s(context);
         let claims = Claims {
-            former_name: former_name(old, &name, unix_s),
+            former_name: former_name(old, &name, context.unix_s),
             name,
             ipv4: Ipv4Net::new(address, old.ipv4.prefix_len()).expect("the range's own length"),
             // Do not use the time: neither a fast clock nor a malicious admin may push serials towards their maximum.
             serial: old.serial.saturating_add(1),
-            // Keep the old date: with a fast clock, a new one would lock the node out once the clock is corrected.
+            // Keep the old date: with a fast clock, a new one would make older nodes refuse it once the clock is corrected.
             not_before_s: old.not_before_s.min(unix_s),
             // Keep a later old date: with a slow clock, the new one may already have passed.
             expires_s: old.expires_s.max(unix_s + CREDENTIAL_LIFE_S),

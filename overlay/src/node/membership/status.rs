@@ -1,12 +1,13 @@
 //! Which nodes are members, and whether this one still is.
 
+use super::counters::is_issued_ahead;
 use super::{Context, Membership, MembershipOutput};
 use crate::limits::{CONTRADICTION_PAUSE, DUPLICATE_REPORT_TIME};
+use crate::members::has_lease_ended;
 use crate::node::CommandError;
 use crate::state::StateFile;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
-use wire::credential::CredentialError;
 use wire::handshake::HandshakeRefusal;
 use wire::record::{Content, Key};
 use wire::{Chain, Kind, NodeId, Record};
@@ -25,12 +26,6 @@ impl Membership {
         if is_admin { Ok(()) } else { Err(CommandError::NotAdmin) }
     }
 
-    /// Fails if our own credential is not valid by our clock. Credentials signed with a wrong date would lock their
-    /// nodes out.
-    pub(in crate::node) fn must_know_the_time(&self, unix_s: u64) -> Result<(), CommandError> {
-        self.members.own().check_dates(unix_s).map_err(|_| CommandError::Clock)
-    }
-
     /// Whether we want sessions with a member. Once we are revoked, only with members that may know that we were
     /// reinstated.
     pub(in crate::node) fn may_be_peer(&self, node: &NodeId) -> bool {
@@ -38,19 +33,21 @@ impl Membership {
     }
 
     /// Why a node with this credential gets no session. We may know a newer credential of the node than it does.
-    pub(in crate::node) fn refusal(&self, shown: &Chain, unix_s: u64) -> Option<HandshakeRefusal> {
-        if self.members.is_issued_ahead(shown, unix_s) {
+    /// `unix_s` is the network time, and `system_s` this machine's own clock.
+    pub(in crate::node) fn refusal(
+        &self,
+        shown: &Chain,
+        unix_s: u64,
+        system_s: u64,
+    ) -> Option<HandshakeRefusal> {
+        if is_issued_ahead(shown, system_s) {
             return Some(HandshakeRefusal::NotYetValid);
         }
         let chain = self.members.best(shown);
         if !self.may_be_peer(&chain.claims().node) || self.members.is_revoked(chain) {
             return Some(HandshakeRefusal::Revoked);
         }
-        match chain.check_dates(unix_s) {
-            Ok(()) => None,
-            Err(CredentialError::NotYetValid) => Some(HandshakeRefusal::NotYetValid),
-            Err(_) => Some(HandshakeRefusal::Expired),
-        }
+        has_lease_ended(chain.claims(), unix_s).then_some(HandshakeRefusal::Expired)
     }
 
     /// Stores a verified credential from a handshake or a record. Returns true if it takes precedence over the known one.

@@ -95,6 +95,7 @@ impl Bench {
             candidates: &[candidate],
             limiter: &self.limiter,
             unix_s: UNIX_S,
+            system_s: UNIX_S,
             random: &mut self.random,
         };
         input(&mut self.membership, &mut context, self.now)

@@ -19,8 +19,10 @@ pub(in crate::node) struct Context<'a> {
     pub(in crate::node) directory: &'a Directory,
     /// The networks that this machine is attached to.
     pub(in crate::node) naming: &'a Naming,
-    /// Wall clock, in seconds since 1970.
+    /// The network time, in seconds since 1970.
     pub(in crate::node) unix_s: u64,
+    /// This machine's own clock, in seconds since 1970.
+    pub(in crate::node) system_s: u64,
     /// For keys, tokens and jitter.
     pub(in crate::node) random: &'a mut Random,
 }

@@ -31,8 +31,8 @@ use super::{Context, Peering};
 use crate::address_record_limiter::AddressRecordLimiter;
 use crate::drops::DropReason;
 use crate::limits::{
-    ADDRESS_ONLY_PEER_LIFE, ADDRESS_ONLY_PEERS_MAX, ADDRESS_RECORD_URGENT_PAUSE, ADDRESS_RECORD_URGENT_RETRY,
-    ADDRESS_RECORD_URGENT_TIME, BEACON_INTERVAL, BEACON_INTERVAL_CONTENT, CLOCK_SKEW_S,
+    ADDRESS_ONLY_PEER_LIFE, ADDRESS_ONLY_PEERS_MAX, ADDRESS_RECORD_ORDER_TIME, ADDRESS_RECORD_URGENT_PAUSE,
+    ADDRESS_RECORD_URGENT_RETRY, ADDRESS_RECORD_URGENT_TIME, BEACON_INTERVAL, BEACON_INTERVAL_CONTENT,
 };
 use crate::node::Output;
 use crate::peer::{ConnectState, Peer};
@@ -77,6 +77,8 @@ pub enum AddressRecordSource {
 struct LastReceived {
     /// Time of the latest record, by the clock of the node that made it.
     unix_s: u64,
+    /// When we first received a record with that time.
+    at: Instant,
     /// Since when we send initiations to this node at short intervals.
     urgent_since: Option<Instant>,
     /// TCP port where the node accepts streams.
@@ -222,8 +224,8 @@ impl Peering {
         let noise_key = chain.map(|chain| chain.claims().noise_key).or(known);
         let last_received = self.discovery.last_received.get(&body.node).copied();
         let latest_s = last_received.map_or(0, |last_received| last_received.unix_s);
-        // A record from a fast clock must not block later records forever.
-        let is_old = body.unix_s < latest_s && latest_s <= context.unix_s.saturating_add(CLOCK_SKEW_S);
+        let is_old = last_received
+            .is_some_and(|last| body.unix_s < last.unix_s && now < last.at + ADDRESS_RECORD_ORDER_TIME);
         if is_old || noise_key.is_some_and(|key| key != body.noise_key) {
             return self.count_drop(DropReason::AddressRecord);
         }
@@ -237,7 +239,8 @@ impl Peering {
         let kind = if source == AddressRecordSource::Lan { Source::Lan } else { Source::AddressRecord };
         peer.paths.handle_candidates(kind, &candidates);
         let urgent_since = last_received.and_then(|last_received| last_received.urgent_since);
-        let mut last_received = LastReceived { unix_s: body.unix_s, urgent_since, stream: body.stream };
+        let at = last_received.filter(|last| last.unix_s == body.unix_s).map_or(now, |last| last.at);
+        let mut last_received = LastReceived { unix_s: body.unix_s, at, urgent_since, stream: body.stream };
         if peer.is_connected() {
             try_lan(peer, source, &candidates);
         } else {

@@ -21,6 +21,7 @@ impl Peering {
         // One of the two ends has asked for the session, so keep it for a while.
         peer.keep_reason.note(GREETED_LIFE, now);
         peer.last_handshake = Some(now);
+        peer.last_initiation = None;
         peer.refusal = None;
         peer.paths.handle_handshake(remote, now);
         if let Some(observed) = self.connections.open.as_mut().and_then(|open| open.take_circuit(remote)) {

@@ -23,7 +23,7 @@ impl Peering {
         shown: &Chain,
         context: &Context<'_>,
     ) -> Result<Revision, HandshakeRefusal> {
-        if let Some(refusal) = context.membership.refusal(shown, context.unix_s) {
+        if let Some(refusal) = context.membership.refusal(shown, context.unix_s, context.system_s) {
             return Err(refusal);
         }
         if let Some(revision) = self.handshakes.revisions.common(asked.revisions) {

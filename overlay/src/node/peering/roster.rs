@@ -18,6 +18,14 @@ impl Peering {
         lost.for_each(|peer| peer.reset_backoff(now));
     }
 
+    /// Forgets the clocks of all peers, and starts handshakes, in which both sides report theirs.
+    pub(in crate::node) fn compare_clocks_again(&mut self, now: Instant) {
+        for peer in self.peers.values_mut() {
+            peer.clock = None;
+            peer.reset_backoff(now);
+        }
+    }
+
     /// Starts a handshake with a peer, and keeps the session for a while.
     pub(in crate::node) fn need_session(&mut self, node: &NodeId, now: Instant) {
         if let Some(peer) = self.peers.get_mut(node) {

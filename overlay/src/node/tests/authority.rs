@@ -2,11 +2,11 @@
 
 use super::lab::{Lab, UNIX_S};
 use super::policy::{document, only, publish};
-use crate::limits::{EPOCH_PAUSE, SECRET_LOST_AFTER};
+use crate::limits::{CLOCK_ERROR_S_MAX, EPOCH_LEAD_MAX, EPOCH_PAUSE, SECRET_LOST_AFTER};
 use crate::{CommandError, DropReason, GuestRequest, Identity};
 use std::time::Duration;
 use wire::control::Message;
-use wire::credential::{CHAIN_LENGTH_MAX, CLOCK_SKEW_S, Claims};
+use wire::credential::{CHAIN_LENGTH_MAX, Claims};
 use wire::epoch::EpochMessage;
 use wire::record::{Content, Epoch};
 use wire::{Chain, Commitment, GuestKey, KeyBinding, Name, NetworkSecret, NodeId, Roles};
@@ -222,7 +222,7 @@ fn no_number_of_an_epoch_is_the_last() {
     assert_eq!((lab.drops(FOUNDER, DropReason::Record), lab.drops(MEMBER, DropReason::Record)), (1, 1));
     assert!(rotates(&mut lab, "d"));
     // As far as others let it go.
-    let number = u32::try_from(UNIX_S + CLOCK_SKEW_S).unwrap();
+    let number = u32::try_from(UNIX_S + EPOCH_LEAD_MAX).unwrap();
     let record = epoch_record(&lab, &NetworkSecret::new(number, [9; 32]), vec![], 1);
     spread(&mut lab, &record, number.into());
     lab.run(2 * SECRET_LOST_AFTER);
@@ -292,4 +292,49 @@ fn no_policy_is_the_last() {
     spread(&mut lab, &Content::Policy { chunk, by }, u64::MAX);
     publish(&mut lab, FOUNDER, &only(&[])).unwrap();
     assert_eq!(document(&lab, MEMBER), only(&[]));
+    // As far as others let it go.
+    let (number, by) = (UNIX_S + CLOCK_ERROR_S_MAX, Box::new(own_chain(&lab, ADMIN)));
+    let chunk = wire::policy::PolicyChunk { number, is_first: true, bytes: vec![].into(), next: None };
+    spread(&mut lab, &Content::Policy { chunk, by }, number);
+    publish(&mut lab, FOUNDER, &only(&["node:c"])).unwrap();
+    assert_eq!(lab.machines[MEMBER].node.policy().history.latest_number(), Some(number + 1));
+}
+
+#[test]
+fn an_admin_that_outvotes_the_clock_cannot_use_up_the_numbers() {
+    let mut lab = Lab::with_two_admins();
+    let ahead_s = CLOCK_ERROR_S_MAX / 2;
+    for at in [ADMIN, MEMBER] {
+        lab.set_clock(at, ahead_s.cast_signed());
+    }
+    lab.run(3 * SECOND);
+    assert!(lab.machines[FOUNDER].node.unix_s(lab.now) > UNIX_S + ahead_s, "the founder is outvoted");
+    let (number, by) = (UNIX_S + ahead_s + CLOCK_ERROR_S_MAX, Box::new(own_chain(&lab, ADMIN)));
+    let chunk = wire::policy::PolicyChunk { number, is_first: true, bytes: vec![].into(), next: None };
+    spread(&mut lab, &Content::Policy { chunk, by }, number);
+    assert_eq!(lab.machines[FOUNDER].node.directory.registry().of_kind(wire::Kind::Policy).count(), 0);
+}
+
+#[test]
+fn versions_of_a_revoked_admin_that_only_one_member_saw_do_not_block_later_ones() {
+    for restarts in [false, true] {
+        let mut lab = Lab::with_two_admins();
+        lab.machines[FOUNDER].is_up = false;
+        for source in ["node:a", "node:b", "everyone"] {
+            publish(&mut lab, ADMIN, &only(&[source])).unwrap();
+        }
+        lab.machines[ADMIN].is_up = false;
+        lab.machines[MEMBER].is_up = false;
+        lab.restart(FOUNDER);
+        lab.command(FOUNDER, |node, now| node.revoke("b", now)).unwrap();
+        lab.run(2 * SECOND);
+        lab.restart(MEMBER);
+        lab.run(10 * SECOND);
+        if restarts {
+            lab.restart(MEMBER);
+        }
+        lab.run(60 * SECOND);
+        publish(&mut lab, FOUNDER, &only(&[])).unwrap();
+        assert_eq!(document(&lab, MEMBER), only(&[]), "restarts: {restarts}");
+    }
 }

@@ -1,41 +1,241 @@
-//! Wrong wall clocks: the warnings, and the operations that are suspended.
+//! Wrong wall clocks and absent admins neither open a machine nor lock it out.
 
-use super::lab::{Lab, UNIX_S, any_member};
+use super::lab::{Lab, Store, UNIX_S, any_member, enter_dht};
+use super::policy::{document, only, publish, reaches};
+use super::service::{self, seen, web};
 use crate::joiner::JoinError;
-use crate::{CommandError, Event};
+use crate::limits::EPOCH_PAUSE;
+use policy::files::{self, RULES};
 use std::time::Duration;
-use wire::handshake::HandshakeRefusal;
+use wire::enrolment::EnrolmentRefusal;
+use wire::policy::{PolicyVersion, VersionHeader};
+use wire::record::Content;
+use wire::{Revision, Revisions};
 
 const SECOND: Duration = Duration::from_secs(1);
-const DAY_S: u64 = 24 * 3600;
+const HOUR_S: i64 = 3600;
+const DAY_S: i64 = 24 * HOUR_S;
+const YEAR_S: i64 = 365 * DAY_S;
+const ERRORS_S: [i64; 6] = [-56 * YEAR_S, -400 * DAY_S, -2 * HOUR_S, 2 * HOUR_S, YEAR_S, 10 * YEAR_S];
+
+/// Runs a test for each error on the founder and on a member, whose node has started with that clock.
+fn with_each_wrong_clock(others: &[&str], test: impl Fn(&mut Lab, usize)) {
+    for (ahead_s, wrong) in ERRORS_S.into_iter().flat_map(|ahead_s| [(ahead_s, 0), (ahead_s, 1)]) {
+        println!("the clock of machine {wrong} is {ahead_s} s ahead");
+        let mut lab = Lab::with(others);
+        lab.machines[wrong].is_up = false;
+        lab.set_clock(wrong, ahead_s);
+        lab.restart(wrong);
+        lab.run(3 * SECOND);
+        test(&mut lab, wrong);
+    }
+}
+
+fn speak_up_to(lab: &mut Lab, at: usize, highest: Revision) {
+    lab.machines[at].revisions = Revisions::new(Revision::FIRST, highest).unwrap();
+    lab.restart(at);
+    lab.run(3 * SECOND);
+}
 
 #[test]
-fn a_wrong_clock_is_named_on_the_machine_that_is_refused() {
-    for (days, refusal) in [(-2i64, HandshakeRefusal::NotYetValid), (4 * 365, HandshakeRefusal::Expired)] {
-        let mut lab = Lab::with(&["b"]);
-        let clock = UNIX_S.saturating_add_signed(days * DAY_S as i64);
-        lab.machines[1].is_up = false;
-        lab.command(0, |node, now| node.handle_wall_clock(clock, now));
-        lab.restart(1);
-        lab.run(SECOND);
-        let refused = Event::RefusedBy("a".parse().unwrap(), refusal);
-        assert!(lab.machines[1].events.contains(&refused), "{refusal:?}");
-        let problems = lab.view(1).problems;
-        assert!(problems.iter().any(|p| p.contains("set the clock that is wrong")), "{problems:?}");
-        if days < 0 {
-            // An admin whose clock is ahead renews what seems to end, and is right.
-            lab.run(100 * SECOND);
-        }
-        assert!(!lab.connected(1, 0));
-        lab.command(0, |node, now| node.handle_wall_clock(UNIX_S, now));
-        // At once, however long they have been refused.
+fn a_machine_with_a_wrong_clock_stays_reachable_and_recovers() {
+    with_each_wrong_clock(&["b"], |lab, wrong| {
+        let other = 1 - wrong;
+        assert!(reaches(lab, other, wrong) && reaches(lab, wrong, other));
+        assert!(lab.view(wrong).problems.iter().any(|problem| problem.contains("clock")));
+        lab.set_clock(wrong, 0);
         lab.run(2 * SECOND);
-        assert!(lab.connected(1, 0) && lab.view(1).problems.is_empty(), "healed: {:?}", lab.view(1).problems);
+        assert!(reaches(lab, other, wrong));
+        assert_eq!([lab.view(0).problems, lab.view(1).problems], [[""; 0]; 2]);
+    });
+}
+
+#[test]
+fn services_are_found_from_and_on_a_machine_with_a_wrong_clock() {
+    for others in [&["b"][..], &["b", "c"]] {
+        for publisher in [0, 1] {
+            with_each_wrong_clock(others, |lab, wrong| {
+                service::publish(lab, publisher, web()).unwrap();
+                let expected = Some((lab.id(publisher), vec![lab.id(publisher)]));
+                lab.run(5 * SECOND);
+                assert_eq!(seen(lab, 1 - publisher), expected);
+                lab.set_clock(wrong, 0);
+                lab.run(40 * SECOND);
+                assert_eq!(seen(lab, 1 - publisher), expected);
+            });
+        }
     }
 }
 
 #[test]
-fn clocks_that_are_apart_are_told_before_anybody_is_refused() {
+fn policies_and_revocations_apply_whatever_the_clocks_show() {
+    with_each_wrong_clock(&["b", "c", "d"], |lab, wrong| {
+        publish(lab, 0, &only(&["node:d"])).unwrap();
+        assert!(!reaches(lab, 2, wrong) && reaches(lab, 3, wrong));
+        lab.command(0, |node, now| node.revoke("d", now)).unwrap();
+        lab.run(2 * EPOCH_PAUSE);
+        assert!(!reaches(lab, 3, wrong));
+        assert_eq!([0, 1, 2].map(|at| lab.view(at).epoch), [2; 3]);
+        // A node reads its records again at the start, before any peer has told it the time.
+        lab.restart(wrong);
+        assert_eq!(document(lab, wrong), only(&["node:d"]));
+        lab.run(5 * SECOND);
+        assert!(!reaches(lab, 3, wrong));
+        lab.set_clock(wrong, 0);
+        publish(lab, 0, &only(&["node:c"])).unwrap();
+        assert!(reaches(lab, 2, wrong));
+    });
+}
+
+#[test]
+fn a_policy_that_an_older_admin_numbered_by_a_fast_clock_can_be_replaced() {
+    let mut lab = Lab::with(&["b", "old"]);
+    speak_up_to(&mut lab, 2, Revision::FOURTH);
+    let number = UNIX_S + YEAR_S.unsigned_abs();
+    let (by, key) =
+        (lab.machines[0].node.membership.members().own().clone(), lab.machines[0].identity().signing);
+    let files = files::with(&Default::default(), RULES, &only(&[]));
+    let header = VersionHeader { number, signed_s: number, parents: vec![] };
+    for chunk in PolicyVersion::sign(header, &files, &by, &key).unwrap() {
+        let record =
+            Content::Policy { chunk, by: Box::new(by.clone()) }.sign(number, number, &key, None).unwrap();
+        lab.command(0, |node, now| node.consume_record(record.bytes(), None, None, now));
+    }
+    lab.run(SECOND);
+    lab.restart(0);
+    assert_eq!(document(&lab, 0), only(&[]));
+    lab.run(5 * SECOND);
+    let warnings = lab.machines[0].node.policy_warnings(&files, &Default::default(), lab.now);
+    assert!(warnings.len() == 1 && warnings[0].contains("Hopmesh on old would ignore"), "{warnings:?}");
+    publish(&mut lab, 0, &only(&["node:b"])).unwrap();
+    assert!(reaches(&mut lab, 1, 0));
+}
+
+#[test]
+fn members_stay_connected_for_years_without_an_admin() {
+    let mut lab = Lab::with(&["b", "c"]);
+    lab.machines[0].is_up = false;
+    for at in [0, 1, 2] {
+        lab.set_clock(at, 10 * YEAR_S);
+    }
+    for at in [1, 2] {
+        lab.restart(at);
+    }
+    lab.run(3 * SECOND);
+    assert!(reaches(&mut lab, 1, 2));
+    lab.restart(0);
+    lab.run(10 * SECOND);
+    assert!(reaches(&mut lab, 0, 1) && reaches(&mut lab, 0, 2));
+    assert!(lab.view(2).own.expires_s > UNIX_S + 12 * YEAR_S.unsigned_abs(), "renewed for older nodes");
+}
+
+#[test]
+fn status_warns_before_older_peers_reject_an_expiring_credential() {
+    let mut lab = Lab::with(&["b", "old"]);
+    lab.machines[0].is_up = false;
+    for at in [1, 2] {
+        lab.set_clock(at, 1080 * DAY_S);
+    }
+    lab.run(3 * SECOND);
+    assert_eq!(lab.view(1).problems, [""; 0]);
+    speak_up_to(&mut lab, 2, Revision::FOURTH);
+    let problems = lab.view(1).problems;
+    assert!(problems[0].starts_with("In 15 days") && problems[0].contains("on old"), "{problems:?}");
+}
+
+#[test]
+fn a_refused_node_sends_at_most_one_initiation_per_second() {
+    let mut lab = Lab::with(&["b"]);
+    speak_up_to(&mut lab, 0, Revision::THIRD);
+    lab.machines[1].revisions = Revisions::new(Revision::FOURTH, Revision::CURRENT).unwrap();
+    lab.restart(1);
+    lab.sent.clear();
+    for _ in 0..200 {
+        lab.send(1, 0, b"hello");
+        lab.run(SECOND / 20);
+    }
+    let is_initiation = |bytes: &[u8]| bytes.len() == wire::datagram::INITIATION_LENGTH;
+    let from = lab.machines[1].remote;
+    let count = lab.sent.iter().filter(|flight| flight.from == from && is_initiation(&flight.bytes)).count();
+    assert!((5..=15).contains(&count), "{count} in 10 s");
+}
+
+#[test]
+fn nodes_with_different_dates_and_new_addresses_meet_through_the_dht() {
+    let mut lab = Lab::with(&["b"]);
+    lab.run(SECOND);
+    // It also misses a new network secret.
+    lab.machines[1].is_up = false;
+    lab.enrol("c");
+    lab.command(0, |node, now| node.revoke("c", now)).unwrap();
+    lab.run(2 * EPOCH_PAUSE);
+    for at in [0, 1] {
+        lab.machines[at].is_up = false;
+        lab.carry(at, 100 + at);
+    }
+    lab.set_clock(1, -400 * DAY_S);
+    for at in [0, 1] {
+        lab.restart(at);
+    }
+    enter_dht(&mut lab);
+    let mut dht = Store::default();
+    dht.run(&mut lab, 60);
+    assert!(!lab.connected(0, 1), "the keys of their days differ");
+    dht.run(&mut lab, 1200);
+    assert!(lab.connected(0, 1));
+}
+
+#[test]
+fn an_admin_with_a_wrong_clock_admits_machines_that_stay_members() {
+    for ahead_s in ERRORS_S {
+        let mut lab = Lab::new();
+        lab.set_clock(0, ahead_s);
+        let joined = lab.enrol("b");
+        lab.run(3 * SECOND);
+        assert!(lab.view(joined).own.not_before_s >= UNIX_S, "it is not senior to the founder");
+        lab.set_clock(0, 0);
+        lab.restart(joined);
+        lab.run(3 * SECOND);
+        assert!(reaches(&mut lab, joined, 0), "{ahead_s}");
+        assert_eq!(lab.view(joined).problems, [""; 0]);
+    }
+}
+
+#[test]
+fn an_invite_from_a_fast_clock_ends_when_the_clock_is_corrected() {
+    let mut lab = Lab::new();
+    lab.set_clock(0, 10 * YEAR_S);
+    let invite = lab.invite(0, &any_member());
+    for ahead_s in [0, 10 * YEAR_S - DAY_S] {
+        lab.set_clock(0, ahead_s);
+        let late = lab.apply(&invite, "late");
+        lab.run(10 * SECOND);
+        assert_eq!(lab.refusal_of(late), JoinError::Refused(EnrolmentRefusal::Expired));
+    }
+}
+
+#[test]
+fn members_cannot_revive_an_invite_by_outvoting_the_clock_of_its_admin() {
+    let mut lab = Lab::with(&["b", "c"]);
+    let invite = lab.invite(0, &any_member());
+    lab.set_clock(0, 2 * HOUR_S);
+    lab.run(3 * SECOND);
+    assert!(lab.machines[0].node.unix_s(lab.now) < invite.expires_s, "the admin is outvoted");
+    let late = lab.apply(&invite, "late");
+    lab.run(SECOND);
+    assert_eq!(lab.refusal_of(late), JoinError::Refused(EnrolmentRefusal::Expired));
+}
+
+#[test]
+fn one_member_cannot_change_the_time_of_an_admin() {
+    let mut lab = Lab::with(&["b"]);
+    lab.set_clock(1, YEAR_S);
+    lab.run(10 * SECOND);
+    assert!(lab.machines[0].node.unix_s(lab.now) < UNIX_S + 60);
+}
+
+#[test]
+fn status_names_peers_whose_clocks_differ() {
     // The node that is ahead, the initiator of the handshakes, and the first node's report.
     for (ahead, begin, words) in [
         (&[0][..], &[1, 2][..], "2 hours behind this machine's"),
@@ -59,29 +259,4 @@ fn clocks_that_are_apart_are_told_before_anybody_is_refused() {
         lab.run(SECOND);
         assert_eq!(lab.view(0).problems, [""; 0], "{words}");
     }
-}
-
-#[test]
-fn an_admin_whose_clock_stands_before_its_credentials_signs_nothing() {
-    let mut lab = Lab::with(&["b"]);
-    let invite = lab.invite(0, &any_member());
-    let before = lab.peer(0, 1).unwrap().addresses;
-    lab.command(0, |node, now| node.handle_wall_clock(UNIX_S - 50 * 365 * DAY_S, now));
-    let problems = lab.view(0).problems;
-    assert!(problems[0].contains("50 years before the date of its own credentials"), "{problems:?}");
-    let refused = lab.command(0, |node, now| node.invite(&any_member(), now).map(drop).unwrap_err());
-    assert_eq!(refused, CommandError::Clock);
-    let refused =
-        lab.command(0, |node, now| node.assign("b", "10.7.0.77".parse().unwrap(), now)).unwrap_err();
-    assert_eq!(refused, CommandError::Clock);
-    let late = lab.apply(&invite, "late");
-    lab.run(SECOND);
-    assert_eq!(lab.refusal_of(late), JoinError::Refused(wire::enrolment::EnrolmentRefusal::Unable));
-    lab.run(SECOND);
-    assert_eq!(lab.peer(0, 1).unwrap().addresses, before);
-    lab.command(0, |node, now| node.handle_wall_clock(UNIX_S, now));
-    let again = lab.apply(&invite, "again");
-    lab.run(SECOND);
-    lab.move_in(again);
-    assert_eq!(lab.view(0).problems, [""; 0], "the invite is as good as before");
 }

@@ -149,6 +149,7 @@ impl Lab {
             node,
             remote,
             is_up: true,
+            clock_ahead_s: 0,
             disk: Some(true),
             held_writes: vec![],
             files: BTreeMap::new(),
@@ -187,9 +188,18 @@ impl Lab {
         UNIX_S + (self.now - self.began).as_secs()
     }
 
+    /// Makes a machine's wall clock wrong by this many seconds, also after a restart.
+    pub(crate) fn set_clock(&mut self, at: usize, ahead_s: i64) {
+        self.machines[at].clock_ahead_s = ahead_s;
+        let unix_s = self.unix_s().saturating_add_signed(ahead_s);
+        if self.machines[at].is_up {
+            self.command(at, |node, now| node.handle_wall_clock(unix_s, now));
+        }
+    }
+
     /// Kills a machine's daemon and starts it again from what was written.
     pub(crate) fn restart(&mut self, at: usize) {
-        let (now, unix_s) = (self.now, self.unix_s());
+        let (now, unix_s) = (self.now, self.unix_s().saturating_add_signed(self.machines[at].clock_ahead_s));
         let machine = &mut self.machines[at];
         machine.identity.starts += 1;
         if let Some(bytes) = machine.files.get(&StateFile::Network) {

@@ -24,7 +24,7 @@ pub(super) fn publish(lab: &mut Lab, at: usize, text: &str) -> Result<(), Comman
     publish_file(lab, at, RULES, text)
 }
 
-fn publish_file(lab: &mut Lab, at: usize, name: &str, text: &str) -> Result<(), CommandError> {
+pub(super) fn publish_file(lab: &mut Lab, at: usize, name: &str, text: &str) -> Result<(), CommandError> {
     let policy = lab.machines[at].node.policy().clone();
     let files = files::with(&policy.files.unwrap_or_default(), name, text);
     let outcome = lab.command(at, |node, now| node.set_policy(&files, policy.history.heads(), now));
@@ -41,7 +41,7 @@ fn authors(lab: &Lab, at: usize) -> Vec<String> {
     versions.iter().map(|version| version.author.claims().name.to_string()).collect()
 }
 
-fn reaches(lab: &mut Lab, from: usize, to: usize) -> bool {
+pub(super) fn reaches(lab: &mut Lab, from: usize, to: usize) -> bool {
     lab.send(from, to, b"hello");
     lab.run(SECOND / 2);
     !lab.received(to).is_empty()

@@ -10,6 +10,7 @@ use super::{AddressRecordSource, Context, Peering};
 use crate::drops::DropReason;
 use crate::limits::{
     DHT_LOOKUP_TIME, DHT_LOOKUPS_MAX, DHT_PING_INTERVAL, DHT_PINGED_MAX, DHT_PUT_AGAIN, DHT_PUT_PAUSE,
+    UNDATED_AFTER_SEARCHES,
 };
 use crate::node::Output;
 use crate::peer::Peer;
@@ -20,7 +21,7 @@ use std::time::Instant;
 use wire::address_record::AddressRecord;
 use wire::bep5::{NODE_ID_LENGTH, PingAnswer, TRANSACTION_LENGTH, write_ping};
 use wire::rendezvous::{self, Slot};
-use wire::{Candidate, NodeId};
+use wire::{Candidate, NetworkSecret, NodeId};
 
 /// A request to the DHT. Seeds are secret and must never be logged.
 #[derive(Clone, PartialEq, Eq)]
@@ -103,6 +104,9 @@ pub(super) struct Policy {
     candidates: Vec<Candidate>,
     stream: Option<u16>,
     published: Option<Published>,
+    /// When we last published our record under an undated key, and how often.
+    undated_at: Option<Instant>,
+    undated_count: u32,
     missing: BTreeMap<NodeId, Pace>,
     lookups: BTreeMap<[u8; 32], Lookup>,
     rendezvous: Option<Pace>,
@@ -225,8 +229,12 @@ impl Peering {
         self.run_earlier(context, now);
         self.look_up_missing(context, now);
         if let Some(pace) = self.discovery.dht.rendezvous.as_mut().filter(|pace| pace.is_due(now)) {
+            let searches = pace.tries;
             pace.tried(context.random, now);
             self.meet(context, now);
+            if searches >= UNDATED_AFTER_SEARCHES {
+                self.publish_undated(context, now);
+            }
         }
         if self.ping_due().is_some_and(|at| now >= at) {
             self.ping_servers(context, now);
@@ -268,26 +276,60 @@ impl Peering {
     fn publish_address_record(&mut self, context: &mut Context<'_>, now: Instant) {
         let unix_s = context.unix_s;
         let day = rendezvous::day(unix_s);
-        let slot = Slot::of_address_record(context.secrets().current(), day, &self.own);
         self.note_reach(context, now);
-        let value =
-            self.own_address_record(false, context, now).seal(slot.seal_key(), context.random.bytes());
-        let seed = *slot.seed();
-        let request = DhtRequest::Put { seed, value, sequence: unix_s };
-        self.emit(Output::Dht(request));
+        let seed = self.put_address_record(context.secrets().current(), day, unix_s, context, now);
         let policy = &mut self.discovery.dht;
         let (candidates, stream) = (policy.candidates.clone(), policy.stream);
         policy.published = Some(Published { seed, candidates, stream, day, at: now, is_stored: true });
     }
 
+    /// Publishes our record where nodes find it even if their clocks show another day than ours. An anchor uses all
+    /// secrets in turn, for the reasons in `earlier`.
+    fn publish_undated(&mut self, context: &mut Context<'_>, now: Instant) {
+        let policy = &mut self.discovery.dht;
+        if policy.candidates.is_empty() || policy.undated_at.is_some_and(|at| now < at + DHT_PUT_PAUSE) {
+            return;
+        }
+        let turn = if self.reachability.is_anchor { policy.undated_count as usize } else { 0 };
+        policy.undated_at = Some(now);
+        policy.undated_count += 1;
+        // The DHT keeps the highest sequence, so it must not depend on the clock.
+        let sequence = context.identity.starts << u32::BITS | u64::from(policy.undated_count);
+        self.put_address_record(context.secrets().in_turn(turn), rendezvous::UNDATED, sequence, context, now);
+    }
+
+    /// Stores our record in its slot for a secret and a day. Returns the seed of the slot.
+    pub(super) fn put_address_record(
+        &mut self,
+        secret: &NetworkSecret,
+        day: u64,
+        sequence: u64,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) -> [u8; 32] {
+        let slot = Slot::of_address_record(secret, day, &self.own);
+        let value =
+            self.own_address_record(false, context, now).seal(slot.seal_key(), context.random.bytes());
+        let seed = *slot.seed();
+        self.emit(Output::Dht(DhtRequest::Put { seed, value, sequence }));
+        seed
+    }
+
     fn look_up_missing(&mut self, context: &mut Context<'_>, now: Instant) {
         let days = rendezvous::days(context.unix_s);
         while let Some(node) = self.next_lookup().filter(|(at, _)| now >= *at).map(|(_, node)| node) {
-            if let Some(pace) = self.discovery.dht.missing.get_mut(&node) {
-                pace.tried(context.random, now);
+            let Some(pace) = self.discovery.dht.missing.get_mut(&node) else { return };
+            // The node may also have missed new secrets.
+            let undated_turn = pace.tries.checked_sub(UNDATED_AFTER_SEARCHES);
+            let undated = undated_turn.map(|turn| (context.secrets().in_turn(turn), rendezvous::UNDATED));
+            pace.tried(context.random, now);
+            if undated.is_some() && self.reachability.is_anchor {
+                // If the node is behind a NAT, it has to dial us.
+                self.publish_undated(context, now);
             }
-            for day in &days {
-                let slot = Slot::of_address_record(context.secrets().current(), *day, &node);
+            let current = context.secrets().current();
+            for (secret, day) in days.iter().map(|day| (current, *day)).chain(undated) {
+                let slot = Slot::of_address_record(secret, day, &node);
                 let seed = *slot.seed();
                 let lookup = Lookup { node, slot, until: now + DHT_LOOKUP_TIME };
                 self.discovery.dht.lookups.insert(seed, lookup);

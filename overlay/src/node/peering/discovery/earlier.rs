@@ -4,12 +4,10 @@
 //! nodes can read these records too, but learn only that there is an anchor, and its addresses. Other nodes must never
 //! publish under an earlier secret.
 
-use super::dht::DhtRequest;
 use super::{Context, Peering};
 use crate::limits::{DHT_EARLIER_PUT_PAUSE, DHT_PUT_AGAIN};
-use crate::node::Output;
 use std::time::Instant;
-use wire::rendezvous::{self, Slot};
+use wire::rendezvous;
 
 /// The next earlier secret to use.
 #[derive(Default)]
@@ -32,11 +30,7 @@ impl Peering {
         *turn = Turn { next: Some(now + pause.max(DHT_EARLIER_PUT_PAUSE)), place: place + 1 };
         let Some(secret) = context.secrets().all().nth(place + 1) else { return };
         let unix_s = context.unix_s;
-        let slot = Slot::of_address_record(secret, rendezvous::day(unix_s), &self.own);
-        let value =
-            self.own_address_record(false, context, now).seal(slot.seal_key(), context.random.bytes());
-        let request = DhtRequest::Put { seed: *slot.seed(), value, sequence: unix_s };
-        self.emit(Output::Dht(request));
+        self.put_address_record(secret, rendezvous::day(unix_s), unix_s, context, now);
     }
 
     pub(super) fn earlier_deadline(&self, context: &Context<'_>, now: Instant) -> Option<Instant> {

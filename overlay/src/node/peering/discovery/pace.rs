@@ -8,7 +8,7 @@ use std::time::Instant;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Pace {
     pub(super) next: Instant,
-    tries: usize,
+    pub(super) tries: usize,
 }
 
 impl Pace {

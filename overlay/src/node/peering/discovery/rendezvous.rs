@@ -168,7 +168,7 @@ impl Peering {
     }
 
     fn note_rendezvous_points(&mut self, context: &Context<'_>, now: Instant) {
-        let mut open = context.membership.open_invites(context.unix_s);
+        let mut open = context.membership.open_invites(context.system_s);
         open.truncate(RENDEZVOUS_POINTS_MAX);
         let rendezvous_points = &mut self.discovery.rendezvous_points.0;
         rendezvous_points.retain(|invite, _| open.iter().any(|(id, _)| id == invite));

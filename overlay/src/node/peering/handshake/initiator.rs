@@ -104,7 +104,7 @@ impl Peering {
         };
         let payload = InitiationPayload {
             timestamp: self.timestamp(&node, context, now),
-            unix_s: context.unix_s,
+            unix_s: context.system_s,
             suites: self.handshakes.suites.clone(),
             chain: context.members().own().encode().into(),
             revisions: self.handshakes.revisions,
@@ -120,6 +120,7 @@ impl Peering {
         let cookie = peer.cookie.filter(|(_, since)| now < *since + COOKIE_LIFE).map(|(cookie, _)| cookie);
         let macs = MacKeys::of_receiver(secret, &peer.noise_key);
         let bytes = write_initiation(local_index, &message, &macs, cookie.as_ref());
+        peer.last_initiation = Some(now);
         peer.attempts.push_back(SentInitiation {
             handshake,
             epoch: secret.epoch(),
@@ -253,6 +254,7 @@ impl Peering {
                         // This machine was restored from a backup, including its count of starts.
                         peer.shown_timestamp = peer.shown_timestamp.max(latest);
                         if matches!(peer.connect_state, ConnectState::Handshaking { attempts: 1, .. }) {
+                            peer.last_initiation = None;
                             peer.retry_now(now);
                         }
                         return Err(DropReason::Handshake);
@@ -272,7 +274,11 @@ impl Peering {
         if !proved || chain.claims().node != node || !offered {
             return Err(DropReason::Credential);
         }
-        match context.membership.refusal(&chain, context.unix_s) {
+        if let Some(peer) = self.peers.get_mut(&node) {
+            // Note this first: if its lease seems to have ended, our own clock may be the reason.
+            peer.clock = Some(ClockReading { unix_s, at: now });
+        }
+        match context.membership.refusal(&chain, context.unix_s, context.system_s) {
             None => {}
             Some(HandshakeRefusal::Revoked) => return Err(DropReason::Revoked),
             Some(_) => {
@@ -286,7 +292,6 @@ impl Peering {
         };
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.revisions = Some(revisions);
-            peer.clock = Some(ClockReading { unix_s, at: now });
         }
         self.push(PeeringOutput::Credential(Box::new(chain)));
         Ok((suite, revision))

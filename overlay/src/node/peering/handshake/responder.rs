@@ -70,7 +70,7 @@ impl Peering {
                 Ok(revision) => revision,
                 Err(refusal) => {
                     let latest = is_stale.then_some(latest);
-                    let (unix_s, revisions) = (context.unix_s, self.handshakes.revisions);
+                    let (unix_s, revisions) = (context.system_s, self.handshakes.revisions);
                     let answer = ResponsePayload::Refused { refusal, unix_s, revisions, latest };
                     let bytes = write_answer(&mut handshake, &answer, 0, initiation.sender, &keys)?;
                     self.transmit(remote, bytes);
@@ -101,7 +101,7 @@ impl Peering {
             suite,
             observed: remote.candidate(),
             chain: context.members().own().encode_without_root().into(),
-            unix_s: context.unix_s,
+            unix_s: context.system_s,
             revisions: self.handshakes.revisions,
         };
         let answered = write_answer(&mut handshake, &answer, local_index, initiation.sender, &keys);

@@ -148,6 +148,7 @@ impl World {
             directory: &machine.directory,
             naming: &machine.naming,
             unix_s: UNIX_S,
+            system_s: UNIX_S,
             random: &mut machine.random,
         };
         let result = input(&mut machine.peering, &mut context, self.now);

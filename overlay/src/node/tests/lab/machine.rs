@@ -31,6 +31,8 @@ pub(crate) struct Machine {
     pub(crate) remote: Remote,
     pub(crate) tables: Arc<Tables>,
     pub(crate) is_up: bool,
+    /// Error of its wall clock, in seconds.
+    pub(super) clock_ahead_s: i64,
     /// The result of each write; `None` delays writes.
     pub(crate) disk: Option<bool>,
     pub(crate) held_writes: Vec<u64>,

@@ -1,6 +1,6 @@
 //! Lies, floods, crashes and wrong clocks must not keep honest machines out.
 
-use super::{Flight, Lab, SECOND, UNIX_S, garden};
+use super::{Flight, Lab, SECOND, garden};
 use crate::fastpath::{Inbound, inbound};
 use crate::limits::{LEASE_S_MAX, LEASE_S_MIN, LINK_WITH_WORK, SWEEP_INTERVAL, UNLISTED_PEERS_MAX};
 use crate::random::Random;
@@ -63,16 +63,27 @@ fn a_renewal_between_two_crashes_causes_no_duplicate_address() {
 }
 
 #[test]
-fn a_member_rejects_a_lease_from_the_future() {
+fn a_wrong_clock_on_either_side_does_not_end_a_lease() {
+    const YEAR_S: i64 = 365 * 24 * 3600;
+    for (wrong, ahead_s) in [(0, -56 * YEAR_S), (0, 10 * YEAR_S), (1, -56 * YEAR_S), (1, 10 * YEAR_S)] {
+        let (mut lab, _) = garden();
+        for ahead_s in [ahead_s, 0] {
+            lab.set_clock(wrong, ahead_s);
+            lab.restart(wrong);
+            lab.run(2 * SWEEP_INTERVAL + 60 * SECOND);
+            assert!(lab.connected(0, 1) && lab.connected(1, 0), "machine {wrong} is {ahead_s} s ahead");
+        }
+    }
+}
+
+#[test]
+fn a_member_with_a_slow_clock_renews_its_lease_in_time() {
     let (mut lab, _) = garden();
-    let (before, due_s) = (lab.view(1).own.serial, UNIX_S + LEASE_S_MIN * 2 / 3);
-    lab.command(0, |node, now| node.handle_wall_clock(due_s + LEASE_S_MAX, now));
-    lab.command(1, |node, now| node.handle_wall_clock(due_s, now));
+    let (before, due_s) = (lab.view(1).own.expires_s, (LEASE_S_MIN * 2 / 3).cast_signed());
+    lab.set_clock(1, -(LEASE_S_MAX.cast_signed()));
+    lab.set_clock(0, due_s);
     lab.run(10 * SECOND);
-    assert_eq!(lab.view(1).own.serial, before);
-    lab.command(0, |node, now| node.handle_wall_clock(due_s, now));
-    lab.run(60 * SECOND);
-    assert!(lab.view(1).own.serial > before);
+    assert!(lab.view(1).own.expires_s > before);
 }
 
 #[test]
