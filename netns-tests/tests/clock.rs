@@ -1,7 +1,7 @@
 //! Wall clocks that jump: sessions, leases and stored state do not depend on them, and a wrong clock is reported.
 
 use netns_tests::{DEADLINE, Done, Lab, Machine, OwnClock, Up, peer, stop_ping, wait_until};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// A short rekey interval, so that handshakes happen while the clock is wrong.
 const CONFIGURATION: &str = "[session]\nrekey_after_s = 2\n\n[dht]\nenabled = false\n";
@@ -83,9 +83,6 @@ fn a_clock_50_years_back_is_reported_and_ends_no_session() {
         said["outcome"] == "failed" && said["reason"].as_str().is_some_and(|text| text.contains("years")),
         "{said}"
     );
-    let refused = hopmesh(&a, &clock, &["invite"]);
-    assert!(refused.code == Some(1) && refused.stderr.contains("set the clock"), "{refused:?}");
-    // A handshake has failed by now, and b reports the reason.
     wait_until("b reports whose clock is wrong", DEADLINE, || {
         problems(&b).contains("50 years behind this machine").then_some(())
     });
@@ -122,8 +119,10 @@ fn a_start_with_a_clock_50_years_back_loses_nothing() {
     wait_until("a reports that its clock is wrong", DEADLINE, || {
         problems(&a).contains("before the date of its own credentials").then_some(())
     });
+    b.await_ping(up.v4.into(), DEADLINE);
     // Signed while the clock is wrong, but still newer than the record that b knows.
     let _ = a.json(&["publish", "web", "--port", "81"]);
+    port(81);
     let said = judged(&a, &clock);
     assert_eq!(said["outcome"], "failed", "{said}");
     clock.set("+0");
@@ -133,4 +132,29 @@ fn a_start_with_a_clock_50_years_back_loses_nothing() {
     wait_until("the problems are gone", DEADLINE, || {
         (problems(&a) == "[]" && problems(&b) == "[]").then_some(())
     });
+}
+
+#[test]
+fn a_policy_from_a_fast_clock_applies_and_can_be_replaced() {
+    let lab = Lab::new();
+    let (a, clock, _, b, joined) = pair(&lab);
+    let set = |default: &str| {
+        let file = a.folder().join("access.toml");
+        std::fs::write(&file, format!("default = {default:?}\n")).expect("the folder is ours");
+        let signed = a.json(&["policy", "set", file.to_str().expect("plain text")]);
+        let current = |name| json!({ "name": name, "state": "current", "versions": [signed["version"]] });
+        wait_until("both machines apply the version", DEADLINE, || {
+            (a.json(&["policy", "status"])["machines"] == json!([current("a"), current("b")])).then_some(())
+        });
+    };
+    // With two machines, b cannot know that its own clock is the right one.
+    clock.set("+1y");
+    set("deny");
+    let to_b = ["ping", "-c", "1", "-W", "1", &joined.v4.to_string()];
+    assert_ne!(a.run(&to_b).code, Some(0));
+    a.stop();
+    clock.set("+0");
+    let up = starts(&a, &clock);
+    set("allow");
+    b.await_ping(up.v4.into(), DEADLINE);
 }

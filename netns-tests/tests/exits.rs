@@ -7,8 +7,8 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, UNIX_EPOCH};
 
 use netns_tests::{
-    Capture, DEADLINE, Guest, Internet, Ipv6, LinkConditions, Machine, NatKind, OwnEtc, Plan, Process,
-    RESOLVER, Router, Underlay, wait_until,
+    Capture, DEADLINE, Guest, Internet, Ipv6, LinkConditions, Machine, NatKind, OwnClock, OwnEtc, Plan,
+    Process, RESOLVER, Router, Underlay, wait_until,
 };
 use rustix::process::Signal;
 use serde_json::Value;
@@ -430,4 +430,25 @@ fn allowed_local_networks_stay_reachable_except_their_name_servers() {
     assert_ne!(inside.code, Some(0), "an exit opens its office: {}", inside.stdout);
     nothing_in(capture, user, || _ = user.json(&["exit", "use", "none"]));
     assert_eq!(page.sees(user)[0], user.underlay4().map(IpAddr::V4));
+}
+
+#[test]
+fn a_machine_with_a_wrong_clock_reaches_the_internet_through_its_exit() {
+    let ground = ground();
+    let (user, exit, site) = (&ground.user, &ground.exits[0], Site::new(&ground.site));
+    let words = ["join", &exit.invite(&[]), "--node-name", "u"];
+    user.adopt(user.launch(&ground.etc.wrap(), &words, None));
+    offered(user, &ground.exits[..1]);
+    let _ = user.json(&["exit", "use", "e"]);
+    let clock = OwnClock::new(user);
+    let clock_wrap = clock.wrap();
+    let wrap = [&ground.etc.wrap()[..], &clock_wrap.each_ref().map(String::as_str)].concat();
+    for offset in ["-56y", "+10y"] {
+        user.stop();
+        clock.set(offset);
+        let up = user.adopt(user.launch(&wrap, &["up"], None));
+        ground.await_way(&site, &Fixture::by(exit));
+        assert!(ground.resolves("pool.example.org"), "{offset}");
+        exit.await_ping(up.v4.into(), DEADLINE);
+    }
 }

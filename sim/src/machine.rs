@@ -114,7 +114,7 @@ pub struct Machine {
     /// Protocol revisions that it supports from its next start.
     pub revisions: Revisions,
     /// Seconds that its clock is ahead.
-    pub clock_ahead_s: u64,
+    pub clock_ahead_s: i64,
     /// Number of overlay pings that were answered, and that were not.
     pub pings: (usize, usize),
     /// Number of starts of the Node, which identifies events that belong to an earlier run.

@@ -141,7 +141,7 @@ fn network_of(machines: usize, full_replication_max: usize, random: &mut Random)
         let address = SocketAddr::from(([198, 18, 0, number as u8 + 1], 7000));
         let machine = world.add_machine(format!("m{number}").parse().expect("a label"), vec![address]);
         world.machine_mut(machine).full_replication_max = full_replication_max;
-        world.machine_mut(machine).clock_ahead_s = random.below(3000) as u64;
+        world.machine_mut(machine).clock_ahead_s = random.below(3000) as i64;
         if number == 0 {
             world.found(machine, "10.77.0.0/24");
             continue;

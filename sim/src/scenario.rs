@@ -144,7 +144,7 @@ impl Scenario {
         let machine = self.world.add_machine(name.parse().expect("a label"), addresses);
         let rekey_after = [3, 20, 120, 120][self.random.below(4)];
         let aes = self.random.per_mille(500);
-        let ahead = self.random.below(1800) as u64;
+        let ahead = self.random.below(1800) as i64;
         let added = self.world.machine_mut(machine);
         added.rekey_after = Duration::from_secs(rekey_after);
         added.clock_ahead_s = ahead;

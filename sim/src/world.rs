@@ -221,7 +221,7 @@ impl World {
     }
 
     fn unix_s(&self, machine: usize) -> u64 {
-        UNIX_S + self.at.as_secs() + self.machines[machine].clock_ahead_s
+        (UNIX_S + self.at.as_secs()).saturating_add_signed(self.machines[machine].clock_ahead_s)
     }
 
     fn deadline(&mut self, machine: usize, deadline: Instant) {

@@ -13,7 +13,8 @@ impl Scenario {
     /// Performs one random action.
     pub(super) fn act(&mut self) {
         match self.random.below(100) {
-            0..=27 => self.talk(),
+            0..=22 => self.talk(),
+            23..=27 => self.misset_clock(),
             28..=35 => self.world.network.conditions = self.conditions(400),
             36..=42 => self.divide(),
             43..=46 => self.world.network.heal(),
@@ -109,6 +110,16 @@ impl Scenario {
         let disk = &mut self.world.machine_mut(machine).disk;
         disk.failure = failure;
         disk.slowness = is_slow.then_some(slowness);
+    }
+
+    /// Makes a clock wrong by −56 to +10 years, or corrects it. Healing leaves it as it is.
+    fn misset_clock(&mut self) {
+        const HOUR_S: i64 = 3600;
+        const YEAR_S: i64 = 365 * 24 * HOUR_S;
+        let machine = self.any_machine();
+        let errors_s = [-56 * YEAR_S, -YEAR_S, -2 * HOUR_S, 0, 0, 2 * HOUR_S, YEAR_S, 10 * YEAR_S];
+        let ahead_s = *self.random.one_of(&errors_s);
+        self.world.set_clock(machine, ahead_s);
     }
 
     fn lie(&mut self) {

@@ -107,6 +107,17 @@ impl World {
         self.drive(machine);
     }
 
+    /// Makes a machine's wall clock wrong by this many seconds.
+    pub fn set_clock(&mut self, machine: usize, ahead_s: i64) {
+        self.trace.note(self.at, machine, &format!("has a clock that is {ahead_s} s ahead"), &[]);
+        self.machines[machine].clock_ahead_s = ahead_s;
+        let (unix_s, now) = (self.unix_s(machine), self.now());
+        if let Some(up) = self.machines[machine].up() {
+            up.node.handle_wall_clock(unix_s, now);
+            self.drive(machine);
+        }
+    }
+
     /// Kills the daemon without notice, and aborts all unfinished writes.
     pub fn kill(&mut self, machine: usize) {
         self.trace.note(self.at, machine, "is killed", &[]);
