@@ -16,6 +16,8 @@ use crate::limits::{KNOWN_NODES_MAX, KNOWN_TITLES_MAX};
 use crate::visitor::state_directory;
 
 const FILE: &str = "directory.json";
+/// An empty directory that writers lock. With `--state-dir`, a running node holds the lock of its parent.
+const LOCK: &str = "directory.lock";
 
 #[derive(Default, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Known {
@@ -67,9 +69,10 @@ impl Known {
     }
 
     fn update_in(&mut self, directory: &Path, change: impl FnOnce(&mut Self)) -> Result<()> {
-        let (lock, path) = (File::open(directory)?, directory.join(FILE));
+        let (lock, path) = (directory.join(LOCK), directory.join(FILE));
+        let _exists = std::fs::create_dir(&lock);
         // NFS cannot lock a directory. The write is atomic even then.
-        let _unsupported = lock.lock();
+        let _held = File::open(lock).and_then(|lock| lock.lock().map(|()| lock));
         let advice = || format!("repair or delete {}", path.display());
         match std::fs::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
