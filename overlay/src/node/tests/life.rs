@@ -31,7 +31,9 @@ fn a_machine_with_an_old_count_of_starts_is_in_at_once() {
 fn starts_that_cannot_be_counted_reuse_no_sequence() {
     let mut lab = Lab::with(&["b"]);
     let key = wire::record::Key { kind: wire::Kind::Member, owner: lab.id(1), name: String::new() };
-    let counted = lab.machines[1].identity.starts;
+    let counted = 7;
+    lab.restart_as_start(1, counted);
+    lab.run(30 * SECOND);
     let files = lab.machines[1].files.clone();
     let mut highest = lab.machines[1].node.directory.next_sequence(&key, lab.now);
     for port in 81..84 {
@@ -51,7 +53,9 @@ fn starts_that_cannot_be_counted_reuse_no_sequence() {
 #[test]
 fn a_machine_with_neither_a_disk_nor_a_clock_is_reachable_after_each_start() {
     let mut lab = Lab::with(&["b"]);
-    let counted = lab.machines[1].identity.starts;
+    let counted = 7;
+    lab.restart_as_start(1, counted);
+    lab.run(30 * SECOND);
     let files = lab.machines[1].files.clone();
     for (port, unix_s) in [(81, 9), (82, 8), (83, 7)] {
         lab.machines[1].files.clone_from(&files);
