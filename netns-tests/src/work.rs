@@ -11,6 +11,8 @@ use crate::{Booted, Machine, debian_for_workloads, package, wait_until};
 
 /// Time until an agent answers, on a busy machine.
 const READY: Duration = Duration::from_secs(90);
+/// Without it, only the admin deploys and hosts.
+const POLICY: &str = "default = 'allow'\n[[allow]]\nfrom = 'node:*'\nto = ['deploy:*', 'host:*']\n";
 /// Does the work of the maintainer scripts, and permits settings in network namespaces.
 const SETUP: &str = "systemd-sysusers; systemd-tmpfiles --create --prefix=/run --prefix=/var/lib
 mount --bind /proc/sys/net /proc/sys/net && mount -o remount,bind,rw /proc/sys/net";
@@ -77,7 +79,8 @@ impl Work {
         booted
     }
 
-    /// Joins the network of `admin`, or one that the first machine creates. Enables the agents, and the hubs if installed.
+    /// Joins the network of `admin`, or one that the first machine creates. Lets all machines deploy and host, and enables
+    /// the agents, and the hubs if installed.
     pub fn join(machines: &[Booted], admin: Option<&Machine>) {
         for (index, machine) in machines.iter().enumerate() {
             let command = match admin {
@@ -90,6 +93,12 @@ impl Work {
                 }
             };
             machine.shell(&format!("hopmesh {command} --node-name $(hostname)"));
+            // Later machines get the policy with their credentials.
+            match admin {
+                _ if index > 0 => {}
+                Some(admin) => Self::allow_all(admin),
+                None => drop(machine.shell(&format!("echo \"{POLICY}\" | hopmesh policy set -"))),
+            }
         }
         Self::each(machines, |machine| {
             machine.shell(
@@ -100,6 +109,11 @@ impl Work {
                 machine.run(&["hopmesh", "work", "list"]).code.filter(|code| *code == 0)
             });
         });
+    }
+
+    /// Lets all nodes deploy and host.
+    pub fn allow_all(admin: &Machine) {
+        let _ = admin.launch(&[], &["policy", "set", "-"], Some(POLICY.as_bytes())).done(READY).ok();
     }
 
     /// Runs `hopmesh work offer` with these options.

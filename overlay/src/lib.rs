@@ -51,8 +51,8 @@ pub use node::{
     HeldView, HopParams, HostAddresses, HostNetworks, HostRoutes, InviteRequest, Ipv6View, MachinePolicy,
     MeshNode, MeshView, NameStatus, Netcheck, Node, Observed, Output, Params, PathView, PeerView, PolicyView,
     PortMappingView, PublishError, Reach, RegoRequest, RouteRefusal, RouteState, RouteView, RouterView,
-    Selected, Side, Situation, View, WaitReason, WhoIs, Why, WhyAttempt, add_service, advise, is_private,
-    nat_words, reason, rough_time,
+    Selected, Side, Situation, View, WaitReason, WhoIs, Why, WhyAttempt, WorkloadHead, add_service, advise,
+    is_private, nat_words, reason, rough_time,
 };
 pub use peer::PeerState;
 pub use registry::claim::OwnershipBasis;

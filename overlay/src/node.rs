@@ -55,6 +55,7 @@ mod policy_reports;
 mod problem;
 mod programs;
 mod replication;
+mod reservations;
 mod services;
 mod sessions;
 mod snapshot;
@@ -86,6 +87,7 @@ pub use peering::{
 pub(crate) use peering::{KeepReason, Punching};
 pub use policy_reports::MachinePolicy;
 pub use problem::rough_time;
+pub use reservations::WorkloadHead;
 pub use view::{HeldView, PeerView, View};
 pub use whois::WhoIs;
 
@@ -174,6 +176,7 @@ pub struct Node {
     naming: Naming,
     access: Access,
     inbound: inbound::InboundState,
+    workloads: reservations::Workloads,
     sweep: open::Sweep,
 }
 
@@ -203,6 +206,7 @@ impl Node {
             directory,
             access: Access::new(open::required_policy(&params.network), params.revisions.highest(), now),
             inbound: inbound::InboundState::new(now),
+            workloads: reservations::Workloads::default(),
             sweep: open::Sweep::default(),
             membership: Membership::new(params.network, params.invites, now),
             naming: Naming::new(zone, params.published_services, params.guests, params.exit, now),

@@ -28,6 +28,7 @@ fn compile(bencher: divan::Bencher<'_, '_>, rules: usize) {
         tags: vec![format!("t{}", n % 20).parse().expect("a label")],
         addresses: vec![[10, 7, 0, n].into()],
         is_exit: false,
+        is_admin: false,
     };
     let inventory = Inventory { machines: (0..200).map(machine).collect(), ..Inventory::default() };
     let document = Arc::new(Document::parse(&document(rules)).expect("it is valid"));

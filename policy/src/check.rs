@@ -3,7 +3,7 @@
 use crate::document::{Section, SectionKind};
 use crate::selector::{Destination, Selector};
 use crate::table::{Origin, RowSet};
-use crate::{Party, Ports, Question, Table};
+use crate::{Party, Ports, Question, Resource, Table};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The result of [`Table::check`].
@@ -37,8 +37,12 @@ impl Table {
         let failure =
             |section: &Section| section.pairs().find_map(|(from, to)| self.failure(section, from, to));
         let mut warnings: Vec<String> = self.outdated_names().collect();
-        if self.document.allows_all && self.document.rules().next().is_some() {
-            warnings.push(r#"the rules have no effect, because the default is "allow""#.to_owned());
+        let is_idle = |to: &Destination| !to.selector.resource().is_some_and(Resource::is_for_workloads);
+        if self.document.allows_all && self.document.rules().flat_map(|rule| &rule.to).any(is_idle) {
+            warnings.push(
+                r#"rules other than deploy: and host: have no effect, because the default is "allow""#
+                    .to_owned(),
+            );
         }
         warnings.extend(self.rego_errors.values().next().cloned());
         let matches = |it: &Selector| it.resource().is_some() || !self.matching(it).is_empty();
@@ -96,7 +100,9 @@ impl Table {
             groups.into_iter().flat_map(|group| group.into_iter().take(2)).collect()
         };
         let sources = samples(self.matching(from), &self.as_source);
-        self.resolve(to).into_iter().find_map(|(ports, destinations)| {
+        self.resolve(to).into_iter().find_map(|(ports, mut destinations)| {
+            // Otherwise a new etcd would break every expectation that a machine reaches everyone.
+            destinations.retain(|party| !expects_allowed || !self.is_etcd[*party]);
             let destinations = samples(&destinations, &self.as_destination);
             let pairs = sources.iter().flat_map(|from| destinations.iter().map(move |to| (*from, *to)));
             pairs.filter(|(from, to)| from != to).find_map(|(from, to)| {

@@ -95,11 +95,14 @@ impl Table {
         let (why, document, line) = match origins.next() {
             _ if from == to => ("this traffic does not enter the mesh".to_owned(), None, None),
             Some(origin) => self.describe(origin, from),
+            None if self.is_etcd[to] => {
+                ("the etcd of a workload accepts only its replicas and hosts".to_owned(), None, None)
+            }
             None => self.denial(),
         };
         let mut details: Vec<String> =
             origins.map(|origin| format!("also: {}", self.describe(origin, from).0)).collect();
-        if !is_allowed {
+        if !is_allowed && !self.is_etcd[to] {
             details.extend(self.closest_rule(question));
             details.extend(self.rego_errors.get(&(from, to)).cloned());
         }

@@ -70,6 +70,10 @@ impl Filter {
 
     #[cold]
     fn judge(&self, packet: &Packet, bytes: &[u8], is_senders: impl Fn(IpAddr) -> bool) -> bool {
+        if self.is_open(packet.destination) {
+            self.accepted.insert(packet, bytes);
+            return true;
+        }
         let Some((flow, role)) = Flow::of(packet, bytes) else { return false };
         let request = flow.reversed();
         let is_accepted = match role {
@@ -145,6 +149,11 @@ impl Filter {
     fn allows_traffic(&self, flow: &Flow, traffic: Traffic) -> bool {
         let parties = self.party_at(flow.source).zip(self.party_at(flow.destination));
         parties.is_some_and(|(from, to)| self.table.allows(from, to, traffic))
+    }
+
+    /// With the default `allow`, a filter exists only to protect an etcd.
+    fn is_open(&self, destination: IpAddr) -> bool {
+        self.table.document.allows_all && self.party_at(destination).is_some_and(|to| !self.table.is_etcd[to])
     }
 
     fn is_machine(&self, address: IpAddr) -> bool {

@@ -76,23 +76,23 @@ impl Table {
     }
 
     fn held(&self, machine: usize) -> Vec<Held<'_>> {
-        let Some(is_node) = self.inventory.machines.get(machine).map(|it| it.host.is_none()) else {
-            return vec![];
-        };
-        if self.document.allows_all {
-            return Grant::everything().map(|grant| Held { grant, cause: Cause::Default }).collect();
-        }
-        let mut held = vec![];
+        let Some(holder) = self.inventory.machines.get(machine) else { return vec![] };
+        let allows_all = self.document.allows_all;
+        // Workloads run programs and hold secrets, so no default gives them to every member.
+        let is_default = |grant: &Grant| allows_all && (holder.is_admin || !grant.is_for_workloads());
+        let defaults = Grant::everything().filter(is_default);
+        let mut held: Vec<_> = defaults.map(|grant| Held { grant, cause: Cause::Default }).collect();
         for rule in self.document.rules().filter(|rule| rule.resources().next().is_some()) {
             for from in rule.from.iter().filter(|from| self.is_source(from, machine)) {
-                for to in rule.resources() {
+                for to in rule.resources().filter(|to| !allows_all || to.is_for_workloads()) {
                     let cause = Cause::Rule { line: rule.line, from, to };
                     held.extend(to.grants(from.uid()).map(|grant| Held { grant, cause }));
                 }
             }
         }
-        if let Some(result) = self.rego_grants.get(&machine) {
-            let grants = result.grants.iter().filter(|grant| is_node || grant.uid.is_none()).cloned();
+        if let Some(result) = self.rego_grants.get(&machine).filter(|_| !allows_all) {
+            let grants =
+                result.grants.iter().filter(|grant| holder.host.is_none() || grant.uid.is_none()).cloned();
             held.extend(grants.map(|grant| Held { grant, cause: Cause::Rego(&result.document) }));
         }
         held
@@ -122,7 +122,10 @@ impl Table {
             }
             Err(missing) => {
                 let error = self.rego_errors.get(&(machine, machine)).cloned();
-                (self.denial(), self.closest_grant(machine, &missing).into_iter().chain(error).collect())
+                let for_admins =
+                    ("only admins have this grant unless a rule gives it".to_owned(), None, None);
+                let denial = if self.document.allows_all { for_admins } else { self.denial() };
+                (denial, self.closest_grant(machine, &missing).into_iter().chain(error).collect())
             }
         };
         let reason = format!("{} → {to}: {why}", self.user(machine, uid));

@@ -39,6 +39,8 @@ pub struct Machine {
     pub addresses: Vec<IpAddr>,
     /// Whether it offers to be an exit.
     pub is_exit: bool,
+    /// Whether it is a node with the admin role.
+    pub is_admin: bool,
 }
 
 /// One instance of a service.

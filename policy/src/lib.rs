@@ -35,7 +35,7 @@ pub use ports::{Ports, Traffic};
 pub use resource::{Grant, Resource};
 pub use selector::split_user;
 pub use table::{RegoResult, RegoResults, Table};
-pub use workload::is_replica;
+pub use workload::{is_etcd_member, is_replica};
 
 #[cfg(test)]
 mod tests;

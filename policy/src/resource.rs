@@ -88,6 +88,10 @@ impl Resource {
         self.kind.actions.iter().map(move |action| Grant { action, pattern: self.pattern.clone(), uid })
     }
 
+    pub(crate) fn is_for_workloads(&self) -> bool {
+        *self.kind.links == AGENTS
+    }
+
     /// The forms of all kinds, for error messages.
     pub(crate) fn forms() -> String {
         let form = |kind: &Kind| match kind.syntax {
@@ -178,6 +182,12 @@ impl Grant {
                 _ => return false,
             }
         }
+    }
+
+    /// Whether it lets a machine run programs on others, or read their secrets.
+    #[must_use]
+    pub fn is_for_workloads(&self) -> bool {
+        self.uses(&AGENTS)
     }
 
     pub(crate) fn uses(&self, links: &Links) -> bool {

@@ -98,6 +98,8 @@ pub struct Table {
     pub(crate) as_destination: Vec<RowSet>,
     /// Whether a party may use a service whose instances are unknown here.
     pub(crate) has_unknown_service: Vec<bool>,
+    /// Whether a party is a member of a workload's etcd. Neither the default nor a rule opens it.
+    pub(crate) is_etcd: Vec<bool>,
     pub(crate) rego_errors: BTreeMap<(usize, usize), String>,
     pub(crate) rego_grants: BTreeMap<usize, RegoResult>,
 }
@@ -122,6 +124,7 @@ impl Table {
             as_source: vec![RowSet::default(); parties.len()],
             as_destination: vec![RowSet::default(); parties.len()],
             has_unknown_service: vec![false; parties.len()],
+            is_etcd: vec![false; parties.len()],
             rego_errors: BTreeMap::new(),
             rego_grants: BTreeMap::new(),
             document: document.clone(),
@@ -133,6 +136,7 @@ impl Table {
         if document.allows_all {
             let all: Vec<usize> = (0..table.parties.len()).collect();
             table.add_row(&all, &all, &Ports::all(), Origin::Default);
+            table.add_workload_rows(&pods);
             return table;
         }
         for rule in document.rules() {
@@ -223,7 +227,10 @@ impl Table {
             return;
         }
         sources.iter().for_each(|party| self.as_source[*party].insert(self.rows.len()));
-        destinations.iter().for_each(|party| self.as_destination[*party].insert(self.rows.len()));
+        for party in destinations.iter().filter(|party| origin == Origin::Workload || !self.is_etcd[**party])
+        {
+            self.as_destination[*party].insert(self.rows.len());
+        }
         self.rows.push(Row { ports: ports.union(&Traffic::PING.into()), origin });
     }
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use wire::NodeId;
 
 /// Builds a network from lines like `nas server git=3000 exit`: a name (`phone@nas` for a guest), tags, TCP services, and
-/// whether it is an exit. The machine at position N has the addresses 10.7.0.N+1 and fd07::N+1.
+/// whether it is an exit or an admin. The machine at position N has the addresses 10.7.0.N+1 and fd07::N+1.
 pub(crate) fn network(lines: &[&str]) -> Inventory {
     let prefixes = |texts: [&str; 2]| texts.map(|text| text.parse().unwrap()).to_vec();
     let (subnets, mesh) =
@@ -49,6 +49,7 @@ pub(crate) fn network(lines: &[&str]) -> Inventory {
                 IpAddr::from([0xfd07, 0, 0, 0, 0, 0, 0, u16::from(number)]),
             ],
             is_exit: words.contains(&"exit"),
+            is_admin: words.contains(&"admin"),
         });
     }
     inventory

@@ -1,6 +1,7 @@
 //! The guests of workloads: replicas are named `NAME-0`, and the members of their etcd `NAME-etcd-0`.
 //!
-//! Any member can add a guest with such a name, so it counts only on a node with the grant `host:NAME`.
+//! Any member can add a guest with such a name, so it counts only on a node with the grant `host:NAME`. An etcd has
+//! no passwords, so it accepts only its workload, whatever the document says.
 
 use crate::selector::Selector;
 use crate::table::Origin;
@@ -21,9 +22,10 @@ impl Table {
     /// Finds the workloads, and lets `work:NAME` match their replicas.
     pub(crate) fn match_workloads(&mut self) -> BTreeMap<Name, Workload> {
         let (mut workloads, mut grants) = (BTreeMap::<Name, Workload>::new(), BTreeMap::new());
-        for &guest in self.matching(&Selector::Guest { name: None, host: None }) {
+        for guest in self.matching(&Selector::Guest { name: None, host: None }).to_vec() {
             let machine = &self.inventory.machines[guest];
             let Some((name, is_etcd)) = workload_of(&machine.name) else { continue };
+            self.is_etcd[guest] = is_etcd;
             let workload = workloads.entry(name).or_insert_with_key(|name| {
                 let may_host = |node: &usize| {
                     let grants = grants.entry(*node).or_insert_with(|| self.grants(*node));
@@ -57,6 +59,12 @@ impl Table {
 #[must_use]
 pub fn is_replica(guest: &Name) -> bool {
     workload_of(guest).is_some()
+}
+
+/// Whether a guest is named like a member of an etcd.
+#[must_use]
+pub fn is_etcd_member(guest: &Name) -> bool {
+    workload_of(guest).is_some_and(|(_, is_etcd)| is_etcd)
 }
 
 /// The workload that a guest is named after, and whether the guest is a member of its etcd.

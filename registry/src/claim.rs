@@ -16,7 +16,8 @@
 //! from claiming a name that is in use. Therefore an admin, which could also delegate the name, attests a claim that
 //! has held the name for a moment ([`OwnershipBasis::Attested`]). From then on, no older member can take over the
 //! name. Rules 3 and 4 only decide between nodes that were partitioned, and while no admin is online. An attestation
-//! counts only together with a claim by the attested node, so the name becomes free when that claim ends.
+//! counts only together with a claim by the attested node, so the name becomes free when that claim ends, unless the
+//! access policy names it ([`crate::Reservations`]).
 
 use wire::service::Sharing;
 use wire::{Claims, Name, NodeId};
@@ -53,6 +54,11 @@ impl NameClaim {
     pub fn new(claims: &Claims, name: &Name) -> Self {
         let is_delegated = claims.services.contains(name);
         Self { node: claims.node, since_s: claims.not_before_s, is_delegated, attested_by: None }
+    }
+
+    /// The place of a node that keeps a name without a claim. It may no longer be a member.
+    pub(crate) fn kept(node: NodeId, is_delegated: bool, admin: &Claims) -> Self {
+        Self { node, since_s: 0, is_delegated, attested_by: Some((admin.not_before_s, admin.node)) }
     }
 
     /// Adds the attestations by members with these credentials. Only those of admins count.

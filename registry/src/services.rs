@@ -4,12 +4,14 @@
 //! The index contains unverified claims from records. Whether a claim or an instance is valid is checked at each query,
 //! against the current credentials.
 
+mod reservations;
 mod zone;
 
+pub use reservations::{Reservations, WorkloadName};
 pub use zone::ZoneInputs;
 
 use crate::claim::{NameClaim, OwnershipBasis, holder, may_publish};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use wire::record::{Content, Key};
 use wire::service::{Protocol, Sharing, Version};
 use wire::{Claims, Kind, Name, NodeId, Record};
@@ -27,6 +29,7 @@ pub struct Services {
     count: usize,
     /// The instance in use for each service. It stays first as long as it is healthy.
     chosen: BTreeMap<(Name, Option<Version>), NodeId>,
+    reservations: Reservations,
 }
 
 /// An instance, as its publisher describes it.
@@ -48,6 +51,8 @@ pub struct Ownership<'a> {
     pub sharing: &'a Sharing,
     /// Whether the name belongs to a guest of the owner, and not to a service.
     pub is_guest: bool,
+    /// The nodes that may host the workload with this name, if there is one.
+    pub hosts: Option<&'a BTreeSet<NodeId>>,
 }
 
 /// The sharing of guest names, under which other nodes cannot publish.
@@ -105,6 +110,17 @@ impl Services {
         }
     }
 
+    /// Replaces the reserved names. Returns whether they have changed.
+    pub fn handle_reservations(&mut self, reservations: Reservations) -> bool {
+        std::mem::replace(&mut self.reservations, reservations) != self.reservations
+    }
+
+    /// The reserved names.
+    #[must_use]
+    pub fn reservations(&self) -> &Reservations {
+        &self.reservations
+    }
+
     /// A node is no longer a member.
     pub fn forget_owner(&mut self, node: NodeId) {
         self.claims.values_mut().for_each(|claims| drop(claims.remove(&node)));
@@ -133,9 +149,61 @@ impl Services {
             let admins = admins.filter_map(|(admin, _)| credentials(admin));
             Some(NameClaim::new(credentials(node)?, name).attested_by(admins))
         };
-        let holder = holder(claims().map(|(node, _)| node).chain(hosts).filter_map(name_claim))?;
+        let workload = self.workload(name, &credentials);
+        let counts = |claim: &NameClaim| {
+            claim.is_delegated || workload.is_none_or(|workload| workload.hosts.contains(&claim.node))
+        };
+        let mut holder =
+            holder(claims().map(|(node, _)| node).chain(hosts).filter_map(name_claim).filter(counts));
+        let is_open = holder.is_none_or(|holder| holder.title() == OwnershipBasis::Claimed);
+        if is_open && workload.is_none() && self.reservations.in_rules.contains(name) {
+            holder = self.attested(name, &credentials).or(holder);
+        }
+        let holder = holder?;
         let sharing = claims().find(|(node, _)| **node == holder.node).map(|(_, sharing)| sharing);
-        Some(Ownership { holder, sharing: sharing.unwrap_or(&UNSHARED), is_guest: sharing.is_none() })
+        Some(Ownership {
+            holder,
+            sharing: sharing.unwrap_or(&UNSHARED),
+            is_guest: sharing.is_none() && self.has_guest(name, &holder.node),
+            hosts: workload.map(|workload| &workload.hosts),
+        })
+    }
+
+    /// The workload that has this name. No workload takes a name in the policy from an owner that may not host it.
+    pub fn workload<'b>(
+        &self,
+        name: &Name,
+        credentials: impl Fn(&NodeId) -> Option<&'b Claims>,
+    ) -> Option<&WorkloadName> {
+        let workload = self.reservations.workload(name)?;
+        let Some(owner) = self.attested(name, credentials) else { return Some(workload) };
+        let is_kept = self.reservations.in_rules.contains(name) && !workload.hosts.contains(&owner.node);
+        (workload.is_deployed && !is_kept).then_some(workload)
+    }
+
+    /// Whether a name belongs to a workload, and is neither delegated to this node nor may it be the host.
+    pub fn excludes<'b>(
+        &self,
+        name: &Name,
+        node: &NodeId,
+        credentials: impl Fn(&NodeId) -> Option<&'b Claims>,
+    ) -> bool {
+        self.workload(name, &credentials).is_some_and(|workload| !workload.hosts.contains(node))
+            && credentials(node).is_none_or(|claims| !claims.services.contains(name))
+    }
+
+    /// The node for which the most senior admin attests a name, with or without a claim.
+    fn attested<'b>(
+        &self,
+        name: &Name,
+        credentials: impl Fn(&NodeId) -> Option<&'b Claims>,
+    ) -> Option<NameClaim> {
+        let attestations = self.attestations.get(name)?.iter();
+        let of_members = attestations.filter_map(|(by, node)| Some((credentials(by)?, node)));
+        let of_admins = of_members.filter(|(by, _)| by.roles.admin);
+        let (admin, node) = of_admins.min_by_key(|(admin, _)| (admin.not_before_s, admin.node))?;
+        let is_delegated = credentials(node).is_some_and(|claims| claims.services.contains(name));
+        Some(NameClaim::kept(*node, is_delegated, admin))
     }
 
     /// Whether a member's name belongs to a service or guest instead, because an admin has attested or delegated it.
@@ -150,9 +218,11 @@ impl Services {
         !node.roles.admin && self.ownership(&node.name, credentials).is_some_and(is_settled)
     }
 
-    /// All names that services or guests claim.
+    /// All names that may have an owner: those that services or guests claim, and those in the policy.
     pub fn claimed_names(&self) -> impl Iterator<Item = &Name> {
-        self.claims.keys().chain(self.guests.keys().filter(|name| !self.claims.contains_key(*name)))
+        let in_rules = self.reservations.in_rules.iter().filter(|name| !self.guests.contains_key(*name));
+        let others = self.guests.keys().chain(in_rules);
+        self.claims.keys().chain(others.filter(|name| !self.claims.contains_key(*name)))
     }
 
     /// Whether a node has a guest of this name.
@@ -176,9 +246,7 @@ impl Services {
     ) -> bool {
         let counts = |node: &NodeId| {
             let claims = credentials(node).filter(|claims| claims.node != ownership.holder.node);
-            claims.is_some_and(|c| {
-                may_publish(&NameClaim::new(c, name), ownership.holder.node, ownership.sharing)
-            })
+            claims.is_some_and(|claims| ownership.admits(claims, name))
         };
         self.offers.get(name).is_some_and(|offers| offers.keys().any(|(node, _)| counts(node)))
     }
@@ -209,7 +277,11 @@ impl<'a> Ownership<'a> {
     /// Whether instances of the member with this credential are valid.
     #[must_use]
     pub fn admits(&self, claims: &Claims, name: &Name) -> bool {
-        may_publish(&NameClaim::new(claims, name), self.holder.node, self.sharing)
+        let claim = NameClaim::new(claims, name);
+        let is_shared = may_publish(&claim, self.holder.node, self.sharing);
+        let Some(hosts) = self.hosts else { return is_shared };
+        // All hosts are equal: the one that happens to hold the name can neither add nor exclude others.
+        claim.is_delegated || (hosts.contains(&claim.node) && (is_shared || !self.holder.is_delegated))
     }
 }
 

@@ -89,6 +89,9 @@ pub struct Instance {
 /// The label of an instance that runs on a guest of its node. The value is the guest's name.
 pub const GUEST_LABEL: &str = "hopmesh.guest";
 
+/// The label that gives an instance a second service type in DNS, such as `http`.
+pub const TYPE_LABEL: &str = "type";
+
 impl Instance {
     /// The name of the guest whose addresses it has; `None` if it has those of its node.
     #[must_use]

@@ -55,6 +55,7 @@ mod supervisor;
 mod upkeep;
 mod wires;
 mod worker;
+mod workloads;
 
 pub use progress::Progress;
 

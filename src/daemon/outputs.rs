@@ -58,7 +58,10 @@ impl Driver {
                     self.snapshots.publish_zone(zone);
                     self.snapshots.publish_grants(&self.node);
                 }
-                Output::AppRecords(records) => self.snapshots.publish_app_records(records),
+                Output::AppRecords(records) => {
+                    self.node.handle_workloads(super::workloads::heads(&records));
+                    self.snapshots.publish_app_records(records);
+                }
                 Output::Found { name, zone } => self.pending.finish_lookup(name, zone),
                 Output::Event(event) => {
                     self.telemetry.count(&event);

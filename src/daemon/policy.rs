@@ -265,8 +265,8 @@ fn with_inbound_filter(
 }
 
 fn reply(explanation: Explanation, is_set: bool) -> api::AllowedReply {
-    if !is_set {
-        let reason = "this network has no access policy, so everything is allowed".to_owned();
+    if !is_set && explanation.is_allowed {
+        let reason = "this network has no access policy, so it is allowed".to_owned();
         return api::AllowedReply { is_allowed: true, reason, ..api::AllowedReply::default() };
     }
     api::AllowedReply {

@@ -399,6 +399,7 @@ fn no(error: &PublishError) -> CallError {
         PublishError::Revoked
         | PublishError::NodeName(_)
         | PublishError::GuestName(_)
+        | PublishError::WorkloadName(_)
         | PublishError::Taken { .. }
         | PublishError::TooManyShared
         | PublishError::NotShared(_)

@@ -29,6 +29,7 @@ fn inventory() -> Inventory {
         tags: vec![name.parse().expect("a literal")],
         addresses: vec![[10, 7, 0, number].into(), [0xfd07, 0, 0, 0, 0, 0, 0, u16::from(number)].into()],
         is_exit: name == "b",
+        is_admin: name == "a",
     };
     let subnets = vec!["192.168.9.0/24".parse().expect("a literal")];
     Inventory { machines: (1..).zip(["a", "b", "c"]).map(machine).collect(), subnets, ..Inventory::default() }

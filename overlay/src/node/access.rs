@@ -61,6 +61,8 @@ pub(super) struct Access {
     file_problems: Vec<String>,
     /// `None` until it is needed: most networks have no policy.
     enforcement: Option<Enforcement>,
+    /// Whether there has been a workload since the start. It needs a table even without a policy.
+    has_workloads: bool,
     rego: RegoCache,
     /// Whether the inventory may have changed.
     is_inventory_old: bool,
@@ -88,6 +90,7 @@ impl Access {
             },
             file_problems: vec![],
             enforcement: None,
+            has_workloads: false,
             rego: RegoCache::default(),
             is_inventory_old: true,
             records_due: Some(now),
@@ -102,9 +105,14 @@ impl Access {
         &self.policy
     }
 
-    /// The table of the latest snapshot. `None` if the network has no policy.
+    /// The table of the latest snapshot. `None` if the network has neither a policy nor workloads.
     pub(super) fn table(&self) -> Option<&Arc<Table>> {
-        self.enforcement.as_ref().filter(|_| self.required.is_some()).map(|enforcement| &enforcement.table)
+        self.enforcement.as_ref().map(|enforcement| &enforcement.table)
+    }
+
+    /// Notes that the network has a workload.
+    pub(super) fn handle_workload(&mut self) {
+        self.has_workloads = true;
     }
 
     /// The number of the latest version, which must survive a restart. The numbers of a revoked admin do not count: no
@@ -219,7 +227,7 @@ impl Access {
 
     /// Whether [`Access::handle_inventory`] must be called before the next snapshot.
     pub(super) fn needs_inventory(&self) -> bool {
-        self.is_inventory_old && self.required.is_some()
+        self.is_inventory_old && (self.required.is_some() || self.has_workloads)
     }
 
     /// Compiles the policy, unless nothing has changed.
@@ -251,7 +259,8 @@ impl Access {
 
     /// The filter for the packets of a peer, or between our own ports. `None` if everything is allowed.
     pub(super) fn filter_for(&self, node: &NodeId) -> Option<Arc<Filter>> {
-        let enforcement = self.enforcement.as_ref().filter(|_| !self.policy.document.allows_all())?;
+        let enforcement =
+            self.enforcement.as_ref().filter(|it| !self.policy.document.allows_all() || it.has_etcd())?;
         (!enforcement.unrestricted.contains(node)).then(|| enforcement.filter.clone())
     }
 

@@ -16,6 +16,10 @@ use wire::{Candidate, Chain, Kind, NetworkId, NodeId};
 impl Node {
     /// Applies the content of a record that is not a lease.
     pub(super) fn apply(&mut self, content: Content, now: Instant) {
+        if matches!(content, Content::Member { .. } | Content::Reissue { .. }) {
+            // A credential may delegate a name, or replace its owner.
+            self.enter_naming(|naming, around| naming.names_changed(around, now), now);
+        }
         match content {
             Content::Member { chain, candidates } => {
                 let node = chain.claims().node;

@@ -34,7 +34,7 @@ impl Node {
     }
 
     /// The compiled policy, for [`Table::grants`]. It changes only with an [`Output::Publish`] or [`Output::Zone`]. In a
-    /// network without a policy, each call compiles a table that grants everything.
+    /// network without a policy, each call may compile a table with the default grants.
     #[must_use]
     pub fn policy_table(&self) -> Arc<Table> {
         let compile = || Arc::new(Table::compile(self.policy().document.clone(), self.inventory(), &[]));
@@ -142,6 +142,10 @@ impl Node {
     /// Adds the filters to a new snapshot.
     pub(super) fn add_filters(&mut self, tables: &mut Tables) {
         let own = self.identity.node();
+        let has_etcd = self.naming.hosts_etcd();
+        if has_etcd {
+            self.access.handle_workload();
+        }
         if self.access.needs_inventory() {
             let mut inventory = self.inventory();
             let (document, zone) = (&self.policy().document, self.naming.zone());
@@ -149,7 +153,9 @@ impl Node {
             document.services().chain(all).for_each(|name| add_service(&mut inventory, zone, name));
             let (exit, routers) =
                 (self.exit().map_or(own, |exit| exit.node), self.membership.members().routers());
-            self.access.handle_inventory(Placement { inventory, own, exit, routers }, &mut self.random);
+            self.access
+                .handle_inventory(Placement { inventory, own, exit, routers, has_etcd }, &mut self.random);
+            self.reserve_names();
         }
         let peers = self.peering.peers();
         self.access.handle_sessions(|| {

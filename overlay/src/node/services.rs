@@ -39,7 +39,8 @@ impl Node {
         self.enter_naming(|naming, around| naming.publish_configured(published, around, now), now)
     }
 
-    /// Withdraws an instance. With the last one this node gives up the name, unless other nodes publish under it.
+    /// Withdraws an instance. With the last one this node gives up the name, unless other nodes publish under it
+    /// or the access policy names it.
     ///
     /// # Errors
     /// [`PublishError::NotPublished`].

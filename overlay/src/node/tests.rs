@@ -26,6 +26,7 @@ mod policy_reports;
 mod record;
 mod recovery;
 mod rendezvous;
+mod reservations;
 mod revision;
 mod rotation;
 mod route;

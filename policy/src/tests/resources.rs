@@ -58,7 +58,7 @@ fn a_machine_has_the_grants_of_its_rules_or_of_the_default() {
     assert_eq!(all, [of_ana, "publish:garden/+/t", "", "publish:garden/+/t"]);
     assert_eq!(grants(&table(&[("*", "*"), ("*", "publish:Living  room")]), 0), "publish:Living  room");
     let open = compile("default = 'allow'", &machines());
-    assert_eq!(grants(&open, 3), "channel:*, deploy:*, host:*, offer:*, publish:#, subscribe:#, wire:*");
+    assert_eq!(grants(&open, 3), "channel:*, offer:*, publish:#, subscribe:#, wire:*");
     assert_eq!(grants(&Table::compile(Arc::default(), machines(), &[]), 0), "");
     let reserved = Document::parse(&deny_except(&[("node:ana uid/0", "wire:db")])).unwrap().node_names();
     assert_eq!(reserved, ["ana".parse().unwrap()].into());
@@ -176,5 +176,30 @@ fn replicas_count_only_on_machines_that_may_host_them() {
         ("eve", "a", "tcp/80", false),
     ] {
         assert_eq!(can(&table, from, to, port).is_allowed, is_allowed, "{from} {to} {port}");
+    }
+}
+
+#[test]
+fn only_admins_deploy_and_host_unless_a_rule_grants_it() {
+    let machines = network(&["a admin", "b server", "eve", "phone@a"]);
+    let text = deny_except(&[("tag:server", "host:web")]).replace("deny", "allow");
+    let table = compile(&text, &machines);
+    let holders = |to| ["a", "b", "eve", "phone"].map(|from| may(&table, from, to).is_allowed);
+    assert_eq!(holders("deploy:web"), [true, false, false, false]);
+    assert_eq!(holders("host:web"), [true, true, false, false]);
+    assert_eq!(holders("host:db"), [true, false, false, false]);
+    assert!(table.check().warnings.is_empty());
+}
+
+#[test]
+fn no_default_and_no_rule_opens_an_etcd() {
+    let machines = network(&["a", "eve", "db-0@a", "db-1@eve", "web-0@a", "db-etcd-0@a db-etcd=2379"]);
+    let rules = [("node:a", "host:*"), ("everyone", "everyone"), ("everyone", "service:*")];
+    let expectation = "[[expect]]\nfrom = 'node:eve'\nto = 'everyone'\nis = 'allowed'";
+    for default in ["deny", "allow"] {
+        let table = compile(&(deny_except(&rules).replace("deny", default) + expectation), &machines);
+        let reaches = |from| can(&table, from, "db-etcd-0", "").is_allowed;
+        assert_eq!(["a", "db-0", "eve", "db-1", "web-0"].map(reaches), [true, true, false, false, false]);
+        assert!(table.check().failures.is_empty());
     }
 }

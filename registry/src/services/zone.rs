@@ -1,9 +1,10 @@
 //! Builds the zone from members, claims and instances.
 
 use super::{Ownership, Services};
+use crate::claim::OwnershipBasis;
 use crate::guests::Guests;
 use crate::limits::ANSWER_TTL_S_MAX;
-use crate::zone::{GUEST_LABEL, Instance, Zone, ZoneNode, ZoneService};
+use crate::zone::{GUEST_LABEL, Instance, TYPE_LABEL, Zone, ZoneNode, ZoneService};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -37,6 +38,12 @@ fn name_guests(zone: &mut Zone) {
     }
 }
 
+/// The name of a workload is as safe as an attested one, although no admin attests it.
+fn service(ownership: Ownership<'_>, instances: Vec<Instance>) -> ZoneService {
+    let weakest = if ownership.hosts.is_some() { OwnershipBasis::Attested } else { OwnershipBasis::Claimed };
+    ZoneService { owner: ownership.holder.node, title: ownership.holder.title().min(weakest), instances }
+}
+
 impl Services {
     /// Builds the current zone. The caller sets the serial.
     pub fn zone(&mut self, around: ZoneInputs<'_>) -> Zone {
@@ -54,6 +61,10 @@ impl Services {
             }
         }
         zone.guests = around.guests.by_name(credentials);
+        for (name, guests) in &mut zone.guests {
+            guests.retain(|guest| !self.excludes(name, &guest.host, credentials));
+        }
+        zone.guests.retain(|_, guests| !guests.is_empty());
         let mut chosen = BTreeMap::new();
         for name in self.claimed_names().filter(|name| !zone.nodes.contains_key(*name)) {
             let Some(ownership) = self.ownership(name, credentials) else { continue };
@@ -64,8 +75,7 @@ impl Services {
             }
             let mut instances = self.instances(name, ownership, around);
             self.order(name, &mut instances, &mut chosen);
-            let (owner, title) = (ownership.holder.node, ownership.holder.title());
-            zone.services.insert(name.clone(), ZoneService { owner, title, instances });
+            zone.services.insert(name.clone(), service(ownership, instances));
         }
         self.chosen = chosen;
         name_guests(&mut zone);
@@ -87,8 +97,7 @@ impl Services {
         };
         let (mut instances, mut chosen) = (self.instances(name, ownership, around), BTreeMap::new());
         self.order(name, &mut instances, &mut chosen);
-        let (owner, title) = (ownership.holder.node, ownership.holder.title());
-        zone.services.insert(name.clone(), ZoneService { owner, title, instances });
+        zone.services.insert(name.clone(), service(ownership, instances));
         self.chosen.extend(chosen);
         zone
     }
@@ -112,6 +121,12 @@ impl Services {
                     (guest.v4?, guest.v6)
                 }
             };
+            // This label would add the instance to `_NAME._tcp`.
+            let mut labels = offer.labels.clone();
+            let kind = labels.get(TYPE_LABEL).and_then(|kind| kind.parse().ok());
+            if kind.is_some_and(|kind| self.excludes(&kind, node, |node| around.members.get(node).copied())) {
+                labels.remove(TYPE_LABEL);
+            }
             Some(Instance {
                 node: *node,
                 node_name: claims.name.clone(),
@@ -120,7 +135,7 @@ impl Services {
                 version: version.clone(),
                 protocol: offer.protocol,
                 port: offer.port,
-                labels: offer.labels.clone(),
+                labels,
                 is_healthy: offer.is_healthy,
                 round_trip,
                 ttl_s: offer.ttl_s.min(ANSWER_TTL_S_MAX),

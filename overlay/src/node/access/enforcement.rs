@@ -15,6 +15,8 @@ pub(in crate::node) struct Placement {
     pub(in crate::node) exit: NodeId,
     /// The approved routers of each subnet.
     pub(in crate::node) routers: BTreeMap<ipnet::IpNet, Vec<NodeId>>,
+    /// Whether this node hosts a member of a workload's etcd, which needs a filter whatever the default is.
+    pub(in crate::node) has_etcd: bool,
 }
 
 pub(super) struct Enforcement {
@@ -56,6 +58,10 @@ impl Enforcement {
 
     pub(super) fn is_for(&self, document: &Arc<Document>, placement: &Placement) -> bool {
         self.document == *document && self.placement == *placement
+    }
+
+    pub(super) fn has_etcd(&self) -> bool {
+        self.placement.has_etcd
     }
 
     pub(super) fn own(&self) -> NodeId {

@@ -33,13 +33,15 @@ pub(in crate::node) fn inventory(
             tags: claims.tags.clone(),
             addresses: vec![claims.ipv4.addr().into(), claims.ipv6().into()],
             is_exit: naming.is_exit(&claims.node),
+            is_admin: claims.roles.admin,
         }
     };
     let guests = naming.guests(members).into_iter().filter_map(|guest| {
         let host = named.get(&guest.host_name).filter(|host| host.node == guest.host)?;
         let (name, addresses) = (guest.name, guest.addresses);
         let tags = guest_tags(files, &name, &addresses);
-        Some(Machine { name, host: Some(guest.host_name), tags, addresses, is_exit: false, ..node(host) })
+        let of_host = Machine { is_exit: false, is_admin: false, ..node(host) };
+        Some(Machine { name, host: Some(guest.host_name), tags, addresses, ..of_host })
     });
     let mut machines: Vec<Machine> = named.values().map(|claims| node(claims)).chain(guests).collect();
     // An address identifies the machine that passes the source check with it.

@@ -7,6 +7,9 @@
 //! its claim has expired, or its owner is no longer a member ─▶ the same, after a grace period
 //! ```
 //!
+//! A name in the access policy is different: every admin attests it, and only a delegation changes the attestation. The
+//! name of a workload is not attested, because it belongs to all hosts alike.
+//!
 //! There are no requests for attestations. An admin must never attest a name before a peer has the same records: a
 //! claim that the admin does not know yet would lose its name. Attestations stay valid while their admin is offline,
 //! for months if necessary.
@@ -54,7 +57,7 @@ impl Attestations {
 
 impl Naming {
     /// Schedules a review, because claims, attestations or members have changed.
-    pub(super) fn names_changed(&mut self, around: NamingContext<'_>, now: Instant) {
+    pub(in crate::node) fn names_changed(&mut self, around: NamingContext<'_>, now: Instant) {
         if around.is_admin() {
             self.attestations.refresh_attestation(now + ATTEST_PAUSE);
         }
@@ -82,7 +85,7 @@ impl Naming {
             return;
         }
         self.attestations.next = None;
-        if !around.is_admin() {
+        if !around.is_admin() || self.services.reservations().lacks_policy {
             return;
         }
         let patience = self.started + ATTESTATION_PATIENCE;
@@ -106,7 +109,11 @@ impl Naming {
             let is_claimed =
                 self.services.is_claimed_by(&name, &node) || self.services.has_guest(&name, &node);
             let is_living = is_claimed && around.credentials(&node).is_some();
-            let is_over = if is_living {
+            let is_over = if self.services.reservations().in_rules.contains(&name) {
+                self.keeper(&name, around).is_none()
+            } else if self.workload(&name, around.members).is_some() {
+                true
+            } else if is_living {
                 notified.contains(&name) && self.others_attest(&name, node, around)
             } else if is_given_up(&name, node, around) {
                 true
@@ -165,9 +172,19 @@ impl Naming {
         let members = || around.members.iter();
         let reserved: BTreeSet<&Name> = members().flat_map(|c| c.services.iter().chain([&c.name])).collect();
         let mut unattested = vec![];
-        for name in self.services.claimed_names().filter(|name| !reserved.contains(name) && facts.knows(name))
-        {
-            let Some(ownership) = self.ownership(name, around.members) else { continue };
+        let has_room = |name: &Name| {
+            let key = key_of_attestation(own, name);
+            around.registry.next_sequence(&key) > 1 || around.registry.has_room(key.kind, own)
+        };
+        for name in self.services.claimed_names().filter(|name| facts.knows(name)) {
+            if self.services.reservations().in_rules.contains(name) {
+                let keeper = self.keeper(name, around).filter(|node| attested.get(name) != Some(node));
+                unattested.extend(keeper.filter(|_| has_room(name)).map(|node| (name.clone(), node)));
+                continue;
+            }
+            let ownership =
+                self.ownership(name, around.members).filter(|ownership| ownership.hosts.is_none());
+            let Some(ownership) = ownership.filter(|_| !reserved.contains(name)) else { continue };
             let node = ownership.holder.node;
             // After a restart, the node that we attested may still have a claim that we have not received yet.
             let may_return = |before: &NodeId| {
@@ -180,15 +197,31 @@ impl Naming {
             {
                 continue;
             }
-            let key = key_of_attestation(own, name);
-            let has_room = around.registry.next_sequence(&key) > 1 || around.registry.has_room(key.kind, own);
             let count = counts.entry(node).or_default();
-            if has_room && *count < ATTESTATIONS_PER_CLAIM {
+            if has_room(name) && *count < ATTESTATIONS_PER_CLAIM {
                 *count += 1;
                 unattested.push((name.clone(), node));
             }
         }
         unattested
+    }
+
+    /// The node that shall keep a name in the access policy.
+    fn keeper(&self, name: &Name, around: NamingContext<'_>) -> Option<NodeId> {
+        if self.named_node(name, around.members).is_some() {
+            return None;
+        }
+        let holder = self.ownership(name, around.members).map(|ownership| ownership.holder.node);
+        let delegates = around.members.iter().filter(|claims| claims.services.contains(name));
+        if let Some(delegate) = delegates.min_by_key(|claims| Some(claims.node) != holder) {
+            return Some(delegate.node);
+        }
+        let holder = holder.filter(|_| self.workload(name, around.members).is_none())?;
+        // A machine with new keys has a new id and the old address.
+        let replaced = around.members.chain(&holder).filter(|_| around.credentials(&holder).is_none());
+        let successor =
+            replaced.and_then(|old| around.members.iter().find(|new| new.ipv6() == old.claims().ipv6()));
+        Some(successor.map_or(holder, |claims| claims.node))
     }
 }
 

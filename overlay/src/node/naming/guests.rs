@@ -127,6 +127,11 @@ impl Naming {
         self.hosting.own.iter().map(|(position, guest)| (*position, hosted(guest))).collect()
     }
 
+    /// Whether one of our guests is a member of a workload's etcd.
+    pub(in crate::node) fn hosts_etcd(&self) -> bool {
+        self.hosting.own.values().any(|guest| policy::is_etcd_member(&guest.name))
+    }
+
     /// The guests of all members, sorted by name.
     pub(in crate::node) fn guests(&self, members: &Members) -> Vec<GuestView> {
         let all = self.guests.by_name(|node| members.credentials(node));

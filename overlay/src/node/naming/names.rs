@@ -4,12 +4,12 @@
 //! from each other, all nodes resolve the conflict in the same way, through [`registry::Services::ownership`] and
 //! [`registry::Services::outranks_node`]. An admin then renames a node that has lost its name.
 
-use super::Naming;
+use super::{Naming, NamingContext};
 use crate::members::Members;
 use crate::node::CommandError;
 use crate::node::membership::is_promised;
 use crate::state::IssuedInvite;
-use registry::Ownership;
+use registry::{Ownership, Reservations, WorkloadName};
 use wire::{Name, NodeId};
 
 impl Naming {
@@ -25,8 +25,24 @@ impl Naming {
         self.services.ownership(name, |node| members.credentials(node))
     }
 
-    /// The node that uses a name: as its own name or its former name, for a service or a guest, or because the name is
-    /// delegated to it.
+    /// The workload that has this name.
+    pub(super) fn workload(&self, name: &Name, members: &Members) -> Option<&WorkloadName> {
+        self.services.workload(name, |node| members.credentials(node))
+    }
+
+    /// Replaces the reserved names. After a change, the reviews of names are due at once.
+    pub(in crate::node) fn handle_reservations(
+        &mut self,
+        reservations: Reservations,
+        around: NamingContext<'_>,
+    ) {
+        if self.services.handle_reservations(reservations) {
+            self.services_changed(around, self.started);
+        }
+    }
+
+    /// The node that uses a name: as its own name or its former name, for a service, a guest or a workload, or because
+    /// the name is delegated to it.
     pub(in crate::node) fn user_of_name(&self, name: &Name, members: &Members) -> Option<NodeId> {
         let delegated = || members.iter().find(|claims| claims.services.contains(name));
         let former = || {
@@ -37,6 +53,7 @@ impl Naming {
             .or_else(former)
             .or_else(|| self.ownership(name, members).map(|ownership| ownership.holder.node))
             .or_else(|| delegated().map(|claims| claims.node))
+            .or_else(|| self.workload(name, members).map(|workload| workload.publisher))
     }
 
     /// Fails if a name cannot be given to a node or a guest, because it is in use or an open invite

@@ -36,6 +36,11 @@ pub enum PublishError {
     /// The name belongs to a guest.
     #[error("{0} is the name of a WireGuard guest in this network: choose another name for the service")]
     GuestName(Name),
+    /// The name belongs to a workload that this node may not host.
+    #[error(
+        "{0} is the name of a workload that this machine may not host: choose another name for the service"
+    )]
+    WorkloadName(Name),
     /// A public member cannot own a name.
     #[error(
         "a machine that joined with the public link can only publish shared services: ask an admin to publish {0} with `--allow-publisher any`"
@@ -111,6 +116,7 @@ impl Naming {
                 PublishError::Taken { .. }
                 | PublishError::NodeName(_)
                 | PublishError::GuestName(_)
+                | PublishError::WorkloadName(_)
                 | PublishError::NotShared(_),
             ) => {}
             Err(error) => return Err(error),
@@ -202,6 +208,9 @@ impl Naming {
             return Err(PublishError::TooLong);
         }
         self.check_room(name, version.as_ref(), around)?;
+        if self.services.excludes(name, &own, |node| around.credentials(node)) {
+            return Err(PublishError::WorkloadName(name.clone()));
+        }
         if self.ownership(name, around.members).is_some_and(|ownership| ownership.is_guest) {
             return Err(PublishError::GuestName(name.clone()));
         }

@@ -106,6 +106,7 @@ impl Naming {
         zone.known = facts.known;
         zone.ipv4_only = ipv4_only(around);
         zone.former_names = former_names(around.members, facts.unix_s);
+        zone.former_names.retain(|name, _| self.workload(name, around.members).is_none());
         zone.serial = self.zone.current.serial;
         if zone != *self.zone.current {
             zone.serial = zone.serial.wrapping_add(1);

@@ -9,7 +9,7 @@ use wire::{GuestKey, Invite};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn replacing(name: &str) -> InviteRequest {
+pub(super) fn replacing(name: &str) -> InviteRequest {
     InviteRequest { replaces: Some(name.to_owned()), ..any_member() }
 }
 
@@ -18,7 +18,7 @@ fn next(lab: &mut Lab, at: usize) -> Identity {
 }
 
 /// Replaces the keys of a machine by an invite, as its daemon does.
-fn rotate(lab: &mut Lab, at: usize, invite: &Invite) {
+pub(super) fn rotate(lab: &mut Lab, at: usize, invite: &Invite) {
     let next = next(lab, at);
     let applicant = lab.apply_as(next.clone(), invite, "any", false);
     lab.run(SECOND);

@@ -1,0 +1,122 @@
+//! Derives the reserved names from the access policy and the workloads, and passes them to naming.
+
+use super::Node;
+use super::naming::NamingContext;
+use policy::{Document, Grant, Table};
+use registry::{Reservations, WorkloadName};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use wire::{Name, NodeId};
+
+/// One node's statement about a workload, or about a Service that selects workloads. It is not verified.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WorkloadHead {
+    /// The name in DNS.
+    pub name: Name,
+    /// Whether it is about a Service.
+    pub is_service: bool,
+    /// The node that has signed it.
+    pub publisher: NodeId,
+    /// The highest one counts.
+    pub generation: u64,
+    /// Whether it deletes the object.
+    pub is_deleted: bool,
+}
+
+/// The inputs of the current reservations.
+#[derive(Default)]
+pub(super) struct Workloads {
+    heads: Vec<WorkloadHead>,
+    /// `None` after a change of the heads.
+    table: Option<Arc<Table>>,
+}
+
+impl Node {
+    /// Replaces the heads of all nodes. Only machines that may host a workload count in its names.
+    pub fn handle_workloads(&mut self, heads: Vec<WorkloadHead>) {
+        if heads != self.workloads.heads {
+            self.workloads = Workloads { heads, table: None };
+            self.access.handle_workload();
+            self.access.outdate_inventory();
+        }
+    }
+
+    /// Updates the reservations if grants or heads have changed.
+    pub(super) fn reserve_names(&mut self) {
+        let Some(table) = self.access.table() else { return };
+        if self.workloads.table.replace(table.clone()).is_some_and(|old| old.has_same_grants(table)) {
+            return;
+        }
+        let document = &self.access.policy().document;
+        let in_rules = document.services().cloned().collect();
+        let workloads = workload_names(&self.workloads.heads, table, &in_rules);
+        let lacks_policy = **document == Document::default();
+        let around = NamingContext::new(&self.membership, &self.directory, &self.peering);
+        self.naming.handle_reservations(Reservations { in_rules, lacks_policy, workloads }, around);
+    }
+}
+
+/// The grants for workloads, of the nodes that have any.
+struct Grants(BTreeMap<NodeId, Vec<Grant>>);
+
+impl Grants {
+    fn new(table: &Table) -> Self {
+        let nodes =
+            table.inventory().machines.iter().enumerate().filter(|(_, machine)| machine.host.is_none());
+        let of_node = |at| table.grants(at).into_iter().filter(Grant::is_for_workloads).collect::<Vec<_>>();
+        let all = nodes.map(|(at, machine)| (machine.node, of_node(at)));
+        Self(all.filter(|(_, grants)| !grants.is_empty()).collect())
+    }
+
+    fn may_deploy(&self, node: &NodeId, head: &WorkloadHead) -> bool {
+        self.0.get(node).into_iter().flatten().any(|grant| grant.allows("deploy", head.name.as_str(), None))
+    }
+
+    /// No record says which workloads a Service selects, so the hosts of any workload count.
+    fn may_host(&self, node: &NodeId, head: &WorkloadHead) -> bool {
+        self.0.get(node).into_iter().flatten().any(|grant| {
+            let name = if head.is_service { &grant.pattern } else { head.name.as_str() };
+            grant.allows("host", name, None)
+        })
+    }
+}
+
+/// A name in the rules stays reserved after the deletion of its workload.
+fn workload_names(
+    heads: &[WorkloadHead],
+    table: &Table,
+    in_rules: &BTreeSet<Name>,
+) -> BTreeMap<Name, WorkloadName> {
+    let mut names = BTreeMap::new();
+    if heads.is_empty() {
+        return names;
+    }
+    let grants = Grants::new(table);
+    let (deployed, mut reported): (Vec<_>, Vec<_>) =
+        heads.iter().partition(|head| grants.may_deploy(&head.publisher, head));
+    // Hosts report the workloads whose deployers are gone.
+    reported.retain(|head| !head.is_deleted && grants.may_host(&head.publisher, head));
+    // Later entries replace earlier ones.
+    let reported = latest(reported).into_iter().map(|head| (head, false));
+    let all = reported.chain(latest(deployed).into_iter().map(|head| (head, true)));
+    for (head, is_deployed) in all.filter(|(head, _)| !head.is_deleted || in_rules.contains(&head.name)) {
+        let hosts = grants.0.keys().filter(|node| grants.may_host(node, head)).copied().collect();
+        let name =
+            WorkloadName { publisher: head.publisher, is_deployed, has_replicas: !head.is_service, hosts };
+        if let (false, Ok(etcd)) = (head.is_service, format!("{}-etcd", head.name).parse()) {
+            names.insert(etcd, name.clone());
+        }
+        names.insert(head.name.clone(), name);
+    }
+    names
+}
+
+/// The latest head of each object: deletions first, then Services, then workloads.
+fn latest(mut heads: Vec<&WorkloadHead>) -> Vec<&WorkloadHead> {
+    heads.sort_by_key(|head| {
+        std::cmp::Reverse((&head.name, head.is_service, head.generation, head.is_deleted))
+    });
+    heads.dedup_by_key(|head| (&head.name, head.is_service));
+    heads.sort_by_key(|head| (!head.is_deleted, !head.is_service));
+    heads
+}

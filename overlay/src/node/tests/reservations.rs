@@ -1,0 +1,128 @@
+//! Names in the access policy, the names of workloads, and their etcd.
+
+use super::guest::request;
+use super::lab::{Lab, packet};
+use super::rotation::{replacing, rotate};
+use super::service::{name, publish, seen, web};
+use crate::{CommandError, PublishError, PublishedService, Sharing, WorkloadHead};
+use std::time::Duration;
+
+/// Enough for every admin to attest a name.
+const SETTLE: Duration = Duration::from_secs(20);
+const RULE: &str = "default = 'deny'\n[[allow]]\nfrom = 'everyone'\nto = 'service:web'";
+const HOSTS: &str = "default = 'allow'\n[[allow]]\nfrom = 'node:b'\nto = 'host:*'";
+
+fn shared() -> PublishedService {
+    PublishedService { sharing: Sharing::Members, ..web() }
+}
+
+fn head(lab: &Lab, publisher: usize, generation: u64, is_deleted: bool) -> WorkloadHead {
+    WorkloadHead {
+        name: name("web"),
+        is_service: false,
+        publisher: lab.id(publisher),
+        generation,
+        is_deleted,
+    }
+}
+
+fn show(lab: &mut Lab, machines: &[usize], heads: &[WorkloadHead]) {
+    for at in machines {
+        lab.command(*at, |node, _| node.handle_workloads(heads.to_vec()));
+    }
+    lab.run(SETTLE);
+}
+
+fn unpublish(lab: &mut Lab, at: usize) {
+    lab.command(at, |node, now| node.unpublish(&name("web"), None, now)).unwrap();
+    lab.run(SETTLE);
+}
+
+#[test]
+fn a_name_in_a_rule_stays_with_its_owner_until_an_admin_moves_it() {
+    let mut lab = Lab::with(&["b", "c"]);
+    super::policy::publish(&mut lab, 0, RULE).unwrap();
+    publish(&mut lab, 2, web()).unwrap();
+    lab.run(SETTLE);
+    unpublish(&mut lab, 2);
+    lab.restart(0);
+    lab.run(40 * SETTLE);
+    let taken = |holder| Err(PublishError::Taken { name: name("web"), holder: name(holder) });
+    assert_eq!(publish(&mut lab, 1, web()), taken("c"));
+    let guest = lab.command(1, |node, now| node.add_guest(request("web", 5, None), now));
+    assert_eq!(guest, Err(CommandError::NameTaken(name("web"))));
+
+    let invite = lab.invite(0, &replacing("c"));
+    rotate(&mut lab, 2, &invite);
+    lab.run(SETTLE);
+    publish(&mut lab, 2, web()).unwrap();
+    lab.run(SETTLE);
+    assert_eq!(seen(&lab, 1), Some((lab.id(2), vec![lab.id(2)])), "new keys keep the name");
+
+    // The former owner goes on claiming the name.
+    for names in [vec![name("web")], vec![]] {
+        lab.command(0, |node, now| node.delegate("b", names, now)).unwrap();
+        lab.run(SETTLE);
+        assert_eq!(seen(&lab, 0), Some((lab.id(1), vec![])));
+    }
+    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.run(10 * SETTLE);
+    assert_eq!(seen(&lab, 0), Some((lab.id(1), vec![])), "a revocation gives the name to no other member");
+    super::policy::publish(&mut lab, 0, "default = 'allow'").unwrap();
+    lab.run(SETTLE);
+    assert_eq!(seen(&lab, 0), Some((lab.id(2), vec![lab.id(2)])));
+}
+
+/// `eve` never gets the heads, like a modified node.
+#[test]
+fn only_hosts_count_in_the_names_of_a_workload() {
+    let mut lab = Lab::with(&["b", "eve", "d"]);
+    super::policy::publish(&mut lab, 0, HOSTS).unwrap();
+    let (host, eve, honest) = (lab.id(1), lab.id(2), [0, 1, 3]);
+    publish(&mut lab, 2, shared()).unwrap();
+    let labels = [("type".to_owned(), "web".to_owned())].into();
+    publish(&mut lab, 2, PublishedService { name: name("bait"), labels, ..web() }).unwrap();
+    for (guest, key) in [("web-0", 5), ("web-etcd", 6)] {
+        lab.command(2, |node, now| node.add_guest(request(guest, key, None), now)).unwrap();
+    }
+    lab.run(SETTLE);
+    let [deployed, reported, forged] =
+        [head(&lab, 0, 1, false), head(&lab, 1, 1, false), head(&lab, 2, 9, true)];
+    show(&mut lab, &honest, std::slice::from_ref(&reported));
+    assert_eq!(seen(&lab, 3), Some((eve, vec![eve])), "a host alone takes no attested name");
+
+    show(&mut lab, &honest, &[deployed.clone(), forged]);
+    let zone = lab.machines[3].node.zone();
+    assert!(zone.guests.is_empty() && zone.services[&name("bait")].instances[0].labels.is_empty());
+    assert_eq!(seen(&lab, 3), None, "the name is reserved while no replica runs");
+    assert_eq!(publish(&mut lab, 3, web()), Err(PublishError::WorkloadName(name("web"))));
+    let renamed = lab.command(0, |node, now| node.rename(Some("d"), name("web-1"), now));
+    assert_eq!(renamed, Err(CommandError::NameTaken(name("web-1"))));
+    publish(&mut lab, 1, shared()).unwrap();
+    show(&mut lab, &honest, &[reported]);
+    assert_eq!(seen(&lab, 3), Some((host, vec![host])), "the workload outlives its deployer");
+
+    unpublish(&mut lab, 1);
+    let deleted = head(&lab, 0, 2, true);
+    show(&mut lab, &honest, &[deployed, deleted]);
+    assert_eq!(seen(&lab, 3), Some((eve, vec![eve])));
+}
+
+#[test]
+fn an_etcd_accepts_only_its_workload_without_a_policy() {
+    let mut lab = Lab::with(&["eve"]);
+    for (guest, key) in [("db-etcd-0", 5), ("db-0", 6)] {
+        lab.command(0, |node, now| node.add_transient_guest(request(guest, key, None), now)).unwrap();
+    }
+    lab.run(SETTLE);
+    let source = lab.mesh(1)[1];
+    for guest in lab.machines[1].node.guests() {
+        let address = *guest.addresses.last().unwrap();
+        lab.outbound(1, &packet(source, address, guest.name.as_str().as_bytes()));
+    }
+    lab.send(1, 0, b"hello");
+    lab.run(SETTLE);
+    let delivered = &lab.machines[0].for_guests;
+    assert!(delivered.len() == 1 && delivered[0].1.ends_with(b"db-0"), "{delivered:?}");
+    assert_eq!(lab.received(0), [b"hello"]);
+}
