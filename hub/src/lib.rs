@@ -23,6 +23,7 @@ mod service;
 mod socket_owner;
 
 pub use cli::{Client, HubCommand, TopicCommand};
+pub use engine::covers;
 
 /// The name in this program's paths, and the namespace of its records.
 const PROGRAM: &str = "hub";

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use netns_tests::{AddOn, Internet, Lab, Machine, wait_until};
+use netns_tests::{AddOn, Internet, Lab, Machine, Work, wait_until};
 use serde_json::{Value, json};
 
 /// Covers several retries of a fetch on a busy machine.
@@ -13,6 +13,10 @@ const PATIENCE: Duration = Duration::from_secs(90);
 fn objects_and_deletions_outlive_their_authors_and_all_restarts() {
     let internet = Internet::new();
     let [a, b, c] = internet.anchors(["a", "b", "c"]);
+    Work::allow_all(&a);
+    for machine in [&b, &c] {
+        await_output(machine, "policy show", "deploy");
+    }
     let agents = [&a, &b].map(agent);
     await_names(&b, "machines", &["a", "b"]);
     for name in ["deleted", "kept"] {
@@ -74,6 +78,42 @@ fn a_host_receives_only_the_secrets_that_an_authorized_workload_imports() {
 }
 
 #[test]
+fn without_a_policy_a_member_neither_deploys_nor_reads_secrets_nor_takes_clients() {
+    let lab = Lab::new();
+    let (a, _, b, _) = lab.pair();
+    let _ = b.hopmesh(&["publish", "web", "--port", "8080", "--allow-publisher", "any"]).ok();
+    await_output(&a, "services", "web");
+    let _agents = [&a, &b].map(agent);
+    await_names(&a, "machines", &["a", "b"]);
+    let reply = a.json(&["work", "run", "web", "--env", "KEY=hunter2", "--", "/bin/true"]);
+    assert_eq!(reply["copies"], json!([]));
+    wait_until("b's instance no longer counts", PATIENCE, || {
+        (!a.hopmesh(&["services"]).ok().contains("8080")).then_some(())
+    });
+    await_output(&b, "publish web --port 8081", "name of a workload");
+    await_output(&b, "work run mine -- /bin/true", "does not grant deploy:mine");
+    await_output(&b, "can b host:web", "only admins");
+    await_output(&a, "work run b -- /bin/true", "name of a machine");
+    assert_eq!(manifest_with(&b, "hunter2"), None);
+}
+
+#[test]
+fn a_job_reads_only_the_topics_of_its_author() {
+    let lab = Lab::new();
+    let (a, _, b, _) = lab.pair();
+    set_policy(&a, &[("a", "host:*"), ("a", "topic:#"), ("b", "deploy:site"), ("b", "subscribe:site/#")]);
+    let [honest, mut hostile] = [&a, &b].map(agent);
+    await_names(&b, "machines", &["a", "b"]);
+    await_output(&b, "work on # --name site -- /bin/cat", "does not grant subscribe:#");
+    await_output(&b, "work on site/+ --name site -- /bin/cat", "copies");
+    wait_until("a has the job", PATIENCE, || manifest_with(&a, "site/+"));
+    hostile.kill();
+    forge_workload(&b, &manifest_with(&b, "site/+").unwrap().replace("site/+", "#"));
+    hostile.restart();
+    assert!(honest.process.wait_stderr(PATIENCE, |log| log.find("its author lacks subscribe:#")).is_some());
+}
+
+#[test]
 fn a_new_deployer_sees_and_stops_the_work_of_a_revoked_one() {
     let internet = Internet::new();
     let [a, b, c] = internet.anchors(["a", "b", "c"]);
@@ -94,15 +134,17 @@ fn a_new_deployer_sees_and_stops_the_work_of_a_revoked_one() {
 fn forged_heads_drain_no_machine_and_block_no_workload() {
     let lab = Lab::new();
     let (a, _, b, _) = lab.pair();
-    set_policy(&a, &[("a", "deploy:*"), ("b", "deploy:a")]);
+    set_policy(&a, &[("a", "deploy:*"), ("b", "deploy:a"), ("b", "deploy:web")]);
     let mut agent = agent(&a);
-    await_output(&a, "work run a --volume /opt/data -- /bin/true", "overlaps /opt");
-    await_output(&a, "work run a -- /bin/true", "copies");
+    await_output(&a, "work run web --volume /opt/data -- /bin/true", "overlaps /opt");
+    await_output(&a, "work run web -- /bin/true", "copies");
     let uid = heads(&a)[0][1]["uid"].clone();
-    for (kind, generation) in [("node", 1), ("workload", 1_u64 << 53), ("workload", 50)] {
+    for (kind, name, generation) in
+        [("node", "a", 1), ("workload", "web", 1_u64 << 53), ("workload", "web", 50)]
+    {
         let head =
             json!({"generation": generation, "uid": uid, "digest": "00", "author": "x", "created_unix": 1});
-        put(&b, &format!("work/head/{generation}"), &json!([{"kind": kind, "name": "a"}, head]));
+        put(&b, &format!("work/head/{generation}"), &json!([{"kind": kind, "name": name}, head]));
         await_output(&a, &format!("record get work/head/{generation} --owner b"), "digest");
     }
     await_output(&a, "work list", "waiting for the manifest");
@@ -116,6 +158,7 @@ fn forged_heads_drain_no_machine_and_block_no_workload() {
 fn a_host_without_its_grant_keeps_its_volumes_and_gains_no_slot() {
     let lab = Lab::new();
     let (a, _, b, _) = lab.pair();
+    Work::allow_all(&a);
     let mut agent = agent(&a);
     await_output(&a, "work run db --replicas 2 --volume /srv/db -- /bin/true", "copies");
     let claim = |ordinal: u32| {

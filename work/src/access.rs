@@ -12,6 +12,8 @@ use tonic::{Code, Status};
 pub(crate) const DEPLOY: &str = "deploy";
 /// May run a workload, and receive its manifest and imports.
 pub(crate) const HOST: &str = "host";
+/// May receive the messages of the topics that match a filter.
+pub(crate) const SUBSCRIBE: &str = "subscribe";
 
 /// The name for which a change of this object needs [`DEPLOY`]. The settings of a machine affect all workloads.
 pub(crate) fn scope(key: &Key) -> &str {
@@ -44,7 +46,7 @@ impl Access {
     /// A record does not name a user, so grants for single users do not count.
     pub(crate) fn allows(&self, node: &str, action: &str, name: &str) -> bool {
         let applies = |grant: &api::Grant| {
-            grant.action == action && ["#", name].contains(&grant.pattern.as_str()) && grant.uid.is_none()
+            grant.action == action && hub::covers(&grant.pattern, name) && grant.uid.is_none()
         };
         self.nodes.borrow().get(node).is_some_and(|node| node.grants.iter().any(applies))
     }
@@ -54,9 +56,19 @@ impl Access {
         self.nodes.borrow().get(node).is_some_and(|node| node.grants.iter().any(is_ours))
     }
 
+    pub(crate) fn may_host_any(&self, node: &str) -> bool {
+        self.nodes.borrow().get(node).is_some_and(|node| node.grants.iter().any(|grant| grant.action == HOST))
+    }
+
     pub(crate) fn require_deploy(&self, node: &str, name: &str) -> Result<(), Error> {
-        let text = format!("the access policy does not grant deploy:{name} to this machine: ask an admin");
-        self.allows(node, DEPLOY, name).then_some(()).ok_or(Error::Forbidden(text))
+        self.require(node, DEPLOY, name)
+    }
+
+    pub(crate) fn require(&self, node: &str, action: &str, name: &str) -> Result<(), Error> {
+        let text = format!(
+            "the access policy does not grant {action}:{name} to this machine: an admin can add a rule with `hopmesh policy edit`"
+        );
+        self.allows(node, action, name).then_some(()).ok_or(Error::Forbidden(text))
     }
 
     pub(crate) fn addresses(&self, node: &str) -> Vec<IpAddr> {

@@ -11,7 +11,7 @@ use placement::Head;
 use program::Peer;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::access::{DEPLOY, HOST, scope};
+use crate::access::{DEPLOY, HOST, SUBSCRIBE, scope};
 use crate::agent::Agent;
 use crate::calls::{Call, unavailable};
 use crate::limits::{
@@ -39,11 +39,37 @@ impl Agent {
         if let Some(version) = unchanged.filter(|_| !self.orphans().contains_key(key)) {
             return self.await_copies(key, &version.head).await;
         }
+        if manifest.is_some() && !self.store.borrow().exists(key) {
+            self.require_free_names(key).await?;
+        }
         let (head, version) = self.next_version(key, manifest)?;
         self.save(vec![(key.clone(), head.clone(), version)], true).map_err(unavailable)?;
         // The next plan shows the object together with its outdated replicas.
         let _saved = timeout(COPY_TIMEOUT, self.network.subscribe().changed()).await;
         self.await_copies(key, &head).await
+    }
+
+    /// A node with the name of an object or of its etcd would receive their clients.
+    async fn require_free_names(&self, key: &Key) -> Result<(), Error> {
+        if ![Kind::Workload, Kind::Service].contains(&key.kind) {
+            return Ok(());
+        }
+        for name in [key.name.clone(), format!("{}-etcd", key.name)] {
+            let address = match self.node.grants(&name).await {
+                Err(error) if error.code() == tonic::Code::NotFound => None,
+                machine => machine.map_err(unavailable)?.addresses.pop(),
+            };
+            let Some(address) = address else { continue };
+            let mut identity = self.node.client().map_err(unavailable)?.identity();
+            if identity.who_is(api::WhoIsRequest { address }).await.map_err(unavailable)?.get_ref().node
+                == name
+            {
+                return Err(Error::Invalid(format!(
+                    "{name} is the name of a machine: choose another, or rename it"
+                )));
+            }
+        }
+        Ok(())
     }
 
     async fn await_copies(&self, key: &Key, head: &Head) -> Result<Vec<String>, Error> {
@@ -92,7 +118,9 @@ impl Agent {
             ));
         }
         let version = Version::parse(key, &head, text).map_err(invalid)?;
-        version.imports().try_for_each(|import| self.access.require_deploy(&self.node.id, &import.name))?;
+        version
+            .needed_grants()
+            .try_for_each(|(action, name)| self.access.require(&self.node.id, action, name))?;
         Ok((head, Some(version)))
     }
 
@@ -173,7 +201,7 @@ impl Agent {
             let Some(version) = store.current(key) else { return head.is_gone() };
             let covers = |node: &NodeId| {
                 (*node != head.author, node) < (*us != head.author, us)
-                    && version.imports().all(|import| self.access.allows(node, DEPLOY, &import.name))
+                    && version.needed_grants().all(|(action, name)| self.access.allows(node, action, name))
             };
             store.submitted.contains(key) || !signers.get(row).into_iter().flatten().any(covers)
         });
@@ -218,16 +246,28 @@ impl Agent {
         ensure!(!peers.is_empty(), "no other agent runs: switch on a machine that has it");
         let (version, _) =
             futures_util::future::select_ok(peers.into_iter().zip(0..).map(ask).map(Box::pin)).await?;
-        // Otherwise a grant for one workload would reveal all secrets.
         let signers = self.signers().remove(&(key.clone(), head.clone())).unwrap_or_default();
-        for Key { name, .. } in version.imports() {
+        for (action, name) in version.needed_grants() {
             ensure!(
-                signers.iter().any(|node| self.access.allows(node, DEPLOY, name)),
-                "its author lacks deploy:{name}"
+                signers.iter().any(|node| self.access.allows(node, action, name)),
+                "its author lacks {action}:{name}"
             );
         }
         ensure!(self.store.borrow().heads.get(key) == Some(head), "it has changed again");
         self.save(vec![(key.clone(), head.clone(), Some(version))], false)
+    }
+
+    /// Fails if the signers of a workload have lost the grant for its topic. Work without a signer continues.
+    pub(crate) fn require_subscriber(&self, workload: &str, filter: &str) -> Result<()> {
+        let key = workload_key(workload);
+        let signers = self.publishers(|node, of| *of == key && self.access.allows(node, DEPLOY, workload));
+        let latest = signers.iter().max_by_key(|((_, head), _)| head.generation);
+        let may_read = |node: &NodeId| self.access.allows(node, SUBSCRIBE, filter);
+        ensure!(
+            latest.is_none_or(|(_, nodes)| nodes.iter().any(may_read)),
+            "its author lacks subscribe:{filter}: grant it, or stop the workload"
+        );
+        Ok(())
     }
 
     fn readers(&self, key: &Key) -> Vec<Peer> {

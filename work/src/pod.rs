@@ -256,7 +256,11 @@ impl Pod {
 
     async fn run_jobs(&self, agent: &Agent) -> Result<()> {
         let (slot, Some((filter, command))) = (&self.context.slot, &self.context.job) else { return Ok(()) };
-        let attach = async |request| agent.runner.attach(&self.name, request).await;
+        agent.require_subscriber(&slot.workload, filter)?;
+        let attach = async |request| {
+            agent.require_subscriber(&slot.workload, filter)?;
+            agent.runner.attach(&self.name, request).await
+        };
         let recover = async {
             sleep(STABLE).await;
             self.recover(agent, Step::Jobs);

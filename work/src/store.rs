@@ -14,6 +14,7 @@ use program::durable;
 use ring::digest::SHA256;
 use serde::de::DeserializeOwned;
 
+use crate::access::{DEPLOY, SUBSCRIBE};
 use crate::limits::{MANIFEST_MAX, OBJECTS_MAX, STORE_MAX};
 use crate::validation;
 
@@ -56,6 +57,14 @@ impl Version {
     pub(crate) fn imports(&self) -> impl Iterator<Item = &Key> {
         let containers = self.workload().into_iter().flat_map(|workload| &workload.template.containers);
         containers.flat_map(|container| &container.imports).map(|import| &import.from)
+    }
+
+    /// The action and name of each grant that its author needs for the data that it reads. Otherwise a grant for one
+    /// workload would reveal all secrets, and all topics that its host may read.
+    pub(crate) fn needed_grants(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let topic = self.workload().and_then(|workload| workload.template.topic.as_deref());
+        let imports = self.imports().map(|import| (DEPLOY, import.name.as_str()));
+        imports.chain(topic.map(|topic| (SUBSCRIBE, topic)))
     }
 }
 
