@@ -17,6 +17,22 @@ const IDLE: &str = "trap exit TERM; echo one; echo two; echo three; sleep 7777 &
 const IMAGE: &str =
     "mkdir -p /root/image/bin && cd /root/image && mkdir -m 1777 tmp && cp /bin/busybox bin &&
     chroot . /bin/busybox --install -s /bin && tar c . | podman import - localhost/box";
+/// Serves the files of the image as `box` at port 5000, and logs each connection.
+const REGISTRY: &str = r#"import hashlib, http.server, json, subprocess
+def blob(data, kind): return {'mediaType': 'application/vnd.oci.image.' + kind, 'size': len(data), 'digest': 'sha256:' + hashlib.sha256(data).hexdigest()}
+layer = subprocess.check_output('cd /root/image && touch pulled && tar c .', shell=True)
+config = json.dumps({'os': 'linux', 'rootfs': {'type': 'layers', 'diff_ids': [blob(layer, '')['digest']]}}).encode()
+manifest = json.dumps({'schemaVersion': 2, 'config': blob(config, 'config.v1+json'), 'layers': [blob(layer, 'layer.v1.tar')]}).encode()
+files = {'': b'', 'latest': manifest, **{blob(data, '')['digest']: data for data in [layer, config]}}
+class Handler(http.server.BaseHTTPRequestHandler):
+    def setup(self): open('/root/connections', 'w'); super().setup()
+    def do_GET(self):
+        self.send_response(200); self.send_header('Content-Type', 'application/vnd.oci.image.manifest.v1+json'); self.end_headers()
+        self.wfile.write(files[self.path.split('/')[-1]])
+    def handle(self): self.connection.recv(1, 2) == b'G' and super().handle()
+server = http.server.ThreadingHTTPServer(('', 5000), Handler)
+open('/root/listening', 'w')
+server.serve_forever()"#;
 
 #[test]
 fn programs_of_the_machine() {
@@ -26,6 +42,8 @@ fn programs_of_the_machine() {
         a_failing_program_is_restarted_and_reported(ada);
         ports_are_redirected(ada);
         the_fence_needs_no_runner(ada, None);
+        sockets_of_the_machine_are_unreachable(ada);
+        the_offer_limits_files_and_disk(ada, None);
         the_offer_limits_all_pods(ada, None);
         ada.power_off();
         ada.power_on();
@@ -44,6 +62,8 @@ fn images() {
         the_fence_needs_no_runner(ada, Some("localhost/box"));
         start(ada, "lost", container(Some("localhost/missing"), IDLE), None).unwrap();
         await_problem(ada, "cannot pull localhost/missing");
+        a_local_registry_must_be_listed(ada);
+        the_offer_limits_files_and_disk(ada, Some("localhost/box"));
         the_offer_limits_all_pods(ada, Some("localhost/box"));
         ada.shell("systemctl stop hopmesh-work-runner && hopmesh-work-runner stop");
         assert_eq!(ada.shell("podman ps --all --quiet"), "");
@@ -256,6 +276,69 @@ fn the_fence_needs_no_runner(ada: &Booted, image: Option<&str>) {
     act(ada, "db-0", json!({"extend": now_ms() + 60_000})).unwrap_err();
     await_problem(ada, "fenced");
     act(ada, "db-0", json!("stop")).unwrap();
+}
+
+fn sockets_of_the_machine_are_unreachable(ada: &Booted) {
+    let paths = "['/opt/socket', '/usr/local/socket']";
+    let listen = format!(
+        "import os, signal, socket; os.umask(0); all = [socket.create_server(path, family=1) for path in {paths}]; open('/opt/ready', 'w'); signal.pause()"
+    );
+    let _ = ada.run(&["systemd-run", "python3", "-c", &listen]).ok();
+    wait_until("the sockets exist", PATIENCE, || ada.path("opt/ready").exists().then_some(()));
+    start(ada, "web-0", container(None, IDLE), None).unwrap();
+    let connect = format!(
+        "python3 -c \"import socket; print([socket.socket(1).connect_ex(path) for path in {paths}])\""
+    );
+    assert_eq!(ada.shell(&connect), "[0, 0]\n");
+    assert_eq!(finish(exec(ada, &connect, false)).0, "[111, 111]\n");
+    act(ada, "web-0", json!("kill")).unwrap();
+}
+
+fn a_local_registry_must_be_listed(ada: &Booted) {
+    ada.shell("echo '127.0.0.1 registry.example' >>/etc/hosts; ip address add 203.0.113.9/32 dev lo");
+    let _ = ada.run(&["systemd-run", "python3", "-c", REGISTRY]).ok();
+    wait_until("the registry listens", PATIENCE, || ada.path("root/listening").exists().then_some(()));
+    for host in ["127.0.0.1:5000", "registry.example:5000", "203.0.113.9:5000"] {
+        start(ada, "lost", container(Some(&format!("{host}/box")), IDLE), None).unwrap();
+        await_problem(ada, &format!("{host} has no public address"));
+    }
+    assert!(!ada.path("root/connections").exists());
+    let listed = "[[registry]]\nlocation = '127.0.0.1:5000'\ninsecure = true\n";
+    std::fs::write(ada.path("etc/containers/registries.conf"), listed).unwrap();
+    ada.shell("systemctl stop hopmesh-work-podman.service");
+    start(ada, "lost", container(Some("127.0.0.1:5000/box"), IDLE), None).unwrap();
+    await_sleepers(ada, "7777", 1);
+    act(ada, "lost", json!("kill")).unwrap();
+    assert_ne!(ada.shell("ls /var/lib/private/hopmesh-work-runner/home/images"), "");
+}
+
+fn the_offer_limits_files_and_disk(ada: &Booted, image: Option<&str>) {
+    let offer = json!({"memory_bytes": 32 << 20, "millicpus": 1500, "disk_bytes": 8 << 20, "labels": {}});
+    call(ada, json!({"limit": offer})).unwrap();
+    let mut large = container(image, IDLE);
+    large["files"]["/srv/large"] = "AAAA".repeat(1 << 20).into();
+    assert!(start(ada, "web-0", large, None).unwrap_err().contains("do not fit"));
+    start(ada, "web-0", container(image, IDLE), None).unwrap();
+    let await_run = |restarts: u64| {
+        wait_until("the pod runs", PATIENCE, || {
+            let status = &call(ada, json!("list")).unwrap().0[0];
+            status["restarts"].as_u64().filter(|count| *count >= restarts && status["is_running"] == true)
+        })
+    };
+    let mut restarts = await_run(0);
+    let limits = finish(exec(ada, "grep -E 'open files|Max file size' /proc/self/limits", false)).0;
+    assert!(limits.contains(" 2048 ") && limits.contains(" 8388608 "), "{limits}");
+    let fill = "head -c 5000000 /dev/zero";
+    let hidden = format!("exec 3>/cache/a 4>/cache/b; rm /cache/?; {fill} >&3; {fill} >&4; sleep 8888");
+    for script in [format!("{fill} >/tmp/a; {fill} >/tmp/b"), hidden] {
+        let _writer = exec(ada, &script, false);
+        restarts = await_run(restarts + 1);
+    }
+    let _writer = exec(ada, &format!("{fill} >/srv/data/a; {fill} >/srv/data/b"), false);
+    await_problem(ada, "MiB of disk");
+    await_sleepers(ada, "7777", 0);
+    act(ada, "web-0", json!("kill")).unwrap();
+    act(ada, "web-0", json!("remove_volumes")).unwrap();
 }
 
 fn the_offer_limits_all_pods(ada: &Booted, image: Option<&str>) {

@@ -80,11 +80,14 @@ enum Command {
         /// Cores for all replicas together, such as 1.5
         #[arg(long, value_parser = quantity::millicpus, required_unless_present = "withdraw")]
         cpus: Option<u32>,
+        /// Disk space for all replicas together: volumes, temporary files and pulled images
+        #[arg(long, value_name = "SIZE", value_parser = quantity::bytes, default_value = "10G")]
+        disk: u64,
         /// A label that workloads can require
         #[arg(long, value_name = "KEY=VALUE", value_parser = quantity::pair)]
         label: Vec<(String, String)>,
         /// End the offer, and stop the replicas on this machine
-        #[arg(long, conflicts_with_all = ["memory", "cpus", "label"])]
+        #[arg(long, conflicts_with_all = ["memory", "cpus", "disk", "label"])]
         withdraw: bool,
     },
     /// Print a configuration for kubectl
@@ -114,9 +117,10 @@ impl WorkCommand {
             Command::Stop { name } => Request::Stop(name),
             Command::Drain { node, undo } => Request::Drain { node, is_drained: !undo },
             Command::Why { name } => Request::Why(name),
-            Command::Offer { memory, cpus, label, .. } => {
+            Command::Offer { memory, cpus, disk, label, .. } => {
                 let labels = label.into_iter().collect();
-                let offer = |(memory_bytes, millicpus)| Offer { memory_bytes, millicpus, labels };
+                let offer =
+                    |(memory_bytes, millicpus)| Offer { memory_bytes, millicpus, disk_bytes: disk, labels };
                 Request::Offer(memory.zip(cpus).map(offer))
             }
             Command::Kubeconfig => Request::Kubeconfig,

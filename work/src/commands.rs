@@ -126,6 +126,12 @@ async fn offer(agent: &Agent, offer: Option<Offer>) -> Result<Report> {
         );
         validation::check_labels(&offer.labels)?;
         agent.runner.limit(offer).await?;
+        if !agent.access.may_host_any(&agent.node.id) {
+            let name = agent.mirror.borrow().node_name.clone();
+            text += &format!(
+                "\nIt runs nothing until an admin adds this rule with `hopmesh policy edit`:\n[[allow]]\nfrom = \"node:{name}\"\nto = \"host:*\""
+            );
+        }
         if let Err(error) = agent.reserve_addresses().await {
             text += &format!("\nIts replicas cannot get addresses yet: {}", crate::sentence(&error));
         }

@@ -83,7 +83,10 @@ fn condition(state: &State, machine: &Machine) -> &'static str {
 
 pub(crate) fn share(offer: Option<&Offer>) -> String {
     let Some(offer) = offer else { return "nothing".into() };
-    let amounts = format!("{} MiB, {} CPUs", offer.memory_bytes >> 20, f64::from(offer.millicpus) / 1e3);
+    let mut amounts = format!("{} MiB, {} CPUs", offer.memory_bytes >> 20, f64::from(offer.millicpus) / 1e3);
+    if offer.disk_bytes > 0 {
+        amounts += &format!(", {} MiB of disk", offer.disk_bytes >> 20);
+    }
     offer.labels.iter().fold(amounts, |text, (key, value)| format!("{text}, {key}={value}"))
 }
 

@@ -24,6 +24,7 @@ pub(crate) fn objects(agent: &Agent) -> BTreeMap<Key, Object> {
 }
 
 pub(crate) fn machines(agent: &Agent) -> Vec<Machine> {
+    let own_disk_bytes = agent.settings.borrow().offer.as_ref().map_or(0, |offer| offer.disk_bytes);
     let describe = |(id, machine): (&String, &placement::Machine)| Machine {
         name: machine.name.clone(),
         id: id.clone(),
@@ -31,6 +32,7 @@ pub(crate) fn machines(agent: &Agent) -> Vec<Machine> {
         offer: machine.offer.clone().map(|offer| Offer {
             memory_bytes: offer.capacity.memory_bytes,
             millicpus: offer.capacity.millicpus,
+            disk_bytes: if *id == agent.node.id { own_disk_bytes } else { 0 },
             labels: offer.labels,
         }),
         is_alive: machine.is_alive,

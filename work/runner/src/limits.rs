@@ -17,6 +17,23 @@ pub(crate) const CALLS_MAX: usize = 32;
 /// Bytes of a reply of podman. The progress of a pull is the longest.
 pub(crate) const REPLY_MAX: u64 = 4 << 20;
 
+/// The files of all pods may take one part in this many of the offered memory.
+pub(crate) const FILES_SHARE: u64 = 4;
+/// They leave this much of `/run` free. systemd cannot reload with less than 16 MiB.
+pub(crate) const RUN_RESERVE_BYTES: u64 = 32 << 20;
+/// The least that a file or directory counts, because inodes run out too.
+pub(crate) const INODE_BYTES: u64 = 4096;
+/// A process may open one file for this much of the offered memory, which pays for the kernel's structures.
+pub(crate) const BYTES_PER_OPEN_FILE: u64 = 16 << 10;
+/// But it may always open as many as programs expect.
+pub(crate) const OPEN_FILES_MIN: u64 = 1024;
+/// Interval for reading the free disk space. Replicas can exceed the offer by what they write meanwhile.
+pub(crate) const FREE_SPACE_INTERVAL: Duration = Duration::from_millis(250);
+/// The longest time between two measurements of the disk use, in case other programs free as much as replicas write.
+pub(crate) const MEASURE_INTERVAL: Duration = Duration::from_secs(60);
+/// The same while replicas wait for room.
+pub(crate) const MEASURE_INTERVAL_FULL: Duration = Duration::from_secs(2);
+
 /// The share of CPU and disk time when the owner's programs, which have 100, want all of it.
 pub(crate) const WEIGHT: u64 = 1;
 /// The kernel kills replicas first when memory runs out.

@@ -1,18 +1,20 @@
 //! `hopmesh-work-runner`: runs the pods of `hopmesh-work`, as root.
 //!
 //! ```text
-//! server ─▶ check ─▶ pods ─▶ network, fence
-//!                     └─▶ supervisor ─ Runtime ─▶ systemd (sandbox, launch), podman
+//! server ─▶ check ─▶ pods ─▶ network, fence, offer (usage)
+//!                     └─▶ supervisor ─ Runtime ─▶ systemd (sandbox, launch), podman (images)
 //! ```
 //!
 //! Must never: trust a request, or open a path that a pod can change.
 
 mod bus;
 mod fence;
+mod images;
 mod launch;
 mod limits;
 mod name;
 mod network;
+mod offer;
 mod podman;
 mod pods;
 mod rest;
@@ -21,6 +23,7 @@ mod server;
 mod stream;
 mod supervisor;
 mod systemd;
+mod usage;
 
 use std::process::ExitCode;
 

@@ -5,22 +5,22 @@
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, Permissions};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use model::Frame;
-use rustix::process::{Pid, Signal, getpgid, kill_process_group};
+use rustix::process::{Pid, Resource, Signal, getpgid, getrlimit, kill_process_group};
 use serde_json::Value::Null;
 use serde_json::{Value, json};
 use tokio::io::AsyncReadExt;
 use tokio::time::{sleep, timeout};
 
-use crate::limits::{CALL, EXIT_CODE_S, OOM_SCORE, PROGRESS, PULL, STOP_S, TASKS_MAX};
+use crate::limits::{CALL, EXIT_CODE_S, OOM_SCORE, PROGRESS, STOP_S, TASKS_MAX};
 use crate::name::{PODS, PRIVATE};
-use crate::network;
-use crate::rest::{call, call_slow, open};
+use crate::rest::{call, open};
 use crate::stream::Client;
 use crate::supervisor::{Runtime, State, Task, wait};
+use crate::{images, network, offer};
 
 /// The machine's ID for root in a container. It follows the range of systemd-nspawn (systemd.io/UIDS-GIDS).
 const ROOT: u32 = 0x7000_0000;
@@ -35,15 +35,8 @@ impl Runtime for Podman {
         if Path::new(&pin).exists() {
             return Ok(());
         }
-        // As in Kubernetes, a short name is on Docker Hub. The explicit transport excludes those that read files.
-        let has_host =
-            image.split_once('/').is_some_and(|(host, _)| host == "localhost" || host.contains(['.', ':']));
-        let registry = if has_host { "" } else { "docker.io/" };
-        let path = format!("images/pull?quiet=true&policy=missing&reference=docker://{registry}{image}");
-        let failed = || format!("cannot pull {image}");
-        let reply =
-            timeout(PULL, call_slow("POST", &path, Null)).await.with_context(failed)?.with_context(failed)?;
-        Ok(fs::write(pin, reply.unwrap_or_default()["id"].as_str().with_context(failed)?)?)
+        let id = images::provide(&task.name.network, image).await;
+        Ok(fs::write(pin, id.with_context(|| format!("cannot pull {image}"))?)?)
     }
 
     async fn start(&self, task: &Task) -> Result<()> {
@@ -62,6 +55,7 @@ impl Runtime for Podman {
         if call("POST", "containers/create", specification(task)?).await?.is_none() {
             fs::remove_file(task.file(".image"))?;
         }
+        note_directories(task).await?;
         let started = call("POST", &format!("containers/{}/start", task.id()), Null).await;
         if started.is_err() {
             self.stop(task).await?;
@@ -122,6 +116,19 @@ impl Runtime for Podman {
     }
 }
 
+/// Notes where the container writes, apart from the pod's volumes: its layer, and the volumes that its image declares.
+async fn note_directories(task: &Task) -> Result<()> {
+    let reply = call("GET", &format!("containers/{}/json", task.id()), Null).await?.context(GONE)?;
+    let volumes = reply["Mounts"].as_array().into_iter().flatten().filter(|mount| mount["Type"] == "volume");
+    let paths = volumes.map(|volume| &volume["Source"]).chain([&reply["GraphDriver"]["Data"]["UpperDir"]]);
+    Ok(fs::write(task.file(".directories"), paths.filter_map(Value::as_str).collect::<Vec<_>>().join("\n"))?)
+}
+
+/// The result of [`note_directories`].
+pub(crate) fn directories(task: &Task) -> Vec<PathBuf> {
+    fs::read_to_string(task.file(".directories")).unwrap_or_default().lines().map(PathBuf::from).collect()
+}
+
 /// Writes the settings of `hopmesh-work-podman.service`. runc 1.1 cannot run commands in a container whose user namespace
 /// does not own its network namespace.
 pub(crate) fn configure() -> Result<()> {
@@ -167,6 +174,10 @@ fn specification(task: &Task) -> Result<Value> {
     mounts.push(json!({"type": "tmpfs", "source": "tmpfs", "destination": "/sys", "options": ["notmpcopyup", "size=64k"]}));
     let ids = json!([{"container_id": 0, "host_id": ROOT, "size": 1 << 16}]);
     let (memory, cpu) = (container.memory_bytes, u64::from(container.millicpus));
+    let limits = offer::process_limits(&task.name.network);
+    let rlimit = |kind, value: u64| json!({"type": kind, "soft": value, "hard": value});
+    // With any list, podman would ask for more processes than the runner may have.
+    let processes = getrlimit(Resource::Nproc).maximum.unwrap_or(u64::MAX);
     Ok(json!({
         "name": task.id(),
         "hostname": task.name.pod,
@@ -194,6 +205,7 @@ fn specification(task: &Task) -> Result<Value> {
             "cpu": (cpu > 0).then(|| json!({"quota": cpu * 100, "period": 100_000})),
             "pids": {"limit": TASKS_MAX},
         },
+        "r_limits": [rlimit("fsize", limits.file_bytes), rlimit("nofile", limits.open_files), rlimit("nproc", processes)],
         "stop_timeout": STOP_S,
         "log_configuration": {"driver": "journald", "options": {"tag": task.tag()}},
     }))

@@ -17,11 +17,11 @@ use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 use tokio::task::JoinSet;
 
 use crate::bus::Bus;
-use crate::limits::PODS_MAX;
+use crate::limits::{PODS_MAX, RESTART_FIRST};
 use crate::name::{Name, PODS, PRIVATE, SLICE, entries, remove};
 use crate::podman::{self, Podman};
 use crate::supervisor::{Health, Runtime, Task, supervise};
-use crate::{fence, network, sandbox, systemd};
+use crate::{fence, network, offer, sandbox, systemd};
 
 /// The files of a pod that last from its start to its stop.
 const CONTAINERS: &str = "started/.containers";
@@ -104,6 +104,7 @@ impl Pods {
         let locked = self.lock(name).await;
         ensure!(name.path(network::NAMESPACE).exists(), "{} has no network yet", name.pod);
         self.halt(name).await?;
+        offer::reserve_files(name, &pod.containers)?;
         if let Some(fence_ms) = pod.fence_ms {
             fence::start(&self.bus, name, fence_ms).await?;
         }
@@ -158,6 +159,29 @@ impl Pods {
         Ok(())
     }
 
+    pub(crate) fn is_running(&self, name: &Name) -> bool {
+        let runs = |entry: &Entry| entry.containers.iter().any(|(_, health)| *health == Health::Running);
+        self.all.borrow().get(name).is_some_and(runs)
+    }
+
+    /// Kills the processes of a pod, which frees its temporary files. They start again when they may.
+    pub(crate) async fn evict(self: &Rc<Self>, name: &Name, reason: String) -> Result<()> {
+        tracing::warn!("killing {}: {reason}", name.pod);
+        self.bus.kill(&name.slice()).await;
+        let _locked = self.lock(name).await;
+        if !name.path(CONTAINERS).exists() {
+            return Ok(());
+        }
+        let failed = Health::Failed(reason);
+        self.change(name, |entry| entry.supervisors.abort_all());
+        (0..tasks(name).len()).for_each(|index| self.report(name, index, failed.clone()));
+        let stopped = self.stop_containers(name).await;
+        // systemd keeps the unit, with its exit code, until the commands in it are gone.
+        tokio::time::sleep(RESTART_FIRST).await;
+        self.supervise(name, &failed);
+        stopped
+    }
+
     pub(crate) async fn remove_volumes(&self, name: &Name) -> Result<()> {
         let _locked = self.lock(name).await;
         ensure!(tasks(name).is_empty(), "{} still uses its volumes: stop it first", name.pod);
@@ -171,19 +195,24 @@ impl Pods {
                 entry.supervisors.abort_all();
                 entry.containers.clear();
             });
-            for task in tasks(name) {
-                if task.container.image.is_none() {
-                    Runtime::stop(&self.bus, &task).await?;
-                } else if let Err(error) = Podman.stop(&task).await {
-                    tracing::warn!("{} is killed, and may remain in `podman ps --all`: {error:#}", task.id());
-                }
-            }
+            self.stop_containers(name).await?;
             // podman's monitors of earlier commands ignore SIGTERM.
             self.bus.kill(&name.slice()).await;
             self.bus.stop(&name.slice()).await?;
             remove(name.path("started")).await?;
         }
         fence::stop(&self.bus, name).await
+    }
+
+    async fn stop_containers(&self, name: &Name) -> Result<()> {
+        for task in tasks(name) {
+            if task.container.image.is_none() {
+                Runtime::stop(&self.bus, &task).await?;
+            } else if let Err(error) = Podman.stop(&task).await {
+                tracing::warn!("{} is killed, and may remain in `podman ps --all`: {error:#}", task.id());
+            }
+        }
+        Ok(())
     }
 
     fn supervise(self: &Rc<Self>, name: &Name, health: &Health) {
@@ -264,7 +293,7 @@ fn existing() -> impl Iterator<Item = Name> {
     })
 }
 
-fn tasks(name: &Name) -> Vec<Task> {
+pub(crate) fn tasks(name: &Name) -> Vec<Task> {
     let containers: Vec<Container> =
         serde_json::from_slice(&fs::read(name.path(CONTAINERS)).unwrap_or_default()).unwrap_or_default();
     containers.into_iter().map(|container| Task { name: name.clone(), container }).collect()

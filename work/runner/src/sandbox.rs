@@ -1,6 +1,10 @@
 //! The view of a container without an image: an empty root with the machine's programs. Everything else, including the
 //! machine's sockets, is absent rather than forbidden.
+//!
+//! A read-only bind mount would not keep a replica from connecting to a socket in it, or from opening a FIFO. The
+//! machine's directories are therefore overlays, whose sockets and FIFOs are distinct from the originals.
 
+use std::ffi::CString;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
@@ -9,12 +13,13 @@ use anyhow::{Context, Result, ensure};
 use model::Container;
 use runtime::check::SHARED;
 use runtime::limits::{PATH_BYTES_MAX, PATHS_MAX};
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
 use crate::bus::{self, Properties};
-use crate::limits::{OOM_SCORE, SEARCH_MAX, STOP_S, TASKS_MAX};
+use crate::limits::{OOM_SCORE, OPEN_FILES_MIN, SEARCH_MAX, STOP_S, TASKS_MAX};
 use crate::name::PRIVATE;
 use crate::supervisor::Task;
-use crate::{launch, network};
+use crate::{launch, network, offer};
 
 /// Small public files of the machine. A copy is cheaper than a mount.
 const COPIED: [&str; 5] =
@@ -27,6 +32,8 @@ const LINKS: [(&str, &str); 6] = [
     ("/etc/passwd", launch::ACCOUNTS[0]),
     ("/etc/group", launch::ACCOUNTS[1]),
 ];
+/// OVERLAYFS_SUPER_MAGIC (statfs(2)).
+const OVERLAY: rustix::fs::FsWord = 0x794c_7630;
 /// `DynamicUser` implies a read-only root, a private `/tmp`, `NoNewPrivileges` and `RestrictSUIDSGID`.
 const SWITCHES: [&str; 11] = [
     "DynamicUser",
@@ -87,10 +94,36 @@ pub(crate) fn create(task: &Task) -> Result<()> {
     Ok(LINKS.iter().try_for_each(|(path, target)| symlink(target, task.file(path)))?)
 }
 
+/// Mounts the shared directories that are missing in the root directory.
+pub(crate) fn mount_shared(task: &Task) -> Result<()> {
+    // An overlay without an upper layer needs two lower ones.
+    let empty = task.file(".empty");
+    fs::create_dir_all(&empty)?;
+    for path in SHARED.into_iter().filter(|path| Path::new(path).is_dir()) {
+        let target = task.file(path);
+        fs::create_dir_all(&target)?;
+        if rustix::fs::statfs(&target)?.f_type != OVERLAY {
+            let layers = CString::new(format!("lowerdir={path}:{empty}"))?;
+            let flags = MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV;
+            mount("overlay", &target, "overlay", flags, layers.as_c_str()).with_context(|| {
+                format!("cannot mount {path} as an overlay; does the kernel have overlayfs?")
+            })?;
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn unmount_shared(task: &Task) {
+    for path in SHARED {
+        let _not_mounted = unmount(task.file(path), UnmountFlags::DETACH | UnmountFlags::NOFOLLOW);
+    }
+}
+
 /// The settings of the container's unit, and of each command in it.
 pub(crate) fn properties(task: &Task) -> Properties {
     let bind = |from: String, to: &str, is_optional| (from, to.to_owned(), is_optional, 0_u64);
-    let mut read_only = SHARED.map(|path| bind(path.into(), path, true)).to_vec();
+    let files = SHARED.into_iter().filter(|path| !Path::new(path).is_dir());
+    let mut read_only: Vec<_> = files.map(|path| bind(path.into(), path, true)).collect();
     // systemd covers /run with a tmpfs.
     let covered = task.container.files.keys().filter(|path| path.starts_with("/run/"));
     read_only.extend(covered.map(|path| bind(task.file(path), path, false)));
@@ -98,6 +131,7 @@ pub(crate) fn properties(task: &Task) -> Properties {
         .volumes()
         .map(|(path, source)| (source.clone(), bind(format!("{PRIVATE}/{source}"), path, false)))
         .unzip();
+    let limits = offer::process_limits(&task.name.network);
     let mut properties = vec![
         ("Description", format!("Replica {} ({})", task.name.pod, task.container.name).into()),
         ("SyslogIdentifier", task.tag().into()),
@@ -116,6 +150,9 @@ pub(crate) fn properties(task: &Task) -> Properties {
         ("SystemCallFilter", (true, vec!["@system-service"]).into()),
         ("SystemCallErrorNumber", rustix::io::Errno::PERM.raw_os_error().into()),
         ("LimitCORE", 0_u64.into()),
+        ("LimitFSIZE", limits.file_bytes.into()),
+        ("LimitNOFILE", limits.open_files.into()),
+        ("LimitNOFILESoft", OPEN_FILES_MIN.into()),
         ("OOMScoreAdjust", OOM_SCORE.into()),
         ("TasksMax", TASKS_MAX.into()),
         ("KillMode", "mixed".into()),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use api::DescriptorStream;
-use model::{Attach, Offer};
+use model::Attach;
 use runtime::check;
 use runtime::message::{Action, Request, receive, send};
 use serde::Serialize;
@@ -16,13 +16,13 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::limits::{CALL, PROGRESS, REQUESTS_MAX, STREAMS_MAX, WEIGHT};
-use crate::name::{self, Name, PRIVATE, SLICE};
+use crate::limits::{CALL, PROGRESS, REQUESTS_MAX, STREAMS_MAX};
+use crate::name::{self, Name, PRIVATE};
 use crate::podman::Podman;
 use crate::pods::{Pods, require_runnable};
 use crate::stream::Client;
 use crate::supervisor::{Health, Runtime, Task};
-use crate::{bus, fence, network};
+use crate::{fence, network, offer};
 
 pub(crate) async fn serve() -> Result<()> {
     let input = std::io::stdin();
@@ -33,6 +33,7 @@ pub(crate) async fn serve() -> Result<()> {
     let listener = std::os::unix::net::UnixListener::from(input.as_fd().try_clone_to_owned()?);
     listener.set_nonblocking(true)?;
     let (listener, pods) = (UnixListener::from_std(listener)?, Pods::adopt().await?);
+    tokio::task::spawn_local(offer::enforce(Rc::clone(&pods)));
     let requests = Arc::new(Semaphore::new(REQUESTS_MAX));
     loop {
         let (permit, pods) = (Arc::clone(&requests).acquire_owned().await?, Rc::clone(&pods));
@@ -54,7 +55,7 @@ async fn answer(pods: &Rc<Pods>, mut stream: UnixStream) -> Result<()> {
         Err(error) => return reply::<()>(stream, Err(error)).await,
     };
     match request {
-        Request::Limit(offer) => reply(stream, limit(pods, &network, &offer).await).await,
+        Request::Limit(offer) => reply(stream, offer::set(pods, &network, &offer).await).await,
         Request::Check(containers) => reply(stream, require_runnable(&containers)).await,
         Request::List => reply(stream, Ok(pods.list(&network))).await,
         Request::Watch => watch(pods, &network, stream).await,
@@ -93,16 +94,6 @@ async fn act(pods: &Rc<Pods>, name: &Name, action: Action, stream: UnixStream) -
         Action::RemoveVolumes => pods.remove_volumes(name).await,
     };
     reply(stream, done).await
-}
-
-/// A weight counts among siblings, so it belongs on the top slice, beside those of the system and the users.
-async fn limit(pods: &Pods, network: &str, offer: &Offer) -> Result<()> {
-    pods.bus
-        .set(&format!("{SLICE}.slice"), vec![("CPUWeight", WEIGHT.into()), ("IOWeight", WEIGHT.into())])
-        .await?;
-    pods.bus
-        .set(&format!("{}.slice", name::prefix(network)), bus::limits(offer.memory_bytes, offer.millicpus))
-        .await
 }
 
 async fn watch(pods: &Pods, network: &str, mut stream: UnixStream) -> Result<()> {

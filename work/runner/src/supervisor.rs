@@ -13,10 +13,10 @@ use tokio::io::unix::AsyncFd;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
-use crate::fence;
 use crate::limits::{PROGRESS, RESTART_FIRST, RESTART_MAX};
 use crate::name::Name;
 use crate::stream::Client;
+use crate::{fence, offer};
 
 /// A way to run containers.
 pub(crate) trait Runtime {
@@ -135,6 +135,7 @@ pub(crate) async fn supervise(
 
 async fn run(runtime: &impl Runtime, task: &Task, lock: &Mutex<()>, report: &impl Fn(Health)) -> Result<u8> {
     if runtime.state(task).await? == State::Absent {
+        offer::require_room(&task.name.network)?;
         runtime.prepare(task).await?;
         let _locked = lock.lock().await;
         fence::require_open(&task.name)?;

@@ -1,6 +1,8 @@
 //! Runs a program of the machine as a transient service.
 
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use data_encoding::{BASE64, HEXLOWER};
@@ -11,6 +13,7 @@ use rustix::termios::{Winsize, tcsetwinsize};
 use tokio::net::unix::pipe::{Receiver, Sender};
 
 use crate::bus::Bus;
+use crate::name::entries;
 use crate::sandbox;
 use crate::stream::Client;
 use crate::supervisor::{Runtime, State, Task, wait};
@@ -22,11 +25,16 @@ const EXITED: i32 = 1;
 
 impl Runtime for Bus {
     async fn start(&self, task: &Task) -> Result<()> {
+        // An earlier view may show programs from before an upgrade.
+        sandbox::unmount_shared(task);
+        sandbox::mount_shared(task)?;
         self.start(&unit(task), &["launch"], sandbox::properties(task)).await
     }
 
     async fn stop(&self, task: &Task) -> Result<()> {
-        self.stop(&unit(task)).await
+        self.stop(&unit(task)).await?;
+        sandbox::unmount_shared(task);
+        Ok(())
     }
 
     async fn state(&self, task: &Task) -> Result<State> {
@@ -49,6 +57,8 @@ impl Runtime for Bus {
         let (output, errors) =
             (Receiver::from_owned_fd_unchecked(output)?, Receiver::from_owned_fd_unchecked(errors)?);
 
+        // An older runner may have started the container.
+        sandbox::mount_shared(task)?;
         let mut properties = sandbox::properties(task);
         properties.extend(
             ["JoinsNamespaceOf", "Requisite", "After"].map(|relation| (relation, vec![unit(task)].into())),
@@ -75,6 +85,18 @@ impl Runtime for Bus {
         };
         self.stop(&unit).await.and(code)
     }
+}
+
+/// The places on the machine of a container's `/tmp` and `/var/tmp`.
+pub(crate) fn directories(task: &Task) -> Vec<PathBuf> {
+    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    let prefix = format!("systemd-private-{}-{}-", boot.trim().replace('-', ""), unit(task));
+    let all = ["/tmp", "/var/tmp"].into_iter().flat_map(|parent| {
+        let own = entries(parent).into_iter().filter(|entry| entry.starts_with(&prefix));
+        own.map(move |entry| Path::new(parent).join(entry))
+    });
+    // Any user can create such a name.
+    all.filter(|path| path.symlink_metadata().is_ok_and(|directory| directory.uid() == 0)).collect()
 }
 
 async fn state(bus: &Bus, unit: &str) -> Result<State> {

@@ -1,0 +1,198 @@
+//! Keeps the replicas of a network within the owner's offer.
+//!
+//! The kernel limits their memory and CPU time, and the size of each file. Few file systems have a quota for directories,
+//! so the total disk space is measured, as Kubernetes does it. While it exceeds the offer, no process starts, and a
+//! replica that grows is killed.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use anyhow::{Result, ensure};
+use model::{Container, Offer};
+use rustix::process::{Resource, getrlimit};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use crate::bus::{self, Bus};
+use crate::limits::{
+    BYTES_PER_OPEN_FILE, FILES_SHARE, FREE_SPACE_INTERVAL, INODE_BYTES, MEASURE_INTERVAL,
+    MEASURE_INTERVAL_FULL, OPEN_FILES_MIN, RUN_RESERVE_BYTES, WEIGHT,
+};
+use crate::name::{self, Name, PODS, PRIVATE, SLICE, entries};
+use crate::pods::{Pods, tasks};
+use crate::usage::{self, FreeSpace, free_bytes};
+use crate::{images, podman, systemd};
+
+/// The files of a network, beside its pods: the [`Offer`], and the last [`Disk`].
+const OFFER: &str = ".offer";
+const DISK: &str = ".disk";
+/// The bytes of memory that the files of a pod occupy.
+const FILES: &str = "started/.files";
+
+#[derive(Serialize, Deserialize)]
+struct Disk {
+    used_bytes: u64,
+    limit_bytes: u64,
+}
+
+/// The limits of each process.
+pub(crate) struct ProcessLimits {
+    pub(crate) file_bytes: u64,
+    pub(crate) open_files: u64,
+}
+
+/// Applies a new offer.
+pub(crate) async fn set(pods: &Pods, network: &str, offer: &Offer) -> Result<()> {
+    fs::create_dir_all(Path::new(PODS).join(network))?;
+    write(network, OFFER, offer)?;
+    // A weight counts among siblings, so it belongs on the top slice, beside those of the system and the users.
+    let weights = vec![("CPUWeight", WEIGHT.into()), ("IOWeight", WEIGHT.into())];
+    pods.bus.set(&format!("{SLICE}.slice"), weights).await?;
+    pods.all.send_modify(|_| {});
+    limit_slice(&pods.bus, network).await
+}
+
+/// The kernel charges the files of pods to the runner, which writes them, so the slice gets that much less.
+async fn limit_slice(bus: &Bus, network: &str) -> Result<()> {
+    let Some(offer) = read::<Offer>(network, OFFER) else { return Ok(()) };
+    let memory_bytes = offer.memory_bytes - files_bytes(network).min(offer.memory_bytes / FILES_SHARE);
+    bus.set(&format!("{}.slice", name::prefix(network)), bus::limits(memory_bytes, offer.millicpus)).await
+}
+
+fn files_bytes(network: &str) -> u64 {
+    let pods = entries(Path::new(PODS).join(network));
+    pods.iter().filter_map(|pod| Name::new(network, pod).ok()?.number(FILES)).sum()
+}
+
+/// Takes the memory for the files of a pod from the offer, before they are written.
+pub(crate) fn reserve_files(name: &Name, containers: &[Container]) -> Result<()> {
+    let paths = containers.iter().flat_map(|container| container.files.keys());
+    let inodes: usize = paths.map(|path| path.matches('/').count()).sum();
+    // Each exists as a file and in the description of the pod.
+    let bytes = 2 * serde_json::to_vec(containers)?.len() as u64 + inodes as u64 * INODE_BYTES;
+    let share =
+        read::<Offer>(&name.network, OFFER).map_or(u64::MAX, |offer| offer.memory_bytes / FILES_SHARE);
+    ensure!(
+        files_bytes(&name.network) + bytes <= share && bytes + RUN_RESERVE_BYTES <= free_bytes(PODS),
+        "its files and secrets do not fit into the memory that this machine offers: put large files into an image"
+    );
+    fs::create_dir_all(name.path("started"))?;
+    Ok(name.write(FILES, bytes.to_string())?)
+}
+
+pub(crate) fn process_limits(network: &str) -> ProcessLimits {
+    let offer = read::<Offer>(network, OFFER).unwrap_or_default();
+    let own = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
+    ProcessLimits {
+        file_bytes: if offer.disk_bytes == 0 { u64::MAX } else { offer.disk_bytes },
+        open_files: (offer.memory_bytes / BYTES_PER_OPEN_FILE).max(OPEN_FILES_MIN).min(own),
+    }
+}
+
+/// The bytes of disk space that are left of the offer. Fails if replicas use more than it.
+pub(crate) fn require_room(network: &str) -> Result<u64> {
+    let Some(Disk { used_bytes, limit_bytes }) = read(network, DISK) else { return Ok(u64::MAX) };
+    ensure!(
+        used_bytes <= limit_bytes,
+        "replicas use {} MiB of disk, and this machine offers {}: raise `work offer --disk`, or delete old volumes",
+        used_bytes.div_ceil(1 << 20),
+        limit_bytes >> 20
+    );
+    Ok(limit_bytes - used_bytes)
+}
+
+/// Measures again after each change of the pods, and as soon as the file systems have lost as much as an offer had left.
+pub(crate) async fn enforce(pods: Rc<Pods>) {
+    let mut changes = pods.all.subscribe();
+    let mut reviews = BTreeMap::<String, Review>::new();
+    while changes.wait_for(|all| !all.is_empty()).await.is_ok() {
+        let began = Instant::now();
+        let free = FreeSpace::now();
+        let mut room = u64::MAX;
+        for network in entries(PODS) {
+            let Some(offer) = read::<Offer>(&network, OFFER) else { continue };
+            if let Err(error) = reviews.entry(network.clone()).or_default().run(&pods, &network, &offer).await
+            {
+                tracing::warn!("cannot enforce the offer for {network}: {error:#}");
+            }
+            room = room.min(require_room(&network).unwrap_or(0));
+        }
+        let due = Instant::now() + if room == 0 { MEASURE_INTERVAL_FULL } else { MEASURE_INTERVAL };
+        sleep(began.elapsed().max(FREE_SPACE_INTERVAL)).await;
+        while Instant::now() < due
+            && free.consumed() <= room
+            && changes.has_changed().is_ok_and(|is_new| !is_new)
+        {
+            sleep(FREE_SPACE_INTERVAL).await;
+        }
+    }
+}
+
+/// The results of the previous measurement of a network.
+#[derive(Default)]
+struct Review {
+    usage: BTreeMap<Name, u64>,
+    files_mib: u64,
+}
+
+impl Review {
+    async fn run(&mut self, pods: &Rc<Pods>, network: &str, offer: &Offer) -> Result<()> {
+        let files_mib = files_bytes(network) >> 20;
+        if std::mem::replace(&mut self.files_mib, files_mib) != files_mib {
+            limit_slice(&pods.bus, network).await?;
+        }
+        let directories = directories(network);
+        let usage = tokio::task::spawn_blocking(move || usage::measure(&directories)).await??;
+        let before = std::mem::replace(&mut self.usage, usage);
+        let of_pods: u64 = self.usage.values().sum();
+        // An offer from before `--disk` must not stop the databases that already run.
+        let limit_bytes = match offer.disk_bytes {
+            0 => (of_pods + images::bytes(network) + free_bytes("/var/lib")) / 10 * 9,
+            bytes => bytes,
+        };
+        if of_pods + images::bytes(network) > limit_bytes {
+            images::remove_unused(network).await;
+        }
+        write(network, DISK, &Disk { used_bytes: of_pods + images::bytes(network), limit_bytes })?;
+        let Err(reason) = require_room(network) else { return Ok(()) };
+        let running = self.usage.iter().filter(|(name, _)| pods.is_running(name));
+        let growth =
+            running.map(|(name, now)| (now.saturating_sub(before.get(name).copied().unwrap_or(0)), name));
+        match growth.max() {
+            Some((1.., name)) => pods.evict(name, reason.to_string()).await,
+            Some(_) | None => Ok(()),
+        }
+    }
+}
+
+/// Everything that the pods of a network can write to, and the volumes that earlier pods have left.
+fn directories(network: &str) -> BTreeMap<PathBuf, Name> {
+    let names =
+        |directory: PathBuf| entries(directory).into_iter().filter_map(|pod| Name::new(network, &pod).ok());
+    let mut directories = BTreeMap::new();
+    for is_persistent in [true, false] {
+        let volumes = names(Path::new(PRIVATE).join(name::volumes(network, is_persistent)));
+        directories.extend(volumes.map(|name| (Path::new(PRIVATE).join(name.volumes(is_persistent)), name)));
+    }
+    for task in names(Path::new(PODS).join(network)).flat_map(|name| tasks(&name)) {
+        let paths = if task.container.image.is_some() {
+            podman::directories(&task)
+        } else {
+            systemd::directories(&task)
+        };
+        directories.extend(paths.into_iter().map(|path| (path, task.name.clone())));
+    }
+    directories
+}
+
+fn read<T: serde::de::DeserializeOwned>(network: &str, file: &str) -> Option<T> {
+    serde_json::from_slice(&fs::read(Path::new(PODS).join(network).join(file)).ok()?).ok()
+}
+
+fn write(network: &str, file: &str, value: &impl Serialize) -> Result<()> {
+    let directory = Path::new(PODS).join(network);
+    fs::write(directory.join(".new"), serde_json::to_vec(value)?)?;
+    Ok(fs::rename(directory.join(".new"), directory.join(file))?)
+}
