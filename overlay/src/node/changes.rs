@@ -16,7 +16,9 @@ use wire::{Candidate, Chain, Kind, NetworkId, NodeId};
 impl Node {
     /// Applies the content of a record that is not a lease.
     pub(super) fn apply(&mut self, content: Content, now: Instant) {
-        if matches!(content, Content::Member { .. } | Content::Reissue { .. }) {
+        let is_others =
+            matches!(&content, Content::Member { chain, .. } if chain.claims().node != self.identity.node());
+        if is_others || matches!(content, Content::Reissue { .. }) {
             // A credential may delegate a name, or replace its owner.
             self.enter_naming(|naming, around| naming.names_changed(around, now), now);
         }
