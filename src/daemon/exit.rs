@@ -13,15 +13,17 @@ use super::control_thread::{ControlThread, ReplySender};
 use super::driver::Driver;
 use super::parse::parse_node;
 use super::refusal::{CallError, CallErrorKind, refusal};
-use super::routes::everything;
 use crate::exit::{Choice, ExitError, KillSwitch, KillSwitchPlan};
 use crate::forwarding;
 use crate::io::clock;
-use crate::io::netlink::Netlink;
+use crate::io::netlink::{Netlink, NetlinkError, everything};
 use crate::store::StateDirectory;
 
 /// The port on which an exit answers DNS queries.
 const DNS_PORT: u16 = 53;
+/// The problem of a kill switch whose saved choice cannot be read.
+const CHOICE_LOST: &str = "The kill switch blocks all traffic outside the mesh, because exit.state is damaged or cannot \
+    be read: run `hopmesh exit use NODE`, or `hopmesh exit use none`.";
 /// Private and link-local ranges (RFC 1918, RFC 3927, RFC 4193). A route outside them may lead to the internet, even
 /// if a router calls it local.
 const LAN_V4: [Ipv4Net; 4] = [
@@ -85,17 +87,22 @@ impl Exit {
         interface: &str,
         network: &str,
     ) -> Result<Self> {
-        let kill_switch = KillSwitch::load(directory, network)?;
+        let kill_switch = KillSwitch::load(directory, network);
         let lan = match kill_switch.choice() {
             Some(_) => lan(&netlink.reached_beside(interface).await?.routes),
             None => vec![],
         };
         let mut exit = Self { kill_switch, lan, pending_change: None, is_old: false, problem: None };
-        if let Some(choice) = exit.kill_switch.choice() {
-            let plan = exit.plan(choice, interface);
-            exit.kill_switch.close(choice, plan, directory).await?;
-        }
+        exit.update(interface).await;
         Ok(exit)
+    }
+
+    /// Adapts the kill switch to the interface and the local networks. A failure must not stop the node, which may be
+    /// the only way to this machine.
+    async fn update(&mut self, interface: &str) {
+        let plan = self.plan(self.choice().is_some_and(|choice| choice.allow_lan), interface);
+        let updated = self.kill_switch.update(plan).await;
+        self.problem = updated.err().map(|error| format!("The kill switch is not up to date: {error}."));
     }
 
     /// The user's choice, if an exit is in use.
@@ -112,20 +119,22 @@ impl Exit {
 
     /// Opens the kill switch, because this machine is no longer a member.
     pub(super) async fn leave(&mut self, directory: &StateDirectory) {
-        if let Err(error) = self.kill_switch.open(directory).await {
+        if self.kill_switch.is_closed()
+            && let Err(error) = self.kill_switch.open(directory).await
+        {
             tracing::error!("{error}");
         }
     }
 
-    fn plan(&self, choice: Choice, interface: &str) -> KillSwitchPlan {
-        let lan = choice.allow_lan.then(|| self.lan.clone());
+    fn plan(&self, allow_lan: bool, interface: &str) -> KillSwitchPlan {
+        let lan = allow_lan.then(|| self.lan.clone());
         KillSwitchPlan { interface: Some(interface.to_owned()), lan }
     }
 
-    /// The prefixes that bypass the exit, or `None` if no exit is in use.
+    /// The prefixes that bypass the exit, or `None` if the kill switch is open.
     fn way_out(&self) -> Option<Vec<IpNet>> {
-        let choice = self.choice()?;
-        Some(if choice.allow_lan { self.lan.clone() } else { vec![] })
+        let allow_lan = self.choice().is_some_and(|choice| choice.allow_lan);
+        self.kill_switch.is_closed().then(|| if allow_lan { self.lan.clone() } else { vec![] })
     }
 
     /// Restores the kill switch. Returns whether another program had changed it.
@@ -133,7 +142,20 @@ impl Exit {
         self.kill_switch.hold().await
     }
 
+    /// Sets the routes of the kill switch, with the same exceptions as the table of the mesh. Returns whether any was
+    /// missing.
+    pub(super) async fn hold_routes(
+        &self,
+        netlink: &Netlink,
+        beside: &[IpNet],
+    ) -> Result<bool, NetlinkError> {
+        self.kill_switch.hold_routes(netlink, beside).await
+    }
+
     pub(super) fn problem(&self) -> Option<String> {
+        if self.kill_switch.is_closed() && self.choice().is_none() {
+            return Some(CHOICE_LOST.to_owned());
+        }
         self.problem.clone()
     }
 }
@@ -151,7 +173,7 @@ impl Driver {
     /// Starts or stops advertising this machine as an exit.
     fn offer_exit(&mut self, is_offered: bool) -> Result<(), CallError> {
         let refuse = |message: &str| Err(CallError::new(CallErrorKind::Precondition, message.to_owned()));
-        if is_offered && self.exit.choice().is_some() {
+        if is_offered && self.exit.kill_switch.is_closed() {
             return refuse("this machine uses an exit itself: run `hopmesh exit use none` first");
         }
         if is_offered && !self.answers_members() {
@@ -207,21 +229,17 @@ impl Driver {
             };
             let _gone = reply.send(answer);
         }
-        if std::mem::take(&mut self.exit.is_old)
-            && let Some(choice) = self.exit.choice()
-        {
-            let plan = self.exit.plan(choice, self.host.name());
-            let followed = self.exit.kill_switch.update(plan).await;
-            self.exit.problem =
-                followed.err().map(|error| format!("Local networks are not reachable: {error}."));
+        if std::mem::take(&mut self.exit.is_old) {
+            self.exit.update(self.host.name()).await;
             self.routes.lead(self.exit.way_out());
         }
     }
 
     /// Closes the kill switch first, so that nothing leaks if a later step fails.
     async fn close_kill_switch(&mut self, choice: Choice, netlink: &Netlink) -> Result<(), ExitError> {
-        let plan = self.exit.plan(choice, self.host.name());
+        let plan = self.exit.plan(choice.allow_lan, self.host.name());
         self.exit.kill_switch.close(choice, plan, self.files.directory()).await?;
+        self.exit.problem = None;
         self.routes.lead(self.exit.way_out());
         self.node.handle_exit(Some(choice.node));
         self.drain_outputs();
@@ -232,6 +250,7 @@ impl Driver {
     }
 
     async fn open_kill_switch(&mut self, netlink: &Netlink) -> Result<(), ExitError> {
+        self.exit.problem = None;
         self.dns.set_upstreams(None);
         self.dns.resolve_all_names(false, &self.own(), self.files.directory()).await;
         self.node.handle_exit(None);

@@ -15,9 +15,9 @@ use super::diagnosis;
 use super::driver::Driver;
 use super::parse::parse_address;
 use super::refusal::{CallError, CallErrorKind, invalid, refusal};
-use super::routes::everything;
 use super::state;
 use crate::io::clock;
+use crate::io::netlink::everything;
 
 /// How long a command waits for a new guest's address. A running admin assigns one within a second; if that admin
 /// fails, another one does so `GRANT_DELAY_S` later.

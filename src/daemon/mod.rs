@@ -71,11 +71,12 @@ use program::Paths;
 use tokio::runtime::{Builder, Runtime};
 
 use self::lifecycle::Shutdown;
+use crate::exit::{self as kill_switch, KillSwitch};
 use crate::forwarding;
 use crate::io::descriptor_store::{self, Inherited};
 use crate::io::host;
 use crate::resolver::{Host, restore};
-use crate::store::StateDirectory;
+use crate::store::{StateDirectory, StoreError};
 
 /// How a node starts.
 pub enum Launch {
@@ -253,7 +254,9 @@ pub fn leave_offline(state_dir: &Path, force: bool) -> anyhow::Result<()> {
     }
     // Only this directory records the changes that a killed node made to the machine, so undo them first.
     undo_changes(&directory, false)?;
-    open_exit_of(&directory)?;
+    if kill_switch::may_be_chosen(state_dir) {
+        open_exit_of(&directory)?;
+    }
     let wiped = directory.wipe()?;
     if !wiped.left.is_empty() {
         tracing::warn!(left = ?wiped.left, "kept files in the state directory that do not belong to Hopmesh");
@@ -299,11 +302,33 @@ pub fn open_exit(state_dir: &Path) -> anyhow::Result<bool> {
 /// # Errors
 /// When the node is running, or the kill switch cannot be closed.
 pub fn close_exit(state_dir: &Path) -> anyhow::Result<bool> {
-    if !has_entries(state_dir) {
+    runtime()?.block_on(close_exit_in(state_dir))
+}
+
+/// See [`close_exit`]. No damage to the state directory keeps the kill switch open.
+async fn close_exit_in(state_dir: &Path) -> anyhow::Result<bool> {
+    if !kill_switch::may_be_chosen(state_dir) {
         return Ok(false);
     }
-    let directory = StateDirectory::open(state_dir)?;
-    Ok(runtime()?.block_on(crate::exit::close_again(&directory))?)
+    let kill_switch = match StateDirectory::open(state_dir) {
+        Ok(directory) => load_kill_switch(&directory),
+        Err(error @ StoreError::AlreadyRunning(_)) => return Err(error.into()),
+        Err(_) => KillSwitch::unreadable(network_by_path(state_dir)),
+    };
+    kill_switch.close_again().await?;
+    Ok(kill_switch.is_closed())
+}
+
+fn load_kill_switch(directory: &StateDirectory) -> KillSwitch {
+    let name = state::load_network_name(directory);
+    KillSwitch::load(directory, name.as_deref().unwrap_or(network_by_path(directory.path())))
+}
+
+/// The network of a state directory whose files cannot be read.
+fn network_by_path(state_dir: &Path) -> &str {
+    let name = state_dir.file_name().and_then(|name| name.to_str());
+    name.filter(|name| Paths::new(Some(name), None).state_dir == state_dir)
+        .unwrap_or(program::DEFAULT_NETWORK)
 }
 
 /// Whether the directory contains anything. Opening an empty one would create a lock file in it.
@@ -317,7 +342,10 @@ fn runtime() -> io::Result<Runtime> {
 }
 
 fn open_exit_of(directory: &StateDirectory) -> anyhow::Result<bool> {
-    Ok(runtime()?.block_on(crate::exit::open(directory))?)
+    let mut kill_switch = load_kill_switch(directory);
+    let was_closed = kill_switch.is_closed();
+    runtime()?.block_on(kill_switch.open(directory))?;
+    Ok(was_closed)
 }
 
 /// Undoes the changes that a killed node made to this machine. Returns whether there were any.

@@ -3,7 +3,7 @@
 
 mod view;
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
 use ipnet::IpNet;
 use overlay::state::Network;
@@ -23,7 +23,7 @@ use crate::dns::PortRedirect;
 use crate::forwarding::{self, Forwarding, ForwardingError, ForwardingPlan};
 use crate::io::clock;
 use crate::io::mark::MARK;
-use crate::io::netlink::{Netlink, NetlinkError, Table};
+use crate::io::netlink::{Netlink, NetlinkError, Table, everything};
 use crate::store::StateDirectory;
 
 #[tonic::async_trait]
@@ -187,6 +187,7 @@ impl Routes {
         // Peers may have addresses in prefixes that are routed into the mesh. A strict reverse-path filter would drop
         // their datagrams, unless these are marked.
         let routes_outside_mesh = !wanted.taken.is_empty() || self.way_out.is_some();
+        self.content = content(&wanted, self.way_out.as_deref());
         let plan = ForwardingPlan {
             network: self.network.clone(),
             interface: interface.to_owned(),
@@ -195,8 +196,9 @@ impl Routes {
             askers: self.askers.clone(),
             marked_port: (routes_outside_mesh && forwarding::is_strict()).then_some(port),
             served: wanted.served.clone(),
+            confined: [&wanted.mesh[..], &wanted.taken, &wanted.blocked].concat(),
+            beside: self.content.beside.clone(),
         };
-        self.content = content(&wanted, self.way_out.as_deref());
         self.applied = wanted;
         // Try every step even if another one fails. Traffic must not leave unencrypted, even without a disk or
         // nftables.
@@ -214,6 +216,11 @@ impl Routes {
         // Fill the table before the rule selects it.
         let is_filled = netlink.fill_table(self.table, interface, &self.content).await?;
         Ok(netlink.divert(self.table, MARK).await? | is_filled)
+    }
+
+    /// The prefixes that our table leaves to the machine's other tables.
+    pub(super) fn beside(&self) -> &[IpNet] {
+        &self.content.beside
     }
 
     /// The routes that this machine advertises.
@@ -262,11 +269,6 @@ fn content(wanted: &HostRoutes, way_out: Option<&[IpNet]>) -> Table {
     }
 }
 
-/// The default routes of both address families.
-pub(super) fn everything() -> [IpNet; 2] {
-    [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()].map(|any: IpAddr| IpNet::new_assert(any, 0))
-}
-
 /// The number of a network's routing table: "HM" and two bytes of the network's id, which keeps several networks on
 /// one machine apart.
 pub(super) fn table(network: &NetworkId) -> u32 {
@@ -303,6 +305,8 @@ impl Driver {
         let (interface, port) = (self.host.name(), self.shared.udp.port());
         let directory = self.files.directory();
         let followed = self.routes.update(wanted, netlink, interface, own, port, directory).await;
+        let blocked = self.exit.hold_routes(netlink, self.routes.beside()).await;
+        let followed = followed.and(blocked.map(drop).map_err(ForwardingError::from));
         if !self.routes.forwarding.has_rules() {
             self.dns.answer_at_own_ports(&self.own(), self.files.directory()).await;
             self.routes.port_redirects.clear();

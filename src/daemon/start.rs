@@ -51,6 +51,8 @@ pub(super) async fn start(params: LaunchParams, on_progress: &mut dyn FnMut(&Pro
     };
     check_invite(&params, invite.as_ref())?;
     let mut paths = paths_of(&params, invite.as_ref().map(|invite| invite.network_name.as_str()));
+    // This comes first, because any later step may fail. They all meet and report the same errors.
+    let _reported_later = super::close_exit_in(&paths.state_dir).await;
     let directory = open(&paths).await?;
     let loaded = state::load(&directory)?;
     if let Some(loaded) = &loaded {

@@ -203,6 +203,13 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
 }
 
 /// Reads the routes that this machine advertises.
+/// The name of the network, if the membership can be read. Changes no file.
+pub(super) fn load_network_name(directory: &StateDirectory) -> Option<String> {
+    let identity = load_identity(directory).ok()??;
+    let bytes = directory.read(store_file(state::StateFile::Network)).ok()??;
+    Some(Network::decode(&bytes, &identity).ok()?.name.to_string())
+}
+
 fn load_offers(directory: &StateDirectory) -> Result<Vec<AdvertisedRoute>> {
     let Some(bytes) = directory.read(OFFERS)? else { return Ok(vec![]) };
     let offers: Vec<AdvertisedRoute> =

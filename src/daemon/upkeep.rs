@@ -112,7 +112,9 @@ impl Driver {
                 Ok(held.is_restored)
             }
             Part::Routes => {
-                self.routes.hold(netlink, self.host.name()).await.map_err(|error| error.to_string())
+                let kill_switch = self.exit.hold_routes(netlink, self.routes.beside()).await;
+                let mesh = self.routes.hold(netlink, self.host.name()).await;
+                kill_switch.and_then(|kill_switch| Ok(mesh? | kill_switch)).map_err(|error| error.to_string())
             }
             Part::Firewall => {
                 let kill_switch = self.exit.hold().await.map_err(|error| error.to_string())?;

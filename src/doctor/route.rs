@@ -1,11 +1,16 @@
 //! Checks that packets for the mesh are routed to its interface, through our routing table and its rule.
 
+use std::net::IpAddr;
+
 use ipnet::IpNet;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::{Inputs, Outcome};
 use crate::io::program;
+
+/// Maximum number of prefixes that are tried, because each one runs a program.
+const PROBES_MAX: usize = 16;
 
 /// A route in the output of `ip -j route`, reduced to the fields that we need.
 #[derive(Debug, Deserialize)]
@@ -47,7 +52,44 @@ pub(super) fn check(around: &Inputs) -> Outcome {
             Err(why) => return Outcome::skipped(format!("cannot read the routes: {why}")),
         }
     }
-    judge(&routes, &rules, &ours, &interface)
+    let tables = judge(&routes, &rules, &ours, &interface);
+    if matches!(tables, Outcome::Failed { .. }) {
+        return tables;
+    }
+    probes(&routes, &interface).find_map(|address| diverted(address, &interface)).unwrap_or(tables)
+}
+
+/// One address from each prefix that is routed to the mesh, unless a longer prefix of our table contains it.
+fn probes<'a>(routes: &'a [Route], interface: &'a str) -> impl Iterator<Item = IpAddr> + 'a {
+    let is_ours = move |route: &&Route| {
+        route.kind.is_none()
+            && route.table.as_deref() != Some("local")
+            && route.dev.as_deref() == Some(interface)
+    };
+    let probe = move |route: &Route| {
+        let prefix = destination(&route.dst)?;
+        let address = prefix.hosts().next_back()?;
+        let others = routes.iter().filter(|other| other.table == route.table);
+        let mut others = others.filter_map(|other| destination(&other.dst));
+        let is_shadowed =
+            others.any(|other| other.contains(&address) && other.prefix_len() > prefix.prefix_len());
+        (!is_shadowed).then_some(address)
+    };
+    routes.iter().filter(is_ours).filter_map(probe).take(PROBES_MAX)
+}
+
+/// Asks the kernel for the route to an address. Our table has no effect if an earlier rule selects another one.
+fn diverted(address: IpAddr, interface: &str) -> Option<Outcome> {
+    let answer =
+        program::run("ip", &["-j", "route", "get", &address.to_string()]).and_then(|text| parse(&text));
+    let route: Option<Route> = answer.ok().and_then(|mut routes| routes.pop());
+    let dev = route.and_then(|route| route.dev).unwrap_or_else(|| "nowhere".to_owned());
+    (dev != interface && dev != "lo").then(|| {
+        Outcome::failed(
+            format!("{address} is routed to {dev} instead of {interface}, because a rule of another program comes first"),
+            "find that rule with `ip rule`, and remove it or give it a priority above 30001",
+        )
+    })
 }
 
 fn parse<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
@@ -122,7 +164,7 @@ fn clash(route: &Route, prefix: IpNet, interface: &str) -> Option<Outcome> {
 
 /// Parses a prefix, or a single address as a prefix.
 fn destination(text: &str) -> Option<IpNet> {
-    text.parse().ok().or_else(|| text.parse().ok().map(|address: std::net::IpAddr| address.into()))
+    text.parse().ok().or_else(|| text.parse().ok().map(|address: IpAddr| address.into()))
 }
 
 #[cfg(test)]

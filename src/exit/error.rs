@@ -1,5 +1,6 @@
 //! Errors of the kill switch, each with a solution.
 
+use crate::io::netlink::NetlinkError;
 use crate::store::StoreError;
 
 /// Why the kill switch could not be changed.
@@ -10,12 +11,10 @@ pub enum ExitError {
         "cannot set the rules that block traffic outside the exit: {0}; they need nftables (`apt install nftables`)"
     )]
     Nft(String),
-    /// The choice cannot be read or written.
+    /// The kernel rejects our routes or routing rules.
+    #[error("cannot change the routes that block traffic outside the exit: {0}")]
+    Routes(#[from] NetlinkError),
+    /// The choice cannot be written.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The saved choice is malformed.
-    #[error(
-        "exit.state, which contains the chosen exit, is damaged: restore it from a backup; or remove it, and the rules that block all traffic with `nft delete table inet hopmesh-NETWORK-exit`"
-    )]
-    Malformed,
 }

@@ -5,10 +5,11 @@
 //! none chosen:  restore DNS ──▶ restore routes ──▶ turn off the kill switch ──▶ delete the saved choice
 //! ```
 //!
-//! The kill switch is a separate nftables table. It stays when the node ends for any reason, and only the user can open
-//! it. Nothing leaks while the exit is unreachable, while the node starts, or after it was killed. A reboot removes the
-//! rules; [`close_again`] restores them before the network is up. If another program removes them, [`KillSwitch::hold`]
-//! restores them as soon as the change is noticed.
+//! The kill switch has two layers, each of which suffices: an nftables table, and a routing table that rejects
+//! everything. So it holds when a firewall flushes the one, or a network manager the other, while no node could restore
+//! it. Both stay when the node ends for any reason, and only the user can remove them. A reboot does too, so
+//! [`KillSwitch::close_again`] restores them before the network is up. If the saved choice cannot be read, the kill
+//! switch is closed.
 //!
 //! **Must never** open a kill switch that the user has closed. Neither a stop nor a crash nor
 //! [`crate::daemon::restore_host`] opens it.
@@ -20,11 +21,15 @@ mod ruleset;
 pub use error::ExitError;
 pub use record::Choice;
 
+use std::path::Path;
+
 use ipnet::IpNet;
 
+use crate::io::mark::MARK;
+use crate::io::netlink::{Netlink, NetlinkError};
 use crate::io::nftables;
 use crate::store::StateDirectory;
-use record::Record;
+use record::{Record, Saved};
 
 /// The traffic that the kill switch lets through.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,72 +45,96 @@ pub struct KillSwitchPlan {
 pub struct KillSwitch {
     /// Name of our nftables table.
     table: String,
-    record: Option<Record>,
+    saved: Saved,
     applied: Option<KillSwitchPlan>,
+}
+
+/// Whether an exit may have been chosen in this state directory, even if the directory cannot be opened.
+#[must_use]
+pub fn may_be_chosen(state_dir: &Path) -> bool {
+    record::exists(state_dir)
 }
 
 impl KillSwitch {
     /// Loads the user's choice for `network`.
-    ///
-    /// # Errors
-    /// [`ExitError`] if the choice cannot be read.
-    pub fn load(state: &StateDirectory, network: &str) -> Result<Self, ExitError> {
-        let record = record::read(state)?;
-        let table = record.as_ref().map(|record| record.table.clone());
-        let table = table.unwrap_or_else(|| format!("hopmesh-{network}-exit"));
-        Ok(Self { table, record, applied: None })
+    #[must_use]
+    pub fn load(state: &StateDirectory, network: &str) -> Self {
+        let mut kill_switch = Self { saved: record::read(state), ..Self::unreadable(network) };
+        if let Saved::Chosen(record) = &kill_switch.saved {
+            kill_switch.table.clone_from(&record.table);
+        }
+        kill_switch
+    }
+
+    /// The kill switch of a network whose saved choice cannot be read.
+    #[must_use]
+    pub fn unreadable(network: &str) -> Self {
+        Self { table: format!("hopmesh-{network}-exit"), saved: Saved::Unreadable, applied: None }
+    }
+
+    /// Whether traffic outside the mesh must be blocked. If there is no [`Self::choice`] then, it was lost.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.saved != Saved::Open
     }
 
     /// The exit that the user has chosen.
     #[must_use]
     pub fn choice(&self) -> Option<Choice> {
-        self.record.as_ref().map(|record| record.choice)
+        match &self.saved {
+            Saved::Chosen(record) => Some(record.choice),
+            Saved::Open | Saved::Unreadable => None,
+        }
     }
 
     /// Closes the kill switch for all traffic except that in `plan`, until it is opened again, even after restarts.
-    /// Saves the choice first.
+    /// Saves the choice first. [`Self::hold_routes`] adds the second layer.
     ///
     /// # Errors
-    /// [`ExitError`]; the kill switch and the choice are then unchanged.
+    /// [`ExitError`]; the kill switch is then unchanged.
     pub async fn close(
         &mut self,
         choice: Choice,
         plan: KillSwitchPlan,
         state: &StateDirectory,
     ) -> Result<(), ExitError> {
-        let before = self.record.clone();
-        let record = Record { choice, table: self.table.clone() };
-        // At a start, the choice is saved already, and the disk may be full.
-        if before.as_ref() != Some(&record) {
-            record::write(state, Some(&record))?;
-        }
-        self.record = Some(record);
-        let closed = self.apply(plan).await;
-        if closed.is_err() {
-            if before.is_none() {
-                self.take_back().await;
+        let chosen = Saved::Chosen(Record { choice, table: self.table.clone() });
+        record::write(state, &chosen)?;
+        if let Err(error) = self.apply(plan).await {
+            if !self.is_closed() {
+                // If this fails too, there were no rules.
+                let _never_there = nftables::apply(&nftables::removal(&self.table)).await;
             }
-            record::write(state, before.as_ref())?;
-            self.record = before;
+            record::write(state, &self.saved)?;
+            return Err(error);
         }
-        closed
+        self.saved = chosen;
+        Ok(())
     }
 
-    /// Removes rules after a failed attempt to close the kill switch. If this fails too, there were none.
-    async fn take_back(&self) {
-        let Some(Record { table, .. }) = &self.record else { return };
-        let _never_there = nftables::apply(&nftables::removal(table)).await;
+    /// Restores a closed kill switch after a reboot, before there is a mesh interface. When the node starts, it allows
+    /// the mesh interface and local networks. Keeps the exceptions of a kill switch that is still in place.
+    ///
+    /// # Errors
+    /// [`ExitError`], after trying both layers.
+    pub async fn close_again(&self) -> Result<(), ExitError> {
+        if !self.is_closed() {
+            return Ok(());
+        }
+        let rules = ruleset::ruleset(&self.table, &KillSwitchPlan { interface: None, lan: None });
+        let was_missing = nftables::put_back(&self.table, &rules).await;
+        if was_missing != Ok(false) {
+            self.hold_routes(&Netlink::open()?, &[]).await?;
+        }
+        was_missing.map(drop).map_err(ExitError::Nft)
     }
 
-    /// Updates the rules after a change of the local networks.
+    /// Updates the nftables rules of a closed kill switch.
     ///
     /// # Errors
     /// [`ExitError`].
     pub async fn update(&mut self, plan: KillSwitchPlan) -> Result<(), ExitError> {
-        match self.record {
-            Some(_) => self.apply(plan).await,
-            None => Ok(()),
-        }
+        if self.is_closed() { self.apply(plan).await } else { Ok(()) }
     }
 
     async fn apply(&mut self, plan: KillSwitchPlan) -> Result<(), ExitError> {
@@ -116,7 +145,7 @@ impl KillSwitch {
         Ok(())
     }
 
-    /// Restores our rules if another program has removed them. Returns whether this was necessary.
+    /// Restores our nftables rules if another program has removed them. Returns whether this was necessary.
     ///
     /// # Errors
     /// [`ExitError`]; the next change of any nftables rules is an opportunity to retry.
@@ -125,43 +154,38 @@ impl KillSwitch {
         nftables::put_back(&self.table, &ruleset::ruleset(&self.table, plan)).await.map_err(ExitError::Nft)
     }
 
-    /// Opens the kill switch.
+    /// Sets the routes of a closed kill switch, which reject everything except the prefixes in `beside`. Returns
+    /// whether anything was missing.
+    ///
+    /// # Errors
+    /// [`NetlinkError`].
+    pub async fn hold_routes(&self, netlink: &Netlink, beside: &[IpNet]) -> Result<bool, NetlinkError> {
+        if self.is_closed() { netlink.block(self.routing_table(), MARK, beside).await } else { Ok(false) }
+    }
+
+    /// Opens the kill switch, even if its saved choice is damaged or was deleted.
     ///
     /// # Errors
     /// [`ExitError`]; the choice is still saved then.
     pub async fn open(&mut self, state: &StateDirectory) -> Result<(), ExitError> {
         self.applied = None;
-        if let Some(record) = &self.record {
-            undo(record, state).await?;
+        let rules = nftables::apply(&nftables::removal(&self.table)).await.map_err(ExitError::Nft);
+        let routes = Netlink::open()?.undivert(self.routing_table()).await;
+        // A machine that never chose an exit need not have nftables.
+        if self.is_closed() {
+            rules.and(routes.map_err(ExitError::from))?;
+            record::write(state, &Saved::Open)?;
         }
-        self.record = None;
+        self.saved = Saved::Open;
         Ok(())
     }
-}
 
-/// Restores a closed kill switch after a reboot, before there is a mesh interface. Returns whether it was closed. When
-/// the node starts, it allows the mesh interface and local networks.
-///
-/// # Errors
-/// [`ExitError`].
-pub async fn close_again(state: &StateDirectory) -> Result<bool, ExitError> {
-    let Some(record) = record::read(state)? else { return Ok(false) };
-    let plan = KillSwitchPlan { interface: None, lan: None };
-    nftables::apply(&ruleset::ruleset(&record.table, &plan)).await.map_err(ExitError::Nft)?;
-    Ok(true)
-}
-
-/// Opens the kill switch of a network whose node is not running. Returns whether it was closed.
-///
-/// # Errors
-/// [`ExitError`].
-pub async fn open(state: &StateDirectory) -> Result<bool, ExitError> {
-    let Some(record) = record::read(state)? else { return Ok(false) };
-    undo(&record, state).await?;
-    Ok(true)
-}
-
-async fn undo(record: &Record, state: &StateDirectory) -> Result<(), ExitError> {
-    nftables::apply(&nftables::removal(&record.table)).await.map_err(ExitError::Nft)?;
-    record::write(state, None)
+    /// The number of our routing table: "HK" and a hash of the name, because nothing else may be readable. Later
+    /// versions must find the same table.
+    fn routing_table(&self) -> u32 {
+        let hash =
+            self.table.bytes().fold(0_u16, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
+        let [high, low] = hash.to_be_bytes();
+        u32::from_be_bytes([b'H', b'K', high, low])
+    }
 }

@@ -1,13 +1,15 @@
 //! The saved choice of an exit, and the changes to undo when it is withdrawn.
 
+use std::path::Path;
+
 use minicbor::{Decode, Encode};
 use wire::NodeId;
 
 use super::error::ExitError;
 use crate::store::{StateDirectory, StateFile};
 
-/// Precious: the choice cannot be recovered from elsewhere, and without it, a reboot would open the kill switch. Empty if
-/// no exit is chosen.
+/// Precious: the choice cannot be recovered from elsewhere, and without it, a reboot would open the kill switch. Absent if
+/// no exit is chosen, so that no damage can close the kill switch then. Older versions left an empty content instead.
 const EXIT: StateFile = StateFile::precious("exit");
 
 /// The user's choice.
@@ -31,19 +33,42 @@ pub(super) struct Record {
     pub(super) table: String,
 }
 
-pub(super) fn read(state: &StateDirectory) -> Result<Option<Record>, ExitError> {
-    match state.read(EXIT)? {
-        None => Ok(None),
-        Some(bytes) if bytes.is_empty() => Ok(None),
-        Some(bytes) => minicbor::decode(&bytes).map(Some).map_err(|_| ExitError::Malformed),
+/// What the state directory says about the kill switch.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Saved {
+    Open,
+    Chosen(Record),
+    /// The file is damaged or cannot be read. The kill switch is closed, but the exit is unknown.
+    Unreadable,
+}
+
+/// Whether the state directory has the file. This needs neither its lock nor a working disk for writes.
+pub(super) fn exists(state_dir: &Path) -> bool {
+    EXIT.path_in(state_dir).symlink_metadata().is_ok()
+}
+
+pub(super) fn read(state: &StateDirectory) -> Saved {
+    match state.read(EXIT) {
+        Ok(None) => Saved::Open,
+        Ok(Some(bytes)) if bytes.is_empty() => {
+            let _retried_at_the_next_start = state.remove(EXIT);
+            Saved::Open
+        }
+        Ok(Some(bytes)) => minicbor::decode(&bytes).map_or(Saved::Unreadable, Saved::Chosen),
+        Err(_) => Saved::Unreadable,
     }
 }
 
-pub(super) fn write(state: &StateDirectory, record: Option<&Record>) -> Result<(), ExitError> {
-    let bytes = record
-        .map(|record| minicbor::to_vec(record).expect("writing to memory does not fail"))
-        .unwrap_or_default();
-    Ok(state.write(EXIT, &bytes)?)
+pub(super) fn write(state: &StateDirectory, saved: &Saved) -> Result<(), ExitError> {
+    match saved {
+        Saved::Open => state.remove(EXIT)?,
+        Saved::Chosen(record) => {
+            state.write(EXIT, &minicbor::to_vec(record).expect("writing to memory does not fail"))?;
+        }
+        // Any file keeps the kill switch closed.
+        Saved::Unreadable => {}
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -51,18 +76,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_choice_is_read_until_it_is_taken_back_and_damage_is_said() {
+    fn no_damage_turns_a_choice_into_an_open_kill_switch() {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("state");
         let state = StateDirectory::open(&path).unwrap();
-        assert_eq!(read(&state).unwrap(), None);
+        assert_eq!(read(&state), Saved::Open);
         let choice = Choice { node: NodeId([7; 32]), allow_lan: true };
-        let record = Record { choice, table: "hopmesh-home-exit".to_owned() };
-        write(&state, Some(&record)).unwrap();
-        assert_eq!(read(&state).unwrap(), Some(record));
-        write(&state, None).unwrap();
-        assert_eq!(read(&state).unwrap(), None);
+        let chosen = Saved::Chosen(Record { choice, table: "hopmesh-home-exit".to_owned() });
+        write(&state, &chosen).unwrap();
+        assert_eq!(read(&state), chosen);
+        let file = EXIT.path_in(&path);
+        let intact = std::fs::read(&file).unwrap();
+        for length in 0..intact.len() {
+            let mut flipped = intact.clone();
+            flipped[length] ^= 1;
+            for damaged in [&intact[..length], &flipped] {
+                std::fs::write(&file, damaged).unwrap();
+                assert_eq!(read(&state), Saved::Unreadable, "{damaged:?}");
+            }
+        }
         state.write(EXIT, b"nonsense").unwrap();
-        assert!(matches!(read(&state), Err(ExitError::Malformed)));
+        assert_eq!(read(&state), Saved::Unreadable);
+        write(&state, &Saved::Open).unwrap();
+        assert!(!exists(&path));
+        state.write(EXIT, b"").unwrap();
+        assert_eq!(read(&state), Saved::Open, "older versions wrote this");
+        assert!(!exists(&path));
     }
 }

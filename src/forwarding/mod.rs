@@ -53,6 +53,10 @@ pub struct ForwardingPlan {
     pub marked_port: Option<u16>,
     /// The subnets to forward packets to.
     pub served: Vec<AdvertisedRoute>,
+    /// Prefixes whose packets may leave only through the mesh interface.
+    pub confined: Vec<IpNet>,
+    /// Exceptions from `confined`: networks that this machine reaches without the mesh.
+    pub beside: Vec<IpNet>,
 }
 
 /// Our changes on this machine.

@@ -27,6 +27,7 @@ pub(super) fn ruleset(plan: &ForwardingPlan, off: &[Switch]) -> String {
     // Writing to a `String` cannot fail.
     let _ = writeln!(text, "table inet {table} {{");
     arrive(&mut text, plan);
+    confine(&mut text, plan);
     answer_names(&mut text, plan);
     if !plan.served.is_empty() {
         forward(&mut text, plan, off);
@@ -56,6 +57,26 @@ fn arrive(text: &mut String, plan: &ForwardingPlan) {
 \t}}
 "
     );
+}
+
+/// Drops packets for the mesh and its subnets that were routed elsewhere. That happens when another VPN puts its
+/// routing rules before ours, until the node has moved ours.
+fn confine(text: &mut String, plan: &ForwardingPlan) {
+    if plan.confined.is_empty() {
+        return;
+    }
+    text.push_str("\tchain astray {\n\t\ttype filter hook postrouting priority filter; policy accept;\n");
+    let _ = writeln!(text, "\t\toifname {{ \"lo\", \"{}\" }} accept", plan.interface);
+    let _ = writeln!(text, "\t\tmeta mark {MARK:#x} accept");
+    for (prefixes, verdict) in [(&plan.beside, "accept"), (&plan.confined, "drop")] {
+        // The elements of a set must not overlap.
+        for family in IpNet::aggregate(prefixes).chunk_by(|a, b| family_word(a) == family_word(b)) {
+            let elements: Vec<String> = family.iter().map(IpNet::to_string).collect();
+            let word = family_word(&family[0]);
+            let _ = writeln!(text, "\t\t{word} daddr {{ {} }} {verdict}", elements.join(", "));
+        }
+    }
+    text.push_str("\t}\n");
 }
 
 /// Redirects DNS queries to the port of our server. Many machines run another DNS server that occupies port 53 at every
@@ -198,6 +219,8 @@ mod tests {
             askers: vec![],
             marked_port: None,
             served: offers.iter().map(offer).collect(),
+            confined: vec![],
+            beside: vec![],
         }
     }
 

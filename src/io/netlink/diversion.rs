@@ -12,12 +12,10 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use futures_util::TryStreamExt;
 use ipnet::IpNet;
+use rtnetlink::RouteMessageBuilder;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::route::{RouteAttribute, RouteHeader, RouteMessage, RouteScope, RouteType};
-use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleFlags, RuleMessage};
-use rtnetlink::{IpVersion, RouteMessageBuilder};
 use rustix::io::Errno;
 
 use super::{Netlink, NetlinkError, destination, errno, failure, is_cached, is_ipv6_off};
@@ -26,8 +24,8 @@ use super::{Netlink, NetlinkError, destination, errno, failure, is_cached, is_ip
 const LAST: u32 = u32::MAX;
 /// The number of the main table.
 const MAIN: u32 = RouteHeader::RT_TABLE_MAIN as u32;
-/// Priority of our rule: before the kernel's rule for the main table (32766), after its rule for local addresses (0).
-const PRIORITY: u32 = 30_000;
+/// The index of no interface.
+const NO_INTERFACE: u32 = 0;
 
 /// The content of our routing table. The longest prefix decides.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -57,8 +55,8 @@ impl Table {
     /// The routes that belong in our table, which has this number, and in the main table.
     fn entries(&self, number: u32) -> BTreeSet<Entry> {
         let through = || self.mesh.iter().chain(&self.through);
-        // Default routes need no fallback: the kill switch blocks traffic that bypasses the exit.
-        let backed = through().chain(&self.blocked).filter(|prefix| prefix.prefix_len() > 0);
+        // Default routes need no fallback: the kill switch has a table of its own.
+        let backed = through().filter(|prefix| prefix.prefix_len() > 0).chain(&self.blocked);
         let own = backed
             .map(|prefix| (Way::Nowhere, prefix))
             .chain(self.beside.iter().map(|prefix| (Way::Beside, prefix)))
@@ -76,32 +74,16 @@ impl Table {
 }
 
 impl Netlink {
-    /// Makes packets without `mark` look for a route in `table` first. Returns whether a rule was missing.
+    /// Rejects packets without `mark` that the mesh does not take, except to the prefixes in `beside`. Uses `table`,
+    /// and needs no interface. Returns whether a route or a rule was missing.
     ///
     /// # Errors
     /// [`NetlinkError`].
-    pub async fn divert(&self, table: u32, mark: u32) -> Result<bool, NetlinkError> {
-        let mut is_new = false;
-        for family in [AddressFamily::Inet, AddressFamily::Inet6] {
-            let mut request = self.handle.rule().add();
-            let message = request.message_mut();
-            message.header.family = family;
-            message.header.flags = RuleFlags::Invert;
-            message.header.action = RuleAction::ToTable;
-            message.header.table = 0;
-            message.attributes = vec![
-                RuleAttribute::Priority(PRIORITY),
-                RuleAttribute::FwMark(mark),
-                RuleAttribute::Table(table),
-            ];
-            match request.execute().await {
-                Ok(()) => is_new = true,
-                Err(error) if errno(&error) == Some(Errno::EXIST) => {}
-                Err(error) if is_family_off(&error) => {}
-                Err(error) => return Err(failure(format!("adding the rule for table {table}"), error)),
-            }
-        }
-        Ok(is_new)
+    pub async fn block(&self, table: u32, mark: u32, beside: &[IpNet]) -> Result<bool, NetlinkError> {
+        // A route, and not a rule that rejects: the kernel skips it when it checks the gateway of a new route.
+        let content = Table { blocked: everything().into(), beside: beside.to_vec(), ..Table::default() };
+        let is_filled = self.fill(table, NO_INTERFACE, &content).await?;
+        Ok(self.set_blocking_rules(table, mark).await? | is_filled)
     }
 
     /// Removes all rules for `table`, and its routes. Does nothing if there are none.
@@ -109,22 +91,7 @@ impl Netlink {
     /// # Errors
     /// [`NetlinkError`].
     pub async fn undivert(&self, table: u32) -> Result<(), NetlinkError> {
-        for family in [IpVersion::V4, IpVersion::V6] {
-            let rules: Vec<RuleMessage> = match self.handle.rule().get(family).execute().try_collect().await {
-                Ok(rules) => rules,
-                Err(error) if is_family_off(&error) => continue,
-                Err(error) => return Err(failure("listing the rules".to_owned(), error)),
-            };
-            for rule in
-                rules.into_iter().filter(|rule| rule.attributes.contains(&RuleAttribute::Table(table)))
-            {
-                match self.handle.rule().del(rule).execute().await {
-                    Ok(()) => {}
-                    Err(error) if errno(&error) == Some(Errno::NOENT) => {}
-                    Err(error) => return Err(failure(format!("removing the rule for table {table}"), error)),
-                }
-            }
-        }
+        self.set_rules(table, |_| vec![]).await?;
         let routes: Vec<_> = self.dump_routes()?.into_iter().filter(|route| !is_cached(route)).collect();
         let (own, others): (Vec<_>, Vec<_>) = routes.into_iter().partition(|route| table_of(route) == table);
         let blocked: Vec<_> =
@@ -147,7 +114,10 @@ impl Netlink {
         interface: &str,
         content: &Table,
     ) -> Result<bool, NetlinkError> {
-        let index = self.index(interface).await?;
+        self.fill(number, self.index(interface).await?, content).await
+    }
+
+    async fn fill(&self, number: u32, index: u32, content: &Table) -> Result<bool, NetlinkError> {
         let mut missing = content.entries(number);
         let mut stale = vec![];
         let routes = self.dump_routes()?;
@@ -214,6 +184,12 @@ impl Netlink {
     }
 }
 
+/// The default routes of both address families.
+#[must_use]
+pub fn everything() -> [IpNet; 2] {
+    [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()].map(|any: IpAddr| IpNet::new_assert(any, 0))
+}
+
 fn way_of(route: &RouteMessage, interface: u32) -> Option<Way> {
     let ways = [(RouteType::Unreachable, Way::Nowhere), (RouteType::Throw, Way::Beside)];
     if route.header.kind == RouteType::Unicast {
@@ -253,9 +229,4 @@ pub(super) fn table_of(route: &RouteMessage) -> u32 {
         .iter()
         .find_map(|attribute| if let RouteAttribute::Table(table) = attribute { Some(*table) } else { None });
     long.unwrap_or(route.header.table.into())
-}
-
-/// Whether the kernel does not support rules for the address family.
-fn is_family_off(error: &rtnetlink::Error) -> bool {
-    matches!(errno(error), Some(Errno::OPNOTSUPP | Errno::AFNOSUPPORT))
 }

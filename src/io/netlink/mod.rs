@@ -9,6 +9,7 @@ mod gateway;
 mod links;
 mod reached;
 mod route_dump;
+mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -31,7 +32,7 @@ use links::has_neighbours;
 use overlay::is_private;
 
 use crate::io::mark::addresses_to_internet;
-pub use diversion::Table;
+pub use diversion::{Table, everything};
 pub use gateway::DefaultGateway;
 pub use reached::Reached;
 

@@ -1,0 +1,186 @@
+//! Nothing opens when a file is damaged, when the node is dead, or when another VPN starts.
+
+use std::fs;
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+
+use netns_tests::{DEADLINE, Guest, Internet, Lab, Machine, Underlay, Up, wait_until};
+use rustix::process::Signal;
+
+/// Whether the kernel sends a datagram. It reports an error if there is no route, or if a firewall rule drops it.
+fn sends(machine: &Machine, to: impl Into<SocketAddr>) -> bool {
+    let to = to.into();
+    let any = if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
+    machine.enter(|| UdpSocket::bind(any).expect("any port").send_to(b"secret", to).is_ok())
+}
+
+fn shell(machine: &Machine, line: &str) -> String {
+    machine.run(&["sh", "-ec", line]).ok()
+}
+
+/// Removes everything that a reboot would remove.
+fn reboot(machine: &Machine) {
+    machine.kill();
+    machine.json(&["restore-host"]);
+    shell(machine, "nft flush ruleset");
+    remove_blocking_routes(machine);
+}
+
+fn remove_blocking_routes(machine: &Machine) {
+    shell(machine, "for f in -4 -6; do while ip $f rule del pref 30001 2>/dev/null; do :; done; done");
+}
+
+fn use_exit(user: &Machine, words: &[&str]) {
+    wait_until("the offer is known", DEADLINE, || {
+        user.hopmesh(&[&["exit", "use"], words].concat()).code.filter(|code| *code == 0)
+    });
+}
+
+#[test]
+fn the_kill_switch_survives_damaged_state_and_a_flush_while_the_node_is_dead() {
+    let internet = Internet::new();
+    let [exit, user, site] = ["e", "u", "site"].map(|name| internet.public_on(name, Underlay::Dual, None));
+    user.ip(
+        "link add lan0 up type veth peer name lan1\nlink set lan1 up\naddress add 192.168.5.2/24 dev lan0",
+    );
+    let printer = IpAddr::from([192, 168, 5, 9]);
+    let leaks = || site.underlay().into_iter().filter(|ip| sends(&user, (*ip, 9))).count();
+    assert_eq!(leaks(), 2);
+    let rules = shell(&user, "ip rule; ip -6 rule");
+    let peer = exit.up();
+    exit.json(&["exit", "offer"]);
+    user.join(&exit.invite(&[]));
+
+    use_exit(&user, &["e", "--allow-lan"]);
+    user.kill();
+    shell(&user, "nft flush ruleset");
+    assert_eq!(leaks(), 0, "after a crash and a flush");
+    assert!(sends(&user, (printer, 631)) && !sends(&user, (printer, 53)));
+    user.up();
+    user.stop();
+    shell(&user, "nft flush ruleset");
+    assert_eq!(leaks(), 0, "after a stop and a flush");
+    // A DHCP client must still be able to set a route.
+    user.ip("route add 198.18.0.0/24 via 192.168.5.1\nroute del 198.18.0.0/24");
+
+    let file = user.state_dir().join("exit.state");
+    let intact = fs::read(&file).unwrap();
+    for length in [0, intact.len() / 2] {
+        reboot(&user);
+        assert_eq!(leaks(), 2);
+        fs::write(&file, &intact[..length]).unwrap();
+        assert_eq!(user.json(&["close-exit"])["closed"], true);
+        assert_eq!(leaks(), 0, "at boot, with {length} bytes");
+        remove_blocking_routes(&user);
+        assert_eq!(leaks(), 0, "the nftables rules suffice");
+    }
+
+    // The node starts, so that its owner can reach the machine and choose again.
+    let own = user.up();
+    exit.await_ping(own.v4.into(), DEADLINE);
+    assert!(user.status()["problems"].to_string().contains("exit.state is damaged"));
+    use_exit(&user, &["e"]);
+    user.await_ping(peer.v4.into(), DEADLINE);
+    assert!(!user.status()["problems"].to_string().contains("exit.state"));
+
+    // A node that cannot start closes the kill switch all the same.
+    reboot(&user);
+    for name in ["exit.state", "network.state"] {
+        fs::write(user.state_dir().join(name), "").unwrap();
+    }
+    assert_eq!(user.hopmesh(&["up"]).code, Some(1));
+    assert_eq!(leaks(), 0, "the node has not started");
+    user.json(&["exit", "use", "none"]);
+    assert_eq!((leaks(), file.exists()), (2, false));
+    assert_eq!(shell(&user, "ip rule; ip -6 rule; nft list ruleset"), rules);
+}
+
+/// The configurations of a provider and of its client, which sends everything through the tunnel.
+fn other_vpn(provider: &Machine) -> [String; 2] {
+    let keys = || shell(provider, "key=$(wg genkey); echo $key; echo $key | wg pubkey");
+    let (server, client) = (keys(), keys());
+    let [server, client] = [&server, &client].map(|keys| keys.trim().split_once('\n').expect("two keys"));
+    let endpoint = provider.underlay4().expect("it has IPv4");
+    let interface = |key: &str, host: u8| {
+        format!(
+            "[Interface]\nPrivateKey = {key}\nAddress = 100.99.0.{host}/24\nMTU = 1420\nListenPort = 51820\n"
+        )
+    };
+    [
+        format!("{}[Peer]\nPublicKey = {}\nAllowedIPs = 100.99.0.2/32\n", interface(server.0, 1), client.1),
+        format!(
+            "{}[Peer]\nPublicKey = {}\nEndpoint = {endpoint}:51820\nAllowedIPs = 0.0.0.0/0\n",
+            interface(client.0, 2),
+            server.1
+        ),
+    ]
+}
+
+fn routes_check(machine: &Machine) -> String {
+    let report: serde_json::Value = serde_json::from_str(&machine.hopmesh(&["doctor"]).stdout).expect("JSON");
+    let mut checks = report["checks"].as_array().expect("a list of checks").iter();
+    checks.find(|check| check["check"] == "routes").expect("the check of routes").to_string()
+}
+
+#[test]
+fn a_full_tunnel_of_another_vpn_takes_neither_members_nor_subnets() {
+    let internet = Internet::new();
+    let [router, laptop, provider] = ["r", "l", "p"].map(|name| internet.public(name));
+    let nas = IpAddr::from([192, 168, 9, 10]);
+    router.ip(
+        "link add lan0 up type veth peer name lan1\nlink set lan1 up\naddress add 192.168.9.10/24 dev lan0",
+    );
+    let Up { v4: member, .. } = router.up();
+    laptop.join(&router.invite(&[]));
+    router.json(&["route", "advertise", "192.168.9.0/24"]);
+    router.json(&["route", "approve", "r", "192.168.9.0/24"]);
+    let works = || [member.into(), nas].map(|address| laptop.await_ping(address, DEADLINE));
+    works();
+    let [server, client] = other_vpn(&provider);
+    let _server = Guest::up(&provider, &server);
+    shell(
+        &provider,
+        "echo 1 >/proc/sys/net/ipv4/ip_forward; nft 'add table ip nat; \
+        add chain ip nat out { type nat hook postrouting priority srcnat; }; add rule ip nat out ip saddr 100.99.0.2 masquerade'",
+    );
+
+    // Nothing leaks before the node has noticed the new rules.
+    laptop.signal(Signal::STOP);
+    let _client = Guest::up(&laptop, &client);
+    assert!(sends(&laptop, ([100, 99, 0, 1], 9)) && !sends(&laptop, (nas, 9)));
+    laptop.signal(Signal::CONT);
+    works();
+    laptop.await_ping([100, 99, 0, 1].into(), DEADLINE);
+
+    // The other order.
+    laptop.stop();
+    laptop.up();
+    works();
+    assert!(routes_check(&laptop).contains("\"ok\""));
+    laptop.ip("rule add pref 5 to 192.168.9.0/24 lookup 51820");
+    let check = routes_check(&laptop);
+    assert!(check.contains("\"failed\"") && check.contains("192.168.9.254"), "{check}");
+    assert!(!sends(&laptop, (nas, 9)));
+    laptop.ip("rule del pref 5");
+
+    // With an exit, neither tunnel may carry the other in a circle.
+    router.json(&["exit", "offer"]);
+    use_exit(&laptop, &["r"]);
+    works();
+    laptop.await_ping(provider.underlay4().expect("it has IPv4").into(), DEADLINE);
+}
+
+#[test]
+fn no_user_can_take_the_redirected_dns_port_of_a_killed_node() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    a.up();
+    a.kill();
+    let rules = shell(&a, "nft list ruleset");
+    let ports: Vec<&str> = rules.lines().filter_map(|line| Some(line.split_once("dport set ")?.1)).collect();
+    assert!(!ports.is_empty(), "{rules}");
+    for port in ports {
+        let bind = format!("import socket; socket.socket(type=socket.SOCK_DGRAM).bind(('', {port}))");
+        let attempt = a.run(&[&netns_tests::as_nobody()[..], &["/usr/bin/python3", "-c", &bind]].concat());
+        assert!(attempt.stderr.contains("PermissionError"), "{port}: {attempt:?}");
+    }
+}

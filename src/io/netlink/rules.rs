@@ -1,0 +1,218 @@
+//! The routing rules that select our tables (ip-rule(8)). Each of our rules names its table, even if its action needs
+//! none, so that the number of the table identifies them.
+//!
+//! ```text
+//! 0       local addresses
+//! 30000   unmarked packets: the table of the mesh. This rule moves up to stay before the rules of other VPNs.
+//! 30001   unmarked packets: the table of the kill switch
+//! 32766   the main table
+//! ```
+
+use futures_util::TryStreamExt;
+use rtnetlink::IpVersion;
+use rtnetlink::packet_route::AddressFamily;
+use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleFlags, RuleMessage, RulePortRange};
+use rustix::io::Errno;
+
+use super::{Netlink, NetlinkError, errno, failure};
+
+/// Priority of the rule for the mesh, unless a rule of another VPN comes earlier.
+const MESH: u32 = 30_000;
+/// Priority of the kill switch's rules. They may follow those of another VPN, because they block its datagrams too.
+const KILL_SWITCH: u32 = MESH + 1;
+/// Priority of the kernel's rule for the main table.
+const MAIN: u32 = 32_766;
+/// The number of the kernel's table of local addresses.
+const LOCAL_TABLE: u32 = 255;
+/// The ports of DNS, and of DNS over TLS.
+const DNS_PORTS: [u16; 2] = [53, 853];
+/// The ports of a DHCP client and its server.
+const DHCP_CLIENT: u16 = 68;
+const DHCP_SERVER: u16 = 67;
+
+impl Netlink {
+    /// Makes packets without `mark` look for a route in `table` first, also before the tables of other VPNs. Returns
+    /// whether a rule was missing.
+    ///
+    /// # Errors
+    /// [`NetlinkError`].
+    pub async fn divert(&self, table: u32, mark: u32) -> Result<bool, NetlinkError> {
+        self.set_rules(table, |all| vec![unmarked(before_rivals(all, mark).unwrap_or(MESH), mark)]).await
+    }
+
+    /// Sets the rules of a kill switch whose routes are in `table`. Returns whether one was missing.
+    pub(super) async fn set_blocking_rules(&self, table: u32, mark: u32) -> Result<bool, NetlinkError> {
+        self.set_rules(table, |all| blocking_rules(all, mark)).await
+    }
+
+    /// Replaces the rules for `table` with the result of `wanted`, which gets all rules of one address family. Returns
+    /// whether a rule was missing.
+    pub(super) async fn set_rules(
+        &self,
+        table: u32,
+        wanted: impl Fn(&[RuleMessage]) -> Vec<RuleMessage>,
+    ) -> Result<bool, NetlinkError> {
+        let mut is_new = false;
+        for (version, family) in [(IpVersion::V4, AddressFamily::Inet), (IpVersion::V6, AddressFamily::Inet6)]
+        {
+            let mut all: Vec<RuleMessage> =
+                match self.handle.rule().get(version).execute().try_collect().await {
+                    Ok(rules) => rules,
+                    Err(error) if is_family_off(&error) => continue,
+                    Err(error) => return Err(failure("listing the rules".to_owned(), error)),
+                };
+            // A kernel without this family answers with the rules of all others.
+            all.retain(|rule| rule.header.family == family);
+            let wanted = wanted(&all);
+            // Add before removing, so that a rule that moves is never absent.
+            for rule in &wanted {
+                is_new |= self.add_rule(family, table, rule.clone()).await?;
+            }
+            let is_stale = |rule: &RuleMessage| {
+                table_of(rule) == Some(table)
+                    && wanted.iter().all(|new| priority_of(new) != priority_of(rule))
+            };
+            for rule in all.into_iter().filter(is_stale) {
+                match self.handle.rule().del(rule).execute().await {
+                    Ok(()) => {}
+                    Err(error) if errno(&error) == Some(Errno::NOENT) => {}
+                    Err(error) => return Err(failure(format!("removing a rule for table {table}"), error)),
+                }
+            }
+        }
+        Ok(is_new)
+    }
+
+    /// Returns whether the rule was added. It is not if it exists already, or if the machine does not have the family.
+    async fn add_rule(
+        &self,
+        family: AddressFamily,
+        table: u32,
+        mut rule: RuleMessage,
+    ) -> Result<bool, NetlinkError> {
+        rule.header.family = family;
+        rule.attributes.push(RuleAttribute::Table(table));
+        let mut request = self.handle.rule().add();
+        *request.message_mut() = rule;
+        match request.execute().await {
+            Ok(()) => Ok(true),
+            Err(error) if errno(&error) == Some(Errno::EXIST) || is_family_off(&error) => Ok(false),
+            Err(error) => Err(failure(format!("adding a rule for table {table}"), error)),
+        }
+    }
+}
+
+/// The rules of a kill switch. Like its nftables rules, they pass DHCP, and reject DNS even for local networks.
+fn blocking_rules(all: &[RuleMessage], mark: u32) -> Vec<RuleMessage> {
+    let only = |port| RulePortRange { start: port, end: port };
+    let dhcp = [
+        RuleAttribute::SourcePortRange(only(DHCP_CLIENT)),
+        RuleAttribute::DestinationPortRange(only(DHCP_SERVER)),
+        RuleAttribute::Goto(MAIN),
+    ];
+    let mut rules = vec![rule(KILL_SWITCH, RuleAction::Goto, &dhcp)];
+    for port in DNS_PORTS {
+        let dns = [
+            RuleAttribute::FwMark(0),
+            RuleAttribute::FwMask(mark),
+            RuleAttribute::DestinationPortRange(only(port)),
+        ];
+        rules.push(rule(KILL_SWITCH, RuleAction::Unreachable, &dns));
+    }
+    rules.push(unmarked(KILL_SWITCH, mark));
+    // The datagrams of another VPN now go through the mesh, so those of the mesh must not go through that VPN.
+    let carriers = [RuleAttribute::FwMark(mark), RuleAttribute::Goto(MAIN)];
+    rules.extend(before_rivals(all, mark).map(|priority| rule(priority, RuleAction::Goto, &carriers)));
+    rules
+}
+
+/// A rule that selects a table for all packets without `mark`.
+fn unmarked(priority: u32, mark: u32) -> RuleMessage {
+    let mut rule = rule(priority, RuleAction::ToTable, &[RuleAttribute::FwMark(mark)]);
+    rule.header.flags = RuleFlags::Invert;
+    rule
+}
+
+fn rule(priority: u32, action: RuleAction, attributes: &[RuleAttribute]) -> RuleMessage {
+    let mut rule = RuleMessage::default();
+    rule.header.action = action;
+    rule.attributes = [&[RuleAttribute::Priority(priority)], attributes].concat();
+    rule
+}
+
+/// A priority before the rules of all other VPNs, or `None` if there are no such rules. No fixed number will do: a rule
+/// that is added without a priority, as by wg-quick, goes before all existing ones.
+fn before_rivals(all: &[RuleMessage], mark: u32) -> Option<u32> {
+    // Our own addresses must stay local, so we never overtake the rule for them.
+    let mut rules = all.iter().skip_while(|rule| table_of(rule) != Some(LOCAL_TABLE));
+    let local = priority_of(rules.next()?);
+    let rival = rules.find(|rule| is_rival(rule, mark))?;
+    Some(priority_of(rival).saturating_sub(1).max(local).min(MESH))
+}
+
+/// Whether another program's rule selects a table for ordinary packets, whatever their source and destination.
+fn is_rival(rule: &RuleMessage, mark: u32) -> bool {
+    let is_selector = |attribute: &RuleAttribute| {
+        !matches!(
+            attribute,
+            RuleAttribute::Priority(_)
+                | RuleAttribute::Table(_)
+                | RuleAttribute::Protocol(_)
+                | RuleAttribute::SuppressPrefixLen(_)
+                | RuleAttribute::SuppressIfGroup(_)
+        )
+    };
+    let is_broad = rule.header.flags.contains(RuleFlags::Invert) || !rule.attributes.iter().any(is_selector);
+    is_broad
+        && rule.header.action == RuleAction::ToTable
+        && priority_of(rule) < MAIN
+        && !rule.attributes.contains(&RuleAttribute::FwMark(mark))
+}
+
+/// The kernel omits the priority 0.
+fn priority_of(rule: &RuleMessage) -> u32 {
+    let priority = |attribute: &RuleAttribute| {
+        if let RuleAttribute::Priority(priority) = attribute { Some(*priority) } else { None }
+    };
+    rule.attributes.iter().find_map(priority).unwrap_or(0)
+}
+
+fn table_of(rule: &RuleMessage) -> Option<u32> {
+    rule.attributes
+        .iter()
+        .find_map(|attribute| if let RuleAttribute::Table(table) = attribute { Some(*table) } else { None })
+}
+
+/// Whether the kernel does not support rules for the address family.
+fn is_family_off(error: &rtnetlink::Error) -> bool {
+    matches!(errno(error), Some(Errno::OPNOTSUPP | Errno::AFNOSUPPORT))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MARK: u32 = 7;
+
+    fn lookup(priority: u32, table: u32) -> RuleMessage {
+        rule(priority, RuleAction::ToTable, &[RuleAttribute::Table(table)])
+    }
+
+    fn among(local: u32, others: &[RuleMessage]) -> Option<u32> {
+        let mut all =
+            [&[lookup(local, LOCAL_TABLE), unmarked(MESH, MARK), lookup(MAIN, 254)], others].concat();
+        all.sort_by_key(priority_of);
+        before_rivals(&all, MARK)
+    }
+
+    #[test]
+    fn our_rule_overtakes_other_vpns_but_not_narrow_rules_or_local_addresses() {
+        assert_eq!(among(0, &[]), None);
+        assert_eq!(among(0, &[lookup(29_998, 254), unmarked(29_999, 51_820)]), Some(29_997));
+        assert_eq!(among(0, &[unmarked(32_765, 51_820)]), Some(MESH));
+        let narrow = rule(5210, RuleAction::ToTable, &[RuleAttribute::FwMark(0x80000)]);
+        assert_eq!(among(0, &[narrow, lookup(5270, 52)]), Some(5269));
+        assert_eq!(among(0, &[unmarked(100, MARK)]), None, "another network of ours is no rival");
+        assert_eq!(among(100, &[lookup(50, 9), lookup(100, 10)]), Some(100));
+    }
+}
