@@ -77,7 +77,7 @@ use tokio::net::{TcpListener, UdpSocket};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::io::dns::{DnsBindError, bind};
+use crate::io::dns::{DnsBindError, bind, bind_privileged};
 use server::{Listening, Shared, Sockets};
 
 pub use client::ask;
@@ -155,7 +155,7 @@ impl Dns {
     }
 
     /// Replaces the set of addresses. Addresses that stay are served without interruption; addresses that could not be
-    /// bound are tried again. With `is_led`, the server binds free ports instead, and queries must be redirected as
+    /// bound are tried again. With `is_led`, the server binds other ports instead, and queries must be redirected as
     /// listed in [`Dns::port_redirects`].
     pub fn rebind(&mut self, addresses: impl IntoIterator<Item = SocketAddr>, is_led: bool) {
         self.problems.clear();
@@ -173,7 +173,7 @@ impl Dns {
     }
 
     fn open(&self, address: SocketAddr, is_led: bool) -> Result<(SocketAddr, Arc<Sockets>), DnsBindError> {
-        let (udp, tcp) = bind(if is_led { SocketAddr::new(address.ip(), 0) } else { address })?;
+        let (udp, tcp) = if is_led { bind_privileged(address.ip()) } else { bind(address) }?;
         let _entered = self.runtime.enter();
         let register = || {
             let bound = udp.local_addr()?;

@@ -1,7 +1,8 @@
 //! The sockets of the DNS server: UDP and TCP at the same address, which the machine may not have yet.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
+use std::ops::RangeInclusive;
 
 use rustix::io::Errno;
 use rustix::net::sockopt::set_socket_recv_buffer_size_force;
@@ -13,6 +14,8 @@ const BACKLOG: i32 = 64;
 const RECEIVE_BUFFER_SIZE: usize = 1 << 20;
 /// Attempts to find a port that is free for both protocols, if any port will do.
 const ATTEMPTS_MAX: usize = 8;
+/// Privileged ports that no common service uses.
+const SPARE_PORTS: RangeInclusive<u16> = 1002..=1020;
 
 /// The reason why the DNS server cannot listen at an address.
 #[derive(Debug, thiserror::Error)]
@@ -62,6 +65,17 @@ pub fn bind(address: SocketAddr) -> Result<(UdpSocket, TcpListener), DnsBindErro
             Ok(sockets) => return Ok(sockets),
         }
     }
+}
+
+/// Like [`bind`], at a free port that only privileged programs can bind. A redirect to this port outlives a killed
+/// node, and must not give the machine's queries to another user then.
+///
+/// # Errors
+/// [`DnsBindError`].
+pub fn bind_privileged(ip: IpAddr) -> Result<(UdpSocket, TcpListener), DnsBindError> {
+    let mut attempts = SPARE_PORTS.map(|port| bind((ip, port).into()));
+    let decided = attempts.find(|attempt| !matches!(attempt, Err(DnsBindError::InUse { .. })));
+    decided.unwrap_or(Err(DnsBindError::InUse { address: (ip, *SPARE_PORTS.end()).into() }))
 }
 
 fn bind_both(address: SocketAddr) -> io::Result<(UdpSocket, TcpListener)> {
