@@ -63,6 +63,40 @@ fn stop_ends_live_connections_and_the_owner_sees_who_was_there() {
 }
 
 #[test]
+fn down_pauses_links_and_leave_ends_them() {
+    let internet = Internet::new();
+    let (owner, friend, _echo) = machines(&internet);
+    let mut agent = Share::start(&owner, &[], &[]);
+    let link = agent.create(&WEB);
+    assert_eq!(owner.status()["shares"][0]["name"], "web");
+    let visitor = Visitor::open(&friend, &link, &[]);
+    let stream = visitor.must_echo();
+    owner.json(&["down"]);
+    owner.ended(DEADLINE);
+    await_reset(stream);
+    assert_rejected(&friend, &link, "its node is down");
+    owner.up();
+    visitor.await_output("reconnected");
+    visitor.must_echo();
+    owner.json(&["leave", "--force"]);
+    owner.ended(DEADLINE);
+    assert_fails(visitor.process.done(DEADLINE), "stopped sharing");
+
+    // An agent that misses the end of the membership does not revive its links in the next one.
+    agent.service.kill();
+    owner.up();
+    agent.restart();
+    let link = agent.create(&WEB);
+    agent.service.kill();
+    owner.json(&["leave", "--force"]);
+    owner.ended(DEADLINE);
+    owner.up();
+    agent.restart();
+    assert_rejected(&friend, &link, "stopped sharing");
+    assert!(owner.status()["shares"].is_null());
+}
+
+#[test]
 fn the_owner_enforces_the_expiry() {
     let internet = Internet::new();
     let (owner, friend, _echo) = machines(&internet);

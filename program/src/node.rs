@@ -45,8 +45,13 @@ impl Node {
             loop {
                 let _ended = count_changes(&client, &changes).await;
                 clients.send_replace(None);
-                client = reconnect(&path).await;
-                if identify(&client).await.is_ok_and(|new| new != id) {
+                let new = loop {
+                    client = reconnect(&path).await;
+                    if let Ok(new) = identify(&client).await {
+                        break new;
+                    }
+                };
+                if new != id {
                     return;
                 }
                 clients.send_replace(Some(client.clone()));
@@ -64,6 +69,21 @@ impl Node {
             .borrow()
             .clone()
             .ok_or_else(|| Status::unavailable("the node is not running: run `hopmesh up`"))
+    }
+
+    /// Whether the daemon runs.
+    #[must_use]
+    pub fn is_running(&self) -> bool {
+        self.client.borrow().is_some()
+    }
+
+    /// Waits until the daemon runs, or with `false` until it does not.
+    pub async fn await_running(&self, is_running: bool) {
+        let is_replaced =
+            self.client.clone().wait_for(|client| client.is_some() == is_running).await.is_err();
+        if is_replaced {
+            std::future::pending::<()>().await;
+        }
     }
 
     /// A number that grows when grants, members or addresses may have changed, and when the daemon is back.

@@ -35,10 +35,7 @@ impl Options {
     /// The control socket of `hopmesh-PROGRAM`.
     #[must_use]
     pub fn socket(&self, program: &str) -> PathBuf {
-        match &self.state_dir {
-            Some(directory) => directory.join(format!("{program}.sock")),
-            None => format!("/run/hopmesh-{program}/{}.sock", self.network).into(),
-        }
+        Paths::socket_of(program, &self.network, self.state_dir.as_deref())
     }
 
     /// The private directory of `hopmesh-PROGRAM`.

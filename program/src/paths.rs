@@ -67,6 +67,15 @@ impl Paths {
         }
         bound
     }
+
+    /// The control socket of `hopmesh-PROGRAM` for a network, or for an explicit `state_dir`.
+    #[must_use]
+    pub fn socket_of(program: &str, network: &str, state_dir: Option<&Path>) -> PathBuf {
+        match state_dir {
+            Some(directory) => directory.join(format!("{program}.sock")),
+            None => format!("/run/hopmesh-{program}/{network}.sock").into(),
+        }
+    }
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use crate::address::{is_in_mesh, public_ips};
 use crate::discovery::Bootstrap;
-use crate::limits::{HTTPS_PORT, PORT, RECORD_TTL, REGISTER_INTERVAL};
+use crate::limits::{HTTPS_PORT, NODE_RESTART, PORT, RECORD_TTL, REGISTER_INTERVAL};
 use crate::link::Link;
 use crate::location::Location;
 use crate::message::RendezvousId;
@@ -105,7 +105,7 @@ pub(crate) async fn maintain(agent: Rc<Agent>, shared: Rc<Shared>) {
 impl Agent {
     async fn open(options: &Options, settings: Settings) -> Result<Self> {
         let directory = options.create_directory(PROGRAM)?;
-        let shares = Shares::open(directory.join("shares"))?;
+        let mut shares = Shares::open(directory.join("shares"))?;
         let network = match Network::new(settings.port.unwrap_or(PORT), &settings.bootstrap) {
             Err(error) if error.kind() == ErrorKind::AddrInUse && settings.port.is_none() => {
                 Network::new(0, &settings.bootstrap)
@@ -116,8 +116,24 @@ impl Agent {
         // The control socket queues commands until the node runs, which may be much later.
         Notifier::from_environment().ready("listening");
         let node = Node::connect(options).await?;
+        shares.belong_to(&node.id);
         let web = Web::new(&node).await?;
         Ok(Self { settings, directory, node, network, shares, web, registrations: Registrations::default() })
+    }
+
+    /// Whether the node is not running. The agent then admits and relays nobody.
+    pub(crate) fn is_paused(&self) -> bool {
+        !self.node.is_running()
+    }
+
+    /// Returns when the node has been down for longer than a restart takes.
+    pub(crate) async fn node_is_down(&self) {
+        loop {
+            self.node.await_running(false).await;
+            if timeout(NODE_RESTART, self.node.await_running(true)).await.is_err() {
+                return;
+            }
+        }
     }
 
     pub(crate) fn uses_dht(&self, share: &Share) -> bool {

@@ -168,6 +168,9 @@ fn summarize(agent: &Agent, shared: &Shared) -> Summary {
     let ended = |reason| if reason == Refusal::Expired { ShareState::Expired } else { ShareState::Stopped };
     let (state, location) = (shared.end().map_or(ShareState::Open, ended), &link.location);
     let mut problems = vec![];
+    if state == ShareState::Open && agent.is_paused() {
+        problems.push("the link admits nobody while the node is down: run `sudo hopmesh up`".to_owned());
+    }
     if state == ShareState::Open
         && [&location.direct, &location.gateways, &location.reflexive].iter().all(|way| way.is_empty())
     {

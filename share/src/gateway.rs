@@ -67,7 +67,9 @@ pub(crate) async fn run(agent: &Agent) -> Result<()> {
             Ok(()) = records.changed() => gateway.handle_records(&records.borrow()),
             (from, message, payload) = messages.next() => {
                 gateway.address = address.get();
-                if let Some((to, datagram)) = gateway.handle(from, message, &payload, Instant::now()) {
+                if !agent.is_paused()
+                    && let Some((to, datagram)) = gateway.handle(from, message, &payload, Instant::now())
+                {
                     socket.send(to, &datagram);
                 }
             }

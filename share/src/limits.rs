@@ -183,3 +183,6 @@ pub(crate) const PROBES_AT_ONCE: usize = 16;
 pub(crate) const KNOWN_TITLES_MAX: usize = 4096;
 /// DHT nodes that a user remembers: as many as the DHT client accepts.
 pub(crate) const KNOWN_NODES_MAX: usize = 32;
+
+/// Connected visitors stay this long after the node has stopped, so that its restart does not end their transfers.
+pub(crate) const NODE_RESTART: Duration = Duration::from_secs(5);

@@ -57,23 +57,28 @@ pub(crate) async fn run(agent: &Rc<Agent>) -> Result<()> {
 }
 
 async fn serve(agent: Rc<Agent>, incoming: Incoming, from: IpAddr, _source: Permit, handshake: Permit) {
-    let Ok(Ok((connection, visit))) = timeout(HANDSHAKE_TIMEOUT, admit(&agent.shares, incoming, from)).await
-    else {
-        return;
-    };
+    let admission = admit(&agent.shares, incoming, from, || agent.is_paused());
+    let Ok(Ok((connection, visit))) = timeout(HANDSHAKE_TIMEOUT, admission).await else { return };
     drop(handshake);
     let (protocol, visit) = (visit.shared.share.protocol, Rc::new(visit));
     // The tasks outlive the close. Otherwise, they could end their streams as if the data were complete.
     let mut tasks = JoinSet::new();
     tokio::select! {
         reason = visit.shared.ended() => refuse(&connection, reason),
+        // Without a reason, the visitor waits and connects again.
+        () = agent.node_is_down() => connection.close(0u32.into(), b""),
         () = serve_tcp(&agent, &connection, &visit, &mut tasks), if protocol == Protocol::Tcp => {}
         () = serve_udp(&agent, &connection, &visit), if protocol == Protocol::Udp => {}
         never = log_way(&connection, &visit) => never,
     }
 }
 
-pub(crate) async fn admit(shares: &Shares, incoming: Incoming, from: IpAddr) -> Result<(Connection, Visit)> {
+pub(crate) async fn admit(
+    shares: &Shares,
+    incoming: Incoming,
+    from: IpAddr,
+    is_paused: impl Fn() -> bool,
+) -> Result<(Connection, Visit)> {
     let path = incoming.remote_address();
     let connection = incoming.await?;
     let (mut answer, mut request) = connection.accept_bi().await?;
@@ -83,6 +88,7 @@ pub(crate) async fn admit(shares: &Shares, incoming: Incoming, from: IpAddr) -> 
     let shared = shared.filter(|shared| u128::from_be_bytes(shared.share.secret) == secret);
     let visit = shared
         .ok_or(Refusal::Unknown)
+        .and_then(|shared| if is_paused() { Err(shared.end().unwrap_or(Refusal::Busy)) } else { Ok(shared) })
         .and_then(|shared| shares.admit(&shared, visitor.to_be_bytes(), from, Way::of(path)))
         .inspect_err(|&reason| refuse(&connection, reason))?;
     quic::widen(&connection, visit.shared.share.protocol);

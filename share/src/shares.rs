@@ -26,6 +26,8 @@ pub(crate) use visit::{Refusal, SocketPermit, Visit};
 pub(crate) struct Shares {
     pub(crate) seed: [u8; 32],
     path: PathBuf,
+    /// The ID of the node that the shares belong to.
+    node: Option<String>,
     all: RefCell<Vec<Rc<Shared>>>,
     changes: watch::Sender<()>,
     unsaved: Rc<Notify>,
@@ -47,17 +49,29 @@ pub(crate) struct Shared {
 
 impl Shares {
     pub(crate) fn open(path: PathBuf) -> Result<Self> {
-        let Stored { seed, shares } = Stored::read(&path)?;
+        let Stored { seed, shares, node } = Stored::read(&path)?;
         let all =
             RefCell::new(shares.into_iter().map(|(share, history)| Shared::new(share, history)).collect());
         Ok(Self {
             seed,
             path,
+            node,
             all,
             changes: watch::Sender::new(()),
             unsaved: Rc::default(),
             sockets: Sockets::new().into(),
         })
+    }
+
+    /// Ends the shares of an earlier node, because this machine has since left the network or replaced its keys.
+    pub(crate) fn belong_to(&mut self, node: &str) {
+        match self.node.replace(node.to_owned()) {
+            Some(earlier) if earlier == node => {}
+            Some(_) => {
+                self.all().iter().filter(|shared| shared.end().is_none()).for_each(|old| self.stop(old))
+            }
+            None => self.unsaved.notify_one(),
+        }
     }
 
     /// All shares, including those that have ended lately. Oldest first.
@@ -159,7 +173,7 @@ impl Shares {
             self.all().iter().map(|shared| (shared.share.clone(), shared.history.borrow().clone())).collect();
         durable::write(
             &self.path,
-            &serde_json::to_vec(&Stored { seed: self.seed, shares })?,
+            &serde_json::to_vec(&Stored { seed: self.seed, shares, node: self.node.clone() })?,
             durable::PRIVATE,
         )
         .with_context(|| format!("cannot write {}; check the disk", self.path.display()))

@@ -21,6 +21,9 @@ pub(crate) struct Stored {
     /// The keys of public shares are derived from it.
     pub(crate) seed: [u8; 32],
     pub(crate) shares: Vec<(Share, History)>,
+    /// The ID of the node that the shares belong to. Older versions did not store it.
+    #[serde(default)]
+    pub(crate) node: Option<String>,
 }
 
 /// The part of a share that never changes.
@@ -87,7 +90,7 @@ impl Stored {
         let name = path.display();
         match fs::read(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                Ok(Self { seed: program::random(), shares: vec![] })
+                Ok(Self { seed: program::random(), shares: vec![], node: None })
             }
             bytes => serde_json::from_slice(&bytes.with_context(|| format!("cannot read {name}"))?)
                 .with_context(|| format!("{name} is damaged: restore it, or delete it to give up all links")),

@@ -45,7 +45,8 @@ async fn a_wrong_secret_is_rejected_and_uses_nothing_up() {
             request.write_all(&[secret, secret].concat()).await.unwrap();
             (connection, answer)
         };
-        let owner = async { reception::admit(&shares, endpoint.accept().await.unwrap(), host(1)).await };
+        let owner =
+            async { reception::admit(&shares, endpoint.accept().await.unwrap(), host(1), || false).await };
         let ((connection, _answer), admitted) = tokio::join!(visitor, owner);
         assert_eq!(admitted.is_ok(), is_admitted);
         assert_eq!(shared.history.borrow().visits.len(), usize::from(is_admitted));

@@ -14,7 +14,7 @@ use super::context::Context;
 use super::failure::Failure;
 use super::recovery::ask_line;
 use super::text::{self, Table};
-use super::{handover, log, qr, value};
+use super::{handover, log, qr, shares, value};
 use crate::daemon::{self, Launch, LaunchParams, Progress, Ready};
 use crate::io::host;
 
@@ -103,7 +103,14 @@ impl Down {
             // The daemon may have been killed before it could undo its changes.
             daemon::restore_host(&context.paths.state_dir, false)?;
         }
-        done(context, stays.unwrap_or("the node is down"))
+        let down = stays.unwrap_or("the node is down");
+        match &shares::open(context)[..] {
+            [] => done(context, down),
+            open => done(
+                context,
+                &format!("{down}; its shares ({}) are paused until it is up", shares::names(open)),
+            ),
+        }
     }
 }
 
@@ -116,6 +123,7 @@ impl Leave {
             }
             None => daemon::leave_offline(&context.paths.state_dir, self.force)?,
         }
+        shares::stop_all(context);
         if let Some(systemd) = handover::enabled(context) {
             // Ignore the result: without a membership the unit does nothing, even if it remains enabled.
             let _word = handover::disable(context, &systemd)?;

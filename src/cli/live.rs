@@ -11,7 +11,7 @@ use super::client::Daemon;
 use super::context::Context;
 use super::failure::Failure;
 use super::observe::status_lines;
-use super::view;
+use super::{shares, view};
 
 /// Moves the cursor to the top left and clears the screen. The scrollback is kept.
 const CLEAR: &[u8] = b"\x1b[H\x1b[2J";
@@ -88,15 +88,17 @@ enum Block {
 
 impl Block {
     fn of(context: &Context<'_>, answer: Result<StatusReply, String>) -> Result<Self, Failure> {
+        let shares = if answer.is_ok() { shares::open(context) } else { vec![] };
         if context.json() {
             let value = match &answer {
-                Ok(reply) => serde_json::to_value(view::Status::from(reply)).map_err(io::Error::from)?,
+                Ok(reply) => serde_json::to_value(view::Status::from(reply).with_shares(&shares))
+                    .map_err(io::Error::from)?,
                 Err(sentence) => serde_json::json!({ "error": sentence }),
             };
             return Ok(Self::Json(value));
         }
         Ok(Self::Lines(match &answer {
-            Ok(reply) => status_lines(reply, &context.program()),
+            Ok(reply) => status_lines(reply, &shares, &context.program()),
             Err(sentence) => vec![format!("! {sentence}")],
         }))
     }

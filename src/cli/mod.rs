@@ -40,6 +40,7 @@ mod rotation;
 mod route;
 mod service;
 mod set_resolver;
+mod shares;
 mod swarm;
 #[cfg(test)]
 mod tests;

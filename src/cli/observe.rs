@@ -12,6 +12,7 @@ use super::client::{ANSWER_TIMEOUT, Daemon};
 use super::context::Context;
 use super::failure::Failure;
 use super::live::{Screen, watch_status};
+use super::shares::{self, Share};
 use super::text::{self, Table};
 use super::view;
 
@@ -66,10 +67,11 @@ impl Status {
             return watch_status(context, Duration::from_millis(self.interval_ms), screen);
         }
         let reply = ask(context, false)?;
+        let shares = shares::open(context);
         if context.json() {
-            return context.print_json(&view::Status::from(&reply));
+            return context.print_json(&view::Status::from(&reply).with_shares(&shares));
         }
-        context.print_lines(status_lines(&reply, &context.program()))
+        context.print_lines(status_lines(&reply, &shares, &context.program()))
     }
 }
 
@@ -104,8 +106,8 @@ fn ask(context: &Context<'_>, former_members: bool) -> Result<StatusReply, Failu
 }
 
 /// The output of `status`. `program` is the command for the same network, for hints at omitted details.
-pub(super) fn status_lines(reply: &StatusReply, program: &str) -> Vec<String> {
-    let summary = summary(reply);
+pub(super) fn status_lines(reply: &StatusReply, shares: &[Share], program: &str) -> Vec<String> {
+    let summary = summary(reply, shares);
     let room = SCREEN_LINES.saturating_sub(summary.len() + BESIDE_LINES).min(PROBLEM_LINES_MAX);
     let mut lines = problem_lines(&reply.problems, room, program);
     if !lines.is_empty() {
@@ -139,7 +141,7 @@ fn problem_lines(problems: &[String], lines_max: usize, program: &str) -> Vec<St
     lines
 }
 
-fn summary(reply: &StatusReply) -> Vec<String> {
+fn summary(reply: &StatusReply, shares: &[Share]) -> Vec<String> {
     let mut table = Table::new();
     let mut row = |what: &str, value: String| table.row([what.to_owned(), value]);
     if let Some(network) = &reply.network {
@@ -175,6 +177,9 @@ fn summary(reply: &StatusReply) -> Vec<String> {
     row("up", format!("{}  version {}", text::duration(Duration::from_secs(reply.uptime_s)), reply.version));
     if !reply.proxied_services.is_empty() {
         row("proxied", passed_on(&reply.proxied_services));
+    }
+    if !shares.is_empty() {
+        row("shared", format!("{}: open to anyone with a link", shares::names(shares)));
     }
     row("peers", peer_counts(&reply.peers));
     if !reply.guests.is_empty() {

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use api::{PathKind, PeerState};
 use serde::Serialize;
 
+use super::shares::Share;
 pub(super) use diagnosis::{Netcheck, Why, dependence_word, ports_word, reach_word};
 pub(super) use exit::exit_json;
 pub(super) use route::route_json;
@@ -40,6 +41,9 @@ pub(super) struct Status<'a> {
     /// Omitted if this machine does not proxy services of other hosts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     proxied_services: Vec<ProxiedService<'a>>,
+    /// Omitted if nothing is shared with people outside the network.
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    shares: &'a [Share],
     /// Omitted if this machine does not use an exit.
     #[serde(skip_serializing_if = "Option::is_none")]
     exit: Option<serde_json::Value>,
@@ -188,6 +192,13 @@ pub(super) struct Path<'a> {
     pending: bool,
 }
 
+impl<'a> Status<'a> {
+    /// Adds the shares, which the node does not know.
+    pub(super) fn with_shares(self, shares: &'a [Share]) -> Self {
+        Self { shares, ..self }
+    }
+}
+
 impl<'a> From<&'a api::StatusReply> for Status<'a> {
     fn from(reply: &'a api::StatusReply) -> Self {
         let network = reply.network.as_ref().map(|network| NetworkJson {
@@ -232,6 +243,7 @@ impl<'a> From<&'a api::StatusReply> for Status<'a> {
             proxied_services: reply.proxied_services.iter().map(ProxiedService::from).collect(),
             exit: reply.exit.as_ref().map(exit_json),
             allow_lan: reply.allow_lan,
+            shares: &[],
             is_exit: reply.is_exit,
             is_root_key_only_here: reply.is_root_key_only_here,
             problems: &reply.problems,

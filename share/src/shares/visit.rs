@@ -37,7 +37,7 @@ pub(crate) enum Refusal {
     Stopped,
     #[error("this link is used up, because it admits only a few visitors: ask its owner for a new one")]
     UsedUp,
-    #[error("the owner cannot admit more visitors now: try again later")]
+    #[error("the owner cannot admit more visitors now, or its node is down: try again later")]
     Busy,
     #[error("the owner does not know this link: ask for a new one")]
     Unknown,

@@ -36,15 +36,18 @@ async fn keep_tunnel(agent: &Rc<Agent>, shared: &Rc<Shared>, link: &WebLink) -> 
     let report = |state| agent.web.tunnels.borrow_mut().insert(link.url.clone(), state);
     let mut pause = WEB_RETRY;
     loop {
+        agent.node.await_running(true).await;
         let reason = match register(agent, link).await {
             Ok(stream) => {
                 report(Ok(()));
                 pause = WEB_RETRY;
-                let (agent, shared) = (agent.clone(), shared.clone());
-                let _broken =
-                    https::serve_tunnel(stream, async move |browser| admit(&agent, &shared, browser).await)
-                        .await;
-                anyhow!("the connection has ended, and is being opened again")
+                let (own, shared) = (agent.clone(), shared.clone());
+                let tunnel =
+                    https::serve_tunnel(stream, async move |browser| admit(&own, &shared, browser).await);
+                tokio::select! {
+                    _broken = tunnel => anyhow!("the connection has ended, and is being opened again"),
+                    () = agent.node_is_down() => anyhow!("this machine's node is down: run `sudo hopmesh up`"),
+                }
             }
             Err(error) => error,
         };
@@ -119,6 +122,9 @@ async fn admit(
         Refusal::UsedUp => Denial::UsedUp,
         Refusal::Busy => Denial::Unavailable,
     };
+    if agent.is_paused() {
+        return Err(Denial::Unavailable);
+    }
     let visit = agent.shares.admit(shared, browser.id, browser.address, Way::Browser).map_err(denial)?;
     let (service, permit) = visit.connect(&agent.node).await.map_err(|_| Denial::Unavailable)?;
     Ok((service, (visit, permit)))

@@ -88,7 +88,7 @@ living-room-7  10.107.134.107  connected  direct [2001:db8:8a2e:…  0.8 ms  1.5
 living-room-8  10.107.134.108  connected  direct [2001:db8:8a2e:…  0.8 ms  1.5 %
 living-room-9  10.107.134.109  offline    none                     -       -
 ";
-    assert_eq!(status_lines(&ordinary(), "hopmesh").join("\n") + "\n", golden);
+    assert_eq!(status_lines(&ordinary(), &[], "hopmesh").join("\n") + "\n", golden);
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn problems_come_first_and_each_has_a_solution() {
 
 network    home  10.7.0.0/16  fd12:3456:789a::/48  id 0011223344  epoch 3
 ";
-    let lines = status_lines(&reply, "hopmesh --network lab");
+    let lines = status_lines(&reply, &[], "hopmesh --network lab");
     let shown = lines.join("\n") + "\n";
     assert!(shown.starts_with(golden), "{shown}");
     assert!(lines.len() < 24 && lines.iter().all(|line| line.chars().count() <= 80), "{shown}");
@@ -128,7 +128,7 @@ fn a_status_fits_a_screen_whatever_the_network() {
     reply.peers = vec![reply.peers[0].clone(); 500];
     reply.problems = vec!["something: do something".to_owned(); 50];
     reply.drops = (0..50).map(|n| (format!("reason {n}"), n)).collect();
-    let lines = status_lines(&reply, "hopmesh");
+    let lines = status_lines(&reply, &[], "hopmesh");
     assert!(lines.len() < 24, "{} lines", lines.len());
     let shown = lines.join("\n");
     for words in [
@@ -139,10 +139,10 @@ fn a_status_fits_a_screen_whatever_the_network() {
         assert!(shown.contains(words), "no {words:?} in\n{shown}");
     }
     // An empty reply from the daemon must not cause an error.
-    assert!(!status_lines(&api::StatusReply::default(), "").is_empty());
+    assert!(!status_lines(&api::StatusReply::default(), &[], "").is_empty());
     // The path is shown even if the line becomes wider than the screen.
     reply.peers[0].name = "a".repeat(63);
-    assert!(status_lines(&reply, "hopmesh").iter().any(|line| line.contains(" none ")));
+    assert!(status_lines(&reply, &[], "hopmesh").iter().any(|line| line.contains(" none ")));
 }
 
 #[test]
