@@ -6,11 +6,12 @@ use std::process::Command;
 use crate::{Booted, hopmesh};
 
 /// Everything that the package or a node could leave on a host. Each line of shell prints one kind.
-pub const HOST: [&str; 9] = [
+pub const HOST: [&str; 10] = [
     "ip -brief address",
     "ip route show table all; ip -6 route show table all; ip rule",
     "nft list ruleset",
-    "cat /proc/sys/net/ipv4/ip_forward",
+    "cat /proc/sys/net/ipv4/ip_forward; grep . /proc/sys/net/ipv4/conf/*/forwarding",
+    "find /proc -maxdepth 2 -name exe -lname '*/hopmesh*' -printf '%l\\n' 2>/dev/null | sort",
     "ls -l /etc/resolv.conf; cat /etc/resolv.conf; resolvectl domain; resolvectl dns",
     "cat /etc/passwd /etc/group",
     "find /etc /usr /var/lib /run -name '*hopmesh*' | sort",

@@ -137,6 +137,9 @@ fn the_hub_is_installed_runs_and_is_purged() {
     assert!(retained.contains("21.5"), "{retained}");
     the_hub_outlives_the_node_and_knows_local_users(&ada);
 
+    let _command = ada.spawn(&["hopmesh", "topic", "subscribe", "garden/#"]).inspect(|command| {
+        command.wait_stdout(DEADLINE, |text| text.find("21.5")).expect("it has subscribed");
+    });
     ada.shell("apt-get purge --yes hopmesh-hub && systemctl stop hopmesh@home");
     only_the_user_is_left(&ada, &before, "hopmesh-hub");
 }
@@ -274,6 +277,8 @@ const WITNESS: &str = "[Unit]\nDefaultDependencies=no\nAfter=network-pre.target\
 fn it_is_closed_before_there_is_a_network(bob: &mut Booted) {
     let _ = bob.shell(&format!("printf '{WITNESS}' > /etc/systemd/system/witness.service"));
     let _ = bob.shell("systemctl enable --quiet witness && systemctl stop hopmesh@home && nft flush ruleset");
+    // Even damage must not keep it open.
+    let _ = bob.shell("truncate --size 10 /var/lib/hopmesh/home/exit.state");
     bob.reboot();
     let seen = bob.shell("cat /run/witness");
     assert!(seen.contains("chain output") && seen.contains("drop"), "before the network: {seen}");

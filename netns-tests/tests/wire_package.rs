@@ -73,7 +73,17 @@ fn a_transfer_through_a_units_wire_survives_kill_9_of_each_service() {
     ada.shell("systemctl start db-wire && systemctl stop hopmesh@home");
     wait_until("a stopped node keeps no device", DEADLINE, || device().is_empty().then_some(()));
     ada.shell(
-        "systemctl stop db-wire && rm /run/systemd/system/db-wire.service && apt-get purge --yes hopmesh-nsm",
+        "systemctl stop db-wire && rm /run/systemd/system/db-wire.service && systemctl start hopmesh@home",
     );
+
+    // No unit knows these agents. That of the exit has an interface and rules on the host, and forwards there.
+    for command in ["offer internet --exit", "connect db --netns app --interface db"] {
+        wait_until(command, DEADLINE, || {
+            ada.run(&["sh", "-c", &format!("hopmesh wire {command}")]).code.filter(|code| *code == 0)
+        });
+    }
+    ada.shell("apt-get purge --yes hopmesh-nsm");
+    assert_eq!(device(), "");
+    ada.shell("systemctl stop hopmesh@home");
     only_the_user_is_left(&ada, &before, "hopmesh-nsm");
 }

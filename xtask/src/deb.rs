@@ -119,7 +119,14 @@ impl Build {
         let programs = self.add_on.iter().flat_map(|add_on| add_on.programs);
         let directories: Vec<_> =
             programs.map(|program| format!("/var/lib/{program} /run/{program}")).collect();
+        let programs = self.add_on.map_or(&[][..], |add_on| add_on.programs);
+        let has_unit =
+            |program: &str| program == self.name || units.contains(&format!("'{program}.service'"));
+        let commands: Vec<_> = programs.iter().copied().filter(|program| !has_unit(program)).collect();
         let text = text
+            .replace("@END_PROGRAMS@\n", include_str!("../debian/end_programs"))
+            .replace("@PROGRAMS@", &programs.join(" "))
+            .replace("@COMMANDS@", &commands.join(" "))
             .replace("@DIRECTORIES@", &directories.join(" "))
             .replace("@UNITS@", &units)
             .replace("@DEPENDS@", &depends);
