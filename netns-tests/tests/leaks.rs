@@ -50,8 +50,14 @@ fn the_kill_switch_survives_damaged_state_and_a_flush_while_the_node_is_dead() {
     exit.json(&["exit", "offer"]);
     user.join(&exit.invite(&[]));
 
+    // The kernel makes this check for ARP requests. If it fails, the router loses the way to this machine.
+    shell(&user, "echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter");
+    let router = shell(&user, "ip route show default | cut -d ' ' -f 3");
+    let arp = format!("ip route get {} from {} iif eth0", user.underlay4().unwrap(), router.trim());
     use_exit(&user, &["e", "--allow-lan"]);
+    shell(&user, &arp);
     user.kill();
+    shell(&user, &arp);
     shell(&user, "nft flush ruleset");
     assert_eq!(leaks(), 0, "after a crash and a flush");
     assert!(sends(&user, (printer, 631)) && !sends(&user, (printer, 53)));

@@ -137,9 +137,11 @@ fn the_hub_is_installed_runs_and_is_purged() {
     assert!(retained.contains("21.5"), "{retained}");
     the_hub_outlives_the_node_and_knows_local_users(&ada);
 
-    let _command = ada.spawn(&["hopmesh", "topic", "subscribe", "garden/#"]).inspect(|command| {
-        command.wait_stdout(DEADLINE, |text| text.find("21.5")).expect("it has subscribed");
-    });
+    let _command = ada
+        .spawn(&["runuser", "-u", "nobody", "--", "hopmesh", "topic", "subscribe", "garden/#"])
+        .inspect(|command| {
+            command.wait_stdout(DEADLINE, |text| text.find("21.5")).expect("it has subscribed");
+        });
     ada.shell("apt-get purge --yes hopmesh-hub && systemctl stop hopmesh@home");
     only_the_user_is_left(&ada, &before, "hopmesh-hub");
 }

@@ -77,13 +77,15 @@ fn a_transfer_through_a_units_wire_survives_kill_9_of_each_service() {
     );
 
     // No unit knows these agents. That of the exit has an interface and rules on the host, and forwards there.
+    ada.shell("mount -o remount,bind,rw /proc/sys");
     for command in ["offer internet --exit", "connect db --netns app --interface db"] {
         wait_until(command, DEADLINE, || {
             ada.run(&["sh", "-c", &format!("hopmesh wire {command}")]).code.filter(|code| *code == 0)
         });
     }
     ada.shell("apt-get purge --yes hopmesh-nsm");
-    assert_eq!(device(), "");
+    // If the manager is too busy to close the wire in time, its lease ends it.
+    wait_until("the wire has ended", 2 * DEADLINE, || device().is_empty().then_some(()));
     ada.shell("systemctl stop hopmesh@home");
     only_the_user_is_left(&ada, &before, "hopmesh-nsm");
 }

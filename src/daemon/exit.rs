@@ -16,7 +16,7 @@ use super::refusal::{CallError, CallErrorKind, refusal};
 use crate::exit::{Choice, ExitError, KillSwitch, KillSwitchPlan};
 use crate::forwarding;
 use crate::io::clock;
-use crate::io::netlink::{Netlink, NetlinkError, everything};
+use crate::io::netlink::{Netlink, NetlinkError, Reached, everything};
 use crate::store::StateDirectory;
 
 /// The port on which an exit answers DNS queries.
@@ -65,6 +65,8 @@ pub(super) struct Exit {
     kill_switch: KillSwitch,
     /// Prefixes of local networks.
     lan: Vec<IpNet>,
+    /// Addresses of the default gateways.
+    gateways: Vec<IpNet>,
     /// The change that the user requested, and where to send the answer.
     pending_change: Option<(ExitChange, ReplySender<api::SelectExitReply>)>,
     /// Whether the local networks have changed and the kill switch must be updated.
@@ -88,11 +90,14 @@ impl Exit {
         network: &str,
     ) -> Result<Self> {
         let kill_switch = KillSwitch::load(directory, network);
-        let lan = match kill_switch.choice() {
-            Some(_) => lan(&netlink.reached_beside(interface).await?.routes),
-            None => vec![],
+        let reached = match kill_switch.is_closed() {
+            true => netlink.reached_beside(interface).await?,
+            false => Reached::default(),
         };
-        let mut exit = Self { kill_switch, lan, pending_change: None, is_old: false, problem: None };
+        let lan = lan(&reached.routes);
+        let gateways = reached.gateways;
+        let mut exit =
+            Self { kill_switch, lan, gateways, pending_change: None, is_old: false, problem: None };
         exit.update(interface).await;
         Ok(exit)
     }
@@ -111,9 +116,10 @@ impl Exit {
     }
 
     /// Updates the local networks from the prefixes that this machine reaches without the mesh.
-    pub(super) fn see_prefixes(&mut self, host: &[IpNet]) {
-        let lan = lan(host);
-        self.is_old |= lan != self.lan;
+    pub(super) fn see_networks(&mut self, reached: &Reached) {
+        let lan = lan(&reached.routes);
+        self.is_old |= lan != self.lan || reached.gateways != self.gateways;
+        self.gateways.clone_from(&reached.gateways);
         self.lan = lan;
     }
 
@@ -131,10 +137,12 @@ impl Exit {
         KillSwitchPlan { interface: Some(interface.to_owned()), lan }
     }
 
-    /// The prefixes that bypass the exit, or `None` if the kill switch is open.
+    /// The prefixes that keep their routes, or `None` if the kill switch is open. They include the gateways, although
+    /// nftables blocks them: with `rp_filter`, the kernel answers ARP requests only from addresses that it can route to.
     fn way_out(&self) -> Option<Vec<IpNet>> {
         let allow_lan = self.choice().is_some_and(|choice| choice.allow_lan);
-        self.kill_switch.is_closed().then(|| if allow_lan { self.lan.clone() } else { vec![] })
+        let lan = if allow_lan { &self.lan[..] } else { &[] };
+        self.kill_switch.is_closed().then(|| [lan, &self.gateways].concat())
     }
 
     /// Restores the kill switch. Returns whether another program had changed it.

@@ -289,7 +289,7 @@ impl Driver {
     pub(super) async fn refresh_prefixes(&mut self, netlink: &Netlink) {
         match netlink.reached_beside(self.host.name()).await {
             Ok(reached) => {
-                self.exit.see_prefixes(&reached.routes);
+                self.exit.see_networks(&reached);
                 let networks = host_networks(reached, &self.node.claims().network);
                 self.node.handle_host_networks(networks, self.routes.accept.clone());
                 self.host.note_new_addresses();

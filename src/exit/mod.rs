@@ -5,7 +5,7 @@
 //! none chosen:  restore DNS ──▶ restore routes ──▶ turn off the kill switch ──▶ delete the saved choice
 //! ```
 //!
-//! The kill switch has two layers, each of which suffices: an nftables table, and a routing table that rejects
+//! The kill switch has two layers: an nftables table, and a routing table that rejects
 //! everything. So it holds when a firewall flushes the one, or a network manager the other, while no node could restore
 //! it. Both stay when the node ends for any reason, and only the user can remove them. A reboot does too, so
 //! [`KillSwitch::close_again`] restores them before the network is up. If the saved choice cannot be read, the kill

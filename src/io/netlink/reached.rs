@@ -41,6 +41,8 @@ pub struct Reached {
     pub local: Vec<IpNet>,
     /// Networks with a route that belongs to no mesh.
     pub routed: Vec<IpNet>,
+    /// The address of the IPv4 default gateway, if there is one.
+    pub gateways: Vec<IpNet>,
     /// The machine's addresses in other meshes.
     pub mesh_addresses: Vec<IpAddr>,
     /// The addresses of our interface.
@@ -105,6 +107,7 @@ impl Netlink {
         reached.held = held(&routes, &ignored);
         let gateway = self.default_gateway().await?.map(|found| IpAddr::from(found.gateway));
         reached.local.extend(gateway.map(IpNet::from));
+        reached.gateways.extend(gateway.map(IpNet::from));
         Ok(reached.sorted())
     }
 }
