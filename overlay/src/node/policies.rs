@@ -123,7 +123,8 @@ impl Node {
                 self.peering.connections_changed(now);
             }
         }
-        if has_changed || self.access.required() != self.membership.members().network.policy_number {
+        // The revocation of an admin can lower the number without changing the rules.
+        if has_changed || self.access.required() < self.membership.members().network.policy_number {
             self.store_policy_number(now);
         }
         if self.access.handle_timeout(now) {

@@ -44,6 +44,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use wire::address_record::{ADDRESS_RECORD_CANDIDATES_MAX, AddressRecord, AddressRecordBody, SealKey};
+use wire::credential::CLOCK_SKEW_S;
 use wire::datagram::{AddressRecordMessage, AddressRecordStage, write_address_record};
 use wire::{Candidate, NodeId};
 
@@ -224,8 +225,12 @@ impl Peering {
         let noise_key = chain.map(|chain| chain.claims().noise_key).or(known);
         let last_received = self.discovery.last_received.get(&body.node).copied();
         let latest_s = last_received.map_or(0, |last_received| last_received.unix_s);
-        let is_old = last_received
-            .is_some_and(|last| body.unix_s < last.unix_s && now < last.at + ADDRESS_RECORD_ORDER_TIME);
+        // A record from a fast clock must not block later ones.
+        let is_binding = |last: &LastReceived| {
+            now < last.at + ADDRESS_RECORD_ORDER_TIME
+                && last.unix_s <= context.unix_s.saturating_add(CLOCK_SKEW_S)
+        };
+        let is_old = last_received.filter(is_binding).is_some_and(|last| body.unix_s < last.unix_s);
         if is_old || noise_key.is_some_and(|key| key != body.noise_key) {
             return self.count_drop(DropReason::AddressRecord);
         }

@@ -218,8 +218,10 @@ fn no_number_of_an_epoch_is_the_last() {
     let mut lab = Lab::with_two_admins();
     let last = NetworkSecret::new(u32::MAX, [9; 32]);
     let record = epoch_record(&lab, &last, vec![], 0);
+    let drops = |lab: &Lab| [FOUNDER, MEMBER].map(|at| lab.drops(at, DropReason::Record));
+    let before = drops(&lab);
     spread(&mut lab, &record, u32::MAX.into());
-    assert_eq!((lab.drops(FOUNDER, DropReason::Record), lab.drops(MEMBER, DropReason::Record)), (1, 1));
+    assert_eq!(drops(&lab), before.map(|count| count + 1));
     assert!(rotates(&mut lab, "d"));
     // As far as others let it go.
     let number = u32::try_from(UNIX_S + EPOCH_LEAD_MAX).unwrap();

@@ -397,7 +397,8 @@ fn the_missing_are_looked_up_ever_more_rarely_and_few_at_a_time() {
     assert!((2..=4).contains(&store.gets.len()), "{}", store.gets.len());
     store.gets.clear();
     store.run(&mut lab, 3600);
-    assert!((10..=14).contains(&store.gets.len()), "{}", store.gets.len());
+    // Each search now uses two keys: that of the day, and the undated one.
+    assert!((20..=28).contains(&store.gets.len()), "{}", store.gets.len());
 
     let mut lab = Lab::with(&["b", "c", "d", "e", "f", "g"]);
     (1..7).for_each(|at| lab.machines[at].is_up = false);
