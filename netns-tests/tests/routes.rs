@@ -227,6 +227,8 @@ fn conflicting_subnets_are_refused_and_shown_and_never_misroute_packets() {
     wait_until("the peer answers", DEADLINE, || {
         (netns_tests::peer(&member.status(), "far")["state"] == "connected").then_some(())
     });
+    member.configure(&format!("[routes]\naccept = ['{OFFICE}', '{whole}']\n"));
+    member.json(&["reload"]);
     serve(&founder, &router, &[(whole, &[whole])]);
     await_state(&member, whole, "active");
     let peer = peer.to_string();
