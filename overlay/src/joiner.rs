@@ -245,9 +245,9 @@ impl Joiner {
             self.socket = socket;
         }
         let output = match answer {
-            Answer::Accepted { network_name, chain, epoch, secret, contacts, policy_number } => {
+            Answer::Accepted { network_name: _, chain, epoch, secret, contacts, policy_number } => {
                 let contacts = self.contacts(*issuer, contacts, remote);
-                self.membership(network_name, &chain, NetworkSecret::new(epoch, secret.into()))
+                self.membership(&chain, NetworkSecret::new(epoch, secret.into()))
                     .map_or(JoinOutput::Failed(JoinError::Unusable), |network| {
                         JoinOutput::Done(Box::new(Network { policy_number, ..network }), contacts)
                     })
@@ -282,7 +282,7 @@ impl Joiner {
         members
     }
 
-    fn membership(&self, name: Name, chain: &[u8], secret: NetworkSecret) -> Option<Network> {
+    fn membership(&self, chain: &[u8], secret: NetworkSecret) -> Option<Network> {
         let chain = Chain::verify(chain, &self.invite.network).ok()?;
         let claims = chain.claims();
         let is_ours = claims.node == self.identity.node() && claims.noise_key == self.identity.noise_key();
@@ -291,7 +291,8 @@ impl Joiner {
         let is_as_asked = !is_link || claims.roles.is_public();
         let secrets = Secrets::new(secret);
         (is_ours && is_as_asked).then_some(Network {
-            name,
+            // The name selects a DNS zone and firewall rules, and only the one in the invite has been checked.
+            name: self.invite.network_name.clone(),
             chain,
             secrets,
             root: None,

@@ -70,7 +70,8 @@ impl Driver {
     }
 
     fn check_replacement(&self, invite: &Invite) -> Result<(), CallError> {
-        if invite.network == self.own().network {
+        let name = self.node.view(clock::now()).network_name;
+        if invite.network == self.own().network && invite.network_name == name {
             return Ok(());
         }
         let message = format!("this invite is for another network, {}", invite.network_name);

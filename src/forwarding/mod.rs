@@ -66,9 +66,16 @@ pub struct Forwarding {
     undo: Undo,
 }
 
+/// The name of a network's nftables table. `hopmesh-NETWORK-exit` is a kill switch, and strangers choose the names of
+/// their networks, so such a name gets a character that no network's name contains.
+pub(crate) fn table_name(network: &str) -> String {
+    let end = if network.ends_with("-exit") { "_" } else { "" };
+    format!("hopmesh-{network}{end}")
+}
+
 impl ForwardingPlan {
     fn table(&self) -> String {
-        format!("hopmesh-{}", self.network)
+        table_name(&self.network)
     }
 
     /// The kernel switches that the plan needs.

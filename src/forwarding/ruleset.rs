@@ -225,6 +225,12 @@ mod tests {
     }
 
     #[test]
+    fn no_network_gets_the_table_of_a_kill_switch() {
+        let plan = ForwardingPlan { network: "home-exit".to_owned(), ..plan(&[]) };
+        assert_eq!(plan.table(), "hopmesh-home-exit_");
+    }
+
+    #[test]
     fn a_subnet_that_knows_no_way_back_answers_only() {
         let rules = ruleset(&plan(&[("192.168.9.0/24", None, true)]), &[Switch::V4]);
         let expected = r#"table inet hopmesh-home

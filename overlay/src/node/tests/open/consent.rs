@@ -140,3 +140,12 @@ fn a_public_member_does_not_use_a_range_of_public_addresses() {
     assert!(is_v6(&member.node.host_addresses().own) && is_v6(&member.host_routes.mesh));
     assert!(member.host_routes.members.is_empty() && lab.connected(MEMBER, ADMIN));
 }
+
+#[test]
+fn a_network_gets_no_other_name_than_the_one_in_its_link() {
+    let (mut lab, link) = garden();
+    let applicant = lab.apply(&wire::Invite { network_name: name("harmless"), ..link }, "c");
+    lab.run(SECOND);
+    let joiner = lab.move_in(applicant);
+    assert_eq!(lab.view(joiner).network_name, name("harmless"));
+}
