@@ -47,13 +47,12 @@ pub(super) fn check_range(own: &Claims, reached: Reached, settings: &Settings) -
 
 /// What the machine reaches without this mesh, including its name servers.
 pub(super) fn host_networks(reached: Reached, network: &NetworkId) -> HostNetworks {
-    let Reached { mut attached, held, local, mut routed, mesh_addresses, own_addresses, .. } = reached;
+    let Reached { mut attached, held, local, routed, mesh_addresses, own_addresses, .. } = reached;
     attached
         .extend(held.into_iter().filter(|(number, _)| *number != table(network)).map(|(_, prefix)| prefix));
     // This node may be among the name servers.
     let servers = Host::default().all_servers().into_iter().filter(|server| !own_addresses.contains(server));
-    routed.extend(servers.map(IpNet::from));
-    HostNetworks { attached, local, routed, mesh_addresses }
+    HostNetworks { attached, local, routed, name_servers: servers.collect(), mesh_addresses }
 }
 
 /// The inbound filter of a configuration, if it sets one.

@@ -35,8 +35,10 @@ pub struct HostNetworks {
     pub attached: Vec<IpNet>,
     /// Those of them that are no mesh, and the address of its router.
     pub local: Vec<IpNet>,
-    /// Prefixes of its other routes, and the addresses of its name servers. A DHCP server can choose these freely.
+    /// Prefixes of its other routes. A DHCP server can choose these freely.
     pub routed: Vec<IpNet>,
+    /// The addresses of its name servers.
+    pub name_servers: Vec<IpAddr>,
     /// Its addresses in other meshes, which it never advertises.
     pub mesh_addresses: Vec<IpAddr>,
 }
@@ -62,8 +64,13 @@ impl Consent {
         let is_named = |range: &IpNet| accept.iter().flatten().any(|named| named == range);
         let unnamed: Vec<IpNet> = own.network_prefixes().into_iter().filter(|it| !is_named(it)).collect();
         let rivals: Vec<IpNet> = if is_public {
-            let public = unnamed.iter().filter(|range| !is_private(range));
-            public.chain(&networks.attached).chain(&networks.local).chain(&networks.routed).copied().collect()
+            let used = || networks.attached.iter().chain(&networks.local).chain(&networks.routed);
+            // While a part of the range is in use, its fallback in the main table hides the default route from all of it.
+            let is_far = |server: &&IpAddr| !used().any(|prefix| prefix.contains(*server));
+            let has_far_server =
+                |range: &IpNet| networks.name_servers.iter().filter(is_far).any(|it| range.contains(it));
+            let whole = unnamed.iter().filter(|range| !is_private(range) || has_far_server(range));
+            whole.chain(used()).copied().collect()
         } else {
             networks.local.iter().copied().filter(is_narrow).collect()
         };

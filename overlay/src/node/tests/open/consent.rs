@@ -107,8 +107,8 @@ fn a_public_member_cedes_what_the_machine_reaches_otherwise() {
     let (mut lab, _) = garden();
     let (admin, range) = (lab.mesh(ADMIN)[0], net("10.160.0.0/12"));
     let attached = HostNetworks { attached: vec![net("10.160.0.0/24")], ..HostNetworks::default() };
-    let name_server = HostNetworks { routed: vec![admin.into()], ..HostNetworks::default() };
-    for networks in [attached, name_server] {
+    let routed = HostNetworks { routed: vec![admin.into()], ..HostNetworks::default() };
+    for networks in [attached, routed] {
         lab.command(MEMBER, |node, _| node.handle_host_networks(networks.clone(), None));
         let (host, tables) = (&lab.machines[MEMBER].host_routes, &lab.machines[MEMBER].tables);
         assert!(host.local[0].contains(&admin) && host.members.is_empty() && host.blocked.is_empty());
@@ -148,4 +148,16 @@ fn a_network_gets_no_other_name_than_the_one_in_its_link() {
     lab.run(SECOND);
     let joiner = lab.move_in(applicant);
     assert_eq!(lab.view(joiner).network_name, name("harmless"));
+}
+
+#[test]
+fn a_public_member_cedes_a_range_that_would_hide_the_route_to_a_name_server() {
+    let (mut lab, _) = garden();
+    let name_servers = vec!["10.170.0.53".parse().unwrap()];
+    for (attached, is_used) in [(vec![], false), (vec![net("10.170.0.0/24")], true)] {
+        let networks =
+            HostNetworks { attached, name_servers: name_servers.clone(), ..HostNetworks::default() };
+        lab.command(MEMBER, |node, _| node.handle_host_networks(networks, None));
+        assert_eq!(lab.machines[MEMBER].host_routes.mesh.contains(&net("10.160.0.0/12")), is_used);
+    }
 }
