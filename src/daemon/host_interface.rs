@@ -9,6 +9,7 @@ use overlay::HostAddresses;
 use wire::Candidate;
 
 use super::driver::Driver;
+use super::state;
 use super::upkeep::{Part, Upkeep};
 use crate::io::clock;
 use crate::io::netlink::Netlink;
@@ -123,6 +124,11 @@ impl Driver {
     /// Gives the interface those of its addresses that do not belong to another network of this machine.
     pub(super) async fn configure_host(&mut self, netlink: &Netlink) -> Result<()> {
         netlink.label(&self.host.name, self.node.claims().roles.is_public()).await?;
+        let saved = state::load_inherited(self.files.directory());
+        let inherited = self.node.inherit_subnets(saved.clone());
+        if saved.is_none() {
+            state::save_inherited(self.files.directory(), &inherited);
+        }
         self.refresh_prefixes(netlink).await;
         self.host.addresses = self.node.host_addresses();
         let applied =

@@ -284,6 +284,8 @@ async fn join(
             .await
             .context("cannot join")?;
     consent::check_range(network.chain.claims(), reached, &params.settings)?;
+    // Otherwise, this would look like an upgrade, and the prefixes in the new credentials would be accepted.
+    state::save_inherited(directory, &[]);
     state::write(directory, StateFile::Network, &network.encode())?;
     directory.write_or_defer(
         state::store_file(StateFile::Contacts),

@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use anyhow::{Result, anyhow};
+use ipnet::IpNet;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use overlay::state::{self, Contact, IssuedInvite, Leases, Network, StateError};
@@ -19,6 +20,9 @@ const LISTEN: StateFile = StateFile::rebuildable("listen");
 
 /// Routes that this machine advertises.
 const OFFERS: StateFile = StateFile::precious("offers");
+
+/// Subnets with public addresses that this machine accepted before they needed consent, one on each line.
+const INHERITED: StateFile = StateFile::rebuildable("inherited");
 
 /// DHT contacts, from which the client bootstraps after a restart.
 const DHT: StateFile = StateFile::rebuildable("dht");
@@ -303,6 +307,20 @@ pub(super) fn load_port(directory: &StateDirectory) -> Option<u16> {
 /// Saves the UDP port.
 pub(super) fn save_port(directory: &StateDirectory, port: u16) {
     if let Err(error) = directory.write_or_defer(LISTEN, &port.to_be_bytes()) {
+        tracing::warn!("{error}");
+    }
+}
+
+/// The subnets that need no consent. `None` if only earlier versions have run here, and empty if the file is damaged.
+pub(super) fn load_inherited(directory: &StateDirectory) -> Option<Vec<IpNet>> {
+    let bytes = directory.read(INHERITED).transpose()?.unwrap_or_default();
+    Some(String::from_utf8_lossy(&bytes).lines().filter_map(|line| line.parse().ok()).collect())
+}
+
+/// Saves the subnets that need no consent.
+pub(super) fn save_inherited(directory: &StateDirectory, subnets: &[IpNet]) {
+    let lines: Vec<String> = subnets.iter().map(ToString::to_string).collect();
+    if let Err(error) = directory.write_or_defer(INHERITED, lines.join("\n").as_bytes()) {
         tracing::warn!("{error}");
     }
 }

@@ -139,6 +139,13 @@ impl Node {
         self.naming.handle_consent(Consent::new(networks, accept, self.membership.members().own().claims()));
     }
 
+    /// Lets an invited member accept these subnets with public addresses by default. `None` is for the first start after an
+    /// upgrade, and stands for those that are approved now: their packets would otherwise begin to leave unencrypted.
+    /// Returns the list for the next start.
+    pub fn inherit_subnets(&mut self, saved: Option<Vec<IpNet>>) -> Vec<IpNet> {
+        self.naming.inherit_subnets(saved, self.membership.members())
+    }
+
     /// The addresses that the network has on this machine. They change with [`Node::handle_host_networks`] and
     /// [`crate::Output::Addresses`].
     #[must_use]

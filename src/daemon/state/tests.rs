@@ -120,3 +120,14 @@ fn the_state_of_version_0_1_is_read() {
     let aside: Vec<_> = left.filter(|name| name.to_string_lossy().contains("corrupt")).collect();
     assert!(aside.is_empty(), "nothing was set aside: {aside:?}");
 }
+
+#[test]
+fn an_empty_list_of_inherited_subnets_differs_from_none() {
+    let folder = tempfile::tempdir().unwrap();
+    let directory = StateDirectory::open(&folder.path().join("state")).unwrap();
+    assert_eq!(load_inherited(&directory), None);
+    for subnets in [vec![], vec!["203.0.113.0/24".parse().unwrap(), "2001:db8::/32".parse().unwrap()]] {
+        save_inherited(&directory, &subnets);
+        assert_eq!(load_inherited(&directory), Some(subnets));
+    }
+}

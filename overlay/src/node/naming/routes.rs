@@ -169,7 +169,20 @@ impl Naming {
         &self.subnets.consent
     }
 
-    pub(in crate::node) fn handle_consent(&mut self, consent: Consent) {
+    /// See [`crate::Node::inherit_subnets`].
+    pub(in crate::node) fn inherit_subnets(
+        &mut self,
+        saved: Option<Vec<IpNet>>,
+        members: &Members,
+    ) -> Vec<IpNet> {
+        let approved = || members.routers().into_keys().filter(|it| !consent::is_private(it)).collect();
+        self.subnets.consent.inherited = saved.unwrap_or_else(approved);
+        self.outdate_routes();
+        self.subnets.consent.inherited.clone()
+    }
+
+    pub(in crate::node) fn handle_consent(&mut self, mut consent: Consent) {
+        consent.inherited.clone_from(&self.subnets.consent.inherited);
         if consent != self.subnets.consent {
             self.subnets.consent = consent;
             self.outdate_routes();

@@ -267,6 +267,23 @@ fn a_subnet_with_public_addresses_needs_consent() {
 }
 
 #[test]
+fn an_upgrade_keeps_the_public_subnets_that_were_approved_before_it() {
+    let mut lab = Lab::with(&["b", "c"]);
+    let [earlier, later] = ["203.0.113.0/24", "198.51.100.0/24"];
+    offer(&mut lab, 1, &[earlier, later]);
+    approve(&mut lab, "b", earlier);
+    let saved = lab.command(2, |node, _| node.inherit_subnets(None));
+    approve(&mut lab, "b", later);
+    lab.command(2, |node, _| {
+        node.inherit_subnets(Some(saved));
+        node.handle_host_networks(lans(&[]), None);
+    });
+    assert_eq!(lab.machines[2].host_routes.taken, [net(earlier)]);
+    lab.command(2, |node, _| node.handle_host_networks(lans(&[]), Some(vec![])));
+    assert_eq!(lab.machines[2].host_routes.taken, []);
+}
+
+#[test]
 fn an_address_in_another_mesh_is_not_advertised_even_if_others_report_it() {
     let mut lab = Lab::with(&["b"]);
     let networks = HostNetworks { mesh_addresses: vec![ip("11.7.0.1")], ..HostNetworks::default() };

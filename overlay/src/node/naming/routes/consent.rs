@@ -49,6 +49,8 @@ pub struct Consent {
     pub(super) networks: HostNetworks,
     /// `routes.accept`, if the owner has set it.
     accept: Option<Vec<IpNet>>,
+    /// Subnets with public addresses that are accepted by default, because an earlier version has accepted them.
+    pub(super) inherited: Vec<IpNet>,
     pub(super) is_public: bool,
     /// The network's own prefixes, except those that `accept` names.
     unnamed: Vec<IpNet>,
@@ -76,7 +78,7 @@ impl Consent {
         };
         let parts = unnamed.iter().flat_map(|range| rivals.iter().filter_map(|rival| overlap(range, rival)));
         let ceded = parts.collect::<BTreeSet<IpNet>>().into_iter().collect();
-        Self { networks, accept, is_public, unnamed, ceded }
+        Self { networks, accept, inherited: vec![], is_public, unnamed, ceded }
     }
 
     /// Why this machine must not join with an invite, and how its owner can consent. A public member can always join,
@@ -103,7 +105,7 @@ impl Consent {
 
     /// Whether routes to subnets within this prefix are accepted.
     pub(super) fn accepts(&self, prefix: &IpNet) -> bool {
-        self.accepted().iter().any(|accepted| accepted.contains(prefix))
+        self.accepted().any(|accepted| accepted.contains(prefix))
     }
 
     /// Whether the owner has set `routes.accept`.
@@ -113,20 +115,21 @@ impl Consent {
 
     /// The setting that accepts a prefix in addition to those that are accepted now.
     pub(super) fn setting_with(&self, prefix: &IpNet) -> String {
-        let all: Vec<String> = self.accepted().iter().chain([prefix]).map(|it| format!("\"{it}\"")).collect();
+        let all: Vec<String> = self.accepted().chain([prefix]).map(|it| format!("\"{it}\"")).collect();
         format!("`routes.accept = [{}]`", all.join(", "))
     }
 
-    fn accepted(&self) -> &[IpNet] {
-        match &self.accept {
-            Some(accept) => accept,
-            None if self.is_public => &[],
-            None => &PRIVATE,
-        }
+    fn accepted(&self) -> impl Iterator<Item = &IpNet> {
+        let lists: [&[IpNet]; 2] = match &self.accept {
+            Some(accept) => [accept, &[]],
+            None if self.is_public => [&[], &[]],
+            None => [&PRIVATE, &self.inherited],
+        };
+        lists.into_iter().flatten()
     }
 }
 
-fn is_private(prefix: &IpNet) -> bool {
+pub(super) fn is_private(prefix: &IpNet) -> bool {
     PRIVATE.iter().any(|private| private.contains(prefix))
 }
 
