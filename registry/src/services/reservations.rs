@@ -33,10 +33,12 @@ impl Reservations {
         if self.workloads.is_empty() {
             return None;
         }
-        self.workloads.get(name).or_else(|| {
-            let (prefix, ordinal) = name.as_str().rsplit_once('-')?;
+        let of_replica = name.as_str().rsplit_once('-').and_then(|(prefix, ordinal)| {
             let workload = self.workloads.get(&prefix.parse::<Name>().ok()?)?;
             (workload.has_replicas && ordinal.bytes().all(|byte| byte.is_ascii_digit())).then_some(workload)
-        })
+        });
+        // The host of any workload can report a Service, also one with the name of another workload's replica.
+        let candidates = of_replica.into_iter().chain(self.workloads.get(name));
+        candidates.max_by_key(|workload| (workload.is_deployed, workload.has_replicas))
     }
 }

@@ -109,6 +109,21 @@ fn only_hosts_count_in_the_names_of_a_workload() {
 }
 
 #[test]
+fn the_host_of_another_workload_takes_no_name_of_a_replica() {
+    let mut lab = Lab::with(&["eve"]);
+    let policy = "default = 'allow'\n[[allow]]\nfrom = 'node:eve'\nto = 'host:site'";
+    super::policy::publish(&mut lab, 0, policy).unwrap();
+    let mut heads = vec![head(&lab, 0, 1, false)];
+    for (guest, key) in [("web-0", 5), ("web-etcd-0", 6)] {
+        lab.command(1, |node, now| node.add_guest(request(guest, key, None), now)).unwrap();
+        heads.push(WorkloadHead { name: name(guest), is_service: true, ..head(&lab, 1, 1, false) });
+    }
+    show(&mut lab, &[0], &heads);
+    assert_eq!(lab.machines[0].node.guests().len(), 2);
+    assert!(lab.machines[0].node.zone().guests.is_empty());
+}
+
+#[test]
 fn an_etcd_accepts_only_its_workload_without_a_policy() {
     let mut lab = Lab::with(&["eve"]);
     for (guest, key) in [("db-etcd-0", 5), ("db-0", 6)] {
