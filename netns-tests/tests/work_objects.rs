@@ -114,6 +114,22 @@ fn a_job_reads_only_the_topics_of_its_author() {
 }
 
 #[test]
+fn no_deployer_signs_a_job_whose_author_has_lost_its_topic() {
+    let lab = Lab::new();
+    let (a, _, b, _) = lab.pair();
+    let grants = [("a", "deploy:*"), ("a", "topic:#"), ("b", "deploy:site"), ("b", "subscribe:site/#")];
+    set_policy(&a, &grants);
+    let _agents = [&a, &b].map(agent);
+    await_names(&b, "machines", &["a", "b"]);
+    await_output(&b, "work on site/+ --name site -- /bin/cat", "copies");
+    wait_until("a has the job", PATIENCE, || manifest_with(&a, "site/+"));
+    set_policy(&a, &grants[..3]);
+    await_output(&a, "work run other -- /bin/true", "copies");
+    // A signature for the job would have taken the first number.
+    await_output(&b, "record get work/head/0 --owner a", "other");
+}
+
+#[test]
 fn a_new_deployer_sees_and_stops_the_work_of_a_revoked_one() {
     let internet = Internet::new();
     let [a, b, c] = internet.anchors(["a", "b", "c"]);

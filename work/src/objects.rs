@@ -200,8 +200,12 @@ impl Agent {
             // Signing a head vouches for its imports, which are only checked when the manifest arrives.
             let Some(version) = store.current(key) else { return head.is_gone() };
             let covers = |node: &NodeId| {
+                // Our signature would lend our topics to an author that may no longer read them.
+                let suffices = |(action, name)| {
+                    (action == SUBSCRIBE && *node == head.author) || self.access.allows(node, action, name)
+                };
                 (*node != head.author, node) < (*us != head.author, us)
-                    && version.needed_grants().all(|(action, name)| self.access.allows(node, action, name))
+                    && version.needed_grants().all(suffices)
             };
             store.submitted.contains(key) || !signers.get(row).into_iter().flatten().any(covers)
         });
