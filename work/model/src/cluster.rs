@@ -128,8 +128,8 @@ pub struct Offer {
     pub memory_bytes: u64,
     /// The same, in thousandths of a core.
     pub millicpus: u32,
-    /// The same, for volumes, temporary files and pulled images. Older offers have 0, which stands for nine tenths of
-    /// the space that replicas could use. It is not published, so it is also 0 for other machines.
+    /// The same, for volumes, temporary files and pulled images. Older offers have 0, which stands for all but the last
+    /// GiB of the disk. It is not published, so it is also 0 for other machines.
     #[serde(default)]
     pub disk_bytes: u64,
     /// For the selectors of workloads.

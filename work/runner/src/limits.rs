@@ -21,6 +21,8 @@ pub(crate) const REPLY_MAX: u64 = 4 << 20;
 pub(crate) const FILES_SHARE: u64 = 4;
 /// They leave this much of `/run` free. systemd cannot reload with less than 16 MiB.
 pub(crate) const RUN_RESERVE_BYTES: u64 = 32 << 20;
+/// An offer without a disk size leaves this much free, or a tenth of a smaller space.
+pub(crate) const DISK_RESERVE_BYTES: u64 = 1 << 30;
 /// The least that a file or directory counts, because inodes run out too.
 pub(crate) const INODE_BYTES: u64 = 4096;
 /// A process may open one file for this much of the offered memory, which pays for the kernel's structures.

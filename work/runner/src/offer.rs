@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::bus::{self, Bus};
 use crate::limits::{
-    BYTES_PER_OPEN_FILE, FILES_SHARE, FREE_SPACE_INTERVAL, INODE_BYTES, MEASURE_INTERVAL,
+    BYTES_PER_OPEN_FILE, DISK_RESERVE_BYTES, FILES_SHARE, FREE_SPACE_INTERVAL, INODE_BYTES, MEASURE_INTERVAL,
     MEASURE_INTERVAL_FULL, OPEN_FILES_MIN, RUN_RESERVE_BYTES, WEIGHT,
 };
 use crate::name::{self, Name, PODS, PRIVATE, SLICE, entries};
@@ -149,7 +149,7 @@ impl Review {
         let of_pods: u64 = self.usage.values().sum();
         // An offer from before `--disk` must not stop the databases that already run.
         let limit_bytes = match offer.disk_bytes {
-            0 => (of_pods + images::bytes(network) + free_bytes("/var/lib")) / 10 * 9,
+            0 => without_reserve(of_pods + images::bytes(network) + free_bytes("/var/lib")),
             bytes => bytes,
         };
         if of_pods + images::bytes(network) > limit_bytes {
@@ -165,6 +165,11 @@ impl Review {
             Some(_) | None => Ok(()),
         }
     }
+}
+
+/// The part of the available disk space that an offer without a size gives to replicas.
+fn without_reserve(bytes: u64) -> u64 {
+    bytes - DISK_RESERVE_BYTES.min(bytes / 10)
 }
 
 /// Everything that the pods of a network can write to, and the volumes that earlier pods have left.
@@ -195,4 +200,15 @@ fn write(network: &str, file: &str, value: &impl Serialize) -> Result<()> {
     let directory = Path::new(PODS).join(network);
     fs::write(directory.join(".new"), serde_json::to_vec(value)?)?;
     Ok(fs::rename(directory.join(".new"), directory.join(file))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_offer_without_a_size_keeps_a_large_database_running() {
+        let (used, free) = (500 << 30, 20 << 30);
+        assert!((used..used + free).contains(&without_reserve(used + free)));
+    }
 }
