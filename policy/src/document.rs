@@ -117,6 +117,12 @@ impl Document {
         self.sections.iter().flat_map(Section::selectors).any(|selector| *selector == Selector::Service(None))
     }
 
+    /// Whether a rule grants `deploy` or `host`.
+    #[must_use]
+    pub fn grants_workloads(&self) -> bool {
+        self.rules().flat_map(Section::resources).any(Resource::is_for_workloads)
+    }
+
     /// The first protocol revision whose nodes can read this document. Older nodes deny all traffic.
     #[must_use]
     pub fn revision(&self) -> Revision {

@@ -57,10 +57,16 @@ impl Node {
                 None | Some(_) => None,
             }
         };
+        let workloads = if document.allows_all() { Obstacle::OpenWorkloads } else { Obstacle::WeakWorkloads };
+        let workloads = document.grants_workloads().then_some(workloads);
+        let services = document.services().next().map(|_| Obstacle::FreeNames);
         let mut groups = BTreeMap::<Obstacle, Vec<Name>>::new();
         for machine in self.machine_policies() {
-            if let Some(obstacle) = obstacle(&machine) {
-                groups.entry(obstacle).or_default().push(machine.name);
+            let revision = machine.revision.unwrap_or(Revision::OLDEST_SUPPORTED);
+            let is_lenient = (needed..Revision::FIFTH).contains(&revision);
+            let gaps = workloads.into_iter().chain(services).filter(|_| is_lenient);
+            for obstacle in obstacle(&machine).into_iter().chain(gaps) {
+                groups.entry(obstacle).or_default().push(machine.name.clone());
             }
         }
         groups.iter().map(|(obstacle, names)| obstacle.sentence(names)).collect()
@@ -101,6 +107,9 @@ enum Obstacle {
     FutureNumber,
     NoRego,
     RegoUnknown,
+    OpenWorkloads,
+    WeakWorkloads,
+    FreeNames,
 }
 
 impl Obstacle {
@@ -127,6 +136,15 @@ impl Obstacle {
             }
             Self::RegoUnknown => format!(
                 "Hopmesh on {names} does not report whether it evaluates Rego; if not, Rego documents allow nothing there"
+            ),
+            Self::OpenWorkloads => format!(
+                "the older Hopmesh on {names} ignores deploy: and host: while the default is \"allow\", so every member can run programs and read secrets there: upgrade it first"
+            ),
+            Self::WeakWorkloads => format!(
+                "the older Hopmesh on {names} does not protect the names of workloads, or its topics from their authors: upgrade it first"
+            ),
+            Self::FreeNames => format!(
+                "the older Hopmesh on {names} lets any member take the name in a service: rule once its owner withdraws it: upgrade it first"
             ),
         }
     }

@@ -54,6 +54,17 @@ fn nodes_that_would_not_apply_a_policy_are_named() {
     assert_eq!(plain, "the older Hopmesh on b ignores policies and allows all traffic: upgrade it first");
     let topics = warnings(files::RULES, "default = 'deny'\n[[allow]]\nfrom = 'everyone'\nto = 'topic:#'");
     assert!(topics.lines().count() == 2 && topics.contains("on c cannot read these rules"), "{topics}");
+    for (default, to, expected) in [
+        ("allow", "host:*", "on d ignores deploy: and host:"),
+        ("deny", "deploy:site", "on d does not protect the names of workloads"),
+        ("deny", "service:git", "on c, d lets any member take the name"),
+    ] {
+        let text = warnings(
+            files::RULES,
+            &format!("default = '{default}'\n[[allow]]\nfrom = 'node:a'\nto = '{to}'"),
+        );
+        assert!(text.contains(expected), "{text}");
+    }
     let rego = warnings("teams.rego", "package hopmesh");
     assert!(
         rego.contains("on e was built without Rego") && rego.contains("on c, d does not report"),
