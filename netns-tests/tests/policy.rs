@@ -352,7 +352,7 @@ fn a_program_follows_the_grants_of_a_machine() {
     let by_name = watch("b");
     shows(&by_name, "NOT_FOUND");
     let address = b.join(&a.invite(&[])).v4;
-    shows(&by_name, &format!("{address} channel:# deploy:# host:# offer:# publish:# subscribe:# wire:#"));
+    shows(&by_name, &format!("{address} channel:# offer:# publish:# subscribe:# wire:#"));
     let status = b.json(&["status"]);
     let by_id = watch(status["node"]["id"].as_str().unwrap());
     set(&a, "access.toml", &deny_except(&[("tag:blue uid/0", "wire:*")]), &[&b]);
