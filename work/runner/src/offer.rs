@@ -11,6 +11,7 @@ use std::rc::Rc;
 
 use anyhow::{Result, ensure};
 use model::{Container, Offer};
+use program::durable;
 use rustix::process::{Resource, getrlimit};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -197,9 +198,8 @@ fn read<T: serde::de::DeserializeOwned>(network: &str, file: &str) -> Option<T> 
 }
 
 fn write(network: &str, file: &str, value: &impl Serialize) -> Result<()> {
-    let directory = Path::new(PODS).join(network);
-    fs::write(directory.join(".new"), serde_json::to_vec(value)?)?;
-    Ok(fs::rename(directory.join(".new"), directory.join(file))?)
+    let path = Path::new(PODS).join(network).join(file);
+    Ok(durable::write(&path, &serde_json::to_vec(value)?, durable::PUBLIC)?)
 }
 
 #[cfg(test)]
