@@ -263,6 +263,7 @@ async fn create(
     let identity = identity_of(directory)?;
     let found = if is_open { found_open } else { found };
     let network = found(network_name, name, range, &identity, clock::unix_s(), entropy::seed());
+    state::save_inherited(directory, &[]);
     state::write(directory, StateFile::Network, &network.encode())?;
     Ok(fresh(identity, network, vec![]))
 }

@@ -21,7 +21,7 @@ const LISTEN: StateFile = StateFile::rebuildable("listen");
 /// Routes that this machine advertises.
 const OFFERS: StateFile = StateFile::precious("offers");
 
-/// Subnets with public addresses that this machine accepted before they needed consent, one on each line.
+/// Prefixes that this machine accepted before they needed consent, one on each line.
 const INHERITED: StateFile = StateFile::rebuildable("inherited");
 
 /// DHT contacts, from which the client bootstraps after a restart.

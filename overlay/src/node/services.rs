@@ -139,9 +139,9 @@ impl Node {
         self.naming.handle_consent(Consent::new(networks, accept, self.membership.members().own().claims()));
     }
 
-    /// Lets an invited member accept these subnets with public addresses by default. `None` is for the first start after an
-    /// upgrade, and stands for those that are approved now: their packets would otherwise begin to leave unencrypted.
-    /// Returns the list for the next start.
+    /// Lets an invited member accept these prefixes by default. `None` is for the first start after an upgrade, and stands for
+    /// the network's range and the subnets that are approved now: the machine could otherwise lose its address, or send
+    /// packets unencrypted. Returns the list for the next start.
     pub fn inherit_subnets(&mut self, saved: Option<Vec<IpNet>>) -> Vec<IpNet> {
         self.naming.inherit_subnets(saved, self.membership.members())
     }

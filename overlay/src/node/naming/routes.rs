@@ -175,14 +175,15 @@ impl Naming {
         saved: Option<Vec<IpNet>>,
         members: &Members,
     ) -> Vec<IpNet> {
-        let approved = || members.routers().into_keys().filter(|it| !consent::is_private(it)).collect();
-        self.subnets.consent.inherited = saved.unwrap_or_else(approved);
+        let approved = members.routers().into_keys().filter(|it| !consent::is_private(it));
+        let used = approved.chain(members.own().claims().network_prefixes());
+        self.subnets.consent.inherit(saved.unwrap_or_else(|| used.collect()));
         self.outdate_routes();
         self.subnets.consent.inherited.clone()
     }
 
     pub(in crate::node) fn handle_consent(&mut self, mut consent: Consent) {
-        consent.inherited.clone_from(&self.subnets.consent.inherited);
+        consent.inherit(self.subnets.consent.inherited.clone());
         if consent != self.subnets.consent {
             self.subnets.consent = consent;
             self.outdate_routes();

@@ -267,6 +267,19 @@ fn a_subnet_with_public_addresses_needs_consent() {
 }
 
 #[test]
+fn an_upgrade_keeps_the_mesh_address_in_a_local_network_that_overlaps() {
+    let mut lab = Lab::with(&["b"]);
+    let blocked = |lab: &mut Lab| {
+        let networks = HostNetworks { local: vec![net("10.7.0.0/16")], ..lans(&["10.7.0.0/16"]) };
+        lab.command(1, |node, _| node.handle_host_networks(networks, None));
+        lab.machines[1].host_routes.blocked.clone()
+    };
+    assert_ne!(blocked(&mut lab), []);
+    lab.command(1, |node, _| node.inherit_subnets(None));
+    assert_eq!(blocked(&mut lab), []);
+}
+
+#[test]
 fn an_upgrade_keeps_the_public_subnets_that_were_approved_before_it() {
     let mut lab = Lab::with(&["b", "c"]);
     let [earlier, later] = ["203.0.113.0/24", "198.51.100.0/24"];

@@ -49,7 +49,8 @@ pub struct Consent {
     pub(super) networks: HostNetworks,
     /// `routes.accept`, if the owner has set it.
     accept: Option<Vec<IpNet>>,
-    /// Subnets with public addresses that are accepted by default, because an earlier version has accepted them.
+    /// The network's range and subnets with public addresses, if an earlier version has accepted them. They are accepted by
+    /// default.
     pub(super) inherited: Vec<IpNet>,
     pub(super) is_public: bool,
     /// The network's own prefixes, except those that `accept` names.
@@ -79,6 +80,14 @@ impl Consent {
         let parts = unnamed.iter().flat_map(|range| rivals.iter().filter_map(|rival| overlap(range, rival)));
         let ceded = parts.collect::<BTreeSet<IpNet>>().into_iter().collect();
         Self { networks, accept, inherited: vec![], is_public, unnamed, ceded }
+    }
+
+    /// Keeps what an earlier version has accepted, unless the owner has set `routes.accept` or joined with a link.
+    pub(super) fn inherit(&mut self, inherited: Vec<IpNet>) {
+        if self.accept.is_none() && !self.is_public {
+            self.ceded.retain(|part| !inherited.iter().any(|prefix| prefix.contains(part)));
+        }
+        self.inherited = inherited;
     }
 
     /// Why this machine must not join with an invite, and how its owner can consent. A public member can always join,
