@@ -42,9 +42,9 @@ pub(super) enum Saved {
     Unreadable,
 }
 
-/// Whether the state directory has the file. This needs neither its lock nor a working disk for writes.
+/// Whether the state directory has a choice, intact or not. This needs neither its lock nor a working disk for writes.
 pub(super) fn exists(state_dir: &Path) -> bool {
-    EXIT.path_in(state_dir).symlink_metadata().is_ok()
+    EXIT.path_in(state_dir).symlink_metadata().is_ok() && !EXIT.is_empty_in(state_dir)
 }
 
 pub(super) fn read(state: &StateDirectory) -> Saved {
@@ -93,6 +93,7 @@ mod tests {
             for damaged in [&intact[..length], &flipped] {
                 std::fs::write(&file, damaged).unwrap();
                 assert_eq!(read(&state), Saved::Unreadable, "{damaged:?}");
+                assert!(exists(&path), "{damaged:?}");
             }
         }
         state.write(EXIT, b"nonsense").unwrap();
@@ -100,7 +101,8 @@ mod tests {
         write(&state, &Saved::Open).unwrap();
         assert!(!exists(&path));
         state.write(EXIT, b"").unwrap();
+        assert!(!exists(&path), "a directory that cannot be opened must not close the kill switch");
         assert_eq!(read(&state), Saved::Open, "older versions wrote this");
-        assert!(!exists(&path));
+        assert!(!file.exists());
     }
 }

@@ -76,6 +76,14 @@ impl StateFile {
         directory.join(self.file_name())
     }
 
+    /// Whether this file is intact in `directory`, and has no content. Needs neither the lock nor the right owner.
+    #[must_use]
+    pub fn is_empty_in(self, directory: &Path) -> bool {
+        let (path, empty) = (self.path_in(directory), frame::seal(self, &[]));
+        path.metadata().is_ok_and(|file| file.len() == empty.len() as u64)
+            && std::fs::read(path).is_ok_and(|bytes| bytes == *empty)
+    }
+
     fn file_name(&self) -> String {
         format!("{}{EXTENSION}", self.name)
     }
