@@ -182,6 +182,31 @@ fn a_node_starts_on_a_read_only_disk_and_catches_up() {
 }
 
 #[test]
+fn the_owner_opens_the_kill_switch_on_a_read_only_disk() {
+    let lab = Lab::new();
+    let (a, b) = (lab.machine("a"), lab.machine("b"));
+    let disk = OwnDisk::new(&b);
+    a.up();
+    a.json(&["exit", "offer"]);
+    starts(&b, &disk, &["join", &a.invite(&[])]);
+    wait_until("b uses the exit", DEADLINE, || {
+        hopmesh(&b, &disk, &["exit", "use", "a"]).code.filter(|code| *code == 0)
+    });
+    let is_open = || {
+        let rules = shell(&b, &disk, "ip rule; nft list tables");
+        !rules.contains("30001:") && !rules.contains("-exit")
+    };
+    disk.lock(&b);
+    assert!(!is_open());
+    said(&b, &disk, &["exit", "use", "none"]);
+    assert!(is_open());
+    for _ in 0..2 {
+        restarts(&b, &disk);
+        assert!(is_open(), "a restart of the node has closed it");
+    }
+}
+
+#[test]
 fn new_keys_survive_a_disk_that_fills_during_their_rotation() {
     let lab = Lab::new();
     let a = lab.machine("a");

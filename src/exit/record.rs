@@ -61,7 +61,8 @@ pub(super) fn read(state: &StateDirectory) -> Saved {
 
 pub(super) fn write(state: &StateDirectory, saved: &Saved) -> Result<(), ExitError> {
     match saved {
-        Saved::Open => state.remove(EXIT)?,
+        // The owner may need the internet to repair the disk. A reboot before that closes the kill switch again.
+        Saved::Open => state.remove(EXIT).or_else(|error| state.defer(EXIT, &[]).map_err(|_| error))?,
         Saved::Chosen(record) => {
             state.write(EXIT, &minicbor::to_vec(record).expect("writing to memory does not fail"))?;
         }

@@ -177,12 +177,13 @@ impl StateDirectory {
         let path = self.path_of(file);
         // Rename it first: a power failure while it is overwritten must not leave a damaged file under its name.
         let doomed = self.path.join(format!(".{}{}0", file.file_name(), durable::TEMPORARY));
-        let copy = self.copy_of(file).map_or(Ok(()), fs::remove_file);
-        match copy.and_then(|()| durable::rename(&path, &doomed)).and_then(|()| erase(&doomed)) {
-            Ok(()) => Ok(()),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(StoreError::new(&path, error)),
-        }
+        let copy = self.copy_of(file);
+        let removed = match durable::rename(&path, &doomed).and_then(|()| erase(&doomed)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            // The deferred copy goes last. Otherwise, a failure would bring back the older content.
+            Ok(()) | Err(_) => copy.map_or(Ok(()), fs::remove_file),
+        };
+        removed.map_err(|error| StoreError::new(&path, error))
     }
 
     /// Removes all our files, including damaged copies and the lock. Removes the directory too if nothing else is in
