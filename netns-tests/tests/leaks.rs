@@ -176,6 +176,24 @@ fn a_full_tunnel_of_another_vpn_takes_neither_members_nor_subnets() {
 }
 
 #[test]
+fn the_node_stays_before_a_vpn_that_reconnects_often() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    a.up();
+    let await_rule = |start: &str| {
+        wait_until(start, DEADLINE, || {
+            shell(&a, "ip rule").lines().nth(1).filter(|rule| rule.starts_with(start)).map(drop)
+        });
+    };
+    for _ in 0..6 {
+        a.ip("rule add pref 20001 not fwmark 51820 table 51820");
+        await_rule("20000:");
+        a.ip("rule del pref 20001");
+        await_rule("30000:");
+    }
+}
+
+#[test]
 fn no_user_can_take_the_redirected_dns_port_of_a_killed_node() {
     let lab = Lab::new();
     let a = lab.machine("a");

@@ -40,13 +40,13 @@ impl Netlink {
         self.set_rules(table, |all| vec![unmarked(before_rivals(all, mark).unwrap_or(MESH), mark)]).await
     }
 
-    /// Sets the rules of a kill switch whose routes are in `table`. Returns whether one was missing.
+    /// Sets the rules of a kill switch whose routes are in `table`. Returns whether they were missing.
     pub(super) async fn set_blocking_rules(&self, table: u32, mark: u32) -> Result<bool, NetlinkError> {
         self.set_rules(table, |all| blocking_rules(all, mark)).await
     }
 
     /// Replaces the rules for `table` with the result of `wanted`, which gets all rules of one address family. Returns
-    /// whether a rule was missing.
+    /// whether they were missing. Rules that only move were not: the node would give up on a VPN that reconnects often.
     pub(super) async fn set_rules(
         &self,
         table: u32,
@@ -64,9 +64,10 @@ impl Netlink {
             // A kernel without this family answers with the rules of all others.
             all.retain(|rule| rule.header.family == family);
             let wanted = wanted(&all);
+            let were_missing = all.iter().all(|rule| table_of(rule) != Some(table));
             // Add before removing, so that a rule that moves is never absent.
             for rule in &wanted {
-                is_new |= self.add_rule(family, table, rule.clone()).await?;
+                is_new |= self.add_rule(family, table, rule.clone()).await? && were_missing;
             }
             let is_stale = |rule: &RuleMessage| {
                 table_of(rule) == Some(table)
