@@ -197,6 +197,8 @@ fn the_owner_opens_the_kill_switch_on_a_read_only_disk() {
         !rules.contains("30001:") && !rules.contains("-exit")
     };
     disk.lock(&b);
+    let refused = hopmesh(&b, &disk, &["leave"]);
+    assert!(refused.code == Some(1) && refused.stderr.contains("read-only"), "{refused:?}");
     assert!(!is_open());
     said(&b, &disk, &["exit", "use", "none"]);
     assert!(is_open());

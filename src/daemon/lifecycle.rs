@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use overlay::{InviteRequest, Node};
 use program::Notifier;
+use rustix::fs::Access;
+use rustix::io::Errno;
 use tonic::{Request, Response, Status};
 use wire::invite::InviteRole;
 
@@ -13,7 +15,7 @@ use super::control_thread::{ControlThread, ReplySender};
 use super::diagnosis;
 use super::driver::Driver;
 use super::files::StateFiles;
-use super::refusal::refusal;
+use super::refusal::{CallError, CallErrorKind, refusal};
 use super::{FIRST_INVITE_LIFE, Ready};
 use crate::io::{clock, memory};
 
@@ -171,6 +173,11 @@ impl api::daemon_server::Daemon for ControlThread {
 
 impl Driver {
     fn leave(&mut self, force: bool, reply: ReplySender<()>) {
+        // Leaving revokes this machine and opens the kill switch, so it must not begin if the keys cannot be erased.
+        if rustix::fs::access(self.files.directory().path(), Access::WRITE_OK) == Err(Errno::ROFS) {
+            let message = "cannot erase this machine's keys, because the disk is read-only: repair it first";
+            return drop(reply.send(Err(CallError::new(CallErrorKind::Precondition, message.to_owned()))));
+        }
         match self.node.leave(force, clock::now()) {
             Ok(()) => self.end(Shutdown::Leave, Some(reply)),
             // The caller may have disconnected, so a failed send is ignored.
