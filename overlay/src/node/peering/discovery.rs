@@ -373,8 +373,7 @@ impl Peering {
             let Some(peer) = (is_urgent && is_apart).then(|| self.peers.get_mut(node)).flatten() else {
                 continue;
             };
-            let soon =
-                peer.attempts.back().map_or(now, |last| now.max(last.sent + ADDRESS_RECORD_URGENT_RETRY));
+            let soon = peer.last_initiation.map_or(now, |sent| now.max(sent + ADDRESS_RECORD_URGENT_RETRY));
             if let ConnectState::Handshaking { next, .. } = &mut peer.connect_state {
                 *next = soon.min(*next);
             }

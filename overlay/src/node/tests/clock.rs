@@ -149,6 +149,10 @@ fn a_refused_node_sends_at_most_one_initiation_per_second() {
     speak_up_to(&mut lab, 0, Revision::THIRD);
     lab.machines[1].revisions = Revisions::new(Revision::FOURTH, Revision::CURRENT).unwrap();
     lab.restart(1);
+    // Both a beacon and a waiting packet bring the next initiation forward.
+    for at in [0, 1] {
+        lab.command(at, |node, now| node.handle_carriers(crate::Carriers { lan: true, dht: false }, now));
+    }
     lab.sent.clear();
     for _ in 0..200 {
         lab.send(1, 0, b"hello");
