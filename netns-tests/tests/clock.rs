@@ -59,7 +59,8 @@ fn clock_changes_of_an_hour_lose_no_packet() {
     // The second change is a jump of two hours.
     for offset in ["+1h", "-1h", "+0"] {
         clock.set(offset);
-        rekeys(&a, 1);
+        // The change itself causes the first one.
+        rekeys(&a, 2);
     }
     for ping in running.map(stop_ping) {
         assert!(ping.sent > 100, "only {} pings", ping.sent);
@@ -87,7 +88,7 @@ fn a_clock_50_years_back_is_reported_and_ends_no_session() {
         problems(&b).contains("50 years behind this machine").then_some(())
     });
     clock.set("+0");
-    rekeys(&a, 1);
+    rekeys(&a, 3);
     let ping = stop_ping(running);
     assert!(ping.sent > 100 && ping.lost().is_empty(), "{:?} of {}", ping.lost(), ping.sent);
     wait_until("the problems are gone", DEADLINE, || {
