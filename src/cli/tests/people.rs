@@ -105,8 +105,8 @@ fn problems_come_first_and_each_has_a_solution() {
     .into();
     let golden = "\
 ! No peer answers: check that this machine's network allows outgoing UDP;
-  `hopmesh netcheck` and `hopmesh why NODE` show details. After more than 400
-  days offline, or 16 revocations, rejoin with `hopmesh leave` and a new invite.
+  `hopmesh netcheck` and `hopmesh why NODE` show details. After missing more
+  than 16 revocations, rejoin with `hopmesh leave` and a new invite.
 ! Cannot save a state file: no space is left to write
   /var/lib/hopmesh/home/records.state: free some; the previous state is kept.
   The node retries every few seconds; until then, a restart loses new changes.
