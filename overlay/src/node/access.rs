@@ -55,6 +55,8 @@ pub(super) struct Access {
     policy: PolicyView,
     /// The highest version number that we know to exist.
     required: Option<u64>,
+    /// The number that is required instead if the versions of a revoked admin are lost.
+    fallback: u64,
     /// What this node tells the others about its policy.
     report: PolicyReport,
     /// Sentences about files that cannot be parsed or merged, or were dropped.
@@ -82,6 +84,7 @@ impl Access {
         Self {
             policy: PolicyView::default(),
             required,
+            fallback: FIRST_VERSION,
             report: PolicyReport {
                 versions: vec![],
                 is_closed: true,
@@ -118,8 +121,7 @@ impl Access {
     /// The number of the latest version, which must survive a restart. The numbers of a revoked admin do not count: no
     /// other admin may ever reach them.
     pub(super) fn required(&self) -> Option<u64> {
-        let remaining = self.policy.history.latest_number().unwrap_or(FIRST_VERSION);
-        if self.handover_ends.is_some() { self.required.min(Some(remaining)) } else { self.required }
+        if self.handover_ends.is_some() { self.required.min(Some(self.fallback)) } else { self.required }
     }
 
     pub(super) fn report(&self) -> &PolicyReport {
@@ -169,18 +171,21 @@ impl Access {
         }
         let (files, conflicts) = history.merged(&history.heads());
         let latest = history.latest_number();
-        // The rules of a revoked admin may give way to earlier rules, but never to the absence of rules.
-        let is_rollback = latest < self.required && is_handover_over && files.contains_key(RULES);
-        self.policy.history = history;
-        if is_handover_over && !is_rollback && latest < self.required {
-            // No other rules are left. Keep the revoked admin's until any admin signs a version.
-            self.required = self.required.min(Some(latest.map_or(FIRST_VERSION, |number| number + 1)));
+        // The rules of a revoked admin may give way to earlier rules, but never to the absence of rules: then they stay
+        // until an admin signs another version.
+        let has_rules = files.contains_key(RULES);
+        self.fallback =
+            latest.map_or(FIRST_VERSION, |number| if has_rules { number } else { number.saturating_add(1) });
+        let is_rollback = is_handover_over && latest < self.required;
+        if is_rollback {
+            self.required = self.required.min(Some(self.fallback));
         }
-        self.policy.is_outdated = latest < self.required && !is_rollback;
+        self.policy.history = history;
+        self.policy.is_outdated = latest < self.required;
         if self.policy.is_outdated {
             return false;
         }
-        if latest != self.required {
+        if latest != self.required || is_rollback {
             self.resets_from = now;
         }
         self.required = latest;

@@ -133,10 +133,16 @@ impl Node {
     }
 
     fn store_policy_number(&mut self, now: Instant) {
+        let is_lower = self.access.required() < self.membership.members().network.policy_number;
         if self.membership.handle_policy(self.access.required(), self.policy().document.node_names()) {
-            // In this order, so that a crash does not leave us waiting for a version that we had.
-            self.write_file(StateFile::Records, now);
-            self.write_file(StateFile::Network, now);
+            // In this order, so that a crash does not leave us waiting for a version that is not on disk.
+            let mut files = [StateFile::Records, StateFile::Network];
+            if is_lower {
+                files.reverse();
+            }
+            for file in files {
+                self.write_file(file, now);
+            }
         }
     }
 

@@ -1,7 +1,7 @@
 //! A second admin that signs what it may not, with its real keys. All other nodes are as they are.
 
 use super::lab::{Lab, UNIX_S};
-use super::policy::{document, only, publish};
+use super::policy::{document, only, publish, publish_file, reaches};
 use crate::limits::{CLOCK_ERROR_S_MAX, EPOCH_LEAD_MAX, EPOCH_PAUSE, SECRET_LOST_AFTER};
 use crate::{CommandError, DropReason, GuestRequest, Identity};
 use std::time::Duration;
@@ -338,5 +338,22 @@ fn versions_of_a_revoked_admin_that_only_one_member_saw_do_not_block_later_ones(
         lab.run(60 * SECOND);
         publish(&mut lab, FOUNDER, &only(&[])).unwrap();
         assert_eq!(document(&lab, MEMBER), only(&[]), "restarts: {restarts}");
+    }
+}
+
+#[test]
+fn a_restart_does_not_replace_the_lost_rules_of_a_revoked_admin_with_none() {
+    let mut lab = Lab::with_two_admins();
+    publish_file(&mut lab, FOUNDER, "teams.rego", "package hopmesh").unwrap();
+    lab.machines[FOUNDER].is_up = false;
+    publish(&mut lab, ADMIN, &only(&[])).unwrap();
+    lab.machines[ADMIN].is_up = false;
+    lab.machines[MEMBER].is_up = false;
+    lab.restart(FOUNDER);
+    lab.command(FOUNDER, |node, now| node.revoke("b", now)).unwrap();
+    for _ in 0..2 {
+        lab.restart(MEMBER);
+        lab.run(10 * SECOND);
+        assert!(!reaches(&mut lab, FOUNDER, MEMBER));
     }
 }
