@@ -64,16 +64,19 @@ fn a_session_that_is_used_stays_and_one_that_is_not_ends_at_both_ends() {
         let peer = view.peers.iter().find(|peer| peer.node == world.machines()[of].id()).unwrap();
         peer.state == PeerState::Idle
     };
-    let other = (1..MACHINES).find(|machine| resting(&world, *machine)).unwrap();
-    // One packet per minute keeps the session.
+    let others: Vec<usize> = (1..MACHINES).filter(|machine| resting(&world, *machine)).take(3).collect();
+    // One packet per minute keeps a session.
     for _ in 0..10 {
-        let number = world.send(0, other, Family::V4).unwrap();
+        let numbers: Vec<usize> =
+            others.iter().map(|other| world.send(0, *other, Family::V4).unwrap()).collect();
         world.run_for(60 * SECOND).unwrap();
-        assert!(world.ledger().packet(number).arrived.is_some());
-        assert!(!resting(&world, other));
+        assert!(numbers.iter().all(|number| world.ledger().packet(*number).arrived.is_some()));
+        assert!(others.iter().all(|other| !resting(&world, *other)));
     }
-    // The other machine may have become a neighbour in the meantime. Neighbours change occasionally.
-    assert!(world.run_until(3600 * SECOND, |world| resting(world, other)).unwrap());
+    // A machine that has become a neighbour in the meantime can remain one for hours.
+    let rested = |world: &World| others.iter().copied().find(|other| resting(world, *other));
+    assert!(world.run_until(600 * SECOND, |world| rested(world).is_some()).unwrap());
+    let other = rested(&world).unwrap();
     let number = world.send(other, 0, Family::V4).unwrap();
     world.run_for(SECOND).unwrap();
     assert!(world.ledger().packet(number).arrived.is_some(), "the first packet makes a session");
