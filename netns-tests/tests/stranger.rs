@@ -92,6 +92,20 @@ fn an_open_network_takes_no_public_local_or_private_address() {
 }
 
 #[test]
+fn an_open_network_does_not_take_the_range_of_a_stopped_private_one() {
+    let lab = Lab::new();
+    let [evil, laptop] = ["evil", "laptop"].map(|name| lab.machine(name));
+    evil.configure("[network]\nipv4_range = '192.168.0.0/16'\n");
+    let admin = evil.run_node(&FOUND_GARDEN);
+    laptop.configure("[network]\nipv4_range = '192.168.77.0/24'\n");
+    laptop.up();
+    laptop.stop();
+    let _garden = laptop.run_node_in("garden", &["join", admin.invite.as_ref().unwrap()]);
+    await_route(&laptop, &admin.v4.to_string(), "hm-garden");
+    assert!(!routes_to(&laptop, "192.168.77.2", "hm-garden"));
+}
+
+#[test]
 fn the_admin_of_an_open_network_opens_no_port_of_a_joiner() {
     let lab = Lab::new();
     let [evil, laptop] = ["evil", "laptop"].map(|name| lab.machine(name));

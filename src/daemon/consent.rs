@@ -1,20 +1,29 @@
 //! What a network may take on this machine: the checks before joining, and the owner's inbound filter.
 
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
 use anyhow::{Result, bail};
 use config::{DnsHost, Inbound, Settings};
 use ipnet::IpNet;
-use overlay::{Consent, Exposure, HostNetworks};
+use overlay::state::{Network, StateFile};
+use overlay::{Consent, Exposure, HostNetworks, Identity};
 use policy::Ports;
 use wire::address::ipv6_prefix;
 use wire::{Claims, Invite, NetworkId};
 
 use super::routes::table;
+use super::state::store_file;
 use crate::io::netlink::Reached;
 use crate::resolver::Host;
 
 /// The leading bits of a network's IPv6 prefix that also select its routing table and its loopback address: `fd` and two
 /// bytes of its id.
 const SHARED_ID_BITS: u8 = 24;
+/// Maximum number of entries beside a state directory that are searched for other networks.
+const NEIGHBOURS_MAX: usize = 256;
+/// The mode bit of a directory that every user may write to.
+const WRITABLE_BY_ALL: u32 = 0o002;
 
 /// Refuses a network that would take the names or the routing table of another one. Runs before the invite is used.
 pub(super) fn check_network(invite: &Invite, reached: &Reached, settings: &Settings) -> Result<()> {
@@ -53,6 +62,21 @@ pub(super) fn host_networks(reached: Reached, network: &NetworkId) -> HostNetwor
     // This node may be among the name servers.
     let servers = Host::default().all_servers().into_iter().filter(|server| !own_addresses.contains(server));
     HostNetworks { attached, local, routed, name_servers: servers.collect(), mesh_addresses }
+}
+
+/// The ranges of the networks that have invited this machine and keep their state beside `state_dir`. The kernel shows them
+/// only while their nodes run, and a stranger's network must not receive their packets in between.
+pub(super) fn invited_ranges(state_dir: &Path) -> Vec<IpNet> {
+    let is_protected = |parent: &&Path| parent.metadata().is_ok_and(|it| it.mode() & WRITABLE_BY_ALL == 0);
+    let entries = state_dir.parent().filter(is_protected).and_then(|parent| parent.read_dir().ok());
+    let range = |directory: &Path| {
+        let identity = Identity::decode(&store_file(StateFile::Identity).peek(directory)?).ok()?;
+        let network = Network::decode(&store_file(StateFile::Network).peek(directory)?, &identity).ok()?;
+        let claims = network.chain.claims();
+        (!claims.roles.is_public()).then(|| IpNet::V4(claims.ipv4.trunc()))
+    };
+    let entries = entries.into_iter().flatten().flatten().take(NEIGHBOURS_MAX);
+    entries.filter_map(|entry| range(&entry.path())).collect()
 }
 
 /// The inbound filter of a configuration, if it sets one.

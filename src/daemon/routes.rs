@@ -13,7 +13,7 @@ use wire::NetworkId;
 use wire::credential::{PREFIXES_MAX, is_routable};
 use wire::record::AdvertisedRoute;
 
-use super::consent::host_networks;
+use super::consent::{host_networks, invited_ranges};
 use super::control_thread::ControlThread;
 use super::driver::Driver;
 use super::parse::parse_node;
@@ -290,7 +290,10 @@ impl Driver {
         match netlink.reached_beside(self.host.name()).await {
             Ok(reached) => {
                 self.exit.see_networks(&reached);
-                let networks = host_networks(reached, &self.node.claims().network);
+                let mut networks = host_networks(reached, &self.node.claims().network);
+                if self.node.claims().roles.is_public() {
+                    networks.routed.extend(invited_ranges(self.files.directory().path()));
+                }
                 self.node.handle_host_networks(networks, self.routes.accept.clone());
                 self.host.note_new_addresses();
             }

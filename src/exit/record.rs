@@ -44,7 +44,8 @@ pub(super) enum Saved {
 
 /// Whether the state directory has a choice, intact or not. This needs neither its lock nor a working disk for writes.
 pub(super) fn exists(state_dir: &Path) -> bool {
-    EXIT.path_in(state_dir).symlink_metadata().is_ok() && !EXIT.is_empty_in(state_dir)
+    EXIT.path_in(state_dir).symlink_metadata().is_ok()
+        && EXIT.peek(state_dir).is_none_or(|content| !content.is_empty())
 }
 
 pub(super) fn read(state: &StateDirectory) -> Saved {

@@ -16,6 +16,8 @@ mod survey;
 
 use std::path::{Path, PathBuf};
 
+use zeroize::Zeroizing;
+
 pub use directory::{StateDirectory, Wiped};
 pub use error::{Precaution, StoreError};
 pub use frame::Damage;
@@ -76,12 +78,13 @@ impl StateFile {
         directory.join(self.file_name())
     }
 
-    /// Whether this file is intact in `directory`, and has no content. Needs neither the lock nor the right owner.
+    /// The content of this file in `directory`; `None` unless it is readable and intact. Needs neither the lock nor the
+    /// right owner.
     #[must_use]
-    pub fn is_empty_in(self, directory: &Path) -> bool {
-        let (path, empty) = (self.path_in(directory), frame::seal(self, &[]));
-        path.metadata().is_ok_and(|file| file.len() == empty.len() as u64)
-            && std::fs::read(path).is_ok_and(|bytes| bytes == *empty)
+    pub fn peek(self, directory: &Path) -> Option<Zeroizing<Vec<u8>>> {
+        let path = self.path_in(directory);
+        path.metadata().ok().filter(|file| file.is_file() && file.len() <= frame::FRAME_SIZE_MAX as u64)?;
+        frame::open(self, &Zeroizing::new(std::fs::read(path).ok()?)).ok()
     }
 
     fn file_name(&self) -> String {
