@@ -9,10 +9,10 @@ const FOREIGN: &str =
 
 #[test]
 fn no_file_links_to_an_account_that_we_do_not_own() {
-    let mut search = Command::new("git");
-    search.args(["grep", "--line-number", "--ignore-case", "--extended-regexp", FOREIGN]);
-    let found = search.current_dir(crate::root()).output().expect("git is installed");
-    // `git grep` exits with 1 if nothing matches.
+    let mut search = Command::new("grep");
+    search.args(["-rniIE", "--exclude-dir=target", "--exclude-dir=.git", FOREIGN, "."]);
+    let found = search.current_dir(crate::root()).output().expect("grep is installed");
+    // grep exits with 1 if nothing matches.
     assert_eq!(
         found.status.code(),
         Some(1),
