@@ -1,4 +1,4 @@
-//! What a network may take on this machine: the checks before joining, and the owner's inbound filter.
+//! The owner's consent to a network: the checks before joining, and the inbound filter.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -54,7 +54,7 @@ pub(super) fn check_range(own: &Claims, reached: Reached, settings: &Settings) -
     }
 }
 
-/// What the machine reaches without this mesh, including its name servers.
+/// The networks and name servers that the machine reaches without this mesh.
 pub(super) fn host_networks(reached: Reached, network: &NetworkId) -> HostNetworks {
     let Reached { mut attached, held, local, routed, mesh_addresses, own_addresses, .. } = reached;
     attached

@@ -33,7 +33,7 @@ pub(super) struct Record {
     pub(super) table: String,
 }
 
-/// What the state directory says about the kill switch.
+/// The saved state of the kill switch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Saved {
     Open,

@@ -24,7 +24,7 @@ const PORTS: [u16; 2] = [3000, 22];
 /// The machines with their state. No node runs yet.
 struct Frozen {
     machines: [Machine; 10],
-    /// What the old binaries printed.
+    /// The output of the old binaries.
     facts: Value,
     _internet: Internet,
 }

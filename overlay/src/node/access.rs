@@ -57,7 +57,7 @@ pub(super) struct Access {
     required: Option<u64>,
     /// The number that is required instead if the versions of a revoked admin are lost.
     fallback: u64,
-    /// What this node tells the others about its policy.
+    /// The policy report that this node publishes.
     report: PolicyReport,
     /// Sentences about files that cannot be parsed or merged, or were dropped.
     file_problems: Vec<String>,

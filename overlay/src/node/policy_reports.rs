@@ -9,7 +9,7 @@ use wire::policy::PolicyFiles;
 use wire::record::{Content, Key, PolicyReport};
 use wire::{Claims, Kind, Name, NodeId, Record, Revision};
 
-/// What this node knows about the policy on one machine.
+/// The state of the policy on one machine, as far as this node knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MachinePolicy {
     /// The name of the machine's node.

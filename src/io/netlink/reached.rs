@@ -1,4 +1,4 @@
-//! What this machine reaches without one mesh, and which of its interfaces belong to other meshes.
+//! The networks that this machine reaches without one mesh, and the interfaces of its other meshes.
 //!
 //! Each node labels its interface with an alias. The addresses and routes of a public member count only for public
 //! members that start later, so that a stranger's network yields to all others, and two of them never yield to each other.

@@ -28,7 +28,7 @@ const PRIVATE: [IpNet; 5] = [
 /// it.
 const NARROW_LENGTH_MIN: [u8; 2] = [16, 48];
 
-/// What this machine reaches without this mesh.
+/// The networks and name servers that this machine reaches without this mesh.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostNetworks {
     /// Networks in which it has an address or which it reaches through a tunnel, including other meshes.

@@ -1,4 +1,4 @@
-//! What a hostile admin can take on the machine of a public member.
+//! A hostile admin takes no addresses, names or ports on the machine of a public member.
 
 use super::{SECOND, garden, list, name};
 use crate::node::tests::lab::{Lab, UNIX_S, packet};
