@@ -1,4 +1,4 @@
-//! The manager of network services: registries, selection, contexts, users, leases and scale (docs/nsm.md).
+//! The manager of network services: registries, selection, contexts, users, leases and scale (addons/nsm/nsm.md).
 //!
 //! Most assertions are in clients/nsm/features.py, which calls the API directly.
 

@@ -1,4 +1,4 @@
-//! The examples of docs/share.md between two homes, and the package `hopmesh-share` on a machine that boots.
+//! The examples of addons/share/README.md between two homes, and the package `hopmesh-share` on a machine that boots.
 
 use std::fs;
 use std::net::UdpSocket;
@@ -10,7 +10,7 @@ use netns_tests::{
     not_run, wait_until,
 };
 
-const PAGE: &str = include_str!("../../docs/share.md");
+const PAGE: &str = include_str!("../../addons/share/README.md");
 const CONTENT: &str = "Hello from home";
 
 /// A new owner and a visitor without a node, each behind a NAT.

@@ -71,7 +71,7 @@ fn a_stopped_link_no_longer_locates_the_owner() {
     let agent = Share::start(&owner, &[], &[]);
     let (_other, link) = (agent.create(&["other", "--port", "8000"]), agent.create(&WEB));
     let id = decode(&friend, &link)[48..56].to_vec();
-    // Hello, then a Call within a Forward, as in share/PROTOCOL.md. The Pong ends with the owner's address.
+    // Hello, then a Call within a Forward, as in addons/share/PROTOCOL.md. The Pong ends with the owner's address.
     let locate = || {
         let socket = friend.enter(|| UdpSocket::bind("0.0.0.0:0")).unwrap();
         socket.connect((anchor.underlay4().unwrap(), 7890)).unwrap();

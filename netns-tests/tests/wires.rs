@@ -1,4 +1,4 @@
-//! `hopmesh wire`: the commands, the built-in services and chains (docs/wires.md).
+//! `hopmesh wire`: the commands, the built-in services and chains (addons/nsm/README.md).
 
 use std::fs;
 use std::net::{IpAddr, UdpSocket};

@@ -1,4 +1,4 @@
-//! Reads the names of workloads from the records of `hopmesh-work` (`work/src/records.rs`).
+//! Reads the names of workloads from the records of `hopmesh-work` (`addons/work/src/records.rs`).
 //!
 //! Every node needs them, also one without an agent: its DNS server must know which instances count.
 

@@ -18,10 +18,10 @@ const TESTED: &str = "tests/compatibility/tested";
 const HANDWRITTEN: [&str; 7] = [
     "wire/src/",
     "policy/src/",
-    "nsm/protocol/src/",
-    "share/src/link.rs",
-    "share/https/src/token.rs",
-    "hub/src/journal.rs",
+    "addons/nsm/protocol/src/",
+    "addons/share/src/link.rs",
+    "addons/share/https/src/token.rs",
+    "addons/hub/src/journal.rs",
     "src/store/frame.rs",
 ];
 /// Traits that the types of all other formats derive or implement.

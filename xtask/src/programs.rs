@@ -90,7 +90,7 @@ impl Program {
         match self.folder.file_name().and_then(OsStr::to_str) {
             Some("netns-tests") => "netns",
             Some("sim") => "sim",
-            _ if self.folder.ends_with("sim/hub") || self.folder.ends_with("sim/work") => "sim",
+            _ if self.folder.ends_with("addons/hub/sim") || self.folder.ends_with("addons/work/sim") => "sim",
             _ => "unit",
         }
     }
@@ -106,7 +106,7 @@ impl Program {
     /// All others only compute, so the machine's load cannot change their result.
     pub(crate) fn uses_real_time(&self) -> bool {
         self.ring() == "netns"
-            || self.folder.ends_with("nsm/protocol")
+            || self.folder.ends_with("addons/nsm/protocol")
             || self.folder.join("Cargo.lock").exists()
     }
 }

@@ -1,0 +1,276 @@
+//! An MQTT 5 and 3.1.1 broker that shares its topics with the brokers of other hubs. `addons/hub/topics.md` states its
+//! guarantees.
+//!
+//! A message takes this path:
+//!
+//! 1. `client` reads a PUBLISH, which `packet` parses.
+//! 2. `route` finds its subscribers in the index of `filter`; `shared` selects one member of each group.
+//! 3. It waits in the queue of each `session` and `peer`, which `backlog` limits.
+//! 4. `reply` writes it to a client. Or it travels as a `frame` to another hub, whose `link` continues at step 2.
+//!
+//! A broker never forwards one hub's messages to another. Grants are checked whenever a message arrives or leaves.
+
+mod backlog;
+mod client;
+mod context;
+mod filter;
+mod frame;
+mod limits;
+mod link;
+mod message;
+mod packet;
+mod peer;
+mod reply;
+mod retained;
+mod route;
+mod session;
+mod shared;
+mod store;
+mod subscription;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use engine::{Action, Bytes, ConnectionId, Engine, Grants, Identity, Output, Remote, Start, covers};
+
+use crate::client::{Client, Owner};
+use crate::context::{Context, Receiver};
+pub use crate::filter::is_topic;
+use crate::filter::{Index, Subscribers};
+use crate::frame::Outcome;
+use crate::limits::{CLOCK_STEP_MIN, Time};
+use crate::packet::Reason;
+use crate::peer::{Peer, PeerId};
+use crate::retained::Retained;
+use crate::session::{Session, SessionId};
+use crate::store::Key;
+use crate::subscription::Requests;
+
+/// The broker of one hub.
+pub struct Broker {
+    /// The start, by both clocks.
+    started: (Instant, Time),
+    seed: u64,
+    context: Context,
+    clients: BTreeMap<ConnectionId, Client>,
+    owners: BTreeMap<String, Owner>,
+    sessions: BTreeMap<SessionId, Session>,
+    peers: BTreeMap<PeerId, Peer>,
+    index: Index,
+    requests: Requests,
+    retained: Retained,
+    /// Whether waiting jobs may have a connected member now.
+    have_groups_changed: bool,
+}
+
+/// A topic with a retained message, or a filter with subscribers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TopicSummary {
+    /// The topic or filter.
+    pub name: String,
+    /// The size of the retained payload.
+    pub retained_bytes: Option<usize>,
+    /// The subscriptions in the mesh with exactly this filter.
+    pub subscribers: usize,
+}
+
+impl Broker {
+    /// Starts a broker with the retained messages and persistent sessions of its last run.
+    #[must_use]
+    pub fn new(start: Start, now: Instant) -> Self {
+        let mut broker = Self {
+            started: (now, start.unix.as_micros() as Time),
+            seed: start.seed,
+            context: Context::default(),
+            clients: BTreeMap::new(),
+            owners: BTreeMap::new(),
+            sessions: BTreeMap::new(),
+            peers: BTreeMap::new(),
+            index: Index::default(),
+            requests: Requests::default(),
+            retained: Retained::new(start.node),
+            have_groups_changed: false,
+        };
+        broker.set_clock(now);
+        broker.restore(start.stored);
+        broker
+    }
+
+    /// The retained topics at this hub and the filters in the mesh, sorted by name. It lists those that `filter`
+    /// covers and that `grants` allow subscribing to.
+    #[must_use]
+    pub fn topics(&self, filter: &str, grants: &Grants) -> Vec<TopicSummary> {
+        let is_listed = |name: &str| covers(filter, name) && grants.allows(Action::Subscribe, name);
+        let filters = self.index.iter().filter(|(name, _)| is_listed(filter::pattern(name)));
+        let mut names: BTreeMap<_, _> = filters.map(|(name, _)| (name, None)).collect();
+        let retained = self.retained.iter().filter(|entry| entry.is_current(self.context.now));
+        let messages = retained.map(|entry| &entry.message).filter(|message| is_listed(&message.topic));
+        names.extend(messages.map(|message| (&message.topic, Some(message.payload.len()))));
+        let count = |subscribers: &Subscribers| {
+            let reachable = subscribers.peers.iter().filter(|(id, _)| self.peers[id].link.is_some());
+            subscribers.sessions.len()
+                + reachable.map(|(_, interest)| usize::from(interest.sessions)).sum::<usize>()
+        };
+        let summaries = names.into_iter().map(|(name, retained_bytes)| TopicSummary {
+            name: name.clone(),
+            retained_bytes,
+            subscribers: self.index.get(name).map_or(0, count),
+        });
+        summaries.filter(|topic| topic.retained_bytes.is_some() || topic.subscribers > 0).collect()
+    }
+
+    fn set_clock(&mut self, now: Instant) {
+        self.context.now = self.started.1 + now.saturating_duration_since(self.started.0).as_micros() as Time;
+    }
+
+    /// Handles all deadlines that have passed, and sets the timer for the next one.
+    fn expire(&mut self) {
+        let context = &mut self.context;
+        context.deadline = None;
+        self.retained.start_round(&self.index, context);
+        let silent =
+            self.clients.iter_mut().filter_map(|(id, client)| client.is_timed_out(context).then_some(*id));
+        for id in silent.collect::<Vec<_>>() {
+            self.close_client(id, Reason::KeepAliveTimeout);
+        }
+        for id in self.sessions.keys().copied().collect::<Vec<_>>() {
+            let (session, context) = self.session(id);
+            session.backlog.handle_timeout(context);
+            self.expire_session(id);
+        }
+        for id in self.peers.keys().copied().collect::<Vec<_>>() {
+            let (peer, context) = self.peer(id);
+            peer.handle_timeout(context);
+            self.expire_peer(id);
+        }
+        self.answer_requests();
+    }
+
+    /// Moves messages from queues to outputs. All messages of one input share a write to each connection.
+    fn flush(&mut self) {
+        if std::mem::take(&mut self.have_groups_changed) {
+            self.rebalance();
+        }
+        while let Some(receiver) = self.context.ready.pop_first() {
+            match receiver {
+                Receiver::Peer(id) => self.flush_link(id),
+                Receiver::Session(id) => {
+                    let Some(session) = self.sessions.get_mut(&id) else { continue };
+                    for ticket in session.flush(&self.retained, &mut self.context) {
+                        self.settle(Some(ticket), Outcome::Finished);
+                    }
+                }
+            }
+        }
+        self.context.flush();
+    }
+
+    fn receiver(&self, id: ConnectionId) -> Option<Receiver> {
+        self.context.sockets.get(&id)?.receiver
+    }
+
+    fn session(&mut self, id: SessionId) -> (&mut Session, &mut Context) {
+        (
+            self.sessions.get_mut(&id).expect("a session outlives its client and its subscriptions"),
+            &mut self.context,
+        )
+    }
+
+    fn peer(&mut self, id: PeerId) -> (&mut Peer, &mut Context) {
+        (self.peers.get_mut(&id).expect("a peer outlives its link and its filters"), &mut self.context)
+    }
+}
+
+impl Engine for Broker {
+    fn handle_open(&mut self, id: ConnectionId, remote: Remote, now: Instant) {
+        self.set_clock(now);
+        self.context.sockets.entry(id).or_default();
+        match remote.identity {
+            Identity::Hub(node) => self.open_link(id, node, remote.grants),
+            Identity::Program(owner) => {
+                self.clients.insert(id, Client::new(id, owner, remote.grants, &mut self.context));
+            }
+        }
+    }
+
+    fn handle_message(&mut self, id: ConnectionId, message: Bytes, now: Instant) {
+        self.set_clock(now);
+        self.context.source = Some(id);
+        match self.receiver(id) {
+            Some(Receiver::Peer(peer)) => self.read_link(peer, &message),
+            Some(Receiver::Session(_)) | None => self.read_client(id, &message),
+        }
+        self.context.source = None;
+    }
+
+    fn handle_sent(&mut self, id: ConnectionId, bytes: usize, now: Instant) {
+        self.set_clock(now);
+        if let Some(socket) = self.context.sockets.get_mut(&id) {
+            socket.unsent = socket.unsent.saturating_sub(bytes);
+            self.context.ready.extend(socket.receiver);
+        }
+    }
+
+    fn handle_grants(&mut self, id: ConnectionId, grants: Grants, now: Instant) {
+        self.set_clock(now);
+        match self.receiver(id) {
+            Some(Receiver::Peer(id)) if self.peers[&id].record.grants == grants => {}
+            Some(Receiver::Peer(id)) => self.greet(id, grants),
+            Some(Receiver::Session(id)) => {
+                let (session, context) = self.session(id);
+                session.record.grants = grants;
+                session.store(Key::Session(id), &session.record, context);
+            }
+            None => drop(self.clients.entry(id).and_modify(|client| client.grants = grants)),
+        }
+    }
+
+    fn handle_close(&mut self, id: ConnectionId, now: Instant) {
+        self.set_clock(now);
+        match self.receiver(id) {
+            Some(Receiver::Peer(peer)) => self.close_link(peer),
+            Some(Receiver::Session(_)) | None => self.close_client(id, Reason::NormalDisconnection),
+        }
+    }
+
+    fn handle_timeout(&mut self, now: Instant) {
+        self.set_clock(now);
+        self.expire();
+    }
+
+    fn set_wall_clock(&mut self, unix: Duration, now: Instant) {
+        self.set_clock(now);
+        let unix = unix.as_micros() as Time;
+        if unix.abs_diff(self.context.wall_clock()) >= CLOCK_STEP_MIN {
+            self.context.clock_step = unix.wrapping_sub(self.context.now).cast_signed();
+        }
+    }
+
+    fn poll_output(&mut self, _: Instant) -> Output {
+        if self.context.outputs.is_empty() {
+            self.flush();
+        }
+        self.context.outputs.pop_front().unwrap_or_else(|| {
+            let (instant, time) = self.started;
+            Output::Wait(
+                self.context.deadline.and_then(|at| instant.checked_add(Duration::from_micros(at - time))),
+            )
+        })
+    }
+
+    fn statistics(&self) -> BTreeMap<&'static str, u64> {
+        let gauges = [
+            ("clients", self.clients.len()),
+            ("sessions", self.sessions.len()),
+            ("subscriptions", self.subscriptions()),
+            ("retained", self.retained.iter().filter(|entry| entry.is_current(self.context.now)).count()),
+            ("queued_bytes", self.context.queued),
+        ];
+        self.context
+            .counters
+            .clone()
+            .into_iter()
+            .chain(gauges.map(|(name, value)| (name, value as u64)))
+            .collect()
+    }
+}

@@ -1,0 +1,29 @@
+//! `hopmesh-hub`: channels and topics between programs. `addons/hub/README.md` describes it for users.
+//!
+//! ```text
+//! MQTT, WebSocket ─▶ clients ─┐             ┌─▶ broker::Broker   topics
+//! `hopmesh topic` ─▶ commands ┼─▶ runner ───┤
+//! other hubs      ─▶ links ───┘   │    │    └─▶ switch::Switch   channels ◀─ names
+//!                            access    journal
+//! ```
+//!
+//! This crate does the I/O. The two engines make all decisions about messages.
+
+mod access;
+mod cli;
+mod clients;
+mod commands;
+mod journal;
+mod limits;
+mod links;
+mod names;
+mod origin;
+mod runner;
+mod service;
+mod socket_owner;
+
+pub use cli::{Client, HubCommand, TopicCommand};
+pub use engine::covers;
+
+/// The name in this program's paths, and the namespace of its records.
+const PROGRAM: &str = "hub";

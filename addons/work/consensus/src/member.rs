@@ -1,0 +1,205 @@
+//! The life of one member. Three rules prevent a second etcd:
+//!
+//! 1. Only the founders in the head start a new one, and only with the disk that they had then. They need a majority of each other.
+//! 2. A member that has answered never starts without its data again. The agent stores that fact, and `member.sh` enforces it.
+//! 3. Every other member is added by a quorum (`repair.rs`), with a new ID and a new data directory.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+use program::durable;
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use crate::limits::{BROKEN_MS, CHECK, RETRY};
+use crate::repair::Repair;
+use crate::template::DATA;
+use crate::{Seat, now_ms};
+
+/// This machine's part in one slot of one etcd.
+#[derive(Serialize, Deserialize)]
+struct Membership {
+    /// The ID that a quorum has assigned. Absent for a founder.
+    id: Option<String>,
+    /// Its peer URL.
+    url: String,
+    /// The peer URLs of all members when it was created.
+    peers: Vec<String>,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+enum Stage {
+    New,
+    Answered,
+    Removed,
+}
+
+/// Resumes, founds or joins, and returns the member's environment.
+pub(crate) async fn admit(seat: &Seat, repair: &mut Repair) -> Result<Vec<(&'static str, String)>> {
+    let membership = match Membership::load(seat)?.or_else(|| Membership::found(seat)) {
+        Some(membership) if membership.stage != Stage::Removed => membership,
+        Some(_) | None => {
+            let (id, peers) = repair.join(seat).await?;
+            Membership { id: Some(id), url: seat.own_url(), peers, stage: Stage::New }
+        }
+    };
+    membership.save(seat)?;
+    let Membership { id, url, peers, stage } = membership;
+    let uid = format!("{:x}", seat.head.uid);
+    let name = |url: &str| {
+        format!("{uid}-{}", url.trim_start_matches("http://").split('.').next().unwrap_or_default())
+    };
+    let peers: Vec<_> = peers.iter().map(|url| format!("{}={url}", name(url))).collect();
+    Ok(vec![
+        ("MAY_BE_EMPTY", (stage == Stage::New).to_string()),
+        ("ETCD_NAME", name(&url)),
+        ("ETCD_DATA_DIR", format!("{DATA}/member-{uid}-{}", id.as_deref().unwrap_or("founder"))),
+        ("ETCD_ADVERTISE_CLIENT_URLS", seat.client_url(seat.ordinal)),
+        ("ETCD_INITIAL_ADVERTISE_PEER_URLS", url),
+        ("ETCD_INITIAL_CLUSTER", peers.join(",")),
+        ("ETCD_INITIAL_CLUSTER_STATE", if id.is_none() { "new" } else { "existing" }.to_owned()),
+        ("ETCD_INITIAL_CLUSTER_TOKEN", uid),
+    ])
+}
+
+/// Returns when a quorum no longer lists the member. It removes a member that stays silent while the others have a quorum.
+pub(crate) async fn supervise(seat: &Seat) -> String {
+    let (url, mut repair, mut excused_ms) = (seat.own_url(), Repair::new(seat), now_ms());
+    loop {
+        if seat.connect(|pod| seat.is_at(pod, &url)).await.is_ok() {
+            Membership::advance(seat, Stage::Answered);
+            sleep(CHECK).await;
+            excused_ms = now_ms();
+            continue;
+        }
+        match async { seat.connect(|_| true).await?.members().await }.await {
+            Ok(members) if members.iter().all(|member| member.peer_urls[0] != url) => {
+                Membership::advance(seat, Stage::Removed);
+                return "it is no longer a member of its etcd".to_owned();
+            }
+            Ok(_) if now_ms() >= excused_ms + BROKEN_MS => {
+                if let Err(error) = repair.vacate(seat).await {
+                    tracing::debug!("cannot replace {url} yet: {error:#}");
+                }
+            }
+            Ok(_) => {}
+            Err(_) => excused_ms = now_ms(),
+        }
+        sleep(RETRY).await;
+    }
+}
+
+impl Membership {
+    fn found(seat: &Seat) -> Option<Self> {
+        let founders = &seat.head.founders;
+        let own = founders
+            .get(seat.ordinal as usize)
+            .filter(|founder| founder.node == seat.node && founder.disk == seat.disk)?;
+        let peers =
+            (0..).zip(founders).map(|(ordinal, founder)| seat.peer_url(ordinal, &founder.name)).collect();
+        Some(Self { id: None, url: seat.peer_url(seat.ordinal, &own.name), peers, stage: Stage::New })
+    }
+
+    fn advance(seat: &Seat, stage: Stage) {
+        let saved = Self::load(seat).and_then(|stored| match stored {
+            Some(membership) if membership.stage != stage => Self { stage, ..membership }.save(seat),
+            Some(_) | None => Ok(()),
+        });
+        if let Err(error) = saved {
+            tracing::warn!("{error:#}; check the disk");
+        }
+    }
+
+    /// The file outlives the workload, because it is the only proof that this machine has founded the etcd.
+    fn path(seat: &Seat) -> PathBuf {
+        seat.directory.join(format!("etcd-{:x}-{}.json", seat.head.uid, seat.ordinal))
+    }
+
+    fn load(seat: &Seat) -> Result<Option<Self>> {
+        let path = Self::path(seat);
+        match fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            read => read
+                .and_then(|bytes| Ok(Some(serde_json::from_slice(&bytes)?)))
+                .with_context(|| format!("cannot read {}", path.display())),
+        }
+    }
+
+    fn save(&self, seat: &Seat) -> Result<()> {
+        let path = Self::path(seat);
+        durable::write(&path, &serde_json::to_vec(self)?, durable::PRIVATE)
+            .with_context(|| format!("cannot write {}", path.display()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use placement::{Founder, Head};
+
+    use super::*;
+
+    /// The environment of a founder that reaches no other member, if it may start.
+    async fn start(seat: &Seat) -> Option<BTreeMap<&'static str, String>> {
+        admit(seat, &mut Repair::new(seat)).await.ok().map(BTreeMap::from_iter)
+    }
+
+    #[tokio::test]
+    async fn an_etcd_is_founded_only_once() -> Result<()> {
+        let directory = tempfile::tempdir()?;
+        let founders =
+            ["a", "b", "c"].map(|name| Founder { node: name.into(), name: name.into(), disk: 1 }).into();
+        let seat = Seat {
+            workload: "db-etcd".into(),
+            ordinal: 0,
+            head: Head { founders, ..Head::default() },
+            is_exclusive: false,
+            node: "a".into(),
+            node_name: "a".into(),
+            domain: "home.internal".into(),
+            disk: 1,
+            directory: directory.path().into(),
+            state: tokio::sync::watch::channel(model::State::default()).1,
+        };
+        assert_eq!(start(&Seat { disk: 2, ..seat.clone() }).await, None, "it has lost its disk");
+        assert_eq!(start(&Seat { node: "d".into(), ..seat.clone() }).await, None, "it is no founder");
+        assert_eq!(
+            start(&Seat { ordinal: 1, ..seat.clone() }).await,
+            None,
+            "it is the slot of another founder"
+        );
+
+        let runs_without_data = async || {
+            let mut script = std::process::Command::new("sh");
+            script
+                .args(["-ec", include_str!("member.sh"), "true"])
+                .envs(start(&seat).await.context("it may start")?);
+            let volume = tempfile::tempdir()?;
+            script.envs(["DATA", "RUN", "ETCD_DATA_DIR"].map(|key| (key, volume.path())));
+            let mut child = script.stdout(std::process::Stdio::piped()).spawn()?;
+            child.wait()?;
+            // This ends the script's background job, which holds the pipe.
+            fs::create_dir_all(volume.path().join("member/wal"))?;
+            anyhow::Ok(child.wait_with_output()?.status.success())
+        };
+        assert!(runs_without_data().await?);
+        Membership::advance(&seat, Stage::Answered);
+        assert!(!runs_without_data().await?, "it has lost its volume");
+        Membership::advance(&seat, Stage::Removed);
+        assert_eq!(start(&seat).await, None, "it was replaced");
+        Ok(())
+    }
+
+    #[test]
+    fn the_membership_of_the_oldest_version_is_read() {
+        let text =
+            include_str!("../../../../tests/compatibility/3b3775b/host/work/etcd-abfcaef56bdca070-1.json");
+        let Membership { id, url, peers, stage } = serde_json::from_str(text).unwrap();
+        assert!(id.is_none() && stage == Stage::Answered, "a founder that must not found again");
+        assert!(url.ends_with(".host.home.internal:2380") && peers.len() == 3 && peers.contains(&url));
+    }
+}

@@ -1,0 +1,20 @@
+//! The data of `hopmesh-work`, and the interfaces between its parts. `addons/work/README.md` describes it for users.
+//!
+//! ```text
+//! hopmesh work ─┐             ┌─▶ placement   decides which slots this machine holds
+//! kubectl ─▶ kube ─ Cluster ─▶ agent ─▶ consensus   etcd, and the locks of exclusive work
+//!                             └─ Runtime ─▶ systemd, podman
+//! ```
+
+mod cluster;
+mod manifest;
+mod runtime;
+
+pub use cluster::*;
+pub use manifest::*;
+pub use runtime::*;
+
+/// Keys and values by which machines and workloads are selected.
+pub type Labels = std::collections::BTreeMap<String, String>;
+/// The ID of a node in base32, as the daemon's API prints it.
+pub type NodeId = String;
