@@ -173,7 +173,7 @@ mod tests {
     use crate::cli::Global;
 
     /// A valid invite.
-    const INVITE: &str = include_str!("../../fuzz/corpus/invite/member");
+    const INVITE: &str = include_str!("../../tests/fuzz/corpus/invite/member");
 
     #[test]
     fn the_invite_names_the_network_unless_the_command_line_does() {

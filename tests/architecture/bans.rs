@@ -33,8 +33,8 @@ const BANNED: [&str; 16] = [
 
 /// Folders in which code other than tests may disable the bans, with the maximum number of places and the reason.
 const LIFTED: [(&str, usize, &str); 2] = [
-    ("sim/src", 1, "virtual time counts from an instant that does not matter"),
-    ("fuzz/bodies/src", 1, "records that are no leases are held from any instant on"),
+    ("tests/sim/src", 1, "virtual time counts from an instant that does not matter"),
+    ("tests/fuzz/bodies/src", 1, "records that are no leases are held from any instant on"),
 ];
 
 fn wrong_bans(bans: &toml::Table) -> Vec<String> {

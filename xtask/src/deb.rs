@@ -1,7 +1,7 @@
 //! `cargo xtask deb`: builds the Debian packages with `dpkg-deb` and other tools of the base system.
 //!
 //! `stage` creates the tree of installed files, and `control` writes the metadata for dpkg. The maintainer scripts are
-//! in `xtask/debian`. They must never start a node, open a port or join a network.
+//! in `packaging/deb`. They must never start a node, open a port or join a network.
 
 mod add_on;
 mod control;
@@ -108,9 +108,9 @@ impl Build {
             .collect()
     }
 
-    /// Reads a file in `xtask/debian`, and fills in the name, version, units and dependencies of the package.
+    /// Reads a file in `packaging/deb`, and fills in the name, version, units and dependencies of the package.
     fn template(&self, file: &str) -> Result<String, Failure> {
-        let path = self.checkout.join("xtask/debian").join(file);
+        let path = self.checkout.join("packaging/deb").join(file);
         let text = std::fs::read_to_string(&path).map_err(|error| unusable(&path, &error))?;
         let (units, depends) =
             self.add_on.map_or((&[][..], &[][..]), |add_on| (add_on.units, add_on.depends));
@@ -124,7 +124,7 @@ impl Build {
             |program: &str| program == self.name || units.contains(&format!("'{program}.service'"));
         let commands: Vec<_> = programs.iter().copied().filter(|program| !has_unit(program)).collect();
         let text = text
-            .replace("@END_PROGRAMS@\n", include_str!("../debian/end_programs"))
+            .replace("@END_PROGRAMS@\n", include_str!("../../packaging/deb/end_programs"))
             .replace("@PROGRAMS@", &programs.join(" "))
             .replace("@COMMANDS@", &commands.join(" "))
             .replace("@DIRECTORIES@", &directories.join(" "))

@@ -45,8 +45,8 @@ pub(super) const ADD_ONS: &[AddOn] = &[
         ],
         depends: &["dbus-system-bus", "nftables", "systemd (>= 252)"],
         scripts: &[
-            ("prerm", include_str!("../../debian/add-on/work.prerm")),
-            ("postrm", include_str!("../../debian/add-on/work.postrm")),
+            ("prerm", include_str!("../../../packaging/deb/add-on/work.prerm")),
+            ("postrm", include_str!("../../../packaging/deb/add-on/work.postrm")),
         ],
         docs: &["work.md", "postgres.toml"],
         description: &[
@@ -61,7 +61,7 @@ pub(super) const ADD_ONS: &[AddOn] = &[
         programs: &["hopmesh-share", "hopmesh-open", "hopmesh-find"],
         units: &[],
         depends: &[],
-        scripts: &[("postrm", include_str!("../../debian/add-on/share.postrm"))],
+        scripts: &[("postrm", include_str!("../../../packaging/deb/add-on/share.postrm"))],
         docs: &["share.md"],
         description: &[
             "links to single services of a Hopmesh network",

@@ -58,7 +58,7 @@ pub(super) fn all(build: &Build) -> Result<(), Failure> {
         Some(add_on) => add_on.files().iter().try_for_each(|(from, to)| copy(build, from, to))?,
         None => node_files(build)?,
     }
-    copy(build, "xtask/debian/copyright", &format!("usr/share/doc/{}/copyright", build.name))?;
+    copy(build, "packaging/deb/copyright", &format!("usr/share/doc/{}/copyright", build.name))?;
     let changelog = format!("usr/share/doc/{}/changelog", build.name);
     put(build, &changelog, build.template("changelog")?.replace("@DATE@", &build.time.words).as_bytes())?;
     compress(&build.tree.join(changelog))?;

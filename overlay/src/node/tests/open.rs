@@ -1,4 +1,4 @@
-//! Hostile strangers in an open network. `sim/tests/open` covers its ordinary life.
+//! Hostile strangers in an open network. `tests/sim/tests/open` covers its ordinary life.
 
 mod availability;
 mod consent;

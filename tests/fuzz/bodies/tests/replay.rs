@@ -55,7 +55,7 @@ fn every_body_has_a_target_and_a_corpus() {
     assert_eq!(names_in("fuzz_targets"), files);
     let manifest = std::fs::read_to_string(fuzz().join("Cargo.toml")).unwrap();
     for name in &known {
-        assert!(manifest.contains(&format!("name = \"{name}\"\n")), "fuzz/Cargo.toml has no {name}");
+        assert!(manifest.contains(&format!("name = \"{name}\"\n")), "tests/fuzz/Cargo.toml has no {name}");
         let source = std::fs::read_to_string(fuzz().join(format!("fuzz_targets/{name}.rs"))).unwrap();
         assert!(source.contains(&format!("body(\"{name}\")")), "{name}.rs runs another body");
     }

@@ -23,7 +23,7 @@ const TRIES_PER_STEP: usize = 6;
 /// Members per thousand that can be dialled.
 const DIALLED_PER_MILLE: u32 = 100;
 
-/// Bytes of UDP payload. `sim/tests/open` checks that real Nodes stay within it.
+/// Bytes of UDP payload. `tests/sim/tests/open` checks that real Nodes stay within it.
 #[derive(Debug, Clone, Copy)]
 pub struct Costs {
     /// Both ends of an idle session with an uplink, per second.

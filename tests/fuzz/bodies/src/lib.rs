@@ -1,7 +1,7 @@
 //! One function per parser that checks what the parser guarantees for any input. The function panics when a guarantee
 //! is broken.
 //!
-//! cargo-fuzz calls these functions with its own inputs (`fuzz/fuzz_targets`). An ordinary test calls them with the
+//! cargo-fuzz calls these functions with its own inputs (`tests/fuzz/fuzz_targets`). An ordinary test calls them with the
 //! corpus and damaged variants of it (`tests/replay.rs`). A parser must not panic. In most cases, accepted input must
 //! also encode back to the same bytes, so that nothing has two encodings. Joining and splitting packets must undo each
 //! other.
@@ -26,7 +26,7 @@ mod state;
 /// accepted the bytes.
 pub type Body = fn(&[u8]) -> bool;
 
-/// All targets. The name is that of the file in `fuzz/fuzz_targets` and of the folder in `fuzz/corpus`.
+/// All targets. The name is that of the file in `tests/fuzz/fuzz_targets` and of the folder in `tests/fuzz/corpus`.
 pub const TARGETS: [(&str, Body); 19] = [
     ("bep5", address_record::bep5),
     ("chain", credential::chain),
