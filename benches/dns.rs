@@ -1,4 +1,4 @@
-//! How many questions the DNS server answers, and how fast, with `dnsperf` as the judge: figures for docs/dns.md.
+//! How many questions the DNS server answers, and how fast, with `dnsperf` as the judge: figures for docs/guide/dns.md.
 //!
 //! `cargo bench -p hopmesh --bench dns`. The rate counts what one core would answer: answers by the processor time of the
 //! server's thread, because dnsperf and the server share the machine. The server has one core, dnsperf's two threads another. What

@@ -1,4 +1,4 @@
-//! The access policy with real traffic: the small company of `docs/policy.md`, live changes, and Rego.
+//! The access policy with real traffic: the small company of `docs/guide/policy.md`, live changes, and Rego.
 
 #![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
 
@@ -14,7 +14,7 @@ use netns_tests::{
 };
 use serde_json::Value;
 
-const PAGE: &str = include_str!("../../docs/policy.md");
+const PAGE: &str = include_str!("../../docs/guide/policy.md");
 /// The traffic that is tried for each cell of the table.
 const TRAFFIC: [&str; 7] = ["ping", "tcp/22", "tcp/443", "tcp/631", "tcp/3000", "udp/22", "udp/443"];
 /// `serve ADDRESS…` answers all of [`TRAFFIC`]; `ADDRESS TRAFFIC…` prints the result for each kind of traffic.

@@ -1,4 +1,4 @@
-//! The access policy: which machines may reach what. `docs/policy.md` describes it for operators.
+//! The access policy: which machines may reach what. `docs/guide/policy.md` describes it for operators.
 //!
 //! ```text
 //! records ─▶ History ─▶ files ─▶ Document ─┐            ┌─▶ Filter          decides for each packet

@@ -122,7 +122,7 @@ fn judge(facts: &Facts) -> Outcome {
             format!(
                 "programs cannot resolve {name} ({why}), although the daemon's DNS server can; {described}"
             ),
-            "install systemd-resolved, or see docs/service.md for other resolvers that the daemon can configure",
+            "install systemd-resolved, or see docs/guide/service.md for other resolvers that the daemon can configure",
         ),
     }
 }

@@ -100,7 +100,7 @@ impl Socket {
     }
 
     /// Sends a datagram that opens our NAT and expires before the other side's. A NAT that receives a datagram too
-    /// early may give its own machine another port (docs/paths.md).
+    /// early may give its own machine another port (docs/internals/paths.md).
     pub(crate) fn send_opener(&self, to: SocketAddr, datagram: &[u8]) {
         if let Ok(usual) = self.udp.ttl()
             && self.udp.set_ttl(OPENER_TTL).is_ok()

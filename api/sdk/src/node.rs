@@ -119,7 +119,7 @@ impl Node {
                 sleep(RETRY).await;
             }
         });
-        records.changed().await.context("this user needs the permission `records`; see docs/api.md")?;
+        records.changed().await.context("this user needs the permission `records`; see docs/reference/api.md")?;
         Ok(records)
     }
 

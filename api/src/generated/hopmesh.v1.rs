@@ -5809,7 +5809,7 @@ pub mod records_client {
     /// at most 128 characters. Each node has its own record for a name, so several nodes can have one with the same name. The
     /// node signs its records, and no other node can change them.
     ///
-    /// The user of a program may read all records, and write those in the namespaces that its file permits: see docs/api.md.
+    /// The user of a program may read all records, and write those in the namespaces that its file permits: see docs/reference/api.md.
     #[derive(Debug, Clone)]
     pub struct RecordsClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -6067,7 +6067,7 @@ pub mod records_server {
     /// at most 128 characters. Each node has its own record for a name, so several nodes can have one with the same name. The
     /// node signs its records, and no other node can change them.
     ///
-    /// The user of a program may read all records, and write those in the namespaces that its file permits: see docs/api.md.
+    /// The user of a program may read all records, and write those in the namespaces that its file permits: see docs/reference/api.md.
     #[derive(Debug)]
     pub struct RecordsServer<T> {
         inner: Arc<T>,

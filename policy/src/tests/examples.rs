@@ -1,10 +1,10 @@
-//! The policies in `docs/policy.md` do what the page says.
+//! The policies in `docs/guide/policy.md` do what the page says.
 
 use super::{can, compile, network};
 
 /// Checks the example below a heading. Each case is a source, a destination, ports, and whether they are allowed.
 fn check(heading: &str, machines: &[&str], cases: &[(&str, &str, &str, bool)]) {
-    let (_, section) = include_str!("../../../docs/policy.md").split_once(heading).unwrap();
+    let (_, section) = include_str!("../../../docs/guide/policy.md").split_once(heading).unwrap();
     let table =
         compile(section.split("```").nth(1).unwrap().strip_prefix("toml").unwrap(), &network(machines));
     let findings = table.check();

@@ -1,4 +1,4 @@
-//! Adapts a worker to its traffic, between two rounds. The measurements are in docs/performance.md.
+//! Adapts a worker to its traffic, between two rounds. The measurements are in docs/internals/performance.md.
 
 use std::time::{Duration, Instant};
 

@@ -7,7 +7,7 @@ use sim::{Conditions, Home, World, any_member};
 use std::time::{Duration, Instant};
 
 const SECOND: Duration = Duration::from_secs(1);
-/// Nodes of a normal run, which takes one core for a minute. `HOPMESH_SIM_NODES` sets a higher number; docs/paths.md
+/// Nodes of a normal run, which takes one core for a minute. `HOPMESH_SIM_NODES` sets a higher number; docs/internals/paths.md
 /// states how long that takes.
 const NODES: usize = 36;
 /// Number of machines with public addresses.

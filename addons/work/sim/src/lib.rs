@@ -1,6 +1,6 @@
 //! The placement of workloads in virtual time. Each machine runs the agent's [`placement::Planner`] and [`placement::Lock`] on its own view.
 //!
-//! The registry, the runtime and etcd are models: records arrive with the delays of `docs/registry.md`, and etcd is one correct store
+//! The registry, the runtime and etcd are models: records arrive with the delays of `docs/internals/registry.md`, and etcd is one correct store
 //! behind a slow network on side 0 of any partition. Dropping a [`World`] checks its history.
 
 mod etcd;

@@ -29,7 +29,7 @@ Usage: bench [--rounds N] [--peers A,B,…] [--reference PEER] [--seconds N] [--
   --nodes N         number of idle nodes (60)
   --minutes N       duration of the idle measurement (60)
   --json FILE       appends every measurement to FILE as a line of JSON
-  --write           updates the table in docs/performance.md
+  --write           updates the table in docs/internals/performance.md
 ";
 
 /// Segmentation offload on the underlay.

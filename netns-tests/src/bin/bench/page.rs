@@ -1,4 +1,4 @@
-//! Updates the tables in docs/performance.md, each of which is between two marks.
+//! Updates the tables in docs/internals/performance.md, each of which is between two marks.
 
 use std::fs;
 use std::path::Path;
@@ -45,7 +45,7 @@ mod tests {
 
     #[test]
     fn the_page_has_the_marks() {
-        let page = include_str!("../../../../docs/performance.md");
+        let page = include_str!("../../../../docs/internals/performance.md");
         for name in
             ["bench", "flood", "guest", "hop", "idle", "many", "policy", "start", "topics", "wires", "work"]
         {
