@@ -96,7 +96,7 @@ fn patroni_loses_no_acknowledged_write() {
     let lab = Lab::new();
     let nets = [0, 1, 2].map(|index| lab.machine(NAMES[index]));
     let mut all = Work::start(nets.each_ref());
-    all[0].put(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/postgres.toml"), "postgres.toml");
+    all[0].put(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../addons/work/postgres.toml"), "postgres.toml");
     submit(&all, &["db", "--exclusive", "--volume", "/srv/db", "--memory", "1G", "./postgres.toml"]);
     let hosts =
         expect(&all, "three replicas run", || Some(ready(&all[0], "db")).filter(|hosts| hosts.len() == 3));

@@ -17,7 +17,7 @@ use super::failure::Failure;
 use super::text::clean;
 use super::view;
 use crate::doctor::{self, Inputs, Reached};
-use crate::io::program;
+use crate::io::subprocess;
 use crate::redact::Redactor;
 
 /// Number of lines to include from the journal.
@@ -179,7 +179,7 @@ fn system() -> String {
 
 /// The output of a program, or its error.
 fn output_of(program: &str, arguments: &[&str]) -> String {
-    program::run(program, arguments).unwrap_or_else(|why| format!("{why}\n"))
+    subprocess::run(program, arguments).unwrap_or_else(|why| format!("{why}\n"))
 }
 
 #[cfg(test)]

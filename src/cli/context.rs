@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use program::{DEFAULT_NETWORK, Paths};
+use sdk::{DEFAULT_NETWORK, Paths};
 use serde::Serialize;
 
 use super::Global;

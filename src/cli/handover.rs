@@ -7,7 +7,7 @@
 
 use std::path::Path;
 
-use program::Paths;
+use sdk::Paths;
 use wire::Invite;
 
 use super::client::{ANSWER_TIMEOUT, Daemon};

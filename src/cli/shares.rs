@@ -1,12 +1,12 @@
 //! The shares of this machine, for `status`, `down` and `leave`. The node does not know them, so these commands run
 //! `hopmesh-share`, as a user would.
 
-use program::Paths;
+use sdk::Paths;
 use serde::{Deserialize, Serialize};
 
 use super::context::Context;
 use super::{external, text};
-use crate::io::program::run;
+use crate::io::subprocess::run;
 
 /// The command of the program that shares services.
 const SHARE: &str = "share";

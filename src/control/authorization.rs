@@ -4,7 +4,7 @@
 //! authorized before its request is parsed.
 
 use config::Permission;
-use program::Accounts;
+use sdk::Accounts;
 use tokio::net::UnixStream;
 use tonic::Status;
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use overlay::{DialStreams, Node, Params, RegoRequest};
 use policy::RegoResults;
-use program::Notifier;
+use sdk::Notifier;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc as channel, oneshot};
 use tokio::task::JoinSet;

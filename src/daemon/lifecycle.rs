@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use overlay::{InviteRequest, Node};
-use program::Notifier;
+use sdk::Notifier;
 use rustix::fs::Access;
 use rustix::io::Errno;
 use tonic::{Request, Response, Status};

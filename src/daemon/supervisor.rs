@@ -2,7 +2,7 @@
 //! ends the process.
 
 use overlay::{PeerState, View};
-use program::Notifier;
+use sdk::Notifier;
 use tokio::time::Interval;
 
 use super::driver::Driver;

@@ -12,7 +12,7 @@ use packet::{Carried, Direction, Family, Packet};
 use ruleset::{Fate, Ruleset};
 
 use super::{Inputs, Outcome, mtu, port};
-use crate::io::{inspect, program};
+use crate::io::{inspect, subprocess};
 
 /// Facts about the firewall.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub(super) fn check(around: &Inputs) -> Outcome {
     let Some(port) = port::listened(status) else {
         return Outcome::skipped("the daemon does not report its port");
     };
-    let ruleset = program::run("nft", &["--json", "list", "ruleset"]);
+    let ruleset = subprocess::run("nft", &["--json", "list", "ruleset"]);
     let ruleset = match ruleset.and_then(|text| Ruleset::parse(&text)) {
         Ok(ruleset) => ruleset,
         Err(why) => return Outcome::skipped(format!("cannot read the rules: {why}")),

@@ -21,7 +21,7 @@ mod version;
 pub use outcome::{Finding, Outcome, Trouble};
 
 use config::Settings;
-use program::Paths;
+use sdk::Paths;
 
 /// The input of all checks. Answers of the daemon are missing if it was not reached or did not respond.
 #[derive(Debug)]

@@ -4,7 +4,7 @@ use overlay::MTU_MIN;
 use wire::datagram::OVERHEAD;
 
 use super::{Inputs, Outcome};
-use crate::io::{inspect, program};
+use crate::io::{inspect, subprocess};
 
 /// The minimum MTU for mesh packets on every path, in bytes.
 const LEAST: u32 = MTU_MIN as u32;
@@ -45,7 +45,7 @@ pub(super) fn check(around: &Inputs) -> Outcome {
 /// The interface of the default route, if there is one.
 pub(super) fn underlay() -> Option<String> {
     ["-4", "-6"].into_iter().find_map(|family| {
-        let text = program::run("ip", &["-j", family, "route", "show", "default"]).ok()?;
+        let text = subprocess::run("ip", &["-j", family, "route", "show", "default"]).ok()?;
         let routes: serde_json::Value = serde_json::from_str(&text).ok()?;
         Some(routes.get(0)?.get("dev")?.as_str()?.to_owned())
     })

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::{Inputs, Outcome};
-use crate::io::program;
+use crate::io::subprocess;
 
 /// Maximum number of prefixes that are tried, because each one runs a program.
 const PROBES_MAX: usize = 16;
@@ -42,7 +42,7 @@ pub(super) fn check(around: &Inputs) -> Outcome {
     let interface = answers.status.interface.clone().unwrap_or_default().name;
     let (mut routes, mut rules) = (Vec::new(), Vec::new());
     for family in ["-4", "-6"] {
-        let read = |words: &[&str]| program::run("ip", &[&["-j", family], words].concat());
+        let read = |words: &[&str]| subprocess::run("ip", &[&["-j", family], words].concat());
         let part = read(&["route", "show", "table", "all"]).and_then(|text| parse(&text));
         match part.and_then(|part| Ok((part, parse::<Rule>(&read(&["rule", "show"])?)?))) {
             Ok((some_routes, some_rules)) => {
@@ -81,7 +81,7 @@ fn probes<'a>(routes: &'a [Route], interface: &'a str) -> impl Iterator<Item = I
 /// Asks the kernel for the route to an address. Our table has no effect if an earlier rule selects another one.
 fn diverted(address: IpAddr, interface: &str) -> Option<Outcome> {
     let answer =
-        program::run("ip", &["-j", "route", "get", &address.to_string()]).and_then(|text| parse(&text));
+        subprocess::run("ip", &["-j", "route", "get", &address.to_string()]).and_then(|text| parse(&text));
     let route: Option<Route> = answer.ok().and_then(|mut routes| routes.pop());
     let dev = route.and_then(|route| route.dev).unwrap_or_else(|| "nowhere".to_owned());
     (dev != interface && dev != "lo").then(|| {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use wire::Revision;
 
 use super::{Inputs, Outcome};
-use crate::io::{inspect, program};
+use crate::io::{inspect, subprocess};
 use crate::systemd::{self, Systemd};
 
 /// The kernel appends this to the path of an executable that was deleted.
@@ -47,7 +47,7 @@ pub(super) fn check(around: &Inputs) -> Outcome {
 /// The executable that the unit starts.
 fn unit_binary(network: &str) -> Option<PathBuf> {
     let unit = systemd::unit(network);
-    started(&program::run("systemctl", &["show", "--property=ExecStart", &unit]).ok()?)
+    started(&subprocess::run("systemctl", &["show", "--property=ExecStart", &unit]).ok()?)
 }
 
 /// Parses a line like `ExecStart={ path=/usr/bin/hopmesh ; argv[]=… }`.

@@ -22,7 +22,7 @@ pub mod netlink;
 pub mod nftables;
 pub mod poll;
 pub mod priority;
-pub mod program;
+pub mod subprocess;
 pub mod proxy;
 pub mod stream;
 pub mod timer;

@@ -5,7 +5,7 @@ use std::io;
 use rustix::net::netlink;
 
 use super::netlink::Changes;
-use super::program;
+use super::subprocess;
 
 /// `NFNLGRP_NFTABLES` of linux/netfilter/nfnetlink.h, 7, as a bit.
 const GROUP: u32 = 1 << 6;
@@ -15,7 +15,7 @@ const GROUP: u32 = 1 << 6;
 /// # Errors
 /// A sentence for the user.
 pub async fn apply(rules: &str) -> Result<(), String> {
-    program::feed("nft", &["-f", "-"], rules).await
+    subprocess::feed("nft", &["-f", "-"], rules).await
 }
 
 /// Applies `rules` again if the `inet` table with this name is missing. Returns whether it was. If `nft` cannot list
@@ -24,7 +24,7 @@ pub async fn apply(rules: &str) -> Result<(), String> {
 /// # Errors
 /// A sentence for the user.
 pub async fn put_back(table: &str, rules: &str) -> Result<bool, String> {
-    let is_there = program::feed("nft", &["list", "table", "inet", table], "").await.is_ok();
+    let is_there = subprocess::feed("nft", &["list", "table", "inet", table], "").await.is_ok();
     if is_there { Ok(false) } else { apply(rules).await.map(|()| true) }
 }
 

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 
-use program::durable::{self, Replacement};
+use sdk::durable::{self, Replacement};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use program::durable;
+use sdk::durable;
 use zbus::wire::OwnedVariant;
 
 use super::bus::{Bus, Object};

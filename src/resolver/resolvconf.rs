@@ -16,7 +16,7 @@ use super::host::Host;
 use super::journal::{self, Undo};
 use super::limits::{PROGRAM_WAIT, WORDS_LENGTH_MAX};
 use super::plan::ResolverPlan;
-use crate::io::program::first_words;
+use crate::io::subprocess::first_words;
 use crate::store::StateDirectory;
 
 /// Prefix of our records' names.

@@ -4,7 +4,7 @@ use std::fs::{self, OpenOptions};
 use std::io;
 use std::path::Path;
 
-use program::durable::TEMPORARY;
+use sdk::durable::TEMPORARY;
 
 /// Whether `name` is that of a temporary file.
 pub(super) fn is_temporary(name: &str) -> bool {

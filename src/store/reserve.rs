@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 
-use program::durable::PRIVATE;
+use sdk::durable::PRIVATE;
 use rustix::fs::{FallocateFlags, OFlags, fallocate};
 use zeroize::Zeroizing;
 

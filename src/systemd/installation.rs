@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use program::durable;
+use sdk::durable;
 
 use super::{Systemd, SystemdError, UNIT, UNIT_FOLDERS};
 

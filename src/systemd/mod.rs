@@ -11,7 +11,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::io::program::first_words;
+use crate::io::subprocess::first_words;
 
 pub use installation::{InstallError, check_binary, install, uninstall};
 

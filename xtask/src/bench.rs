@@ -22,7 +22,7 @@ pub(crate) fn run_all(arguments: &[String]) -> Result<(), Failure> {
             ("bench", arguments)
         }
         "wires" => {
-            build_programs(&["hopmesh-nsm", "hopmesh-wire-cli", "hopmesh-wire-helper"], "dist")?;
+            build_programs(&["hopmesh-nsm", "hopmesh-nsm-vwire", "hopmesh-wire-helper"], "dist")?;
             ("bench", arguments)
         }
         "work" => {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use engine::{Action, Grants};
-use program::Node;
+use hub_engine::{Action, Grants};
+use sdk::Node;
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex, watch};
 use tonic::{Code, Status};

@@ -2,11 +2,11 @@
 
 use std::future::ready;
 
-use engine::{Bytes, Identity, MESSAGE_MAX};
+use hub_engine::{Bytes, Identity, MESSAGE_MAX};
 use futures_util::{SinkExt, TryStreamExt};
 use hyper::StatusCode;
 use hyper::header::{HeaderValue, ORIGIN, SEC_WEBSOCKET_PROTOCOL};
-use program::Permit;
+use sdk::Permit;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use engine::Engine;
-use program::control::Caller;
+use hub_engine::Engine;
+use sdk::control::Caller;
 use serde::{Deserialize, Serialize};
 
 use crate::access::Subject;

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use bytes::{Buf, BufMut, Bytes};
-use program::durable::{self, PRIVATE, Replacement};
+use sdk::durable::{self, PRIVATE, Replacement};
 
 use crate::limits::JOURNAL_SLACK;
 

@@ -1,9 +1,9 @@
 //! `hopmesh-hub`: channels and topics between programs. `addons/hub/README.md` describes it for users.
 //!
 //! ```text
-//! MQTT, WebSocket ─▶ clients ─┐             ┌─▶ broker::Broker   topics
+//! MQTT, WebSocket ─▶ clients ─┐             ┌─▶ hub_broker::Broker   topics
 //! `hopmesh topic` ─▶ commands ┼─▶ runner ───┤
-//! other hubs      ─▶ links ───┘   │    │    └─▶ switch::Switch   channels ◀─ names
+//! other hubs      ─▶ links ───┘   │    │    └─▶ hub_switch::Switch   channels ◀─ names
 //!                            access    journal
 //! ```
 //!
@@ -23,7 +23,7 @@ mod service;
 mod socket_owner;
 
 pub use cli::{Client, HubCommand, TopicCommand};
-pub use engine::covers;
+pub use hub_engine::covers;
 
 /// The name in this program's paths, and the namespace of its records.
 const PROGRAM: &str = "hub";

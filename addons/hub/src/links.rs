@@ -9,14 +9,14 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use engine::{Bytes, Identity, LINK_MESSAGE_MAX};
+use hub_engine::{Bytes, Identity, LINK_MESSAGE_MAX};
 use http_body_util::Empty;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::SendRequest;
 use hyper::upgrade::Upgraded;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use program::{LocalExecutor, Peer, Peers};
+use sdk::{LocalExecutor, Peer, Peers};
 use socket2::SockRef;
 use tokio::net::TcpStream;
 use tokio::sync::watch;

@@ -11,8 +11,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 use data_encoding::HEXLOWER;
-use engine::NodeId;
-use program::{Node, Records};
+use hub_engine::NodeId;
+use sdk::{Node, Records};
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
 use tokio::sync::{Mutex, watch};
@@ -79,7 +79,7 @@ impl Names {
         }
         let secret = {
             let tokens = &mut self.stored.borrow_mut().tokens;
-            let new = || Token { secret: HEXLOWER.encode(&program::random::<16>()), origins: vec![] };
+            let new = || Token { secret: HEXLOWER.encode(&sdk::random::<16>()), origins: vec![] };
             let token = tokens.entry(name.to_owned()).or_insert_with(new);
             token.origins.retain(|origin| !origins.contains(origin));
             token.origins.extend(origins);
@@ -147,7 +147,7 @@ impl Names {
             own < NAMES_MAX,
             "this machine has {NAMES_MAX} names: release one with `hopmesh hub revoke NAME`"
         );
-        let value = program::unix_time().as_millis().to_string().into();
+        let value = sdk::unix_time().as_millis().to_string().into();
         self.node
             .client()?
             .records()

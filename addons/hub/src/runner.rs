@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use anyhow::Result;
-use engine::{Bytes, ConnectionId, Engine, Identity, Output, Remote, Start};
+use hub_engine::{Bytes, ConnectionId, Engine, Identity, Output, Remote, Start};
 use futures_util::{Sink, SinkExt, StreamExt, TryStream, TryStreamExt};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{sleep, timeout_at};
@@ -57,8 +57,8 @@ impl<E: Engine> Runner<E> {
         let (journal, stored) = Journal::open(path)?;
         let start = Start {
             node: node.into(),
-            seed: u64::from_le_bytes(program::random()),
-            unix: program::unix_time(),
+            seed: u64::from_le_bytes(sdk::random()),
+            unix: sdk::unix_time(),
             stored,
         };
         let (engine, connections) = (create(start, Instant::now()), BTreeMap::new());
@@ -126,7 +126,7 @@ impl<E: Engine> Runner<E> {
     /// Calls the engine, then carries out its outputs.
     pub(crate) fn with<T>(&self, call: impl FnOnce(&mut E, Instant) -> T) -> T {
         let (state, now) = (&mut *self.state.borrow_mut(), Instant::now());
-        state.engine.set_wall_clock(program::unix_time(), now);
+        state.engine.set_wall_clock(sdk::unix_time(), now);
         let result = call(&mut state.engine, now);
         if let Some(deadline) = state.collect_outputs(now)
             && state.timer.is_none_or(|timer| deadline < timer)

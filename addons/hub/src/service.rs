@@ -7,9 +7,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::rc::Rc;
 
 use anyhow::{Result, bail};
-use broker::Broker;
-use program::{Node, Notifier, Options, Peers, Quota, Socket};
-use switch::Switch;
+use hub_broker::Broker;
+use sdk::{Node, Notifier, Options, Peers, Quota, Socket};
+use hub_switch::Switch;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::spawn_local;
 
@@ -51,7 +51,7 @@ pub(crate) struct Hub {
 /// Runs the hub until a signal or a failure ends it.
 pub(crate) async fn run(options: &Options, settings: Settings) -> Result<()> {
     let started = OnceCell::new();
-    let result = program::serve(async {
+    let result = sdk::serve(async {
         let socket = Socket::bind(&options.socket(PROGRAM))?;
         let (mqtt, websocket) = (bind_loopback(settings.mqtt_port, "MQTT")?, bind_loopback(settings.websocket_port, "WEBSOCKET")?);
         // The sockets queue connections until the node runs, which may be much later.
@@ -70,7 +70,7 @@ pub(crate) async fn run(options: &Options, settings: Settings) -> Result<()> {
             failure = hub.channels.run() => failure,
             failure = hub.node.replaced() => failure,
             never = hub.links.peers.announce() => never,
-            never = program::control::serve(&socket, async move |request, caller| commands::answer(&shared, request, caller).await) => never,
+            never = sdk::control::serve(&socket, async move |request, caller| commands::answer(&shared, request, caller).await) => never,
         }
     })
     .await;
@@ -106,7 +106,7 @@ impl Hub {
 fn bind_loopback(port: u16, setting: &str) -> Result<Vec<TcpListener>> {
     let mut listeners = vec![];
     for address in [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()] {
-        match program::bind((address, port).into()) {
+        match sdk::bind((address, port).into()) {
             Ok(listener) => listeners.push(listener),
             Err(error) if address.is_ipv6() && error.kind() != ErrorKind::AddrInUse => {}
             Err(error) => bail!(
@@ -127,7 +127,7 @@ fn listen(
     let shared = hub.clone();
     let serve = async move |stream| serve(&shared, stream).await;
     for listener in loopback {
-        spawn_local(program::accept(listener, serve.clone()));
+        spawn_local(sdk::accept(listener, serve.clone()));
     }
-    spawn_local(program::listen_on_mesh(hub.node.clone(), port, serve));
+    spawn_local(sdk::listen_on_mesh(hub.node.clone(), port, serve));
 }

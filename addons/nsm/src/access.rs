@@ -3,8 +3,8 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use program::Node;
-use protocol::denied;
+use sdk::Node;
+use nsm_protocol::denied;
 use tonic::Status;
 
 /// The action of a client.

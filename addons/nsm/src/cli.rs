@@ -2,11 +2,11 @@
 
 use anyhow::{Context, Result};
 use ipnet::IpNet;
-use program::{Options, print_line};
-use protocol::connection::MonitorScopeSelector;
-use protocol::connection::monitor_connection_client::MonitorConnectionClient;
-use protocol::registry::NetworkServiceEndpointQuery;
-use protocol::registry::network_service_endpoint_registry_client::NetworkServiceEndpointRegistryClient;
+use sdk::{Options, print_line};
+use nsm_protocol::connection::MonitorScopeSelector;
+use nsm_protocol::connection::monitor_connection_client::MonitorConnectionClient;
+use nsm_protocol::registry::NetworkServiceEndpointQuery;
+use nsm_protocol::registry::network_service_endpoint_registry_client::NetworkServiceEndpointRegistryClient;
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -43,7 +43,7 @@ impl NsmCommand {
     /// A sentence for the user.
     pub async fn run(self) -> Result<()> {
         match self.action {
-            Action::Run { exclude } => program::serve(manager::run(self.options, exclude)).await,
+            Action::Run { exclude } => sdk::serve(manager::run(self.options, exclude)).await,
             Action::Status => timeout(CALL_TIMEOUT, status(&self.options))
                 .await
                 .context("the manager does not answer; check that the node runs with `hopmesh status`")?,

@@ -5,8 +5,8 @@ use std::os::fd::AsFd;
 use std::rc::Rc;
 
 use api::{OpenWireRequest, WireRole};
-use protocol::connection::{Connection, State as ConnectionState};
-use protocol::connectioncontext::{ConnectionContext, DnsConfig, DnsContext, IpContext, Route};
+use nsm_protocol::connection::{Connection, State as ConnectionState};
+use nsm_protocol::connectioncontext::{ConnectionContext, DnsConfig, DnsContext, IpContext, Route};
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Result, Status};
 
@@ -99,7 +99,7 @@ impl Manager {
             (_, Some(end)) if owner.is_operator || end.state.borrow().owner.uid == owner.uid => {
                 (end, BY_OPERATOR)
             }
-            (_, Some(_)) => return Err(protocol::denied()),
+            (_, Some(_)) => return Err(nsm_protocol::denied()),
             (None, None) => return Ok(()),
         };
         self.close(&end, reason).await;
@@ -109,7 +109,7 @@ impl Manager {
             .and_then(|context| context.ip_context)
             .is_some_and(|ip| !ip.policies.is_empty());
         if let (true, Ok(namespace)) = (has_rules, namespace) {
-            let _tables_are_empty = helper::remove_rules(&self.helper(), namespace.as_fd()).await;
+            let _tables_are_empty = nsm_helper::remove_rules(&self.helper(), namespace.as_fd()).await;
         }
         Ok(())
     }
@@ -170,7 +170,7 @@ impl Manager {
         let (mut set, mut turns) = (DefaultHasher::new(), self.turns.borrow_mut());
         offers.iter().for_each(|offer| (&offer.node, &offer.endpoint.name).hash(&mut set));
         // A random start spreads the first wires of many machines.
-        let turn = turns.entry(set.finish() as u16).or_insert_with(|| program::random::<1>()[0].into());
+        let turn = turns.entry(set.finish() as u16).or_insert_with(|| sdk::random::<1>()[0].into());
         *turn = turn.wrapping_add(1);
         selection::order(&mut offers, *turn, |offer| {
             (self.links.has_failed(&offer.node), offer.endpoint.name != wanted.network_service_endpoint_name)
@@ -181,7 +181,7 @@ impl Manager {
     async fn connect(self: &Rc<Self>, request: &Request, offer: &Offer) -> Result<Rc<End>> {
         let wire = OpenWireRequest {
             peer_id: offer.node.clone(),
-            number: u32::from_ne_bytes(program::random()) >> 1,
+            number: u32::from_ne_bytes(sdk::random()) >> 1,
             is_ethernet: self.directory.borrow().payload(request.service(), &offer.node) == ETHERNET,
             ..new_wire(WireRole::Client, request.service())
         };

@@ -4,10 +4,10 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
 
 use api::{AttachWireRequest, Descriptors, OpenWireRequest, Wire, WireRole};
-use helper::Plan;
+use nsm_helper::Plan;
 use prost::Message;
-use protocol::connection::{Connection, Mechanism};
-use protocol::{inode, path};
+use nsm_protocol::connection::{Connection, Mechanism};
+use nsm_protocol::{inode, path};
 use ring::digest::{SHA256, digest};
 use tokio::time::sleep;
 use tonic::{Code, Result, Status};
@@ -147,7 +147,7 @@ impl Manager {
     }
 
     pub(crate) fn helper(&self) -> PathBuf {
-        helper::socket(self.options.state_dir.as_deref())
+        nsm_helper::socket(self.options.state_dir.as_deref())
     }
 
     async fn create_device(&self, end: &End, plan: &Plan, namespace: &Namespace) -> Result<OwnedFd> {
@@ -166,9 +166,9 @@ impl Manager {
         }
         let mut attempts = 1..NAME_ATTEMPTS;
         loop {
-            match helper::create(&self.helper(), namespace, plan).await {
+            match nsm_helper::create(&self.helper(), namespace, plan).await {
                 Err(error)
-                    if error.to_string().starts_with(helper::NAME_IN_USE) && attempts.next().is_some() =>
+                    if error.to_string().starts_with(nsm_helper::NAME_IN_USE) && attempts.next().is_some() =>
                 {
                     sleep(RETRY).await
                 }

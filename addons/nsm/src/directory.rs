@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use program::Records;
+use sdk::Records;
 use prost::Message;
-use protocol::registry::{NetworkService, NetworkServiceEndpoint};
+use nsm_protocol::registry::{NetworkService, NetworkServiceEndpoint};
 
 use crate::access::{Access, OFFER};
 use crate::message::Registration;

@@ -4,12 +4,12 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
 use api::{OpenWireRequest, WireRole};
-use protocol::connection::monitor_connection_client::MonitorConnectionClient;
-use protocol::connection::{Connection, Mechanism, MonitorScopeSelector};
-use protocol::networkservice::NetworkServiceRequest;
-use protocol::networkservice::network_service_client::NetworkServiceClient;
-use protocol::registry::NetworkServiceEndpoint;
-use protocol::{Dialled, Peer, path};
+use nsm_protocol::connection::monitor_connection_client::MonitorConnectionClient;
+use nsm_protocol::connection::{Connection, Mechanism, MonitorScopeSelector};
+use nsm_protocol::networkservice::NetworkServiceRequest;
+use nsm_protocol::networkservice::network_service_client::NetworkServiceClient;
+use nsm_protocol::registry::NetworkServiceEndpoint;
+use nsm_protocol::{Dialled, Peer, path};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -196,7 +196,7 @@ impl Manager {
         if let Some((dialled, _)) = &*connection {
             return Ok(dialled.clone());
         }
-        let dialled = protocol::dial_descriptor(&server.socket_file, &server.owner).await;
+        let dialled = nsm_protocol::dial_descriptor(&server.socket_file, &server.owner).await;
         let dialled =
             dialled.map_err(|error| Status::unavailable(format!("cannot reach the endpoint: {error:#}")))?;
         let mut monitor = JoinSet::new();
@@ -227,7 +227,7 @@ impl Manager {
 fn prepare(server: &Peer, connection: &mut Connection) {
     path::prepare(SEGMENT, server, connection);
     if let Some(mechanism) = &mut connection.mechanism {
-        mechanism.parameters.remove(protocol::inode::PARAMETER);
+        mechanism.parameters.remove(nsm_protocol::inode::PARAMETER);
     }
 }
 

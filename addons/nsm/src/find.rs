@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::registry::{
+use nsm_protocol::registry::{
     NetworkServiceEndpointQuery, NetworkServiceEndpointResponse, NetworkServiceQuery, NetworkServiceResponse,
 };
 

@@ -4,11 +4,11 @@
 
 use std::rc::Rc;
 
-use protocol::connection::monitor_connection_client::MonitorConnectionClient;
-use protocol::connection::{Connection, MonitorScopeSelector, Path, PathSegment};
-use protocol::networkservice::NetworkServiceRequest;
-use protocol::networkservice::network_service_client::NetworkServiceClient;
-use protocol::{Dialled, inode, path};
+use nsm_protocol::connection::monitor_connection_client::MonitorConnectionClient;
+use nsm_protocol::connection::{Connection, MonitorScopeSelector, Path, PathSegment};
+use nsm_protocol::networkservice::NetworkServiceRequest;
+use nsm_protocol::networkservice::network_service_client::NetworkServiceClient;
+use nsm_protocol::{Dialled, inode, path};
 use tokio::time::timeout;
 use tonic::{Result, Status};
 
@@ -81,7 +81,7 @@ impl Manager {
         options.state_dir = options.state_dir.map(|directory| directory.with_file_name(network));
         let other = manager::dial(&options.socket(PROGRAM), network).await?;
         if !other.peer.is_operator {
-            return Err(protocol::denied());
+            return Err(nsm_protocol::denied());
         }
         let id = format!("{}@{}", client_id(connection), self.options.network);
         let segment = PathSegment {

@@ -5,20 +5,20 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use program::{Quota, Socket};
-use protocol::connection::monitor_connection_server::{MonitorConnection, MonitorConnectionServer};
-use protocol::connection::{Connection, ConnectionEvent, MonitorScopeSelector};
-use protocol::networkservice::NetworkServiceRequest;
-use protocol::networkservice::network_service_server::{self, NetworkServiceServer};
-use protocol::path::{self, Registration};
-use protocol::registry::network_service_endpoint_registry_server::{
+use sdk::{Quota, Socket};
+use nsm_protocol::connection::monitor_connection_server::{MonitorConnection, MonitorConnectionServer};
+use nsm_protocol::connection::{Connection, ConnectionEvent, MonitorScopeSelector};
+use nsm_protocol::networkservice::NetworkServiceRequest;
+use nsm_protocol::networkservice::network_service_server::{self, NetworkServiceServer};
+use nsm_protocol::path::{self, Registration};
+use nsm_protocol::registry::network_service_endpoint_registry_server::{
     NetworkServiceEndpointRegistry, NetworkServiceEndpointRegistryServer,
 };
-use protocol::registry::network_service_registry_server::{
+use nsm_protocol::registry::network_service_registry_server::{
     NetworkServiceRegistry, NetworkServiceRegistryServer,
 };
-use protocol::registry::{self, NetworkService, NetworkServiceEndpoint};
-use protocol::{Authority, Peer, Services, inode};
+use nsm_protocol::registry::{self, NetworkService, NetworkServiceEndpoint};
+use nsm_protocol::{Authority, Peer, Services, inode};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
 use tokio::time::sleep;
@@ -34,7 +34,7 @@ use crate::{client, device};
 
 /// The messages of a stream.
 pub(crate) type Sink<T> = mpsc::Sender<Result<T>>;
-type Job = Box<dyn FnOnce(Rc<Manager>, program::Permit) + Send>;
+type Job = Box<dyn FnOnce(Rc<Manager>, sdk::Permit) + Send>;
 
 /// tonic requires services that can move between threads, which the manager cannot.
 #[derive(Clone)]
@@ -56,7 +56,7 @@ pub(crate) async fn serve(manager: &Rc<Manager>, socket: &Socket, authority: Arc
         .with(MonitorConnectionServer::new(api.clone()).max_decoding_message_size(CALL_MAX))
         .with(NetworkServiceRegistryServer::new(api.clone()).max_decoding_message_size(CALL_MAX))
         .with(NetworkServiceEndpointRegistryServer::new(api).max_decoding_message_size(CALL_MAX));
-    protocol::serve(&socket.listener, Some(authority), services).await
+    nsm_protocol::serve(&socket.listener, Some(authority), services).await
 }
 
 impl Api {

@@ -7,7 +7,7 @@ use std::time::SystemTime;
 
 use api::WireRole;
 use prost::Message;
-use protocol::path;
+use nsm_protocol::path;
 use tokio::sync::watch;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};

@@ -11,7 +11,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::TokioIo;
-use program::{LocalExecutor, Peer, Peers, Quota};
+use sdk::{LocalExecutor, Peer, Peers, Quota};
 use prost::Message;
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
@@ -145,7 +145,7 @@ impl Links {
 
 /// The start of a text from another machine, safe for logs and terminals.
 pub(crate) fn excerpt(text: &str) -> String {
-    program::printable(text).chars().take(SENTENCE_MAX).collect()
+    sdk::printable(text).chars().take(SENTENCE_MAX).collect()
 }
 
 fn detect_silence(stream: &TcpStream) -> std::io::Result<()> {

@@ -3,5 +3,5 @@
 use clap::Parser;
 
 fn main() -> std::process::ExitCode {
-    program::run(nsm::NsmCommand::parse().run())
+    sdk::run(nsm::NsmCommand::parse().run())
 }

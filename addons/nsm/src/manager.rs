@@ -7,8 +7,8 @@ use std::rc::Rc;
 
 use anyhow::Result;
 use ipnet::IpNet;
-use program::{Node, Notifier, Options, Peers, Records, Socket};
-use protocol::{Authority, Dialled};
+use sdk::{Node, Notifier, Options, Peers, Records, Socket};
+use nsm_protocol::{Authority, Dialled};
 use tokio::sync::watch;
 use tokio::task::spawn_local;
 use tokio::time::Instant;
@@ -75,7 +75,7 @@ pub(crate) async fn run(options: Options, excluded: Vec<IpNet>) -> Result<()> {
     manager.read_directory(&records).await;
     manager.restore().await?;
     let shared = manager.clone();
-    spawn_local(program::listen_on_mesh(node.clone(), LINK_PORT, async move |stream| {
+    spawn_local(sdk::listen_on_mesh(node.clone(), LINK_PORT, async move |stream| {
         if let Err(error) = shared.accept(stream).await {
             tracing::debug!("a link has ended: {error:#}");
         }
@@ -89,7 +89,7 @@ pub(crate) async fn run(options: Options, excluded: Vec<IpNet>) -> Result<()> {
         never = manager.sweep() => never,
         never = manager.renew_records() => never,
         never = grpc::serve(&manager, &socket, authority.clone()) => never,
-        never = protocol::serve_workloads(&workloads.listener, authority) => never,
+        never = nsm_protocol::serve_workloads(&workloads.listener, authority) => never,
     }
 }
 
@@ -99,7 +99,7 @@ pub(crate) fn workload_socket(options: &Options) -> PathBuf {
 
 /// Connects to the manager of a network.
 pub(crate) async fn dial(socket: &Path, network: &str) -> Result<Dialled, Status> {
-    protocol::dial(socket).await.map_err(|error| {
+    nsm_protocol::dial(socket).await.map_err(|error| {
         Status::unavailable(format!(
             "cannot reach the manager of the network {network}: {error}; start it with `systemctl enable --now hopmesh-nsm@{network}`"
         ))

@@ -1,7 +1,7 @@
 //! The manager's own formats, all Protocol Buffers: records, calls between managers, and the state of an end.
 
-use protocol::connection::Connection;
-use protocol::registry::{NetworkService, NetworkServiceEndpoint};
+use nsm_protocol::connection::Connection;
+use nsm_protocol::registry::{NetworkService, NetworkServiceEndpoint};
 
 use crate::owner::Owner;
 
@@ -71,7 +71,7 @@ pub(crate) struct Reply {
     #[prost(string, tag = "2")]
     pub(crate) error: String,
     #[prost(message, optional, tag = "3")]
-    pub(crate) context: Option<protocol::connectioncontext::ConnectionContext>,
+    pub(crate) context: Option<nsm_protocol::connectioncontext::ConnectionContext>,
     #[prost(message, repeated, tag = "4")]
     pub(crate) notices: Vec<Notice>,
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use api::WireRole;
-use protocol::connection::{
+use nsm_protocol::connection::{
     Connection, ConnectionEvent, ConnectionEventType, MonitorScopeSelector, PathSegment, State,
 };
 use tokio::sync::mpsc;
@@ -159,7 +159,7 @@ fn segments(connection: &Connection) -> &[PathSegment] {
 
 #[cfg(test)]
 mod tests {
-    use protocol::connection::Path;
+    use nsm_protocol::connection::Path;
 
     use super::*;
 

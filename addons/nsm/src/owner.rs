@@ -1,6 +1,6 @@
 //! The local process to which an end or a registration belongs.
 
-use protocol::Peer;
+use nsm_protocol::Peer;
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, geteuid, pidfd_open};
 use tokio::net::unix::pipe::Receiver;
@@ -33,7 +33,7 @@ impl Owner {
         let peer = Peer::of(request)?;
         let Some(named) = request.metadata().get_bin(HEADER) else { return Ok((&peer).into()) };
         let named = named.to_bytes().ok().and_then(|bytes| prost::Message::decode(bytes).ok());
-        named.filter(|_| [0, geteuid().as_raw()].contains(&peer.uid)).ok_or_else(protocol::denied)
+        named.filter(|_| [0, geteuid().as_raw()].contains(&peer.uid)).ok_or_else(nsm_protocol::denied)
     }
 
     /// A request to another manager for this process.

@@ -9,8 +9,8 @@ use std::time::SystemTime;
 
 use api::WireRole;
 use prost::Message;
-use protocol::registry::{NetworkService, NetworkServiceEndpoint};
-use protocol::{Peer, denied, inode};
+use nsm_protocol::registry::{NetworkService, NetworkServiceEndpoint};
+use nsm_protocol::{Peer, denied, inode};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::registry::{Match, NetworkService, NetworkServiceEndpoint};
+use nsm_protocol::registry::{Match, NetworkService, NetworkServiceEndpoint};
 
 pub(crate) type Labels = BTreeMap<String, String>;
 
@@ -110,7 +110,7 @@ fn expand(mut template: &str, client: &Labels) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use protocol::registry::{Destination, NetworkServiceLabels};
+    use nsm_protocol::registry::{Destination, NetworkServiceLabels};
 
     use super::*;
 

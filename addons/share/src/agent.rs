@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 use clap::builder::BoolishValueParser;
-use program::{Node, Notifier, Options, Socket};
+use sdk::{Node, Notifier, Options, Socket};
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
@@ -62,7 +62,7 @@ pub(crate) struct Agent {
 /// Runs the agent until a signal or a failure ends it.
 pub(crate) async fn run(options: &Options, settings: Settings) -> Result<()> {
     let started = OnceCell::new();
-    let result = program::serve(async {
+    let result = sdk::serve(async {
         let socket = Socket::bind(&options.socket(PROGRAM))?;
         let agent = Agent::open(options, settings).await?;
         let agent = started.get_or_init(|| Rc::new(agent));
@@ -83,7 +83,7 @@ pub(crate) async fn run(options: &Options, settings: Settings) -> Result<()> {
             failure = registration => failure?,
             failure = agent.node.replaced() => failure,
             never = agent.shares.keep_saved() => never,
-            never = program::control::serve(&socket, answer) => never,
+            never = sdk::control::serve(&socket, answer) => never,
         }
     })
     .await;

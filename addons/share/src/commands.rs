@@ -3,8 +3,8 @@
 use std::rc::Rc;
 
 use anyhow::{Context, Result, ensure};
-use program::control::Caller;
-use program::{random, unix_time};
+use sdk::control::Caller;
+use sdk::{random, unix_time};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
-use dht::{Client, Event, Operation, Output};
+use share_dht::{Client, Event, Operation, Output};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::spawn_local;
 use tokio::time::{sleep_until, timeout_at};
@@ -21,13 +21,13 @@ use crate::socket::Socket;
 pub(crate) struct Bootstrap {
     /// DHT nodes to contact first [default: BitTorrent's well-known nodes]
     #[arg(long = "bootstrap", env = "HOPMESH_BOOTSTRAP", value_name = "HOST:PORT", value_delimiter = ',')]
-    #[arg(default_values = dht::ROUTERS, hide_default_value = true, value_parser = host_and_port)]
+    #[arg(default_values = share_dht::ROUTERS, hide_default_value = true, value_parser = host_and_port)]
     hosts: Vec<String>,
 }
 
 impl Bootstrap {
     pub(crate) fn is_default(&self) -> bool {
-        self.hosts == dht::ROUTERS
+        self.hosts == share_dht::ROUTERS
     }
 }
 
@@ -57,7 +57,7 @@ impl Dht {
         bootstrap: &Bootstrap,
     ) -> Self {
         let driver = Rc::new(Driver {
-            client: Client::new(program::random()).into(),
+            client: Client::new(sdk::random()).into(),
             operations: RefCell::default(),
             changed: Notify::new(),
             hosts: bootstrap.hosts.clone(),
@@ -157,8 +157,8 @@ impl Driver {
 }
 
 /// The place in the DHT where visitors leave their addresses for an owner.
-pub(crate) fn mailbox(id: &RendezvousId) -> dht::Id {
-    dht::Id::of(&[b"hopshare1 mailbox", id])
+pub(crate) fn mailbox(id: &RendezvousId) -> share_dht::Id {
+    share_dht::Id::of(&[b"hopshare1 mailbox", id])
 }
 
 /// The addresses that the DHT can use.

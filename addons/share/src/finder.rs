@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use dht::Event;
+use share_dht::Event;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -71,7 +71,7 @@ impl Finder {
             knocked: None,
             avoided: BTreeMap::new(),
         };
-        let nonce = u64::from_be_bytes(program::random());
+        let nonce = u64::from_be_bytes(sdk::random());
         Self {
             network,
             link,
@@ -268,7 +268,7 @@ impl Finder {
     async fn keep_knocking(&self) -> ! {
         let (dht, mailbox) = (&self.network.dht, mailbox(&self.link.rendezvous));
         loop {
-            let knock = dht.start(|client| client.knock(mailbox, program::unix_time().as_secs()));
+            let knock = dht.start(|client| client.knock(mailbox, sdk::unix_time().as_secs()));
             tokio::join!(knock.stored(), dht.bootstrap());
             self.search.borrow_mut().knocked.get_or_insert_with(Instant::now);
             sleep(self.lookup_pause()).await;

@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
 use anyhow::Result;
-use program::Records;
+use sdk::Records;
 
 use crate::address::prefix;
 use crate::agent::Agent;
@@ -81,7 +81,7 @@ impl Gateway {
     fn new(now: Instant) -> Self {
         let (keys, owners, sources) = Default::default();
         Self {
-            secret: program::random(),
+            secret: sdk::random(),
             started: now,
             address: None,
             keys,

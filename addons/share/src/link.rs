@@ -80,7 +80,7 @@ impl Link {
     }
 
     pub(crate) fn check_expiry(&self) -> Result<(), LinkError> {
-        let age = self.expires_unix.and_then(|time| program::unix_time().as_secs().checked_sub(time));
+        let age = self.expires_unix.and_then(|time| sdk::unix_time().as_secs().checked_sub(time));
         age.map_or(Ok(()), |age| Err(LinkError::Expired(age)))
     }
 

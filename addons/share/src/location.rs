@@ -82,7 +82,7 @@ impl Record {
             Self::Located(location) => location.encode(),
             Self::Stopped => vec![],
         };
-        let nonce = program::random();
+        let nonce = sdk::random();
         cipher(secret)
             .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut bytes)
             .expect("a record is far below the cipher's maximum");

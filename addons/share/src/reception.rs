@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 
 use anyhow::{Context, Result};
-use program::{Permit, Quota};
+use sdk::{Permit, Quota};
 use quinn::{Connection, Incoming};
 use tokio::io::AsyncReadExt;
 use tokio::net::UdpSocket;

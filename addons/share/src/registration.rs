@@ -74,7 +74,7 @@ impl Registrations {
 
     async fn register(&self, agent: &Agent) -> Result<()> {
         let (mut announced, mut changes) = (self.announced.subscribe(), agent.shares.changes());
-        let (mut messages, nonce) = (agent.network.socket.messages(), u64::from_be_bytes(program::random()));
+        let (mut messages, nonce) = (agent.network.socket.messages(), u64::from_be_bytes(sdk::random()));
         // The first attempts follow quickly, because the gateway may not have our record yet.
         let (started, mut due, mut pause) = (Instant::now(), Instant::now(), REGISTER_RETRY);
         loop {

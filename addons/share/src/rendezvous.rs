@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use dht::{Event, Item};
-use program::unix_time;
+use share_dht::{Event, Item};
+use sdk::unix_time;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
 
@@ -46,7 +46,7 @@ pub(crate) async fn publish(agent: &Agent, shared: &Shared) -> ! {
         let put = async {
             let stored = dht.start(|client| client.put(item)).stored().await;
             shared.has_tried_dht.set(true);
-            sleep(if stored > 0 { dht::limits::REPUBLISH } else { DHT_RETRY }).await;
+            sleep(if stored > 0 { share_dht::limits::REPUBLISH } else { DHT_RETRY }).await;
         };
         let changed = async {
             while current() == record {
@@ -64,7 +64,7 @@ pub(crate) async fn publish(agent: &Agent, shared: &Shared) -> ! {
 pub(crate) async fn run(agent: &Rc<Agent>) -> ! {
     let rendezvous = Rc::new(Rendezvous { agent: agent.clone(), punching: RefCell::default() });
     let (mut messages, mut changes) = (agent.network.socket.messages(), agent.shares.changes());
-    let (run, mut readers) = (u64::from_be_bytes(program::random()), BTreeMap::new());
+    let (run, mut readers) = (u64::from_be_bytes(sdk::random()), BTreeMap::new());
     changes.mark_changed();
     loop {
         tokio::select! {

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use anyhow::{Context, Result};
-use program::durable;
+use sdk::durable;
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
@@ -99,7 +99,7 @@ impl Shares {
         siblings.retain(|other| other.end().is_none() && other.share.listing.is_some() == is_public);
         let ids: BTreeSet<_> = siblings.iter().map(|other| other.rendezvous).collect();
         let sibling = siblings.last().filter(|_| is_public || ids.len() >= PRIVATE_RENDEZVOUS_MAX);
-        sibling.map_or_else(|| RendezvousKey(program::random()), |sibling| sibling.share.rendezvous)
+        sibling.map_or_else(|| RendezvousKey(sdk::random()), |sibling| sibling.share.rendezvous)
     }
 
     /// The keys to register at gateways. Those of ended shares remain for a while, so that late visitors get the reason.
@@ -213,5 +213,5 @@ impl Shared {
 }
 
 fn now_unix() -> u64 {
-    program::unix_time().as_secs()
+    sdk::unix_time().as_secs()
 }

@@ -90,7 +90,7 @@ impl Stored {
         let name = path.display();
         match fs::read(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                Ok(Self { seed: program::random(), shares: vec![], node: None })
+                Ok(Self { seed: sdk::random(), shares: vec![], node: None })
             }
             bytes => serde_json::from_slice(&bytes.with_context(|| format!("cannot read {name}"))?)
                 .with_context(|| format!("{name} is damaged: restore it, or delete it to give up all links")),

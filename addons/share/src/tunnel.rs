@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use program::Quota;
+use sdk::Quota;
 use quinn::{Connection, RecvStream, SendStream, VarInt};
 use socket2::SockRef;
 use tokio::net::TcpStream;

@@ -6,8 +6,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use program::Options;
-use program::durable;
+use sdk::Options;
+use sdk::durable;
 use quinn::{Connection, ConnectionError, ReadError};
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, UdpSocket};
@@ -53,7 +53,7 @@ pub(crate) enum Progress {
 impl Visitor {
     pub(crate) fn new(network: Rc<Network>, link: Link, options: &Options) -> Self {
         let token = derive(
-            &stored_seed(options).unwrap_or_else(program::random),
+            &stored_seed(options).unwrap_or_else(sdk::random),
             &[&link.key[..], &link.secret].concat(),
         );
         Self { finder: Finder::new(network.clone(), link.clone()), network, link, token }
@@ -143,7 +143,7 @@ impl Port {
     pub(crate) async fn bind(protocol: Protocol, port: u16) -> std::io::Result<(SocketAddr, Self)> {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         match protocol {
-            Protocol::Tcp => program::bind(address).and_then(|tcp| Ok((tcp.local_addr()?, Self::Tcp(tcp)))),
+            Protocol::Tcp => sdk::bind(address).and_then(|tcp| Ok((tcp.local_addr()?, Self::Tcp(tcp)))),
             Protocol::Udp => {
                 UdpSocket::bind(address).await.and_then(|udp| Ok((udp.local_addr()?, Self::Udp(udp))))
             }
@@ -230,7 +230,7 @@ fn stored_seed(options: &Options) -> Option<[u8; 32]> {
     let path = state_directory(options)?.join("visitor");
     let read = || std::fs::read(&path).ok()?.try_into().ok();
     read().or_else(|| {
-        durable::write(&path, &program::random::<32>(), durable::PRIVATE).ok().and_then(|()| read())
+        durable::write(&path, &sdk::random::<32>(), durable::PRIVATE).ok().and_then(|()| read())
     })
 }
 

@@ -21,7 +21,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 
 use anyhow::Result;
-use program::{Node, Peers, Records};
+use sdk::{Node, Peers, Records};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 

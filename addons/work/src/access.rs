@@ -4,8 +4,8 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use model::{Error, Key, Kind, NodeId};
-use program::Node;
+use work_model::{Error, Key, Kind, NodeId};
+use sdk::Node;
 use tonic::{Code, Status};
 
 /// May change an object, read its logs and run commands in it.

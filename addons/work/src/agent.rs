@@ -8,9 +8,9 @@ use std::rc::Rc;
 
 use anyhow::{Context, Result};
 use data_encoding::HEXLOWER;
-use model::{NodeId, Offer, State};
-use program::{Node, Notifier, Options, Peers, Records, Socket, control};
-use runtime::Runner;
+use work_model::{NodeId, Offer, State};
+use sdk::{Node, Notifier, Options, Peers, Records, Socket, control};
+use work_runtime::Runner;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, Semaphore, watch};
@@ -55,7 +55,7 @@ pub(crate) struct Agent {
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Settings {
     pub(crate) offer: Option<Offer>,
-    /// [`placement::Offer::disk`].
+    /// [`work_placement::Offer::disk`].
     pub(crate) disk: u64,
     pub(crate) kube_port: u16,
     pub(crate) kube_secret: String,
@@ -72,10 +72,10 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     spawn_local(mirror::follow_daemon(agent.clone()));
     let reconciler = Reconciler::start(agent.clone()).await?;
     let (for_links, for_commands) = (agent.clone(), agent.clone());
-    spawn_local(program::listen_on_mesh(agent.node.clone(), LINK_PORT, async move |stream| {
+    spawn_local(sdk::listen_on_mesh(agent.node.clone(), LINK_PORT, async move |stream| {
         links::accept(&for_links, stream).await
     }));
-    spawn_local(kube::serve(agent.clone(), kubectl, secret));
+    spawn_local(work_kube::serve(agent.clone(), kubectl, secret));
     spawn_local(mirror::follow_runner(agent.clone()));
     spawn_local(offer::survey(agent.clone()));
     spawn_local(offer::sweep(agent.clone()));
@@ -94,7 +94,7 @@ impl Agent {
     async fn open(options: &Options) -> Result<Self> {
         let directory = options.create_directory(PROGRAM)?;
         let node = Node::connect(options).await?;
-        let new = Settings { disk: u64::from_be_bytes(program::random()), ..Settings::default() };
+        let new = Settings { disk: u64::from_be_bytes(sdk::random()), ..Settings::default() };
         Ok(Self {
             options: options.clone(),
             settings: watch::Sender::new(store::read(&directory.join(SETTINGS))?.unwrap_or(new)),
@@ -119,14 +119,14 @@ impl Agent {
     /// A program that has taken our port may have received the secret, so a new port gets a new secret.
     fn listen_for_kubectl(&self) -> Result<TcpListener> {
         let (old, bind) =
-            (self.settings.borrow().kube_port, |port| program::bind((Ipv4Addr::LOCALHOST, port).into()));
+            (self.settings.borrow().kube_port, |port| sdk::bind((Ipv4Addr::LOCALHOST, port).into()));
         let warn =
             |error: &_| tracing::warn!(%error, "cannot use port {old}: run `hopmesh work kubeconfig` again");
         let listener =
             bind(old).inspect_err(warn).or_else(|_| bind(0)).context("cannot listen on loopback")?;
         let port = listener.local_addr()?.port();
         if port != old {
-            let secret = HEXLOWER.encode(&program::random::<16>());
+            let secret = HEXLOWER.encode(&sdk::random::<16>());
             self.change_settings(|settings| (settings.kube_port, settings.kube_secret) = (port, secret))?;
         }
         Ok(listener)
@@ -156,7 +156,7 @@ mod tests {
     #[test]
     fn the_offer_and_the_workload_of_the_oldest_version_are_read() {
         let directory =
-            Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/compatibility/3b3775b/host/work");
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/compatibility/3b3775b/host/work");
         let settings: Settings = store::read(&directory.join(SETTINGS)).unwrap().unwrap();
         let offer = settings.offer.unwrap();
         assert_eq!((offer.memory_bytes, offer.millicpus), (4 << 30, 2000));

@@ -1,7 +1,7 @@
 //! The requests between agents. The agent that answers checks the caller's grants.
 
-use model::{Attach, Cluster, Error, Key, Manifest, Replica, State, Stream};
-use placement::Head;
+use work_model::{Attach, Cluster, Error, Key, Manifest, Replica, State, Stream};
+use work_placement::Head;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -51,7 +51,7 @@ impl Cluster for Agent {
 impl Agent {
     async fn call_holder(&self, replica: &Replica, call: Call) -> Answer {
         self.access.require_deploy(&self.node.id, consensus::owner(&replica.workload))?;
-        let is_holder = |machine: &&model::Machine| replica.node.as_ref() == Some(&machine.name);
+        let is_holder = |machine: &&work_model::Machine| replica.node.as_ref() == Some(&machine.name);
         let holder = self.state.borrow().machines.iter().find(is_holder).map(|machine| machine.id.clone());
         self.call(&holder.ok_or_else(|| not_running(&replica.workload, replica.ordinal))?, call).await
     }
@@ -121,7 +121,7 @@ impl Agent {
         let is_host = self.access.allows(&self.node.id, crate::access::HOST, &key.name);
         let imports =
             store.current(key).filter(|_| is_host).into_iter().flat_map(|version| version.imports());
-        store.heads.get(key).is_some_and(|known| placement::winner([known, head]) == Some(known))
+        store.heads.get(key).is_some_and(|known| work_placement::winner([known, head]) == Some(known))
             && imports.chain([key]).all(|key| !store.exists(key) || store.current(key).is_some())
     }
 }

@@ -5,8 +5,8 @@ mod definition;
 mod quantity;
 
 use anyhow::Result;
-use model::Offer;
-use program::{Options, control, print_line};
+use work_model::Offer;
+use sdk::{Options, control, print_line};
 
 use crate::commands::{Report, Request};
 use crate::{PROGRAM, agent};
@@ -104,7 +104,7 @@ impl WorkCommand {
     pub async fn run(self) -> Result<()> {
         let options = &self.options;
         let request = match self.command {
-            Command::Agent => return program::serve(agent::run(options)).await,
+            Command::Agent => return sdk::serve(agent::run(options)).await,
             Command::Logs(logs) => return logs.run(options).await,
             Command::Exec(exec) => return exec.run(options).await,
             Command::Run { name, definition } => Request::Run(name, definition.into_workload(None)?.into()),

@@ -3,8 +3,8 @@
 use std::rc::Rc;
 
 use anyhow::{Context, Result, bail, ensure};
-use model::{Attach, Cluster, Content, Key, Kind, Labels, Manifest, Offer, Phase, Replica, Workload};
-use program::control::Caller;
+use work_model::{Attach, Cluster, Content, Key, Kind, Labels, Manifest, Offer, Phase, Replica, Workload};
+use sdk::control::Caller;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -142,7 +142,7 @@ async fn offer(agent: &Agent, offer: Option<Offer>) -> Result<Report> {
 
 fn kubeconfig(agent: &Agent) -> Report {
     let settings = agent.settings.borrow();
-    let text = kube::kubeconfig(&agent.options.network, settings.kube_port, &settings.kube_secret);
+    let text = work_kube::kubeconfig(&agent.options.network, settings.kube_port, &settings.kube_secret);
     Report { json: json!({"kubeconfig": text}), text }
 }
 

@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 pub(crate) use ::consensus::{Guard, Seat, is_installed, members, owner};
-use model::{Error, NodeId, Workload};
-use placement::{Head, Spec, View};
+use work_model::{Error, NodeId, Workload};
+use work_placement::{Head, Spec, View};
 
 /// Fixes the founders of a new workload's etcd in its head. Every version of a workload passes through here before it is published.
 pub(crate) fn found(
@@ -35,7 +35,7 @@ pub(crate) fn found(
         needs: ::consensus::MEMBER_NEEDS,
         ..Spec::default()
     };
-    head.founders = placement::founders(view, &spec).map_err(|unable| {
+    head.founders = work_placement::founders(view, &spec).map_err(|unable| {
         let able = view.machines.len() - unable.len();
         let reasons: String = unable.iter().map(|(name, obstacle)| format!("\n  {name} {obstacle}")).collect();
         Error::Unavailable(format!("its etcd needs {replicas} machines with an offer and the package etcd-server, but found {able}{reasons}"))

@@ -2,9 +2,9 @@
 
 use anyhow::Result;
 use api::{OpenWireRequest, Protocol, PublishRequest, Sharing, Wire, WireRole};
-use model::{Content, Port};
-use placement::SlotState;
-use runtime::Redirect;
+use work_model::{Content, Port};
+use work_placement::SlotState;
+use work_runtime::Redirect;
 use tonic::Code;
 
 use crate::agent::Agent;

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use data_encoding::BASE64;
-use model::{Container, Key, Labels};
+use work_model::{Container, Key, Labels};
 
 use crate::limits::IMPORTED_MAX;
 
@@ -41,7 +41,7 @@ pub(crate) fn resolve(
 
 #[cfg(test)]
 mod tests {
-    use model::{Import, Kind};
+    use work_model::{Import, Kind};
 
     use super::*;
 

@@ -5,8 +5,8 @@
 
 use anyhow::{Context, Result};
 use hub::Client;
-use model::{Attach, FRAME_MAX, Frame, Stream};
-use program::Options;
+use work_model::{Attach, FRAME_MAX, Frame, Stream};
+use sdk::Options;
 
 /// The main process of such a replica. It copies the output of the jobs to the log.
 pub(crate) const IDLE: [&str; 3] =

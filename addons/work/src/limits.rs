@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-pub(crate) use placement::limits::REPLICAS_MAX;
+pub(crate) use work_placement::limits::REPLICAS_MAX;
 
 /// Time for which a silent machine keeps its slots. It covers a reboot.
 pub(crate) const GRACE_DEFAULT_S: u32 = 60;
@@ -41,7 +41,7 @@ pub(crate) const GENERATION_LEAD: u128 = 1 << 32;
 /// Bytes of a record's value. The daemon allows 1040 with the name.
 pub(crate) const RECORD_MAX: usize = 1024;
 /// Heads that a machine publishes. With its slots and leases, they fit the daemon's 256 records.
-pub(crate) const HEADS_MAX: usize = 250 - placement::limits::SLOTS_MAX;
+pub(crate) const HEADS_MAX: usize = 250 - work_placement::limits::SLOTS_MAX;
 /// Bytes of a machine's labels: half of its lease.
 pub(crate) const LABELS_BYTES_MAX: usize = 512;
 /// Characters of a replica's problem, which shares a record with its slot.

@@ -3,5 +3,5 @@
 use clap::Parser;
 
 fn main() -> std::process::ExitCode {
-    program::run(work::WorkCommand::parse().run())
+    sdk::run(work::WorkCommand::parse().run())
 }

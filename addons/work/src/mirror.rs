@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use api::{ChangeKind, Instance};
-use model::PodStatus;
+use work_model::PodStatus;
 use tokio::time::{interval, sleep};
 
 use crate::agent::Agent;

@@ -6,9 +6,9 @@ use std::rc::Rc;
 use anyhow::{Context, Result, ensure};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use model::{Content, Error, Key, Kind, Manifest, NodeId};
-use placement::Head;
-use program::Peer;
+use work_model::{Content, Error, Key, Kind, Manifest, NodeId};
+use work_placement::Head;
+use sdk::Peer;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::access::{DEPLOY, HOST, SUBSCRIBE, scope};
@@ -95,7 +95,7 @@ impl Agent {
         let (store, invalid) =
             (self.store.borrow(), |error: anyhow::Error| Error::Invalid(error.to_string()));
         let text = manifest.as_ref().map(serde_json::to_string).transpose().map_err(unavailable)?;
-        let (uid, now) = (u64::from_be_bytes(program::random()), program::unix_time().as_secs());
+        let (uid, now) = (u64::from_be_bytes(sdk::random()), sdk::unix_time().as_secs());
         let mut head =
             Head::next(store.heads.get(key), text.as_deref().map(digest), self.node.id.clone(), uid, now);
         head.generation =
@@ -143,7 +143,7 @@ impl Agent {
     }
 
     fn publishers(&self, counts: impl Fn(&str, &Key) -> bool) -> Signers {
-        let (mut signers, highest) = (Signers::new(), program::unix_time().as_millis() + GENERATION_LEAD);
+        let (mut signers, highest) = (Signers::new(), sdk::unix_time().as_millis() + GENERATION_LEAD);
         for (record, (key, head)) in records::rows::<(Key, Head)>(&self.records.borrow(), |_| true) {
             if counts(&record.owner_id, &key) && u128::from(head.generation) <= highest {
                 signers.entry((key, head)).or_default().insert(record.owner_id.clone());
@@ -157,7 +157,7 @@ impl Agent {
         let store = self.store.borrow();
         let is_later = |(key, head): &(Key, Head)| {
             let known = store.heads.get(key);
-            placement::winner(known.into_iter().chain([head])) != known
+            work_placement::winner(known.into_iter().chain([head])) != known
         };
         self.publishers(|node, key| self.may_report(node, key)).into_keys().filter(is_later).collect()
     }
@@ -179,7 +179,7 @@ impl Agent {
             let known = winners.get(key).copied().or(store.heads.get(key));
             let used = if head.is_gone() { store.heads.len() } else { existing };
             let has_room = known.is_some() || used + winners.len() < OBJECTS_MAX;
-            if has_room && placement::winner(known.into_iter().chain([head])) != known {
+            if has_room && work_placement::winner(known.into_iter().chain([head])) != known {
                 winners.insert(key, head);
             }
         }

@@ -11,8 +11,8 @@ use std::future::pending;
 use std::rc::Rc;
 
 use anyhow::{Result, bail};
-use model::{Content, Key, Labels, Manifest, PodStatus, Port};
-use placement::{Head, Slot, SlotState};
+use work_model::{Content, Key, Labels, Manifest, PodStatus, Port};
+use work_placement::{Head, Slot, SlotState};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::spawn_local;
@@ -83,7 +83,7 @@ pub(crate) fn start(agent: &Rc<Agent>, slot: &Slot, program: Rc<Program>) {
         head: program.head.clone(),
         is_exclusive: program.workload.is_exclusive,
         job: template.topic.clone().map(|topic| (topic, [&main.command[..], &main.arguments].concat())),
-        started_unix: program::unix_time().as_secs(),
+        started_unix: sdk::unix_time().as_secs(),
     };
     let (name, saved) = (name(&slot.workload, slot.ordinal), serde_json::json!(context).to_string());
     tracing::info!("starting {name}");
@@ -220,7 +220,7 @@ impl Pod {
         }
     }
 
-    fn describe(&self, agent: &Agent, program: &Program, wire: api::Wire) -> Result<model::Pod> {
+    fn describe(&self, agent: &Agent, program: &Program, wire: api::Wire) -> Result<work_model::Pod> {
         let read = |key: &Key| match agent.manifest(key) {
             Some(Manifest { content: Content::Data(data), .. }) => Ok(Some(data)),
             None if agent.store.borrow().exists(key) => {
@@ -244,7 +244,7 @@ impl Pod {
             (containers[0].command, containers[0].arguments) = (jobs::IDLE.map(Into::into).into(), vec![]);
         }
         let dns = wire.dns.iter().flat_map(|text| text.parse()).collect();
-        Ok(model::Pod {
+        Ok(work_model::Pod {
             name: self.name.clone(),
             containers,
             dns,

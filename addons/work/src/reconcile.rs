@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::Result;
-use model::Key;
-use placement::{Head, Plan, Planner, Slot};
+use work_model::Key;
+use work_placement::{Head, Plan, Planner, Slot};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_local};
@@ -115,7 +115,7 @@ impl Reconciler {
         if has_changed || replicas != agent.state.borrow().replicas {
             update(
                 &agent.state,
-                model::State { objects: state::objects(agent), replicas, machines: state::machines(agent) },
+                work_model::State { objects: state::objects(agent), replicas, machines: state::machines(agent) },
             );
         }
         plan.deadline_ms
@@ -175,7 +175,7 @@ async fn adopt_pods(agent: &Rc<Agent>) -> Result<()> {
 
 fn new_planner(agent: &Agent, claims: &[Claim]) -> Planner {
     let slots = claims.iter().map(|claim| claim.slot.clone()).collect();
-    Planner::new(agent.node.id.clone(), slots, u64::from_be_bytes(program::random()), now_ms())
+    Planner::new(agent.node.id.clone(), slots, u64::from_be_bytes(sdk::random()), now_ms())
 }
 
 /// This clock continues while the machine sleeps.

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::rc::Rc;
 
-use model::Key;
-use placement::{Head, Offer, Slot};
-use program::Records;
+use work_model::Key;
+use work_placement::{Head, Offer, Slot};
+use sdk::Records;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use futures_util::future::join_all;
-use model::{Content, Key, Kind, Machine, Offer, Phase, Replica, State};
-use placement::{Head, Obstacle, Verdict};
+use work_model::{Content, Key, Kind, Machine, Offer, Phase, Replica, State};
+use work_placement::{Head, Obstacle, Verdict};
 use serde_json::json;
 
 use crate::agent::Agent;
@@ -92,7 +92,7 @@ pub(crate) fn share(offer: Option<&Offer>) -> String {
 
 pub(crate) async fn why(agent: &Agent, name: &str) -> Result<Report> {
     agent.require_workload(consensus::owner(name))?;
-    let verdicts = placement::why(&agent.network.borrow().view, name);
+    let verdicts = work_placement::why(&agent.network.borrow().view, name);
     ensure!(!verdicts.is_empty(), "this machine lacks the manifest of {name}: ask on one that may deploy it");
     let obstacles = join_all(verdicts.iter().map(|verdict| obstacle(agent, name, verdict))).await;
     let (mut rows, mut machines) = (vec![], vec![]);

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{Key, Machine, Object, Offer, Phase, Replica};
-use placement::{Planner, Presence, SlotState, View};
+use work_model::{Key, Machine, Object, Offer, Phase, Replica};
+use work_placement::{Planner, Presence, SlotState, View};
 
 use crate::agent::Agent;
 use crate::objects::workload_key;
@@ -13,7 +13,7 @@ pub(crate) fn objects(agent: &Agent) -> BTreeMap<Key, Object> {
     let (records, mut objects) = (agent.records.borrow(), BTreeMap::new());
     let names: BTreeMap<_, _> = records.values().map(|record| (&record.owner_id, &record.owner)).collect();
     for (key, version) in &agent.store.borrow().versions {
-        let placement::Head { generation, uid, created_unix, ref author, .. } = version.head;
+        let work_placement::Head { generation, uid, created_unix, ref author, .. } = version.head;
         let author = names.get(author).copied().unwrap_or(author).clone();
         objects.insert(
             key.clone(),
@@ -25,7 +25,7 @@ pub(crate) fn objects(agent: &Agent) -> BTreeMap<Key, Object> {
 
 pub(crate) fn machines(agent: &Agent) -> Vec<Machine> {
     let own_disk_bytes = agent.settings.borrow().offer.as_ref().map_or(0, |offer| offer.disk_bytes);
-    let describe = |(id, machine): (&String, &placement::Machine)| Machine {
+    let describe = |(id, machine): (&String, &work_placement::Machine)| Machine {
         name: machine.name.clone(),
         id: id.clone(),
         addresses: agent.access.addresses(id),
@@ -58,10 +58,10 @@ pub(crate) fn replicas(agent: &Agent, planner: &Planner, own: &[Claim]) -> Vec<R
         let held: BTreeSet<_> =
             replicas.iter().filter(|one| one.workload == *name).map(|one| one.ordinal).collect();
         let vacant: Vec<_> = (0..spec.replicas).filter(|ordinal| !held.contains(ordinal)).collect();
-        let is_blocked = |verdict: &placement::Verdict| {
+        let is_blocked = |verdict: &work_placement::Verdict| {
             verdict.obstacle.is_some() && verdict.ordinals.iter().all(|ordinal| held.contains(ordinal))
         };
-        let is_stuck = !vacant.is_empty() && placement::why(&network.view, name).iter().all(is_blocked);
+        let is_stuck = !vacant.is_empty() && work_placement::why(&network.view, name).iter().all(is_blocked);
         let problem = is_stuck.then(|| format!("no machine can run it: see `hopmesh work why {name}`"));
         let pending = Replica { workload: name.clone(), is_current: true, problem, ..Replica::default() };
         replicas.extend(vacant.into_iter().map(|ordinal| Replica { ordinal, ..pending.clone() }));

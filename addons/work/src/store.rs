@@ -8,9 +8,9 @@ use std::rc::Rc;
 
 use anyhow::{Context, Result, ensure};
 use data_encoding::HEXLOWER;
-use model::{Content, Key, Manifest, Workload};
-use placement::Head;
-use program::durable;
+use work_model::{Content, Key, Manifest, Workload};
+use work_placement::Head;
+use sdk::durable;
 use ring::digest::SHA256;
 use serde::de::DeserializeOwned;
 

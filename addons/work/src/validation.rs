@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail, ensure};
 use data_encoding::BASE64;
-use model::{Container, Content, Key, Kind, Labels, Workload};
+use work_model::{Container, Content, Key, Kind, Labels, Workload};
 
 use crate::limits::{
     CONTAINERS_MAX, GRACE_MAX_S, IMPORTS_MAX, LABEL_MAX, LABELS_BYTES_MAX, NAME_MAX, PORTS_MAX, REPLICAS_MAX,
@@ -93,7 +93,7 @@ fn check_container(container: &Container) -> Result<()> {
         "there is nothing to run: give a command after `--`, or an image"
     );
     ensure!(container.imports.len() <= IMPORTS_MAX, "a container has at most {IMPORTS_MAX} imports");
-    runtime::check::paths(container)?;
+    work_runtime::check::paths(container)?;
     if let Some(path) = &container.directory {
         ensure!(
             path.starts_with('/') && path.split('/').all(|part| part != ".."),

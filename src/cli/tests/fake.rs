@@ -9,7 +9,7 @@ use std::thread::JoinHandle;
 
 use futures_util::stream::{Iter, iter};
 use hyper::Request;
-use program::Socket;
+use sdk::Socket;
 use prost::Message;
 use tokio::sync::oneshot;
 use tonic::body::Body;

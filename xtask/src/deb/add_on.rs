@@ -21,7 +21,7 @@ pub(super) const ADD_ONS: &[AddOn] = &[
     },
     AddOn {
         name: "hopmesh-nsm",
-        crates: &["hopmesh-nsm", "hopmesh-wire-cli", "hopmesh-wire-helper"],
+        crates: &["hopmesh-nsm", "hopmesh-nsm-vwire", "hopmesh-nsm-helper"],
         programs: &["hopmesh-nsm", "hopmesh-wire", "hopmesh-wire-helper"],
         units: &["hopmesh-wire-helper.socket", "hopmesh-wire-helper.service"],
         depends: &["iproute2", "nftables"],

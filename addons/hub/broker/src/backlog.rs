@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use engine::{ConnectionId, Output};
+use hub_engine::{ConnectionId, Output};
 
 use crate::context::Context;
 use crate::limits::{

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::mem::take;
 
-use engine::{Action, ConnectionId, Grants};
+use hub_engine::{Action, ConnectionId, Grants};
 use mqtt_protocol_core::mqtt::packet::FixedHeader;
 use mqtt_protocol_core::mqtt::result_code::{ConnectReasonCode, PubackReasonCode, PubcompReasonCode};
 

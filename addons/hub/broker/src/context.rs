@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
 
-use engine::{ConnectionId, Output};
+use hub_engine::{ConnectionId, Output};
 use minicbor::Encode;
 
 use crate::limits::{BATCH, SOCKET_WINDOW, TIMER_STEP, Time};
@@ -135,6 +135,6 @@ impl Socket {
     }
 }
 
-fn encode(value: impl Encode<()>) -> engine::Bytes {
+fn encode(value: impl Encode<()>) -> hub_engine::Bytes {
     minicbor::to_vec(value).expect("writing to a vector cannot fail").into()
 }

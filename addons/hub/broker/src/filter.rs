@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use engine::{Action, Grants, covers};
+use hub_engine::{Action, Grants, covers};
 
 use crate::frame::Interest;
 use crate::limits::NAME_MAX;

@@ -31,7 +31,7 @@ mod subscription;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use engine::{Action, Bytes, ConnectionId, Engine, Grants, Identity, Output, Remote, Start, covers};
+use hub_engine::{Action, Bytes, ConnectionId, Engine, Grants, Identity, Output, Remote, Start, covers};
 
 use crate::client::{Client, Owner};
 use crate::context::{Context, Receiver};

@@ -59,12 +59,12 @@ pub(crate) const ORIGIN_RETAINED_MAX: usize = RETAINED_MAX / 4;
 /// Shortest interval between searches for tombstones or expired messages. Each reads a whole store or queue.
 pub(crate) const EVICTION_INTERVAL: Time = SECOND;
 
-/// Size at which a write is cut off. With one more message, it still fits into [`engine::LINK_MESSAGE_MAX`].
+/// Size at which a write is cut off. With one more message, it still fits into [`hub_engine::LINK_MESSAGE_MAX`].
 pub(crate) const BATCH: usize = 32 << 10;
 /// Unsent data of a connection at which messages stay in their queue, where they are shared and can expire.
 pub(crate) const SOCKET_WINDOW: usize = 4 * BATCH;
 /// Unsent data at which a client is disconnected: it sends requests and does not read the replies.
-pub(crate) const CLIENT_UNSENT_MAX: usize = 2 * engine::MESSAGE_MAX;
+pub(crate) const CLIENT_UNSENT_MAX: usize = 2 * hub_engine::MESSAGE_MAX;
 /// Unsent data at which a link is closed. All filters fit, because a new link sends them at once.
 pub(crate) const LINK_UNSENT_MAX: usize = SUBSCRIPTIONS_MAX * NAME_MAX + QUEUE_MAX;
 

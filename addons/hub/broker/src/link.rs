@@ -2,7 +2,7 @@
 
 use std::mem::take;
 
-use engine::{Action, ConnectionId, Grants, NodeId};
+use hub_engine::{Action, ConnectionId, Grants, NodeId};
 use minicbor::{Decoder, decode};
 
 use crate::context::Receiver;

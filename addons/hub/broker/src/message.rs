@@ -42,7 +42,7 @@ impl Content {
     /// Whether a subscriber can parse the message.
     pub(crate) fn is_valid(&self) -> bool {
         self.qos <= 2
-            && self.size() <= engine::MESSAGE_MAX + MESSAGE_OVERHEAD
+            && self.size() <= hub_engine::MESSAGE_MAX + MESSAGE_OVERHEAD
             && filter::is_topic(&self.topic)
             && packet::are_forwardable(&self.properties)
     }

@@ -85,7 +85,7 @@ pub(crate) fn take(stream: &mut &[u8], is_v5: bool) -> Result<Option<Packet>, Re
         return if rest.len() < size_of::<u32>() { Ok(None) } else { Err(Reason::MalformedPacket) };
     };
     let length = length.to_u32() as usize;
-    if 1 + used + length > engine::MESSAGE_MAX {
+    if 1 + used + length > hub_engine::MESSAGE_MAX {
         return Err(Reason::PacketTooLarge);
     }
     let Some((body, rest)) = rest[used..].split_at_checked(length) else { return Ok(None) };

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
 
-use engine::{Action, ConnectionId, Grants, NodeId};
+use hub_engine::{Action, ConnectionId, Grants, NodeId};
 use minicbor::{Decode, Encode};
 
 use crate::backlog::Backlog;

@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use engine::NodeId;
+use hub_engine::NodeId;
 use minicbor::{Decode, Encode};
 
 use crate::context::Context;

@@ -1,6 +1,6 @@
 //! The path of a message from its publisher into the queues of sessions and other hubs.
 
-use engine::Action;
+use hub_engine::Action;
 use mqtt_protocol_core::mqtt::result_code::PubackReasonCode;
 
 use crate::frame::Item;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
 
-use engine::{Action, ConnectionId, Grants};
+use hub_engine::{Action, ConnectionId, Grants};
 use minicbor::{Decode, Encode};
 use mqtt_protocol_core::mqtt::packet::FixedHeader;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use engine::{Bytes, Output};
+use hub_engine::{Bytes, Output};
 use minicbor::{Decode, Encode, decode};
 
 use crate::Broker;
@@ -93,7 +93,7 @@ impl Broker {
 
 /// Encodes grants as two lists of patterns: for publishing and for subscribing.
 pub(crate) mod grants {
-    use engine::{Action, Grants};
+    use hub_engine::{Action, Grants};
     use minicbor::decode::{self, Decoder};
     use minicbor::encode::{self, Encoder};
 

@@ -4,7 +4,7 @@
 //! 2. The other hubs receive the filter and a barrier. They send their retained messages, then confirm the barrier.
 //! 3. After all confirmations or a timeout, the client receives SUBACK and then a replay of the retained messages.
 
-use engine::{Action, ConnectionId};
+use hub_engine::{Action, ConnectionId};
 use minicbor::{Decode, Encode};
 use mqtt_protocol_core::mqtt::packet::{RetainHandling, SubEntry};
 use mqtt_protocol_core::mqtt::result_code::{SubackReasonCode, UnsubackReasonCode};

@@ -8,10 +8,10 @@ mod program;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use engine::{Action, Engine, Grants, NodeId};
+use hub_engine::{Action, Engine, Grants, NodeId};
 use hub_sim::{Mesh, node};
 use program::Program;
-use switch::Switch;
+use hub_switch::Switch;
 
 /// The registered names with their hubs.
 const NAMES: [(&str, usize); 5] = [("ana", 0), ("amy", 0), ("bob", 1), ("ben", 1), ("cat", 2)];
@@ -283,7 +283,7 @@ impl World {
         program.greet();
     }
 
-    fn connection(&self, program: usize) -> engine::ConnectionId {
+    fn connection(&self, program: usize) -> hub_engine::ConnectionId {
         self.programs[program].connection.unwrap()
     }
 

@@ -3,5 +3,5 @@
 use clap::Parser;
 
 fn main() -> std::process::ExitCode {
-    program::run(hub::HubCommand::parse().run())
+    sdk::run(hub::HubCommand::parse().run())
 }

@@ -3,5 +3,5 @@
 use clap::Parser;
 
 fn main() -> std::process::ExitCode {
-    program::run(hub::TopicCommand::parse().run())
+    sdk::run(hub::TopicCommand::parse().run())
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
-use program::control::call;
-use program::{Options, print_line};
+use sdk::control::call;
+use sdk::{Options, print_line};
 use serde_json::json;
 
 use crate::commands::{Request, Status};

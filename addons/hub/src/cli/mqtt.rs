@@ -11,7 +11,7 @@ use mqtt_protocol_core::mqtt::packet::{
 use mqtt_protocol_core::mqtt::prelude::*;
 use mqtt_protocol_core::mqtt::result_code::MqttError;
 use mqtt_protocol_core::mqtt::{Connection, Version, common::Cursor, role};
-use program::Options;
+use sdk::Options;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 
@@ -62,7 +62,7 @@ impl Client {
     }
 
     async fn open(options: &Options, connect: Connect) -> Result<Self> {
-        let ((), stream) = program::control::call(options, PROGRAM, &Request::Mqtt).await?;
+        let ((), stream) = sdk::control::call(options, PROGRAM, &Request::Mqtt).await?;
         let connection = Connection::new(Version::V5_0);
         let mut client =
             Self { stream: BufReader::new(stream), connection, messages: VecDeque::new(), reply: None };
@@ -182,7 +182,7 @@ fn check(code: u8, action: &str, topic: &str) -> Result<()> {
 
 fn failure(error: MqttError) -> anyhow::Error {
     if error == MqttError::PacketTooLarge {
-        return anyhow!("the message and its topic must be smaller than {} bytes", engine::MESSAGE_MAX);
+        return anyhow!("the message and its topic must be smaller than {} bytes", hub_engine::MESSAGE_MAX);
     }
     anyhow!("this is not valid in MQTT ({error}): check the topic")
 }

@@ -6,10 +6,10 @@ use std::io::IsTerminal;
 use anyhow::{Result, ensure};
 use clap::{Args, Parser, Subcommand};
 use data_encoding::BASE64;
-use engine::MESSAGE_MAX;
+use hub_engine::MESSAGE_MAX;
 use mqtt_protocol_core::mqtt::packet::Qos;
-use program::control::call;
-use program::{Options, print_line, printable};
+use sdk::control::call;
+use sdk::{Options, print_line, printable};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 
@@ -95,7 +95,7 @@ impl TopicCommand {
 impl Publish {
     async fn run(self, mut client: Client) -> Result<()> {
         ensure!(
-            broker::is_topic(&self.topic),
+            hub_broker::is_topic(&self.topic),
             "name one topic, without + or # or control characters, of at most 1,024 bytes"
         );
         let mut send = async |payload| client.publish(&self.topic, payload, self.qos, self.retain).await;

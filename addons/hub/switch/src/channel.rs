@@ -13,7 +13,7 @@ mod outbound;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use engine::{Action, Bytes, NodeId, Output};
+use hub_engine::{Action, Bytes, NodeId, Output};
 use minicbor::{Decode, Encode};
 
 use crate::directory::Directory;

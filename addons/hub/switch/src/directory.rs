@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use engine::NodeId;
+use hub_engine::NodeId;
 
 use crate::frame::{EVERYONE, HUB};
 use crate::limits::{HUB_NAMES_MAX, PROGRAM_NAMES_MAX};

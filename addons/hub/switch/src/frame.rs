@@ -1,7 +1,7 @@
 //! The WebSocket messages of `@livestore/webmesh` 0.4.0. The switch builds every frame that it sends; it copies
 //! only validated payloads.
 
-use engine::Bytes;
+use hub_engine::Bytes;
 
 use crate::limits::HOPS_MAX;
 use crate::message::Address;

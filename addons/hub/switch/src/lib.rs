@@ -24,7 +24,7 @@ mod resend;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use engine::{Bytes, ConnectionId, Engine, Grants, Identity, MESSAGE_MAX, NodeId, Output, Remote, Start};
+use hub_engine::{Bytes, ConnectionId, Engine, Grants, Identity, MESSAGE_MAX, NodeId, Output, Remote, Start};
 
 use crate::channel::Channel;
 use crate::directory::Directory;

@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use engine::Action;
+use hub_engine::Action;
 
 use crate::channel::{Party, invite};
 use crate::message::{Address, Event, Message, Names};

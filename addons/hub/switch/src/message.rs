@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use engine::{Bytes, MESSAGE_MAX};
+use hub_engine::{Bytes, MESSAGE_MAX};
 use minicbor::bytes::ByteSlice;
 use minicbor::{Decode, Encode};
 

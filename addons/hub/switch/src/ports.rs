@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-use engine::{Action, Bytes, ConnectionId, NodeId, Output, Remote};
+use hub_engine::{Action, Bytes, ConnectionId, NodeId, Output, Remote};
 
 use crate::frame;
 use crate::limits::{UNSENT_CONGESTED, UNSENT_MAX};

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use engine::{Action, ConnectionId};
+use hub_engine::{Action, ConnectionId};
 
 use crate::channel::Channel;
 use crate::frame::{self, Frame, Packet, Reply};

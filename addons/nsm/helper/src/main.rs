@@ -13,27 +13,27 @@ use rustix::fs::Mode;
 #[command(version)]
 struct Command {
     #[command(flatten)]
-    options: program::Options,
+    options: sdk::Options,
 }
 
 fn main() -> ExitCode {
     let options = Command::parse().options;
-    program::run(program::serve(async {
+    sdk::run(sdk::serve(async {
         let listener = listen(&options)?;
         listener.set_nonblocking(true)?;
         tracing::info!("the helper is ready");
-        helper::serve(listener.try_into()?).await
+        nsm_helper::serve(listener.try_into()?).await
     }))
 }
 
 /// Without systemd, only root may use the socket.
-fn listen(options: &program::Options) -> Result<UnixListener> {
+fn listen(options: &sdk::Options) -> Result<UnixListener> {
     ensure!(rustix::process::geteuid().is_root(), "the helper needs root: use sudo");
     let input = std::io::stdin();
     if rustix::net::sockopt::socket_acceptconn(&input).unwrap_or(false) {
         return Ok(input.as_fd().try_clone_to_owned()?.into());
     }
-    let path = helper::socket(options.state_dir.as_deref());
+    let path = nsm_helper::socket(options.state_dir.as_deref());
     ensure!(
         std::os::unix::net::UnixStream::connect(&path).is_err(),
         "a helper is already running at {}",

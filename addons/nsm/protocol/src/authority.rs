@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use program::{durable, unix_time};
+use sdk::{durable, unix_time};
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair, SanType};
 use rcgen::{ExtendedKeyUsagePurpose, KeyUsagePurpose};
 use tokio_rustls::rustls::pki_types::CertificateDer;
@@ -119,7 +119,7 @@ fn parameters(id: &str) -> Result<CertificateParams> {
     let mut parameters = CertificateParams::default();
     parameters.distinguished_name = DistinguishedName::new();
     parameters.subject_alt_names = vec![SanType::URI(id.try_into()?)];
-    parameters.serial_number = Some(program::random::<16>().to_vec().into());
+    parameters.serial_number = Some(sdk::random::<16>().to_vec().into());
     Ok(parameters)
 }
 

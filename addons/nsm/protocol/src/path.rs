@@ -99,7 +99,7 @@ pub fn expiry(connection: &Connection) -> SystemTime {
 /// A random ID for a connection or a segment.
 #[must_use]
 pub fn new_id() -> String {
-    data_encoding::HEXLOWER.encode(&program::random::<16>())
+    data_encoding::HEXLOWER.encode(&sdk::random::<16>())
 }
 
 /// The path of a call to Register or Unregister.

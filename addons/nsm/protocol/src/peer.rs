@@ -8,7 +8,7 @@ use std::sync::Arc;
 use api::{DescriptorStream, Descriptors};
 use nix::errno::Errno;
 use nix::sys::socket::{getsockopt, sockopt::PeerPidfd};
-use program::Accounts;
+use sdk::Accounts;
 use rustix::process::{Pid, PidfdFlags, geteuid, pidfd_open};
 use tokio::net::{UnixStream, unix::pipe::Receiver};
 use tokio_rustls::rustls::pki_types::CertificateDer;

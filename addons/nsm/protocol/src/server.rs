@@ -10,7 +10,7 @@ use futures_util::{StreamExt, stream};
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper_util::rt::TokioIo;
-use program::Quota;
+use sdk::Quota;
 use rustix::net::{RecvFlags, recv};
 use tokio::io::Interest;
 use tokio::net::{UnixListener, UnixStream};
@@ -102,7 +102,7 @@ async fn serve_connection(
 ) -> Result<()> {
     let stream = timeout(HANDSHAKE_TIMEOUT, handshake(stream, &mut peer, authority)).await??;
     let answer = hyper::service::service_fn(|call| services.clone().answer(call, peer.clone()));
-    let mut server = http2::Builder::new(program::LocalExecutor);
+    let mut server = http2::Builder::new(sdk::LocalExecutor);
     server.max_concurrent_streams(peer.allowance().calls);
     Ok(server.serve_connection(TokioIo::new(stream), answer).await?)
 }

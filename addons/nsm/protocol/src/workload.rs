@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream;
-use program::unix_time;
+use sdk::unix_time;
 use prost_types::{Struct, Value};
 use tokio::net::UnixListener;
 use tonic::codegen::BoxStream;

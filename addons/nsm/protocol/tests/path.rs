@@ -3,11 +3,11 @@
 use std::os::fd::OwnedFd;
 use std::time::{Duration, SystemTime};
 
-use protocol::connection::Connection;
-use protocol::networkservice::NetworkServiceRequest;
-use protocol::networkservice::network_service_client::NetworkServiceClient;
-use protocol::networkservice::network_service_server::{NetworkService, NetworkServiceServer};
-use protocol::{Dialled, Peer, Services, inode, path};
+use nsm_protocol::connection::Connection;
+use nsm_protocol::networkservice::NetworkServiceRequest;
+use nsm_protocol::networkservice::network_service_client::NetworkServiceClient;
+use nsm_protocol::networkservice::network_service_server::{NetworkService, NetworkServiceServer};
+use nsm_protocol::{Dialled, Peer, Services, inode, path};
 use rustix::fs::{Mode, OFlags};
 use tonic::{Code, Request, Response, Result};
 
@@ -38,9 +38,9 @@ async fn with_server(test: impl AsyncFnOnce(Dialled, OwnedFd)) -> std::io::Resul
     let socket = directory.path().join("socket");
     let (listener, tasks) = (tokio::net::UnixListener::bind(&socket)?, tokio::task::LocalSet::new());
     let services = Services::default().with(NetworkServiceServer::new(Echo));
-    tasks.spawn_local(async move { protocol::serve(&listener, None, services).await });
+    tasks.spawn_local(async move { nsm_protocol::serve(&listener, None, services).await });
     let file = rustix::fs::open(&socket, OFlags::PATH, Mode::empty())?;
-    tasks.run_until(test(protocol::dial(&socket).await?, file)).await;
+    tasks.run_until(test(nsm_protocol::dial(&socket).await?, file)).await;
     Ok(())
 }
 
@@ -77,10 +77,10 @@ async fn descriptors_pass_both_ways_and_only_the_socket_of_the_owner_is_dialled(
         let connection = Connection { labels: [("file".into(), url.clone())].into(), ..Default::default() };
         request(&server, &connection).await.unwrap();
         let file = inode::receive(&server.peer.descriptors, &url).unwrap();
-        let second = protocol::dial_descriptor(&file, &server.peer).await.unwrap();
+        let second = nsm_protocol::dial_descriptor(&file, &server.peer).await.unwrap();
         assert_eq!(request(&second, &connection).await, Err(Code::InvalidArgument));
         server.peer.uid += 1;
-        assert!(protocol::dial_descriptor(&file, &server.peer).await.is_err());
+        assert!(nsm_protocol::dial_descriptor(&file, &server.peer).await.is_err());
     })
     .await
 }

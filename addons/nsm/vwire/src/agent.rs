@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, anyhow};
-use program::durable::{PRIVATE, Replacement};
-use program::{Notifier, Options, print_line};
+use sdk::durable::{PRIVATE, Replacement};
+use sdk::{Notifier, Options, print_line};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal};

@@ -1,11 +1,11 @@
 //! The client's end of one wire: request, refresh, heal and close.
 
 use anyhow::{Context, Result, bail};
-use program::Options;
-use protocol::Dialled;
-use protocol::connection::{Connection, ConnectionEventType, State};
-use protocol::networkservice::NetworkServiceRequest;
-use protocol::networkservice::network_service_client::NetworkServiceClient;
+use sdk::Options;
+use nsm_protocol::Dialled;
+use nsm_protocol::connection::{Connection, ConnectionEventType, State};
+use nsm_protocol::networkservice::NetworkServiceRequest;
+use nsm_protocol::networkservice::network_service_client::NetworkServiceClient;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -119,7 +119,7 @@ impl Client {
     async fn prepare(&self) -> Result<(Dialled, Connection)> {
         let manager = manager::dial(&self.options).await?;
         let mut connection = Connection { path: self.granted.borrow().path.clone(), ..self.wanted.clone() };
-        protocol::path::prepare("hopmesh-wire", &manager.peer, &mut connection);
+        nsm_protocol::path::prepare("hopmesh-wire", &manager.peer, &mut connection);
         Ok((manager, connection))
     }
 }

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use ipnet::IpNet;
-use program::Options;
-use protocol::connection::{Connection, State};
+use sdk::Options;
+use nsm_protocol::connection::{Connection, State};
 
 use crate::agent::{self, Agent};
 use crate::client::Client;
@@ -44,7 +44,7 @@ impl Connect {
         let _entry = Agent::new(&id, &self.service, Some(&interface)).enter(options)?;
         let client =
             Client::new(options, &namespace, self.connection(id), [("name".into(), interface)].into());
-        let result = program::serve(async {
+        let result = sdk::serve(async {
             client
                 .request(State::Up)
                 .await

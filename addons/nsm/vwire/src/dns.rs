@@ -7,7 +7,7 @@ use std::rc::Rc;
 use anyhow::{Result, ensure};
 use hickory_proto::op::{Message, MessageType, OpCode, ResponseCode};
 use hickory_proto::rr::{RData, Record};
-use program::{Permit, Quota};
+use sdk::{Permit, Quota};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::task::spawn_local;
@@ -40,11 +40,11 @@ impl Resolver {
     pub(crate) fn start(self, router: &Namespace, family: IpAddr) -> Result<()> {
         let address = SocketAddr::new(unspecified(family), PORT);
         let (udp, tcp) =
-            router.enter(|| Ok((std::net::UdpSocket::bind(address)?, program::bind(address)?)))?;
+            router.enter(|| Ok((std::net::UdpSocket::bind(address)?, sdk::bind(address)?)))?;
         udp.set_nonblocking(true)?;
         spawn_local(self.clone().serve_datagrams(Rc::new(UdpSocket::from_std(udp)?)));
         let quota = Rc::new(quota());
-        spawn_local(program::accept(tcp, async move |stream: TcpStream| {
+        spawn_local(sdk::accept(tcp, async move |stream: TcpStream| {
             if let Some(_permit) = stream.peer_addr().ok().and_then(|client| quota(client.ip())) {
                 let _ended = timeout(DNS_CONNECTION_TIMEOUT, self.serve_stream(stream)).await;
             }

@@ -10,12 +10,12 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use ipnet::IpNet;
-use program::durable;
-use protocol::connection::Connection;
-use protocol::connectioncontext::{ConnectionContext, DnsConfig, DnsContext, IpContext, Route};
-use protocol::networkservice::NetworkServiceRequest;
-use protocol::networkservice::network_service_server::{NetworkService, NetworkServiceServer};
-use protocol::{Peer, Services, path};
+use sdk::durable;
+use nsm_protocol::connection::Connection;
+use nsm_protocol::connectioncontext::{ConnectionContext, DnsConfig, DnsContext, IpContext, Route};
+use nsm_protocol::networkservice::NetworkServiceRequest;
+use nsm_protocol::networkservice::network_service_server::{NetworkService, NetworkServiceServer};
+use nsm_protocol::{Peer, Services, path};
 use tokio::net::UnixListener;
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Request, Response, Status};
@@ -63,7 +63,7 @@ impl Endpoint {
 
     pub(crate) async fn serve(self: &Rc<Self>, listener: &UnixListener) {
         let (sender, mut calls) = mpsc::channel(1);
-        let mut server = std::pin::pin!(protocol::serve(
+        let mut server = std::pin::pin!(nsm_protocol::serve(
             listener,
             None,
             Services::default().with(NetworkServiceServer::new(Handler(sender)))
@@ -168,7 +168,7 @@ impl Addressing {
             requested: requested.flat_map(str::parse).map(|address: IpNet| address.addr()).collect(),
             excluded: ip.excluded_prefixes.iter().flat_map(|text| text.parse()).collect(),
         };
-        let lease = self.pool.borrow_mut().lease(&claim, program::unix_time())?;
+        let lease = self.pool.borrow_mut().lease(&claim, sdk::unix_time())?;
         let texts = |addresses: &[IpAddr]| {
             addresses.iter().map(|&one| IpNet::from(one).to_string()).collect::<Vec<_>>()
         };

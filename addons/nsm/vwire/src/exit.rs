@@ -67,7 +67,7 @@ pub(crate) struct Exit {
 impl Exit {
     pub(crate) fn start(host: Namespace, router: Namespace) -> Result<Self> {
         ensure!(!uplinks(&host)?.is_empty(), "an exit needs a default route: see `ip route`");
-        let [a, b, c] = program::random();
+        let [a, b, c] = sdk::random();
         let (name, mut undo) = (format!("hm-exit{a:02x}{b:02x}{c:02x}"), host.enter(|| Undo::new(&[]))?);
         undo.wait_for_children()?;
         undo.push(&format!("ip link delete {name}; nft delete table inet {name}"))?;

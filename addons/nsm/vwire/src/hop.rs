@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use anyhow::{Context, Result, ensure};
-use program::Options;
-use protocol::connection::{Connection, State};
-use protocol::connectioncontext::ConnectionContext;
+use sdk::Options;
+use nsm_protocol::connection::{Connection, State};
+use nsm_protocol::connectioncontext::ConnectionContext;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
@@ -49,7 +49,7 @@ struct Pair {
 impl Hops {
     pub(crate) fn new(options: &Options, namespace: &Namespace, labels: Map) -> Result<Self> {
         // Between the round numbers that people choose, and before the main table.
-        let tag = 10_001 + u16::from_ne_bytes(program::random()) % 10_000 * 2;
+        let tag = 10_001 + u16::from_ne_bytes(sdk::random()) % 10_000 * 2;
         let mut undo = namespace.enter(|| Undo::new(&[]))?;
         undo.push(&format!(
             "for family in -4 -6; do while ip $family rule delete priority {tag}; do :; done; done"

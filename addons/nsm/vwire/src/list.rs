@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, bail, ensure};
-use program::{Options, print_line, printable};
-use protocol::Dialled;
-use protocol::connection::{Connection, ConnectionEventType, State};
-use protocol::registry::NetworkService;
-use protocol::registry::network_service_registry_client::NetworkServiceRegistryClient;
+use sdk::{Options, print_line, printable};
+use nsm_protocol::Dialled;
+use nsm_protocol::connection::{Connection, ConnectionEventType, State};
+use nsm_protocol::registry::NetworkService;
+use nsm_protocol::registry::network_service_registry_client::NetworkServiceRegistryClient;
 use serde::Serialize;
 use serde_json::json;
 

@@ -18,7 +18,7 @@ mod registration;
 use std::process::ExitCode;
 
 use clap::Parser;
-use program::{Options, printable};
+use sdk::{Options, printable};
 
 /// Connect containers and namespaces to network services on any machine
 #[derive(Parser)]
@@ -49,7 +49,7 @@ enum Command {
 
 fn main() -> ExitCode {
     let Arguments { command, options } = Arguments::parse();
-    program::run(async {
+    sdk::run(async {
         match command {
             Command::Offer(offer) => agent::run(offer.foreground, offer.run(&options)).await,
             Command::Connect(connect) => agent::run(connect.foreground, connect.run(&options)).await,
@@ -75,7 +75,7 @@ fn is_plain(name: &str) -> bool {
 
 /// Eight random hexadecimal digits, which fit into the name of an interface.
 fn new_id() -> String {
-    format!("{:08x}", u32::from_ne_bytes(program::random()))
+    format!("{:08x}", u32::from_ne_bytes(sdk::random()))
 }
 
 fn sentence(error: &anyhow::Error) -> String {

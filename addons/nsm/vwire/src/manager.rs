@@ -1,18 +1,18 @@
 //! Calls to the manager, and the conventions that Hopmesh adds to the NSM API.
 
 use anyhow::{Context, Result};
-use program::Options;
-use protocol::connection::monitor_connection_client::MonitorConnectionClient;
-use protocol::connection::{Connection, ConnectionEvent, Mechanism, MonitorScopeSelector, PathSegment};
-use protocol::connectioncontext::IpContext;
-use protocol::networkservice::network_service_client::NetworkServiceClient;
-use protocol::registry::network_service_endpoint_registry_client::NetworkServiceEndpointRegistryClient;
-use protocol::registry::network_service_registry_client::NetworkServiceRegistryClient;
-use protocol::registry::{
+use sdk::Options;
+use nsm_protocol::connection::monitor_connection_client::MonitorConnectionClient;
+use nsm_protocol::connection::{Connection, ConnectionEvent, Mechanism, MonitorScopeSelector, PathSegment};
+use nsm_protocol::connectioncontext::IpContext;
+use nsm_protocol::networkservice::network_service_client::NetworkServiceClient;
+use nsm_protocol::registry::network_service_endpoint_registry_client::NetworkServiceEndpointRegistryClient;
+use nsm_protocol::registry::network_service_registry_client::NetworkServiceRegistryClient;
+use nsm_protocol::registry::{
     NetworkService, NetworkServiceEndpoint, NetworkServiceEndpointQuery, NetworkServiceEndpointResponse,
     NetworkServiceQuery,
 };
-use protocol::{Dialled, Peer, inode};
+use nsm_protocol::{Dialled, Peer, inode};
 use tonic::{Response, Status, Streaming};
 
 use crate::limits::{CALL_TIMEOUT, IDENTITY_MAX};
@@ -25,7 +25,7 @@ pub(crate) type Map = std::collections::BTreeMap<String, String>;
 pub(crate) const ON_BEHALF_OF: &str = "on-behalf-of";
 
 pub(crate) async fn dial(options: &Options) -> Result<Dialled> {
-    protocol::dial(&options.socket("nsm")).await.with_context(|| {
+    nsm_protocol::dial(&options.socket("nsm")).await.with_context(|| {
         format!(
             "cannot reach hopmesh-nsm; start it with `systemctl enable --now hopmesh-nsm@{}`",
             options.network

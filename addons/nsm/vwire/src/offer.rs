@@ -8,8 +8,8 @@ use std::rc::Rc;
 
 use anyhow::{Context, Result, bail, ensure};
 use ipnet::{IpNet, Ipv4Net};
-use program::Options;
-use protocol::registry::{Destination, Match, NetworkService};
+use sdk::Options;
+use nsm_protocol::registry::{Destination, Match, NetworkService};
 use serde_json::json;
 
 use crate::agent::{self, Agent};
@@ -101,7 +101,7 @@ impl Offer {
             )?;
             registration.keep().await
         };
-        let result = program::serve(async {
+        let result = sdk::serve(async {
             tokio::select! {
                 result = register => result,
                 () = endpoint.serve(&listener) => Ok(()),

@@ -38,7 +38,7 @@ pub(crate) fn entrance(share: Token, request: &Request<Incoming>) -> Reply {
     }
     let mut reply = text(StatusCode::SEE_OTHER, "");
     let headers = reply.headers_mut();
-    let browser = old.map_or_else(|| Token(program::random()), |old| old.browser);
+    let browser = old.map_or_else(|| Token(sdk::random()), |old| old.browser);
     append(headers, "location", "/");
     append(headers, "set-cookie", Cookie { share, browser }.to_header());
     if old.is_some_and(|old| old.share != share) {

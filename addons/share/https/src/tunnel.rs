@@ -13,7 +13,7 @@ use hyper::service::service_fn;
 use hyper::upgrade::{self, Upgraded};
 use hyper::{Request, Response, StatusCode, client, server};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use program::LocalExecutor;
+use sdk::LocalExecutor;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, split};
 use tokio::net::TcpStream;
 use tokio::sync::watch;

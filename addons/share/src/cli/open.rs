@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use anyhow::{Context, Result};
 use clap::Parser;
-use program::{Options, print_line};
+use sdk::{Options, print_line};
 use serde_json::json;
 
 use crate::directory::Known;
@@ -48,7 +48,7 @@ impl OpenCommand {
         let network = Network::new(0, &self.bootstrap).context("cannot open a UDP socket")?;
         let visitor = Visitor::new(network.clone(), link.clone(), &self.options);
         let report = |progress| self.report(progress, address, link.protocol);
-        let result = program::serve(visitor.run(&port, report)).await;
+        let result = sdk::serve(visitor.run(&port, report)).await;
         network.close().await;
         result
     }

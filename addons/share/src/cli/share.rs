@@ -4,8 +4,8 @@ use std::io::IsTerminal;
 
 use anyhow::{Context, Result, ensure};
 use clap::{Parser, Subcommand, value_parser};
-use program::control::call;
-use program::{Options, print_line, unix_time};
+use sdk::control::call;
+use sdk::{Options, print_line, unix_time};
 use serde_json::json;
 use tokio::time::timeout;
 

@@ -8,8 +8,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use data_encoding::BASE32_NOPAD;
-use program::Options;
-use program::durable;
+use sdk::Options;
+use sdk::durable;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::{KNOWN_NODES_MAX, KNOWN_TITLES_MAX};

@@ -1,7 +1,7 @@
 //! The owner's choices for an entry.
 
 use data_encoding::BASE32_NOPAD;
-use dht::limits::NAME_BYTES_MAX;
+use share_dht::limits::NAME_BYTES_MAX;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
@@ -47,7 +47,7 @@ impl std::fmt::Display for Listing {
 }
 
 fn title(text: &str) -> Result<String, String> {
-    let title = program::printable(text).trim().to_owned();
+    let title = sdk::printable(text).trim().to_owned();
     let fits = (1..=NAME_BYTES_MAX).contains(&title.len());
     fits.then_some(title).ok_or_else(|| format!("use 1 to {NAME_BYTES_MAX} bytes of text"))
 }

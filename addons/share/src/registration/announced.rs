@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use anyhow::Result;
-use program::Records;
+use sdk::Records;
 use tokio::sync::watch;
 use tokio::time::timeout;
 

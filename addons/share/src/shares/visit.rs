@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use anyhow::{Context, Result};
 use data_encoding::HEXLOWER;
-use program::{Node, Permit, Quota};
+use sdk::{Node, Permit, Quota};
 use rustix::process::{Resource, getrlimit};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;

@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use https::Certificate;
-use program::Options;
-use program::control::call;
-use program::durable;
+use share_https::Certificate;
+use sdk::Options;
+use sdk::control::call;
+use sdk::durable;
 use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
 use serde_json::{Value, json};

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 
 use anyhow::{Context, Result, bail, ensure};
-use https::Secret;
+use share_https::Secret;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
@@ -38,7 +38,7 @@ pub(crate) async fn create_link(
     let (_, offer) =
         owner::connect(agent, &id).await.with_context(|| format!("{name} cannot serve {domain}"))?;
     ensure!(offer.domain == domain, "{name} no longer serves {domain}: run this command again");
-    let secret = Secret(program::random());
+    let secret = Secret(sdk::random());
     check_dns(&secret.host(&domain, offer.is_wildcard), &name, &offer.addresses).await?;
     Ok(WebLink { url: offer.url(secret), gateway: name, gateway_id: id, secret: secret.0 })
 }

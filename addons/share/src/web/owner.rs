@@ -3,8 +3,8 @@
 use std::rc::Rc;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use https::{Browser, Denial, Secret};
-use program::{control, printable};
+use share_https::{Browser, Denial, Secret};
+use sdk::{control, printable};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::task::spawn_local;
@@ -43,7 +43,7 @@ async fn keep_tunnel(agent: &Rc<Agent>, shared: &Rc<Shared>, link: &WebLink) -> 
                 pause = WEB_RETRY;
                 let (own, shared) = (agent.clone(), shared.clone());
                 let tunnel =
-                    https::serve_tunnel(stream, async move |browser| admit(&own, &shared, browser).await);
+                    share_https::serve_tunnel(stream, async move |browser| admit(&own, &shared, browser).await);
                 tokio::select! {
                     _broken = tunnel => anyhow!("the connection has ended, and is being opened again"),
                     () = agent.node_is_down() => anyhow!("this machine's node is down: run `sudo hopmesh up`"),

@@ -6,8 +6,8 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::rc::Rc;
 
 use anyhow::{Context, Result, ensure};
-use https::{Certificate, Gateway, Secret};
-use program::{Quota, control};
+use share_https::{Certificate, Gateway, Secret};
+use sdk::{Quota, control};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -73,9 +73,9 @@ pub(crate) fn reload(agent: &Rc<Agent>) -> Result<()> {
 
 fn listen(agent: &Rc<Agent>) -> Result<JoinSet<()>> {
     let port = agent.settings.https_port;
-    let listener = match program::bind((Ipv6Addr::UNSPECIFIED, port).into()) {
+    let listener = match sdk::bind((Ipv6Addr::UNSPECIFIED, port).into()) {
         Err(error) if error.kind() != ErrorKind::AddrInUse => {
-            program::bind((Ipv4Addr::UNSPECIFIED, port).into())
+            sdk::bind((Ipv4Addr::UNSPECIFIED, port).into())
         }
         listener => listener,
     };
@@ -83,7 +83,7 @@ fn listen(agent: &Rc<Agent>) -> Result<JoinSet<()>> {
         format!("cannot listen on tcp/{port}; free it, or choose another port with HOPMESH_SHARE_HTTPS_PORT")
     })?;
     let (mut tasks, own) = (JoinSet::new(), agent.clone());
-    tasks.spawn_local(program::accept(listener, async move |stream| {
+    tasks.spawn_local(sdk::accept(listener, async move |stream| {
         serve_browser(&own.web.site, stream).await
     }));
     let own = agent.clone();
@@ -91,7 +91,7 @@ fn listen(agent: &Rc<Agent>) -> Result<JoinSet<()>> {
         let Some(node) = own.web.peers.accept(&mut stream).await.map(|(peer, _)| peer.id) else { return };
         let _gone = serve_owner(own.clone(), node, stream).await;
     };
-    tasks.spawn_local(program::listen_on_mesh(agent.node.clone(), WEB_PORT, serve));
+    tasks.spawn_local(sdk::listen_on_mesh(agent.node.clone(), WEB_PORT, serve));
     Ok(tasks)
 }
 

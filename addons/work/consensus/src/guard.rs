@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
-use model::{NodeId, Pod, Replica, State};
-use placement::Head;
-use placement::limits::{FENCE_MARGIN_MS, LOCK_INTERVAL_MS, LOCK_TTL_MS};
+use work_model::{NodeId, Pod, Replica, State};
+use work_placement::Head;
+use work_placement::limits::{FENCE_MARGIN_MS, LOCK_INTERVAL_MS, LOCK_TTL_MS};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -34,7 +34,7 @@ pub struct Seat {
     pub node_name: String,
     /// The DNS domain of the network.
     pub domain: String,
-    /// [`placement::Offer::disk`].
+    /// [`work_placement::Offer::disk`].
     pub disk: u64,
     /// The state directory in which `disk` is stored.
     pub directory: PathBuf,

@@ -1,4 +1,4 @@
-//! Deadlines and limits. Those of locks are in `placement::limits`, where the simulator uses them too.
+//! Deadlines and limits. Those of locks are in `work_placement::limits`, where the simulator uses them too.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! The requests behind a [`placement::Lock`].
+//! The requests behind a [`work_placement::Lock`].
 
 use anyhow::{Context, Result, bail, ensure};
 use data_encoding::BASE64;
-use placement::limits::LOCK_TTL_MS;
+use work_placement::limits::LOCK_TTL_MS;
 use serde_json::{Value, json};
 
 use crate::client::Client;
@@ -14,13 +14,13 @@ pub(crate) struct Lock {
     /// The value, in base64. By it, an agent that has restarted recognises its lock.
     owner: String,
     lease: Option<Value>,
-    state: placement::Lock,
+    state: work_placement::Lock,
 }
 
 impl Lock {
     pub(crate) fn new(name: &str, seat: &Seat) -> Self {
         let owner = BASE64.encode(format!("{} {:x}", seat.node, seat.disk).as_bytes());
-        Self { key: format!("/hopmesh/{name}"), owner, lease: None, state: placement::Lock::default() }
+        Self { key: format!("/hopmesh/{name}"), owner, lease: None, state: work_placement::Lock::default() }
     }
 
     /// Takes or renews the lock, and returns the new fence.
@@ -62,7 +62,7 @@ impl Lock {
 
     /// Frees the lock before its lease expires. That lease is never used again, so a late request is harmless.
     pub(crate) async fn release(&mut self, client: &mut Client) {
-        self.state = placement::Lock::default();
+        self.state = work_placement::Lock::default();
         if let Some(id) = self.lease.take() {
             let _expires_otherwise = client.call("lease/revoke", json!({ "ID": id })).await;
         }

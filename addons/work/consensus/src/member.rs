@@ -9,7 +9,7 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
-use program::durable;
+use sdk::durable;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -139,7 +139,7 @@ impl Membership {
 mod tests {
     use std::collections::BTreeMap;
 
-    use placement::{Founder, Head};
+    use work_placement::{Founder, Head};
 
     use super::*;
 
@@ -163,7 +163,7 @@ mod tests {
             domain: "home.internal".into(),
             disk: 1,
             directory: directory.path().into(),
-            state: tokio::sync::watch::channel(model::State::default()).1,
+            state: tokio::sync::watch::channel(work_model::State::default()).1,
         };
         assert_eq!(start(&Seat { disk: 2, ..seat.clone() }).await, None, "it has lost its disk");
         assert_eq!(start(&Seat { node: "d".into(), ..seat.clone() }).await, None, "it is no founder");

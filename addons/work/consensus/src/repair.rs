@@ -5,7 +5,7 @@
 
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
-use model::Phase;
+use work_model::Phase;
 use serde_json::json;
 
 use crate::client::{Client, Entry};

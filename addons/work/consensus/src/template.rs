@@ -1,7 +1,7 @@
 //! The workload that runs the members of an etcd.
 
-use model::{Container, Port, Template, Volume, Workload};
-use placement::Resources;
+use work_model::{Container, Port, Template, Volume, Workload};
+use work_placement::Resources;
 
 use crate::limits::MEMBER_MEMORY_BYTES;
 

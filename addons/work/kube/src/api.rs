@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use model::Cluster;
+use work_model::Cluster;
 use tokio::sync::Mutex;
 
 use crate::http::{self, Request, Response};

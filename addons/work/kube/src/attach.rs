@@ -5,7 +5,7 @@ use hyper::StatusCode;
 use hyper::header::{CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
-use model::{Attach, Cluster, FRAME_MAX, Frame, Replica, Stream};
+use work_model::{Attach, Cluster, FRAME_MAX, Frame, Replica, Stream};
 use serde_json::{Value, json};
 use tokio::io::ReadHalf;
 use tokio::time::timeout;

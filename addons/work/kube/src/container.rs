@@ -1,6 +1,6 @@
 //! Converts a Kubernetes container: its program, environment, mounts and resources.
 
-use model::{Container, Import, Volume};
+use work_model::{Container, Import, Volume};
 use serde_json::Value;
 
 use crate::json::Json;

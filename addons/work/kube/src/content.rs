@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use data_encoding::BASE64;
-use model::{Content, Labels, Port, Template, Workload};
+use work_model::{Content, Labels, Port, Template, Workload};
 use serde_json::{Value, json};
 
 use crate::container::Pod;

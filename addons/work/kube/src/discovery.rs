@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::Kind;
+use work_model::Kind;
 use serde_json::{Value, json};
 
 use crate::http::{self, Response};

@@ -1,6 +1,6 @@
 //! Access to JSON of any shape. Objects come from other members, and assigning to an index panics on the wrong type.
 
-use model::Labels;
+use work_model::Labels;
 use serde_json::{Value, json};
 
 /// A value of another type reads as empty. A path is a list of field names with dots between them.

@@ -32,14 +32,14 @@ mod write;
 
 use std::rc::Rc;
 
-use model::Cluster;
+use work_model::Cluster;
 use serde_json::json;
 use tokio::net::TcpListener;
 
 /// Answers requests whose path starts with `secret`, for ever. `listener` must be on the loopback interface.
 pub async fn serve(cluster: Rc<impl Cluster + 'static>, listener: TcpListener, secret: String) {
     let server = Rc::new(http::Server::new(api::Api::new(cluster), secret));
-    program::accept(listener, async move |stream| server.serve(stream).await).await;
+    sdk::accept(listener, async move |stream| server.serve(stream).await).await;
 }
 
 /// A configuration file for kubectl. The secret is in the URL, because kubectl sends no token without TLS.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use model::{Key, Kind};
+use work_model::{Key, Kind};
 use serde_json::Value;
 
 use crate::json::Json;

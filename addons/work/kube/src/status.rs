@@ -51,12 +51,12 @@ impl Status {
     }
 }
 
-impl From<model::Error> for Status {
-    fn from(error: model::Error) -> Self {
+impl From<work_model::Error> for Status {
+    fn from(error: work_model::Error) -> Self {
         match error {
-            model::Error::Invalid(message) => Self::invalid(message),
-            model::Error::Forbidden(message) => Self::forbidden(message),
-            model::Error::Unavailable(message) => Self::unavailable(message),
+            work_model::Error::Invalid(message) => Self::invalid(message),
+            work_model::Error::Forbidden(message) => Self::forbidden(message),
+            work_model::Error::Unavailable(message) => Self::unavailable(message),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use hyper::StatusCode;
-use model::State;
+use work_model::State;
 use tokio::sync::watch;
 
 use crate::json::Json;
@@ -38,7 +38,7 @@ impl Store {
     pub(crate) fn new(mut state: watch::Receiver<State>) -> Self {
         state.mark_changed();
         // This exceeds the versions of earlier runs.
-        let version = program::unix_time().as_micros().try_into().unwrap_or_default();
+        let version = sdk::unix_time().as_micros().try_into().unwrap_or_default();
         Self(RefCell::new(Cache { state, entries: BTreeMap::new(), history: VecDeque::new(), version }))
     }
 

@@ -3,7 +3,7 @@
 use std::iter::once;
 use std::rc::Rc;
 
-use model::Phase;
+use work_model::Phase;
 use serde_json::{Value, json};
 
 use crate::json::Json;
@@ -94,7 +94,7 @@ fn join(parts: impl Iterator<Item = String>) -> String {
 }
 
 fn age(created_unix: u64) -> String {
-    let seconds = program::unix_time().as_secs().saturating_sub(created_unix);
+    let seconds = sdk::unix_time().as_secs().saturating_sub(created_unix);
     let units = [(86_400, 'd'), (3600, 'h'), (60, 'm')];
     let (length, unit) = units.into_iter().find(|(length, _)| seconds >= 2 * length).unwrap_or((1, 's'));
     if created_unix == 0 { "<unknown>".into() } else { format!("{}{unit}", seconds / length) }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{Content, Key, Kind, Labels, Machine, Object, Phase, Replica, State};
+use work_model::{Content, Key, Kind, Labels, Machine, Object, Phase, Replica, State};
 use serde_json::{Value, json};
 
 use crate::content::HOSTNAME_LABEL;

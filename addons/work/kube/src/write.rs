@@ -4,7 +4,7 @@
 
 use hyper::header::{CONTENT_TYPE, WARNING};
 use hyper::{Method, StatusCode};
-use model::{Cluster, Content, Key, Manifest};
+use work_model::{Cluster, Content, Key, Manifest};
 use serde_json::{Value, json};
 
 use crate::api::Api;
@@ -23,7 +23,7 @@ impl<C: Cluster> Api<C> {
         let _writing = self.writing.lock().await;
         let object = request.json()?;
         id.name = match (object.at("metadata.name").text(), object.at("metadata.generateName").as_str()) {
-            ("", Some(prefix)) => format!("{prefix}{:05x}", program::unix_time().subsec_micros()),
+            ("", Some(prefix)) => format!("{prefix}{:05x}", sdk::unix_time().subsec_micros()),
             (name, _) => name.to_owned(),
         };
         Ok(self.save(&id, None, object, Managers::new(), request).await?.response())

@@ -101,7 +101,7 @@ async fn is_public(host: &str) -> Result<bool> {
     };
     // The runner has no network of its own.
     let machine = File::open("/proc/1/ns/net")?;
-    tokio::task::spawn_blocking(move || helper::inside(&machine, resolve)).await?
+    tokio::task::spawn_blocking(move || nsm_helper::inside(&machine, resolve)).await?
 }
 
 fn is_global(address: IpAddr) -> bool {

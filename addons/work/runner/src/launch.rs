@@ -8,7 +8,7 @@ use std::process::{Command, ExitCode};
 
 use anyhow::{Context, Result};
 use data_encoding::BASE64;
-use model::Container;
+use work_model::Container;
 
 /// The [`Container`] as JSON.
 pub(crate) const FILE: &str = "/.container";

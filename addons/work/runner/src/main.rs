@@ -48,10 +48,10 @@ enum Command {
 
 fn main() -> ExitCode {
     match Command::parse() {
-        Command::Serve => program::run(program::serve(server::serve())),
-        Command::Stop => program::run(pods::stop_all()),
+        Command::Serve => sdk::run(sdk::serve(server::serve())),
+        Command::Stop => sdk::run(pods::stop_all()),
         Command::Fence { network, pod } => {
-            program::run(async { fence::guard(&name::Name::new(&network, &pod)?) })
+            sdk::run(async { fence::guard(&name::Name::new(&network, &pod)?) })
         }
         Command::Launch { command } => launch::run(command.as_deref()),
     }

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use data_encoding::HEXLOWER;
-use program::durable;
+use sdk::durable;
 use ring::digest::{SHA256, digest};
-use runtime::check::label;
+use work_runtime::check::label;
 
 /// Has a directory `NETWORK/POD` for each pod. Only root can enter it.
 pub(crate) const PODS: &str = "/run/hopmesh-work-runner";

@@ -7,9 +7,9 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use helper::{Plan, Route};
-use model::Pod;
-use runtime::{Link, Redirect};
+use nsm_helper::{Plan, Route};
+use work_model::Pod;
+use work_runtime::{Link, Redirect};
 use rustix::mount::{UnmountFlags, mount_bind, unmount};
 use rustix::thread::UnshareFlags;
 use tokio::task::spawn_blocking;
@@ -33,13 +33,13 @@ pub(crate) async fn connect(name: &Name, link: Link) -> Result<OwnedFd> {
     // The kernel blocks while it moves a device, and fences must be extended meanwhile.
     spawn_blocking(move || {
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-            if !File::open(&path).is_ok_and(|file| helper::inside(&file, || Ok(())).is_ok()) {
+            if !File::open(&path).is_ok_and(|file| nsm_helper::inside(&file, || Ok(())).is_ok()) {
                 let created = std::thread::scope(|scope| scope.spawn(|| create(&path)).join());
                 created
                     .map_err(|_| anyhow!("the runner has failed"))?
                     .context("cannot create a network namespace")?;
             }
-            helper::replace(File::open(path)?, &plan).await
+            nsm_helper::replace(File::open(path)?, &plan).await
         })
     })
     .await?
@@ -76,7 +76,7 @@ pub(crate) async fn redirect(name: &Name, ports: &[Redirect]) -> Result<()> {
     fs::write(&file, format!("flush ruleset\ntable inet work {{\n{}}}\n", chains.concat()))?;
     let namespace = File::open(name.path(NAMESPACE))?;
     let nft = move || Ok(Command::new("nft").arg("--file").arg(file).output()?);
-    let output = spawn_blocking(move || helper::inside(&namespace, nft)).await??;
+    let output = spawn_blocking(move || nsm_helper::inside(&namespace, nft)).await??;
     ensure!(output.status.success(), "cannot redirect ports: {}", String::from_utf8_lossy(&output.stderr));
     Ok(())
 }

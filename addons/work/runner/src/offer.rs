@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use anyhow::{Result, ensure};
-use model::{Container, Offer};
-use program::durable;
+use work_model::{Container, Offer};
+use sdk::durable;
 use rustix::process::{Resource, getrlimit};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};

@@ -8,7 +8,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use model::Frame;
+use work_model::Frame;
 use rustix::process::{Pid, Resource, Signal, getpgid, getrlimit, kill_process_group};
 use serde_json::Value::Null;
 use serde_json::{Value, json};

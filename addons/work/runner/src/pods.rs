@@ -9,8 +9,8 @@ use std::sync::{Arc, Weak};
 
 use anyhow::{Context, Result, ensure};
 use data_encoding::BASE64;
-use model::{Container, Pod, PodStatus};
-use runtime::check;
+use work_model::{Container, Pod, PodStatus};
+use work_runtime::check;
 use rustix::fs::{StatVfsMountFlags, statvfs};
 use rustix::mount::{MountFlags, UnmountFlags, mount_bind_recursive, mount_remount, unmount};
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
@@ -126,7 +126,7 @@ impl Pods {
             }
         }
         name.write(CONTEXT, pod.context)?;
-        name.write(INSTANCE, u32::from_ne_bytes(program::random()).to_string())?;
+        name.write(INSTANCE, u32::from_ne_bytes(sdk::random()).to_string())?;
         name.write(CONTAINERS, serde_json::to_vec(&pod.containers)?)?;
         self.supervise(name, &Health::Starting);
         drop(locked);

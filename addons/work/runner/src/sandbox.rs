@@ -10,9 +10,9 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use model::Container;
-use runtime::check::SHARED;
-use runtime::limits::{PATH_BYTES_MAX, PATHS_MAX};
+use work_model::Container;
+use work_runtime::check::SHARED;
+use work_runtime::limits::{PATH_BYTES_MAX, PATHS_MAX};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
 use crate::bus::{self, Properties};
@@ -184,6 +184,6 @@ mod tests {
 
     #[test]
     fn the_paths_that_the_runner_creates_are_reserved() {
-        assert!(LINKS.iter().map(|link| link.0).chain([launch::FILE]).eq(runtime::check::CREATED));
+        assert!(LINKS.iter().map(|link| link.0).chain([launch::FILE]).eq(work_runtime::check::CREATED));
     }
 }

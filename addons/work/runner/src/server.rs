@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use api::DescriptorStream;
-use model::Attach;
-use runtime::check;
-use runtime::message::{Action, Request, receive, send};
+use work_model::Attach;
+use work_runtime::check;
+use work_runtime::message::{Action, Request, receive, send};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::net::{UnixListener, UnixStream};

@@ -3,7 +3,7 @@
 use std::process::Stdio;
 
 use anyhow::{Context, Error, Result, anyhow};
-use model::{FRAME_MAX, Frame};
+use work_model::{FRAME_MAX, Frame};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, Interest};
 use tokio::net::UnixStream;

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
-use model::Container;
+use work_model::Container;
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use tokio::io::unix::AsyncFd;
 use tokio::sync::Mutex;
@@ -52,7 +52,7 @@ pub(crate) enum Health {
     Failed(String),
 }
 
-/// A container of a pod, after [`runtime::check`].
+/// A container of a pod, after [`work_runtime::check`].
 pub(crate) struct Task {
     pub(crate) name: Name,
     pub(crate) container: Container,

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use data_encoding::{BASE64, HEXLOWER};
-use model::Frame;
+use work_model::Frame;
 use rustix::process::Pid;
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
@@ -67,7 +67,7 @@ impl Runtime for Bus {
             ["StandardInputFileDescriptor", "StandardOutputFileDescriptor", "StandardErrorFileDescriptor"];
         properties.extend(names.into_iter().zip(theirs.map(|end| zbus::Fd::from(end).into())));
         properties.push(("KillSignal", rustix::process::Signal::KILL.as_raw().into()));
-        let unit = COMMANDS.replace('*', &HEXLOWER.encode(&program::random::<8>()));
+        let unit = COMMANDS.replace('*', &HEXLOWER.encode(&sdk::random::<8>()));
         self.start(&unit, &["launch", &BASE64.encode(&serde_json::to_vec(command)?)], properties).await?;
 
         // systemd keeps its ends open for as long as the unit exists.

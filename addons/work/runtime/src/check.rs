@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
-use model::Container;
+use work_model::Container;
 
 use crate::limits::{CONTAINERS_MAX, LABEL_MAX, PATH_BYTES_MAX, PATHS_MAX};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use api::DescriptorStream;
-use model::{Attach, Container, Offer, Pod, PodStatus, Stream};
+use work_model::{Attach, Container, Offer, Pod, PodStatus, Stream};
 use serde::de::DeserializeOwned;
 use tokio::net::UnixStream;
 use tokio::sync::watch;

@@ -1,7 +1,7 @@
 //! The messages between the agent and the runner.
 
 use anyhow::{Result, ensure};
-use model::{Attach, Container, Offer, Pod, Port};
+use work_model::{Attach, Container, Offer, Pod, Port};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use placement::limits::{LOCK_INTERVAL_MS, LOCK_TTL_MS};
-use placement::{Lock, LockRequest, Slot};
+use work_placement::limits::{LOCK_INTERVAL_MS, LOCK_TTL_MS};
+use work_placement::{Lock, LockRequest, Slot};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
 

@@ -1,6 +1,6 @@
 //! The times at which processes have run.
 
-use placement::Slot;
+use work_placement::Slot;
 
 /// A period in which the process of a replica could act.
 #[derive(Debug, Clone, PartialEq)]

@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use placement::limits::RENEWAL_S;
-use placement::{Planner, Slot, SlotState};
+use work_placement::limits::RENEWAL_S;
+use work_placement::{Planner, Slot, SlotState};
 use rand_chacha::ChaCha8Rng;
 
 use crate::etcd::{Etcd, Session};
@@ -32,7 +32,7 @@ pub(crate) struct Machine {
     pub(crate) index: usize,
     pub(crate) condition: Condition,
     pub(crate) side: usize,
-    pub(crate) own: Rc<placement::Machine>,
+    pub(crate) own: Rc<work_placement::Machine>,
     pub(crate) registry: Registry,
     pub(crate) planner: Planner,
     pub(crate) pods: Vec<Pod>,

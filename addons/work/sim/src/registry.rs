@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use placement::limits::LEASE_S;
-use placement::{Head, Machine, Spec, View, winner};
+use work_placement::limits::LEASE_S;
+use work_placement::{Head, Machine, Spec, View, winner};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use placement::{Head, Offer, Planner, Resources, Slot, SlotState, Spec, View};
+use work_placement::{Head, Offer, Planner, Resources, Slot, SlotState, Spec, View};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
@@ -52,7 +52,7 @@ impl World {
             index,
             condition: Condition::Up,
             side: 0,
-            own: Rc::new(placement::Machine {
+            own: Rc::new(work_placement::Machine {
                 name: name(index),
                 offer: Some(offer.clone()),
                 ..Default::default()
@@ -99,7 +99,7 @@ impl World {
     }
 
     /// Changes the offer or the settings of a machine, even of a silent one.
-    pub fn configure(&mut self, machine: usize, change: impl Fn(&mut placement::Machine)) {
+    pub fn configure(&mut self, machine: usize, change: impl Fn(&mut work_placement::Machine)) {
         change(Rc::make_mut(&mut self.machines[machine].own));
         self.machines
             .iter_mut()
@@ -127,7 +127,7 @@ impl World {
     /// Switches a machine off, and removes its records once the last ones have arrived.
     pub fn revoke(&mut self, machine: usize) {
         self.set(machine, Condition::Off);
-        self.run(placement::limits::LEASE_S.into());
+        self.run(work_placement::limits::LEASE_S.into());
         self.machines.iter_mut().for_each(|other| drop(other.registry.view.machines.remove(&name(machine))));
     }
 

@@ -4,8 +4,8 @@ use std::io::{Write, stderr, stdin, stdout};
 
 use anyhow::{Context, Result, ensure};
 use futures_util::future::join_all;
-use model::{Attach, FRAME_MAX, Frame, Phase, Replica};
-use program::{Options, control, print_line};
+use work_model::{Attach, FRAME_MAX, Frame, Phase, Replica};
+use sdk::{Options, control, print_line};
 use rustix::termios::{OptionalActions, tcgetattr, tcgetwinsize, tcsetattr};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::UnixStream;

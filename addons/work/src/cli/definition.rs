@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
 use data_encoding::BASE64;
-use model::{Container, Labels, Template, Volume, Workload};
+use work_model::{Container, Labels, Template, Volume, Workload};
 use serde::Deserialize;
 use serde_json::Value;
 

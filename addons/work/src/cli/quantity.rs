@@ -1,7 +1,7 @@
 //! Parses the values of options.
 
 use anyhow::{Context, Result, ensure};
-use model::Port;
+use work_model::Port;
 
 /// As in systemd, the units are powers of 1024.
 pub(super) fn bytes(text: &str) -> Result<u64> {

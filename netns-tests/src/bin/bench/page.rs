@@ -8,7 +8,7 @@ use std::path::Path;
 /// # Errors
 /// Returns an error message if the page cannot be read or written, or has no such marks.
 pub(crate) fn write(name: &str, text: &str) -> Result<(), String> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/performance.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/internals/performance.md");
     let failed = |error| format!("cannot use {}: {error}", path.display());
     let page = fs::read_to_string(&path).map_err(failed)?;
     let [begin, end] = marks(name);

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use engine::ConnectionId;
+use hub_engine::ConnectionId;
 
 pub(crate) type Packet = BTreeMap<String, String>;
 

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use broker::Broker;
-use engine::{ConnectionId, Engine, Grants};
+use hub_broker::Broker;
+use hub_engine::{ConnectionId, Engine, Grants};
 
 pub(crate) type Mesh = hub_sim::Mesh<Broker>;
 

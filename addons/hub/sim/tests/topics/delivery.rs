@@ -1,6 +1,6 @@
 //! Delivery across failures, and the limits of queues.
 
-use engine::Grants;
+use hub_engine::Grants;
 
 use crate::client::{Client, NOTHING, SECOND, counter, mesh, numbers, packet, text};
 

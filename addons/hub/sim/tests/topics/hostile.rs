@@ -1,6 +1,6 @@
 //! Grants, and clients and hubs that break the rules.
 
-use engine::{Action, Engine, Grants};
+use hub_engine::{Action, Engine, Grants};
 
 use crate::client::{Client, Mesh, NOTHING, SECOND, counter, mesh, packet, text};
 

@@ -1,6 +1,6 @@
 //! No client or hub can use up the time or the space of the others.
 
-use engine::{Engine, Grants};
+use hub_engine::{Engine, Grants};
 
 use crate::client::{Client, Mesh, SECOND, counter, mesh, numbers, packet, text};
 

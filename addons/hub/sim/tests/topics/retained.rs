@@ -1,7 +1,7 @@
 //! Retained messages.
 
-use broker::{Broker, TopicSummary};
-use engine::{Grants, Start};
+use hub_broker::{Broker, TopicSummary};
+use hub_engine::{Grants, Start};
 
 use crate::client::{Client, Mesh, NOTHING, SECOND, beginning, counter, mesh};
 
@@ -112,7 +112,7 @@ fn the_newer_value_wins_after_a_clock_has_jumped() {
     for (hub, seconds, value) in [(1, 1_800_000_001, "old"), (0, 1_800_000_031, "new")] {
         // Only the wall clock advances, as in a suspend. A tie would go to hub 1.
         let unix = seconds * SECOND;
-        mesh.with(hub, |broker, now| engine::Engine::set_wall_clock(broker, unix, now));
+        mesh.with(hub, |broker, now| hub_engine::Engine::set_wall_clock(broker, unix, now));
         Client::clean(mesh, hub).retain(mesh, "t", value);
     }
     assert_eq!(Client::clean(mesh, 0).subscribe(mesh, "t").collect(mesh), ["new"]);

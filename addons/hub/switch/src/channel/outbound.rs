@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use engine::Bytes;
+use hub_engine::Bytes;
 
 use super::{Channel, Item};
 use crate::frame::{self, Reply};

@@ -4,7 +4,7 @@
 mod memory;
 
 use memory::{key, with_cluster};
-use model::{Cluster, Content, Kind, Manifest, Replica, Workload};
+use work_model::{Cluster, Content, Kind, Manifest, Replica, Workload};
 use serde_json::{Value, json};
 
 const DEPLOYMENTS: &str = "apis/apps/v1/namespaces/default/deployments";

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use model::{
+use work_model::{
     Attach, Cluster, Content, Error, Key, Kind, Machine, Manifest, Object, Replica, State, Stream, Workload,
 };
 use serde_json::Value;
@@ -23,7 +23,7 @@ pub(crate) async fn with_cluster(test: impl AsyncFnOnce(&Memory)) {
     let memory =
         Rc::new(Memory { state: watch::Sender::new(state), port: listener.local_addr().unwrap().port() });
     let run = async {
-        spawn_local(kube::serve(memory.clone(), listener, "secret".into()));
+        spawn_local(work_kube::serve(memory.clone(), listener, "secret".into()));
         test(&memory).await;
     };
     LocalSet::new().run_until(run).await;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use placement::{Resources, Spec, founders, why};
+use work_placement::{Resources, Spec, founders, why};
 use work_sim::{BROKEN, Condition, GIB, World, name, spec};
 
 use crate::{SEEDS, percentiles, running, worlds};

@@ -1,6 +1,6 @@
 //! Machines and networks that fail.
 
-use placement::{Slot, SlotState, Spec};
+use work_placement::{Slot, SlotState, Spec};
 use work_sim::Condition::{Asleep, Hung, Off, Up};
 use work_sim::{name, overlap, spec};
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use placement::{SlotState, Spec};
+use work_placement::{SlotState, Spec};
 use work_sim::{Condition, World, spec};
 
 use crate::percentiles;

@@ -4,7 +4,7 @@ mod changes;
 mod faults;
 mod large;
 
-use placement::Spec;
+use work_placement::Spec;
 use work_sim::World;
 
 /// Each scenario runs with this many seeds.
