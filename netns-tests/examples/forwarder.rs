@@ -5,8 +5,8 @@
 use std::error::Error;
 use std::net::SocketAddr;
 
-use hopmesh::io::poll::{Poll, Wake};
-use hopmesh::io::udp::{Family, ReceiveBuffers, SocketId, Udp};
+use platform::poll::{Poll, Wake};
+use platform::udp::{Family, ReceiveBuffers, SocketId, Udp};
 
 /// Batches taken before the loop sleeps again, as the daemon's worker does.
 const BATCHES_MAX: usize = 4;

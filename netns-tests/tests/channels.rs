@@ -135,8 +135,9 @@ fn the_documented_example_and_mqtt_js_run_in_chromium() {
     let [a, b] = &machines;
     let [at_a, at_b] = hubs(&machines);
     let example = |hub: &Hub, name: &str| {
-        let (_, rest) =
-            include_str!("../../addons/hub/README.md").split_once(&format!("```js\n// {name}.mjs\n")).unwrap();
+        let (_, rest) = include_str!("../../addons/hub/README.md")
+            .split_once(&format!("```js\n// {name}.mjs\n"))
+            .unwrap();
         rest.split_once("```").unwrap().0.replace("ws://127.0.0.1:8083/TOKEN", &hub.token(name))
     };
     let _server = node(a, &example(&at_a, "server"), &Value::Null);

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
 
-use hopmesh::io::udp::{TEST, Udp};
 use netns_tests::{Fault, Internet, Lab, LinkConditions, Machine, Rng, Underlay, hashed_transfer};
+use platform::udp::{TEST, Udp};
 
 /// Number of datagrams in a batch.
 const TRAIN: usize = 20;

@@ -26,7 +26,7 @@ use tonic::body::Body;
 use tonic::codegen::BoxFuture;
 
 use super::authorization::{Access, Caller};
-use crate::io::connections::{Calls, Connections};
+use platform::connections::{Calls, Connections};
 
 /// The response to one request, as the servers that tonic generates return it.
 pub type GrpcFuture = BoxFuture<Response<Body>, Infallible>;

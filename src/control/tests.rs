@@ -18,7 +18,7 @@ use tonic::{Code, Status};
 use super::authorization::tests::{owner, user};
 use super::server::{CONNECTIONS_PER_USER_MAX, converse};
 use super::*;
-use crate::io::connections::Calls;
+use platform::connections::Calls;
 
 /// A service that passes each call to the test, which replies later.
 #[derive(Clone)]

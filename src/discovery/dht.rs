@@ -13,9 +13,9 @@ mod polling;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
-use crate::io::mark::{mark, socket_at};
 use config::HostPort;
 use mainline::async_dht::AsyncDht;
+use platform::mark::{mark, socket_at};
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};

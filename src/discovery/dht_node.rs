@@ -16,7 +16,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::dht::entries;
 use super::seeds;
-use crate::io::clock;
+use platform::clock;
 
 /// Requests per address in one [`WINDOW`]: a member sends about 100 in its busiest second.
 const REQUESTS_MAX: u32 = 200;

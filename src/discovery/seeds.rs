@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use config::HostPort;
 use tokio::task::JoinSet;
 
-use crate::io::clock;
+use platform::clock;
 
 /// How long a result is used: a changed home address is found within this time.
 pub const AGAIN_AFTER: Duration = Duration::from_secs(600);

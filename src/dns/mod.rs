@@ -77,7 +77,7 @@ use tokio::net::{TcpListener, UdpSocket};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::io::dns::{DnsBindError, bind, bind_privileged};
+use platform::dns::{DnsBindError, bind, bind_privileged};
 use server::{Listening, Shared, Sockets};
 
 pub use client::ask;

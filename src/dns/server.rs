@@ -26,7 +26,7 @@ use super::limits::{
     TCP_CONNECTIONS_PER_SOURCE,
 };
 use super::message::{ResponseSummary, Transport, respond, respond_nowhere, respond_unable, unknown};
-use crate::io::connection_limit::{ConnectionLimit, Permit};
+use crate::connection_limit::{ConnectionLimit, Permit};
 
 /// The addresses and their sockets. The map is replaced as a whole, so that a change never waits for the thread.
 pub(super) type Listening = BTreeMap<SocketAddr, Arc<Sockets>>;

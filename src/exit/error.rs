@@ -1,7 +1,7 @@
 //! Errors of the kill switch, each with a solution.
 
-use crate::io::netlink::NetlinkError;
 use crate::store::StoreError;
+use platform::netlink::NetlinkError;
 
 /// Why the kill switch could not be changed.
 #[derive(Debug, thiserror::Error)]

@@ -12,7 +12,7 @@
 //! switch is closed.
 //!
 //! **Must never** open a kill switch that the user has closed. Neither a stop nor a crash nor
-//! [`crate::daemon::restore_host`] opens it.
+//! [`crate::driver::restore_host`] opens it.
 
 mod error;
 mod record;
@@ -25,10 +25,10 @@ use std::path::Path;
 
 use ipnet::IpNet;
 
-use crate::io::mark::MARK;
-use crate::io::netlink::{Netlink, NetlinkError};
-use crate::io::nftables;
 use crate::store::StateDirectory;
+use platform::mark::MARK;
+use platform::netlink::{Netlink, NetlinkError};
+use platform::nftables;
 use record::{Record, Saved};
 
 /// The traffic that the kill switch lets through.

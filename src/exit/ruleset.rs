@@ -6,8 +6,8 @@ use std::fmt::Write;
 use ipnet::IpNet;
 
 use super::KillSwitchPlan;
-use crate::io::mark::MARK;
-use crate::io::nftables::removal;
+use platform::mark::MARK;
+use platform::nftables::removal;
 
 /// Multicast and broadcast addresses of a local network, which routers do not forward.
 const LAN_V4: [&str; 2] = ["224.0.0.0/24", "255.255.255.255"];

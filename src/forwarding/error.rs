@@ -3,8 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
-use crate::io::netlink::NetlinkError;
 use crate::store::StoreError;
+use platform::netlink::NetlinkError;
 
 /// Why forwarding failed, or a change could not be undone.
 #[derive(Debug, thiserror::Error)]

@@ -29,10 +29,10 @@ use ipnet::IpNet;
 use wire::record::AdvertisedRoute;
 
 use crate::dns::PortRedirect;
-use crate::io::netlink::Netlink;
-use crate::io::nftables;
 use crate::store::StateDirectory;
 use journal::Undo;
+use platform::netlink::Netlink;
+use platform::nftables;
 use switch::Switch;
 
 /// The packets that the machine accepts and forwards.

@@ -16,8 +16,8 @@ use wire::record::AdvertisedRoute;
 use super::ForwardingPlan;
 use super::switch::Switch;
 use crate::dns::PortRedirect;
-use crate::io::mark::MARK;
-use crate::io::nftables::removal;
+use platform::mark::MARK;
+use platform::nftables::removal;
 
 /// The rules for a plan. `off` lists the families for which forwarding was off: for them, only our own traffic is
 /// forwarded.

@@ -6,7 +6,7 @@ use boringtun::noise::TunnResult;
 use overlay::HostedGuest;
 
 use super::*;
-use crate::io::clock;
+use platform::clock;
 
 /// Longer than any step takes unless something is broken.
 const PATIENCE: Duration = Duration::from_secs(10);

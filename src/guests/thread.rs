@@ -14,7 +14,7 @@ use super::Guests;
 use super::guest::Guest;
 use super::handshake_limiter::GuestThreadMessage;
 use super::limits::{HANDSHAKES_PER_SECOND, QUEUED_LENGTH_MAX, TICK};
-use crate::io::clock;
+use platform::clock;
 
 /// Handle of the running thread.
 pub(crate) struct GuestThread {

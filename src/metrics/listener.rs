@@ -14,7 +14,7 @@ use hyper::{Method, StatusCode};
 use tokio::net::TcpListener;
 
 use super::exposition::CONTENT_TYPE;
-use crate::io::loopback::{self, HttpResponse, hosts, is_meant, text, with_status};
+use platform::loopback::{self, HttpResponse, hosts, is_meant, text, with_status};
 
 const PLAIN: &str = "text/plain; charset=utf-8";
 

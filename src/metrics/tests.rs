@@ -15,7 +15,7 @@ use wire::Name;
 
 use super::{EventCounters, Listener, Observed, PEERS_MAX, ProxyCounts, WireCounts, render, serve};
 use crate::dns::Counted;
-use crate::io::clock;
+use platform::clock;
 
 fn name(text: &str) -> Name {
     text.parse().unwrap()

@@ -21,8 +21,8 @@ use super::limits::{
 use super::tcp::{self, Connections};
 use super::udp::{self, Associations};
 use super::{Common, Presence, ProxyError};
-use crate::io::connection_limit::ConnectionLimit;
-use crate::io::proxy::{self, Obstacle, obstacle};
+use crate::connection_limit::ConnectionLimit;
+use platform::proxy::{self, Obstacle, obstacle};
 
 /// The thread that forwards all traffic. Dropping this ends its tasks.
 #[derive(Debug)]

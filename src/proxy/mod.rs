@@ -38,7 +38,7 @@ use tokio::sync::Semaphore;
 use wire::Name;
 use wire::service::{Protocol, Version};
 
-use crate::io::connection_limit::ConnectionLimit;
+use crate::connection_limit::ConnectionLimit;
 use counters::Counters;
 use limits::{
     ASSOCIATION_IDLE, ASSOCIATIONS_MAX, ASSOCIATIONS_PER_SOURCE_MAX, CONNECTIONS_MAX,

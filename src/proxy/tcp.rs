@@ -11,8 +11,8 @@ use tokio::task::JoinSet;
 
 use super::limits::{CHUNK_LENGTH, SOCKET_AGAIN};
 use super::{Common, counters::Counters};
-use crate::io::connection_limit::{ConnectionLimit, Permit};
-use crate::io::proxy::{prepare, reset_when_closed};
+use crate::connection_limit::{ConnectionLimit, Permit};
+use platform::proxy::{prepare, reset_when_closed};
 
 /// State that the connections of one proxied service share.
 #[derive(Debug)]

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::limits::{BATCH, DATAGRAM_LENGTH_MAX, SOCKET_AGAIN, WAITING_MAX};
 use super::{Common, Presence, counters::Counters};
-use crate::io::connection_limit::{ConnectionLimit, Permit};
+use crate::connection_limit::{ConnectionLimit, Permit};
 
 /// State that the UDP clients of one proxied service share.
 #[derive(Debug)]

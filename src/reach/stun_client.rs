@@ -13,7 +13,7 @@ use super::limits::{
     STUN_ADDRESSES_MAX, STUN_INTERVAL, STUN_NAME_LIFE, STUN_RETRANSMISSIONS_MAX, STUN_RETRANSMIT,
 };
 use super::stun;
-use crate::io::entropy;
+use platform::entropy;
 
 /// An action for the driver, returned by [`StunClient::poll_output`].
 #[derive(Debug, Clone, PartialEq, Eq)]

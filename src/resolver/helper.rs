@@ -23,9 +23,9 @@ use super::host::Host;
 use super::limits::{HELPER_INTERFACES_MAX, HELPER_MESSAGE_LENGTH_MAX, HELPER_WAIT};
 use super::plan::ResolverPlan;
 use super::{Resolver, file, journal, network_manager, resolvconf, restore};
-use crate::io::host::effective_uid;
-use crate::io::tun;
 use crate::store::StateDirectory;
+use platform::host::effective_uid;
+use platform::tun;
 
 /// The socket on which systemd listens (`systemd/hopmesh-resolver.socket`), relative to the host's root.
 const SOCKET: &str = "run/hopmesh-resolver.socket";

@@ -16,8 +16,8 @@ use super::host::Host;
 use super::journal::{self, Undo};
 use super::limits::{PROGRAM_WAIT, WORDS_LENGTH_MAX};
 use super::plan::ResolverPlan;
-use crate::io::subprocess::first_words;
 use crate::store::StateDirectory;
+use platform::subprocess::first_words;
 
 /// Prefix of our records' names.
 const RECORD: &str = "vpn.";

@@ -12,8 +12,8 @@ use super::erase::{erase, is_temporary};
 use super::error::{Precaution, StoreError};
 use super::reserve::RESERVE_FILE;
 use super::{CONTENT_SIZE_MAX, EXTENSION, StateFile, frame};
-use crate::io::host::effective_uid;
-use crate::io::lock::{LOCK_FILE, StateLock};
+use platform::host::effective_uid;
+use platform::lock::{LOCK_FILE, StateLock};
 
 /// The user ID of root.
 const ROOT: u32 = 0;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
 
-use crate::io::lock::LockError;
+use platform::lock::LockError;
 
 use super::frame::Damage;
 

@@ -55,7 +55,11 @@ pub(crate) const CRATES: [Crate; 35] = [
     below("hopmesh-hub-engine", "addons/hub/engine", &[]),
     below("hopmesh-hub-broker", "addons/hub/broker", &["hopmesh-hub-engine"]),
     below("hopmesh-hub-switch", "addons/hub/switch", &["hopmesh-hub-engine"]),
-    below("hopmesh-hub-sim", "addons/hub/sim", &["hopmesh-hub-broker", "hopmesh-hub-engine", "hopmesh-hub-switch"]),
+    below(
+        "hopmesh-hub-sim",
+        "addons/hub/sim",
+        &["hopmesh-hub-broker", "hopmesh-hub-engine", "hopmesh-hub-switch"],
+    ),
     above(
         "hopmesh-hub",
         "addons/hub",
@@ -112,13 +116,7 @@ pub(crate) const CRATES: [Crate; 35] = [
     above(
         "hopmesh-work-runner",
         "addons/work/runner",
-        &[
-            "hopmesh-api",
-            "hopmesh-sdk",
-            "hopmesh-nsm-helper",
-            "hopmesh-work-model",
-            "hopmesh-work-runtime",
-        ],
+        &["hopmesh-api", "hopmesh-sdk", "hopmesh-nsm-helper", "hopmesh-work-model", "hopmesh-work-runtime"],
     ),
     below("hopmesh-work-sim", "addons/work/sim", &["hopmesh-work-placement"]),
     below("hopmesh-share-dht", "addons/share/dht", &[]),

@@ -16,8 +16,10 @@ const LISTS: [(&str, &str); 2] = [
         "4d2da12c60256d980f9aef7c9c4b4cae3f31b6e0b899fa234686c5072a4f1bfc",
     ),
 ];
-/// All files in the folders below these are samples.
-const PARENTS: [&str; 2] = ["tests/compatibility", "src/daemon/state/tests"];
+/// All files in the folders below this one are samples.
+const PARENT: &str = "tests/compatibility";
+/// The lists are frozen too, so they still name some samples by this former folder.
+const FORMER_PARENT: &str = "src/daemon/state/tests";
 
 /// The SHA-256 of a file of the repository in hexadecimal; `None` if it is missing.
 fn checksum(path: &str) -> Option<String> {
@@ -27,7 +29,7 @@ fn checksum(path: &str) -> Option<String> {
 
 #[test]
 fn frozen_samples_are_unchanged() {
-    let lists = LISTS.map(|(path, _)| text(&root().join(path))).concat();
+    let lists = LISTS.map(|(path, _)| text(&root().join(path))).concat().replace(FORMER_PARENT, PARENT);
     let lines = lists.lines().map(|line| line.split_once("  ").expect("the format of sha256sum"));
     let frozen: Vec<_> = lines.map(|(sum, path)| (path, sum)).chain(LISTS).collect();
     let mut wrong = Vec::new();
@@ -36,11 +38,10 @@ fn frozen_samples_are_unchanged() {
             wrong.push(format!("{path} is frozen: restore it, and make the code read it"));
         }
     }
-    for parent in PARENTS.map(|parent| root().join(parent)) {
-        for file in files_below(&parent).iter().filter(|file| file.parent() != Some(&parent)) {
-            if !frozen.iter().any(|(path, _)| root().join(path) == *file) {
-                wrong.push(format!("{} has no checksum: see tests/compatibility/README.md", file.display()));
-            }
+    let parent = root().join(PARENT);
+    for file in files_below(&parent).iter().filter(|file| file.parent() != Some(&parent)) {
+        if !frozen.iter().any(|(path, _)| root().join(path) == *file) {
+            wrong.push(format!("{} has no checksum: see tests/compatibility/README.md", file.display()));
         }
     }
     assert_none(&wrong);

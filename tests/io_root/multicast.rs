@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use hopmesh::io::multicast::{Interface, Multicast, ReceivedBeacon};
-use hopmesh::io::netlink::Netlink;
+use platform::multicast::{Interface, Multicast, ReceivedBeacon};
+use platform::netlink::Netlink;
 
 use crate::namespace::{add_interface, alone_with_netlink, ip};
 

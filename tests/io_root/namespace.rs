@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::thread;
 
-use hopmesh::io::netlink::Netlink;
+use platform::netlink::Netlink;
 use rustix::mount::{MountPropagationFlags, mount_change};
 use rustix::thread::{CapabilitySet, UnshareFlags, capabilities, set_capabilities};
 

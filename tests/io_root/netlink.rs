@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use hopmesh::io::netlink::{Applied, Changes, DefaultGateway, Netlink, NetlinkError, Table};
 use ipnet::IpNet;
+use platform::netlink::{Applied, Changes, DefaultGateway, Netlink, NetlinkError, Table};
 use rustix::thread::CapabilitySet;
 use tokio::time::timeout;
 

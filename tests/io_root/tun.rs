@@ -3,9 +3,9 @@
 use std::net::{Ipv4Addr, UdpSocket};
 use std::time::Duration;
 
-use hopmesh::io::poll::{Poll, Ready, Wake};
-use hopmesh::io::tun::{Offloads, Queues, Tun, TunError};
-use hopmesh::io::udp::Udp;
+use platform::poll::{Poll, Ready, Wake};
+use platform::tun::{Offloads, Queues, Tun, TunError};
+use platform::udp::Udp;
 use rustix::mount::{MountFlags, mount};
 use rustix::thread::CapabilitySet;
 use wire::offload::{OFFLOAD_LENGTH, Offload, PartialChecksum, SegmentKind, Segments};

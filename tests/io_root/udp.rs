@@ -1,6 +1,6 @@
 //! Tests the UDP sockets in networks that loopback cannot represent.
 
-use hopmesh::io::udp::{BindError, Udp};
+use platform::udp::{BindError, Udp};
 use rustix::net::sockopt::{socket_recv_buffer_size, socket_send_buffer_size};
 use rustix::thread::CapabilitySet;
 

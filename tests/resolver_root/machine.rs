@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::thread;
 
-use hopmesh::io::netlink::Netlink;
-use hopmesh::io::tun::{Queues, Tun};
 use hopmesh::resolver::{ResolverPlan, Zone};
+use platform::netlink::Netlink;
+use platform::tun::{Queues, Tun};
 use rustix::mount::{
     MountFlags, MountPropagationFlags, mount, mount_bind_recursive, mount_change, mount_remount,
 };

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use hopmesh::dns::{Dns, Domain};
-use hopmesh::io::netlink::Netlink;
 use hopmesh::resolver::{Host, Obstacle, Resolver, ResolverKind, ResolverPlan, restore};
 use hopmesh::store::StateDirectory;
+use platform::netlink::Netlink;
 
 use crate::bus::{Daemon, start_bus, start_resolved};
 use crate::machine::{

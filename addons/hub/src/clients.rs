@@ -2,8 +2,8 @@
 
 use std::future::ready;
 
-use hub_engine::{Bytes, Identity, MESSAGE_MAX};
 use futures_util::{SinkExt, TryStreamExt};
+use hub_engine::{Bytes, Identity, MESSAGE_MAX};
 use hyper::StatusCode;
 use hyper::header::{HeaderValue, ORIGIN, SEC_WEBSOCKET_PROTOCOL};
 use sdk::Permit;

@@ -9,8 +9,8 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use hub_engine::{Bytes, Identity, LINK_MESSAGE_MAX};
 use http_body_util::Empty;
+use hub_engine::{Bytes, Identity, LINK_MESSAGE_MAX};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::SendRequest;
 use hyper::upgrade::Upgraded;

@@ -8,8 +8,8 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use anyhow::Result;
-use hub_engine::{Bytes, ConnectionId, Engine, Identity, Output, Remote, Start};
 use futures_util::{Sink, SinkExt, StreamExt, TryStream, TryStreamExt};
+use hub_engine::{Bytes, ConnectionId, Engine, Identity, Output, Remote, Start};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{sleep, timeout_at};
 

@@ -8,8 +8,8 @@ use std::rc::Rc;
 
 use anyhow::{Result, bail};
 use hub_broker::Broker;
-use sdk::{Node, Notifier, Options, Peers, Quota, Socket};
 use hub_switch::Switch;
+use sdk::{Node, Notifier, Options, Peers, Quota, Socket};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::spawn_local;
 

@@ -3,8 +3,8 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use sdk::Node;
 use nsm_protocol::denied;
+use sdk::Node;
 use tonic::Status;
 
 /// The action of a client.

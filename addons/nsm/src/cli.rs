@@ -2,11 +2,11 @@
 
 use anyhow::{Context, Result};
 use ipnet::IpNet;
-use sdk::{Options, print_line};
 use nsm_protocol::connection::MonitorScopeSelector;
 use nsm_protocol::connection::monitor_connection_client::MonitorConnectionClient;
 use nsm_protocol::registry::NetworkServiceEndpointQuery;
 use nsm_protocol::registry::network_service_endpoint_registry_client::NetworkServiceEndpointRegistryClient;
+use sdk::{Options, print_line};
 use serde_json::json;
 use tokio::time::timeout;
 

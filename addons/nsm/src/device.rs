@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use api::{AttachWireRequest, Descriptors, OpenWireRequest, Wire, WireRole};
 use nsm_helper::Plan;
-use prost::Message;
 use nsm_protocol::connection::{Connection, Mechanism};
 use nsm_protocol::{inode, path};
+use prost::Message;
 use ring::digest::{SHA256, digest};
 use tokio::time::sleep;
 use tonic::{Code, Result, Status};
@@ -168,7 +168,8 @@ impl Manager {
         loop {
             match nsm_helper::create(&self.helper(), namespace, plan).await {
                 Err(error)
-                    if error.to_string().starts_with(nsm_helper::NAME_IN_USE) && attempts.next().is_some() =>
+                    if error.to_string().starts_with(nsm_helper::NAME_IN_USE)
+                        && attempts.next().is_some() =>
                 {
                     sleep(RETRY).await
                 }

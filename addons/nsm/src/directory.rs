@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use sdk::Records;
-use prost::Message;
 use nsm_protocol::registry::{NetworkService, NetworkServiceEndpoint};
+use prost::Message;
+use sdk::Records;
 
 use crate::access::{Access, OFFER};
 use crate::message::Registration;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use api::{OpenWireRequest, WireRole};
-use sdk::{Permit, Quota};
 use nsm_protocol::connection::{Connection, ConnectionEventType, State as ConnectionState};
+use sdk::{Permit, Quota};
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::{Instant, timeout};

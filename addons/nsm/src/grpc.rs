@@ -5,7 +5,6 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use sdk::{Quota, Socket};
 use nsm_protocol::connection::monitor_connection_server::{MonitorConnection, MonitorConnectionServer};
 use nsm_protocol::connection::{Connection, ConnectionEvent, MonitorScopeSelector};
 use nsm_protocol::networkservice::NetworkServiceRequest;
@@ -19,6 +18,7 @@ use nsm_protocol::registry::network_service_registry_server::{
 };
 use nsm_protocol::registry::{self, NetworkService, NetworkServiceEndpoint};
 use nsm_protocol::{Authority, Peer, Services, inode};
+use sdk::{Quota, Socket};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
 use tokio::time::sleep;

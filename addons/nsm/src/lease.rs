@@ -6,8 +6,8 @@ use std::rc::Rc;
 use std::time::SystemTime;
 
 use api::WireRole;
-use prost::Message;
 use nsm_protocol::path;
+use prost::Message;
 use tokio::sync::watch;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};

@@ -7,8 +7,8 @@ use std::rc::Rc;
 
 use anyhow::Result;
 use ipnet::IpNet;
-use sdk::{Node, Notifier, Options, Peers, Records, Socket};
 use nsm_protocol::{Authority, Dialled};
+use sdk::{Node, Notifier, Options, Peers, Records, Socket};
 use tokio::sync::watch;
 use tokio::task::spawn_local;
 use tokio::time::Instant;

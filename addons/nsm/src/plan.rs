@@ -7,8 +7,8 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use anyhow::{Context, Result, ensure};
-use nsm_helper::{Plan, Route, Rule};
 use ipnet::IpNet;
+use nsm_helper::{Plan, Route, Rule};
 use nsm_protocol::connectioncontext::{self as context, ConnectionContext, IpContext, PolicyRoute};
 
 use crate::limits::MTU_MIN;

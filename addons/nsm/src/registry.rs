@@ -8,9 +8,9 @@ use std::rc::Rc;
 use std::time::SystemTime;
 
 use api::WireRole;
-use prost::Message;
 use nsm_protocol::registry::{NetworkService, NetworkServiceEndpoint};
 use nsm_protocol::{Peer, denied, inode};
+use prost::Message;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};

@@ -6,9 +6,9 @@ mod find;
 mod known;
 mod listing;
 
+use sdk::unix_time;
 use share_dht::limits::{ENTRY_LIFETIME, REPUBLISH};
 use share_dht::{Entry, Item, Topic};
-use sdk::unix_time;
 use tokio::time::{sleep, timeout};
 
 use crate::agent::Agent;

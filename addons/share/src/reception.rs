@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::rc::Rc;
 
 use anyhow::{Context, Result};
-use sdk::{Permit, Quota};
 use quinn::{Connection, Incoming};
+use sdk::{Permit, Quota};
 use tokio::io::AsyncReadExt;
 use tokio::net::UdpSocket;
 use tokio::task::{JoinSet, spawn_local};

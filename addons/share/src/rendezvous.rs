@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use share_dht::{Event, Item};
 use sdk::unix_time;
+use share_dht::{Event, Item};
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
 

@@ -6,8 +6,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use sdk::Quota;
 use quinn::{Connection, RecvStream, SendStream, VarInt};
+use sdk::Quota;
 use socket2::SockRef;
 use tokio::net::TcpStream;
 use tokio::task::{JoinSet, spawn_local};

@@ -6,9 +6,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use quinn::{Connection, ConnectionError, ReadError};
 use sdk::Options;
 use sdk::durable;
-use quinn::{Connection, ConnectionError, ReadError};
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::task::JoinSet;
@@ -229,9 +229,8 @@ fn refusal(error: ConnectionError) -> Option<Refusal> {
 fn stored_seed(options: &Options) -> Option<[u8; 32]> {
     let path = state_directory(options)?.join("visitor");
     let read = || std::fs::read(&path).ok()?.try_into().ok();
-    read().or_else(|| {
-        durable::write(&path, &sdk::random::<32>(), durable::PRIVATE).ok().and_then(|()| read())
-    })
+    read()
+        .or_else(|| durable::write(&path, &sdk::random::<32>(), durable::PRIVATE).ok().and_then(|()| read()))
 }
 
 /// Creates this user's directory for `open` and `find`, if possible.

@@ -4,9 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use work_model::{Error, Key, Kind, NodeId};
 use sdk::Node;
 use tonic::{Code, Status};
+use work_model::{Error, Key, Kind, NodeId};
 
 /// May change an object, read its logs and run commands in it.
 pub(crate) const DEPLOY: &str = "deploy";

@@ -8,13 +8,13 @@ use std::rc::Rc;
 
 use anyhow::{Context, Result};
 use data_encoding::HEXLOWER;
-use work_model::{NodeId, Offer, State};
 use sdk::{Node, Notifier, Options, Peers, Records, Socket, control};
-use work_runtime::Runner;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::spawn_local;
+use work_model::{NodeId, Offer, State};
+use work_runtime::Runner;
 
 use crate::access::Access;
 use crate::limits::{FETCHES_MAX, LINK_PORT, WIRE_CALLS_MAX};

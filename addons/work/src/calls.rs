@@ -1,9 +1,9 @@
 //! The requests between agents. The agent that answers checks the caller's grants.
 
-use work_model::{Attach, Cluster, Error, Key, Manifest, Replica, State, Stream};
-use work_placement::Head;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+use work_model::{Attach, Cluster, Error, Key, Manifest, Replica, State, Stream};
+use work_placement::Head;
 
 use crate::agent::Agent;
 use crate::objects::workload_key;

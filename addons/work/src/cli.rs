@@ -5,8 +5,8 @@ mod definition;
 mod quantity;
 
 use anyhow::Result;
-use work_model::Offer;
 use sdk::{Options, control, print_line};
+use work_model::Offer;
 
 use crate::commands::{Report, Request};
 use crate::{PROGRAM, agent};

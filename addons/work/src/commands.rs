@@ -3,10 +3,10 @@
 use std::rc::Rc;
 
 use anyhow::{Context, Result, bail, ensure};
-use work_model::{Attach, Cluster, Content, Key, Kind, Labels, Manifest, Offer, Phase, Replica, Workload};
 use sdk::control::Caller;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use work_model::{Attach, Cluster, Content, Key, Kind, Labels, Manifest, Offer, Phase, Replica, Workload};
 
 use crate::agent::Agent;
 use crate::objects::workload_key;

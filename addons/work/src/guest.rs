@@ -2,10 +2,10 @@
 
 use anyhow::Result;
 use api::{OpenWireRequest, Protocol, PublishRequest, Sharing, Wire, WireRole};
+use tonic::Code;
 use work_model::{Content, Port};
 use work_placement::SlotState;
 use work_runtime::Redirect;
-use tonic::Code;
 
 use crate::agent::Agent;
 use crate::limits::{PROBE_LEASE_S, WIRE_LEASE_S};

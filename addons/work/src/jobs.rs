@@ -5,8 +5,8 @@
 
 use anyhow::{Context, Result};
 use hub::Client;
-use work_model::{Attach, FRAME_MAX, Frame, Stream};
 use sdk::Options;
+use work_model::{Attach, FRAME_MAX, Frame, Stream};
 
 /// The main process of such a replica. It copies the output of the jobs to the log.
 pub(crate) const IDLE: [&str; 3] =

@@ -14,7 +14,6 @@ use hyper::body::Incoming;
 use hyper::client::conn::http2::SendRequest;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use work_model::{Error, Stream};
 use sdk::control::{read, write};
 use sdk::{LocalExecutor, Peer, Peers};
 use socket2::{SockRef, TcpKeepalive};
@@ -23,6 +22,7 @@ use tokio::net::TcpStream;
 use tokio::sync::{Mutex, watch};
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
+use work_model::{Error, Stream};
 
 use crate::agent::Agent;
 use crate::calls::Call;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use api::{ChangeKind, Instance};
-use work_model::PodStatus;
 use tokio::time::{interval, sleep};
+use work_model::PodStatus;
 
 use crate::agent::Agent;
 use crate::limits::{RETRY, WIRE_LEASE_S};

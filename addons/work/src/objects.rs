@@ -6,10 +6,10 @@ use std::rc::Rc;
 use anyhow::{Context, Result, ensure};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use work_model::{Content, Error, Key, Kind, Manifest, NodeId};
-use work_placement::Head;
 use sdk::Peer;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
+use work_model::{Content, Error, Key, Kind, Manifest, NodeId};
+use work_placement::Head;
 
 use crate::access::{DEPLOY, HOST, SUBSCRIBE, scope};
 use crate::agent::Agent;

@@ -6,10 +6,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::Result;
+use tokio::time::{Instant, sleep, timeout_at};
 use work_model::{Key, Kind};
 use work_placement::limits::{LEASE_S, RENEWAL_S};
 use work_placement::{Offer, Resources};
-use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::agent::{Agent, update};
 use crate::consensus;

@@ -11,12 +11,12 @@ use std::future::pending;
 use std::rc::Rc;
 
 use anyhow::{Result, bail};
-use work_model::{Content, Key, Labels, Manifest, PodStatus, Port};
-use work_placement::{Head, Slot, SlotState};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};
+use work_model::{Content, Key, Labels, Manifest, PodStatus, Port};
+use work_placement::{Head, Slot, SlotState};
 
 use crate::agent::{Agent, update};
 use crate::consensus::{Guard, Seat};

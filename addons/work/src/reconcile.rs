@@ -5,12 +5,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::Result;
-use work_model::Key;
-use work_placement::{Head, Plan, Planner, Slot};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
+use work_model::Key;
+use work_placement::{Head, Plan, Planner, Slot};
 
 use crate::agent::{Agent, update};
 use crate::limits::{PLAN_PAUSE, RETRY};
@@ -115,7 +115,11 @@ impl Reconciler {
         if has_changed || replicas != agent.state.borrow().replicas {
             update(
                 &agent.state,
-                work_model::State { objects: state::objects(agent), replicas, machines: state::machines(agent) },
+                work_model::State {
+                    objects: state::objects(agent),
+                    replicas,
+                    machines: state::machines(agent),
+                },
             );
         }
         plan.deadline_ms

@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::rc::Rc;
 
-use work_model::Key;
-use work_placement::{Head, Offer, Slot};
 use sdk::Records;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tonic::{Code, Status};
+use work_model::Key;
+use work_placement::{Head, Offer, Slot};
 
 use crate::agent::Agent;
 use crate::limits::{PLAN_PAUSE, RECORD_MAX, RETRY, RETRY_MAX};

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use futures_util::future::join_all;
+use serde_json::json;
 use work_model::{Content, Key, Kind, Machine, Offer, Phase, Replica, State};
 use work_placement::{Head, Obstacle, Verdict};
-use serde_json::json;
 
 use crate::agent::Agent;
 use crate::calls::Call;

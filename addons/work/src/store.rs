@@ -8,11 +8,11 @@ use std::rc::Rc;
 
 use anyhow::{Context, Result, ensure};
 use data_encoding::HEXLOWER;
+use ring::digest::SHA256;
+use sdk::durable;
+use serde::de::DeserializeOwned;
 use work_model::{Content, Key, Manifest, Workload};
 use work_placement::Head;
-use sdk::durable;
-use ring::digest::SHA256;
-use serde::de::DeserializeOwned;
 
 use crate::access::{DEPLOY, SUBSCRIBE};
 use crate::limits::{MANIFEST_MAX, OBJECTS_MAX, STORE_MAX};

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use sdk::Records;
 use work_model::{Content, Key, Kind, Manifest, NodeId, Workload};
 use work_placement::{Head, Machine, Resources, Slot, SlotState, Spec, View};
-use sdk::Records;
 
 use crate::access::HOST;
 use crate::agent::Agent;

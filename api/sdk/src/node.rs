@@ -119,7 +119,10 @@ impl Node {
                 sleep(RETRY).await;
             }
         });
-        records.changed().await.context("this user needs the permission `records`; see docs/reference/api.md")?;
+        records
+            .changed()
+            .await
+            .context("this user needs the permission `records`; see docs/reference/api.md")?;
         Ok(records)
     }
 

@@ -13,11 +13,11 @@ mod house;
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use hopmesh::io::netlink::Netlink;
 use hopmesh::reach::port_mapping::{
     Event, GatewayLink, MappingOutcome, Params, PortMapping, Protocol, RouterResponse,
 };
 use netns_tests::{Process, wait_until};
+use platform::netlink::Netlink;
 
 use house::{ADDRESS, ALL_PROTOCOLS, ALLOW, DENY, GATEWAY, HOME, House, OUTSIDE, PATIENCE, PORT, SHORT_S};
 

@@ -9,7 +9,7 @@ use tokio::net::{TcpStream, UdpSocket};
 use crate::dns::counters::Counters;
 use crate::dns::limits::{INVALID_ANSWERS_MAX, UPSTREAM_ANSWER_LENGTH_MAX};
 use crate::dns::message::Transport;
-use crate::io::entropy;
+use platform::entropy;
 
 /// Length of the header, in bytes.
 const HEADER_LENGTH: usize = 12;

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use ipnet::Ipv4Net;
 
 use crate::dns::limits::UPSTREAMS_MAX;
-use crate::io::clock;
 use crate::resolver::Host;
+use platform::clock;
 
 /// The port of the upstreams.
 const PORT: u16 = 53;

@@ -13,11 +13,11 @@ use tokio::time::timeout;
 use super::report::{MappingOutcome, Report, RouterResponse};
 use super::router::{self, Given, Question, sleep_until};
 use super::{Event, GatewayLink, Mapping, Params, Protocol};
-use crate::io::clock;
 use crate::reach::limits::{
     CLOSE_WAIT, RECHECK_AFTER_MIN, RENEW_AFTER_MAX, RENEW_AFTER_MIN, RENEW_AGAIN, RENEW_FAILURES_MAX,
     RETRY_FIRST, RETRY_MAX,
 };
+use platform::clock;
 
 /// The state of the actor.
 enum ActorState {

@@ -11,8 +11,8 @@ use super::pcp::PcpLease;
 use super::report::RouterResponse;
 use super::upnp::UpnpLease;
 use super::{GatewayLink, Mapping, Protocol};
-use crate::io::clock;
 use crate::reach::limits::{ANSWER_RETRIES_MAX, ANSWER_WAIT_FIRST, LEASE_MAX};
+use platform::clock;
 
 /// The parameters of a request.
 #[derive(Debug, Clone, Copy)]

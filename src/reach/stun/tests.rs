@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use super::*;
-use crate::io::entropy;
+use platform::entropy;
 
 /// The header of a Binding request with `length` bytes of attributes.
 fn header(length: u16) -> Vec<u8> {

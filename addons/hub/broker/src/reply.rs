@@ -15,7 +15,11 @@ impl Dialect {
         let mut properties = vec![];
         property(&mut properties, PropertyId::ReceiveMaximum, &IN_FLIGHT_MAX.to_be_bytes());
         property(&mut properties, PropertyId::TopicAliasMaximum, &ALIASES_MAX.to_be_bytes());
-        property(&mut properties, PropertyId::MaximumPacketSize, &(hub_engine::MESSAGE_MAX as u32).to_be_bytes());
+        property(
+            &mut properties,
+            PropertyId::MaximumPacketSize,
+            &(hub_engine::MESSAGE_MAX as u32).to_be_bytes(),
+        );
         if let Some(id) = assigned_id {
             property(&mut properties, PropertyId::AssignedClientIdentifier, &(id.len() as u16).to_be_bytes());
             properties.extend(id.as_bytes());

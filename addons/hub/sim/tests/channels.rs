@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use hub_engine::{Action, Engine, Grants, NodeId};
 use hub_sim::{Mesh, node};
-use program::Program;
 use hub_switch::Switch;
+use program::Program;
 
 /// The registered names with their hubs.
 const NAMES: [(&str, usize); 5] = [("ana", 0), ("amy", 0), ("bob", 1), ("ben", 1), ("cat", 2)];

@@ -10,9 +10,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use sdk::{durable, unix_time};
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair, SanType};
 use rcgen::{ExtendedKeyUsagePurpose, KeyUsagePurpose};
+use sdk::{durable, unix_time};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use crate::limits::{BACKDATING, CERTIFICATE_LIFETIME, STORED_KEYS_MAX};

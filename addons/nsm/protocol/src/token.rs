@@ -3,9 +3,9 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use data_encoding::BASE64URL_NOPAD as BASE64;
-use sdk::unix_time;
 use ring::rand::SystemRandom;
 use ring::signature::{self, EcdsaKeyPair, KeyPair, UnparsedPublicKey};
+use sdk::unix_time;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

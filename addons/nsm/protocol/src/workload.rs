@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream;
-use sdk::unix_time;
 use prost_types::{Struct, Value};
+use sdk::unix_time;
 use tokio::net::UnixListener;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Result, Status};

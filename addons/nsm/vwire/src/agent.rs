@@ -7,11 +7,11 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, anyhow};
-use sdk::durable::{PRIVATE, Replacement};
-use sdk::{Notifier, Options, print_line};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal};
+use sdk::durable::{PRIVATE, Replacement};
+use sdk::{Notifier, Options, print_line};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

@@ -1,11 +1,11 @@
 //! The client's end of one wire: request, refresh, heal and close.
 
 use anyhow::{Context, Result, bail};
-use sdk::Options;
 use nsm_protocol::Dialled;
 use nsm_protocol::connection::{Connection, ConnectionEventType, State};
 use nsm_protocol::networkservice::NetworkServiceRequest;
 use nsm_protocol::networkservice::network_service_client::NetworkServiceClient;
+use sdk::Options;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use ipnet::IpNet;
-use sdk::Options;
 use nsm_protocol::connection::{Connection, State};
+use sdk::Options;
 
 use crate::agent::{self, Agent};
 use crate::client::Client;

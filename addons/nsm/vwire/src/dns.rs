@@ -39,8 +39,7 @@ impl Resolver {
     /// Serves UDP and TCP in the router, in the address family of `family`.
     pub(crate) fn start(self, router: &Namespace, family: IpAddr) -> Result<()> {
         let address = SocketAddr::new(unspecified(family), PORT);
-        let (udp, tcp) =
-            router.enter(|| Ok((std::net::UdpSocket::bind(address)?, sdk::bind(address)?)))?;
+        let (udp, tcp) = router.enter(|| Ok((std::net::UdpSocket::bind(address)?, sdk::bind(address)?)))?;
         udp.set_nonblocking(true)?;
         spawn_local(self.clone().serve_datagrams(Rc::new(UdpSocket::from_std(udp)?)));
         let quota = Rc::new(quota());

@@ -10,12 +10,12 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use ipnet::IpNet;
-use sdk::durable;
 use nsm_protocol::connection::Connection;
 use nsm_protocol::connectioncontext::{ConnectionContext, DnsConfig, DnsContext, IpContext, Route};
 use nsm_protocol::networkservice::NetworkServiceRequest;
 use nsm_protocol::networkservice::network_service_server::{NetworkService, NetworkServiceServer};
 use nsm_protocol::{Peer, Services, path};
+use sdk::durable;
 use tokio::net::UnixListener;
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Request, Response, Status};

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use anyhow::{Context, Result, ensure};
-use sdk::Options;
 use nsm_protocol::connection::{Connection, State};
 use nsm_protocol::connectioncontext::ConnectionContext;
+use sdk::Options;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, bail, ensure};
-use sdk::{Options, print_line, printable};
 use nsm_protocol::Dialled;
 use nsm_protocol::connection::{Connection, ConnectionEventType, State};
 use nsm_protocol::registry::NetworkService;
 use nsm_protocol::registry::network_service_registry_client::NetworkServiceRegistryClient;
+use sdk::{Options, print_line, printable};
 use serde::Serialize;
 use serde_json::json;
 

@@ -1,7 +1,6 @@
 //! Calls to the manager, and the conventions that Hopmesh adds to the NSM API.
 
 use anyhow::{Context, Result};
-use sdk::Options;
 use nsm_protocol::connection::monitor_connection_client::MonitorConnectionClient;
 use nsm_protocol::connection::{Connection, ConnectionEvent, Mechanism, MonitorScopeSelector, PathSegment};
 use nsm_protocol::connectioncontext::IpContext;
@@ -13,6 +12,7 @@ use nsm_protocol::registry::{
     NetworkServiceQuery,
 };
 use nsm_protocol::{Dialled, Peer, inode};
+use sdk::Options;
 use tonic::{Response, Status, Streaming};
 
 use crate::limits::{CALL_TIMEOUT, IDENTITY_MAX};

@@ -8,8 +8,8 @@ use std::rc::Rc;
 
 use anyhow::{Context, Result, bail, ensure};
 use ipnet::{IpNet, Ipv4Net};
-use sdk::Options;
 use nsm_protocol::registry::{Destination, Match, NetworkService};
+use sdk::Options;
 use serde_json::json;
 
 use crate::agent::{self, Agent};

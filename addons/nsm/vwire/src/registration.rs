@@ -5,12 +5,12 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
 
 use anyhow::{Context, Result};
-use sdk::Options;
 use nsm_protocol::registry::network_service_endpoint_registry_client::NetworkServiceEndpointRegistryClient;
 use nsm_protocol::registry::network_service_registry_client::NetworkServiceRegistryClient;
 use nsm_protocol::registry::{NetworkService, NetworkServiceEndpoint, NetworkServiceLabels};
 use nsm_protocol::{Dialled, inode};
 use rustix::fs::{Mode, OFlags};
+use sdk::Options;
 use tokio::net::UnixListener;
 use tokio::time::{sleep, timeout};
 

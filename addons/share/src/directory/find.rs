@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
-use share_dht::{Entries, Entry, Event, Topic};
 use sdk::{Options, print_line, printable, unix_time};
 use serde_json::{Value, json};
+use share_dht::{Entries, Entry, Event, Topic};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -75,7 +75,10 @@ impl FindCommand {
             let named = found.iter().flat_map(|entry| ipv4(entry.link.location.nodes.clone()));
             // Nodes that have answered come last, so that entries cannot displace them.
             let answered = network.dht.with(|client| client.nodes()).into_iter().take(KNOWN_NODES_MAX / 2);
-            named.filter(|node| share_dht::is_public(*node)).chain(answered).for_each(|node| known.learn(node));
+            named
+                .filter(|node| share_dht::is_public(*node))
+                .chain(answered)
+                .for_each(|node| known.learn(node));
         });
         if let Some(key) = &self.join {
             return self.select(&found, key);

@@ -1,9 +1,9 @@
 //! The owner's choices for an entry.
 
 use data_encoding::BASE32_NOPAD;
-use share_dht::limits::NAME_BYTES_MAX;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
+use share_dht::limits::NAME_BYTES_MAX;
 
 use crate::limits::JOIN_BYTES_MAX;
 

@@ -6,8 +6,8 @@ use std::rc::Rc;
 
 use anyhow::{Context, Result};
 use data_encoding::HEXLOWER;
-use sdk::{Node, Permit, Quota};
 use rustix::process::{Resource, getrlimit};
+use sdk::{Node, Permit, Quota};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 

@@ -3,8 +3,8 @@
 use std::rc::Rc;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use share_https::{Browser, Denial, Secret};
 use sdk::{control, printable};
+use share_https::{Browser, Denial, Secret};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::task::spawn_local;
@@ -42,8 +42,9 @@ async fn keep_tunnel(agent: &Rc<Agent>, shared: &Rc<Shared>, link: &WebLink) -> 
                 report(Ok(()));
                 pause = WEB_RETRY;
                 let (own, shared) = (agent.clone(), shared.clone());
-                let tunnel =
-                    share_https::serve_tunnel(stream, async move |browser| admit(&own, &shared, browser).await);
+                let tunnel = share_https::serve_tunnel(stream, async move |browser| {
+                    admit(&own, &shared, browser).await
+                });
                 tokio::select! {
                     _broken = tunnel => anyhow!("the connection has ended, and is being opened again"),
                     () = agent.node_is_down() => anyhow!("this machine's node is down: run `sudo hopmesh up`"),

@@ -6,8 +6,8 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::rc::Rc;
 
 use anyhow::{Context, Result, ensure};
-use share_https::{Certificate, Gateway, Secret};
 use sdk::{Quota, control};
+use share_https::{Certificate, Gateway, Secret};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -74,18 +74,14 @@ pub(crate) fn reload(agent: &Rc<Agent>) -> Result<()> {
 fn listen(agent: &Rc<Agent>) -> Result<JoinSet<()>> {
     let port = agent.settings.https_port;
     let listener = match sdk::bind((Ipv6Addr::UNSPECIFIED, port).into()) {
-        Err(error) if error.kind() != ErrorKind::AddrInUse => {
-            sdk::bind((Ipv4Addr::UNSPECIFIED, port).into())
-        }
+        Err(error) if error.kind() != ErrorKind::AddrInUse => sdk::bind((Ipv4Addr::UNSPECIFIED, port).into()),
         listener => listener,
     };
     let listener = listener.with_context(|| {
         format!("cannot listen on tcp/{port}; free it, or choose another port with HOPMESH_SHARE_HTTPS_PORT")
     })?;
     let (mut tasks, own) = (JoinSet::new(), agent.clone());
-    tasks.spawn_local(sdk::accept(listener, async move |stream| {
-        serve_browser(&own.web.site, stream).await
-    }));
+    tasks.spawn_local(sdk::accept(listener, async move |stream| serve_browser(&own.web.site, stream).await));
     let own = agent.clone();
     let serve = async move |mut stream| {
         let Some(node) = own.web.peers.accept(&mut stream).await.map(|(peer, _)| peer.id) else { return };

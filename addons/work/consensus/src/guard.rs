@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
+use tokio::sync::watch;
+use tokio::time::sleep;
 use work_model::{NodeId, Pod, Replica, State};
 use work_placement::Head;
 use work_placement::limits::{FENCE_MARGIN_MS, LOCK_INTERVAL_MS, LOCK_TTL_MS};
-use tokio::sync::watch;
-use tokio::time::sleep;
 
 use crate::client::Client;
 use crate::limits::{ENDPOINTS_MAX, RETRY};

@@ -2,8 +2,8 @@
 
 use anyhow::{Context, Result, bail, ensure};
 use data_encoding::BASE64;
-use work_placement::limits::LOCK_TTL_MS;
 use serde_json::{Value, json};
+use work_placement::limits::LOCK_TTL_MS;
 
 use crate::client::Client;
 use crate::{Seat, now_ms};

@@ -5,8 +5,8 @@
 
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
-use work_model::Phase;
 use serde_json::json;
+use work_model::Phase;
 
 use crate::client::{Client, Entry};
 use crate::limits::SILENT_MS;

@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use work_model::Cluster;
 use tokio::sync::Mutex;
+use work_model::Cluster;
 
 use crate::http::{self, Request, Response};
 use crate::resource::{Id, Resource};

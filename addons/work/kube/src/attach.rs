@@ -5,7 +5,6 @@ use hyper::StatusCode;
 use hyper::header::{CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
-use work_model::{Attach, Cluster, FRAME_MAX, Frame, Replica, Stream};
 use serde_json::{Value, json};
 use tokio::io::ReadHalf;
 use tokio::time::timeout;
@@ -14,6 +13,7 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
+use work_model::{Attach, Cluster, FRAME_MAX, Frame, Replica, Stream};
 
 use crate::http::{self, Request, Response};
 use crate::limits::{BODY_MAX, CLIENT_TIMEOUT};

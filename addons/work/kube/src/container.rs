@@ -1,7 +1,7 @@
 //! Converts a Kubernetes container: its program, environment, mounts and resources.
 
-use work_model::{Container, Import, Volume};
 use serde_json::Value;
+use work_model::{Container, Import, Volume};
 
 use crate::json::Json;
 use crate::resource::{Id, Resource};

@@ -3,8 +3,8 @@
 use std::str::FromStr;
 
 use data_encoding::BASE64;
-use work_model::{Content, Labels, Port, Template, Workload};
 use serde_json::{Value, json};
+use work_model::{Content, Labels, Port, Template, Workload};
 
 use crate::container::Pod;
 use crate::json::Json;

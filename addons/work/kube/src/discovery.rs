@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use work_model::Kind;
 use serde_json::{Value, json};
+use work_model::Kind;
 
 use crate::http::{self, Response};
 use crate::resource::Resource;

@@ -1,8 +1,8 @@
 //! Converts a manifest to a Kubernetes object without a status: the reverse of [`content`].
 
 use data_encoding::BASE64;
-use work_model::{Container, Content, Import, Key, Kind, Manifest, Port, Workload};
 use serde_json::{Value, json};
+use work_model::{Container, Content, Import, Key, Kind, Manifest, Port, Workload};
 
 use crate::content::{self, ETCD_MEMBERS, EXCLUSIVE, GRACE, TOPIC};
 use crate::json::Json;

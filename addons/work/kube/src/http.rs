@@ -14,12 +14,12 @@ use hyper::http::request::Parts;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use work_model::Cluster;
 use sdk::{Permit, Quota};
 use serde_json::Value;
 use subtle::ConstantTimeEq;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use work_model::Cluster;
 
 use crate::api::Api;
 use crate::limits::{BODY_MAX, CLIENT_TIMEOUT, CONNECTIONS_MAX, HEAD_MAX, REQUEST_TIMEOUT};

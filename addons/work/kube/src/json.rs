@@ -1,7 +1,7 @@
 //! Access to JSON of any shape. Objects come from other members, and assigning to an index panics on the wrong type.
 
-use work_model::Labels;
 use serde_json::{Value, json};
+use work_model::Labels;
 
 /// A value of another type reads as empty. A path is a list of field names with dots between them.
 pub(crate) trait Json {

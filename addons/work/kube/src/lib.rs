@@ -32,9 +32,9 @@ mod write;
 
 use std::rc::Rc;
 
-use work_model::Cluster;
 use serde_json::json;
 use tokio::net::TcpListener;
+use work_model::Cluster;
 
 /// Answers requests whose path starts with `secret`, for ever. `listener` must be on the loopback interface.
 pub async fn serve(cluster: Rc<impl Cluster + 'static>, listener: TcpListener, secret: String) {

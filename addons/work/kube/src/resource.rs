@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use work_model::{Key, Kind};
 use serde_json::Value;
+use work_model::{Key, Kind};
 
 use crate::json::Json;
 use crate::limits::NAME_MAX;

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use hyper::StatusCode;
-use work_model::State;
 use tokio::sync::watch;
+use work_model::State;
 
 use crate::json::Json;
 use crate::limits::HISTORY_MAX;

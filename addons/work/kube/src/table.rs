@@ -3,8 +3,8 @@
 use std::iter::once;
 use std::rc::Rc;
 
-use work_model::Phase;
 use serde_json::{Value, json};
+use work_model::Phase;
 
 use crate::json::Json;
 use crate::resource::Resource;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use work_model::{Content, Key, Kind, Labels, Machine, Object, Phase, Replica, State};
 use serde_json::{Value, json};
+use work_model::{Content, Key, Kind, Labels, Machine, Object, Phase, Replica, State};
 
 use crate::content::HOSTNAME_LABEL;
 use crate::export;

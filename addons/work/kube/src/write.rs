@@ -4,8 +4,8 @@
 
 use hyper::header::{CONTENT_TYPE, WARNING};
 use hyper::{Method, StatusCode};
-use work_model::{Cluster, Content, Key, Manifest};
 use serde_json::{Value, json};
+use work_model::{Cluster, Content, Key, Manifest};
 
 use crate::api::Api;
 use crate::http::{self, Request, Response};

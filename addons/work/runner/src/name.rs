@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use data_encoding::HEXLOWER;
-use sdk::durable;
 use ring::digest::{SHA256, digest};
+use sdk::durable;
 use work_runtime::check::label;
 
 /// Has a directory `NETWORK/POD` for each pod. Only root can enter it.

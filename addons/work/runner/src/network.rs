@@ -8,11 +8,11 @@ use std::process::Command;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use nsm_helper::{Plan, Route};
-use work_model::Pod;
-use work_runtime::{Link, Redirect};
 use rustix::mount::{UnmountFlags, mount_bind, unmount};
 use rustix::thread::UnshareFlags;
 use tokio::task::spawn_blocking;
+use work_model::Pod;
+use work_runtime::{Link, Redirect};
 
 use crate::name::Name;
 

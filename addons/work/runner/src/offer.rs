@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use anyhow::{Result, ensure};
-use work_model::{Container, Offer};
-use sdk::durable;
 use rustix::process::{Resource, getrlimit};
+use sdk::durable;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
+use work_model::{Container, Offer};
 
 use crate::bus::{self, Bus};
 use crate::limits::{

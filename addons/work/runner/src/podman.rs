@@ -8,12 +8,12 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use work_model::Frame;
 use rustix::process::{Pid, Resource, Signal, getpgid, getrlimit, kill_process_group};
 use serde_json::Value::Null;
 use serde_json::{Value, json};
 use tokio::io::AsyncReadExt;
 use tokio::time::{sleep, timeout};
+use work_model::Frame;
 
 use crate::limits::{CALL, EXIT_CODE_S, OOM_SCORE, PROGRESS, STOP_S, TASKS_MAX};
 use crate::name::{PODS, PRIVATE};

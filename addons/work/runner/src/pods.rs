@@ -9,12 +9,12 @@ use std::sync::{Arc, Weak};
 
 use anyhow::{Context, Result, ensure};
 use data_encoding::BASE64;
-use work_model::{Container, Pod, PodStatus};
-use work_runtime::check;
 use rustix::fs::{StatVfsMountFlags, statvfs};
 use rustix::mount::{MountFlags, UnmountFlags, mount_bind_recursive, mount_remount, unmount};
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 use tokio::task::JoinSet;
+use work_model::{Container, Pod, PodStatus};
+use work_runtime::check;
 
 use crate::bus::Bus;
 use crate::limits::{PODS_MAX, RESTART_FIRST};

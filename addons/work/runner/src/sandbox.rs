@@ -10,10 +10,10 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use work_model::Container;
 use work_runtime::check::SHARED;
 use work_runtime::limits::{PATH_BYTES_MAX, PATHS_MAX};
-use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
 use crate::bus::{self, Properties};
 use crate::limits::{OOM_SCORE, OPEN_FILES_MIN, SEARCH_MAX, STOP_S, TASKS_MAX};

@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use api::DescriptorStream;
-use work_model::Attach;
-use work_runtime::check;
-use work_runtime::message::{Action, Request, receive, send};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
+use work_model::Attach;
+use work_runtime::check;
+use work_runtime::message::{Action, Request, receive, send};
 
 use crate::limits::{CALL, PROGRESS, REQUESTS_MAX, STREAMS_MAX};
 use crate::name::{self, Name, PRIVATE};

@@ -3,13 +3,13 @@
 use std::process::Stdio;
 
 use anyhow::{Context, Error, Result, anyhow};
-use work_model::{FRAME_MAX, Frame};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, Interest};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::process::Command;
 use tokio::sync::Mutex;
+use work_model::{FRAME_MAX, Frame};
 
 use crate::limits::PROGRESS;
 

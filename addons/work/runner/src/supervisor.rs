@@ -7,11 +7,11 @@ use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
-use work_model::Container;
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use tokio::io::unix::AsyncFd;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
+use work_model::Container;
 
 use crate::limits::{PROGRESS, RESTART_FIRST, RESTART_MAX};
 use crate::name::Name;

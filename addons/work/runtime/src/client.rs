@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use api::DescriptorStream;
-use work_model::{Attach, Container, Offer, Pod, PodStatus, Stream};
 use serde::de::DeserializeOwned;
 use tokio::net::UnixStream;
 use tokio::sync::watch;
+use work_model::{Attach, Container, Offer, Pod, PodStatus, Stream};
 
 use crate::message::{Action, Link, Redirect, Request, receive, send};
 

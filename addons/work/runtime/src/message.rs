@@ -1,10 +1,10 @@
 //! The messages between the agent and the runner.
 
 use anyhow::{Result, ensure};
-use work_model::{Attach, Container, Offer, Pod, Port};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use work_model::{Attach, Container, Offer, Pod, Port};
 
 /// Bytes of a message: a pod with several config maps of a MiB each.
 const MESSAGE_MAX: u32 = 16 << 20;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use work_placement::limits::{LOCK_INTERVAL_MS, LOCK_TTL_MS};
-use work_placement::{Lock, LockRequest, Slot};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
+use work_placement::limits::{LOCK_INTERVAL_MS, LOCK_TTL_MS};
+use work_placement::{Lock, LockRequest, Slot};
 
 /// The owner and the expiry of each lock, by `uid` and ordinal.
 #[derive(Default)]

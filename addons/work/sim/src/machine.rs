@@ -2,9 +2,9 @@
 
 use std::rc::Rc;
 
+use rand_chacha::ChaCha8Rng;
 use work_placement::limits::RENEWAL_S;
 use work_placement::{Planner, Slot, SlotState};
-use rand_chacha::ChaCha8Rng;
 
 use crate::etcd::{Etcd, Session};
 use crate::registry::{Record, Registry};

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use work_placement::limits::LEASE_S;
-use work_placement::{Head, Machine, Spec, View, winner};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
+use work_placement::limits::LEASE_S;
+use work_placement::{Head, Machine, Spec, View, winner};
 
 #[derive(Clone)]
 pub(crate) enum Record {

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use work_placement::{Head, Offer, Planner, Resources, Slot, SlotState, Spec, View};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
+use work_placement::{Head, Offer, Planner, Resources, Slot, SlotState, Spec, View};
 
 use crate::etcd::Etcd;
 use crate::machine::Machine;

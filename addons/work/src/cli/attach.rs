@@ -4,12 +4,12 @@ use std::io::{Write, stderr, stdin, stdout};
 
 use anyhow::{Context, Result, ensure};
 use futures_util::future::join_all;
-use work_model::{Attach, FRAME_MAX, Frame, Phase, Replica};
-use sdk::{Options, control, print_line};
 use rustix::termios::{OptionalActions, tcgetattr, tcgetwinsize, tcsetattr};
+use sdk::{Options, control, print_line};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::signal::unix::{SignalKind, signal};
+use work_model::{Attach, FRAME_MAX, Frame, Phase, Replica};
 
 use crate::PROGRAM;
 use crate::commands::{Report, Request};

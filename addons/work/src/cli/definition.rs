@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
 use data_encoding::BASE64;
-use work_model::{Container, Labels, Template, Volume, Workload};
 use serde::Deserialize;
 use serde_json::Value;
+use work_model::{Container, Labels, Template, Volume, Workload};
 
 use super::quantity;
 use crate::limits::{ETCD_MEMBERS_DEFAULT, GRACE_DEFAULT_S};

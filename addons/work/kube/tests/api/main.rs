@@ -4,8 +4,8 @@
 mod memory;
 
 use memory::{key, with_cluster};
-use work_model::{Cluster, Content, Kind, Manifest, Replica, Workload};
 use serde_json::{Value, json};
+use work_model::{Cluster, Content, Kind, Manifest, Replica, Workload};
 
 const DEPLOYMENTS: &str = "apis/apps/v1/namespaces/default/deployments";
 const WEB: &str = "apis/apps/v1/namespaces/default/deployments/web";

@@ -2,14 +2,14 @@
 
 use std::rc::Rc;
 
-use work_model::{
-    Attach, Cluster, Content, Error, Key, Kind, Machine, Manifest, Object, Replica, State, Stream, Workload,
-};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{LocalSet, spawn_local};
+use work_model::{
+    Attach, Cluster, Content, Error, Key, Kind, Machine, Manifest, Object, Replica, State, Stream, Workload,
+};
 
 pub(crate) struct Memory {
     pub(crate) state: watch::Sender<State>,

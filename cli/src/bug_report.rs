@@ -1,0 +1,202 @@
+//! `bug-report`: collects all information that helps to find a bug, without secrets.
+//!
+//! The report is plain text, not an archive, so that users can read it before they send it.
+
+use std::fs::OpenOptions;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
+
+use clap::Args;
+use serde_json::json;
+
+use super::configuration::{self, Configuration};
+use super::context::Context;
+use super::failure::Failure;
+use super::text::clean;
+use super::view;
+use crate::doctor::command::{inputs, lines};
+use crate::doctor::{self, Inputs, Reached};
+use crate::redact::Redactor;
+use platform::subprocess;
+
+/// Number of lines to include from the journal.
+const JOURNAL_LINES: &str = "500";
+/// Maximum size of an included configuration, in bytes. Ours are far smaller.
+const CONFIG_SIZE_MAX: usize = 1 << 20;
+/// Maximum length of a section, in characters. The end is kept, because it is the most relevant part.
+const SECTION_LENGTH_MAX: usize = 1 << 20;
+
+/// Write a bug report without secrets and public addresses
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  hopmesh bug-report\n  sudo hopmesh bug-report --output /tmp/report.txt\n\n\
+    Read the report before you send it. It contains no keys or invites; public addresses and host names are masked."
+)]
+pub(super) struct BugReport {
+    /// New file for the report (default: hopmesh-NETWORK-report.txt)
+    #[arg(long, value_name = "FILE")]
+    output: Option<PathBuf>,
+}
+
+/// A heading with its text.
+type Section = (&'static str, String);
+
+impl BugReport {
+    pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
+        let usual = || format!("hopmesh-{}-report.txt", context.network()).into();
+        let path = self.output.clone().unwrap_or_else(usual);
+        // Read the configuration only once, so that the masks are based on the printed text.
+        let configuration = configuration::read(context);
+        let settings = configuration.as_ref().map(|read| read.settings.clone()).map_err(Clone::clone);
+        let around = inputs(context, settings)?;
+        let text = report(sections(&around, &configuration), &redactor(&around));
+        // Create the file last, so that an interrupted command leaves nothing behind.
+        let mut file =
+            OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path).map_err(|error| {
+                let is_there = error.kind() == io::ErrorKind::AlreadyExists;
+                let advice = if is_there {
+                    "it already exists: choose another file with --output".to_owned()
+                } else {
+                    error.to_string()
+                };
+                Failure::Failed(format!("cannot write {}: {advice}", path.display()))
+            })?;
+        file.write_all(text.as_bytes())
+            .and_then(|()| file.sync_all())
+            .map_err(|error| Failure::Failed(format!("cannot write {}: {error}", path.display())))?;
+        if context.json() {
+            return context.print_json(&json!({ "path": path, "bytes": text.len() }));
+        }
+        context.print_line(format!("wrote {}: read it before you send it", path.display()))
+    }
+}
+
+/// The complete report, with sensitive data masked.
+fn report(sections: Vec<Section>, redactor: &Redactor) -> String {
+    let mut text = String::new();
+    for (heading, body) in sections {
+        text += &format!("== {heading} ==\n");
+        let skipped = body.chars().count().saturating_sub(SECTION_LENGTH_MAX);
+        let kept: String = body.chars().skip(skipped).collect();
+        for line in kept.lines() {
+            text += &clean(line);
+            text.push('\n');
+        }
+        text.push('\n');
+    }
+    redactor.mask(&text)
+}
+
+fn redactor(around: &Inputs) -> Redactor {
+    let settings = around.settings.clone().unwrap_or_default();
+    let bootstrap = settings.dht.bootstrap.iter().flatten();
+    let hosts = settings.addresses.seeds.iter().chain(bootstrap).map(|host| host.host.clone());
+    let stun = settings.stun.servers.iter().filter_map(|server| Some(server.rsplit_once(':')?.0.to_owned()));
+    let mesh = match &around.reached {
+        Reached::Up(answers) => answers.status.network.iter(),
+        Reached::Down | Reached::NotPermitted | Reached::Silent(_) => None.iter(),
+    };
+    let mesh = mesh.flat_map(|network| [&network.ipv4_range, &network.ipv6_prefix]);
+    Redactor::new(hosts.chain(stun), mesh.filter_map(|prefix| prefix.parse().ok()))
+}
+
+fn sections(around: &Inputs, configuration: &Result<Configuration, String>) -> Vec<Section> {
+    let mut sections = vec![
+        ("version", format!("hopmesh {}", env!("CARGO_PKG_VERSION"))),
+        ("doctor", lines(doctor::examine(around)).join("\n")),
+    ];
+    match &around.reached {
+        Reached::Up(answers) => {
+            sections.push(("status and peers", pretty(&view::Status::from(&answers.status))));
+            sections.push(("netcheck", pretty(&view::Netcheck::from(&answers.netcheck))));
+        }
+        Reached::Down => sections.push(("status and peers", "the daemon is not running".to_owned())),
+        Reached::NotPermitted => {
+            sections.push(("status and peers", "this user may not control the daemon".to_owned()));
+        }
+        Reached::Silent(why) => {
+            sections.push(("status and peers", format!("the daemon does not answer: {why}")))
+        }
+    }
+    let unit = platform::systemd::unit(&around.network);
+    sections.extend([
+        ("configuration", written(configuration)),
+        ("system", system()),
+        (
+            "unit",
+            output_of(
+                "systemctl",
+                &["show", "--property=ActiveState,SubState,Result,NRestarts,ExecStart", &unit],
+            ),
+        ),
+        ("addresses", output_of("ip", &["address"])),
+        (
+            "routes",
+            output_of("ip", &["route", "show", "table", "all"])
+                + &output_of("ip", &["-6", "route", "show", "table", "all"]),
+        ),
+        ("rules", output_of("ip", &["rule"]) + &output_of("ip", &["-6", "rule"])),
+        ("firewall", output_of("nft", &["list", "ruleset"])),
+        (
+            "journal",
+            output_of(
+                "journalctl",
+                &[
+                    "--unit",
+                    &unit,
+                    "--lines",
+                    JOURNAL_LINES,
+                    "--no-pager",
+                    "--output=short-iso",
+                    "--no-hostname",
+                ],
+            ),
+        ),
+    ]);
+    sections
+}
+
+fn pretty(value: &impl serde::Serialize) -> String {
+    serde_json::to_string_pretty(value).unwrap_or_else(|error| error.to_string())
+}
+
+fn written(configuration: &Result<Configuration, String>) -> String {
+    match configuration {
+        Ok(configuration) if configuration.text.is_empty() => "none".to_owned(),
+        Ok(configuration) if configuration.text.len() > CONFIG_SIZE_MAX => "too long".to_owned(),
+        Ok(configuration) => configuration.text.clone(),
+        // The host names to mask come from the parsed configuration, so this text could not be masked.
+        Err(_) => "left out, because it is invalid or not readable".to_owned(),
+    }
+}
+
+fn system() -> String {
+    let os = std::fs::read_to_string("/etc/os-release").unwrap_or_default();
+    let name = os.lines().find(|line| line.starts_with("PRETTY_NAME=")).unwrap_or("no /etc/os-release");
+    format!("{}{name}", output_of("uname", &["--kernel-name", "--kernel-release", "--machine"]))
+}
+
+/// The output of a program, or its error.
+fn output_of(program: &str, arguments: &[&str]) -> String {
+    subprocess::run(program, arguments).unwrap_or_else(|why| format!("{why}\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_text_is_sections_and_masked_as_a_whole() {
+        let redactor = Redactor::new(["seed.example.org".to_owned()], ["10.77.0.0/16".parse().unwrap()]);
+        let sections = vec![
+            ("status", "remote 203.0.113.5:41641 of 10.77.0.2\nlink 52:54:00:12:34:56\x1b[2J".to_owned()),
+            ("configuration", "seeds = [\"seed.example.org:41820\", \"203.0.113.5:1\"]".to_owned()),
+        ];
+        assert_eq!(
+            report(sections, &redactor),
+            "== status ==\nremote public-v4-1:41641 of 10.77.0.2\nlink mac-1[2J\n\n\
+             == configuration ==\nseeds = [\"host-1:41820\", \"public-v4-1:1\"]\n\n"
+        );
+    }
+}

@@ -1,0 +1,185 @@
+//! Checks that this machine resolves its own mesh name. If it does not, finds the part that fails.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
+
+use config::DnsHost;
+
+use super::{Inputs, Outcome};
+use hopmesh::dns;
+
+/// Maximum time for the host's resolver.
+const HOST_TIME_MAX: Duration = Duration::from_secs(6);
+
+/// The results of each part of name resolution.
+#[derive(Debug)]
+struct Facts {
+    name: String,
+    /// The node's own addresses.
+    own: BTreeSet<IpAddr>,
+    /// The response of the daemon's DNS server, or why there is none.
+    server: Result<BTreeSet<IpAddr>, String>,
+    /// Whether the configuration leaves the host's resolver unchanged; `None` if the configuration is not readable.
+    is_host_off: Option<bool>,
+    /// The `hosts` line of nsswitch.conf; `None` if the file or the line does not exist.
+    nsswitch: Option<String>,
+    /// The result that programs get from the host's resolver, or its error.
+    host: Result<BTreeSet<IpAddr>, String>,
+    /// The daemon's description of the host's resolver.
+    described: String,
+}
+
+pub(super) fn check(around: &Inputs) -> Outcome {
+    let status = match around.answers() {
+        Ok(answers) => &answers.status,
+        Err(outcome) => return outcome,
+    };
+    let Some(names) = &status.names else {
+        return Outcome::ok("the DNS server is disabled in the configuration");
+    };
+    let node = status.node.clone().unwrap_or_default();
+    let name = format!("{}.{}", node.name, names.domain);
+    judge(&Facts {
+        own: node.addresses.iter().filter_map(|address| address.parse().ok()).collect(),
+        server: ask_server(&names.listen, &name),
+        is_host_off: around.settings.as_ref().ok().map(|settings| settings.dns.host == DnsHost::Off),
+        nsswitch: fs::read_to_string("/etc/nsswitch.conf").ok().and_then(|text| hosts_line(&text)),
+        host: ask_host(&name),
+        described: names.host.clone(),
+        name,
+    })
+}
+
+fn hosts_line(text: &str) -> Option<String> {
+    let line = text.lines().find_map(|line| line.trim().strip_prefix("hosts:"))?;
+    Some(line.split('#').next().unwrap_or_default().trim().to_owned())
+}
+
+fn ask_server(listen: &[String], name: &str) -> Result<BTreeSet<IpAddr>, String> {
+    let address: SocketAddr =
+        listen.iter().find_map(|text| text.parse().ok()).ok_or("it is not listening".to_owned())?;
+    dns::ask(address, name).map_err(|error| format!("{address}: {error}"))
+}
+
+/// Resolves the name with the C library, like any program. It runs in its own thread because the C library has no
+/// timeout.
+fn ask_host(name: &str) -> Result<BTreeSet<IpAddr>, String> {
+    let (sender, answer) = mpsc::channel();
+    let asked = (name.to_owned(), 0);
+    thread::spawn(move || {
+        let found = asked.to_socket_addrs().map(|all| all.map(|address| address.ip()).collect());
+        let _nobody_waits = sender.send(found.map_err(|error| error.to_string()));
+    });
+    answer
+        .recv_timeout(HOST_TIME_MAX)
+        .unwrap_or(Err(format!("no answer within {} s", HOST_TIME_MAX.as_secs())))
+}
+
+fn judge(facts: &Facts) -> Outcome {
+    let Facts { name, own, server, is_host_off, nsswitch, host, described } = facts;
+    match server {
+        Err(why) => {
+            return Outcome::failed(
+                format!("the daemon's DNS server does not answer ({why})"),
+                "check whether a firewall on this machine drops port 53, or another program uses it; the daemon's log shows which",
+            );
+        }
+        Ok(answered) if answered != own => {
+            return Outcome::failed(
+                format!(
+                    "the daemon's DNS server returns {} for {name}, but the node has {}",
+                    listed(answered),
+                    listed(own)
+                ),
+                "restart the daemon; if this does not help, report the problem with `hopmesh bug-report`",
+            );
+        }
+        Ok(_) => {}
+    }
+    let ways = nsswitch.as_deref().map(|line| line.split_whitespace().collect::<Vec<_>>());
+    let asks_dns = ways.is_none_or(|ways| ways.iter().any(|way| matches!(*way, "dns" | "resolve")));
+    match host {
+        // The C library omits an address family if this machine has no other address of that family.
+        Ok(found) if !found.is_empty() && found.is_subset(own) => {
+            Outcome::ok(format!("programs can resolve {name}"))
+        }
+        _ if *is_host_off == Some(true) => Outcome::skipped(
+            "`[dns] host` is off, so this machine's resolver does not know names of the mesh",
+        ),
+        Ok(found) => Outcome::failed(
+            format!("programs get {} for {name}, but the node has {}", listed(found), listed(own)),
+            "remove that name from /etc/hosts, or from the other DNS server that has it",
+        ),
+        Err(why) if !asks_dns => Outcome::failed(
+            format!("programs cannot resolve {name} ({why}): /etc/nsswitch.conf does not use DNS for hosts"),
+            "add `dns` (or `resolve`, with systemd-resolved) to its `hosts:` line",
+        ),
+        Err(why) => Outcome::failed(
+            format!(
+                "programs cannot resolve {name} ({why}), although the daemon's DNS server can; {described}"
+            ),
+            "install systemd-resolved, or see docs/guide/service.md for other resolvers that the daemon can configure",
+        ),
+    }
+}
+
+fn listed(addresses: &BTreeSet<IpAddr>) -> String {
+    if addresses.is_empty() {
+        return "nothing".to_owned();
+    }
+    addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn set(addresses: &[&str]) -> BTreeSet<IpAddr> {
+        addresses.iter().map(|address| address.parse().unwrap()).collect()
+    }
+
+    fn healthy() -> Facts {
+        let own = set(&["10.77.0.1", "fd12::1"]);
+        Facts {
+            name: "a.home.internal".to_owned(),
+            server: Ok(own.clone()),
+            is_host_off: Some(false),
+            nsswitch: Some("files resolve [!UNAVAIL=return] dns".to_owned()),
+            host: Ok(own.clone()),
+            described: "names under home.internal are resolved by systemd-resolved".to_owned(),
+            own,
+        }
+    }
+
+    #[test]
+    fn the_broken_link_is_named() {
+        let unknown = || Err("Name or service not known".to_owned());
+        assert_eq!(judge(&healthy()).word(), "ok");
+        assert_eq!(judge(&Facts { host: Ok(set(&["10.77.0.1"])), ..healthy() }).word(), "ok");
+        for (facts, word) in [
+            (Facts { server: Err("10.77.0.1:53: no answer".to_owned()), ..healthy() }, "no answer"),
+            (Facts { server: Ok(set(&[])), ..healthy() }, "returns nothing"),
+            (
+                Facts { host: unknown(), nsswitch: Some("files myhostname".to_owned()), ..healthy() },
+                "nsswitch",
+            ),
+            (Facts { host: unknown(), ..healthy() }, "systemd-resolved"),
+            (Facts { host: Ok(set(&["192.0.2.1"])), ..healthy() }, "192.0.2.1"),
+        ] {
+            let outcome = judge(&facts);
+            assert!(outcome.word() == "failed" && outcome.reason().contains(word), "{word}: {outcome:?}");
+        }
+        assert_eq!(judge(&Facts { host: unknown(), is_host_off: Some(true), ..healthy() }).word(), "skipped");
+    }
+
+    #[test]
+    fn the_line_of_nsswitch_is_read() {
+        let text = "passwd: files\n hosts:  files dns # as usual\n";
+        assert_eq!(hosts_line(text).as_deref(), Some("files dns"));
+        assert_eq!(hosts_line("passwd: files\n"), None);
+    }
+}

@@ -1,0 +1,114 @@
+//! Checks which process uses our UDP port.
+
+use super::{Inputs, Outcome, Reached};
+use platform::inspect;
+
+/// Facts about the port.
+#[derive(Debug)]
+struct Facts {
+    port: u16,
+    /// Number of sockets bound to the port.
+    sockets: usize,
+    /// ID and name of the processes that own these sockets, as far as this user can see them.
+    holders: Vec<(u32, String)>,
+    /// Process ID of the daemon; `None` if it is not running.
+    daemon: Option<u32>,
+}
+
+pub(super) fn check(around: &Inputs) -> Outcome {
+    match port(around) {
+        Ok(port) => match inspect::udp_sockets(port) {
+            Ok(sockets) => judge(&Facts {
+                port,
+                sockets: sockets.len(),
+                holders: if sockets.is_empty() { vec![] } else { inspect::holders(&sockets) },
+                daemon: around.daemon.map(|(pid, _)| pid),
+            }),
+            Err(error) => Outcome::skipped(format!("cannot list the UDP sockets: {error}")),
+        },
+        Err(outcome) => outcome,
+    }
+}
+
+/// The port on which the daemon listens, or else the port in the configuration.
+fn port(around: &Inputs) -> Result<u16, Outcome> {
+    if let Reached::Up(answers) = &around.reached
+        && let Some(port) = listened(&answers.status)
+    {
+        return Ok(port);
+    }
+    match &around.settings {
+        Ok(settings) if settings.listen.port != 0 => Ok(settings.listen.port),
+        Ok(_) => Err(Outcome::skipped(
+            "the daemon does not report its port, and the configuration does not set one",
+        )),
+        Err(why) => Err(Outcome::failed(
+            why.as_str(),
+            "correct the configuration: `config/example.toml` lists every key",
+        )),
+    }
+}
+
+/// The UDP port in the daemon's status.
+pub(super) fn listened(status: &api::StatusReply) -> Option<u16> {
+    status.listen.first()?.rsplit_once(':')?.1.parse().ok()
+}
+
+fn judge(facts: &Facts) -> Outcome {
+    let Facts { port, sockets, holders, daemon } = facts;
+    let others: Vec<String> = holders
+        .iter()
+        .filter(|(pid, _)| Some(*pid) != *daemon)
+        .map(|(pid, name)| format!("{name} (process {pid})"))
+        .collect();
+    match (daemon, *sockets, others.is_empty()) {
+        (Some(_), 0, _) => Outcome::failed(
+            format!("no program listens on UDP port {port}, although the daemon reports that it does"),
+            "run this command in the daemon's network namespace, or restart the daemon",
+        ),
+        (Some(_), _, true) => Outcome::ok(format!("the daemon uses UDP port {port}")),
+        (Some(_), _, false) => Outcome::warning(
+            format!("UDP port {port} is also used by {}", others.join(", ")),
+            "stop that program, or give the daemon another port (`[listen] port` in the configuration)",
+        ),
+        (None, 0, _) => Outcome::ok(format!("UDP port {port} is free")),
+        (None, _, _) => {
+            let by = if others.is_empty() { "another user's program".to_owned() } else { others.join(", ") };
+            Outcome::failed(
+                format!("UDP port {port} is used by {by}, so the daemon cannot use it"),
+                format!("stop that program (`ss -lnup sport = :{port}`), or set another `[listen] port`"),
+            )
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_owner_of_the_port_is_named() {
+        let facts = |sockets, holders: &[(u32, &str)], daemon| Facts {
+            port: 41641,
+            sockets,
+            holders: holders.iter().map(|&(pid, name)| (pid, name.to_owned())).collect(),
+            daemon,
+        };
+        assert_eq!(judge(&facts(2, &[(7, "hopmesh")], Some(7))).word(), "ok");
+        assert_eq!(judge(&facts(2, &[], Some(7))).word(), "ok", "a user who sees no processes");
+        let shared = judge(&facts(3, &[(7, "hopmesh"), (8, "nc")], Some(7)));
+        assert_eq!((shared.word(), shared.reason().contains("nc (process 8)")), ("warning", true));
+        assert_eq!(judge(&facts(0, &[], Some(7))).word(), "failed");
+        assert_eq!(judge(&facts(0, &[], None)).word(), "ok");
+        let taken = judge(&facts(1, &[(8, "nc")], None));
+        assert!(taken.word() == "failed" && taken.reason().contains("nc (process 8)"), "{taken:?}");
+        assert!(judge(&facts(1, &[], None)).reason().contains("another user"));
+    }
+
+    #[test]
+    fn the_port_is_read_from_what_the_daemon_says() {
+        let status = |listen: &str| api::StatusReply { listen: vec![listen.to_owned()], ..<_>::default() };
+        assert_eq!(listened(&status("[::]:41641")), Some(41641));
+        assert_eq!(listened(&status("nowhere")), None);
+    }
+}

@@ -1,0 +1,313 @@
+//! `policy`: shows, tests and changes the access policy. `access` contains `can` and `tag`.
+
+mod editor;
+mod status;
+
+use std::io::{IsTerminal, Read, stdin};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use policy::files::RULES;
+use serde_json::{Value, json};
+use wire::policy::FILES_LENGTH_MAX;
+
+use super::client::{ANSWER_TIMEOUT, Daemon};
+use super::context::Context;
+use super::failure::Failure;
+use super::text;
+use editor::Draft;
+use platform::clock;
+
+/// Number of characters of a version's id that people see.
+const SHORT_ID_LENGTH: usize = 10;
+
+/// Show, test and change the rules for which machines may reach what
+#[derive(Debug, Args)]
+#[command(after_help = r#"Example:
+  hopmesh policy edit
+
+A policy:
+  default = "deny"
+  [[allow]]
+  from = ["tag:staff", "node:ana", "guest:phone@ana"]
+  to = ["service:git", "tag:server tcp/22,443", "net:10.2.0.0/16 udp/53", "exit:*"]
+  [[allow]]
+  from = ["tag:sensor", "node:ana uid/1000"]
+  to = ["topic:garden/#", "subscribe:weather/+", "channel:server"]
+  [[expect]]
+  from = "everyone"
+  to = "node:ana tcp/22"
+  is = "denied""#)]
+pub(super) struct Policy {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Print the rules that apply
+    #[command(after_help = "Example:\n  hopmesh policy show")]
+    Show {
+        /// Name of the document
+        #[arg(default_value = RULES)]
+        document: String,
+        /// Print this version from `policy log` instead
+        #[arg(long, value_name = "ID")]
+        at: Option<String>,
+    },
+    /// Change the rules in $EDITOR, see the effect, and sign them
+    #[command(after_help = "Example:\n  hopmesh policy edit")]
+    Edit {
+        /// Name of the document
+        #[arg(default_value = RULES)]
+        document: String,
+        /// Do not ask before signing
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Replace the rules with a file, see the effect, and sign them
+    #[command(
+        after_help = "Example:\n  hopmesh policy set access.toml\n\nAn empty NAME.rego removes that document."
+    )]
+    Set {
+        /// A TOML file, NAME.rego, or - for TOML on standard input
+        file: PathBuf,
+        /// Do not ask before signing
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Run the expectations of a file and show its effect, without changing anything
+    #[command(after_help = "Example:\n  hopmesh policy test access.toml")]
+    Test {
+        /// A TOML file, NAME.rego, or - for TOML on standard input
+        file: PathBuf,
+    },
+    /// Show which version each machine applies
+    #[command(after_help = "Example:\n  hopmesh policy status")]
+    Status,
+    /// Show the changes with their authors and times, latest first
+    #[command(after_help = "Example:\n  hopmesh policy log -n 5")]
+    Log {
+        /// Number of changes
+        #[arg(long, short = 'n', default_value_t = 20)]
+        count: u32,
+    },
+}
+
+/// Evaluate Rego documents for the daemon
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  hopmesh eval-rego\n\nThe daemon starts this command and writes to its standard input."
+)]
+pub(super) struct EvalRego {}
+
+impl Policy {
+    pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
+        match self.action {
+            Action::Show { document, at } => show(&document, at.unwrap_or_default(), context),
+            Action::Edit { document, yes } => edit(&document, yes, context),
+            Action::Set { file, yes } => set(read(&file)?, yes, context),
+            Action::Test { file } => {
+                let effect = test(read(&file)?, context)?;
+                if context.json() { context.print_json(&effect_json(&effect)) } else { Ok(()) }
+            }
+            Action::Status => status::show(context),
+            Action::Log { count } => log(count, context),
+        }
+    }
+}
+
+fn get(version: String, context: &Context<'_>) -> Result<api::GetPolicyReply, Failure> {
+    let request = api::GetPolicyRequest { version };
+    Ok(Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.policy().get(request).await)?)
+}
+
+fn show(document: &str, version: String, context: &mut Context<'_>) -> Result<(), Failure> {
+    let api::GetPolicyReply { documents, is_set } = get(version, context)?;
+    if context.json() {
+        return context.print_json(&json!({ "is_set": is_set, "documents": documents }));
+    }
+    let names = documents.keys().cloned().collect::<Vec<_>>().join(", ");
+    let missing = || Failure::Failed(format!("the policy has no document {document}, only {names}"));
+    context.print_lines(documents.get(document).ok_or_else(missing)?.replace('\t', "    ").lines())?;
+    if documents.len() > 1 && std::io::stdout().is_terminal() {
+        context.print_line(format!("# All documents: {names}"))?;
+    }
+    Ok(())
+}
+
+fn edit(document: &str, yes: bool, context: &mut Context<'_>) -> Result<(), Failure> {
+    if document != RULES && !policy::files::is_rego(document) {
+        return Err(Failure::Usage(format!("documents are called {RULES} or NAME.rego")));
+    }
+    let request = api::StatusRequest::default();
+    let own = Daemon::reach(context)?
+        .ask(ANSWER_TIMEOUT, async |client| client.diagnosis().status(request).await)?
+        .node;
+    if own.is_some_and(|own| !own.roles.iter().any(|role| role == "admin")) {
+        return Err(Failure::Failed(overlay::CommandError::NotAdmin.to_string()));
+    }
+    let base = get(String::new(), context)?.documents.remove(document).unwrap_or_default();
+    let draft = Draft::create(document, &base)?;
+    loop {
+        let change = draft.edit().and_then(|()| read(draft.path()));
+        let outcome = change
+            .and_then(|change| set(api::PolicyChange { base: Some(base.clone()), ..change }, yes, context));
+        let reason = match outcome {
+            Ok(()) => return draft.remove(),
+            Err(Failure::Usage(reason) | Failure::Failed(reason)) => reason,
+            Err(other) => return Err(other),
+        };
+        if !is_interactive(context) || !confirm(&format!("{reason}. Edit again?"), context)? {
+            return Err(Failure::Failed(format!("{reason}; your text is in {}", draft.path().display())));
+        }
+    }
+}
+
+fn read(file: &Path) -> Result<api::PolicyChange, Failure> {
+    let path = if file == Path::new("-") { Path::new("/dev/stdin") } else { file };
+    let mut text = String::new();
+    let read = std::fs::File::open(path)
+        .and_then(|file| file.take(FILES_LENGTH_MAX as u64 + 1).read_to_string(&mut text));
+    read.map_err(|error| Failure::Failed(format!("cannot read {}: {error}", file.display())))?;
+    let name = file.file_name().and_then(|name| name.to_str()).filter(|name| name.ends_with(".rego"));
+    Ok(api::PolicyChange { document: name.unwrap_or(RULES).to_owned(), text, base: None })
+}
+
+/// Prints the effect of a change as text. Fails if an expectation does.
+fn test(change: api::PolicyChange, context: &mut Context<'_>) -> Result<api::PolicyEffect, Failure> {
+    let effect =
+        Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.policy().test(change).await)?;
+    if !context.json() {
+        context.print_lines(effect_lines(&effect))?;
+    }
+    match effect.failures.len() {
+        0 => Ok(effect),
+        _ if context.json() => context.print_json(&effect_json(&effect)).and(Err(Failure::AlreadyReported)),
+        failed => Err(Failure::Failed(format!(
+            "{failed} of {} expectations failed, and nothing was changed",
+            effect.expectations
+        ))),
+    }
+}
+
+fn set(change: api::PolicyChange, yes: bool, context: &mut Context<'_>) -> Result<(), Failure> {
+    let must_ask = !test(change.clone(), context)?.is_unchanged && !yes && is_interactive(context);
+    if must_ask && !confirm("Sign and apply this policy?", context)? {
+        return Err(Failure::Failed("nothing was changed".to_owned()));
+    }
+    let effect =
+        Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.policy().set(change).await)?;
+    if context.json() {
+        context.print_json(&effect_json(&effect))
+    } else if effect.is_unchanged {
+        Ok(())
+    } else {
+        context.print_line(format!("Signed version {:.SHORT_ID_LENGTH$}.", effect.version))
+    }
+}
+
+fn is_interactive(context: &Context<'_>) -> bool {
+    stdin().is_terminal() && !context.json()
+}
+
+fn confirm(question: &str, context: &mut Context<'_>) -> Result<bool, Failure> {
+    context.write_raw(format!("{} [y/N] ", text::clean(question)).as_bytes())?;
+    let mut answer = String::new();
+    stdin().read_line(&mut answer)?;
+    Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
+}
+
+/// The effect of a change, here and on the web page. Problems come before the list, which can be long.
+pub(super) fn effect_lines(effect: &api::PolicyEffect) -> Vec<String> {
+    let mut lines = vec![];
+    if !effect.version.is_empty() {
+        lines.push(format!("Signed version {:.SHORT_ID_LENGTH$}.", effect.version));
+    }
+    lines.extend(effect.failures.iter().map(|failure| format!("Failed expectation: {failure}")));
+    lines.extend(effect.warnings.iter().map(|warning| format!("Warning: {warning}")));
+    if effect.is_unchanged {
+        lines.push("The policy is unchanged, so there is nothing to sign.".to_owned());
+    } else if effect.changes.is_empty() {
+        lines.push("No machine gains or loses access.".to_owned());
+    }
+    lines.extend(effect.changes.iter().map(access_change));
+    if effect.changes_omitted > 0 {
+        lines.push(format!("Further changes that are not listed: {}.", effect.changes_omitted));
+    }
+    if !effect.failures.is_empty() {
+        lines.push("The policy cannot be signed until all expectations hold.".to_owned());
+    } else if effect.expectations > 0 {
+        lines.push(format!("All expectations hold ({}).", effect.expectations));
+    }
+    lines
+}
+
+/// Example: `Access lost from b, c to nas: tcp/22`.
+fn access_change(change: &api::AccessChange) -> String {
+    let verb = if change.is_gained { "gained" } else { "lost" };
+    let (sources, destinations) = (change.sources.join(", "), change.destinations.join(", "));
+    let colon = if change.ports.is_empty() { "" } else { ": " };
+    format!("Access {verb} from {sources} to {destinations}{colon}{}", change.ports)
+}
+
+fn effect_json(effect: &api::PolicyEffect) -> Value {
+    let change = |api::AccessChange { is_gained, sources, destinations, ports }: &api::AccessChange| json!({ "is_gained": is_gained, "sources": sources, "destinations": destinations, "ports": ports });
+    json!({
+        "changes": effect.changes.iter().map(change).collect::<Vec<_>>(),
+        "changes_omitted": effect.changes_omitted,
+        "expectations": effect.expectations,
+        "failures": effect.failures,
+        "warnings": effect.warnings,
+        "is_unchanged": effect.is_unchanged,
+        "version": Some(&effect.version).filter(|id| !id.is_empty()),
+    })
+}
+
+fn log(count: u32, context: &mut Context<'_>) -> Result<(), Failure> {
+    let request = api::PolicyLogRequest { count };
+    let versions = Daemon::reach(context)?
+        .ask(ANSWER_TIMEOUT, async |client| client.policy().log(request).await)?
+        .versions;
+    if context.json() {
+        let entry = |api::PolicyVersion {
+                         id,
+                         parents,
+                         follows_gap,
+                         author,
+                         author_id,
+                         signed_unix,
+                         changes,
+                     }| {
+            json!({
+                "id": id, "parents": parents, "follows_gap": follows_gap, "author": author, "author_id": author_id,
+                "signed_unix": signed_unix, "changes": changes,
+            })
+        };
+        return context
+            .print_json(&json!({ "versions": versions.into_iter().map(entry).collect::<Vec<_>>() }));
+    }
+    if versions.is_empty() {
+        return context.print_line(format!(
+            "No policy has been set: create one with `{}`.",
+            context.command_line("policy edit")
+        ));
+    }
+    for version in versions {
+        let age = text::duration(Duration::from_secs(clock::unix_s().saturating_sub(version.signed_unix)));
+        let parents: Vec<String> =
+            version.parents.iter().map(|id| format!("{id:.SHORT_ID_LENGTH$}")).collect();
+        let after =
+            if parents.is_empty() { String::new() } else { format!(", after {}", parents.join(" and ")) };
+        context.print_line(format!(
+            "{:.SHORT_ID_LENGTH$}  by {}, {age} ago{after}",
+            version.id, version.author
+        ))?;
+        context.print_lines(version.changes.iter().map(|change| format!("  {change}")))?;
+        if version.follows_gap {
+            context.print_line("! The version before this one is missing: it has not arrived, or newer versions have displaced it.")?;
+        }
+    }
+    Ok(())
+}

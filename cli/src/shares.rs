@@ -1,0 +1,67 @@
+//! The shares of this machine, for `status`, `down` and `leave`. The node does not know them, so these commands run
+//! `hopmesh-share`, as a user would.
+
+use sdk::Paths;
+use serde::{Deserialize, Serialize};
+
+use super::context::Context;
+use super::{external, text};
+use platform::subprocess::run;
+
+/// The command of the program that shares services.
+const SHARE: &str = "share";
+/// Maximum number of names in a summary, so that they fit on one line.
+const NAMES_MAX: usize = 2;
+
+/// A service that is open to people outside the network. It has no link, because links are secret.
+#[derive(Debug, Deserialize, Serialize)]
+pub(super) struct Share {
+    id: String,
+    name: String,
+    #[serde(skip_serializing)]
+    state: String,
+}
+
+/// The output of `share list --json`.
+#[derive(Deserialize)]
+struct Listed {
+    shares: Vec<Share>,
+}
+
+/// The shares that have not ended. There are none while no agent answers, because it also serves the visitors.
+pub(super) fn open(context: &Context<'_>) -> Vec<Share> {
+    let listed = ask(context, &["list"]).and_then(|text| serde_json::from_str::<Listed>(&text).ok());
+    listed.into_iter().flat_map(|listed| listed.shares).filter(|share| share.state == "open").collect()
+}
+
+/// Ends all shares, and disconnects their visitors. An agent that misses this admits nobody without the node, and ends
+/// the shares itself when it meets another node.
+pub(super) fn stop_all(context: &Context<'_>) {
+    for share in open(context) {
+        let _ended_later = ask(context, &["stop", &share.id]);
+    }
+}
+
+/// Example: `web, game, 2 more`.
+pub(super) fn names(shares: &[Share]) -> String {
+    let mut names: Vec<_> = shares.iter().take(NAMES_MAX).map(|share| text::clean(&share.name)).collect();
+    if let Some(more @ 1..) = shares.len().checked_sub(NAMES_MAX) {
+        names.push(format!("{more} more"));
+    }
+    names.join(", ")
+}
+
+/// The JSON output of a command of the agent, if that runs and the command succeeds.
+fn ask(context: &Context<'_>, command: &[&str]) -> Option<String> {
+    let state_dir = context.global.state_dir.as_deref();
+    if !Paths::socket_of(SHARE, context.network(), state_dir).exists() {
+        return None;
+    }
+    let program = external::find(SHARE, &external::folders())?;
+    let mut arguments = vec!["--json", "--network", context.network()];
+    if let Some(directory) = state_dir {
+        arguments.extend(["--state-dir", directory.to_str()?]);
+    }
+    arguments.extend(command);
+    run(program.to_str()?, &arguments).ok()
+}

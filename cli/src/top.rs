@@ -1,0 +1,125 @@
+//! `top`: shows peers, paths and current rates on the whole terminal.
+//!
+//! `model` contains the data and `picture` draws it. Neither does any I/O. This module handles the terminal, the keys
+//! and the clock.
+
+mod model;
+mod picture;
+#[cfg(test)]
+mod tests;
+
+use std::io::{self, IsTerminal};
+use std::time::Duration;
+
+use api::StatusReply;
+use clap::Args;
+use crossterm::event::{Event, EventStream};
+use futures_util::StreamExt;
+use ratatui::DefaultTerminal;
+use tokio::runtime::Runtime;
+use tokio::sync::mpsc;
+use tokio::time::{MissedTickBehavior, interval};
+
+use self::model::{KeyAction, Model};
+use super::client::{Daemon, Line};
+use super::context::Context;
+use super::failure::Failure;
+use super::live::Interruption;
+use platform::clock;
+
+/// Time between two requests, in milliseconds. Rates over shorter times change too much to be readable.
+const INTERVAL_MS: u64 = 1000;
+
+/// Show peers, paths and rates live in the terminal
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  hopmesh top\n\n\
+    Keys: q quits, left and right select the sort column, r reverses the order, up and down scroll. For pipes, \
+    use `hopmesh status --watch` or `hopmesh peers --json`.")]
+pub(super) struct Top {
+    /// Milliseconds between updates
+    #[arg(long, value_name = "MS", default_value_t = INTERVAL_MS, value_parser = clap::value_parser!(u64).range(100..=60_000))]
+    interval_ms: u64,
+}
+
+impl Top {
+    pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
+        let daemon = Daemon::reach(context)?;
+        if context.json() || !io::stdout().is_terminal() || !io::stdin().is_terminal() {
+            let instead = context.command_line("status --watch");
+            return Err(Failure::Usage(format!("top needs a terminal: use `{instead}` instead")));
+        }
+        let (runtime, line) = daemon.stay(context);
+        watch(&runtime, line, Duration::from_millis(self.interval_ms))
+    }
+}
+
+fn watch(runtime: &Runtime, line: Line, every: Duration) -> Result<(), Failure> {
+    runtime.block_on(async {
+        let mut interruption = Interruption::listen()?;
+        let mut keys = EventStream::new();
+        let (sender, mut answers) = mpsc::channel(1);
+        tokio::spawn(ask(line, every, sender));
+        let mut model = Model::new();
+        let mut terminal = Taken::take()?;
+        loop {
+            terminal.draw(&model)?;
+            tokio::select! {
+                () = interruption.come() => return Ok(()),
+                event = keys.next() => match event {
+                    Some(Ok(Event::Key(key))) => {
+                        if model.handle_key(key) == KeyAction::Quit {
+                            return Ok(());
+                        }
+                    }
+                    // After a resize, the loop draws the new size.
+                    Some(Ok(_)) => {}
+                    Some(Err(error)) => return Err(unusable(&error)),
+                    None => return Ok(()),
+                },
+                Some(answer) = answers.recv() => model.handle_answer(answer, clock::now()),
+            }
+        }
+    })
+}
+
+/// Requests the status repeatedly until the receiver is dropped.
+async fn ask(mut line: Line, every: Duration, answers: mpsc::Sender<Result<StatusReply, String>>) {
+    let mut ticks = interval(every);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let answer = line
+            .ask(|client| async move { client.diagnosis().status(api::StatusRequest::default()).await })
+            .await;
+        if answers.send(answer).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// The terminal while `top` uses it. Dropping it restores the terminal, even after a panic.
+struct Taken(DefaultTerminal);
+
+impl Taken {
+    fn take() -> Result<Self, Failure> {
+        let terminal = ratatui::try_init().map_err(|error| {
+            ratatui::restore();
+            unusable(&error)
+        })?;
+        Ok(Self(terminal))
+    }
+
+    fn draw(&mut self, model: &Model) -> Result<(), Failure> {
+        self.0.draw(|frame| picture::draw(frame, model)).map(|_| ()).map_err(|error| unusable(&error))
+    }
+}
+
+impl Drop for Taken {
+    fn drop(&mut self) {
+        ratatui::restore();
+    }
+}
+
+fn unusable(error: &io::Error) -> Failure {
+    Failure::Failed(format!("cannot use this terminal: {error}"))
+}

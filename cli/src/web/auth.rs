@@ -1,0 +1,205 @@
+//! Authorizes requests for the page. The first browser that presents the token receives a cookie and a key.
+//!
+//! Other programs on this machine can connect to a loopback port. So can any web site in a local browser, with a form
+//! or a script, or with a name that resolves to 127.0.0.1 (DNS rebinding). Therefore a request must contain our host
+//! name, must not come from another site, and must carry a secret that only one browser has.
+//!
+//! The cookie only permits viewing, because browsers send it to all ports of 127.0.0.1, including another user's web
+//! server. Actions also require the key. The page keeps it in storage that other ports cannot read.
+
+use std::net::SocketAddr;
+
+use data_encoding::HEXLOWER;
+use hyper::StatusCode;
+use hyper::header::{COOKIE, HeaderName, ORIGIN};
+use hyper::http::request::Parts;
+use subtle::ConstantTimeEq;
+
+use platform::entropy;
+use platform::loopback::{hosts, is_meant};
+
+const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+/// The header that carries the key.
+const KEY: HeaderName = HeaderName::from_static("hopmesh-key");
+/// The only path that accepts a body.
+const ACTION_PATH: &str = "/action";
+/// Length of a secret in bytes, far beyond what can be guessed.
+const SECRET_LENGTH: usize = 32;
+
+/// A secret as hexadecimal digits.
+struct Secret(String);
+
+impl Secret {
+    fn new() -> Self {
+        let mut bytes = [0; SECRET_LENGTH];
+        entropy::fill(&mut bytes);
+        Self(HEXLOWER.encode(&bytes))
+    }
+
+    /// Compares in constant time, so that the timing does not reveal the position of a difference.
+    fn is(&self, other: &str) -> bool {
+        self.0.as_bytes().ct_eq(other.as_bytes()).into()
+    }
+}
+
+/// The resource that a valid request is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Resource {
+    /// Exchange the token for the cookie and the key.
+    Cookie,
+    Page,
+    Style,
+    Script,
+    State,
+    Action,
+}
+
+/// Why a request is rejected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum AuthError {
+    /// The `Host` header is missing or contains another name.
+    Host,
+    /// Another site sent the request.
+    Origin,
+    /// The path requires another method.
+    Method,
+    /// The token is wrong.
+    Token,
+    /// The token was already used.
+    Used,
+    /// The cookie is missing or wrong.
+    Cookie,
+    /// The key is missing or wrong.
+    Key,
+    /// The path does not exist.
+    Path,
+}
+
+impl AuthError {
+    pub(super) fn status(self) -> StatusCode {
+        match self {
+            Self::Host => StatusCode::MISDIRECTED_REQUEST,
+            Self::Origin | Self::Token | Self::Used | Self::Cookie | Self::Key => StatusCode::FORBIDDEN,
+            Self::Method => StatusCode::METHOD_NOT_ALLOWED,
+            Self::Path => StatusCode::NOT_FOUND,
+        }
+    }
+
+    pub(super) fn sentence(self) -> &'static str {
+        match self {
+            Self::Host => "Wrong host name: open the URL that `hopmesh web` printed.",
+            Self::Origin => {
+                "This request came from another page: open the URL that `hopmesh web` printed directly."
+            }
+            Self::Method => "Wrong method: use POST for actions, and GET for everything else.",
+            Self::Token => "Wrong token: open the URL that `hopmesh web` printed.",
+            Self::Used => {
+                "This URL works only once and was already used: run `hopmesh web` again for a new one."
+            }
+            Self::Cookie => "This browser is not authorized: open the URL that `hopmesh web` printed.",
+            Self::Key => "This tab may only view the network: run `hopmesh web` again and open its URL.",
+            Self::Path => "Not found.",
+        }
+    }
+}
+
+/// The secrets of the page, and its host names.
+pub(super) struct Auth {
+    hosts: [String; 2],
+    cookie_name: String,
+    /// `None` after it was used.
+    token: Option<Secret>,
+    session: Secret,
+    key: Secret,
+}
+
+impl Auth {
+    /// Creates the secrets for the page at `address`. Also returns the URL that opens the page once.
+    pub(super) fn new(address: SocketAddr) -> (Self, String) {
+        let token = Secret::new();
+        let url = format!("http://{address}/?token={}", token.0);
+        let auth = Self {
+            hosts: hosts(address),
+            // Browsers share cookies between all ports of a host, so the name contains the port.
+            cookie_name: format!("hopmesh-{}", address.port()),
+            token: Some(token),
+            session: Secret::new(),
+            key: Secret::new(),
+        };
+        (auth, url)
+    }
+
+    /// The cookie that replaces the token.
+    pub(super) fn cookie(&self) -> String {
+        format!("{}={}; Path=/; HttpOnly; SameSite=Strict", self.cookie_name, self.session.0)
+    }
+
+    /// The URL that replaces the one with the token. The key is in the fragment, which browsers never send.
+    pub(super) fn location(&self) -> String {
+        format!("/#key={}", self.key.0)
+    }
+
+    /// Authorizes a request. A valid token can be used only once.
+    pub(super) fn judge(&mut self, request: &Parts) -> Result<Resource, AuthError> {
+        if !is_meant(request, &self.hosts) {
+            return Err(AuthError::Host);
+        }
+        self.check_origin(request)?;
+        if request.method != allowed_method(request) {
+            return Err(AuthError::Method);
+        }
+        let query = request.uri.query().unwrap_or_default();
+        if let ("/", Some(token)) = (request.uri.path(), query.strip_prefix("token=")) {
+            return self.use_up(token);
+        }
+        if !self.has_cookie(request) {
+            return Err(AuthError::Cookie);
+        }
+        match request.uri.path() {
+            "/" => Ok(Resource::Page),
+            "/page.css" => Ok(Resource::Style),
+            "/page.js" => Ok(Resource::Script),
+            "/state.json" => Ok(Resource::State),
+            ACTION_PATH if self.has_key(request) => Ok(Resource::Action),
+            ACTION_PATH => Err(AuthError::Key),
+            _ => Err(AuthError::Path),
+        }
+    }
+
+    /// Browsers report the origin of scripts and forms. A URL that the user opens has no origin.
+    fn check_origin(&self, request: &Parts) -> Result<(), AuthError> {
+        let is_ours = |origin: &str| {
+            origin.strip_prefix("http://").is_some_and(|host| self.hosts.iter().any(|ours| ours == host))
+        };
+        let all = |name, is_fine: &dyn Fn(&str) -> bool| {
+            request.headers.get_all(name).iter().all(|value| value.to_str().is_ok_and(is_fine))
+        };
+        let is_here = |site: &str| ["same-origin", "none"].contains(&site);
+        if all(&ORIGIN, &is_ours) && all(&FETCH_SITE, &is_here) { Ok(()) } else { Err(AuthError::Origin) }
+    }
+
+    fn use_up(&mut self, token: &str) -> Result<Resource, AuthError> {
+        let Some(ours) = &self.token else { return Err(AuthError::Used) };
+        if !ours.is(token) {
+            return Err(AuthError::Token);
+        }
+        self.token = None;
+        Ok(Resource::Cookie)
+    }
+
+    fn has_cookie(&self, request: &Parts) -> bool {
+        let lines = request.headers.get_all(COOKIE).iter().filter_map(|line| line.to_str().ok());
+        let mut cookies =
+            lines.flat_map(|line| line.split(';')).filter_map(|cookie| cookie.trim().split_once('='));
+        cookies.any(|(name, value)| name == self.cookie_name && self.session.is(value))
+    }
+
+    fn has_key(&self, request: &Parts) -> bool {
+        request.headers.get(KEY).and_then(|key| key.to_str().ok()).is_some_and(|key| self.key.is(key))
+    }
+}
+
+/// The only method that the path of this request accepts.
+pub(super) fn allowed_method(request: &Parts) -> &'static str {
+    if request.uri.path() == ACTION_PATH { "POST" } else { "GET" }
+}

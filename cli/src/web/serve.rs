@@ -1,0 +1,137 @@
+//! Serves the requests of the page.
+
+use std::future::Future;
+use std::sync::Arc;
+
+use http_body_util::{BodyExt, Limited};
+use hyper::StatusCode;
+use hyper::body::{Bytes, Incoming};
+use hyper::header::{self, HeaderName, HeaderValue};
+use hyper::http::request::Parts;
+use tokio::net::TcpListener;
+use tokio::sync::Mutex;
+
+use super::action::Action;
+use super::auth::{Auth, AuthError, Resource, allowed_method};
+use super::gather::Gatherer;
+use crate::client::Line;
+use platform::loopback::{self, HttpResponse, text, with_status};
+
+const PAGE: &str = include_str!("assets/page.html");
+const STYLE: &str = include_str!("assets/page.css");
+const SCRIPT: &str = concat!(
+    include_str!("assets/page.js"),
+    include_str!("assets/map.js"),
+    include_str!("assets/dialog.js"),
+    include_str!("assets/forms.js"),
+    include_str!("assets/policy.js")
+);
+const JSON: &str = "application/json";
+
+/// Maximum size of an action in bytes. The largest one contains a policy document twice: before and after the edit.
+pub(super) const BODY_MAX: usize = 1024 * 1024;
+
+/// Headers of every response. They prevent the page from loading external resources, from being embedded, and from
+/// being cached.
+const ALWAYS: [(HeaderName, &str); 8] = [
+    (
+        header::CONTENT_SECURITY_POLICY,
+        "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; base-uri 'none'; \
+         form-action 'none'; frame-ancestors 'none'",
+    ),
+    (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    (header::X_FRAME_OPTIONS, "DENY"),
+    (header::REFERRER_POLICY, "no-referrer"),
+    (header::CACHE_CONTROL, "no-store"),
+    (HeaderName::from_static("cross-origin-opener-policy"), "same-origin"),
+    (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
+    (header::CONNECTION, "close"),
+];
+
+/// State that all connections share.
+pub(super) struct Shared {
+    auth: Mutex<Auth>,
+    gatherer: Mutex<Gatherer>,
+    /// Each action opens its own connection, so that a slow one does not delay updates.
+    line: Line,
+}
+
+impl Shared {
+    pub(super) fn new(auth: Auth, line: Line) -> Arc<Self> {
+        Arc::new(Self {
+            auth: Mutex::new(auth),
+            line: line.another(),
+            gatherer: Mutex::new(Gatherer::new(line)),
+        })
+    }
+}
+
+/// Serves the page until `end` completes. Then closes all connections.
+pub(super) async fn serve(listener: TcpListener, shared: Arc<Shared>, end: impl Future<Output = ()>) {
+    let answer = move |request: Parts, body| {
+        let shared = shared.clone();
+        async move { answer(&shared, &request, body).await }
+    };
+    loopback::serve(listener, answer, end).await;
+}
+
+async fn answer(shared: &Shared, request: &Parts, body: Incoming) -> HttpResponse {
+    let resource = shared.auth.lock().await.judge(request);
+    let mut answer = match resource {
+        Ok(Resource::Cookie) => exchanged(&*shared.auth.lock().await),
+        Ok(Resource::Page) => text("text/html; charset=utf-8", PAGE.into()),
+        Ok(Resource::Style) => text("text/css; charset=utf-8", STYLE.into()),
+        Ok(Resource::Script) => text("text/javascript; charset=utf-8", SCRIPT.into()),
+        Ok(Resource::State) => state(shared).await,
+        Ok(Resource::Action) => act(shared, body).await,
+        Err(refusal) => refused(refusal, request),
+    };
+    for (name, value) in ALWAYS {
+        answer.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    answer
+}
+
+async fn state(shared: &Shared) -> HttpResponse {
+    match shared.gatherer.lock().await.state().await {
+        Ok(state) => text(JSON, state),
+        Err(sentence) => failed(StatusCode::SERVICE_UNAVAILABLE, &sentence),
+    }
+}
+
+async fn act(shared: &Shared, body: Incoming) -> HttpResponse {
+    let Ok(body) = Limited::new(body, BODY_MAX).collect().await else {
+        return failed(StatusCode::PAYLOAD_TOO_LARGE, "the request is too large: use the command line");
+    };
+    let action: Action = match serde_json::from_slice(&body.to_bytes()) {
+        Ok(action) => action,
+        Err(error) => return failed(StatusCode::BAD_REQUEST, &format!("malformed request: {error}")),
+    };
+    match action.run(shared.line.another()).await {
+        Ok(report) => text(JSON, report.to_string().into()),
+        Err(sentence) => failed(StatusCode::UNPROCESSABLE_ENTITY, &sentence),
+    }
+}
+
+fn failed(status: StatusCode, sentence: &str) -> HttpResponse {
+    with_status(status, text(JSON, serde_json::json!({ "error": sentence }).to_string().into()))
+}
+
+/// Sets the cookie and redirects to the page, which removes the token from the URL.
+fn exchanged(auth: &Auth) -> HttpResponse {
+    let mut answer = with_status(StatusCode::SEE_OTHER, text("text/plain", Bytes::new()));
+    for (name, value) in [(header::LOCATION, auth.location()), (header::SET_COOKIE, auth.cookie())] {
+        let value = HeaderValue::from_str(&value).expect("fixed text and hexadecimal digits");
+        answer.headers_mut().insert(name, value);
+    }
+    answer
+}
+
+fn refused(refusal: AuthError, request: &Parts) -> HttpResponse {
+    let said = text("text/plain; charset=utf-8", format!("{}\n", refusal.sentence()).into());
+    let mut answer = with_status(refusal.status(), said);
+    if refusal == AuthError::Method {
+        answer.headers_mut().insert(header::ALLOW, HeaderValue::from_static(allowed_method(request)));
+    }
+    answer
+}

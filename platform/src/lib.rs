@@ -1,0 +1,5 @@
+//! The boundary to the operating system.
+
+mod linux;
+
+pub use linux::*;

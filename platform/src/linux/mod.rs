@@ -1,0 +1,30 @@
+//! All access to the operating system: TUN, UDP, streams, netlink, clock, entropy, processes and locks.
+//!
+//! Only this module may assume Linux. It is a thin, tested layer over system calls. It never makes decisions or
+//! parses messages of the mesh, and its errors say what to do.
+
+pub mod clock;
+pub mod connections;
+pub mod descriptor_store;
+pub mod device;
+pub mod dns;
+pub mod entropy;
+mod epoll;
+pub mod host;
+pub mod inspect;
+pub mod lock;
+pub mod loopback;
+pub mod mark;
+pub mod memory;
+pub mod multicast;
+pub mod netlink;
+pub mod nftables;
+pub mod poll;
+pub mod priority;
+pub mod proxy;
+pub mod subprocess;
+pub mod systemd;
+pub mod timer;
+pub mod tun;
+pub mod udp;
+pub mod watch;

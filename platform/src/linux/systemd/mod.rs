@@ -1,0 +1,165 @@
+//! Runs nodes as systemd services: installs the unit files and calls `systemctl`.
+//!
+//! The unit `hopmesh@NETWORK.service` is one node in one network. **Must never** start or enable a unit unless the user
+//! asked for it.
+
+mod installation;
+#[cfg(test)]
+mod tests;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use crate::linux::subprocess::first_words;
+
+pub use installation::{InstallError, check_binary, install, uninstall};
+
+/// The template of the node units.
+const UNIT: &str = "hopmesh@.service";
+/// Unit directories, in order of precedence.
+const UNIT_FOLDERS: [&str; 4] =
+    ["etc/systemd/system", "usr/local/lib/systemd/system", "usr/lib/systemd/system", "lib/systemd/system"];
+/// Contains links to the units that start at boot.
+const WANTED_AT_BOOT: &str = "etc/systemd/system/multi-user.target.wants";
+/// This directory exists if systemd booted the machine (sd_booted(3)).
+const BOOTED: &str = "run/systemd/system";
+/// Maximum length of a program's error message in our own errors, in characters.
+const WORDS_LENGTH_MAX: usize = 200;
+/// The directories that contain the systemd programs.
+const PROGRAM_FOLDERS: [&str; 2] = ["usr/bin", "bin"];
+
+/// systemd on one machine.
+#[derive(Debug, Clone)]
+pub struct Systemd {
+    root: PathBuf,
+}
+
+/// Why a systemd program failed.
+#[derive(Debug, thiserror::Error)]
+pub enum SystemdError {
+    /// The program is missing or cannot be started.
+    #[error("{program} cannot be run: {source}")]
+    NotRun {
+        /// The name of the program.
+        program: &'static str,
+        /// The system error.
+        source: std::io::Error,
+    },
+    /// The program returned an error.
+    #[error("`{command}` failed: {stderr}")]
+    Refused {
+        /// The command line.
+        command: String,
+        /// The first line of its error output.
+        stderr: String,
+    },
+    /// The unit did not start.
+    #[error("{unit} did not start: see `journalctl --unit {unit} --lines 20`")]
+    NotStarted {
+        /// The name of the unit.
+        unit: String,
+    },
+}
+
+impl Systemd {
+    /// systemd on the machine whose root directory is `root`. It need not be running.
+    #[must_use]
+    pub fn at(root: &Path) -> Self {
+        Self { root: root.to_owned() }
+    }
+
+    /// Whether systemd booted this machine.
+    #[must_use]
+    pub fn has_booted(&self) -> bool {
+        self.root.join(BOOTED).is_dir()
+    }
+
+    /// Whether the unit template is installed, by a package or by [`install`].
+    #[must_use]
+    pub fn has_unit(&self) -> bool {
+        UNIT_FOLDERS.iter().any(|folder| self.root.join(folder).join(UNIT).is_file())
+    }
+
+    /// Whether the unit of `network` starts at boot.
+    #[must_use]
+    pub fn is_enabled(&self, network: &str) -> bool {
+        fs::symlink_metadata(self.root.join(WANTED_AT_BOOT).join(unit(network))).is_ok()
+    }
+
+    /// Whether the unit of `network` is running.
+    #[must_use]
+    pub fn is_active(&self, network: &str) -> bool {
+        self.run("systemctl", &["is-active", "--quiet", &unit(network)]).is_ok()
+    }
+
+    /// Enables the unit of `network` at boot, starts it, and waits until it is running.
+    ///
+    /// # Errors
+    /// [`SystemdError`]. A unit that was not enabled before is disabled again.
+    pub fn start(&self, network: &str) -> Result<(), SystemdError> {
+        let unit = unit(network);
+        let was_enabled = self.is_enabled(network);
+        self.run("systemctl", &["enable", "--quiet", &unit])?;
+        self.run("systemctl", &["start", &unit]).map_err(|error| {
+            // Otherwise systemd would restart the failing unit again and again.
+            if !was_enabled
+                && let Err(second) = self.run("systemctl", &["disable", "--quiet", "--now", &unit])
+            {
+                tracing::warn!("{second}");
+            }
+            match error {
+                SystemdError::Refused { .. } => SystemdError::NotStarted { unit },
+                SystemdError::NotRun { .. } | SystemdError::NotStarted { .. } => error,
+            }
+        })
+    }
+
+    /// Disables the unit of `network` at boot. A running unit keeps running.
+    ///
+    /// # Errors
+    /// [`SystemdError`].
+    pub fn disable(&self, network: &str) -> Result<(), SystemdError> {
+        self.run("systemctl", &["disable", "--quiet", &unit(network)])
+    }
+
+    /// Sorted names of the networks whose units start at boot.
+    fn enabled(&self) -> Vec<String> {
+        let (before, behind) = UNIT.split_once('.').expect("a template has a kind");
+        let network = |name: String| {
+            let rest = name.strip_prefix(before)?.strip_suffix(behind)?.strip_suffix('.')?;
+            (!rest.is_empty()).then(|| rest.to_owned())
+        };
+        let Ok(entries) = fs::read_dir(self.root.join(WANTED_AT_BOOT)) else { return vec![] };
+        let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+        let mut networks: Vec<String> = names.filter_map(network).collect();
+        networks.sort();
+        networks
+    }
+
+    /// Runs a systemd program and waits for it. If the root directory is that of an image instead of the running
+    /// machine, a missing program is not an error.
+    fn run(&self, program: &'static str, arguments: &[&str]) -> Result<(), SystemdError> {
+        let places = PROGRAM_FOLDERS.map(|folder| self.root.join(folder).join(program));
+        let place = places.into_iter().find(|place| place.is_file());
+        let Some(place) = place else {
+            let source = std::io::ErrorKind::NotFound.into();
+            let is_image = self.root != Path::new("/");
+            return if is_image { Ok(()) } else { Err(SystemdError::NotRun { program, source }) };
+        };
+        let mut command = Command::new(place);
+        command.args(arguments).stdin(Stdio::null());
+        let output = command.output().map_err(|source| SystemdError::NotRun { program, source })?;
+        if output.status.success() {
+            return Ok(());
+        }
+        let stderr = first_words(&String::from_utf8_lossy(&output.stderr), WORDS_LENGTH_MAX);
+        Err(SystemdError::Refused { command: format!("{program} {}", arguments.join(" ")), stderr })
+    }
+}
+
+/// The unit name of a network. A network name is a DNS label, so it needs no escaping.
+#[must_use]
+pub fn unit(network: &str) -> String {
+    UNIT.replacen('@', &format!("@{network}"), 1)
+}

@@ -1,0 +1,259 @@
+//! The TUN device, through which packets enter and leave the machine's network stack.
+//!
+//! It is synchronous and non-blocking; a worker polls it. Addresses, routes, MTU and link state are set through
+//! netlink. The device is not persistent: it disappears when its last descriptor closes, even after kill -9.
+//!
+//! With offload (IFF_VNET_HDR, which every supported Linux has), one read returns a superpacket of up to 64 KiB that
+//! the kernel has not segmented, and one write accepts such a superpacket. An [`Offload`] describes its segments. If
+//! the kernel refuses offload, packets are read and written one by one, and [`Tun::offloads`] says so.
+
+use std::fmt;
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::net::UnixDatagram;
+use std::path::Path;
+
+use rustix::io::Errno;
+use tun_rs::{DeviceBuilder, DeviceBuilderGuard, SyncDevice};
+use wire::offload::{OFFLOAD_LENGTH, Offload};
+
+/// The device file through which TUN interfaces are created.
+pub(super) const DEVICE: &str = "/dev/net/tun";
+/// Maximum length of an interface name in bytes (IFNAMSIZ without the terminating zero).
+pub const NAME_LENGTH_MAX: usize = 15;
+
+/// The number of threads that read and write a TUN interface.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Queues {
+    /// One.
+    One,
+    /// Several, each with its own queue ([`Tun::another_queue`]). The kernel sends a flow's packets to the queue that
+    /// last received the flow's other direction. For such a device, the kernel allocates a queueing discipline for
+    /// each of 256 queues.
+    Several,
+}
+
+/// One queue of our TUN interface.
+pub struct Tun {
+    device: SyncDevice,
+    name: String,
+    index: u32,
+}
+
+/// The offloads of a TUN device. The kernel segments the superpackets that we write, passes on unsegmented ones, and
+/// completes checksums.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Offloads {
+    /// None: packets are read and written one by one.
+    None,
+    /// For TCP (Linux 2.6.27).
+    Tcp,
+    /// For UDP as well (Linux 6.2).
+    TcpAndUdp,
+}
+
+/// The reason why there is no TUN interface.
+#[derive(Debug, thiserror::Error)]
+pub enum TunError {
+    /// The kernel has no TUN support, or the container lacks the device.
+    #[error(
+        "{DEVICE} is missing: load it with `modprobe tun`, or add it to the container (`--device {DEVICE}`)"
+    )]
+    NoDevice,
+    /// The process lacks permission to create interfaces.
+    #[error("creating a network interface needs root or CAP_NET_ADMIN: run hopmesh with sudo")]
+    NotPermitted,
+    /// There is already an interface with this name, which was not changed.
+    #[error(
+        "an interface named {name} already exists: set another `interface.name` in the configuration, or remove it with `ip link del {name}`"
+    )]
+    NameInUse {
+        /// The requested name.
+        name: String,
+    },
+    /// The kernel would reject the name or treat it as a pattern.
+    #[error(
+        "{name:?} is not a valid interface name: use 1 to {NAME_LENGTH_MAX} characters without spaces, `/`, `:` or `%`"
+    )]
+    BadName {
+        /// The requested name.
+        name: String,
+    },
+    /// Any other system error.
+    #[error("cannot create a TUN interface: {0}")]
+    Os(#[from] io::Error),
+}
+
+impl Tun {
+    /// Creates the interface `name` in the network namespace of the calling thread. It is down and has no addresses.
+    ///
+    /// # Errors
+    /// [`TunError`].
+    pub fn create(name: &str, queues: Queues) -> Result<Self, TunError> {
+        if !is_name(name) {
+            return Err(TunError::BadName { name: name.to_owned() });
+        }
+        // Check this first, because tun-rs would create a missing device file.
+        if !Path::new(DEVICE).exists() {
+            return Err(TunError::NoDevice);
+        }
+        // Otherwise, the kernel would give us an existing persistent TUN with this name, whichever program has
+        // created it.
+        if index_of(name)?.is_some() {
+            return Err(TunError::NameInUse { name: name.to_owned() });
+        }
+        let build = |offload: bool| {
+            let builder = DeviceBuilder::new().name(name).packet_information(false).inherit_enable_state();
+            let set_queues = |builder: &mut DeviceBuilderGuard<'_>| {
+                builder.multi_queue(queues == Queues::Several);
+            };
+            builder.offload(offload).with(set_queues).build_sync()
+        };
+        let device = match build(true) {
+            Err(error) if refuses_offload(&error) => build(false),
+            built => built,
+        };
+        let device = device.map_err(|error| refusal(error, name))?;
+        device.set_nonblocking(true)?;
+        let index = device.if_index()?;
+        Ok(Self { device, name: name.to_owned(), index })
+    }
+
+    /// Opens another queue of an interface that was created for several.
+    ///
+    /// # Errors
+    /// `Unsupported` if the interface was created for one queue, or any error of the kernel.
+    pub fn another_queue(&self) -> io::Result<Self> {
+        let device = self.device.try_clone()?;
+        device.set_nonblocking(true)?;
+        Ok(Self { device, name: self.name.clone(), index: self.index })
+    }
+
+    /// The offloads that the kernel supports for this device.
+    #[must_use]
+    pub fn offloads(&self) -> Offloads {
+        match (self.device.tcp_gso(), self.device.udp_gso()) {
+            (false, _) => Offloads::None,
+            (true, false) => Offloads::Tcp,
+            (true, true) => Offloads::TcpAndUdp,
+        }
+    }
+
+    /// Reads one packet or superpacket into `buffer`, after the first [`OFFLOAD_LENGTH`] bytes, which are for the
+    /// header. Returns its offload information and its length. The length is 0 if the kernel's header is invalid.
+    ///
+    /// # Errors
+    /// `WouldBlock` if there is no packet. Any other error means that the interface is gone.
+    pub fn recv(&self, buffer: &mut [u8]) -> io::Result<(Offload, usize)> {
+        if self.offloads() == Offloads::None {
+            return Ok((Offload::NONE, self.device.recv(&mut buffer[OFFLOAD_LENGTH..])?));
+        }
+        super::device::read(self.as_fd(), buffer)
+    }
+
+    /// Writes one packet or superpacket, which is composed of up to `RUN_MAX` parts. Returns the number of bytes
+    /// written. Without offload support, it must be a single complete packet.
+    ///
+    /// # Errors
+    /// Any error of the kernel: `InvalidInput` if this is not an IP packet, EIO while the interface is down.
+    pub fn send<'a>(&self, offload: Offload, parts: impl Iterator<Item = &'a [u8]>) -> io::Result<usize> {
+        super::device::write(self.as_fd(), (self.offloads() != Offloads::None).then_some(offload), parts)
+    }
+
+    /// The name of the interface.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The index of the interface in its network namespace.
+    #[must_use]
+    pub fn index(&self) -> u32 {
+        self.index
+    }
+}
+
+impl AsFd for Tun {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.device.as_fd()
+    }
+}
+
+impl fmt::Debug for Tun {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Tun").field("name", &self.name).field("index", &self.index).finish_non_exhaustive()
+    }
+}
+
+/// Whether the kernel accepts the name (`dev_valid_name`). Excludes patterns with `%d`, which the kernel would fill
+/// in.
+#[must_use]
+pub fn is_name(name: &str) -> bool {
+    (1..=NAME_LENGTH_MAX).contains(&name.len())
+        && name != "."
+        && name != ".."
+        && !name.contains(|c: char| c.is_whitespace() || c.is_control() || "/:%".contains(c))
+}
+
+fn index_of(name: &str) -> io::Result<Option<u32>> {
+    // Any socket will do: it only identifies the network namespace.
+    let socket = UnixDatagram::unbound()?;
+    match rustix::net::netdevice::name_to_index(&socket, name) {
+        Ok(index) => Ok(Some(index)),
+        Err(Errno::NODEV) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Whether the error means that the kernel may provide the device without offload.
+fn refuses_offload(error: &io::Error) -> bool {
+    matches!(
+        error.raw_os_error().map(Errno::from_raw_os_error),
+        Some(Errno::INVAL | Errno::NOTTY | Errno::OPNOTSUPP)
+    )
+}
+
+fn refusal(error: io::Error, name: &str) -> TunError {
+    match error.raw_os_error().map(Errno::from_raw_os_error) {
+        Some(Errno::PERM | Errno::ACCESS) => TunError::NotPermitted,
+        Some(Errno::BUSY | Errno::EXIST) => TunError::NameInUse { name: name.to_owned() },
+        Some(Errno::NODEV | Errno::NXIO | Errno::NOENT) => TunError::NoDevice,
+        _ => TunError::Os(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_the_kernel_would_refuse_or_fill_in_are_refused_first() {
+        for name in
+            ["", "a-name-of-16-chr", ".", "..", "a b", "a/b", "a:b", "hm%d", "a\tb", "a\0b", "é\u{a0}"]
+        {
+            assert!(
+                matches!(Tun::create(name, Queues::One), Err(TunError::BadName { .. })),
+                "{name:?} was taken"
+            );
+        }
+        for name in ["hm-home", "a-name-of-15-ch", "x", "hm.1"] {
+            assert!(is_name(name), "{name:?} was refused");
+        }
+    }
+
+    #[test]
+    fn an_interface_that_exists_is_left_alone() {
+        let error = Tun::create("lo", Queues::One).unwrap_err();
+        assert!(matches!(&error, TunError::NameInUse { name } if name == "lo"), "{error}");
+        assert!(error.to_string().contains("interface named lo already exists"), "{error}");
+    }
+
+    #[test]
+    fn refusals_have_names() {
+        let of = |errno: Errno| refusal(errno.into(), "hm-x");
+        assert!(matches!(of(Errno::PERM), TunError::NotPermitted));
+        assert!(matches!(of(Errno::BUSY), TunError::NameInUse { .. }));
+        assert!(matches!(of(Errno::NODEV), TunError::NoDevice));
+        assert!(matches!(of(Errno::NOMEM), TunError::Os(_)));
+    }
+}

@@ -1,0 +1,127 @@
+//! Spare sockets. Punching through a hard NAT opens hundreds of them and keeps at most one.
+//!
+//! Opening or closing a socket replaces the whole table, so senders and receivers read it without a lock.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use arc_swap::ArcSwap;
+use overlay::SocketId;
+
+use super::family_socket::{FamilySocket, SOCKET_BUFFER_SIZE, Use};
+use super::{BindError, Family};
+use crate::linux::epoll::{Epoll, Token};
+
+/// Maximum number of spare sockets: the 256 of a birthday attack on a NAT's ports, and some that are in use. This is
+/// less than a third of the default `ulimit -n` of 1024.
+pub const SPARES_MAX: usize = 300;
+/// The lowest id of a spare socket. Lower ones belong to the main and the test pair.
+pub const SPARE_FIRST: SocketId = SocketId(2);
+
+/// The lowest id of a socket on the main port of a single address.
+const ADDRESS_FIRST: SocketId = SocketId(0xff00);
+/// Maximum number of these sockets. Servers are reached at only a few addresses.
+const ADDRESSES_MAX: usize = 16;
+
+/// Buffer size of a spare socket in bytes, for some dozens of probes. With the main socket's size, hundreds of them
+/// would take a gigabyte.
+const BUFFER_SIZE: usize = 64 << 10;
+
+type Table = BTreeMap<SocketId, Arc<FamilySocket>>;
+
+/// The table of spare sockets.
+#[derive(Debug, Default)]
+pub(super) struct Spares {
+    table: ArcSwap<Table>,
+    /// Held while the table is replaced.
+    replacing: Mutex<()>,
+}
+
+impl Spares {
+    /// See [`super::Udp::open_spare`].
+    pub(super) fn open(&self, id: SocketId, epoll: &Epoll) -> io::Result<()> {
+        if id < SPARE_FIRST {
+            return Err(io::ErrorKind::InvalidInput.into());
+        }
+        let _replacing = self.replacing.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = self.table.load();
+        if now.contains_key(&id) {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        if now.len() >= SPARES_MAX {
+            return Err(io::ErrorKind::QuotaExceeded.into());
+        }
+        let half = FamilySocket::bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)), Use::Alone, BUFFER_SIZE);
+        let half = Arc::new(half.map_err(into_io)?);
+        epoll.add(&half.socket, Token::Udp(id, Family::V4))?;
+        let mut table = Table::clone(&now);
+        table.insert(id, half);
+        self.table.store(Arc::new(table));
+        Ok(())
+    }
+
+    /// Opens a socket on `port` for each of these addresses, and closes those for all others.
+    pub(super) fn keep_at(&self, addresses: &[IpAddr], port: u16, epoll: &Epoll) {
+        let _replacing = self.replacing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = Table::clone(&self.table.load());
+        let mut is_changed = false;
+        table.retain(|id, half| {
+            let stays = *id < ADDRESS_FIRST || addresses.contains(&half.local.ip());
+            if !stays {
+                epoll.remove(&half.socket);
+                is_changed = true;
+            }
+            stays
+        });
+        for ip in addresses.iter().take(ADDRESSES_MAX) {
+            let is_free = |id: &SocketId| !table.contains_key(id);
+            let is_there = table.range(ADDRESS_FIRST..).any(|(_, half)| half.local.ip() == *ip);
+            let Some(id) = (ADDRESS_FIRST.0..=u16::MAX).map(SocketId).find(is_free).filter(|_| !is_there)
+            else {
+                continue;
+            };
+            let opened =
+                FamilySocket::bind((*ip, port).into(), Use::Shared, SOCKET_BUFFER_SIZE).map_err(into_io);
+            let family = if ip.is_ipv4() { Family::V4 } else { Family::V6 };
+            match opened.and_then(|half| epoll.add(&half.socket, Token::Udp(id, family)).map(|()| half)) {
+                Ok(half) => {
+                    table.insert(id, Arc::new(half));
+                    is_changed = true;
+                }
+                Err(error) => tracing::debug!(%ip, %error, "cannot open a separate socket for an address"),
+            }
+        }
+        if is_changed {
+            self.table.store(Arc::new(table));
+        }
+    }
+
+    /// See [`super::Udp::close_spare`].
+    pub(super) fn close(&self, id: SocketId, epoll: &Epoll) {
+        let _replacing = self.replacing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = Table::clone(&self.table.load());
+        if let Some(half) = table.remove(&id) {
+            // Remove it explicitly: if another thread is reading from the socket, its descriptor closes only later.
+            epoll.remove(&half.socket);
+            self.table.store(Arc::new(table));
+        }
+    }
+
+    /// Calls `act` with the socket, if it exists.
+    pub(super) fn with<T>(&self, id: SocketId, act: impl FnOnce(&FamilySocket) -> T) -> Option<T> {
+        self.table.load().get(&id).map(|half| act(half))
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.table.load().len()
+    }
+}
+
+fn into_io(error: BindError) -> io::Error {
+    match error {
+        BindError::Os(error) => error,
+        other @ (BindError::PortInUse { .. } | BindError::NotPermitted { .. }) => io::Error::other(other),
+    }
+}

@@ -1,0 +1,125 @@
+//! The owner's consent to a network: the checks before joining, and the inbound filter.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use anyhow::{Result, bail};
+use config::{DnsHost, Inbound, Settings};
+use ipnet::IpNet;
+use overlay::state::{Network, StateFile};
+use overlay::{Consent, Exposure, HostNetworks, Identity};
+use policy::Ports;
+use wire::address::ipv6_prefix;
+use wire::{Claims, Invite, NetworkId};
+
+use super::routes::table;
+use super::state::store_file;
+use crate::resolver::Host;
+use platform::netlink::Reached;
+
+/// The leading bits of a network's IPv6 prefix that also select its routing table and its loopback address: `fd` and two
+/// bytes of its id.
+const SHARED_ID_BITS: u8 = 24;
+/// Maximum number of entries beside a state directory that are searched for other networks.
+const NEIGHBOURS_MAX: usize = 256;
+/// The mode bit of a directory that every user may write to.
+const WRITABLE_BY_ALL: u32 = 0o002;
+
+/// Refuses a network that would take the names or the routing table of another one. Runs before the invite is used.
+pub(super) fn check_network(invite: &Invite, reached: &Reached, settings: &Settings) -> Result<()> {
+    let similar = IpNet::new_assert(ipv6_prefix(&invite.network).addr().into(), SHARED_ID_BITS);
+    if let Some(address) = reached.mesh_addresses.iter().find(|address| similar.contains(*address)) {
+        bail!(
+            "this network's id begins like that of the network in which this machine is {address}, so both would use one routing table: leave that network first, or join from another machine"
+        );
+    }
+    let zone = format!("{}.{}", invite.network_name, settings.dns.suffix.trim_end_matches('.'));
+    let is_resolved = settings.dns.enabled && settings.dns.host == DnsHost::Auto;
+    let is_taken =
+        |domain: &&String| format!(".{domain}").ends_with(&format!(".{zone}").to_ascii_lowercase());
+    if is_resolved && let Some(domain) = Host::default().search_domains().iter().find(is_taken) {
+        bail!(
+            "this network would answer for the names below {zone}, but this machine already uses the domain {domain}: set another `dns.suffix` in the configuration"
+        );
+    }
+    Ok(())
+}
+
+/// Refuses a range that is public or in use on this machine, unless the configuration names it.
+pub(super) fn check_range(own: &Claims, reached: Reached, settings: &Settings) -> Result<()> {
+    match Consent::new(host_networks(reached, &own.network), settings.routes.accept.clone(), own).objection()
+    {
+        Some(objection) => bail!("cannot join: {objection}"),
+        None => Ok(()),
+    }
+}
+
+/// The networks and name servers that the machine reaches without this mesh.
+pub(super) fn host_networks(reached: Reached, network: &NetworkId) -> HostNetworks {
+    let Reached { mut attached, held, local, routed, mesh_addresses, own_addresses, .. } = reached;
+    attached
+        .extend(held.into_iter().filter(|(number, _)| *number != table(network)).map(|(_, prefix)| prefix));
+    // This node may be among the name servers.
+    let servers = Host::default().all_servers().into_iter().filter(|server| !own_addresses.contains(server));
+    HostNetworks { attached, local, routed, name_servers: servers.collect(), mesh_addresses }
+}
+
+/// The ranges of the networks that have invited this machine and keep their state beside `state_dir`. The kernel shows them
+/// only while their nodes run, and a stranger's network must not receive their packets in between.
+pub(super) fn invited_ranges(state_dir: &Path) -> Vec<IpNet> {
+    let is_protected = |parent: &&Path| parent.metadata().is_ok_and(|it| it.mode() & WRITABLE_BY_ALL == 0);
+    let entries = state_dir.parent().filter(is_protected).and_then(|parent| parent.read_dir().ok());
+    let range = |directory: &Path| {
+        let identity = Identity::decode(&store_file(StateFile::Identity).peek(directory)?).ok()?;
+        let network = Network::decode(&store_file(StateFile::Network).peek(directory)?, &identity).ok()?;
+        let claims = network.chain.claims();
+        (!claims.roles.is_public()).then(|| IpNet::V4(claims.ipv4.trunc()))
+    };
+    let entries = entries.into_iter().flatten().flatten().take(NEIGHBOURS_MAX);
+    entries.filter_map(|entry| range(&entry.path())).collect()
+}
+
+/// The inbound filter of a configuration, if it sets one.
+pub(super) fn exposure(settings: &Inbound) -> Option<Exposure> {
+    let entries = settings.allow.as_ref()?;
+    let ports_of = |entry: &String| match entry.as_str() {
+        Inbound::EVERYTHING => Some(Ports::all()),
+        Inbound::PUBLISHED => None,
+        ports => ports.parse().ok(),
+    };
+    let has_published = entries.iter().any(|entry| entry == Inbound::PUBLISHED);
+    Some(Exposure { has_published, ports: entries.iter().filter_map(ports_of).collect() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_inbound_filter_has_the_ports_of_the_access_policy() {
+        let parse = |list: &str| config::parse(&format!("[inbound]\nallow = [{list}]\n"));
+        let valid = ["ping", "icmp", "tcp", "udp", "tcp/22", "udp/53,6000-6100", "proto/47"];
+        for entry in
+            valid.into_iter().chain(["ssh", "22", "tcp/0", "tcp/9-8", "tcp/", "udp/65536", "proto/256"])
+        {
+            let ports = parse(&format!("'{entry}'")).ok().map(|it| exposure(&it.inbound).unwrap().ports);
+            assert_eq!(ports, entry.parse().ok(), "{entry}");
+        }
+        let of = |list| exposure(&parse(list).unwrap().inbound).unwrap();
+        assert_eq!(of(""), Exposure { has_published: false, ports: Ports::default() });
+        assert_eq!(of("'published'"), Exposure { has_published: true, ports: Ports::default() });
+        assert!(of("'everything'").ports.is_all());
+    }
+
+    #[test]
+    fn a_network_cannot_take_the_routing_table_of_another() {
+        let (network, issuer) = (NetworkId([7; 16]), wire::NodeId([1; 32]));
+        let link = wire::open::link(network, "garden".parse().unwrap(), issuer, vec![]);
+        let beside = |address: &str| {
+            let reached = Reached { mesh_addresses: vec![address.parse().unwrap()], ..Reached::default() };
+            check_network(&link, &reached, &Settings::default())
+        };
+        assert!(beside("fd07:799::1").is_err());
+        assert!(beside("fd07:807::1").is_ok());
+    }
+}

@@ -1,0 +1,188 @@
+//! The status, as a message of the API.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use overlay::{DhtView, Drops, PathView, PeerState, PeerView, PortMappingView, Remote, View};
+use wire::address::ipv6_prefix;
+use wire::credential::Claims;
+use wire::service::Protocol;
+
+use crate::proxy::ProxiedServiceView;
+
+/// Status information that the Node does not track.
+pub(super) struct Inputs<'a> {
+    pub(super) interface: &'a str,
+    pub(super) mtu: u32,
+    pub(super) admission: Option<api::AdmissionState>,
+    pub(super) listen: Vec<String>,
+    pub(super) uptime: Duration,
+    pub(super) drops: &'a Drops,
+    pub(super) reachability: &'a Reachability,
+    pub(super) problems: Vec<String>,
+    pub(super) names: Option<api::Names>,
+    pub(super) guests: Vec<api::Guest>,
+    pub(super) wires: Vec<api::WireGroup>,
+    pub(super) proxied_services: Vec<api::ProxiedService>,
+    pub(super) exits: api::ListExitsReply,
+}
+
+/// Reachability information that the Node does not track. By default, everything is unknown.
+#[derive(Debug, Default, Clone)]
+pub(in crate::driver) struct Reachability {
+    pub(in crate::driver) port_mapping: PortMappingView,
+    /// `None` omits the DHT from the report.
+    pub(in crate::driver) dht: Option<DhtView>,
+    /// The remote addresses of the TCP streams that carry datagrams, by stream number.
+    pub(in crate::driver) streams: BTreeMap<u32, SocketAddr>,
+}
+
+/// The complete status.
+pub(super) fn status(view: &View, around: Inputs<'_>) -> api::StatusReply {
+    let own = &view.own;
+    let mut problems = view.problems.clone();
+    problems.extend(around.problems);
+    let api::ListExitsReply { exits, allow_lan, is_offered: is_exit } = around.exits;
+    api::StatusReply {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        network: Some(api::Network {
+            name: view.network_name.to_string(),
+            id: own.network.to_string(),
+            ipv4_range: own.ipv4.trunc().to_string(),
+            ipv6_prefix: ipv6_prefix(&own.network).to_string(),
+            epoch: view.epoch,
+            admission: around.admission,
+        }),
+        node: Some(api::Node {
+            name: own.name.to_string(),
+            id: own.node.to_string(),
+            addresses: addresses(own),
+            roles: roles(own),
+        }),
+        interface: Some(api::Interface { name: around.interface.to_owned(), mtu: around.mtu }),
+        listen: around.listen,
+        uptime_s: around.uptime.as_secs(),
+        peers: view.peers.iter().map(|view| peer(view, around.reachability)).collect(),
+        drops: around.drops.counted().map(|(reason, count)| (reason.to_owned(), count)).collect(),
+        problems,
+        guests: around.guests,
+        wires: around.wires,
+        names: around.names,
+        held: Some(api::Held {
+            records: view.held.records as u64,
+            sharded: view.held.sharded as u64,
+            full_replication_max: view.held.full_replication_max as u64,
+            shards: view.held.shards,
+            is_complete: view.held.is_complete,
+        }),
+        proxied_services: around.proxied_services,
+        exit: exits.into_iter().find(|exit| exit.is_chosen),
+        allow_lan,
+        is_exit,
+        is_root_key_only_here: view.is_root_key_only_here,
+    }
+}
+
+/// A service of another host that this machine proxies.
+pub(super) fn proxied_service(service: ProxiedServiceView) -> api::ProxiedService {
+    let protocol = match service.protocol {
+        Protocol::Tcp => api::Protocol::Tcp,
+        Protocol::Udp => api::Protocol::Udp,
+    };
+    api::ProxiedService {
+        name: service.name.to_string(),
+        version: service.version.map(|version| version.to_string()),
+        protocol: protocol.into(),
+        port: service.port.into(),
+        to: service.target.to_string(),
+        connections: u32::try_from(service.connections).unwrap_or(u32::MAX),
+        passed: service.counted.passed,
+        refused: service.counted.refused,
+        unreached: service.counted.unreached,
+    }
+}
+
+/// Mesh addresses, IPv4 first.
+pub(in crate::driver) fn addresses(claims: &Claims) -> Vec<String> {
+    vec![claims.ipv4.addr().to_string(), claims.ipv6().to_string()]
+}
+
+/// The names of a node's roles.
+pub(in crate::driver) fn roles(claims: &Claims) -> Vec<String> {
+    let mut roles = vec![if claims.roles.admin { "admin" } else { "member" }.to_owned()];
+    if claims.roles.is_public() {
+        roles.push("public".to_owned());
+    }
+    if claims.roles.hop {
+        roles.push("hop".to_owned());
+    }
+    roles
+}
+
+fn number(revision: wire::Revision) -> u32 {
+    revision.number().into()
+}
+
+fn peer(view: &PeerView, reachability: &Reachability) -> api::Peer {
+    let state = match view.state {
+        PeerState::Connected => api::PeerState::Connected,
+        PeerState::Connecting => api::PeerState::Connecting,
+        PeerState::Offline => api::PeerState::Offline,
+        PeerState::Idle => api::PeerState::Idle,
+        PeerState::Revoked => api::PeerState::Revoked,
+    };
+    api::Peer {
+        name: view.name.to_string(),
+        id: view.node.to_string(),
+        addresses: view.addresses.iter().map(ToString::to_string).collect(),
+        state: state.into(),
+        path: Some(path(&view.path, view.round_trip, view.loss_per_mille, view.mtu, reachability)),
+        rx_bytes: view.rx_bytes,
+        tx_bytes: view.tx_bytes,
+        rx_packets: view.rx_packets,
+        tx_packets: view.tx_packets,
+        last_handshake_s: view.last_handshake.map(|age| age.as_secs_f64()),
+        clock_ahead_s: view.clock_ahead_s,
+        revision: view.revision.map(number),
+        revision_lowest: view.revisions.map(|revisions| number(revisions.lowest())),
+        revision_highest: view.revisions.map(|revisions| number(revisions.highest())),
+        post_quantum: view.is_post_quantum,
+    }
+}
+
+/// A path and its measurements.
+pub(super) fn path(
+    view: &PathView,
+    round_trip: Option<Duration>,
+    loss_per_mille: Option<u16>,
+    mtu: Option<u16>,
+    reachability: &Reachability,
+) -> api::Path {
+    let mut path = api::Path {
+        kind: api::PathKind::None.into(),
+        rtt_ms: round_trip.map(|round_trip| round_trip.as_secs_f64() * 1000.0),
+        loss_per_mille: loss_per_mille.map(u32::from),
+        mtu: mtu.map(u32::from),
+        ..api::Path::default()
+    };
+    match view {
+        PathView::None => {}
+        PathView::Via { hops, is_established } => {
+            path.set_kind(api::PathKind::Hop);
+            path.hops = hops.iter().map(|(_, name)| name.to_string()).collect();
+            path.pending = !is_established;
+        }
+        PathView::Direct { remote: Remote::Udp { address, .. } } => {
+            path.set_kind(api::PathKind::Direct);
+            path.remote = Some(address.to_string());
+        }
+        PathView::Direct { remote: Remote::Stream(number) } => {
+            path.set_kind(api::PathKind::Stream);
+            path.remote = reachability.streams.get(number).map(ToString::to_string);
+        }
+        // The hops are unknown here. The Node reports them with `PathView::Via`.
+        PathView::Direct { remote: Remote::Circuit(_) } => path.set_kind(api::PathKind::Hop),
+    }
+    path
+}

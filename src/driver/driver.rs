@@ -1,0 +1,517 @@
+//! The driver: the control thread's loop around the Node.
+//!
+//! Events (slow-path input, commands, changes of addresses, signals, deadlines) become calls of the Node, and messages of
+//! the workers are handled in batches. Then `drain_outputs` carries out the Node's outputs until it waits. State is written before the next output
+//! is taken, so later outputs may rely on it.
+
+use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use overlay::{DialStreams, Node, Params, RegoRequest};
+use policy::RegoResults;
+use sdk::Notifier;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::{mpsc as channel, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::Interval;
+use wire::credential::Claims;
+
+use super::Ready;
+use super::control_thread::{Job, REQUESTS_MAX, ReplySender};
+use super::discovery::Discovery;
+use super::dns::NameService;
+use super::exit::Exit;
+use super::files::StateFiles;
+use super::grpc;
+use super::host_interface::HostInterface;
+use super::lifecycle::{Lifecycle, Shutdown};
+use super::metrics::Telemetry;
+use super::pending::Pending;
+use super::reachability::{Reachability, ReachabilityState};
+use super::reload::Reload;
+use super::routes::Routes;
+use super::services::Services;
+use super::snapshots::Snapshots;
+use super::start::{Started, quick_suites};
+use super::state::{self, Loaded};
+use super::supervisor::beat;
+use super::upkeep::Part;
+use super::wires::Wires;
+use super::worker::{RELEASED_MAX, SLOW_MAX, Shared, ToNode, ToWorker, WorkerPool};
+use crate::control;
+use crate::dns::{LOOKUPS_MAX, LookupRequest};
+use crate::guests::{GuestThread, Guests};
+use crate::store::StateDirectory;
+use platform::descriptor_store::Inherited;
+use platform::netlink::{Changes, Netlink};
+use platform::nftables;
+use platform::timer::Timer;
+use platform::watch::FileWatch;
+use platform::{clock, entropy};
+
+/// How often the Node gets the wall-clock time, in addition to every command. Only credentials and invites depend on
+/// it, and the Node should notice a corrected clock before the user wonders.
+const WALL_CLOCK_INTERVAL: Duration = Duration::from_secs(10);
+/// Maximum number of further worker messages that are handled before the Node's outputs are carried out.
+const SLOW_BATCH: usize = 64;
+
+/// The host's resolver configuration, whichever program manages it.
+const RESOLV_CONF: &str = "/etc/resolv.conf";
+
+/// Waits until the watched file changes, or forever if it cannot be watched.
+async fn changed(watch: &mut Option<FileWatch>) {
+    let is_changed = match watch {
+        Some(watch) => watch.next().await.is_ok(),
+        None => false,
+    };
+    if !is_changed {
+        std::future::pending::<()>().await;
+    }
+}
+
+/// The control thread's state. Each part belongs to the module that defines it.
+pub(super) struct Driver {
+    pub(super) node: Node,
+    /// Commands that wait for a result of the Node.
+    pub(super) pending: Pending,
+    /// The state directory.
+    pub(super) files: StateFiles,
+    /// Data that the workers use too.
+    pub(super) shared: Arc<Shared>,
+    pub(super) to_worker: mpsc::SyncSender<ToWorker>,
+    /// The network's names and application records, for readers on other threads.
+    pub(super) snapshots: Snapshots,
+    /// The mesh interface, and this node's settings on the machine.
+    pub(super) host: HostInterface,
+    /// How this machine is reached from outside.
+    pub(super) reach: ReachabilityState,
+    /// LAN multicast, seed names and the DHT.
+    pub(super) discovery: Discovery,
+    /// Health checks, proxies and configured services.
+    pub(super) services: Services,
+    /// DNS for this machine's programs.
+    pub(super) dns: NameService,
+    /// Routes to the mesh and to subnets.
+    pub(super) routes: Routes,
+    /// The exit that this machine uses, and the kill switch.
+    pub(super) exit: Exit,
+    /// The ends of virtual wires.
+    pub(super) wires: Wires,
+    pub(super) telemetry: Telemetry,
+    /// The configuration, and everything needed to reload it.
+    pub(super) reload: Reload,
+    pub(super) lifecycle: Lifecycle,
+}
+
+/// The parts of a new driver.
+struct Parts<'a> {
+    node: Node,
+    shared: Shared,
+    to_worker: mpsc::SyncSender<ToWorker>,
+    directory: StateDirectory,
+    routes: Routes,
+    exit: Exit,
+    settings: &'a config::Settings,
+    reload: Reload,
+    /// Name of the interface.
+    interface: &'a str,
+    lifecycle: Lifecycle,
+}
+
+/// Signals, messages of other threads, notices of the kernel, and intervals.
+struct Inputs {
+    interrupt: Signal,
+    terminate: Signal,
+    restart: Signal,
+    hangup: Signal,
+    from_worker: channel::Receiver<ToNode>,
+    jobs: channel::Receiver<Job>,
+    lookups: channel::Receiver<LookupRequest>,
+    /// Addresses, links and routes have changed.
+    changes: Changes,
+    /// Firewall rules have changed.
+    firewall: nftables::Notices,
+    /// The host's resolver configuration has changed.
+    resolver: Option<FileWatch>,
+    /// For the next deadline of the Node or of a command.
+    timer: Timer,
+    wall_clock: Interval,
+    /// When to notify the service manager, if there is one.
+    heartbeat: Option<Interval>,
+    /// The running evaluation of Rego documents, if any.
+    rego: JoinSet<(RegoResults, RegoRequest)>,
+}
+
+impl Inputs {
+    fn new(
+        from_worker: channel::Receiver<ToNode>,
+        jobs: channel::Receiver<Job>,
+        lookups: channel::Receiver<LookupRequest>,
+        netlink: &Netlink,
+        notifier: &Notifier,
+    ) -> Result<Self> {
+        Ok(Self {
+            interrupt: signal(SignalKind::interrupt())?,
+            terminate: signal(SignalKind::terminate())?,
+            restart: signal(SignalKind::user_defined1())?,
+            hangup: signal(SignalKind::hangup())?,
+            from_worker,
+            jobs,
+            lookups,
+            changes: netlink.changes()?,
+            firewall: nftables::Notices::open(),
+            resolver: FileWatch::new(Path::new(RESOLV_CONF)).ok(),
+            timer: Timer::new()?,
+            wall_clock: tokio::time::interval(WALL_CLOCK_INTERVAL),
+            heartbeat: notifier.interval().map(tokio::time::interval),
+            rego: JoinSet::new(),
+        })
+    }
+}
+
+/// Runs a node until it shuts down.
+pub(super) async fn run(
+    started: Started,
+    inherited: Inherited,
+    on_ready: impl FnOnce(&Ready),
+) -> Result<Shutdown> {
+    let Started { paths, directory, loaded, is_new, udp, tun, netlink, socket, settings, source, exit } =
+        started;
+    let guest_key = loaded.identity.guest_key();
+    let routes = Routes::new(&loaded.network, &loaded.offers, &settings.routes);
+    let mut node = make_node(loaded, &settings, udp.test_port());
+    node.handle_exposure(super::consent::exposure(&settings.inbound));
+    node.handle_offers(routes.offers().to_vec(), clock::now());
+    let (guests, guest_datagrams) = Guests::new(guest_key, node.drops());
+    let (to_node, from_worker) = channel::channel(SLOW_MAX);
+    let (to_worker, from_node) = mpsc::sync_channel(RELEASED_MAX);
+    let mut reachability = Reachability::start(&settings, udp.port());
+    let (lookup, lookups) = channel::channel(LOOKUPS_MAX);
+    let (sender, jobs) = channel::channel(REQUESTS_MAX);
+    let notifier = Notifier::from_environment();
+    // From here on, signals end the node in an orderly way.
+    let mut inputs = Inputs::new(from_worker, jobs, lookups, &netlink, &notifier)?;
+    let reload = Reload::new(settings.clone(), source, lookup, sender.clone(), tun.index());
+    let shared = Shared::new(&mut node, udp, reachability.sender(), guests.clone(), &settings)?;
+    let mut driver = Driver::new(Parts {
+        node,
+        shared,
+        to_worker,
+        directory,
+        routes,
+        exit,
+        settings: &settings,
+        reload,
+        interface: tun.name(),
+        lifecycle: Lifecycle::new(paths.socket, notifier, clock::now()),
+    });
+    driver.set_up(&netlink, &mut reachability, &settings, &sender).await?;
+    let shared = driver.shared.clone();
+    let places = driver.files.guest_places().to_vec();
+    let guest_thread =
+        GuestThread::start(guests, guest_datagrams, places, move |remote, bytes| shared.send(remote, bytes))?;
+    let worker_pool = WorkerPool::start(tun, &driver.shared, &to_node, from_node)?;
+    drop(to_node);
+    driver.restore_wires(inherited);
+    driver.publish_configured(settings.service);
+    let (stop_server, stopped) = oneshot::channel::<()>();
+    let server = tokio::spawn(control::serve(socket, grpc::access, grpc::services(sender), async move {
+        let _closed = stopped.await;
+    }));
+    // Restore anything that changed before we subscribed to changes.
+    driver.keep(&[Part::Interface, Part::Routes, Part::Forwarding, Part::Resolver], &netlink).await;
+    tracing::info!(interface = %driver.host.name(), "up");
+    driver.run(&netlink, &mut reachability, &mut inputs).await;
+    if driver.lifecycle.become_ready() {
+        on_ready(&driver.ready(is_new));
+        driver.notify_supervisor(Notifier::ready);
+        driver.resume_rotation();
+        driver.run(&netlink, &mut reachability, &mut inputs).await;
+    }
+    let shutdown = driver.lifecycle.announce_shutdown();
+    reachability.close().await;
+    driver.tear_down(&netlink, shutdown).await;
+    guest_thread.stop();
+    let outcome = driver.finish(worker_pool);
+    drop(stop_server);
+    server.await.context("the control server failed")?;
+    outcome.map(|()| shutdown)
+}
+
+fn make_node(loaded: Loaded, settings: &config::Settings, test_port: u16) -> Node {
+    let params = Params {
+        identity: loaded.identity,
+        network: loaded.network,
+        invites: loaded.invites,
+        records: loaded.records,
+        contacts: loaded.contacts,
+        published_services: loaded.published_services,
+        guests: loaded.guests,
+        app_records: loaded.app_records,
+        leases: loaded.leases,
+        rekey_after: Duration::from_secs(settings.session.rekey_after_s),
+        suites: quick_suites(),
+        revisions: wire::Revisions::OURS,
+        full_replication_max: settings.registry.full_replication_max,
+        hop: hop_params(settings),
+        exit: exit_params(settings),
+        streams: match (settings.stream.enabled, loaded.by_tcp) {
+            (false, _) => DialStreams::Never,
+            (true, false) => DialStreams::WhenAlone,
+            (true, true) => DialStreams::AtOnce,
+        },
+        mtu_max: settings.interface.mtu.unwrap_or(overlay::MTU_MAX),
+        test_port,
+        seed: entropy::seed(),
+        unix_s: clock::unix_s(),
+    };
+    let mut node = Node::new(params, clock::now());
+    if crate::rego::IS_SUPPORTED {
+        node.handle_rego_support(clock::now());
+    }
+    node
+}
+
+/// Limits for the traffic that this machine relays for other members.
+pub(super) fn hop_params(settings: &config::Settings) -> overlay::HopParams {
+    overlay::HopParams { enabled: settings.hop.enabled, rate_max: settings.hop.bytes_per_second() }
+}
+
+/// Limits for the internet traffic that this machine forwards for other members when it is an exit.
+pub(super) fn exit_params(settings: &config::Settings) -> overlay::ExitParams {
+    overlay::ExitParams { rate_max: settings.exit.bytes_per_second() }
+}
+
+impl Driver {
+    fn new(parts: Parts<'_>) -> Self {
+        let Parts {
+            node,
+            shared,
+            to_worker,
+            directory,
+            routes,
+            exit,
+            settings,
+            reload,
+            interface,
+            lifecycle,
+        } = parts;
+        let snapshots = Snapshots::new(&node);
+        let discovery = Discovery::start(settings, state::load_dht(&directory));
+        Self {
+            pending: Pending::default(),
+            files: StateFiles::new(directory),
+            wires: Wires::new(shared.devices.clone()),
+            shared: Arc::new(shared),
+            to_worker,
+            host: HostInterface::new(interface, settings),
+            reach: ReachabilityState::new(settings),
+            discovery,
+            services: Services::new(interface, snapshots.zone()),
+            snapshots,
+            dns: NameService::default(),
+            routes,
+            exit,
+            telemetry: Telemetry::new(clock::now()),
+            reload,
+            lifecycle,
+            node,
+        }
+    }
+
+    /// Configures the machine, and tells the Node how it is connected.
+    async fn set_up(
+        &mut self,
+        netlink: &Netlink,
+        reachability: &mut Reachability,
+        settings: &config::Settings,
+        jobs: &channel::Sender<Job>,
+    ) -> Result<()> {
+        self.configure_host(netlink).await?;
+        self.set_guests(&self.node.hosted_guests());
+        self.resume_exit();
+        self.start_names(&settings.dns).await;
+        self.telemetry.listen(settings.metrics.listen, jobs).await;
+        self.discovery.refresh_links(netlink).await;
+        self.refresh_addresses(netlink).await;
+        self.apply_routes(netlink).await;
+        self.node.handle_carriers(self.discovery.carriers(), clock::now());
+        reachability.refresh_gateway(netlink).await;
+        self.node.handle_stream_port(reachability.stream_port(), clock::now());
+        Ok(())
+    }
+
+    /// Undoes the changes to the machine, except for those that must outlast a restart.
+    async fn tear_down(&mut self, netlink: &Netlink, shutdown: Shutdown) {
+        // Restores the host's resolver while our DNS server can still answer.
+        self.dns.close(self.files.directory()).await;
+        let is_restart = matches!(shutdown, Shutdown::Restart | Shutdown::Again);
+        self.routes.close(netlink, self.files.directory(), is_restart).await;
+        if shutdown == Shutdown::Leave {
+            self.exit.leave(self.files.directory()).await;
+        }
+        self.keep_guest_places();
+        self.wires.finish(shutdown).await;
+    }
+
+    /// Does what is due at regular intervals.
+    async fn handle_wall_clock(&mut self, netlink: &Netlink) {
+        self.node.handle_wall_clock(clock::unix_s(), clock::now());
+        self.notice_suspension();
+        self.files.catch_up();
+        self.dns.retry(&self.own(), self.files.directory()).await;
+        self.retry_configured();
+        self.keep_guest_places();
+        self.reopen_proxies();
+        self.route_dns_to_exit();
+        self.shared.udp.retry_segmentation();
+        self.lifecycle.release_memory(clock::now());
+        if self.node.claims().roles.is_public() || self.exit.choice().is_some_and(|choice| choice.allow_lan) {
+            // Changes of name servers and of routes via a gateway are not reported, so read them regularly.
+            self.refresh_prefixes(netlink).await;
+            self.drain_outputs();
+        }
+    }
+
+    /// The main loop: handles one event at a time until the node is ready, or later until it shuts down.
+    async fn run(&mut self, netlink: &Netlink, reachability: &mut Reachability, inputs: &mut Inputs) {
+        let Inputs {
+            interrupt,
+            terminate,
+            restart,
+            hangup,
+            from_worker,
+            jobs,
+            lookups,
+            changes,
+            firewall,
+            resolver,
+            timer,
+            wall_clock,
+            heartbeat,
+            rego,
+        } = inputs;
+        while self.lifecycle.must_continue(&self.node) {
+            let deadlines =
+                [Some(self.lifecycle.deadline()), self.pending.guests_deadline(), self.wires.deadline()];
+            let deadline = deadlines.into_iter().flatten().min().unwrap_or_else(clock::now);
+            tokio::select! {
+                message = from_worker.recv() => match message {
+                    Some(message) => self.take_slow(message, from_worker, reachability),
+                    // The workers ended on their own, which means that the interface is gone.
+                    None => self.end(Shutdown::Down, None),
+                },
+                Some(job) = jobs.recv() => self.run_job(job),
+                Some(lookup) = lookups.recv() => self.handle_dns_lookup(lookup),
+                event = self.discovery.next() => {
+                    self.discovery.forward_event(event, &mut self.node);
+                    self.keep_dht_contacts();
+                    self.drain_outputs();
+                }
+                Ok(()) = changes.next() => {
+                    self.discovery.refresh_links(netlink).await;
+                    self.refresh_prefixes(netlink).await;
+                    self.refresh_addresses(netlink).await;
+                    reachability.refresh_gateway(netlink).await;
+                    self.keep(&[Part::Interface, Part::Routes, Part::Forwarding], netlink).await;
+                }
+                Ok(()) = firewall.next() => self.keep(&[Part::Firewall], netlink).await,
+                () = changed(resolver) => self.keep(&[Part::Resolver], netlink).await,
+                event = reachability.next() => self.handle_reachability(reachability, event),
+                Some(Ok((results, request))) = rego.join_next() => {
+                    self.run_job(Box::new(move |driver| driver.node.handle_rego(&request, results)));
+                }
+                outcome = self.pending.rotation_answer() => self.finish_rotation(outcome),
+                verdict = self.services.next_verdict() => self.take_verdict(&verdict),
+                _ = wall_clock.tick() => self.handle_wall_clock(netlink).await,
+                () = beat(heartbeat) => self.notify_supervisor(Notifier::tick),
+                () = timer.sleep_until(deadline) => self.drain_outputs(),
+                _ = interrupt.recv() => self.end(Shutdown::Down, None),
+                _ = terminate.recv() => self.end(Shutdown::Down, None),
+                _ = restart.recv() => self.end(Shutdown::Restart, None),
+                _ = hangup.recv() => self.reload.request(None),
+            }
+            self.apply_changes(netlink, reachability).await;
+            if let Some(request) = self.node.poll_rego() {
+                rego.spawn(async { (crate::rego::evaluate(&request).await, request) });
+            }
+        }
+    }
+
+    /// Carries out the changes to the host that the last event has caused.
+    async fn apply_changes(&mut self, netlink: &Netlink, reachability: &mut Reachability) {
+        self.drain_reachability(reachability);
+        self.host.apply_mtu(netlink).await;
+        self.apply_exit(netlink).await;
+        self.apply_routes(netlink).await;
+        self.run_reload(netlink).await;
+        self.apply_addresses(netlink).await;
+    }
+
+    /// Runs a call of the API.
+    fn run_job(&mut self, job: Job) {
+        self.node.handle_wall_clock(clock::unix_s(), clock::now());
+        self.lifecycle.note_call(clock::now());
+        job(self);
+        self.drain_outputs();
+    }
+
+    fn take_slow(
+        &mut self,
+        first: ToNode,
+        more: &mut channel::Receiver<ToNode>,
+        reachability: &mut Reachability,
+    ) {
+        let more = std::iter::from_fn(|| more.try_recv().ok()).take(SLOW_BATCH);
+        for message in std::iter::once(first).chain(more) {
+            match message {
+                ToNode::Slow(input, remote) => self.node.handle_slow(input, remote, clock::now()),
+                ToNode::Stun(from, bytes) => self.take_stun(reachability, from, &bytes),
+                ToNode::TooLong(remote) => {
+                    self.shared.too_long_reported.store(false, Relaxed);
+                    self.node.handle_too_long(remote, clock::now());
+                }
+                ToNode::DeviceGone(port) => self.wires.handle_device_gone(port, &mut self.node),
+                ToNode::Packet(position, packet) => self.node.handle_packet(position, packet, clock::now()),
+            }
+        }
+        self.drain_outputs();
+    }
+
+    /// Lets the Node catch up if the machine was suspended.
+    fn notice_suspension(&mut self) {
+        if self.lifecycle.detect_suspension() {
+            tracing::info!("the machine was suspended: replacing all sessions");
+            self.node.handle_resume(clock::now());
+            self.drain_outputs();
+        }
+    }
+
+    /// Ends the main loop. `reply` is sent after the node has shut down.
+    pub(super) fn end(&mut self, shutdown: Shutdown, reply: Option<ReplySender<()>>) {
+        if shutdown != Shutdown::Restart {
+            // While sessions exist, so that the names of guests disappear on other nodes.
+            self.node.begin_close(clock::now());
+            self.wires.close_all(&mut self.node);
+        }
+        self.drain_outputs();
+        self.node.close(clock::now());
+        self.drain_outputs();
+        self.lifecycle.shut_down(shutdown, reply);
+    }
+
+    /// Stops the workers, which removes the interface. Then releases the state directory, or wipes it if the node
+    /// leaves the network, and answers the caller.
+    fn finish(self, worker_pool: WorkerPool) -> Result<()> {
+        let worked = worker_pool.stop();
+        self.lifecycle.finish(self.files)?;
+        worked
+    }
+
+    pub(super) fn own(&self) -> Claims {
+        self.node.claims().clone()
+    }
+}

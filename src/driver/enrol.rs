@@ -1,0 +1,199 @@
+//! Enrolment from the joiner's side: runs the sans-IO `Joiner` on real sockets, before there is a Node.
+
+mod rendezvous;
+
+pub(super) use rendezvous::DhtWay;
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail};
+use overlay::limits::{JOINER_DHT_AFTER, JOINER_STREAM_AFTER, STREAM_PORT};
+use overlay::state::{Contact, Network};
+use overlay::{Identity, JoinOutput, Joiner, Remote};
+use wire::{Invite, Name};
+
+use super::progress::{Progress, Steps};
+use crate::stream::{StreamEvent, Streams};
+use platform::multicast::Asker;
+use platform::poll::{Poll, Wake};
+use platform::udp::{Family, ReceiveBuffers, SocketId, TEST, Udp};
+use platform::{clock, entropy};
+use rendezvous::Rendezvous;
+
+/// Minimum sleep, so that a deadline that has just passed does not cause a busy loop.
+const SLEEP_MIN: Duration = Duration::from_millis(1);
+
+/// Polling interval while streams, the LAN or the DHT are in use, because the loop cannot wait for all sockets at
+/// once.
+const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The ways to reach the issuer.
+pub(super) struct Ways<'a> {
+    /// The node's UDP sockets.
+    pub(super) udp: &'a Udp,
+    /// Multicast on the machine's local networks.
+    pub(super) lan: &'a Asker,
+    /// Whether to try TCP if the issuer does not answer over UDP.
+    pub(super) tcp: bool,
+    /// The DHT, if it may be used.
+    pub(super) dht: Option<DhtWay>,
+}
+
+/// The result of a successful enrolment.
+pub(super) struct Joined {
+    /// The network that this machine has joined.
+    pub(super) network: Network,
+    /// The peers to connect to first, starting with the issuer.
+    pub(super) contacts: Vec<Contact>,
+    /// New sockets that replace the original ones, if the issuer answered there: its NAT lets their datagrams
+    /// through.
+    pub(super) sockets: Option<Udp>,
+    /// Whether the issuer answered over TCP, because UDP did not work.
+    pub(super) by_tcp: bool,
+}
+
+/// Joins a network with an invite and reports progress. Fails if the issuer does not answer within 20 s, or within
+/// two minutes if a rendezvous record was published in the DHT. Tries TCP and the DHT if there is no answer over UDP
+/// for a while.
+pub(super) async fn enrol(
+    Ways { udp, lan, tcp, dht }: Ways<'_>,
+    invite: Invite,
+    identity: Identity,
+    name: Name,
+    name_is_firm: bool,
+    on_progress: &mut dyn FnMut(&Progress),
+) -> Result<Joined> {
+    let is_lost = invite.addresses.is_empty() && lan.is_empty();
+    if is_lost && dht.is_none() {
+        bail!(
+            "the invite contains no address of the machine that created it: connect that machine to a network, and create a new invite there"
+        );
+    }
+    let wake = Wake::new()?;
+    let mut poll = Poll::new(None, udp, &wake)?;
+    let mut buffers = ReceiveBuffers::new();
+    let mut steps = Steps::new(on_progress, clock::now());
+    let mut tcp = Tcp {
+        dial_at: tcp.then(|| clock::now() + JOINER_STREAM_AFTER),
+        streams: None,
+        to: addresses(&invite),
+    };
+    let dht_after = if is_lost { Duration::ZERO } else { JOINER_DHT_AFTER };
+    let mut rendezvous = Rendezvous::new(dht, clock::now() + dht_after);
+    let mut joiner = Joiner::new(invite, identity, name, name_is_firm, entropy::seed(), clock::now());
+    let mut by_tcp = false;
+    loop {
+        match joiner.poll_output(clock::now()) {
+            JoinOutput::Transmit { remote, bytes } => {
+                if let Some(address) = remote.address() {
+                    steps.asking(address);
+                    rendezvous.send(udp, remote, &bytes);
+                } else {
+                    tcp.send(remote, bytes);
+                }
+            }
+            JoinOutput::Ping { remote, bytes } => rendezvous.send(udp, remote, &bytes),
+            JoinOutput::Dht(request) => rendezvous.ask(request),
+            JoinOutput::Group(bytes) => {
+                if lan.send(&bytes) > 0 {
+                    steps.looking_on_lan();
+                }
+            }
+            JoinOutput::Done(network, contacts) => {
+                let sockets = rendezvous.into_sockets(&joiner);
+                return Ok(Joined { network: *network, contacts, sockets, by_tcp });
+            }
+            JoinOutput::Failed(error) => return Err(error.into()),
+            JoinOutput::Wait(until) => {
+                let timeout = until.saturating_duration_since(clock::now()).max(SLEEP_MIN);
+                let timeout = tcp.take(&mut joiner, timeout).await;
+                let mut timeout = rendezvous.take(&mut joiner, udp, &mut buffers, &mut steps, timeout).await;
+                if !lan.is_empty() && joiner.answered_by().is_none() {
+                    timeout = timeout.min(LOOK_INTERVAL);
+                }
+                let _ready = poll.wait(Some(timeout))?;
+                receive(&mut joiner, udp, lan, &mut buffers);
+                by_tcp |= matches!(joiner.answered_by(), Some(Remote::Stream(_)));
+                match joiner.answered_by().and_then(|remote| remote.address()) {
+                    Some(address) => steps.answered(address),
+                    None => steps.waiting(clock::now()),
+                }
+            }
+        }
+    }
+}
+
+/// Passes all waiting datagrams to the joiner.
+fn receive(joiner: &mut Joiner, udp: &Udp, lan: &Asker, buffers: &mut ReceiveBuffers) {
+    for family in [Family::V4, Family::V6] {
+        let take = |from: SocketAddr, datagram: &mut [u8]| {
+            joiner.handle_datagram(datagram, from.into(), clock::now());
+        };
+        // Sockets report ICMP errors for earlier datagrams. The next read continues.
+        let _received = udp.receive(SocketId::MAIN, family, buffers, take);
+        // A joiner expects nothing on this socket, but unread datagrams would end every sleep at once.
+        let _stray = udp.receive(TEST, family, buffers, |_, _| {});
+    }
+    let mut buffer = [0; wire::datagram::SLOW_LENGTH_MAX];
+    while let Some((length, from)) = lan.receive(&mut buffer) {
+        joiner.handle_datagram(&buffer[..length], from.into(), clock::now());
+    }
+}
+
+/// The addresses at which the invite's candidates may accept TCP connections.
+fn addresses(invite: &Invite) -> Vec<SocketAddr> {
+    let each = |candidate: &wire::Candidate| {
+        let address = candidate.socket_address();
+        [STREAM_PORT, address.port()].map(|port| SocketAddr::new(address.ip(), port))
+    };
+    let mut all: Vec<SocketAddr> = invite.addresses.iter().flat_map(each).collect();
+    all.dedup();
+    all
+}
+
+/// The state of enrolment over TCP.
+struct Tcp {
+    /// When to dial. `None` if TCP is disabled or was already tried.
+    dial_at: Option<Instant>,
+    streams: Option<Streams>,
+    to: Vec<SocketAddr>,
+}
+
+impl Tcp {
+    fn send(&self, remote: Remote, bytes: Vec<u8>) {
+        if let (Remote::Stream(number), Some(streams)) = (remote, &self.streams) {
+            // If the queue is full or the stream has closed, the joiner retries.
+            let _lost = streams.sender().try_send(number, bytes);
+        }
+    }
+
+    /// Dials when it is time and handles stream events. Returns how long the UDP sockets may sleep.
+    async fn take(&mut self, joiner: &mut Joiner, timeout: Duration) -> Duration {
+        let now = clock::now();
+        if joiner.answered_by().is_none() && self.dial_at.take_if(|at| now >= *at).is_some() {
+            let streams = Streams::new(None);
+            for address in &self.to {
+                let _full = streams.dial(*address);
+            }
+            self.streams = Some(streams);
+        }
+        let Some(streams) = &mut self.streams else {
+            let left = self.dial_at.map(|at| at.saturating_duration_since(now).max(SLEEP_MIN));
+            return left.map_or(timeout, |left| timeout.min(left));
+        };
+        match tokio::time::timeout(timeout.min(LOOK_INTERVAL), streams.next_event()).await {
+            Ok(StreamEvent::Opened { number, .. }) => {
+                joiner.handle_stream(Remote::Stream(number), clock::now())
+            }
+            Ok(StreamEvent::Datagram { number, bytes }) => {
+                joiner.handle_datagram(&bytes, Remote::Stream(number), clock::now());
+            }
+            Ok(StreamEvent::Closed { .. }) | Err(_) => {}
+        }
+        Duration::ZERO
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests;

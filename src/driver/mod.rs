@@ -1,0 +1,372 @@
+//! The daemon: connects the sans-IO Node with sockets, TUN, files and the clock.
+//!
+//! ```text
+//!              ┌──────────── control thread (tokio, current-thread) ────────────┐
+//!  CLI ─gRPC─▶ │     jobs ─▶                                    ─▶ state files  │
+//!              │             driver ⇄ overlay::Node             ─▶ netlink      │
+//!              └─────▲───────────┬───────────────────────────────────┬──────────┘
+//!         slow input │           │ tables (arc-swap), packets        │ UDP
+//!              ┌─────┴───────────▼──────────────────┐                │
+//!  apps ─TUN─▶ │ worker threads: fast path          │ ─────────UDP───┴─────▶ peers
+//!              └────────────────────────────────────┘
+//! ```
+//!
+//! [`run`] calls `start` (locks, sockets, TUN, membership), starts the workers, and then stays in `driver`.
+//!
+//! `grpc` lists the services of the API. Each subject has a file that implements its service, from parsing the request to
+//! building the reply: `diagnosis`, `identity`, `membership`, `services`, `records`, `guests`, `wires`, `routes`, `exit` and
+//! `lifecycle`. `control_thread` explains how a call reaches the driver.
+
+mod consent;
+mod control_thread;
+mod diagnosis;
+mod discovery;
+mod dns;
+mod driver;
+mod enrol;
+mod events;
+mod exit;
+mod files;
+mod grpc;
+mod guests;
+mod host_interface;
+mod identity;
+mod lifecycle;
+mod lookup;
+mod membership;
+mod metrics;
+mod outputs;
+mod parse;
+mod pending;
+mod policy;
+mod progress;
+mod reachability;
+mod records;
+mod refusal;
+mod reload;
+mod renaming;
+mod rotation;
+mod routes;
+mod services;
+mod snapshots;
+mod start;
+mod state;
+mod supervisor;
+mod upkeep;
+mod wires;
+mod worker;
+mod workloads;
+
+pub use progress::Progress;
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::Context;
+use overlay::state::StateFile;
+use sdk::Paths;
+use tokio::runtime::{Builder, Runtime};
+
+use self::lifecycle::Shutdown;
+use crate::exit::{self as kill_switch, KillSwitch};
+use crate::forwarding;
+use crate::resolver::{Host, restore};
+use crate::store::{StateDirectory, StoreError};
+use platform::descriptor_store::{self, Inherited};
+use platform::host;
+
+/// How a node starts.
+pub enum Launch {
+    /// With its existing state, or by creating a network if there is none.
+    Up,
+    /// Like `Up`, for a network that anyone can join.
+    Open,
+    /// By joining a network with an invite.
+    Join {
+        /// The invite, as text.
+        invite: String,
+    },
+}
+
+/// The parameters of a launch.
+pub struct LaunchParams {
+    /// Name of the network, if given.
+    pub network: Option<String>,
+    /// State directory, if given.
+    pub state_dir: Option<PathBuf>,
+    /// The configuration.
+    pub settings: config::Settings,
+    /// The name that this machine requests when it creates or joins a network. `None`: the host name.
+    pub node_name: Option<String>,
+    /// How the node starts.
+    pub launch: Launch,
+    /// Reads the configuration again later.
+    pub source: Source,
+}
+
+/// Gives access to the configuration while a node is running.
+#[derive(Clone)]
+pub struct Source {
+    /// Reads the configuration again. The error is a sentence for the user.
+    pub read: Rc<dyn Fn() -> Result<config::Settings, String>>,
+    /// Changes the log level.
+    pub set_log_level: fn(config::LogLevel),
+}
+
+/// Information about a node that has started.
+#[derive(Debug, Clone)]
+pub struct Ready {
+    /// Name of the network.
+    pub network_name: String,
+    /// Id of the network.
+    pub network_id: String,
+    /// Prefix of the IPv4 mesh addresses.
+    pub ipv4_range: String,
+    /// Prefix of the IPv6 mesh addresses.
+    pub ipv6_prefix: String,
+    /// Name of this node.
+    pub node_name: String,
+    /// Id of this node.
+    pub node_id: String,
+    /// Mesh addresses, IPv4 first.
+    pub addresses: Vec<IpAddr>,
+    /// Roles of this node.
+    pub roles: Vec<String>,
+    /// Interface name.
+    pub interface: String,
+    /// Interface MTU in bytes.
+    pub mtu: u32,
+    /// Local addresses of the UDP sockets.
+    pub listen: Vec<SocketAddr>,
+    /// An invite, if the network is new.
+    pub invite: Option<String>,
+}
+
+/// Validity of the first invite to a new network.
+pub const FIRST_INVITE_LIFE: Duration = Duration::from_secs(3600);
+
+/// Runs the node until a signal or a command stops it. Calls `on_progress` for each step of the start, and `on_ready`
+/// once, when the node is connected and knows the network's names, or no other member has replied within two seconds.
+///
+/// # Errors
+/// Every reason why a node cannot start, as one sentence that says what to do.
+pub fn run(
+    params: LaunchParams,
+    on_progress: &mut dyn FnMut(&Progress),
+    on_ready: impl FnOnce(&Ready),
+) -> anyhow::Result<()> {
+    let again = Again::of(&params);
+    let inherited = descriptor_store::inherit();
+    let mut shutdown = to_its_end(async {
+        let started = start::start(params, on_progress).await?;
+        driver::run(started, inherited, on_ready).await
+    })?;
+    // Use a new runtime each time, so that tasks of the previous run end with it.
+    while shutdown == Shutdown::Again {
+        shutdown = to_its_end(async {
+            let started = start::start(again.params(), on_progress).await?;
+            driver::run(started, Inherited::new(), |_| {}).await
+        })?;
+    }
+    Ok(())
+}
+
+/// The parameters for starting a node again in the same process.
+struct Again {
+    network: Option<String>,
+    state_dir: Option<PathBuf>,
+    settings: config::Settings,
+    source: Source,
+}
+
+impl Again {
+    fn of(params: &LaunchParams) -> Self {
+        let LaunchParams { network, state_dir, settings, source, .. } = params;
+        Self {
+            network: network.clone(),
+            state_dir: state_dir.clone(),
+            settings: settings.clone(),
+            source: source.clone(),
+        }
+    }
+
+    fn params(&self) -> LaunchParams {
+        LaunchParams {
+            network: self.network.clone(),
+            state_dir: self.state_dir.clone(),
+            // Read the configuration as at any start. If the file is broken now, use the last one.
+            settings: (self.source.read)().unwrap_or_else(|_| self.settings.clone()),
+            node_name: None,
+            launch: Launch::Up,
+            source: self.source.clone(),
+        }
+    }
+}
+
+/// Makes this machine a member as [`Launch`] says, but does not run the node: another process will.
+///
+/// # Errors
+/// See [`run`].
+pub fn prepare(params: LaunchParams, on_progress: &mut dyn FnMut(&Progress)) -> anyhow::Result<()> {
+    to_its_end(async { start::start(params, on_progress).await.map(drop) })
+}
+
+/// Runs `work`, which needs the node's keys, to completion on this thread. Keeps the keys out of core files.
+fn to_its_end<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    host::protect_memory().context("cannot keep keys out of core files")?;
+    host::raise_descriptor_limit();
+    let runtime = runtime()?;
+    let outcome = runtime.block_on(work);
+    // Do not wait for unanswered name lookups: they would block for half a minute.
+    runtime.shutdown_background();
+    outcome
+}
+
+/// Whether this state directory contains a membership. An admin may have revoked it since. Needs only search
+/// permission on the directory.
+#[must_use]
+pub fn is_member(state_dir: &Path) -> bool {
+    state::store_file(StateFile::Network).path_in(state_dir).exists()
+}
+
+/// Gives up the membership of a node that is not running, and overwrites and removes its keys. The other nodes are
+/// not notified; an admin may revoke this one.
+///
+/// # Errors
+/// When there is no membership, when this machine holds the root key and `force` is not set, or when a file cannot be
+/// removed.
+pub fn leave_offline(state_dir: &Path, force: bool) -> anyhow::Result<()> {
+    if !state_dir.exists() {
+        anyhow::bail!("this machine is not a member: there is no state in {}", state_dir.display());
+    }
+    StateDirectory::take_over(state_dir)?;
+    let directory = StateDirectory::open(state_dir)?;
+    if !force {
+        match state::load(&directory)? {
+            Some(loaded) if loaded.network.root.is_some() => {
+                return Err(overlay::CommandError::LastRoot.into());
+            }
+            Some(_) | None => {}
+        }
+    }
+    // Only this directory records the changes that a killed node made to the machine, so undo them first.
+    undo_changes(&directory, false)?;
+    if kill_switch::may_be_chosen(state_dir) {
+        open_exit_of(&directory)?;
+    }
+    let wiped = directory.wipe()?;
+    if !wiped.left.is_empty() {
+        tracing::warn!(left = ?wiped.left, "kept files in the state directory that do not belong to Hopmesh");
+    }
+    Ok(())
+}
+
+/// Undoes the changes that a killed node left on this machine. Returns whether there were any. If the node is about
+/// to start again (`is_restart`), packets for the mesh are still dropped until then.
+///
+/// # Errors
+/// When the node is running, or a change cannot be undone.
+pub fn restore_host(state_dir: &Path, is_restart: bool) -> anyhow::Result<bool> {
+    if !has_entries(state_dir) {
+        return Ok(false);
+    }
+    // A systemd service runs the node as its own user, which gets the directory back at the next start.
+    if host::effective_uid() == 0 {
+        StateDirectory::take_over(state_dir)?;
+    }
+    undo_changes(&StateDirectory::open(state_dir)?, is_restart)
+}
+
+/// Opens the kill switch while the node is not running, so that traffic leaves as it did before an exit was chosen.
+/// Returns whether an exit was in use.
+///
+/// # Errors
+/// When the node is running, or the kill switch cannot be opened.
+pub fn open_exit(state_dir: &Path) -> anyhow::Result<bool> {
+    if !has_entries(state_dir) {
+        return Ok(false);
+    }
+    // A systemd service runs the node as its own user, which gets the directory back at the next start.
+    if host::effective_uid() == 0 {
+        StateDirectory::take_over(state_dir)?;
+    }
+    open_exit_of(&StateDirectory::open(state_dir)?)
+}
+
+/// Closes the kill switch while the node is not running, so that traffic can leave only through the chosen exit.
+/// Returns whether an exit was chosen.
+///
+/// # Errors
+/// When the node is running, or the kill switch cannot be closed.
+pub fn close_exit(state_dir: &Path) -> anyhow::Result<bool> {
+    runtime()?.block_on(close_exit_in(state_dir))
+}
+
+/// See [`close_exit`]. No damage to the state directory keeps the kill switch open.
+async fn close_exit_in(state_dir: &Path) -> anyhow::Result<bool> {
+    if !kill_switch::may_be_chosen(state_dir) {
+        return Ok(false);
+    }
+    let kill_switch = match StateDirectory::open(state_dir) {
+        Ok(directory) => load_kill_switch(&directory),
+        Err(error @ StoreError::AlreadyRunning(_)) => return Err(error.into()),
+        Err(_) => KillSwitch::unreadable(network_by_path(state_dir)),
+    };
+    kill_switch.close_again().await?;
+    Ok(kill_switch.is_closed())
+}
+
+fn load_kill_switch(directory: &StateDirectory) -> KillSwitch {
+    let name = state::load_network_name(directory);
+    KillSwitch::load(directory, name.as_deref().unwrap_or(network_by_path(directory.path())))
+}
+
+/// The network of a state directory whose files cannot be read.
+fn network_by_path(state_dir: &Path) -> &str {
+    let name = state_dir.file_name().and_then(|name| name.to_str());
+    name.filter(|name| Paths::new(Some(name), None).state_dir == state_dir).unwrap_or(sdk::DEFAULT_NETWORK)
+}
+
+/// Whether the directory contains anything. Opening an empty one would create a lock file in it.
+fn has_entries(state_dir: &Path) -> bool {
+    state_dir.read_dir().is_ok_and(|mut entries| entries.next().is_some())
+}
+
+/// A runtime for commands that do not run a node.
+fn runtime() -> io::Result<Runtime> {
+    Builder::new_current_thread().enable_all().build()
+}
+
+fn open_exit_of(directory: &StateDirectory) -> anyhow::Result<bool> {
+    let mut kill_switch = load_kill_switch(directory);
+    let was_closed = kill_switch.is_closed();
+    runtime()?.block_on(kill_switch.open(directory))?;
+    Ok(was_closed)
+}
+
+/// Undoes the changes that a killed node made to this machine. Returns whether there were any.
+fn undo_changes(directory: &StateDirectory, is_restart: bool) -> anyhow::Result<bool> {
+    runtime()?.block_on(async {
+        // Restore both, even if one of them fails.
+        let names = restore(&Host::default(), directory).await;
+        let routes = match is_restart {
+            true => forwarding::restore_rules(directory).await,
+            false => forwarding::restore(directory).await,
+        };
+        Ok(names? | routes?)
+    })
+}
+
+/// The sentence with its first letter capitalised.
+fn capitalised(sentence: &str) -> String {
+    let mut letters = sentence.chars();
+    letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
+}
+
+/// The paths for a launch. An invite provides the network name if the command line does not.
+fn paths_of(params: &LaunchParams, network: Option<&str>) -> Paths {
+    Paths::new(params.network.as_deref().or(network), params.state_dir.as_deref())
+}

@@ -1,0 +1,279 @@
+//! The access policy: its documents, their history, tags, and questions. `change` tests a new document.
+//!
+//! Calls take a copy of the policy from the control thread, and compute on another thread: a policy can be long.
+
+mod change;
+mod grants;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use overlay::limits::REGO_PAIRS_MAX;
+use overlay::{CommandError, MachinePolicy, PolicyView, RegoRequest, add_service};
+use policy::files::{self, RULES};
+use policy::{Explanation, History, Inventory, Ports, Question, Resource, Table};
+use tonic::{Request, Response, Status};
+use wire::policy::{PolicyFiles, PolicyVersion};
+use wire::{ChunkId, Kind, Name};
+
+use super::control_thread::ControlThread;
+use super::parse::{parse_node, parse_tags};
+use super::refusal::{invalid, refusal};
+use crate::rego;
+use platform::clock;
+
+/// Number of versions in the log unless the caller asks for more.
+const LOG_LENGTH: usize = 20;
+/// Maximum number of differences that the log lists for one version.
+const LOG_CHANGES_MAX: usize = 50;
+
+#[tonic::async_trait]
+impl api::policy_server::Policy for ControlThread {
+    async fn get(
+        &self,
+        call: Request<api::GetPolicyRequest>,
+    ) -> Result<Response<api::GetPolicyReply>, Status> {
+        let (policy, id) = (self.policy().await?, call.into_inner().version);
+        let files =
+            if id.is_empty() { current_files(&policy)?.clone() } else { files_of(&policy.history, &id)? };
+        let documents = files::with(&files::rego(&files), RULES, files::rules(&files));
+        Ok(Response::new(api::GetPolicyReply { documents, is_set: files.contains_key(RULES) }))
+    }
+
+    async fn test(&self, call: Request<api::PolicyChange>) -> Result<Response<api::PolicyEffect>, Status> {
+        Ok(Response::new(self.test_change(call.into_inner()).await?.effect))
+    }
+
+    async fn set(&self, call: Request<api::PolicyChange>) -> Result<Response<api::PolicyEffect>, Status> {
+        let change::Tested { files, parents, mut effect } = self.test_change(call.into_inner()).await?;
+        if let Some(failure) = effect.failures.first() {
+            return Err(Status::failed_precondition(format!("the policy is unchanged, because {failure}")));
+        }
+        if !effect.is_unchanged {
+            let signed = self.run(move |driver| {
+                let signed = driver.node.set_policy(&files, parents, clock::now());
+                driver.answer_written(signed, |id| id.to_string())
+            });
+            effect.version = signed.await?;
+        }
+        Ok(Response::new(effect))
+    }
+
+    async fn log(
+        &self,
+        call: Request<api::PolicyLogRequest>,
+    ) -> Result<Response<api::PolicyLogReply>, Status> {
+        let count = Some(call.into_inner().count as usize).filter(|count| *count > 0).unwrap_or(LOG_LENGTH);
+        let history = self.policy().await?.history;
+        let list =
+            move || history.versions().into_iter().take(count).map(|it| log_entry(&history, it)).collect();
+        Ok(Response::new(api::PolicyLogReply { versions: compute(list).await? }))
+    }
+
+    async fn machines(
+        &self,
+        _: Request<api::PolicyMachinesRequest>,
+    ) -> Result<Response<api::PolicyMachinesReply>, Status> {
+        let (latest, machines) = self
+            .run(|driver| Ok((driver.node.policy().history.heads(), driver.node.machine_policies())))
+            .await?;
+        Ok(Response::new(api::PolicyMachinesReply {
+            versions: latest.iter().map(ToString::to_string).collect(),
+            machines: machines.iter().map(|machine| machine_entry(machine, &latest)).collect(),
+        }))
+    }
+
+    async fn allowed(
+        &self,
+        call: Request<api::AllowedRequest>,
+    ) -> Result<Response<api::AllowedReply>, Status> {
+        if Resource::has_kind(&call.get_ref().destination) {
+            return self.may_use(call.into_inner()).await.map(Response::new);
+        }
+        let api::AllowedRequest { source, destination, port } = call.into_inner();
+        let ports = parse_port(&port).map_err(invalid)?;
+        let (from, to) = (self.full_name(source).await?, self.full_name(destination).await?);
+        let policy = self.policy().await?;
+        let (files, document) = (current_files(&policy)?, policy.document.clone());
+        let service = to.strip_prefix("service:").unwrap_or(&to).parse().ok();
+        let inventory = self.inventory(document.services().cloned().chain(service).collect()).await?;
+        let table = compute(|| Table::compile(document, inventory, &[])).await?;
+        let questions = table.questions(&from, &to, ports.as_ref()).map_err(Status::not_found)?;
+        let pairs =
+            questions.iter().take(REGO_PAIRS_MAX).map(|question| (question.from, question.to)).collect();
+        let table = with_rego(table, files, pairs).await;
+        let is_set = files.contains_key(RULES);
+        let reply = compute(move || answer(&table, &questions, is_set)).await?;
+        self.run(move |driver| Ok(with_inbound_filter(reply, &driver.node, &to, ports)))
+            .await
+            .map(Response::new)
+    }
+
+    async fn grants(&self, call: Request<api::GrantsRequest>) -> Result<Response<api::GrantsReply>, Status> {
+        self.grants_of(&call.into_inner().machine).await.map(Response::new)
+    }
+
+    type WatchStream = grants::Changes;
+
+    async fn watch(
+        &self,
+        _: Request<api::WatchPolicyRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let tables = self.run(|driver| Ok(driver.snapshots.subscribe_grants(&driver.node))).await?;
+        Ok(Response::new(grants::changes(tables)))
+    }
+
+    async fn tag(&self, call: Request<api::TagRequest>) -> Result<Response<api::TagReply>, Status> {
+        let api::TagRequest { machine, tags } = call.into_inner();
+        let (machine, tags) = (parse_node(machine)?, parse_tags(&tags)?);
+        let texts = tags.iter().map(ToString::to_string).collect();
+        let tagged = self.run(move |driver| {
+            let tagged = driver.node.tag(&machine, tags, clock::now());
+            driver.answer_written(tagged, |machine| api::TagReply { machine, tags: texts })
+        });
+        tagged.await.map(Response::new)
+    }
+}
+
+impl ControlThread {
+    async fn policy(&self) -> Result<PolicyView, Status> {
+        self.run(|driver| Ok(driver.node.policy().clone())).await
+    }
+
+    /// The inventory with all known services, and these. Those of other shards are looked up.
+    async fn inventory(&self, services: BTreeSet<Name>) -> Result<Inventory, Status> {
+        let (mut inventory, zone) =
+            self.run(|driver| Ok((driver.node.inventory(), driver.node.zone()))).await?;
+        // `service:*` needs all of them.
+        zone.services
+            .keys()
+            .filter(|name| zone.knows(name))
+            .for_each(|name| add_service(&mut inventory, &zone, name));
+        for name in services {
+            let found = if zone.knows(&name) { None } else { self.find(name.clone()).await.ok() };
+            add_service(&mut inventory, found.as_ref().unwrap_or(&zone), &name);
+        }
+        Ok(inventory)
+    }
+
+    /// The name of the node that a text selects; other texts stay as they are. An empty text selects this node.
+    async fn full_name(&self, text: String) -> Result<String, Status> {
+        self.run(move |driver| match driver.node.select(&text) {
+            _ if text.is_empty() => Ok(driver.node.name().to_string()),
+            Ok(selected) => Ok(selected.name.to_string()),
+            Err(_) => Ok(text.to_ascii_lowercase()),
+        })
+        .await
+    }
+}
+
+async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| Status::internal(error.to_string()))
+}
+
+fn current_files(policy: &PolicyView) -> Result<&PolicyFiles, Status> {
+    policy.files.as_deref().ok_or_else(|| refusal(&CommandError::PolicyMissing).into())
+}
+
+fn files_of(history: &History, id: &str) -> Result<PolicyFiles, Status> {
+    let mut found = history.versions().into_iter().filter(|version| version.id.to_string().starts_with(id));
+    let files = found.next().filter(|_| found.next().is_none()).and_then(PolicyVersion::files);
+    files.ok_or_else(|| {
+        Status::not_found(format!("{id:?} does not identify a version: `hopmesh policy log` lists them"))
+    })
+}
+
+fn log_entry(history: &History, version: &PolicyVersion) -> api::PolicyVersion {
+    let (before, _) = history.merged(&version.header.parents);
+    let mut changes = files::differences(&before, &version.files().unwrap_or_default());
+    let omitted = changes.len().saturating_sub(LOG_CHANGES_MAX);
+    changes.truncate(LOG_CHANGES_MAX);
+    changes.extend((omitted > 0).then(|| format!("  and {omitted} more changes")));
+    api::PolicyVersion {
+        id: version.id.to_string(),
+        parents: version.header.parents.iter().map(ToString::to_string).collect(),
+        follows_gap: history.follows_gap(version),
+        author: version.author.claims().name.to_string(),
+        author_id: version.author.claims().node.to_string(),
+        signed_unix: version.header.signed_s,
+        changes,
+    }
+}
+
+fn machine_entry(machine: &MachinePolicy, latest: &[ChunkId]) -> api::MachinePolicy {
+    let is_old = machine.revision.is_some_and(|revision| revision < Kind::PolicyReport.revision());
+    let state = match &machine.report {
+        Some(report) if report.is_closed => api::PolicyState::Closed,
+        Some(report) if report.versions == latest => api::PolicyState::Current,
+        Some(_) => api::PolicyState::Different,
+        None if is_old => api::PolicyState::OldNode,
+        None => api::PolicyState::Unspecified,
+    };
+    let versions = machine.report.iter().flat_map(|report| &report.versions).map(ToString::to_string);
+    api::MachinePolicy { name: machine.name.to_string(), state: state.into(), versions: versions.collect() }
+}
+
+/// A number alone is a TCP port.
+fn parse_port(text: &str) -> Result<Option<Ports>, String> {
+    match text.trim() {
+        "" => Ok(None),
+        port if port.starts_with(|first: char| first.is_ascii_digit()) => {
+            format!("tcp/{port}").parse().map(Some)
+        }
+        ports => ports.parse().map(Some),
+    }
+}
+
+/// Adds the answers of the Rego documents for these pairs of parties, and for the grants of all machines.
+async fn with_rego(table: Table, files: &PolicyFiles, pairs: BTreeSet<(usize, usize)>) -> Table {
+    let documents = Arc::new(files::rego(files));
+    if documents.is_empty() {
+        return table;
+    }
+    let machine = |party: usize| table.inventory().machines.get(party).cloned();
+    let grantees = if files::may_grant(files) { REGO_PAIRS_MAX } else { 0 };
+    let pairs = pairs
+        .into_iter()
+        .filter(|(from, to)| from != to)
+        .chain((0..grantees).map(|party| (party, party)))
+        .filter_map(|(from, to)| machine(from).zip(machine(to)));
+    let request = RegoRequest { documents, pairs: pairs.collect() };
+    table.with_rego(&rego::evaluate(&request).await)
+}
+
+/// Explains the first question that is denied, or else the first about two different parties.
+fn answer(table: &Table, questions: &[Question], is_set: bool) -> api::AllowedReply {
+    let first =
+        questions.iter().min_by_key(|question| (table.is_allowed(question), question.from == question.to));
+    reply(table.explain(first.expect("there is at least one question")), is_set)
+}
+
+/// Denies what the policy allows if the destination is this machine, and its inbound filter is closed for it.
+fn with_inbound_filter(
+    reply: api::AllowedReply,
+    node: &overlay::Node,
+    to: &str,
+    ports: Option<Ports>,
+) -> api::AllowedReply {
+    let open = node.exposed_ports();
+    let is_open = ports.map_or(!open.is_empty(), |ports| open.union(&ports) == open);
+    if !reply.is_allowed || is_open || to != node.name().as_str() {
+        return reply;
+    }
+    let reason = "the policy allows it, but this machine's inbound filter does not: publish the port, or add it to `inbound.allow`";
+    api::AllowedReply { reason: reason.to_owned(), ..api::AllowedReply::default() }
+}
+
+fn reply(explanation: Explanation, is_set: bool) -> api::AllowedReply {
+    if !is_set && explanation.is_allowed {
+        let reason = "this network has no access policy, so it is allowed".to_owned();
+        return api::AllowedReply { is_allowed: true, reason, ..api::AllowedReply::default() };
+    }
+    api::AllowedReply {
+        is_allowed: explanation.is_allowed,
+        reason: explanation.reason,
+        document: explanation.document.unwrap_or_default(),
+        line: explanation.line.unwrap_or(0) as u32,
+        details: explanation.details,
+    }
+}

@@ -1,0 +1,115 @@
+//! Tests a change of the policy before it is signed.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use overlay::limits::REGO_PAIRS_MAX;
+use policy::files::{self, RULES};
+use policy::{AccessChange, Document, Findings, Table, compare};
+use tonic::Status;
+use wire::ChunkId;
+use wire::policy::PolicyFiles;
+
+use super::{compute, with_rego};
+use crate::driver::control_thread::ControlThread;
+use crate::rego;
+use platform::clock;
+
+/// Maximum number of names in the list of changes, which keeps the reply far below the 4 MiB that gRPC clients accept.
+const LISTED_NAMES_MAX: usize = 20_000;
+
+/// A change that is ready to be signed, unless its effect lists failures.
+pub(super) struct Tested {
+    pub(super) files: PolicyFiles,
+    /// The versions that `files` include.
+    pub(super) parents: Vec<ChunkId>,
+    pub(super) effect: api::PolicyEffect,
+}
+
+impl ControlThread {
+    pub(super) async fn test_change(&self, change: api::PolicyChange) -> Result<Tested, Status> {
+        let policy = self.policy().await?;
+        let current = policy.files.clone().unwrap_or_default();
+        let files = apply(&change, &current).await?;
+        let documents = [policy.document.clone(), Arc::new(parse(files::rules(&files))?)];
+        let (new_files, new_rules) = (files.clone(), documents[1].clone());
+        let old_nodes = self
+            .run(move |driver| Ok(driver.node.policy_warnings(&new_files, &new_rules, clock::now())))
+            .await?;
+        let services = documents.iter().flat_map(|document| document.services()).cloned().collect();
+        let inventory = self.inventory(services).await?;
+        let [before, after] = compute(move || {
+            let prefixes: Vec<_> = documents.iter().flat_map(|document| document.prefixes()).collect();
+            documents.map(|document| Table::compile(document, inventory.clone(), &prefixes))
+        })
+        .await?;
+        let is_partial = after.inventory().machines.len().pow(2) > REGO_PAIRS_MAX
+            && files::rego(&files) != files::rego(&current);
+        let pairs = rego_pairs(&after);
+        let (before, after) =
+            (with_rego(before, &current, pairs.clone()).await, with_rego(after, &files, pairs).await);
+        let mut effect = compute(move || effect(&before, &after)).await?;
+        let parents = policy.history.heads();
+        effect.is_unchanged = files == *current && parents.len() <= 1 && !policy.is_outdated;
+        effect.warnings.extend(old_nodes);
+        if is_partial {
+            effect.warnings.push(format!("Rego was only evaluated for {REGO_PAIRS_MAX} pairs of machines"));
+        }
+        Ok(Tested { files, parents, effect })
+    }
+}
+
+/// Checks the syntax of a change, and returns the files after it.
+async fn apply(change: &api::PolicyChange, current: &PolicyFiles) -> Result<PolicyFiles, Status> {
+    let name = if change.document.is_empty() { RULES } else { &change.document };
+    let edited = files::with(current, name, &change.text);
+    if name == RULES {
+        parse(&change.text)?;
+    } else if !files::is_rego(name) {
+        let message =
+            format!("{name:?} is not the name of a document: use {RULES}, or a name such as teams.rego");
+        return Err(Status::invalid_argument(message));
+    } else if !change.text.is_empty() {
+        rego::check(&files::rego(&edited)).await.map_err(Status::invalid_argument)?;
+    }
+    let Some(base) = &change.base else { return Ok(edited) };
+    let (merged, conflicts) = files::merge(&files::with(current, name, base), &edited, current);
+    if conflicts.is_empty() {
+        return Ok(merged);
+    }
+    Err(Status::failed_precondition(format!(
+        "another admin has changed {name} in the meantime: edit it again"
+    )))
+}
+
+fn parse(text: &str) -> Result<Document, Status> {
+    Document::parse(text).map_err(|error| Status::invalid_argument(error.to_string()))
+}
+
+/// The pairs of the expectations, and as many other pairs of machines as the limit permits.
+fn rego_pairs(table: &Table) -> BTreeSet<(usize, usize)> {
+    let count = table.inventory().machines.len();
+    let all = (0..count).flat_map(|from| (0..count).map(move |to| (from, to)));
+    table.expected_pairs().take(REGO_PAIRS_MAX).chain(all.take(REGO_PAIRS_MAX)).collect()
+}
+
+fn effect(before: &Table, after: &Table) -> api::PolicyEffect {
+    let Findings { expectations, failures, warnings } = after.check();
+    let mut effect =
+        api::PolicyEffect { expectations: expectations as u32, failures, warnings, ..Default::default() };
+    let mut names = 0;
+    for AccessChange { is_gained, sources, destinations, ports } in compare(before, after) {
+        names += sources.len() + destinations.len();
+        if names <= LISTED_NAMES_MAX {
+            effect.changes.push(api::AccessChange {
+                is_gained,
+                sources,
+                destinations,
+                ports: ports.to_string(),
+            });
+        } else {
+            effect.changes_omitted += 1;
+        }
+    }
+    effect
+}

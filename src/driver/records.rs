@@ -1,0 +1,396 @@
+//! Application records: reads and writes them for programs, and streams their changes.
+//!
+//! The Node publishes immutable snapshots of all records that it holds, and every read uses the latest one. A read waits
+//! for the next snapshot if the latest lacks changes that the Node already has, so programs find what they have put. Each
+//! watch is a task that compares successive snapshots.
+
+#[cfg(test)]
+mod tests;
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use api::RecordChangeKind;
+use futures_util::Stream;
+use futures_util::stream::{iter, unfold};
+use overlay::{AppRecord, AppRecordError, AppRecords};
+use tokio::sync::mpsc::{self, error::SendTimeoutError};
+use tokio::sync::watch;
+use tokio::time::{interval, timeout};
+use tonic::{Request, Response, Status};
+use wire::record::AppRecordName;
+
+use super::control_thread::{ControlThread, going_down};
+use super::driver::Driver;
+use super::refusal::{CallError, CallErrorKind, invalid};
+use crate::control::Caller;
+use platform::clock;
+
+/// Maximum number of concurrent reads, including watches. In a large network, a program watches each name separately.
+const READERS_MAX: usize = 256;
+/// Maximum number of records in one message of a list: 300 kB. Many gRPC clients reject messages of more than 4 MB.
+const LISTED_AT_ONCE: usize = 256;
+/// Number of changes that a watch may have ready for its reader.
+const UNREAD_MAX: usize = 64;
+/// A watch ends if its reader accepts no change for this long, because it keeps old records in memory.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for the records of a name that other nodes hold. The Node queries them for two seconds, and the next snapshot
+/// may take another second.
+const FIND_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval at which a watch looks its name up again. The Node keeps the records of a name for 30 s after each lookup
+/// (`overlay::limits::FOUND_KEPT`).
+const FIND_AGAIN: Duration = Duration::from_secs(10);
+
+/// The latest snapshot, and all later ones. The channel closes when the daemon stops.
+type Snapshots = watch::Receiver<Arc<AppRecords>>;
+/// A stream of replies.
+type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+
+/// The service for the calls of one user.
+pub(super) struct Records {
+    thread: ControlThread,
+    caller: Caller,
+}
+
+#[tonic::async_trait]
+impl api::records_server::Records for Records {
+    async fn put(
+        &self,
+        call: Request<api::PutRecordRequest>,
+    ) -> Result<Response<api::PutRecordReply>, Status> {
+        let api::PutRecordRequest { name, value, ttl_s } = call.into_inner();
+        let name = self.writable(&name)?;
+        let ttl = ttl_s.map(|ttl_s| Duration::from_secs(ttl_s.into()));
+        self.thread.run(move |driver| driver.put_record(&name, &value, ttl)).await?;
+        Ok(Response::new(api::PutRecordReply {}))
+    }
+
+    async fn delete(
+        &self,
+        call: Request<api::DeleteRecordRequest>,
+    ) -> Result<Response<api::DeleteRecordReply>, Status> {
+        let name = self.writable(&call.into_inner().name)?;
+        self.thread.run(move |driver| driver.delete_record(&name)).await?;
+        Ok(Response::new(api::DeleteRecordReply {}))
+    }
+
+    async fn get(
+        &self,
+        call: Request<api::GetRecordRequest>,
+    ) -> Result<Response<api::GetRecordReply>, Status> {
+        let name = parse_name(&call.into_inner().name)?;
+        let snapshot = self.thread.find_records(&name).await?.borrow().clone();
+        Ok(Response::new(with_name(&snapshot, &name)?))
+    }
+
+    type ListStream = Replies<api::ListRecordsReply>;
+
+    async fn list(
+        &self,
+        call: Request<api::ListRecordsRequest>,
+    ) -> Result<Response<Self::ListStream>, Status> {
+        let snapshot = self.thread.read_records().await?.borrow().clone();
+        let list = list(snapshot, call.into_inner().prefix);
+        Ok(Response::new(Box::pin(iter(list.map(Ok)))))
+    }
+
+    type WatchStream = Replies<api::WatchRecordsReply>;
+
+    async fn watch(
+        &self,
+        call: Request<api::WatchRecordsRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let selection = Selection::parse(call.into_inner())?;
+        let snapshots = match &selection {
+            Selection::Name(name) => self.thread.find_records(name).await?,
+            Selection::Prefix(_) => self.thread.read_records().await?,
+        };
+        let watcher = Watcher { snapshots, selection, thread: self.thread.clone(), patience: READ_TIMEOUT };
+        Ok(Response::new(watcher.stream()))
+    }
+}
+
+impl Records {
+    pub(super) fn new(thread: ControlThread, caller: Caller) -> Self {
+        Self { thread, caller }
+    }
+
+    /// Parses the name of a record that the caller may write.
+    fn writable(&self, name: &str) -> Result<AppRecordName, Status> {
+        let name = parse_name(name)?;
+        self.caller.check_namespace(name.namespace())?;
+        Ok(name)
+    }
+}
+
+fn parse_name(text: &str) -> Result<AppRecordName, CallError> {
+    text.parse().map_err(invalid)
+}
+
+impl ControlThread {
+    /// The records that this node holds, with all changes until now.
+    async fn read_records(&self) -> Result<Snapshots, Status> {
+        let (mut snapshots, is_current) = self.run(|driver| driver.read_records()).await?;
+        if !is_current {
+            snapshots.changed().await.map_err(|_| going_down())?;
+        }
+        Ok(snapshots)
+    }
+
+    /// The records that this node holds, with all records of a name. Asks other nodes for them if necessary.
+    async fn find_records(&self, name: &AppRecordName) -> Result<Snapshots, Status> {
+        let wanted = name.clone();
+        self.run(move |driver| driver.find_record(&wanted)).await?;
+        let mut snapshots = self.read_records().await?;
+        let found = snapshots.wait_for(|snapshot| snapshot.is_complete_for(name));
+        match timeout(FIND_TIMEOUT, found).await {
+            Ok(Ok(_)) => {}
+            Ok(Err(_)) => return Err(going_down()),
+            Err(_) => {
+                let message = format!(
+                    "other machines hold the records called {name}, and none of them answers: try again in a moment"
+                );
+                return Err(CallError::new(CallErrorKind::Timeout, message).into());
+            }
+        }
+        Ok(snapshots)
+    }
+}
+
+impl Driver {
+    fn put_record(
+        &mut self,
+        name: &AppRecordName,
+        value: &[u8],
+        ttl: Option<Duration>,
+    ) -> Result<(), CallError> {
+        self.files.clear_failure();
+        self.node.put_record(name, value, ttl, clock::now()).map_err(|error| no(&error))?;
+        self.drain_outputs();
+        self.files.check_saved()
+    }
+
+    fn delete_record(&mut self, name: &AppRecordName) -> Result<(), CallError> {
+        self.files.clear_failure();
+        self.node.delete_record(name, clock::now()).map_err(|error| no(&error))?;
+        self.drain_outputs();
+        self.files.check_saved()
+    }
+
+    /// Starts to look up a name on other nodes if this one does not hold it. The result is in a later snapshot.
+    fn find_record(&mut self, name: &AppRecordName) -> Result<(), CallError> {
+        if self.node.find_record(name, clock::now()) {
+            return Ok(());
+        }
+        Err(CallError::new(
+            CallErrorKind::Exhausted,
+            "too many names are looked up now: try again in a moment",
+        ))
+    }
+
+    /// The snapshots, and whether the latest one has all changes until now.
+    fn read_records(&self) -> Result<(Snapshots, bool), CallError> {
+        if self.snapshots.app_record_subscribers() >= READERS_MAX {
+            let message = format!("{READERS_MAX} programs read records already: end a watch first");
+            return Err(CallError::new(CallErrorKind::Exhausted, message));
+        }
+        Ok((self.snapshots.subscribe_app_records(), self.node.has_current_app_records()))
+    }
+}
+
+fn no(error: &AppRecordError) -> CallError {
+    let kind = match error {
+        AppRecordError::TooLong | AppRecordError::Ttl => CallErrorKind::InvalidArgument,
+        AppRecordError::NotFound(_) => CallErrorKind::NotFound,
+        AppRecordError::Revoked
+        | AppRecordError::Public
+        | AppRecordError::NamespaceFull(_)
+        | AppRecordError::TooManyNames => CallErrorKind::Precondition,
+    };
+    CallError::new(kind, error.to_string())
+}
+
+/// A record as a message of the API.
+fn message(record: &AppRecord, now: Instant) -> api::Record {
+    let left_s = |expires: Instant| expires.saturating_duration_since(now).as_secs();
+    api::Record {
+        name: record.name().to_owned(),
+        owner: record.owner_name.to_string(),
+        owner_id: record.owner().to_string(),
+        value: record.value().to_vec(),
+        expires_s: record.expires.map(|expires| u32::try_from(left_s(expires)).unwrap_or(u32::MAX)),
+    }
+}
+
+fn messages(records: &[AppRecord]) -> Vec<api::Record> {
+    let now = clock::now();
+    records.iter().map(|record| message(record, now)).collect()
+}
+
+fn with_name(snapshot: &AppRecords, name: &AppRecordName) -> Result<api::GetRecordReply, CallError> {
+    let records = messages(snapshot.with_name(name));
+    if records.is_empty() {
+        let message = format!(
+            "no machine has a record {name}: `hopmesh record list {}` lists those there are",
+            name.namespace()
+        );
+        return Err(CallError::new(CallErrorKind::NotFound, message));
+    }
+    Ok(api::GetRecordReply { records })
+}
+
+/// The records whose names start with `prefix`, in at least one message.
+fn list(snapshot: Arc<AppRecords>, prefix: String) -> impl Iterator<Item = api::ListRecordsReply> + Send {
+    let count = snapshot.with_prefix(&prefix).len().div_ceil(LISTED_AT_ONCE).max(1);
+    (0..count).map(move |number| {
+        let part = snapshot.with_prefix(&prefix).chunks(LISTED_AT_ONCE).nth(number);
+        api::ListRecordsReply {
+            records: part.map(messages).unwrap_or_default(),
+            is_complete: snapshot.is_complete(),
+        }
+    })
+}
+
+/// The records that a client watches.
+#[derive(Debug, PartialEq, Eq)]
+enum Selection {
+    /// Those whose names start with this text.
+    Prefix(String),
+    /// Those with this name, including the ones that only other nodes hold.
+    Name(AppRecordName),
+}
+
+impl Selection {
+    fn parse(request: api::WatchRecordsRequest) -> Result<Self, CallError> {
+        match request.name {
+            None => Ok(Self::Prefix(request.prefix)),
+            Some(name) if request.prefix.is_empty() => parse_name(&name).map(Self::Name),
+            Some(_) => Err(invalid("watch either a name or a prefix, not both")),
+        }
+    }
+
+    fn of<'a>(&self, snapshot: &'a AppRecords) -> &'a [AppRecord] {
+        match self {
+            Self::Prefix(prefix) => snapshot.with_prefix(prefix),
+            Self::Name(name) => snapshot.with_name(name),
+        }
+    }
+}
+
+/// One watch.
+struct Watcher {
+    snapshots: Snapshots,
+    selection: Selection,
+    /// Looks the name up again.
+    thread: ControlThread,
+    /// Maximum time until the reader accepts the next change.
+    patience: Duration,
+}
+
+impl Watcher {
+    /// Starts the watch in a task of its own, which also ends if the client stops reading.
+    fn stream(self) -> Replies<api::WatchRecordsReply> {
+        let (sender, replies) = mpsc::channel(UNREAD_MAX);
+        let ended = tokio::spawn(self.run(sender));
+        Box::pin(unfold(Some((replies, ended)), |state| async {
+            let (mut replies, ended) = state?;
+            if let Some(reply) = replies.recv().await {
+                return Some((Ok(reply), Some((replies, ended))));
+            }
+            let end = match ended.await {
+                Ok(Err(end)) => end,
+                Err(_) => going_down(),
+            };
+            Some((Err(end), None))
+        }))
+    }
+
+    /// Sends the current records and then every change. Returns the reason why the watch ends.
+    async fn run(mut self, replies: mpsc::Sender<api::WatchRecordsReply>) -> Result<Infallible, Status> {
+        let mut again = interval(FIND_AGAIN);
+        let mut before = self.snapshots.borrow_and_update().clone();
+        self.send(changes(&[], self.selection.of(&before)), &replies).await?;
+        let present = api::WatchRecordsReply { kind: RecordChangeKind::Present.into(), record: None };
+        self.send_one(present, &replies).await?;
+        loop {
+            tokio::select! {
+                changed = self.snapshots.changed() => changed.map_err(|_| going_down())?,
+                _ = again.tick() => {
+                    self.find_again(&before).await;
+                    continue;
+                }
+                () = replies.closed() => return Err(gone()),
+            }
+            let after = self.snapshots.borrow_and_update().clone();
+            self.send(changes(self.selection.of(&before), self.selection.of(&after)), &replies).await?;
+            before = after;
+        }
+    }
+
+    async fn send(
+        &self,
+        changes: Vec<(RecordChangeKind, &AppRecord)>,
+        replies: &mpsc::Sender<api::WatchRecordsReply>,
+    ) -> Result<(), Status> {
+        for (kind, record) in changes {
+            let record = Some(message(record, clock::now()));
+            self.send_one(api::WatchRecordsReply { kind: kind.into(), record }, replies).await?;
+        }
+        Ok(())
+    }
+
+    async fn send_one(
+        &self,
+        reply: api::WatchRecordsReply,
+        replies: &mpsc::Sender<api::WatchRecordsReply>,
+    ) -> Result<(), Status> {
+        replies.send_timeout(reply, self.patience).await.map_err(|error| match error {
+            SendTimeoutError::Timeout(_) => {
+                Status::resource_exhausted("the client reads changes too slowly: watch again")
+            }
+            SendTimeoutError::Closed(_) => gone(),
+        })
+    }
+
+    /// Looks the name up again if other nodes may hold it. The result is in a later snapshot.
+    async fn find_again(&self, latest: &AppRecords) {
+        if let Selection::Name(name) = &self.selection
+            && !latest.is_complete()
+        {
+            let name = name.clone();
+            let _in_a_snapshot = self.thread.run(move |driver| driver.find_record(&name)).await;
+        }
+    }
+}
+
+/// The end of a watch whose client has disconnected, so nobody receives it.
+fn gone() -> Status {
+    Status::cancelled("the client has disconnected")
+}
+
+/// The differences between two lists that are ordered by name and owner. Removed records come first.
+fn changes<'a>(before: &'a [AppRecord], after: &'a [AppRecord]) -> Vec<(RecordChangeKind, &'a AppRecord)> {
+    let removed = before.iter().filter(|record| find(after, record).is_none());
+    let removed = removed.map(|record| (RecordChangeKind::Removed, record));
+    let others = after.iter().filter_map(|record| match find(before, record) {
+        None => Some((RecordChangeKind::Added, record)),
+        Some(earlier) if is_same(earlier, record) => None,
+        Some(_) => Some((RecordChangeKind::Changed, record)),
+    });
+    removed.chain(others).collect()
+}
+
+/// The record with the name and owner of another.
+fn find<'a>(records: &'a [AppRecord], like: &AppRecord) -> Option<&'a AppRecord> {
+    let wanted = (like.name(), like.owner());
+    let found = records.binary_search_by(|record| (record.name(), record.owner()).cmp(&wanted));
+    found.ok().map(|at| &records[at])
+}
+
+/// Whether two versions of a record differ at most in the time at which they expire.
+fn is_same(one: &AppRecord, other: &AppRecord) -> bool {
+    (&one.owner_name, one.value(), one.expires.is_some())
+        == (&other.owner_name, other.value(), other.expires.is_some())
+}

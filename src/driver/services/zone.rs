@@ -1,0 +1,136 @@
+//! Responses that are created from a zone: the list of services, and the instances of one service.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use overlay::{Instance, OwnershipBasis, Target, Zone, ZoneService};
+use wire::service::{Protocol, Version};
+use wire::{Name, NodeId, Shard};
+
+use super::request::parse_version;
+use crate::driver::refusal::{CallError, CallErrorKind, invalid};
+
+/// Targets of this node's proxied services, by name and version.
+pub(super) type Targets = BTreeMap<(Name, Option<Version>), Target>;
+
+/// Lists all services by name. Our own proxied instances include their targets.
+pub(super) fn services(zone: &Zone, targets: &Targets) -> api::ListServicesReply {
+    let owners = names_of(zone);
+    let service = |(name, service): (&Name, &ZoneService)| api::Service {
+        name: name.to_string(),
+        owner: owners.get(&service.owner).map_or_else(String::new, ToString::to_string),
+        owner_id: service.owner.to_string(),
+        instances: service.instances.iter().map(|one| with_target(zone, targets, name, one)).collect(),
+        title: title(service.title).into(),
+    };
+    api::ListServicesReply {
+        services: zone.services.iter().map(service).collect(),
+        shards: if zone.known == Shard::NOTHING { 0 } else { 1 << zone.known.depth() },
+    }
+}
+
+fn title(title: OwnershipBasis) -> api::OwnershipBasis {
+    match title {
+        OwnershipBasis::Delegated => api::OwnershipBasis::Delegated,
+        OwnershipBasis::Attested => api::OwnershipBasis::Confirmed,
+        OwnershipBasis::Claimed => api::OwnershipBasis::Claimed,
+    }
+}
+
+/// The names of all members, by node ID.
+pub(super) fn names_of(zone: &Zone) -> BTreeMap<NodeId, &Name> {
+    zone.nodes.iter().map(|(name, node)| (node.node, name)).collect()
+}
+
+fn with_target(zone: &Zone, targets: &Targets, name: &Name, ours: &Instance) -> api::Instance {
+    let target = targets.get(&(name.clone(), ours.version.clone())).filter(|_| ours.node == zone.own);
+    api::Instance { to: target.map(ToString::to_string), ..instance(ours) }
+}
+
+/// An instance without its target.
+pub(super) fn instance(instance: &Instance) -> api::Instance {
+    let protocol = match instance.protocol {
+        Protocol::Tcp => api::Protocol::Tcp,
+        Protocol::Udp => api::Protocol::Udp,
+    };
+    api::Instance {
+        node: instance.node_name.to_string(),
+        node_id: instance.node.to_string(),
+        addresses: vec![instance.v4.to_string(), instance.v6.to_string()],
+        port: instance.port.into(),
+        protocol: protocol.into(),
+        version: instance.version.as_ref().map(ToString::to_string),
+        labels: instance.labels.clone(),
+        is_healthy: instance.is_healthy,
+        rtt_ms: instance.round_trip.map(|round_trip| round_trip.as_secs_f64() * 1000.0),
+        ttl_s: instance.ttl_s,
+        to: None,
+    }
+}
+
+/// A parsed request for the instances of a service.
+#[derive(Debug)]
+pub(super) struct Query {
+    name: Name,
+    version: Option<Version>,
+    labels: BTreeMap<String, String>,
+    nearest: bool,
+}
+
+impl Query {
+    pub(super) fn parse(request: api::ResolveRequest) -> Result<Self, CallError> {
+        Ok(Self {
+            name: request.name.parse().map_err(invalid)?,
+            version: parse_version(request.version.as_deref())?,
+            labels: request.labels,
+            nearest: request.nearest,
+        })
+    }
+
+    pub(super) fn name(&self) -> &Name {
+        &self.name
+    }
+
+    /// Returns the healthy instances that match the query. If there are none, the refusal explains why.
+    pub(super) fn answer(&self, zone: &Zone) -> Result<api::ResolveReply, CallError> {
+        let Some(service) = zone.services.get(&self.name) else {
+            let message = format!(
+                "no service is called {}: `hopmesh services` lists all services, `hopmesh publish` adds one",
+                self.name
+            );
+            return Err(CallError::new(CallErrorKind::NotFound, message));
+        };
+        let mut wanted: Vec<&Instance> = service.healthy().filter(|instance| self.wants(instance)).collect();
+        if wanted.is_empty() {
+            return Err(CallError::new(CallErrorKind::Precondition, self.why_none(service)));
+        }
+        if self.nearest {
+            // The sort is stable: instances without a measurement keep their order at the end.
+            wanted.sort_by_key(|instance| instance.round_trip.unwrap_or(Duration::MAX));
+        }
+        let instances = wanted.into_iter().map(instance).collect();
+        Ok(api::ResolveReply { name: self.name.to_string(), instances })
+    }
+
+    fn wants(&self, instance: &Instance) -> bool {
+        let has = |(key, value): (&String, &String)| instance.labels.get(key) == Some(value);
+        self.version.as_ref().is_none_or(|version| instance.version.as_ref() == Some(version))
+            && self.labels.iter().all(has)
+    }
+
+    fn why_none(&self, service: &ZoneService) -> String {
+        let name = &self.name;
+        let matching = service.instances.iter().filter(|instance| self.wants(instance)).count();
+        match (service.instances.len(), matching) {
+            (0, _) => format!("{name} has no instances: its owner only reserves the name"),
+            (all, 0) => format!(
+                "none of the {all} instances of {name} has this version and these labels: `hopmesh services --json` lists them"
+            ),
+            (_, ill) => {
+                format!(
+                    "{name} has no healthy instance: {ill} of the matching instances fail their health check"
+                )
+            }
+        }
+    }
+}

@@ -1,0 +1,338 @@
+//! Prepares everything that a running node needs: state, membership, sockets and TUN.
+//!
+//! Everything that can fail on this machine is tried before a network is created or an invite is used. For example,
+//! the TUN device is created first.
+
+use anyhow::{Context, Result, anyhow, bail};
+use overlay::limits::OPEN_RANGE_LENGTH_MAX;
+use overlay::state::{Contact, Network, StateFile};
+use overlay::{CommandError, Identity, choose_ipv4_range, choose_large_ipv4_range, found, found_open};
+use sdk::Paths;
+use sdk::Socket;
+use std::net::SocketAddr;
+use wire::handshake::Suite;
+use wire::{Admission, Invite, Name};
+
+use super::discovery::dht_settings;
+use super::enrol::{DhtWay, Joined, Ways};
+use super::exit::Exit;
+use super::state::{self, Loaded};
+use super::{Launch, LaunchParams, Progress, Source, consent, dns, enrol, paths_of, routes, worker};
+use crate::store::StateDirectory;
+use platform::multicast::Asker;
+use platform::netlink::{Netlink, Reached};
+use platform::tun::{NAME_LENGTH_MAX, Tun};
+use platform::udp::{BindError, Udp};
+use platform::{clock, entropy, host};
+
+/// The first UDP port to try. A second network on the same machine gets another one.
+const PORT_FIRST: u16 = 41820;
+
+/// Everything that a running node needs.
+pub(super) struct Started {
+    pub(super) paths: Paths,
+    pub(super) directory: StateDirectory,
+    pub(super) loaded: Loaded,
+    pub(super) is_new: bool,
+    pub(super) udp: Udp,
+    pub(super) tun: Tun,
+    pub(super) netlink: Netlink,
+    pub(super) socket: Socket,
+    pub(super) settings: config::Settings,
+    pub(super) source: Source,
+    pub(super) exit: Exit,
+}
+
+/// Prepares everything that is needed to create the Node.
+pub(super) async fn start(params: LaunchParams, on_progress: &mut dyn FnMut(&Progress)) -> Result<Started> {
+    let invite = match &params.launch {
+        Launch::Up | Launch::Open => None,
+        Launch::Join { invite } => Some(invite.parse::<Invite>()?),
+    };
+    check_invite(&params, invite.as_ref())?;
+    let mut paths = paths_of(&params, invite.as_ref().map(|invite| invite.network_name.as_str()));
+    // This comes first, because any later step may fail. They all meet and report the same errors.
+    let _reported_later = super::close_exit_in(&paths.state_dir).await;
+    let directory = open(&paths).await?;
+    let loaded = state::load(&directory)?;
+    if let Some(loaded) = &loaded {
+        check_membership(&params, loaded, invite.as_ref())?;
+    }
+    let network_name = network_name(&params, loaded.as_ref(), invite.as_ref())?;
+    let netlink = Netlink::open()?;
+    let mut udp = bind(&directory, params.settings.listen.port)?;
+    let queues = worker::queues(worker::count(params.settings.interface.workers));
+    let tun = Tun::create(&interface_name(&params.settings, &network_name)?, queues)?;
+    let exit = Exit::start(&directory, &netlink, tun.name(), network_name.as_str()).await?;
+    let socket = paths.bind()?;
+    let is_new = loaded.is_none() && invite.is_none();
+    let mut loaded = match (loaded, invite) {
+        (Some(loaded), _) => {
+            if !loaded.contacts.is_empty() {
+                on_progress(&Progress::LookingForPeers { known: loaded.contacts.len() });
+            }
+            loaded
+        }
+        (None, Some(invite)) => {
+            let reached = netlink.reached_beside(tun.name()).await?;
+            let lan = match params.settings.lan.enabled {
+                true => Asker::new(&netlink.lan_interfaces().await?),
+                false => Asker::default(),
+            };
+            let local = netlink.local_addresses(tun.name()).await?;
+            let local = local.into_iter().map(|address| address.ip).collect();
+            let may_move = params.settings.listen.port == 0;
+            let dht = dht_settings(&params.settings, state::load_dht(&directory));
+            let dht = dht.map(|settings| DhtWay { settings, local, may_move });
+            let ways = Ways { udp: &udp, lan: &lan, tcp: params.settings.stream.enabled, dht };
+            let (loaded, sockets) = join(&directory, &params, invite, ways, reached, on_progress).await?;
+            if let Some(sockets) = sockets {
+                state::save_port(&directory, sockets.port());
+                udp = sockets;
+            }
+            loaded
+        }
+        (None, None) => {
+            on_progress(&Progress::Creating { network: network_name.to_string() });
+            create(&directory, &params, network_name, &netlink).await?
+        }
+    };
+    state::count_start(&directory, &mut loaded.identity);
+    Ok(Started {
+        paths,
+        directory,
+        loaded,
+        is_new,
+        udp,
+        tun,
+        netlink,
+        socket,
+        settings: params.settings,
+        source: params.source,
+        exit,
+    })
+}
+
+/// Opens the state directory, unless a later version has written to it. Undoes changes that a killed node left on the
+/// host.
+async fn open(paths: &Paths) -> Result<StateDirectory> {
+    let directory = StateDirectory::open(&paths.state_dir)?;
+    directory.refuse_later()?;
+    dns::restore_host(&directory).await;
+    routes::restore_host(&directory).await;
+    Ok(directory)
+}
+
+fn check_invite(params: &LaunchParams, invite: Option<&Invite>) -> Result<()> {
+    let Some(invite) = invite else { return Ok(()) };
+    if let Some(network) = &params.network
+        && network.to_ascii_lowercase() != invite.network_name.as_str()
+    {
+        bail!("this invite is for network {}, not {network}: leave out --network", invite.network_name);
+    }
+    let now = clock::unix_s();
+    if now > invite.expires_s + wire::credential::CLOCK_SKEW_S {
+        bail!(
+            "this invite expired {} minutes ago by this machine's clock: create a new one with `hopmesh invite`, or set the clock",
+            (now - invite.expires_s) / 60
+        );
+    }
+    Ok(())
+}
+
+fn check_membership(params: &LaunchParams, loaded: &Loaded, invite: Option<&Invite>) -> Result<()> {
+    let network = &loaded.network;
+    if matches!(params.launch, Launch::Open) && network.chain.claims().roles.admission == Admission::Private {
+        bail!(CommandError::NotOpen);
+    }
+    if let Some(invite) = invite {
+        if invite.network == network.id() {
+            bail!(
+                "this machine is already a member of network {}: start its node with `hopmesh up`",
+                network.name
+            );
+        }
+        bail!(
+            "this machine is already a member of another network named {}: use a separate --state-dir for the new one, or run `hopmesh leave` first",
+            network.name
+        );
+    }
+    match &params.network {
+        Some(name) if name.to_ascii_lowercase() != network.name.as_str() => {
+            bail!("this state directory belongs to network {}, not {name}: leave out --network", network.name)
+        }
+        Some(_) | None => {}
+    }
+    let own_name = loaded.network.chain.claims().name.as_str();
+    if let Some(wanted) = &params.node_name
+        && wanted.to_ascii_lowercase() != own_name
+    {
+        tracing::warn!(
+            "this machine keeps its name {own_name}, because {wanted} only applies when a network is created or joined: use `hopmesh rename`"
+        );
+    }
+    Ok(())
+}
+
+/// The name of the network: from the state or the invite if there is one, otherwise from the command line or the
+/// default.
+fn network_name(params: &LaunchParams, loaded: Option<&Loaded>, invite: Option<&Invite>) -> Result<Name> {
+    let known = loaded.map(|loaded| &loaded.network.name).or(invite.map(|invite| &invite.network_name));
+    match known {
+        Some(name) => Ok(name.clone()),
+        None => Ok(params.network.as_deref().unwrap_or(sdk::DEFAULT_NETWORK).parse()?),
+    }
+}
+
+fn interface_name(settings: &config::Settings, network: &Name) -> Result<String> {
+    let name = settings.interface.name.clone().unwrap_or_else(|| format!("hm-{network}"));
+    if name.len() > NAME_LENGTH_MAX {
+        bail!(
+            "the interface name {name} is longer than {NAME_LENGTH_MAX} characters: set `interface.name` in the configuration"
+        );
+    }
+    Ok(name)
+}
+
+/// Binds the sockets to the configured port, otherwise to the port of the last start, otherwise to a free one.
+fn bind(directory: &StateDirectory, configured: u16) -> Result<Udp> {
+    if configured != 0 {
+        return Ok(Udp::bind(configured)?);
+    }
+    let last = state::load_port(directory);
+    let udp = match Udp::bind(last.unwrap_or(PORT_FIRST)) {
+        Ok(udp) => udp,
+        Err(error @ BindError::PortInUse { .. }) => {
+            if last.is_some() {
+                tracing::warn!("{error}; using another port, which peers detect automatically");
+            }
+            Udp::bind(0)?
+        }
+        Err(error) => return Err(error.into()),
+    };
+    if last != Some(udp.port()) {
+        state::save_port(directory, udp.port());
+    }
+    Ok(udp)
+}
+
+/// The name that this machine requests, and whether it accepts no other.
+fn node_name(params: &LaunchParams) -> Result<(Name, bool)> {
+    match &params.node_name {
+        Some(name) => {
+            let name =
+                name.parse().map_err(|error| anyhow!("{name:?} cannot be this machine's name: {error}"))?;
+            Ok((name, true))
+        }
+        None => {
+            let host = host::hostname().and_then(|host| host.parse().ok());
+            Ok((host.unwrap_or("node".parse()?), false))
+        }
+    }
+}
+
+fn identity_of(directory: &StateDirectory) -> Result<Identity> {
+    let identity = state::load_identity(directory)?.unwrap_or_else(|| Identity::generate(entropy::seed()));
+    // Save the keys before another node sees them, so that an interrupted joiner retries as the same node. This also
+    // keeps a machine with a full disk from using up an invite.
+    state::write(directory, StateFile::Identity, &identity.encode())?;
+    Ok(identity)
+}
+
+async fn create(
+    directory: &StateDirectory,
+    params: &LaunchParams,
+    network_name: Name,
+    netlink: &Netlink,
+) -> Result<Loaded> {
+    let is_open = matches!(params.launch, Launch::Open);
+    let range = match params.settings.network.ipv4_range {
+        Some(range) if is_open && range.prefix_len() > OPEN_RANGE_LENGTH_MAX => {
+            bail!(
+                "{range} is too small for an open network: set `ipv4_range` to at least a /{OPEN_RANGE_LENGTH_MAX}"
+            )
+        }
+        Some(range) => range,
+        None => {
+            let [a, b, c, d, e, f, g, h, ..] = entropy::seed();
+            let choose = if is_open { choose_large_ipv4_range } else { choose_ipv4_range };
+            choose(&netlink.routes().await?, u64::from_le_bytes([a, b, c, d, e, f, g, h]))?
+        }
+    };
+    let (name, _) = node_name(params)?;
+    let identity = identity_of(directory)?;
+    let found = if is_open { found_open } else { found };
+    let network = found(network_name, name, range, &identity, clock::unix_s(), entropy::seed());
+    state::save_inherited(directory, &[]);
+    state::write(directory, StateFile::Network, &network.encode())?;
+    Ok(fresh(identity, network, vec![]))
+}
+
+async fn join(
+    directory: &StateDirectory,
+    params: &LaunchParams,
+    invite: Invite,
+    ways: Ways<'_>,
+    reached: Reached,
+    on_progress: &mut dyn FnMut(&Progress),
+) -> Result<(Loaded, Option<Udp>)> {
+    consent::check_network(&invite, &reached, &params.settings)?;
+    let (name, is_firm) = node_name(params)?;
+    let identity = identity_of(directory)?;
+    tracing::info!(network = %invite.network_name, "joining");
+    let Joined { network, contacts, sockets, by_tcp } =
+        enrol::enrol(ways, invite, identity.clone(), name, is_firm, on_progress)
+            .await
+            .context("cannot join")?;
+    consent::check_range(network.chain.claims(), reached, &params.settings)?;
+    // Otherwise, this would look like an upgrade, and the prefixes in the new credentials would be accepted.
+    state::save_inherited(directory, &[]);
+    state::write(directory, StateFile::Network, &network.encode())?;
+    directory.write_or_defer(
+        state::store_file(StateFile::Contacts),
+        &overlay::state::encode_contacts(&contacts),
+    )?;
+    Ok((Loaded { by_tcp, ..fresh(identity, network, contacts) }, sockets))
+}
+
+fn fresh(identity: Identity, network: Network, contacts: Vec<Contact>) -> Loaded {
+    Loaded {
+        identity,
+        network,
+        invites: vec![],
+        records: vec![],
+        contacts,
+        published_services: vec![],
+        guests: vec![],
+        app_records: vec![],
+        leases: overlay::state::Leases::default(),
+        offers: vec![],
+        by_tcp: false,
+    }
+}
+
+/// The cipher suites that are fast on this machine, best first.
+pub(super) fn quick_suites() -> Vec<Suite> {
+    #[cfg(target_arch = "x86_64")]
+    let aes = std::arch::is_x86_feature_detected!("aes") && std::arch::is_x86_feature_detected!("pclmulqdq");
+    #[cfg(target_arch = "aarch64")]
+    let aes =
+        std::arch::is_aarch64_feature_detected!("aes") && std::arch::is_aarch64_feature_detected!("pmull");
+    #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
+    let aes = false;
+    if aes { vec![Suite::Aes256Gcm, Suite::ChaCha20Poly1305] } else { vec![Suite::ChaCha20Poly1305] }
+}
+
+/// The candidates from `addresses.advertise`. Addresses that cannot be dialled are logged and ignored.
+pub(super) fn advertised(settings: &config::Settings) -> Vec<wire::Candidate> {
+    let candidate = |address: &SocketAddr| {
+        let candidate = wire::Candidate::new(*address);
+        if candidate.is_none() {
+            tracing::warn!(
+                "ignoring {address} in `addresses.advertise`: no machine can connect to this address"
+            );
+        }
+        candidate
+    };
+    settings.addresses.advertise.iter().filter_map(candidate).collect()
+}

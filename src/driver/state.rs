@@ -1,0 +1,359 @@
+//! The node's state files. Errors about damaged files say what to do.
+
+use std::net::{Ipv4Addr, SocketAddrV4};
+
+use anyhow::{Result, anyhow};
+use ipnet::IpNet;
+use minicbor::bytes::ByteVec;
+use minicbor::{Decode, Encode};
+use overlay::state::{self, Contact, IssuedInvite, Leases, Network, StateError};
+use overlay::{Guest, Identity, OwnAppRecord, PublishedService};
+use wire::record::{AdvertisedRoute, ROUTE_OFFERS_MAX};
+use wire::{Candidate, GuestKey, Invite, Record};
+use zeroize::Zeroizing;
+
+use crate::store::{StateDirectory, StateFile, StoreError};
+use platform::clock;
+
+/// The UDP port of the last start.
+const LISTEN: StateFile = StateFile::rebuildable("listen");
+
+/// Routes that this machine advertises.
+const OFFERS: StateFile = StateFile::precious("offers");
+
+/// Prefixes that this machine accepted before they needed consent, one on each line.
+const INHERITED: StateFile = StateFile::rebuildable("inherited");
+
+/// DHT contacts, from which the client bootstraps after a restart.
+const DHT: StateFile = StateFile::rebuildable("dht");
+/// Length of a contact in bytes: IPv4 address and port, as in BEP 5.
+const DHT_CONTACT_LENGTH: usize = 6;
+/// Maximum number of contacts to read. The DHT client uses no more.
+const DHT_CONTACTS_MAX: usize = 8;
+
+/// The guests' last known addresses.
+const PLACES: StateFile = StateFile::rebuildable("places");
+
+/// New keys that this machine does not use yet.
+const ROTATION: StateFile = StateFile::precious("rotation");
+
+/// The progress of a key rotation.
+#[derive(Encode, Decode)]
+pub(super) enum Rotation {
+    /// The invite's admin has been asked.
+    #[n(0)]
+    Asked {
+        #[n(0)]
+        identity: ByteVec,
+        #[n(1)]
+        invite: String,
+    },
+    /// The admin has agreed. The next start uses the new keys.
+    #[n(1)]
+    Agreed {
+        #[n(0)]
+        identity: ByteVec,
+        #[n(1)]
+        network: ByteVec,
+    },
+}
+
+impl Rotation {
+    pub(super) fn asked(next: &Identity, invite: &Invite) -> Self {
+        Self::Asked { identity: next.encode().to_vec().into(), invite: invite.to_string() }
+    }
+
+    pub(super) fn agreed(next: &Identity, network: &Network) -> Self {
+        Self::Agreed { identity: next.encode().to_vec().into(), network: network.encode().to_vec().into() }
+    }
+}
+
+/// Saves the progress of a key rotation.
+pub(super) fn save_rotation(directory: &StateDirectory, rotation: &Rotation) -> Result<(), StoreError> {
+    // The file may still hold the only saved copy of the present keys.
+    directory.catch_up()?;
+    directory.write(ROTATION, &Zeroizing::new(wire::cbor::encode(rotation)))
+}
+
+/// Deletes the progress of a key rotation.
+pub(super) fn forget_rotation(directory: &StateDirectory) -> Result<(), StoreError> {
+    directory.remove(ROTATION)
+}
+
+/// The new keys and the invite of a request that was open before the restart.
+pub(super) fn load_asked(directory: &StateDirectory) -> Option<(Identity, Invite)> {
+    let bytes = directory.read(ROTATION).ok()??;
+    match wire::cbor::decode(&bytes).ok()? {
+        Rotation::Asked { identity, invite } => {
+            Some((Identity::decode(&identity).ok()?, invite.parse().ok()?))
+        }
+        Rotation::Agreed { .. } => None,
+    }
+}
+
+/// Replaces this machine's keys with the new ones. The rotation's file stays until they are on the disk, so that the
+/// next start can do it again.
+fn take_new_keys(directory: &StateDirectory) -> Result<()> {
+    let Some(bytes) = directory.read(ROTATION)? else { return Ok(()) };
+    let rotation =
+        wire::cbor::decode(&bytes).map_err(|error| unreadable(directory, "rotation", error.into()))?;
+    let Rotation::Agreed { identity, network } = rotation else { return Ok(()) };
+    let next = Identity::decode(&identity).map_err(|error| unreadable(directory, "rotation", error))?;
+    let has_keys = load_identity(directory).is_ok_and(|own| own.is_some_and(|own| own.node() == next.node()));
+    let saved = directory.read(store_file(state::StateFile::Network)).ok().flatten();
+    if !has_keys || saved.is_none_or(|saved| Network::decode(&saved, &next).is_err()) {
+        // If the old keys were stolen, so were the invites.
+        directory.write_or_defer(store_file(state::StateFile::Invites), &state::encode_invites(&vec![]))?;
+        directory.write_or_defer(store_file(state::StateFile::Identity), &identity)?;
+        directory.write_or_defer(store_file(state::StateFile::Network), &network)?;
+    }
+    if let Err(error) = directory.catch_up().and_then(|()| forget_rotation(directory)) {
+        tracing::warn!("{error}");
+    }
+    Ok(())
+}
+
+/// A guest and its last known address.
+pub(super) type GuestEndpoint = (GuestKey, Candidate);
+
+/// Everything that survives a restart.
+pub(super) struct Loaded {
+    pub(super) identity: Identity,
+    pub(super) network: Network,
+    pub(super) invites: Vec<IssuedInvite>,
+    pub(super) records: Vec<Record>,
+    pub(super) contacts: Vec<Contact>,
+    pub(super) published_services: Vec<PublishedService>,
+    pub(super) guests: Vec<Guest>,
+    pub(super) app_records: Vec<OwnAppRecord>,
+    pub(super) leases: Leases,
+    /// Routes that this machine advertises.
+    pub(super) offers: Vec<AdvertisedRoute>,
+    /// Whether this machine has just joined over TCP, because UDP did not work.
+    pub(super) by_tcp: bool,
+}
+
+/// The store's name and category for a state file of `overlay`.
+pub(super) fn store_file(file: state::StateFile) -> StateFile {
+    match file {
+        state::StateFile::Identity => const { StateFile::precious("identity") },
+        state::StateFile::Network => const { StateFile::precious("network") },
+        state::StateFile::Invites => const { StateFile::precious("invites") },
+        state::StateFile::Records => const { StateFile::rebuildable("records") },
+        state::StateFile::Contacts => const { StateFile::rebuildable("contacts") },
+        state::StateFile::Services => const { StateFile::precious("services") },
+        state::StateFile::Guests => const { StateFile::precious("guests") },
+        state::StateFile::AppRecords => const { StateFile::precious("app-records") },
+        state::StateFile::Leases => const { StateFile::rebuildable("leases") },
+    }
+}
+
+/// Reads all state files. Returns `None` if this machine is not a member.
+pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
+    take_new_keys(directory)?;
+    let identity = load_identity(directory)?;
+    let network = directory.read(store_file(state::StateFile::Network))?;
+    let (identity, network) = match (identity, network) {
+        (_, None) => return Ok(None),
+        (None, Some(_)) => {
+            return Err(anyhow!(
+                "{} contains a membership but no keys: restore identity.state from a backup, or run `hopmesh leave --force` and join again",
+                directory.path().display()
+            ));
+        }
+        (Some(identity), Some(bytes)) => {
+            let network =
+                Network::decode(&bytes, &identity).map_err(|e| unreadable(directory, "network", e))?;
+            (identity, network)
+        }
+    };
+    let invites = match directory.read(store_file(state::StateFile::Invites))? {
+        Some(bytes) => state::decode_invites(&bytes).map_err(|e| unreadable(directory, "invites", e))?,
+        None => vec![],
+    };
+    let published_services = match directory.read(store_file(state::StateFile::Services))? {
+        Some(bytes) => state::decode_services(&bytes).map_err(|e| unreadable(directory, "services", e))?,
+        None => vec![],
+    };
+    let guests = match directory.read(store_file(state::StateFile::Guests))? {
+        Some(bytes) => state::decode_guests(&bytes).map_err(|e| unreadable(directory, "guests", e))?,
+        None => vec![],
+    };
+    let app_records = match directory.read(store_file(state::StateFile::AppRecords))? {
+        Some(bytes) => {
+            state::decode_app_records(&bytes).map_err(|e| unreadable(directory, "app-records", e))?
+        }
+        None => vec![],
+    };
+    let leases = load_rebuildable(directory, state::StateFile::Leases, state::decode_leases)?;
+    directory.resume_reserve(store_file(state::StateFile::Records));
+    let records = load_rebuildable(directory, state::StateFile::Records, state::decode_records)?;
+    let contacts = load_rebuildable(directory, state::StateFile::Contacts, state::decode_contacts)?;
+    let offers = load_offers(directory)?;
+    let by_tcp = false;
+    Ok(Some(Loaded {
+        identity,
+        network,
+        invites,
+        records,
+        contacts,
+        published_services,
+        guests,
+        app_records,
+        leases,
+        offers,
+        by_tcp,
+    }))
+}
+
+/// Reads the routes that this machine advertises.
+/// The name of the network, if the membership can be read. Changes no file.
+pub(super) fn load_network_name(directory: &StateDirectory) -> Option<String> {
+    let identity = load_identity(directory).ok()??;
+    let bytes = directory.read(store_file(state::StateFile::Network)).ok()??;
+    Some(Network::decode(&bytes, &identity).ok()?.name.to_string())
+}
+
+fn load_offers(directory: &StateDirectory) -> Result<Vec<AdvertisedRoute>> {
+    let Some(bytes) = directory.read(OFFERS)? else { return Ok(vec![]) };
+    let offers: Vec<AdvertisedRoute> =
+        wire::cbor::decode(&bytes).map_err(|error| unreadable(directory, "offers", error.into()))?;
+    if offers.len() > ROUTE_OFFERS_MAX || !offers.iter().all(AdvertisedRoute::is_valid) {
+        return Err(unreadable(directory, "offers", StateError::Malformed));
+    }
+    Ok(offers)
+}
+
+/// Saves the routes that this machine advertises.
+pub(super) fn save_offers(
+    directory: &StateDirectory,
+    offers: &Vec<AdvertisedRoute>,
+) -> Result<(), StoreError> {
+    directory.write(OFFERS, &wire::cbor::encode(offers))
+}
+
+/// Reads the node's keys. Returns `None` if there are none yet.
+pub(super) fn load_identity(directory: &StateDirectory) -> Result<Option<Identity>> {
+    let Some(bytes) = directory.read(store_file(state::StateFile::Identity))? else { return Ok(None) };
+    Identity::decode(&bytes).map(Some).map_err(|e| unreadable(directory, "identity", e))
+}
+
+fn unreadable(directory: &StateDirectory, file: &str, error: StateError) -> anyhow::Error {
+    let advice = if error == StateError::Obsolete {
+        "run `hopmesh leave --force` on every machine, create the network again with `hopmesh up`, and invite the others"
+    } else {
+        "if a later version of Hopmesh wrote it, install that version again; otherwise restore it from a backup, or run `hopmesh leave --force` and join again"
+    };
+    anyhow!("cannot use {}/{file}.state: {error}; {advice}", directory.path().display())
+}
+
+/// Reads a file that can be rebuilt from other nodes. A damaged one is set aside, and the start continues.
+fn load_rebuildable<T: Default>(
+    directory: &StateDirectory,
+    file: state::StateFile,
+    decode: impl Fn(&[u8]) -> Result<T, StateError>,
+) -> Result<T> {
+    let stored = store_file(file);
+    let why = match directory.read(stored) {
+        Ok(None) => return Ok(T::default()),
+        Ok(Some(bytes)) => match decode(&bytes) {
+            Ok(value) => return Ok(value),
+            Err(error) => error.to_string(),
+        },
+        Err(error @ StoreError::Corrupt { .. }) => error.to_string(),
+        Err(error) => return Err(error.into()),
+    };
+    match directory.set_aside(stored) {
+        Ok(aside) => {
+            tracing::warn!(
+                "{why}; the file was moved to {} and will be rebuilt from other nodes",
+                aside.display()
+            );
+        }
+        Err(error) => tracing::warn!("{why}; the file will be rebuilt from other nodes, but {error}"),
+    }
+    Ok(T::default())
+}
+
+/// Writes one state file.
+pub(super) fn write(
+    directory: &StateDirectory,
+    file: state::StateFile,
+    bytes: &[u8],
+) -> Result<(), StoreError> {
+    directory.write(store_file(file), bytes)
+}
+
+/// Increments the start counter and saves it. This must happen before anything is signed or sent, because handshake
+/// timestamps and the sequences of records depend on it. If the disk rejects it, the start is not counted.
+pub(super) fn count_start(directory: &StateDirectory, identity: &mut Identity) {
+    let file = store_file(state::StateFile::Identity);
+    identity.starts += 1;
+    if let Err(error) = directory.write(file, &identity.encode()) {
+        tracing::warn!("{error}; the node starts anyway");
+        identity.starts -= 1;
+        identity.start_uncounted(clock::unix_s());
+        // `status` then reports the disk from the beginning, until it accepts a write.
+        let _reported_after_the_next_write = directory.defer(file, &identity.encode());
+    }
+}
+
+/// The UDP port of the last start.
+pub(super) fn load_port(directory: &StateDirectory) -> Option<u16> {
+    let bytes = directory.read(LISTEN).ok()??;
+    Some(u16::from_be_bytes(bytes.as_slice().try_into().ok()?))
+}
+
+/// Saves the UDP port.
+pub(super) fn save_port(directory: &StateDirectory, port: u16) {
+    if let Err(error) = directory.write_or_defer(LISTEN, &port.to_be_bytes()) {
+        tracing::warn!("{error}");
+    }
+}
+
+/// The subnets that need no consent. `None` if only earlier versions have run here, and empty if the file is damaged.
+pub(super) fn load_inherited(directory: &StateDirectory) -> Option<Vec<IpNet>> {
+    let bytes = directory.read(INHERITED).transpose()?.unwrap_or_default();
+    Some(String::from_utf8_lossy(&bytes).lines().filter_map(|line| line.parse().ok()).collect())
+}
+
+/// Saves the subnets that need no consent.
+pub(super) fn save_inherited(directory: &StateDirectory, subnets: &[IpNet]) {
+    let lines: Vec<String> = subnets.iter().map(ToString::to_string).collect();
+    if let Err(error) = directory.write_or_defer(INHERITED, lines.join("\n").as_bytes()) {
+        tracing::warn!("{error}");
+    }
+}
+
+/// The guests' addresses before the restart. Empty if the file is missing or damaged.
+pub(super) fn load_places(directory: &StateDirectory) -> Vec<GuestEndpoint> {
+    let bytes = directory.read(PLACES).ok().flatten();
+    bytes.and_then(|bytes| wire::cbor::decode(&bytes).ok()).unwrap_or_default()
+}
+
+/// Saves the guests' addresses.
+pub(super) fn save_places(directory: &StateDirectory, places: &Vec<GuestEndpoint>) -> Result<(), StoreError> {
+    directory.write_or_defer(PLACES, &wire::cbor::encode(places))
+}
+
+/// The DHT contacts before the restart. Empty if the file is missing or damaged.
+pub(super) fn load_dht(directory: &StateDirectory) -> Vec<SocketAddrV4> {
+    let bytes = directory.read(DHT).ok().flatten();
+    let contact = |bytes: &[u8; DHT_CONTACT_LENGTH]| {
+        let [a, b, c, d, high, low] = *bytes;
+        SocketAddrV4::new(Ipv4Addr::new(a, b, c, d), u16::from_be_bytes([high, low]))
+    };
+    let (contacts, _rest) = bytes.as_ref().map_or(&[][..], |bytes| bytes.as_slice()).as_chunks();
+    contacts.iter().map(contact).filter(|contact| contact.port() != 0).take(DHT_CONTACTS_MAX).collect()
+}
+
+/// Saves the first few of these DHT contacts.
+pub(super) fn save_dht(directory: &StateDirectory, contacts: &[SocketAddrV4]) -> Result<(), StoreError> {
+    let contacts = contacts.iter().take(DHT_CONTACTS_MAX);
+    let bytes: Vec<u8> =
+        contacts.flat_map(|c| c.ip().octets().into_iter().chain(c.port().to_be_bytes())).collect();
+    directory.write_or_defer(DHT, &bytes)
+}
+
+#[cfg(test)]
+mod tests;

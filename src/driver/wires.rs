@@ -1,0 +1,283 @@
+//! Virtual wires: their ends, leases and devices. The Node knows only their addresses, and the workers carry their packets.
+//!
+//! `service` answers the API, `review` follows paths, guests and the policy, `view` describes ends, `devices` is shared
+//! with the workers, and `store` keeps ends during a restart. No call visits all ends or waits for the disk.
+
+mod devices;
+mod limits;
+mod review;
+mod service;
+mod store;
+mod terms;
+#[cfg(test)]
+mod tests;
+mod view;
+
+pub(super) use devices::{Attached, Devices, Target};
+pub(super) use service::WireService;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use overlay::{GuestRequest, Node};
+use tokio::task::JoinSet;
+
+use super::driver::Driver;
+use super::lifecycle::Shutdown;
+use super::refusal::{CallError, CallErrorKind, invalid, refusal};
+use crate::metrics::WireCounts;
+use devices::{Counters, slot_of};
+use limits::{ENDS_MAX, SHUTDOWN_WAIT};
+use platform::clock;
+use platform::descriptor_store::Inherited;
+use platform::device::Device;
+use review::Known;
+use store::Store;
+use terms::{Owner, Role, Terms};
+
+/// All ends on this node.
+pub(super) struct Wires {
+    /// By the slot of their port.
+    ends: BTreeMap<usize, End>,
+    /// The port of each ID.
+    ports: BTreeMap<String, u32>,
+    /// The port of each guest, by the guest's position.
+    guests: BTreeMap<u32, u32>,
+    last_port: u32,
+    /// No lease ends earlier.
+    next_expiry: Option<Instant>,
+    known: Known,
+    devices: Arc<Devices>,
+    store: Store,
+    watches: Vec<view::Watch>,
+    /// The traffic of closed ends.
+    closed: WireCounts,
+    /// Waits for the devices that close at the shutdown.
+    closing: JoinSet<()>,
+}
+
+struct End {
+    port: u32,
+    terms: Terms,
+    target: Target,
+    expires: Instant,
+    counters: Arc<Counters>,
+    attached: Option<Arc<Attached>>,
+    /// The mesh addresses of a guest, once it has all of them.
+    addresses: Vec<IpAddr>,
+}
+
+impl Driver {
+    /// Continues with the ends of the previous process. Their leases start again.
+    pub(super) fn restore_wires(&mut self, inherited: Inherited) {
+        for (port, terms, device) in self.wires.store.restore(inherited) {
+            self.wires.last_port = self.wires.last_port.max(port);
+            match self.wires.insert(port, terms, &mut self.node, clock::now()) {
+                Ok(()) => self.wires.connect(port, device),
+                Err(error) => {
+                    tracing::warn!("cannot restore a wire: {}", error.message);
+                    self.wires.store.remove(port);
+                }
+            }
+        }
+        self.drain_outputs();
+    }
+}
+
+impl Wires {
+    pub(super) fn new(devices: Arc<Devices>) -> Self {
+        Self {
+            ends: BTreeMap::new(),
+            ports: BTreeMap::new(),
+            guests: BTreeMap::new(),
+            last_port: 0,
+            next_expiry: None,
+            known: Known::default(),
+            devices,
+            store: Store::default(),
+            watches: vec![],
+            closed: WireCounts::default(),
+            closing: JoinSet::new(),
+        }
+    }
+
+    /// When a lease may end.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.next_expiry
+    }
+
+    /// Whether the guest at this position is a wire, and so has no tunnel.
+    pub(super) fn has_guest(&self, position: u32) -> bool {
+        self.guests.contains_key(&position)
+    }
+
+    /// Closes an end whose device a worker has found deleted, unless it has a new one.
+    pub(super) fn handle_device_gone(&mut self, port: u32, node: &mut Node) {
+        if self.at(port).and_then(|end| end.attached.as_ref()).is_some_and(|attached| attached.is_stopped()) {
+            self.close(port, "its device was deleted", node);
+        }
+    }
+
+    pub(super) fn close_all(&mut self, node: &mut Node) {
+        self.await_devices();
+        for port in self.ports.values().copied().collect::<Vec<_>>() {
+            self.close(port, "the node has stopped", node);
+        }
+    }
+
+    /// Ends the watches and closes our descriptors. During a restart, systemd keeps the devices.
+    pub(super) async fn finish(&mut self, shutdown: Shutdown) {
+        self.watches.clear();
+        self.await_devices();
+        for attached in std::mem::take(&mut self.ends).into_values().filter_map(|end| end.attached) {
+            self.devices.remove(&attached);
+        }
+        let (store, mut closing) = (std::mem::take(&mut self.store), std::mem::take(&mut self.closing));
+        closing.spawn_blocking(move || store.close(shutdown == Shutdown::Restart));
+        let _the_exit_closes_the_rest = tokio::time::timeout(SHUTDOWN_WAIT, closing.join_all()).await;
+    }
+
+    fn await_devices(&mut self) {
+        for attached in self.ends.values().filter_map(|end| end.attached.as_ref()) {
+            self.closing.spawn(attached.device.closed());
+        }
+    }
+
+    /// Opens an end and returns its port. `None` if the policy cannot decide yet.
+    fn open(&mut self, terms: Terms, node: &mut Node, now: Instant) -> Result<Option<u32>, CallError> {
+        if let Some(end) = terms.end() {
+            let path = node.wire_path(&end.peer).ok_or_else(|| {
+                CallError::new(
+                    CallErrorKind::NotFound,
+                    format!("{} is not a member of this network", end.peer.short()),
+                )
+            })?;
+            if path.is_outdated {
+                let message = format!("{} is too old for wires: upgrade Hopmesh there", path.name);
+                return Err(CallError::new(CallErrorKind::Precondition, message));
+            }
+            let Some(verdict) = node.check_wire(&end, &terms.service) else { return Ok(None) };
+            verdict.map_err(|why| CallError::new(CallErrorKind::Denied, why))?;
+        }
+        let mut next = (1..=ENDS_MAX as u32).map(|step| self.last_port.wrapping_add(step));
+        let port = next.find(|port| !self.ends.contains_key(&slot_of(*port))).ok_or_else(|| {
+            CallError::new(
+                CallErrorKind::Exhausted,
+                format!("this node has {ENDS_MAX} wires: close some first"),
+            )
+        })?;
+        self.insert(port, terms, node, now)?;
+        self.last_port = port;
+        Ok(Some(port))
+    }
+
+    fn insert(&mut self, port: u32, terms: Terms, node: &mut Node, now: Instant) -> Result<(), CallError> {
+        let in_use = |what| CallError::new(CallErrorKind::Exists, format!("another wire has this {what}"));
+        if self.ports.contains_key(&terms.id) {
+            return Err(in_use("ID"));
+        }
+        let target = if let Role::Guest(guest) = &terms.role {
+            let request = GuestRequest {
+                name: guest.name.clone(),
+                key: guest.key,
+                address: guest.address().map(IpAddr::V4),
+            };
+            let position = node.add_transient_guest(request, now).map_err(|error| refusal(&error))?;
+            self.guests.insert(position, port);
+            Target::Guest(position)
+        } else {
+            let end = terms.end().ok_or_else(|| invalid("the number of a wire is below 2^31"))?;
+            if !node.open_wire(&end, port, now) {
+                return Err(in_use("number"));
+            }
+            self.known.add_end(end.peer);
+            if end.peer == node.claims().node { Target::Local(end) } else { Target::Remote(end) }
+        };
+        tracing::debug!(id = terms.id, service = terms.service, "opened a wire");
+        let expires = now + terms.lease();
+        self.next_expiry = Some(self.next_expiry.map_or(expires, |next| next.min(expires)));
+        self.ports.insert(terms.id.clone(), port);
+        let end =
+            End { port, terms, target, expires, counters: Arc::default(), attached: None, addresses: vec![] };
+        // Otherwise the next review announces the end, with its path or its addresses.
+        let is_complete = self.known.path(&end).is_some();
+        self.ends.insert(slot_of(port), end);
+        if is_complete {
+            self.announce(port, None);
+        }
+        Ok(())
+    }
+
+    /// Replaces the context of an end, and its device if there is a new one.
+    fn attach(&mut self, port: u32, device: Option<Device>, context: Vec<u8>) -> Result<(), CallError> {
+        let end = self.ends.get_mut(&slot_of(port)).ok_or_else(unknown)?;
+        if device.as_ref().is_some_and(|device| device.is_ethernet() != end.terms.is_ethernet) {
+            return Err(invalid("an Ethernet wire needs a TAP device, and an IP wire a TUN device"));
+        }
+        if let Some(replaced) = end.attached.take_if(|_| device.is_some()) {
+            self.devices.remove(&replaced);
+            self.store.remove(port);
+        }
+        end.terms.context = context;
+        self.store.save(port, &end.terms);
+        if let Some(device) = device {
+            self.connect(port, device);
+            self.at(port).iter().flat_map(|end| &end.attached).for_each(|attached| self.store.add(attached));
+        }
+        self.announce(port, None);
+        Ok(())
+    }
+
+    /// Gives the device of an end to the workers.
+    fn connect(&mut self, port: u32, device: Device) {
+        let Some(end) = self.ends.get_mut(&slot_of(port)) else { return };
+        let attached = self.devices.insert(port, end.target, device, end.counters.clone());
+        self.devices.set_ready(&attached, self.known.is_ready(end));
+        end.attached = Some(attached);
+    }
+
+    /// Starts a lease again. Returns whether the end exists.
+    fn renew(&mut self, id: &str, caller: Owner, now: Instant) -> bool {
+        let slot = self.find(id, caller).map(|end| slot_of(end.port));
+        let end = slot.and_then(|slot| self.ends.get_mut(&slot));
+        end.map(|end| end.expires = now + end.terms.lease()).is_some()
+    }
+
+    fn close(&mut self, port: u32, why: &str, node: &mut Node) {
+        self.announce(port, Some(why));
+        let slot = self.at(port).map(|_| slot_of(port));
+        let Some(end) = slot.and_then(|slot| self.ends.remove(&slot)) else { return };
+        tracing::debug!(id = end.terms.id, "closed a wire: {why}");
+        self.ports.remove(&end.terms.id);
+        self.store.remove(port);
+        if let Some(attached) = &end.attached {
+            self.devices.remove(attached);
+        }
+        self.closed.rx_bytes += end.counters.rx.bytes();
+        self.closed.tx_bytes += end.counters.tx.bytes();
+        match end.target {
+            Target::Guest(position) => _ = self.guests.remove(&position),
+            Target::Local(end) | Target::Remote(end) => {
+                node.close_wire(&end);
+                self.known.remove_end(end.peer);
+            }
+        }
+        if let Role::Guest(guest) = &end.terms.role {
+            let _removed_before = node.remove_guest(&guest.name, clock::now());
+        }
+    }
+
+    fn at(&self, port: u32) -> Option<&End> {
+        self.ends.get(&slot_of(port)).filter(|end| end.port == port)
+    }
+
+    fn find(&self, id: &str, caller: Owner) -> Option<&End> {
+        self.at(*self.ports.get(id)?).filter(|end| end.terms.is_visible_to(caller))
+    }
+}
+
+fn unknown() -> CallError {
+    CallError::new(CallErrorKind::NotFound, "this wire is not open: its lease may have expired")
+}

@@ -1,0 +1,188 @@
+//! The devices of wires, which the control thread shares with the workers. A lookup takes no lock.
+//!
+//! While a wire has no session, no worker reads its device. So its first packets wait in the kernel's bounded queue.
+
+use std::io;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use arc_swap::ArcSwapOption;
+use overlay::{Port, WireEnd};
+use wire::record::GUESTS_MAX;
+
+use super::limits::ENDS_MAX;
+use platform::device::{Device, DeviceSet};
+
+/// Where the packets of a device go.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::driver) enum Target {
+    /// To an end on another node.
+    Remote(WireEnd),
+    /// To another end on this node.
+    Local(WireEnd),
+    /// Into the mesh, as the guest at this position.
+    Guest(u32),
+}
+
+/// The traffic of an end. Like the kernel, it counts a superpacket as one packet.
+#[derive(Default)]
+pub(in crate::driver) struct Counters {
+    pub(in crate::driver) rx: Counter,
+    pub(in crate::driver) tx: Counter,
+}
+
+#[derive(Default)]
+pub(in crate::driver) struct Counter {
+    bytes: AtomicU64,
+    packets: AtomicU64,
+}
+
+impl Counter {
+    pub(in crate::driver) fn count(&self, length: usize) {
+        self.bytes.fetch_add(length as u64, Relaxed);
+        self.packets.fetch_add(1, Relaxed);
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes.load(Relaxed)
+    }
+
+    pub(super) fn packets(&self) -> u64 {
+        self.packets.load(Relaxed)
+    }
+}
+
+/// The device of an end.
+pub(in crate::driver) struct Attached {
+    pub(in crate::driver) port: u32,
+    pub(in crate::driver) target: Target,
+    pub(in crate::driver) device: Arc<Device>,
+    pub(in crate::driver) counters: Arc<Counters>,
+    /// The worker that reads it. It changes only while `reading` is locked.
+    worker: AtomicUsize,
+    reading: Mutex<Reading>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reading {
+    Active,
+    Paused,
+    Stopped,
+}
+
+impl Attached {
+    pub(super) fn is_stopped(&self) -> bool {
+        *self.reading() == Reading::Stopped
+    }
+
+    fn reading(&self) -> MutexGuard<'_, Reading> {
+        self.reading.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// All devices.
+pub(in crate::driver) struct Devices {
+    /// By the slot of their port, and guests again after these. Most nodes never allocate it.
+    slots: OnceLock<Box<[ArcSwapOption<Attached>]>>,
+    /// One for each worker.
+    sets: Vec<DeviceSet>,
+    /// The number of workers that run, which may be lower than planned.
+    workers: AtomicUsize,
+}
+
+/// Ports count upwards, so a queued packet of a closed wire does not match the next one in the same slot.
+pub(super) fn slot_of(port: u32) -> usize {
+    port as usize % ENDS_MAX
+}
+
+impl Devices {
+    pub(in crate::driver) fn new(workers: usize) -> io::Result<Self> {
+        let sets = (0..workers).map(|_| DeviceSet::new()).collect::<io::Result<_>>()?;
+        Ok(Self { slots: OnceLock::new(), sets, workers: AtomicUsize::new(1) })
+    }
+
+    /// Notes that a worker runs, and returns the set that it must wait for.
+    pub(in crate::driver) fn join(&self, worker: usize) -> &DeviceSet {
+        self.workers.fetch_max(worker + 1, Relaxed);
+        &self.sets[worker]
+    }
+
+    /// The ports of some devices that a worker should read now.
+    pub(in crate::driver) fn ready(&self, worker: usize) -> impl Iterator<Item = u32> {
+        self.sets[worker].ready()
+    }
+
+    /// Calls `work` with the device behind a port, if there is one.
+    pub(in crate::driver) fn with<T>(&self, port: Port, work: impl FnOnce(&Attached) -> T) -> Option<T> {
+        let slots = self.slots.get()?;
+        match port {
+            Port::Host => None,
+            Port::Guest(guest) => slots.get(ENDS_MAX + guest as usize)?.load().as_deref().map(work),
+            Port::Wire(port) => slots[slot_of(port)].load().as_deref().filter(|it| it.port == port).map(work),
+        }
+    }
+
+    /// Moves a device to the worker that receives its peer's datagrams, so that a reply wakes no other thread.
+    pub(in crate::driver) fn follow(&self, attached: &Attached, worker: usize) {
+        if matches!(attached.target, Target::Remote(_)) && attached.worker.load(Relaxed) != worker {
+            self.change(attached, Some(worker), None);
+        }
+    }
+
+    pub(in crate::driver) fn stop_reading(&self, attached: &Attached) {
+        self.change(attached, None, Some(Reading::Stopped));
+    }
+
+    /// Adds a device, which is not read before [`Devices::set_ready`].
+    pub(super) fn insert(
+        &self,
+        port: u32,
+        target: Target,
+        device: Device,
+        counters: Arc<Counters>,
+    ) -> Arc<Attached> {
+        let worker = AtomicUsize::new(port as usize % self.workers.load(Relaxed));
+        let (device, reading) = (Arc::new(device), Mutex::new(Reading::Paused));
+        let attached = Arc::new(Attached { port, target, device, counters, worker, reading });
+        self.store(&attached, Some(&attached));
+        attached
+    }
+
+    pub(super) fn set_ready(&self, attached: &Attached, is_ready: bool) {
+        self.change(attached, None, Some(if is_ready { Reading::Active } else { Reading::Paused }));
+    }
+
+    pub(super) fn remove(&self, attached: &Attached) {
+        self.stop_reading(attached);
+        self.store(attached, None);
+    }
+
+    fn store(&self, at: &Attached, value: Option<&Arc<Attached>>) {
+        let slots =
+            self.slots.get_or_init(|| (0..ENDS_MAX + GUESTS_MAX).map(|_| ArcSwapOption::empty()).collect());
+        slots[slot_of(at.port)].store(value.cloned());
+        if let Target::Guest(guest) = at.target {
+            slots[ENDS_MAX + guest as usize].store(value.cloned());
+        }
+    }
+
+    /// Changes the worker that reads a device, or whether it does. A stopped device stays stopped.
+    #[cold]
+    fn change(&self, attached: &Attached, worker: Option<usize>, next: Option<Reading>) {
+        let mut reading = attached.reading();
+        if *reading == Reading::Stopped {
+            return;
+        }
+        let before = attached.worker.load(Relaxed);
+        let worker = worker.unwrap_or(before);
+        self.sets[before].remove(&attached.device);
+        attached.worker.store(worker, Relaxed);
+        *reading = next.unwrap_or(*reading);
+        if *reading != Reading::Stopped
+            && let Err(error) =
+                self.sets[worker].add(&attached.device, attached.port, *reading == Reading::Paused)
+        {
+            tracing::warn!(%error, "cannot read the device of a wire: raise fs.epoll.max_user_watches");
+        }
+    }
+}

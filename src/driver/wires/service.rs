@@ -1,0 +1,176 @@
+//! The service `Wires` of the API.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::{BoxStream, iter, unfold};
+use tokio::time::{sleep, timeout};
+use tonic::{Request, Response, Status};
+
+use super::limits::{CLOSE_WAIT, CONTEXT_LENGTH_MAX, OPEN_INTERVAL, POLICY_TIMEOUT};
+use super::terms::{Owner, Terms};
+use super::unknown;
+use crate::control::Caller;
+use crate::driver::control_thread::{ControlThread, going_down};
+use crate::driver::driver::Driver;
+use crate::driver::guests::ADDRESS_TIMEOUT;
+use crate::driver::refusal::CallError;
+use platform::clock;
+use platform::device::Device;
+
+/// The service for the calls of one user.
+pub(in crate::driver) struct WireService {
+    thread: ControlThread,
+    caller: Owner,
+}
+
+#[tonic::async_trait]
+impl api::wires_server::Wires for WireService {
+    async fn open(&self, call: Request<api::OpenWireRequest>) -> Result<Response<api::Wire>, Status> {
+        let is_guest = call.get_ref().role() == api::WireRole::Guest;
+        let terms = Terms::parse(call.into_inner(), self.caller)?;
+        let opened = self.retry(POLICY_TIMEOUT, move |driver| {
+            let port = driver.wires.open(terms, &mut driver.node, clock::now())?;
+            driver.drain_outputs();
+            port.map(|port| Ok((port, driver.wire_at(port)?))).transpose()
+        });
+        let undecided =
+            || Status::unavailable("this node is waiting for the access policy: try again in a moment");
+        let (port, wire) = opened.await?.ok_or_else(undecided)?;
+        Ok(Response::new(if is_guest { self.with_addresses(port).await? } else { wire }))
+    }
+
+    async fn attach(&self, call: Request<api::AttachWireRequest>) -> Result<Response<api::Wire>, Status> {
+        let (_, extensions, api::AttachWireRequest { id, descriptor, context }) = call.into_parts();
+        let device = match descriptor {
+            Some(number) => Some(adopt(extensions.get(), number).await?),
+            None => None,
+        };
+        if context.len() > CONTEXT_LENGTH_MAX {
+            return Err(Status::invalid_argument(format!(
+                "a context has at most {CONTEXT_LENGTH_MAX} bytes"
+            )));
+        }
+        let caller = self.caller;
+        let attached = self.thread.run(move |driver| {
+            let port = driver.wires.find(&id, caller).ok_or_else(unknown)?.port;
+            driver.wires.attach(port, device, context)?;
+            driver.wire_at(port)
+        });
+        attached.await.map(Response::new)
+    }
+
+    async fn renew(
+        &self,
+        call: Request<api::RenewWiresRequest>,
+    ) -> Result<Response<api::RenewWiresReply>, Status> {
+        let (mut unknown, caller) = (call.into_inner().ids, self.caller);
+        let renewed = self.thread.run(move |driver| {
+            let now = clock::now();
+            unknown.retain(|id| !driver.wires.renew(id, caller, now));
+            Ok(api::RenewWiresReply { unknown })
+        });
+        renewed.await.map(Response::new)
+    }
+
+    async fn close(
+        &self,
+        call: Request<api::CloseWireRequest>,
+    ) -> Result<Response<api::CloseWireReply>, Status> {
+        let (id, caller) = (call.into_inner().id, self.caller);
+        let closing = self.thread.run(move |driver| {
+            let Some(end) = driver.wires.find(&id, caller) else { return Ok(None) };
+            let (port, closed) = (end.port, end.attached.as_ref().map(|attached| attached.device.closed()));
+            driver.wires.close(port, "it was closed on request", &mut driver.node);
+            Ok(closed)
+        });
+        if let Some(closed) = closing.await? {
+            let _soon = timeout(CLOSE_WAIT, closed).await;
+        }
+        Ok(Response::new(api::CloseWireReply {}))
+    }
+
+    type ListStream = BoxStream<'static, Result<api::Wire, Status>>;
+
+    async fn list(&self, call: Request<api::ListWiresRequest>) -> Result<Response<Self::ListStream>, Status> {
+        let (id, caller) = (call.into_inner().id, self.caller);
+        let wires = self.thread.run(move |driver| Ok(driver.wires.list(&id, caller))).await?;
+        Ok(Response::new(Box::pin(iter(wires.into_iter().map(Ok)))))
+    }
+
+    type WatchStream = BoxStream<'static, Result<api::WireChange, Status>>;
+
+    async fn watch(&self, _: Request<api::WatchWiresRequest>) -> Result<Response<Self::WatchStream>, Status> {
+        let caller = self.caller;
+        let changes = self.thread.run(move |driver| driver.wires.watch(caller)).await?;
+        Ok(Response::new(Box::pin(unfold(Some(changes), |changes| async {
+            let mut changes = changes?;
+            let ended = "the daemon is shutting down, or the client reads changes too slowly: watch again";
+            Some(match changes.recv().await {
+                Some(change) => (Ok(Arc::unwrap_or_clone(change)), Some(changes)),
+                None => (Err(Status::unavailable(ended)), None),
+            })
+        }))))
+    }
+}
+
+impl WireService {
+    pub(in crate::driver) fn new(thread: ControlThread, caller: &Caller) -> Self {
+        Self { thread, caller: caller.program() }
+    }
+
+    /// Waits until a guest has its addresses, and closes its end if they do not arrive.
+    async fn with_addresses(&self, port: u32) -> Result<api::Wire, Status> {
+        const WHY: &str =
+            "no admin has assigned an IPv4 address to the guest: start an admin's machine, or remove guests";
+        let complete = self.retry(ADDRESS_TIMEOUT, move |driver| {
+            // The caller cannot renew the lease before it has the reply.
+            let id = driver.wires.at(port).ok_or_else(unknown)?.terms.id.clone();
+            driver.wires.renew(&id, None, clock::now());
+            Ok(Some(driver.wire_at(port)?).filter(|wire| !wire.addresses.is_empty()))
+        });
+        if let Some(wire) = complete.await? {
+            return Ok(wire);
+        }
+        let closed = self.thread.run(move |driver| {
+            driver.wires.close(port, WHY, &mut driver.node);
+            Ok(())
+        });
+        closed.await.and(Err(Status::deadline_exceeded(WHY)))
+    }
+
+    /// Runs `work` on the control thread until it has a result, or `patience` has passed.
+    async fn retry<T: Send + 'static>(
+        &self,
+        patience: Duration,
+        work: impl FnOnce(&mut Driver) -> Result<Option<T>, CallError> + Clone + Send + 'static,
+    ) -> Result<Option<T>, Status> {
+        let until = clock::now() + patience;
+        loop {
+            let attempt = work.clone();
+            let result = self.thread.run(attempt).await?;
+            if result.is_some() || clock::now() >= until {
+                return Ok(result);
+            }
+            sleep(OPEN_INTERVAL).await;
+        }
+    }
+}
+
+impl Driver {
+    fn wire_at(&self, port: u32) -> Result<api::Wire, CallError> {
+        self.wires.at(port).map(|end| self.wires.describe(end)).ok_or_else(unknown)
+    }
+}
+
+/// The device among the descriptors of the caller's connection.
+async fn adopt(descriptors: Option<&api::Descriptors>, number: u64) -> Result<Device, Status> {
+    let descriptor = descriptors.and_then(|all| all.take(number)).ok_or_else(|| {
+        Status::invalid_argument(format!(
+            "descriptor {number} has not arrived: send it first, on the same connection"
+        ))
+    })?;
+    let adopted =
+        tokio::task::spawn_blocking(|| Device::adopt(descriptor)).await.map_err(|_| going_down())?;
+    adopted.map_err(|error| Status::invalid_argument(format!("a wire cannot use this descriptor: {error}")))
+}

@@ -1,0 +1,307 @@
+//! A worker: a thread that moves packets between its TUN queue and its UDP sockets via the fast path.
+//!
+//! ```text
+//! TUN ─read─▶ superpacket ─fastpath::outbound─▶ segmented, encrypted in place ─▶ batch ─one call─▶ UDP
+//! UDP ─batch─▶ datagrams ─fastpath::inbound─▶ decrypted in place ─▶ coalesced ─one gather write─▶ TUN
+//! ```
+//!
+//! There is one worker per core, up to a limit. The kernel gives all datagrams of a remote to the same worker, and
+//! the packets of a flow to the worker that receives its replies, so their order is preserved.
+//!
+//! In each round, a worker loads the Node's latest tables and takes a batch from each input. If it cannot decide
+//! something, it passes it to the Node through a bounded channel. If the channel is full, the worker drops and counts
+//! the message instead of waiting.
+
+mod inbound;
+mod outbound;
+mod pacing;
+mod ports;
+mod wires;
+mod worker_pool;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::mpsc;
+use std::sync::{Arc, Mutex};
+
+use anyhow::{Result, anyhow};
+use arc_swap::ArcSwap;
+use overlay::fastpath::{Coalescer, Joins, Opened, RUN_MAX, SegmentBatches, SlowInput};
+use overlay::{DropReason, Drops, Node, Port, Remote, Tables};
+use wire::icmp::Unreachable;
+use wire::offload::OFFLOAD_LENGTH;
+
+use super::wires::Devices;
+use crate::guests::{Guests, Scratch};
+use crate::reach::stun::Budget;
+use crate::stream::StreamSender;
+use pacing::{Load, PAUSE, Priority};
+use platform::clock;
+use platform::poll::{Poll, Ready, Wake};
+use platform::tun::{Offloads, Tun};
+use platform::udp::{Lane as FurtherLane, ReceiveBuffers, SEGMENT_BATCHES_MAX, Udp};
+
+pub(super) use worker_pool::{WorkerPool, count, queues};
+
+/// Maximum number of messages that wait for the Node: about 20 ms of its work.
+pub(super) const SLOW_MAX: usize = 512;
+/// Maximum number of packets that wait for the first worker: many times the number that one peer stages.
+pub(super) const RELEASED_MAX: usize = 4096;
+/// Maximum length of a packet or superpacket, with the Ethernet header of a wire.
+const PACKET_LENGTH_MAX: usize = 65_535 + wire::frame::LINK_LENGTH_MAX;
+/// Maximum number of reads from a device or socket before the other inputs get their turn.
+const READS_MAX: usize = 64;
+/// Maximum number of bytes in a round from the TUN, from sockets, and from wires. Beyond it, each input gets one read.
+const READ_BYTES_MAX: usize = 256 << 10;
+/// Usual number of datagrams in a batch. Buffers grow if there are more.
+const BATCH_USUAL: usize = SEGMENT_BATCHES_MAX * RUN_MAX;
+
+/// A message from a worker to the Node.
+#[derive(Debug)]
+pub(super) enum ToNode {
+    /// A datagram that the fast path could not handle, and its sender.
+    Slow(SlowInput, Remote),
+    /// A datagram that may be the answer of a STUN server.
+    Stun(SocketAddr, Vec<u8>),
+    /// A packet for the peer at this position, which has no session.
+    Packet(usize, Vec<u8>),
+    /// Datagrams to this remote had to be fragmented.
+    TooLong(Remote),
+    /// The device of the wire with this port was deleted.
+    DeviceGone(u32),
+}
+
+/// A message from the Node to the first worker.
+pub(super) enum ToWorker {
+    /// A packet that was waiting for a session.
+    Released(Vec<u8>),
+    /// A packet that arrived over TCP, and its position in the bytes.
+    Received(Opened, Vec<u8>),
+    /// A packet that cannot be delivered.
+    Unreachable(Vec<u8>, Unreachable),
+}
+
+/// The state that the workers and the control thread share.
+pub(super) struct Shared {
+    pub(super) udp: Udp,
+    pub(super) tables: ArcSwap<Tables>,
+    pub(super) drops: Arc<Drops>,
+    /// Sends datagrams over TCP.
+    pub(super) streams: Option<StreamSender>,
+    /// Set by a worker when it reports fragmentation, cleared when the Node handles the report.
+    pub(super) too_long_reported: AtomicBool,
+    /// Whether we query STUN servers. If not, their answers are unexpected.
+    pub(super) asks_stun: bool,
+    /// Whether workers may use real-time priority.
+    is_realtime: bool,
+    /// The WireGuard guests of this machine.
+    pub(super) guests: Arc<Guests>,
+    /// The devices of wires.
+    pub(super) devices: Arc<Devices>,
+    /// Limits how many STUN requests we answer.
+    pub(super) stun_budget: Mutex<Budget>,
+    /// Limits the ICMP errors for other machines behind this one (RFC 4443 section 2.4 f).
+    pub(super) report_budget: Mutex<Budget>,
+    /// One for each worker, by its number.
+    pub(super) wakes: Box<[Wake]>,
+    pub(super) stop: AtomicBool,
+}
+
+impl Shared {
+    /// # Errors
+    /// If the system has no more file descriptors.
+    pub(super) fn new(
+        node: &mut Node,
+        udp: Udp,
+        streams: Option<StreamSender>,
+        guests: Arc<Guests>,
+        settings: &config::Settings,
+    ) -> io::Result<Self> {
+        Ok(Self {
+            udp,
+            tables: ArcSwap::new(node.snapshot()),
+            drops: node.drops(),
+            streams,
+            too_long_reported: AtomicBool::new(false),
+            guests,
+            devices: Arc::new(Devices::new(count(settings.interface.workers).get())?),
+            asks_stun: !settings.stun.servers.is_empty(),
+            is_realtime: settings.interface.realtime,
+            stun_budget: Mutex::new(Budget::new(clock::now())),
+            report_budget: Mutex::new(Budget::new(clock::now())),
+            wakes: (0..count(settings.interface.workers).get())
+                .map(|_| Wake::new())
+                .collect::<io::Result<_>>()?,
+            stop: AtomicBool::new(false),
+        })
+    }
+
+    /// Wakes the worker that receives the Node's messages.
+    pub(super) fn wake_first(&self) {
+        self.wakes[0].wake();
+    }
+
+    /// Sends a datagram. Failures are counted.
+    pub(super) fn send(&self, remote: Remote, bytes: &[u8]) {
+        self.send_with_ttl(remote, bytes, None);
+    }
+
+    /// Sends a datagram without fragmentation. Returns false if the machine knows that it is too long for the path.
+    pub(super) fn send_whole(&self, remote: Remote, bytes: &[u8]) -> bool {
+        let Remote::Udp { socket, address } = remote else {
+            self.send(remote, bytes);
+            return true;
+        };
+        self.udp.send_whole(socket, address, bytes).unwrap_or_else(|_| {
+            self.drops.count(DropReason::SendError);
+            true
+        })
+    }
+
+    /// Like [`Shared::send`], with an optional TTL.
+    pub(super) fn send_with_ttl(&self, remote: Remote, bytes: &[u8], ttl: Option<u8>) {
+        let sent = match remote {
+            Remote::Udp { socket, address } => self.udp.send_from(socket, address, bytes, ttl).is_ok(),
+            Remote::Stream(number) => {
+                self.streams.as_ref().is_some_and(|streams| streams.try_send(number, bytes.to_vec()).is_ok())
+            }
+            // Circuits are resolved earlier: their datagrams are sent to the first hop.
+            Remote::Circuit(_) => false,
+        };
+        if !sent {
+            self.drops.count(DropReason::SendError);
+        }
+    }
+}
+
+/// The sockets that a worker reads, and its number.
+enum Lane {
+    /// The sockets that always exist, and the channel from the Node.
+    First(mpsc::Receiver<ToWorker>),
+    /// Additional sockets on the main port.
+    Further { number: usize, lane: FurtherLane },
+}
+
+impl Lane {
+    fn number(&self) -> usize {
+        match self {
+            Self::First(_) => 0,
+            Self::Further { number, .. } => *number,
+        }
+    }
+}
+
+/// The state of one worker.
+struct Worker {
+    tun: Tun,
+    lane: Lane,
+    shared: Arc<Shared>,
+    to_node: tokio::sync::mpsc::Sender<ToNode>,
+}
+
+/// A worker's buffers, which are allocated once.
+struct Buffers {
+    /// The offload header, followed by the packet.
+    packet: Box<[u8]>,
+    received: ReceiveBuffers,
+    coalescer: Coalescer,
+    sending: Sending,
+    load: Load,
+}
+
+/// A worker's resources for sending packets to peers and guests.
+struct Sending {
+    batches: SegmentBatches,
+    guest: Scratch,
+}
+
+impl Buffers {
+    fn new(offloads: Offloads) -> Self {
+        let joins = match offloads {
+            Offloads::None => Joins::Nothing,
+            Offloads::Tcp => Joins::Tcp,
+            Offloads::TcpAndUdp => Joins::TcpAndUdp,
+        };
+        Self {
+            packet: vec![0; OFFLOAD_LENGTH + PACKET_LENGTH_MAX].into_boxed_slice(),
+            received: ReceiveBuffers::new(),
+            coalescer: Coalescer::with_room_for(BATCH_USUAL, joins),
+            sending: Sending { batches: SegmentBatches::new(), guest: Scratch::default() },
+            load: Load::default(),
+        }
+    }
+}
+
+impl Worker {
+    /// Moves packets until the worker is stopped or the interface is gone.
+    fn run(&self) -> Result<()> {
+        let mut buffers = Buffers::new(self.tun.offloads());
+        let wake = &self.shared.wakes[self.lane.number()];
+        let mut poll = match &self.lane {
+            Lane::First(_) => Poll::new(Some(&self.tun), &self.shared.udp, wake)?,
+            Lane::Further { lane, .. } => Poll::new_on_lane(&self.tun, lane, wake)?,
+        };
+        poll.add_devices(self.shared.devices.join(self.lane.number()))?;
+        let mut priority = self.shared.is_realtime.then(|| Priority::set(true));
+        while !self.shared.stop.load(Relaxed) {
+            let ready = poll.wait(None)?;
+            self.round(&self.shared.tables.load(), ready, &mut buffers)?;
+            if let Some(priority) = &mut priority {
+                priority.finish_round(&buffers.load);
+            }
+            if buffers.load.finish_round() {
+                std::thread::sleep(PAUSE);
+            }
+        }
+        Ok(())
+    }
+
+    fn round(&self, tables: &Tables, ready: Ready<'_>, buffers: &mut Buffers) -> Result<()> {
+        if ready.wake {
+            self.take_from_node(tables, buffers);
+        }
+        for &(socket, family) in ready.sockets {
+            self.drain_udp(tables, socket, family, buffers);
+        }
+        // A session may have been published during this round, before a packet for it was queued.
+        let tables = &self.shared.tables.load();
+        // The kernel answers pings and TCP segments during our write, so replies can leave in the same round.
+        if ready.tun || !ready.sockets.is_empty() {
+            let send = |offload, packet: &mut [u8], sending: &mut Sending| {
+                self.send_packet(tables, Port::Host, offload, packet, sending);
+            };
+            self.drain(buffers, |buffer| self.tun.recv(buffer), send)
+                .map_err(|error| anyhow!("the interface {} is gone: {error}", self.tun.name()))?;
+        }
+        if ready.devices {
+            self.drain_devices(buffers);
+        }
+        self.flush(&mut buffers.sending);
+        Ok(())
+    }
+
+    fn take_from_node(&self, tables: &Tables, buffers: &mut Buffers) {
+        let Lane::First(from_node) = &self.lane else { return };
+        while let Ok(message) = from_node.try_recv() {
+            match message {
+                ToWorker::Released(mut packet) => self.send_own(tables, &mut packet, &mut buffers.sending),
+                ToWorker::Received(opened, mut bytes) => {
+                    buffers.load.received_bytes += bytes.len();
+                    let Buffers { coalescer, sending, .. } = &mut *buffers;
+                    self.deliver_opened(tables, &opened, &mut bytes, coalescer, sending);
+                    self.write_merged(coalescer, &mut bytes);
+                }
+                ToWorker::Unreachable(packet, reason) => {
+                    self.refuse(tables, &packet, reason, &mut buffers.sending);
+                }
+            }
+        }
+    }
+
+    fn notify_node(&self, message: ToNode) {
+        if self.to_node.try_send(message).is_err() {
+            self.shared.drops.count(DropReason::SlowPathFull);
+        }
+    }
+}

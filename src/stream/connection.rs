@@ -1,0 +1,191 @@
+//! One stream, from the TCP connection to its end. Each has its own task.
+//!
+//! Reading and writing are concurrent, so that neither a full event queue nor a slow receiver blocks the other
+//! direction.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use futures_util::stream::{SplitSink, SplitStream};
+use futures_util::{SinkExt, StreamExt};
+use socket2::SockRef;
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::error::ProtocolError;
+use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
+use tokio_tungstenite::tungstenite::{Bytes, Error, Message};
+
+use super::admission::Slot;
+use super::limits::{DATAGRAM_LENGTH_MAX, READ_SIZE, SEND_QUEUE_MAX, WRITE_SIZE};
+use super::outbound::Registered;
+use super::upgrade::{self, UpgradeError};
+use super::{CloseReason, Shared, StreamEvent};
+use platform::mark::mark;
+
+type Source = SplitStream<WebSocketStream<TcpStream>>;
+type Sink = SplitSink<WebSocketStream<TcpStream>, Message>;
+
+/// Handles a connection that another node has dialled.
+pub(super) async fn accept(shared: Arc<Shared>, slot: Slot, mut stream: TcpStream, remote: SocketAddr) {
+    prepare(&stream);
+    let answered = timeout(shared.timing.handshake, upgrade::answer(&mut stream));
+    let answered = tokio::select! {
+        answered = answered => answered,
+        () = shared.events.closed() => return,
+    };
+    match answered {
+        Ok(Ok(rest)) => {
+            let registered = shared.outbound.register();
+            let opened = StreamEvent::Opened { number: registered.number, remote, dialled: false };
+            shared.emit(opened).await;
+            let websocket = websocket(stream, rest, Role::Server).await;
+            carry(&shared, slot, registered, websocket).await;
+        }
+        Ok(Err(UpgradeError::Refused)) => {
+            tracing::debug!(%remote, "a TCP connection did not request a stream")
+        }
+        Ok(Err(UpgradeError::Io(error))) => {
+            tracing::debug!(%remote, %error, "a TCP connection failed before the stream was open")
+        }
+        Err(_late) => tracing::debug!(%remote, "a TCP connection did not request a stream in time"),
+    }
+}
+
+/// Dials a connection and handles it.
+pub(super) async fn dial(shared: Arc<Shared>, slot: Slot, registered: Registered, remote: SocketAddr) {
+    let number = registered.number;
+    let stop = registered.stop();
+    let connected = tokio::select! {
+        connected = timeout(shared.timing.dial, connect(remote)) => connected,
+        () = stop.notified() => return,
+        () = shared.events.closed() => return,
+    };
+    let reason = match connected {
+        Ok(Ok((stream, rest))) => {
+            shared.emit(StreamEvent::Opened { number, remote, dialled: true }).await;
+            let websocket = websocket(stream, rest, Role::Client).await;
+            return carry(&shared, slot, registered, websocket).await;
+        }
+        Ok(Err(UpgradeError::Refused)) => CloseReason::NoNode,
+        // The server accepted the connection, but closed it when it received our request.
+        Ok(Err(UpgradeError::Io(error))) if is_end(&error) => CloseReason::NoNode,
+        Ok(Err(UpgradeError::Io(error))) => CloseReason::Os(error.kind()),
+        Err(_late) => CloseReason::NoAnswer,
+    };
+    drop((registered, slot));
+    shared.emit(StreamEvent::Closed { number, reason }).await;
+}
+
+async fn connect(remote: SocketAddr) -> Result<(TcpStream, Vec<u8>), UpgradeError> {
+    let socket = if remote.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    mark(&socket)?;
+    let mut stream = socket.connect(remote).await?;
+    prepare(&stream);
+    let rest = upgrade::ask(&mut stream, remote).await?;
+    Ok((stream, rest))
+}
+
+/// Sends small messages without delay, and keeps little data in the kernel's queue. Streams work without these
+/// options too.
+fn prepare(stream: &TcpStream) {
+    let _slower = stream.set_nodelay(true);
+    let _more_delay = SockRef::from(stream).set_tcp_notsent_lowat(SEND_QUEUE_MAX);
+}
+
+async fn websocket(stream: TcpStream, rest: Vec<u8>, role: Role) -> WebSocketStream<TcpStream> {
+    let config = WebSocketConfig::default()
+        .read_buffer_size(READ_SIZE)
+        .write_buffer_size(WRITE_SIZE)
+        // Never reached: a message is added only after the previous ones were written.
+        .max_write_buffer_size(WRITE_SIZE + 2 * DATAGRAM_LENGTH_MAX)
+        .max_message_size(Some(DATAGRAM_LENGTH_MAX))
+        .max_frame_size(Some(DATAGRAM_LENGTH_MAX));
+    WebSocketStream::from_partially_read(stream, rest, role, Some(config)).await
+}
+
+/// Carries datagrams in both directions until the stream ends.
+async fn carry(
+    shared: &Shared,
+    slot: Slot,
+    mut registered: Registered,
+    websocket: WebSocketStream<TcpStream>,
+) {
+    let (number, stop) = (registered.number, registered.stop());
+    let (mut sink, mut source) = websocket.split();
+    let reason = tokio::select! {
+        reason = read(shared, number, &mut source) => reason,
+        reason = write(shared, &mut registered, &mut sink) => reason,
+        () = stop.notified() => return,
+        () = shared.events.closed() => return,
+    };
+    drop((registered, slot));
+    tracing::debug!(number, %reason, "a stream was closed");
+    shared.emit(StreamEvent::Closed { number, reason }).await;
+}
+
+/// Passes received datagrams to the control thread. If that is busy, TCP slows the sender down.
+async fn read(shared: &Shared, number: u32, source: &mut Source) -> CloseReason {
+    loop {
+        match timeout(shared.timing.idle, source.next()).await {
+            // Copy the datagram: it is part of a buffer that is much larger than most datagrams.
+            Ok(Some(Ok(Message::Binary(bytes)))) => {
+                shared.emit(StreamEvent::Datagram { number, bytes: bytes.to_vec() }).await;
+            }
+            // The library answers pings. Any message shows that the connection is alive.
+            Ok(Some(Ok(Message::Ping(_) | Message::Pong(_)))) => {}
+            Ok(Some(Ok(Message::Text(_) | Message::Frame(_)))) => return CloseReason::NoDatagrams,
+            Ok(Some(Ok(Message::Close(_))) | None) => return CloseReason::Ended,
+            Ok(Some(Err(error))) => return reason_of(&error),
+            Err(_silence) => return CloseReason::Idle,
+        }
+    }
+}
+
+/// Sends queued datagrams and pings.
+async fn write(shared: &Shared, registered: &mut Registered, sink: &mut Sink) -> CloseReason {
+    let timing = shared.timing;
+    let mut pings = interval_at(Instant::now() + timing.ping, timing.ping);
+    pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let mut next = tokio::select! {
+            bytes = registered.next() => Some(Message::Binary(bytes.into())),
+            _ = pings.tick() => Some(Message::Ping(Bytes::new())),
+        };
+        // Write everything that is queued, in as few segments as possible.
+        while let Some(message) = next {
+            match timeout(timing.write, sink.feed(message)).await {
+                Ok(Ok(())) => next = registered.try_next().map(|bytes| Message::Binary(bytes.into())),
+                Ok(Err(error)) => return reason_of(&error),
+                Err(_stuck) => return CloseReason::Stuck,
+            }
+        }
+        match timeout(timing.write, sink.flush()).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => return reason_of(&error),
+            Err(_stuck) => return CloseReason::Stuck,
+        }
+    }
+}
+
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the variants depend on features that other crates enable"
+)]
+fn reason_of(error: &Error) -> CloseReason {
+    match error {
+        Error::Io(error) if is_end(error) => CloseReason::Ended,
+        Error::Io(error) => CloseReason::Os(error.kind()),
+        // There is no closing handshake: a node that closes a stream just closes the connection.
+        Error::ConnectionClosed
+        | Error::AlreadyClosed
+        | Error::Protocol(ProtocolError::ResetWithoutClosingHandshake) => CloseReason::Ended,
+        _ => CloseReason::NoDatagrams,
+    }
+}
+
+fn is_end(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+    matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe)
+}
