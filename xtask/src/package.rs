@@ -12,13 +12,13 @@ const PACKAGES: [&str; 44] = [
     "bind9-dnsutils",
     // A browser without a user interface, for the tests of `hopmesh web`: 64 MB.
     "chromium-headless-shell",
-    // The only file in the container of `tests/wires.rs`.
+    // The only file in the container of `tests/nsm/vwires.rs`.
     "busybox-static",
     "conntrack",
     "curl",
     // Contains only the program. The package `dbus` would also start it as a service.
     "dbus-daemon",
-    // Creates the Debian system that `tests/machines.rs` boots.
+    // Creates the Debian system that `tests/packages/machines.rs` boots.
     "debootstrap",
     // Contains only the program. The package `dnsmasq` would also start it as a service.
     "dnsmasq-base",

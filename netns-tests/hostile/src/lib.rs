@@ -7,7 +7,7 @@
 //! * [`Hostile::send`] sends any control message in a session, valid or not.
 //! * [`Hostile::announce`] advertises any underlay address as its own.
 //!
-//! Add new attacks to `netns-tests/tests/members.rs`; each takes a few lines.
+//! Add new attacks to `netns-tests/tests/membership/members.rs`; each takes a few lines.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;

@@ -200,7 +200,7 @@ fn check_share(frozen: &Frozen, member: &Machine) {
     Visitor::adopt(friend, open(friend, frozen.text("share_link"))).must_echo();
 
     let _server =
-        member.start(&["/usr/bin/python3", "-c", include_str!("../share_https/service.py"), "8080"]);
+        member.start(&["/usr/bin/python3", "-c", include_str!("../share/https/service.py"), "8080"]);
     let (gateway, url) = (member.underlay4().unwrap(), frozen.text("share_url"));
     let curl = format!("curl -sL --insecure --noproxy * --connect-to ::{gateway}: -b /dev/null -d x {url}");
     wait_until("the link for browsers works", DEADLINE, || {

@@ -31,7 +31,7 @@ fn family() {
     check("### Family", &["mum parent", "nas media=8096 printer=631 exit", "tablet@nas child"], &cases);
 }
 
-/// `netns-tests/tests/policy.rs` sends packets for every cell of its table.
+/// `netns-tests/tests/policy/traffic.rs` sends packets for every cell of its table.
 #[test]
 fn small_company() {
     let machines = ["ana it", "ben staff", "cleo contractor", "nas server git=3000", "gateway exit"];

@@ -1,4 +1,4 @@
-//! The cases that are hard to produce with kubectl. `netns-tests/tests/kubectl.rs` has the others.
+//! The cases that are hard to produce with kubectl. `netns-tests/tests/work/kubectl.rs` has the others.
 #![cfg(test)]
 
 mod memory;

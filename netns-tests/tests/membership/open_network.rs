@@ -5,7 +5,7 @@
 use netns_tests::{DEADLINE, Internet, Lab, Machine, NatKind, OwnDht, Process, Up, wait_until};
 
 /// `serve ADDRESS` answers on some ports; `ADDRESS TRAFFIC` prints the result of an attempt.
-const PROBE: &str = include_str!("policy/probe.py");
+const PROBE: &str = include_str!("../policy/probe.py");
 
 fn found(machine: &Machine) -> (Up, String) {
     let up = machine.run_node(&["up", "--network", "garden", "--open", "--node-name", "a"]);

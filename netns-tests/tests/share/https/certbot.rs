@@ -2,7 +2,7 @@
 
 use netns_tests::{DEADLINE, Internet, wait_until};
 
-use crate::fixture::{Browser, DOMAIN, Member, address, shell};
+use super::fixture::{Browser, DOMAIN, Member, address, shell};
 
 /// Configures certbot for pebble, and runs pebble.
 const AUTHORITY: &str = r#"

@@ -9,7 +9,7 @@ use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, Share, wait_until};
 use serde_json::Value;
 
 /// `serve ADDRESS` answers on some ports; `ADDRESS TRAFFIC` prints the result of an attempt.
-const PROBE: &str = include_str!("policy/probe.py");
+const PROBE: &str = include_str!("../policy/probe.py");
 const FOUND_GARDEN: [&str; 6] = ["up", "--network", "garden", "--open", "--node-name", "evil"];
 
 /// Whether a machine routes packets for an address to an interface.

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 /// Only a failing test waits this long.
 const PATIENCE: Duration = Duration::from_secs(120);
-const PEER: &str = include_str!("../clients/webmesh-peer.mjs");
+const PEER: &str = include_str!("../../clients/webmesh-peer.mjs");
 
 #[test]
 fn five_messages_stay_five_on_three_machines_at_a_round_trip_of_600_ms() {
@@ -123,7 +123,7 @@ fn the_policy_tokens_origins_and_names_are_enforced_and_bad_frames_are_dropped()
     await_counter(&at_a, "messages_delivered", 5);
 
     let options = json!({"name": "eve", "url": at_b.token("eve"), "peer": "server"});
-    let _eve = node(b, include_str!("../clients/webmesh-hostile.mjs"), &options);
+    let _eve = node(b, include_str!("../../clients/webmesh-hostile.mjs"), &options);
     assert_eq!(await_numbers(&server, "eve", 2), [0, 1]);
     assert_eq!(["dropped_malformed", "dropped_outdated"].map(|name| counter(&at_b, name)), [4, 1]);
 }
@@ -135,13 +135,13 @@ fn the_documented_example_and_mqtt_js_run_in_chromium() {
     let [a, b] = &machines;
     let [at_a, at_b] = hubs(&machines);
     let example = |hub: &Hub, name: &str| {
-        let (_, rest) = include_str!("../../addons/hub/README.md")
+        let (_, rest) = include_str!("../../../addons/hub/README.md")
             .split_once(&format!("```js\n// {name}.mjs\n"))
             .unwrap();
         rest.split_once("```").unwrap().0.replace("ws://127.0.0.1:8083/TOKEN", &hub.token(name))
     };
     let _server = node(a, &example(&at_a, "server"), &Value::Null);
-    let script = include_str!("../clients/mqtt-page.mjs").to_owned() + &example(&at_b, "page");
+    let script = include_str!("../../clients/mqtt-page.mjs").to_owned() + &example(&at_b, "page");
     let page = page(b, &script, &Value::Null);
     await_text(&page, "Hello, Ana");
 

@@ -14,11 +14,11 @@ use netns_tests::{
 };
 use serde_json::Value;
 
-const PAGE: &str = include_str!("../../docs/guide/policy.md");
+const PAGE: &str = include_str!("../../../docs/guide/policy.md");
 /// The traffic that is tried for each cell of the table.
 const TRAFFIC: [&str; 7] = ["ping", "tcp/22", "tcp/443", "tcp/631", "tcp/3000", "udp/22", "udp/443"];
 /// `serve ADDRESS…` answers all of [`TRAFFIC`]; `ADDRESS TRAFFIC…` prints the result for each kind of traffic.
-const PROBE: &str = include_str!("policy/probe.py");
+const PROBE: &str = include_str!("probe.py");
 
 /// The first block of code below a heading of the page.
 fn example(heading: &str) -> &'static str {
@@ -342,8 +342,7 @@ fn a_program_follows_the_grants_of_a_machine() {
     let [python, socket] =
         [python().unwrap(), a.state_dir().join("control.sock")].map(|it| it.display().to_string());
     let protos = concat!(env!("CARGO_MANIFEST_DIR"), "/../api/proto");
-    let watch =
-        |machine| a.start(&[&python, "-c", include_str!("policy/grants.py"), protos, &socket, machine]);
+    let watch = |machine| a.start(&[&python, "-c", include_str!("grants.py"), protos, &socket, machine]);
     let shows = |watcher: &Process, line: &str| {
         let found =
             watcher.wait_stdout(3 * DEADLINE, |text| (text.lines().last() == Some(line)).then_some(()));

@@ -180,7 +180,7 @@ fn a_lost_machine_is_replaced_and_its_job_repeated(desk: &Booted, victim: &Boote
 
 fn the_policy_limits_deployment_and_traffic(admin: &Machine, desk: &Booted, host: &Booted) {
     let (_, section) =
-        include_str!("../../addons/work/README.md").split_once("## Access").expect("it has this section");
+        include_str!("../../../addons/work/README.md").split_once("## Access").expect("it has this section");
     let policy = section.split("```").nth(1).expect("it has an example").trim_start_matches("toml");
     let file = admin.folder().join("access.toml");
     std::fs::write(&file, policy).expect("the folder is ours");

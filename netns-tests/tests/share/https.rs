@@ -119,7 +119,7 @@ fn chromium_opens_two_links_with_one_click_each() {
     let _running =
         (owner.dns(address(&vps)), owner.serve("1"), owner.serve("2"), owner.install(DOMAIN, 0).ok());
     let [first, second] = [1, 2].map(|port| owner.url(&format!("web --port {port} --uses 1 --https")));
-    let (script, profile) = (include_str!("chromium.mjs"), vps.folder().join("profile"));
+    let (script, profile) = (include_str!("https/chromium.mjs"), vps.folder().join("profile"));
     vps.await_stable_addresses();
     let browser =
         vps.start(&["node", "--input-type=module", "-e", script, profile.to_str().unwrap(), &first, &second]);

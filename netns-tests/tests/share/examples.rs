@@ -10,7 +10,7 @@ use netns_tests::{
     not_run, wait_until,
 };
 
-const PAGE: &str = include_str!("../../addons/share/README.md");
+const PAGE: &str = include_str!("../../../addons/share/README.md");
 const CONTENT: &str = "Hello from home";
 
 /// A new owner and a visitor without a node, each behind a NAT.

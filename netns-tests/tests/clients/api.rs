@@ -10,7 +10,7 @@ use netns_tests::{
 use serde_json::Value;
 
 /// The page with the client.
-const PAGE: &str = include_str!("../../docs/reference/api.md");
+const PAGE: &str = include_str!("../../../docs/reference/api.md");
 /// Generates Python modules in the folder `$2` from our proto files, with the interpreter `$1`, in the checkout `$0`.
 const GENERATE: &str = r#"cd "$0" && exec "$1" -m grpc_tools.protoc -I api/proto --python_out="$2" --grpc_python_out="$2" \
     api/proto/hopmesh/v1/*.proto"#;

@@ -1,4 +1,4 @@
-//! The real kubectl on two booted machines, compared with `kubectl-files/transcript.txt`.
+//! The real kubectl on two booted machines, compared with `kubectl/transcript.txt`.
 //!
 //! `UPDATE=1` records the output again. Read the difference before you commit it.
 #![cfg(test)]
@@ -16,7 +16,7 @@ const PRELUDE: &str =
 
 #[test]
 fn kubectl_prints_the_recorded_output() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kubectl-files");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/work/kubectl");
     let lab = Lab::new();
     let machines = MACHINES.map(|name| lab.machine(name));
     let booted = Work::start(machines.each_ref());

@@ -1,4 +1,4 @@
-//! The life of a link, and the limits of a visitor. `share_paths` tests NATs, gateways and the DHT.
+//! The life of a link, and the limits of a visitor. `paths` tests NATs, gateways and the DHT.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};

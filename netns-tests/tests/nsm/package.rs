@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use netns_tests::package::{build, install, only_the_user_is_left, snapshot};
 use netns_tests::{Booted, DEADLINE, Lab, Nsm, debian, not_run, wait_until};
 
-const PAGE: &str = include_str!("../../addons/nsm/README.md");
+const PAGE: &str = include_str!("../../../addons/nsm/README.md");
 /// Sends back everything that it receives from the endpoint.
 const ECHO: &str = "systemd-run --collect --unit echo -p NetworkNamespacePath=/run/netns/app bash -c 'exec cat <>/dev/tcp/172.20.0.1/7 >&0'";
 

@@ -1,0 +1,9 @@
+//! A node and its machine: requirements, other programs, clocks, disks and the scheduler.
+
+mod clock;
+mod coexistence;
+mod disk;
+mod emulated;
+mod priority;
+mod reload;
+mod requirements;

@@ -1,0 +1,5 @@
+//! The add-on `hopmesh-hub`.
+
+mod channels;
+mod service;
+mod topics;

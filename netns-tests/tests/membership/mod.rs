@@ -1,0 +1,15 @@
+//! Creating, joining and leaving networks, and attacks on membership.
+
+mod assign;
+mod five;
+mod forged;
+mod invites;
+mod life;
+mod members;
+mod open_network;
+mod recovery;
+mod rendezvous;
+mod revocation;
+mod secrecy;
+mod stranger;
+mod walk;

@@ -1,0 +1,16 @@
+//! Tests of the real binaries in network namespaces, in one folder per subject. They form one program, because linking
+//! one for each file would take minutes. Only `compatibility/` is a program of its own.
+
+mod clients;
+mod host;
+mod hub;
+mod lab;
+mod membership;
+mod nsm;
+mod packages;
+mod paths;
+mod policy;
+mod routing;
+mod services;
+mod share;
+mod work;

@@ -1,0 +1,3 @@
+//! The Debian package of the core. The folder of each add-on tests its own package.
+
+mod machines;

@@ -1,0 +1,14 @@
+//! Finding and keeping paths between nodes, and the datagrams on them.
+
+mod astray;
+mod behind_nat;
+mod datagrams;
+mod discovery;
+mod faults;
+mod hops;
+mod matrix;
+mod meetings;
+mod mtu;
+mod port_mapping;
+mod roaming;
+mod unauthenticated;

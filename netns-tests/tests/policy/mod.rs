@@ -1,0 +1,3 @@
+//! The access policy.
+
+mod traffic;

@@ -1,0 +1,7 @@
+//! Names and services.
+
+mod commands;
+mod names;
+mod proxy;
+mod rolling;
+mod swarm;

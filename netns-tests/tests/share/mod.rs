@@ -1,0 +1,7 @@
+//! The add-on `hopmesh-share`.
+
+mod examples;
+mod hostile;
+mod https;
+mod links;
+mod paths;

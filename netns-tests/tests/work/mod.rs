@@ -1,0 +1,7 @@
+//! The add-on `hopmesh-work`.
+
+mod commands;
+mod consensus;
+mod kubectl;
+mod objects;
+mod runtime;
