@@ -16,7 +16,7 @@ pub(super) struct CloseExit {}
 
 impl CloseExit {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let closed = daemon::close_exit(&context.paths.state_dir)?;
+        let closed = driver::close_exit(&context.paths.state_dir)?;
         if context.json() {
             return context.print_json(&json!({ "closed": closed }));
         }

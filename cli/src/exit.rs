@@ -115,7 +115,7 @@ fn use_none(context: &mut Context<'_>) -> Result<(), Failure> {
             daemon.ask(ANSWER_TIMEOUT, async |client| client.exits().select(request).await)?;
         }
         None => {
-            daemon::open_exit(&context.paths.state_dir)?;
+            driver::open_exit(&context.paths.state_dir)?;
         }
     }
     if context.json() {

@@ -54,7 +54,7 @@ pub(super) fn run(
     let network = network_of(context, &launch)?;
     context.paths = Paths::new(Some(&network), None);
     context.global.network = Some(network.clone());
-    let is_new = !daemon::is_member(&context.paths.state_dir);
+    let is_new = !driver::is_member(&context.paths.state_dir);
     let has_invite = matches!(launch, Launch::Up) && is_new;
     let has_link = matches!(launch, Launch::Open);
     if is_new {
@@ -101,7 +101,7 @@ fn enrol(
     StateDirectory::take_over(&context.paths.state_dir).map_err(anyhow::Error::from)?;
     let json = context.json();
     let params = params(context, node_name, launch)?;
-    Ok(daemon::prepare(params, &mut |step| show(step, json, err))?)
+    Ok(driver::prepare(params, &mut |step| show(step, json, err))?)
 }
 
 /// Prepares the start of the service. Fails if root runs this node in the foreground. If such a node was killed, undoes
@@ -110,7 +110,7 @@ fn make_way(state_dir: &Path) -> Result<(), Failure> {
     use std::os::unix::fs::MetadataExt;
     let is_roots = std::fs::metadata(state_dir).is_ok_and(|metadata| metadata.uid() == 0);
     if is_roots {
-        daemon::restore_host(state_dir, true)?;
+        driver::restore_host(state_dir, true)?;
     }
     Ok(())
 }

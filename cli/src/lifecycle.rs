@@ -101,7 +101,7 @@ impl Down {
         let stays = service.map(|systemd| handover::disable(context, &systemd)).transpose()?;
         if !was_up && host::effective_uid() == 0 {
             // The daemon may have been killed before it could undo its changes.
-            daemon::restore_host(&context.paths.state_dir, false)?;
+            driver::restore_host(&context.paths.state_dir, false)?;
         }
         let down = stays.unwrap_or("the node is down");
         match &shares::open(context)[..] {
@@ -121,7 +121,7 @@ impl Leave {
                 let request = api::LeaveRequest { force: self.force };
                 daemon.ask(ANSWER_TIMEOUT, async |client| client.daemon().leave(request).await)?;
             }
-            None => daemon::leave_offline(&context.paths.state_dir, self.force)?,
+            None => driver::leave_offline(&context.paths.state_dir, self.force)?,
         }
         shares::stop_all(context);
         if let Some(systemd) = handover::enabled(context) {
@@ -154,7 +154,7 @@ fn go_up(
     let params = params(context, node_name, launch)?;
     let json = context.json();
     let mut on_progress = |step: &Progress| show(step, json, err);
-    Ok(daemon::run(params, &mut on_progress, |ready| {
+    Ok(driver::run(params, &mut on_progress, |ready| {
         // The node keeps running even if its output is closed.
         let _lost = announce(context, ready);
     })?)

@@ -19,7 +19,7 @@ const INVITE: &str = "hopmesh1";
 
 /// The host names to mask and the prefixes to keep, in addition to the patterns that are always masked.
 #[derive(Debug, Clone)]
-pub struct Redactor {
+pub(crate) struct Redactor {
     /// Host names in lower case. Longer names come first, so that `example` does not match the start of `example.org`.
     hosts: Vec<String>,
     mesh: Vec<IpNet>,
@@ -39,7 +39,10 @@ impl Masks {
 
 impl Redactor {
     /// Masks `hosts` wherever they occur, and keeps addresses within the prefixes of `mesh`.
-    pub fn new(hosts: impl IntoIterator<Item = String>, mesh: impl IntoIterator<Item = IpNet>) -> Self {
+    pub(crate) fn new(
+        hosts: impl IntoIterator<Item = String>,
+        mesh: impl IntoIterator<Item = IpNet>,
+    ) -> Self {
         let is_name = |host: &String| !host.is_empty() && host.parse::<IpAddr>().is_err();
         let hosts = hosts.into_iter().map(|host| host.trim_end_matches('.').to_ascii_lowercase());
         let mut hosts: Vec<String> = hosts.filter(is_name).collect();
@@ -50,7 +53,7 @@ impl Redactor {
 
     /// Returns `text` with all sensitive data masked.
     #[must_use]
-    pub fn mask(&self, text: &str) -> String {
+    pub(crate) fn mask(&self, text: &str) -> String {
         let mut masks = Masks::default();
         let mut masked = String::with_capacity(text.len());
         for piece in scan::pieces(text, &self.hosts) {

@@ -19,7 +19,7 @@ impl RestoreHost {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         // systemd sets this variable for commands that run after a service (systemd.exec(5)).
         let is_restart = std::env::var_os("SERVICE_RESULT").is_some();
-        let restored = daemon::restore_host(&context.paths.state_dir, is_restart)?;
+        let restored = driver::restore_host(&context.paths.state_dir, is_restart)?;
         if context.json() {
             return context.print_json(&json!({ "restored": restored }));
         }

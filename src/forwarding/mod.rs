@@ -68,7 +68,7 @@ pub struct Forwarding {
 
 /// The name of a network's nftables table. `hopmesh-NETWORK-exit` is a kill switch, and strangers choose the names of
 /// their networks, so such a name gets a character that no network's name contains.
-pub(crate) fn table_name(network: &str) -> String {
+pub fn table_name(network: &str) -> String {
     let end = if network.ends_with("-exit") { "_" } else { "" };
     format!("hopmesh-{network}{end}")
 }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-pub(crate) use ::consensus::{Guard, Seat, is_installed, members, owner};
+pub(crate) use work_consensus::{Guard, Seat, is_installed, members, owner};
 use work_model::{Error, NodeId, Workload};
 use work_placement::{Head, Spec, View};
 
@@ -32,7 +32,7 @@ pub(crate) fn found(
         replicas,
         selector,
         forbidden,
-        needs: ::consensus::MEMBER_NEEDS,
+        needs: work_consensus::MEMBER_NEEDS,
         ..Spec::default()
     };
     head.founders = work_placement::founders(view, &spec).map_err(|unable| {

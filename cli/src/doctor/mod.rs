@@ -19,31 +19,33 @@ mod state;
 mod tun;
 mod version;
 
-pub use outcome::{Finding, Outcome, Trouble};
+#[cfg(test)]
+pub(crate) use outcome::Trouble;
+pub(crate) use outcome::{Finding, Outcome};
 
 use config::Settings;
 use sdk::Paths;
 
 /// The input of all checks. Answers of the daemon are missing if it was not reached or did not respond.
 #[derive(Debug)]
-pub struct Inputs {
+pub(crate) struct Inputs {
     /// The name of the network.
-    pub network: String,
+    pub(crate) network: String,
     /// The command for this network: `hopmesh`, with `--network` if it is not the default network.
-    pub program: String,
+    pub(crate) program: String,
     /// The paths of the network's files.
-    pub paths: Paths,
+    pub(crate) paths: Paths,
     /// The configuration, or why it cannot be read.
-    pub settings: Result<Settings, String>,
+    pub(crate) settings: Result<Settings, String>,
     /// Process ID and user ID of the daemon. `None` if it is not running or this user cannot reach its socket.
-    pub daemon: Option<(u32, u32)>,
+    pub(crate) daemon: Option<(u32, u32)>,
     /// Whether the daemon was reached, with its answers.
-    pub reached: Reached,
+    pub(crate) reached: Reached,
 }
 
 /// The result of connecting to the daemon.
 #[derive(Debug)]
-pub enum Reached {
+pub(crate) enum Reached {
     /// The daemon responded.
     Up(Box<Answers>),
     /// No daemon is running.
@@ -56,11 +58,11 @@ pub enum Reached {
 
 /// The daemon's responses.
 #[derive(Debug)]
-pub struct Answers {
+pub(crate) struct Answers {
     /// The response to `status`.
-    pub status: api::StatusReply,
+    pub(crate) status: api::StatusReply,
     /// The response to `netcheck`.
-    pub netcheck: api::NetcheckReply,
+    pub(crate) netcheck: api::NetcheckReply,
 }
 
 impl Inputs {
@@ -96,6 +98,6 @@ const CHECKS: [Check; 12] = [
 
 /// Runs all checks. This takes a few seconds at most, because every wait has a timeout.
 #[must_use]
-pub fn examine(around: &Inputs) -> Vec<Finding> {
+pub(crate) fn examine(around: &Inputs) -> Vec<Finding> {
     CHECKS.iter().map(|&(check, look)| Finding { check, outcome: look(around) }).collect()
 }

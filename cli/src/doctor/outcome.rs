@@ -2,16 +2,16 @@
 
 /// A check with its result.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Finding {
+pub(crate) struct Finding {
     /// The name of the check.
-    pub check: &'static str,
+    pub(crate) check: &'static str,
     /// The result.
-    pub outcome: Outcome,
+    pub(crate) outcome: Outcome,
 }
 
 /// The result of a check, from best to worst.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
+pub(crate) enum Outcome {
     /// No problem was found. Contains a summary.
     Ok(String),
     /// The check could not run, for this reason.
@@ -24,11 +24,11 @@ pub enum Outcome {
 
 /// A problem with its solution.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Trouble {
+pub(crate) struct Trouble {
     /// Description of the problem.
-    pub reason: String,
+    pub(crate) reason: String,
     /// How to solve it.
-    pub to_do: String,
+    pub(crate) to_do: String,
 }
 
 impl Outcome {
@@ -79,7 +79,7 @@ impl Outcome {
 
     /// The severity: a higher rank is worse.
     #[must_use]
-    pub fn rank(&self) -> u8 {
+    pub(crate) fn rank(&self) -> u8 {
         match self {
             Self::Ok(_) => 0,
             Self::Skipped(_) => 1,
@@ -90,7 +90,7 @@ impl Outcome {
 
     /// The name of this outcome in text and JSON output.
     #[must_use]
-    pub fn word(&self) -> &'static str {
+    pub(crate) fn word(&self) -> &'static str {
         match self {
             Self::Ok(_) => "ok",
             Self::Skipped(_) => "skipped",
@@ -101,7 +101,7 @@ impl Outcome {
 
     /// The summary, or the description of the problem.
     #[must_use]
-    pub fn reason(&self) -> &str {
+    pub(crate) fn reason(&self) -> &str {
         match self {
             Self::Ok(text) | Self::Skipped(text) => text,
             Self::Warning(trouble) | Self::Failed(trouble) => &trouble.reason,
@@ -110,7 +110,7 @@ impl Outcome {
 
     /// The solution; `None` if no problem was found.
     #[must_use]
-    pub fn to_do(&self) -> Option<&str> {
+    pub(crate) fn to_do(&self) -> Option<&str> {
         match self {
             Self::Ok(_) | Self::Skipped(_) => None,
             Self::Warning(trouble) | Self::Failed(trouble) => Some(&trouble.to_do),

@@ -5,8 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 
 use serde_json::{Value, json};
 
-use super::super::doctor::{findings_json, lines};
 use super::{FakeDaemon, hopmesh, status};
+use crate::doctor::command::{findings_json, lines};
 use crate::doctor::{Finding, Outcome, Trouble};
 
 /// All checks in order, without problems.
