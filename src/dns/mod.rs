@@ -63,6 +63,8 @@ mod message;
 mod reverse;
 mod server;
 #[cfg(test)]
+mod tests;
+#[cfg(test)]
 mod world;
 
 use std::collections::BTreeSet;

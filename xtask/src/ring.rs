@@ -143,7 +143,7 @@ fn long(runner: &Runner<'_>, programs: &[Program], outcome: &mut RingResults) {
         outcome.add(program.name.clone(), result.counts, result.is_success);
     }
     outcome.expect_tests(LONG, total);
-    outcome.count(workspace("test", ["--test", "seeds"]).env("HOPMESH_SIM_SEEDS", LONG_SEEDS));
+    outcome.count(workspace("test", ["--test", "networks", "seeds::"]).env("HOPMESH_SIM_SEEDS", LONG_SEEDS));
 }
 
 fn lint(outcome: &mut RingResults) {

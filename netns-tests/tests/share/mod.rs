@@ -1,5 +1,6 @@
 //! The add-on `hopmesh-share`.
 
+mod directory;
 mod examples;
 mod hostile;
 mod https;

@@ -37,7 +37,7 @@ fn play(run: Play, seed: u64, keep_lines: bool) -> Result<(), String> {
 
 fn complaint(test: &str, seed: u64, why: &str) -> String {
     format!(
-        "seed {seed} failed: {why}\nreproduce: HOPMESH_SIM_SEED={seed} cargo test -p hopmesh-sim --test seeds {test}"
+        "seed {seed} failed: {why}\nreproduce: HOPMESH_SIM_SEED={seed} cargo test -p hopmesh-sim seeds::{test}"
     )
 }
 

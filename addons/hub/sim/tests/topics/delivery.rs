@@ -2,7 +2,7 @@
 
 use hub_engine::Grants;
 
-use crate::client::{Client, NOTHING, SECOND, counter, mesh, numbers, packet, text};
+use super::client::{Client, NOTHING, SECOND, counter, mesh, numbers, packet, text};
 
 #[test]
 fn links_carry_only_subscribed_messages() {

@@ -2,7 +2,7 @@
 
 use hub_engine::{Action, Engine, Grants};
 
-use crate::client::{Client, Mesh, NOTHING, SECOND, counter, mesh, packet, text};
+use super::client::{Client, Mesh, NOTHING, SECOND, counter, mesh, packet, text};
 
 fn limited() -> Grants {
     Grants(vec![(Action::Publish, "out/#".into()), (Action::Subscribe, "in/#".into())])

@@ -2,7 +2,7 @@
 
 use hub_engine::{Engine, Grants};
 
-use crate::client::{Client, Mesh, SECOND, counter, mesh, numbers, packet, text};
+use super::client::{Client, Mesh, SECOND, counter, mesh, numbers, packet, text};
 
 const CONNECT_V5: &[u8] = b"\0\x04MQTT\x05\x02\0\0\0\0\0";
 

@@ -3,7 +3,7 @@
 use hub_broker::{Broker, TopicSummary};
 use hub_engine::{Grants, Start};
 
-use crate::client::{Client, Mesh, NOTHING, SECOND, beginning, counter, mesh};
+use super::client::{Client, Mesh, NOTHING, SECOND, beginning, counter, mesh};
 
 /// The retained messages that a new subscriber receives.
 fn fetch(mesh: &mut Mesh, hub: usize) -> Vec<String> {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::client::{Client, Mesh, NOTHING, SECOND, counter, mesh, numbers};
+use super::client::{Client, Mesh, NOTHING, SECOND, counter, mesh, numbers};
 
 const GROUP: &str = "$share/workers/jobs";
 

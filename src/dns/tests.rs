@@ -1,14 +1,10 @@
 //! Tests the DNS server on loopback with `dig`, and with messages that no correct client sends.
 
-#![expect(clippy::unwrap_used, reason = "in a test, a panic that names the line is what is wanted")]
-
 mod asking;
 mod browsing;
 mod evil;
 mod serving;
 mod shapes;
-#[path = "../../src/dns/world.rs"]
-mod world;
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
@@ -17,8 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use hopmesh::dns::{Dns, Domain};
 use overlay::Zone;
+
+use super::{Dns, Domain, world};
 
 /// Timeout for answers.
 const PATIENCE: Duration = Duration::from_secs(30);

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use hopmesh::dns::{Dns, Domain, Forwarding, LookupRequest};
 use overlay::Zone;
 use tokio::sync::mpsc;
 
 use super::{Served, ask, hear, laptop, outcome, question, say, world};
+use crate::dns::{Dns, Domain, Forwarding, LookupRequest};
 
 const SERVFAIL: u8 = 2;
 const NXDOMAIN: u8 = 3;

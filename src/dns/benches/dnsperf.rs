@@ -4,7 +4,7 @@
 //! server's thread, because dnsperf and the server share the machine. The server has one core, dnsperf's two threads another. What
 //! a loop does that turns every question around without a look at it is measured as well: that much is dnsperf and the kernel.
 
-#[path = "../src/dns/world.rs"]
+#[path = "../world.rs"]
 mod world;
 
 use std::fs;

@@ -2,7 +2,6 @@
 
 #![cfg(test)]
 
-#[path = "channels/program.rs"]
 mod program;
 
 use std::collections::BTreeMap;

@@ -2,6 +2,8 @@
 //! licences and sources of packages, and clippy's bans. Each rule is a function that returns the violations, so that
 //! other tests can break the rule and check that it is noticed.
 
+#![cfg(test)]
+
 mod arrows;
 mod bans;
 mod claims;
@@ -16,7 +18,7 @@ use std::path::{Path, PathBuf};
 
 /// The root folder of the repository.
 fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this package is tests/architecture")
 }
 
 /// Parses a TOML file of the repository.

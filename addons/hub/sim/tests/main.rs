@@ -1,0 +1,4 @@
+//! Several hubs in virtual time.
+
+mod channels;
+mod topics;

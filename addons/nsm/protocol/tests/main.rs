@@ -1,0 +1,4 @@
+//! Tests of NSM's transport and of its generated code.
+
+mod generated;
+mod path;

@@ -1,0 +1,4 @@
+//! Tests of configuration files.
+
+mod example;
+mod parse;
