@@ -32,7 +32,7 @@ const fn above(name: &'static str, folder: &'static str, may: &'static [&'static
 }
 
 /// All crates of the workspace. Add new crates here first.
-pub(crate) const CRATES: [Crate; 35] = [
+pub(crate) const CRATES: &[Crate] = &[
     below("hopmesh-wire", "wire", &[]),
     below("hopmesh-nat", "nat", &["hopmesh-wire"]),
     below("hopmesh-routing", "routing", &["hopmesh-wire"]),
@@ -72,6 +72,23 @@ pub(crate) const CRATES: [Crate; 35] = [
             "hopmesh-api",
             "hopmesh-config",
             "hopmesh-overlay",
+            "hopmesh-platform",
+            "hopmesh-policy",
+            "hopmesh-sdk",
+            "hopmesh-wire",
+        ],
+    ),
+    above("hopmesh-platform", "platform", &["hopmesh-overlay", "hopmesh-sdk", "hopmesh-wire"]),
+    above("hopmesh-daemon", "daemon", &["hopmesh"]),
+    above(
+        "hopmesh-cli",
+        "cli",
+        &[
+            "hopmesh",
+            "hopmesh-api",
+            "hopmesh-config",
+            "hopmesh-overlay",
+            "hopmesh-platform",
             "hopmesh-policy",
             "hopmesh-sdk",
             "hopmesh-wire",
@@ -80,7 +97,7 @@ pub(crate) const CRATES: [Crate; 35] = [
     above(
         "hopmesh-netns-tests",
         "netns-tests",
-        &["hopmesh", "hopmesh-api", "hopmesh-hostile", "hopmesh-wire"],
+        &["hopmesh", "hopmesh-api", "hopmesh-hostile", "hopmesh-platform", "hopmesh-wire"],
     ),
     above("hopmesh-nsm-protocol", "addons/nsm/protocol", &["hopmesh-api", "hopmesh-sdk"]),
     above("hopmesh-nsm-helper", "addons/nsm/helper", &["hopmesh-api", "hopmesh-sdk"]),
@@ -127,6 +144,7 @@ pub(crate) const CRATES: [Crate; 35] = [
         &["hopmesh-api", "hopmesh-sdk", "hopmesh-share-dht", "hopmesh-share-https"],
     ),
     above("hopmesh-hostile", "netns-tests/hostile", &["hopmesh-overlay", "hopmesh-wire"]),
+    above("hopmesh-architecture", "tests/architecture", &[]),
     above("xtask", "xtask", &[]),
 ];
 
@@ -169,7 +187,7 @@ fn wrong_arrows(graph: &Graph) -> Vec<String> {
             }
         }
     }
-    for known in &CRATES {
+    for known in CRATES {
         if !graph.members().any(|(_, package)| package.name == known.name) {
             wrong.push(format!("{} is in the table but not in the workspace", known.name));
         }

@@ -119,6 +119,8 @@ fn begins_module(lines: &[&str]) -> bool {
 }
 
 fn is_test(path: &Path) -> bool {
+    // The simulator and the bodies of the fuzz targets are in the folder `tests`, but obey the bans.
+    let path = path.strip_prefix("tests").unwrap_or(path);
     path.components()
         .any(|part| ["tests", "tests.rs", "benches", "examples"].iter().any(|name| part.as_os_str() == *name))
 }
@@ -150,7 +152,7 @@ fn the_lint_is_denied_in_every_crate() {
     let workspace = crate::toml("Cargo.toml");
     let level = workspace["workspace"]["lints"]["clippy"]["disallowed_methods"].as_str();
     assert!(matches!(level, Some("deny" | "forbid")), "{level:?}");
-    for known in &CRATES {
+    for known in CRATES {
         let folder = if known.folder == "src" { "." } else { known.folder };
         assert_none(&wrong_lints(known, &crate::toml(&format!("{folder}/Cargo.toml"))));
     }
@@ -208,4 +210,5 @@ fn a_lifted_ban_is_noticed_unless_a_test_lifts_it() {
     assert_eq!(lifts(&format!("#[cfg(test)]\nuse x;\n{lifting}\nfn f() {{}}\n")), [3]);
     assert!(is_test(Path::new("wire/tests/vectors.rs")) && is_test(Path::new("nat/src/probe/tests.rs")));
     assert!(!is_test(Path::new("wire/src/contests.rs")));
+    assert!(!is_test(Path::new("tests/sim/src/world.rs")));
 }

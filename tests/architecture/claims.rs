@@ -21,23 +21,7 @@ fn wrong_claims(page: &str, code: &str) -> Vec<String> {
 
 #[test]
 fn each_claim_names_tests_that_exist() {
-    let folders = [
-        "netns-tests",
-        "overlay",
-        "policy",
-        "wire",
-        "src",
-        "nat",
-        "registry",
-        "tests",
-        "hub",
-        "nsm",
-        "work",
-        "share",
-        "sim",
-    ];
-    let sources = folders.iter().flat_map(|folder| sources_below(&root().join(folder)));
-    let code: String = sources.map(|path| text(&path)).collect();
+    let code: String = sources_below(root()).iter().map(|path| text(path)).collect();
     let page = text(&root().join("SECURITY.md"));
     assert!(page.matches("\n| ").count() > 20, "the page has its claims");
     assert_none(&wrong_claims(&page, &code));

@@ -37,13 +37,16 @@ fn sources_below(folder: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// All files below a folder, sorted.
+/// All files below a folder, sorted, except those of git and of builds.
 fn files_below(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut folders = vec![folder.to_owned()];
     while let Some(folder) = folders.pop() {
         let entries = std::fs::read_dir(&folder).unwrap_or_else(|e| panic!("{}: {e}", folder.display()));
         for path in entries.map(|entry| entry.expect("a folder that could be opened").path()) {
+            if path.ends_with("target") || path.ends_with(".git") {
+                continue;
+            }
             if path.is_dir() {
                 folders.push(path);
             } else {

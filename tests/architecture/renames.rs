@@ -1,9 +1,9 @@
-//! Checks that only `program::durable` renames files, so that no write-and-rename routine can forget a sync.
+//! Checks that only `sdk::durable` renames files, so that no write-and-rename routine can forget a sync.
 
 use crate::{assert_none, root, sources_below, text};
 
 /// The folders of all programs that users run.
-const FOLDERS: [&str; 7] = ["api", "hub", "nsm", "program", "share", "src", "work"];
+const FOLDERS: [&str; 6] = ["addons", "api", "cli", "daemon", "platform", "src"];
 const ALLOWED: &str = "api/sdk/src/durable.rs";
 
 /// Whether code outside its tests renames a file, through the standard library, tokio, rustix or tempfile.
@@ -20,9 +20,9 @@ fn only_one_module_renames_files() {
     let mut wrong = Vec::new();
     for path in sources {
         let name = path.strip_prefix(root()).unwrap().display().to_string();
-        let is_test = name.contains("/tests/") || name.ends_with("/tests.rs");
+        let is_test = name.contains("/tests/") || name.contains("/benches/") || name.ends_with("/tests.rs");
         if !is_test && name != ALLOWED && renames(&text(&path)) {
-            wrong.push(format!("{name} renames a file: use `program::durable`"));
+            wrong.push(format!("{name} renames a file: use `sdk::durable`"));
         }
     }
     assert_none(&wrong);
