@@ -6,7 +6,6 @@
 
 mod candidates;
 mod escalation;
-mod hearsay;
 mod lifetime;
 mod limits;
 mod observe;
@@ -15,6 +14,7 @@ mod paths;
 mod punch;
 mod remote;
 mod topology;
+mod unverified;
 
 pub use candidates::{Candidates, Source};
 pub use escalation::{Attempt, Escalation, Step};

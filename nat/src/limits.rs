@@ -60,18 +60,18 @@ pub(crate) const DIALLED_MAX: usize = 12;
 /// Datagrams sent to an unverified network before the first pause: an initiation, and its repetition to some of the
 /// addresses there. If twenty members look for a peer that announced a victim's addresses, the victim receives a
 /// hundred datagrams in the first minute.
-pub(crate) const HEARSAY_AT_ONCE: u32 = 3;
+pub(crate) const UNVERIFIED_AT_ONCE: u32 = 3;
 /// The same limit for a node without other peers, which nobody can help to find this one. Two such nodes behind NATs
 /// try each other every 2 s for 30 s.
-pub(crate) const HEARSAY_ALONE: u32 = 30;
+pub(crate) const UNVERIFIED_ALONE: u32 = 30;
 /// The first pause. Each further pause is twice as long.
-pub(crate) const HEARSAY_PAUSE: Duration = Duration::from_secs(10);
+pub(crate) const UNVERIFIED_PAUSE: Duration = Duration::from_secs(10);
 /// Datagrams after the first pause, the last one some hours later. After that, the peer has to connect to us.
-pub(crate) const HEARSAY_TRIES_MAX: u32 = 10;
+pub(crate) const UNVERIFIED_TRIES_MAX: u32 = 10;
 /// A newer address record resets these counters, at most this often.
-pub(crate) const HEARSAY_RENEW_AFTER: Duration = Duration::from_secs(60);
+pub(crate) const UNVERIFIED_RENEW_AFTER: Duration = Duration::from_secs(60);
 /// Maximum number of networks tracked per peer; more than a peer has addresses.
-pub(crate) const HEARSAY_NETWORKS_MAX: usize = 24;
+pub(crate) const UNVERIFIED_NETWORKS_MAX: usize = 24;
 /// Maximum number of addresses that a punch probes.
 pub(crate) const TARGETS_MAX: usize = 8;
 /// Maximum number of hops in a circuit.

@@ -18,13 +18,13 @@ mod poll;
 mod primary;
 
 use crate::candidates::{Candidates, Source};
-use crate::hearsay::{AddressBlock, Hearsay};
 use crate::limits::{CHALLENGE_TIME, LOOK_ACTIVE, PROBE_ACTIVE_INTERVAL, PROBE_IDLE_INTERVAL, PROBES_MAX};
 use crate::punch::is_private;
 use crate::remote::{Remote, SocketId};
+use crate::unverified::{AddressBlock, UnverifiedAddressBudget};
 use challenge::Challenge;
 pub use primary::Traffic;
-use primary::{Haste, Liveness, Primary};
+use primary::{Liveness, Primary, RetryUrgency};
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -91,9 +91,9 @@ pub struct Paths {
     /// A TCP stream that may lead to the peer.
     stream: Option<Remote>,
     queue: VecDeque<Remote>,
-    hearsay: Hearsay,
+    unverified: UnverifiedAddressBudget,
     /// The same limit for probes that open a direct path.
-    punched: Hearsay,
+    punched: UnverifiedAddressBudget,
     /// Networks in which a hop observes the peer.
     observed: Vec<AddressBlock>,
     suspicion: bool,
@@ -120,8 +120,8 @@ impl Paths {
             circuit: None,
             stream: None,
             queue: VecDeque::new(),
-            hearsay: Hearsay::default(),
-            punched: Hearsay::default(),
+            unverified: UnverifiedAddressBudget::default(),
+            punched: UnverifiedAddressBudget::default(),
             observed: vec![],
             suspicion: false,
             idle_interval: PROBE_IDLE_INTERVAL,
@@ -187,11 +187,11 @@ impl Paths {
 
     /// Removes targets that the peer has only announced and that did not answer often enough. The remaining ones are
     /// charged with `times` datagrams.
-    pub fn limit_hearsay(&mut self, targets: &mut Vec<Remote>, times: u32, is_alone: bool, now: Instant) {
+    pub fn limit_unverified(&mut self, targets: &mut Vec<Remote>, times: u32, is_alone: bool, now: Instant) {
         let (primary, remembered) = (self.primary(), self.candidates.remembered());
         targets.retain(|remote| match remote.candidate() {
             Some(candidate) if Some(*remote) != primary && !remembered.contains(&candidate) => {
-                self.hearsay.take(candidate.socket_address().ip(), times, is_alone, now)
+                self.unverified.take(candidate.socket_address().ip(), times, is_alone, now)
             }
             Some(_) | None => true,
         });
@@ -216,7 +216,7 @@ impl Paths {
 
     /// The peer has just published an address record.
     pub fn handle_sign_of_life(&mut self, now: Instant) {
-        self.hearsay.renew(now);
+        self.unverified.renew(now);
     }
 
     /// Replaces the candidates of a source. They are probed when the primary path does not answer.
@@ -265,7 +265,7 @@ impl Paths {
     /// A better path may exist: probes all candidates.
     pub fn handle_upgrade(&mut self, now: Instant) {
         let mut targets = self.targets();
-        self.limit_hearsay(&mut targets, 1, false, now);
+        self.limit_unverified(&mut targets, 1, false, now);
         self.queue.extend(targets);
     }
 
@@ -313,12 +313,12 @@ impl Paths {
     /// address; the others follow soon if it does not answer. Such changes arrive in bursts, and later ones do not
     /// extend the deadline.
     pub fn handle_local_change(&mut self, now: Instant) {
-        self.hearsay.forget();
+        self.unverified.forget();
         self.punched.forget();
         if let Some(primary) = &mut self.primary {
             if matches!(primary.liveness, Liveness::Alive { .. }) {
                 let next = now + primary.silence_timeout().min(CHALLENGE_TIME);
-                primary.liveness = Liveness::Suspect { unanswered: 0, next, haste: Haste::InUse };
+                primary.liveness = Liveness::Suspect { unanswered: 0, next, urgency: RetryUrgency::InUse };
             }
             self.queue.push_back(primary.remote);
         }

@@ -515,11 +515,11 @@ pub const DHT_PING_INTERVAL: Duration = Duration::from_secs(25);
 pub const RENDEZVOUS_POINTS_MAX: usize = 4;
 /// Rendezvous records are looked up more often for this long after an invite was created or its admin started: the user
 /// may be setting up the new machine.
-pub const RENDEZVOUS_YOUNG_TIME: Duration = Duration::from_secs(600);
+pub const NEW_INVITE_TIME: Duration = Duration::from_secs(600);
 /// The interval during that time and while a joiner is present: as long as a lookup takes.
-pub const RENDEZVOUS_LOOK_YOUNG: Duration = Duration::from_secs(5);
+pub const NEW_INVITE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval afterwards. It fits into [`RENDEZVOUS_PATIENCE`], which is how long a joiner waits.
-pub const RENDEZVOUS_LOOK_OLD: Duration = Duration::from_secs(60);
+pub const OLD_INVITE_POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// Minimum time between two rendezvous records: DHT nodes limit how much an address stores.
 pub const RENDEZVOUS_PUT_PAUSE: Duration = Duration::from_secs(5);
 /// Addresses of a joiner to which openers are sent: enough for two NATs and both address families.
@@ -541,7 +541,7 @@ pub const JOINER_LOOK_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval at which a joiner renews its rendezvous record, so that the issuer keeps sending openers.
 pub const JOINER_PUT_AGAIN: Duration = Duration::from_secs(20);
 /// A joiner accepts replies to this many of its latest rendezvous records.
-pub const JOINER_WORDS_KEPT: usize = 3;
+pub const RENDEZVOUS_RECORDS_MAX: usize = 3;
 /// A joiner that has published a rendezvous record gives up after this long.
 pub const RENDEZVOUS_PATIENCE: Duration = Duration::from_secs(120);
 /// Longest path of a health check, in bytes: longer than any in practice, and the request still fits into one small segment.

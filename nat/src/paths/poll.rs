@@ -1,6 +1,6 @@
 //! Deadlines of the paths to a peer: traffic checks, probes, retries and the loss of a path.
 
-use super::{Haste, Liveness, Output, Paths, Traffic, WaitReason};
+use super::{Liveness, Output, Paths, RetryUrgency, Traffic, WaitReason};
 use crate::limits::{
     LOOK_ACTIVE, LOOK_EARLY, LOOK_INTERVAL, PROBE_ACTIVE_INTERVAL, PROBE_ALL_EVERY, PROBE_IDLE_PAUSE,
     PROBE_TIMEOUT, PROBE_TRIES,
@@ -49,11 +49,11 @@ impl Paths {
             }
             Liveness::Alive { .. } => self.look(traffic, now),
             // The path was only slow, so it gets the normal timeout.
-            Liveness::Suspect { unanswered: 0, haste: Haste::Silent, .. }
+            Liveness::Suspect { unanswered: 0, urgency: RetryUrgency::Silent, .. }
                 if traffic.received != self.traffic.received =>
             {
                 let next = primary.last_probe + primary.timeout();
-                primary.liveness = Liveness::Suspect { unanswered: 0, next, haste: Haste::InUse };
+                primary.liveness = Liveness::Suspect { unanswered: 0, next, urgency: RetryUrgency::InUse };
                 self.primary = Some(primary);
                 self.poll_output(traffic, now)
             }
@@ -64,8 +64,8 @@ impl Paths {
                 self.handle_close();
                 Output::Lost
             }
-            Liveness::Suspect { unanswered, haste, .. } => {
-                let is_idle = haste == Haste::Idle && traffic.sent == self.traffic.sent;
+            Liveness::Suspect { unanswered, urgency, .. } => {
+                let is_idle = urgency == RetryUrgency::Idle && traffic.sent == self.traffic.sent;
                 self.miss(unanswered, is_idle, now);
                 self.poll_output(traffic, now)
             }
@@ -84,14 +84,14 @@ impl Paths {
         // Traffic may have stopped because the path failed.
         let active_due = primary.last_probe + PROBE_ACTIVE_INTERVAL;
         if is_silent || now >= idle_due || (self.has_flowed && now >= active_due) {
-            let (haste, timeout) = match (is_silent, self.has_flowed) {
-                (true, _) => (Haste::Silent, primary.silence_timeout()),
-                (false, true) => (Haste::InUse, primary.timeout()),
-                (false, false) => (Haste::Idle, PROBE_TIMEOUT),
+            let (urgency, timeout) = match (is_silent, self.has_flowed) {
+                (true, _) => (RetryUrgency::Silent, primary.silence_timeout()),
+                (false, true) => (RetryUrgency::InUse, primary.timeout()),
+                (false, false) => (RetryUrgency::Idle, PROBE_TIMEOUT),
             };
             self.has_flowed = false;
             primary.last_probe = now;
-            primary.liveness = Liveness::Suspect { unanswered: 0, next: now + timeout, haste };
+            primary.liveness = Liveness::Suspect { unanswered: 0, next: now + timeout, urgency };
             self.primary = Some(primary);
             return self.probe(primary.remote, now);
         }
@@ -108,12 +108,12 @@ impl Paths {
     fn miss(&mut self, unanswered: u32, is_idle: bool, now: Instant) {
         let Some(primary) = &mut self.primary else { return };
         primary.answers.note(false);
-        let (haste, pause) = if is_idle {
-            (Haste::Idle, PROBE_IDLE_PAUSE)
+        let (urgency, pause) = if is_idle {
+            (RetryUrgency::Idle, PROBE_IDLE_PAUSE)
         } else {
-            (Haste::InUse, primary.silence_timeout() / 2)
+            (RetryUrgency::InUse, primary.silence_timeout() / 2)
         };
-        primary.liveness = Liveness::Suspect { unanswered: unanswered + 1, next: now + pause, haste };
+        primary.liveness = Liveness::Suspect { unanswered: unanswered + 1, next: now + pause, urgency };
         self.suspicion = unanswered == 0;
         let is_direct = primary.remote.is_direct();
         let asks_all = unanswered.is_multiple_of(PROBE_ALL_EVERY);
@@ -124,7 +124,7 @@ impl Paths {
             Remote::Stream(_) | Remote::Circuit(_) => true,
         };
         let mut asked: Vec<Remote> = self.targets().into_iter().filter(is_asked).collect();
-        self.limit_hearsay(&mut asked, 1, false, now);
+        self.limit_unverified(&mut asked, 1, false, now);
         self.queue.extend(asked);
     }
 

@@ -19,12 +19,12 @@ pub struct Traffic {
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Liveness {
     Alive { next: Instant },
-    Suspect { unanswered: u32, next: Instant, haste: Haste },
+    Suspect { unanswered: u32, next: Instant, urgency: RetryUrgency },
 }
 
 /// The urgency of a retry on a path that has not answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Haste {
+pub(super) enum RetryUrgency {
     /// We send packets but receive nothing.
     Silent,
     /// The path carries packets, or did so recently.

@@ -9,7 +9,7 @@
 use crate::identity::Identity;
 use crate::limits::{
     DHT_LOOKUP_TIME, DHT_PING_INTERVAL, DHT_PINGED_MAX, JOINER_LOOK_INTERVAL, JOINER_PUT_AGAIN,
-    JOINER_WORDS_KEPT, MEETING_INTERVAL, RENDEZVOUS_PUT_PAUSE,
+    MEETING_INTERVAL, RENDEZVOUS_PUT_PAUSE, RENDEZVOUS_RECORDS_MAX,
 };
 use crate::node::{DhtEvent, DhtRequest, DhtState};
 use crate::random::Random;
@@ -262,7 +262,7 @@ impl Rendezvous {
         let address_record = AddressRecord::sign(&body, &invite.network, &identity.signing)
             .expect("candidates are bounded, and the node is the key's");
         let nonce = random.bytes();
-        if self.answers.len() >= JOINER_WORDS_KEPT {
+        if self.answers.len() >= RENDEZVOUS_RECORDS_MAX {
             self.answers.pop_front();
         }
         self.answers.push_back(self.to_joiner.seal_key().answer_to(&nonce));

@@ -188,7 +188,7 @@ fn aimed(others: usize, minutes: usize) -> Vec<usize> {
 
 #[test]
 fn a_member_that_announces_a_victim_and_leaves_has_little_sent_there() {
-    // That it ends by itself shows `nat::hearsay`.
+    // The tests of `nat::unverified` show that it ends by itself.
     let few = aimed(5, 6);
     assert!(few[0] <= 30 && few[1..].iter().all(|minute| *minute <= 10), "{few:?}");
     let many = aimed(24, 2);

@@ -3,9 +3,9 @@
 use super::lab::{Flight, Lab, Store, UNIX_S, any_member, enter_dht, entered, ping_answer, tell};
 use crate::joiner::JoinError;
 use crate::limits::{
-    CLOCK_SKEW_S, ENROLMENT_PATIENCE, OPENER_ADDRESSES_MAX, OPENER_INTERVAL, OPENER_TTLS,
-    OPENERS_PER_INVITE_MAX, OPENERS_TIME, RENDEZVOUS_LOOK_OLD, RENDEZVOUS_PATIENCE, RENDEZVOUS_POINTS_MAX,
-    RENDEZVOUS_YOUNG_TIME,
+    CLOCK_SKEW_S, ENROLMENT_PATIENCE, NEW_INVITE_TIME, OLD_INVITE_POLL_INTERVAL, OPENER_ADDRESSES_MAX,
+    OPENER_INTERVAL, OPENER_TTLS, OPENERS_PER_INVITE_MAX, OPENERS_TIME, RENDEZVOUS_PATIENCE,
+    RENDEZVOUS_POINTS_MAX,
 };
 use crate::{DhtEvent, DhtRequest, DropReason, Identity, Output, RendezvousParams};
 use nat::{Remote, SocketId};
@@ -142,9 +142,9 @@ fn mailboxes_of_the_latest_open_invites_are_looked_into_often_while_they_are_you
     store.run(&mut lab, 60);
     assert_eq!(looks(&mut store, &invites[RENDEZVOUS_POINTS_MAX + 1]), 0, "it is used");
     assert!(looks(&mut store, &invites[1]) > 0, "another has its place");
-    store.run(&mut lab, RENDEZVOUS_YOUNG_TIME.as_secs() as u32);
+    store.run(&mut lab, NEW_INVITE_TIME.as_secs() as u32);
     store.gets.clear();
-    store.run(&mut lab, 10 * RENDEZVOUS_LOOK_OLD.as_secs() as u32);
+    store.run(&mut lab, 10 * OLD_INVITE_POLL_INTERVAL.as_secs() as u32);
     let late = looks(&mut store, &invites[1]);
     assert!((7..=10).contains(&late), "{late}");
 }

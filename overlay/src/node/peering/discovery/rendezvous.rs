@@ -15,9 +15,9 @@ use super::dht::DhtRequest;
 use super::{Context, Peering};
 use crate::drops::DropReason;
 use crate::limits::{
-    CLOCK_SKEW_S, OPENER_ADDRESSES_MAX, OPENER_INTERVAL, OPENER_TTLS, OPENERS_PER_INVITE_MAX, OPENERS_TIME,
-    RENDEZVOUS_LOOK_OLD, RENDEZVOUS_LOOK_YOUNG, RENDEZVOUS_POINTS_MAX, RENDEZVOUS_PUT_PAUSE,
-    RENDEZVOUS_YOUNG_TIME,
+    CLOCK_SKEW_S, NEW_INVITE_POLL_INTERVAL, NEW_INVITE_TIME, OLD_INVITE_POLL_INTERVAL, OPENER_ADDRESSES_MAX,
+    OPENER_INTERVAL, OPENER_TTLS, OPENERS_PER_INVITE_MAX, OPENERS_TIME, RENDEZVOUS_POINTS_MAX,
+    RENDEZVOUS_PUT_PAUSE,
 };
 use crate::node::Output;
 use nat::Remote;
@@ -68,8 +68,8 @@ impl Rendezvous {
     }
 
     fn look_interval(&self, now: Instant) -> std::time::Duration {
-        let is_young = now < self.since + RENDEZVOUS_YOUNG_TIME;
-        if is_young || self.is_awaited(now) { RENDEZVOUS_LOOK_YOUNG } else { RENDEZVOUS_LOOK_OLD }
+        let is_young = now < self.since + NEW_INVITE_TIME;
+        if is_young || self.is_awaited(now) { NEW_INVITE_POLL_INTERVAL } else { OLD_INVITE_POLL_INTERVAL }
     }
 }
 
@@ -179,7 +179,7 @@ impl Peering {
                 to_issuer: Slot::to_issuer(&issued.secret),
                 to_joiner: Slot::to_joiner(&issued.secret),
                 since: now,
-                next: now + RENDEZVOUS_LOOK_YOUNG,
+                next: now + NEW_INVITE_POLL_INTERVAL,
                 word: None,
                 sequence: 0,
                 openers_left: OPENERS_PER_INVITE_MAX,

@@ -54,7 +54,7 @@ impl Peering {
         if is_better_punched {
             keep_off_the_nat(peer, &mut targets);
         }
-        peer.paths.limit_hearsay(&mut targets, secrets.len() as u32, is_alone, now);
+        peer.paths.limit_unverified(&mut targets, secrets.len() as u32, is_alone, now);
         if targets.is_empty() {
             return;
         }

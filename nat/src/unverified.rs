@@ -5,8 +5,8 @@
 //! Addresses at which the peer was reached are not limited.
 
 use crate::limits::{
-    HEARSAY_ALONE, HEARSAY_AT_ONCE, HEARSAY_NETWORKS_MAX, HEARSAY_PAUSE, HEARSAY_RENEW_AFTER,
-    HEARSAY_TRIES_MAX,
+    UNVERIFIED_ALONE, UNVERIFIED_AT_ONCE, UNVERIFIED_NETWORKS_MAX, UNVERIFIED_PAUSE, UNVERIFIED_RENEW_AFTER,
+    UNVERIFIED_TRIES_MAX,
 };
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -14,7 +14,7 @@ use std::time::Instant;
 
 /// Datagrams sent to the networks that a peer has announced.
 #[derive(Debug, Default)]
-pub(crate) struct Hearsay {
+pub(crate) struct UnverifiedAddressBudget {
     asked: VecDeque<Asked>,
     renewed: Option<Instant>,
 }
@@ -26,20 +26,20 @@ struct Asked {
     last: Instant,
 }
 
-impl Hearsay {
+impl UnverifiedAddressBudget {
     /// Returns whether this number of datagrams may be sent to an address now, and counts them. A node without other
     /// peers has a higher limit, because no other node can help it find the peer.
     pub(crate) fn take(&mut self, ip: IpAddr, datagrams: u32, is_alone: bool, now: Instant) -> bool {
         let network = AddressBlock::of(ip);
-        let at_once = if is_alone { HEARSAY_ALONE } else { HEARSAY_AT_ONCE };
+        let at_once = if is_alone { UNVERIFIED_ALONE } else { UNVERIFIED_AT_ONCE };
         let Some(asked) = self.asked.iter_mut().find(|asked| asked.network == network) else {
-            self.asked.truncate(HEARSAY_NETWORKS_MAX - 1);
+            self.asked.truncate(UNVERIFIED_NETWORKS_MAX - 1);
             self.asked.push_front(Asked { network, datagrams, last: now });
             return true;
         };
         if asked.datagrams >= at_once {
             let tries = asked.datagrams - at_once;
-            if tries >= HEARSAY_TRIES_MAX || now < asked.last + HEARSAY_PAUSE * (1 << tries) {
+            if tries >= UNVERIFIED_TRIES_MAX || now < asked.last + UNVERIFIED_PAUSE * (1 << tries) {
                 return false;
             }
         }
@@ -49,9 +49,9 @@ impl Hearsay {
     }
 
     /// The peer has just published a new address record. This resets the counters, at most once per
-    /// [`HEARSAY_RENEW_AFTER`].
+    /// [`UNVERIFIED_RENEW_AFTER`].
     pub(crate) fn renew(&mut self, now: Instant) {
-        if self.renewed.is_none_or(|renewed| now >= renewed + HEARSAY_RENEW_AFTER) {
+        if self.renewed.is_none_or(|renewed| now >= renewed + UNVERIFIED_RENEW_AFTER) {
             self.renewed = Some(now);
             self.asked.clear();
         }
@@ -82,38 +82,38 @@ mod tests {
     use std::time::Duration;
 
     /// Number of datagrams permitted to one network in each minute, with two requests a second.
-    fn minutes(hearsay: &mut Hearsay, is_alone: bool, count: u64) -> Vec<usize> {
+    fn minutes(budget: &mut UnverifiedAddressBudget, is_alone: bool, count: u64) -> Vec<usize> {
         #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
         let start = Instant::now();
         let mut minute = |minute: u64| {
             let at = |half: u64| start + Duration::from_secs(minute * 60) + Duration::from_millis(half * 500);
             let ip = |half: u64| IpAddr::from([192, 0, 2, half as u8]);
-            (0..120).filter(|half| hearsay.take(ip(*half), 1, is_alone, at(*half))).count()
+            (0..120).filter(|half| budget.take(ip(*half), 1, is_alone, at(*half))).count()
         };
         (0..count).map(&mut minute).collect()
     }
 
     #[test]
     fn a_silent_network_is_probed_five_times_a_minute_and_finally_abandoned() {
-        let all = minutes(&mut Hearsay::default(), false, 24 * 60);
+        let all = minutes(&mut UnverifiedAddressBudget::default(), false, 24 * 60);
         assert_eq!(all[0], 5);
         assert!(all[1..].iter().all(|count| *count <= 1));
-        assert_eq!(all.iter().sum::<usize>() as u32, HEARSAY_AT_ONCE + HEARSAY_TRIES_MAX);
+        assert_eq!(all.iter().sum::<usize>() as u32, UNVERIFIED_AT_ONCE + UNVERIFIED_TRIES_MAX);
         assert_eq!(all[12 * 60..].iter().sum::<usize>(), 0);
-        assert!(minutes(&mut Hearsay::default(), true, 1)[0] <= 40);
+        assert!(minutes(&mut UnverifiedAddressBudget::default(), true, 1)[0] <= 40);
     }
 
     #[test]
     fn a_peers_own_announcement_counts_once_a_minute() {
-        let mut hearsay = Hearsay::default();
+        let mut budget = UnverifiedAddressBudget::default();
         #[expect(clippy::disallowed_methods, reason = "virtual time counts from any instant")]
         let start = Instant::now();
         let ip = IpAddr::from([192, 0, 2, 1]);
         let mut sent = 0;
         for second in 0..60 {
             let now = start + Duration::from_secs(second);
-            hearsay.renew(now);
-            sent += (0..10).filter(|_| hearsay.take(ip, 1, false, now)).count();
+            budget.renew(now);
+            sent += (0..10).filter(|_| budget.take(ip, 1, false, now)).count();
         }
         assert_eq!(sent, 5);
     }
