@@ -40,7 +40,7 @@ pub fn debian() -> Result<PathBuf, String> {
 ///
 /// # Errors
 /// Returns the reason if this machine cannot create it.
-pub fn debian_for_workloads() -> Result<PathBuf, String> {
+pub(crate) fn debian_for_workloads() -> Result<PathBuf, String> {
     let basic = debian()?;
     once("workloads", &[PACKAGES, WORKLOADS].concat(), |tree| {
         run(Command::new("cp").arg("--archive").arg(basic).arg(tree))?;

@@ -59,7 +59,7 @@ pub use add_on::AddOn;
 pub use binary::{hopmesh, oldest_hopmesh};
 pub use booted::Booted;
 pub use capture::{Capture, captured_udp};
-pub use debian::{debian, debian_for_workloads};
+pub use debian::debian;
 pub use emulated::{EMULATED_DEADLINE, Emulated, Running};
 pub use fault::{as_nobody, with_mount};
 pub use flood::Flood;
@@ -70,7 +70,9 @@ pub use internet::{Internet, Public};
 pub use lab::{Lab, Underlay};
 pub use machine::Machine;
 pub use mainline::{Implementation, Mainline};
-pub use meter::{cpu_seconds, cpu_seconds_exact, median, peak_rss_kib, quantile, rss_kib, stat_ticks};
+pub use meter::{
+    anonymous_kib, cpu_seconds, cpu_seconds_exact, median, peak_rss_kib, quantile, rss_kib, stat_ticks,
+};
 pub use nat_kind::NatKind;
 pub use node::{DEADLINE, Up, drops, peer};
 pub use npm::npm;
@@ -96,15 +98,6 @@ pub use work::Work;
 
 /// Polling interval for conditions outside this process.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
-
-/// Reports that a test cannot run because this machine lacks a tool. In CI, this is a failure.
-///
-/// # Panics
-/// In CI.
-pub fn not_run(what: &str, why: &str) {
-    assert!(std::env::var_os("CI").is_none(), "{why}");
-    eprintln!("\nNOT RUN, {what}: {why}");
-}
 
 /// Calls `look` until it returns a value, and returns that value.
 ///

@@ -34,6 +34,12 @@ pub fn rss_kib(pid: u32) -> u64 {
     status_kib(pid, "VmRSS:")
 }
 
+/// The part of [`rss_kib`] that no file backs, in KiB; 0 if the process has ended.
+#[must_use]
+pub fn anonymous_kib(pid: u32) -> u64 {
+    status_kib(pid, "RssAnon:")
+}
+
 /// Highest resident memory of a process so far in KiB; 0 if it has ended.
 #[must_use]
 pub fn peak_rss_kib(pid: u32) -> u64 {

@@ -1,8 +1,10 @@
 //! Our Debian packages on a [`Booted`] machine.
 
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::PathBuf;
 use std::process::Command;
 
+use crate::debian::{once, run};
 use crate::{Booted, hopmesh};
 
 /// Everything that the package or a node could leave on a host. Each line of shell prints one kind.
@@ -24,17 +26,21 @@ pub fn snapshot(machine: &Booted) -> Vec<String> {
     HOST.iter().map(|line| machine.shell(line)).collect()
 }
 
-/// Builds a package in a folder, from the binaries under test.
-pub fn build(package: &str, folder: &Path) -> PathBuf {
-    let mut build = Command::new(hopmesh().with_file_name("xtask"));
-    build.args(["deb", package, "--binary"]).arg(hopmesh());
-    // A good compression of a debug binary takes a minute.
-    build.arg("--output").arg(folder.join("packages")).env("DPKG_DEB_COMPRESSOR_TYPE", "none");
-    let built = build.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("..")).output();
-    let built = built.expect("`cargo xtask test` has built xtask");
-    let said = String::from_utf8_lossy(&built.stdout).into_owned();
-    assert!(built.status.success(), "{said}{}", String::from_utf8_lossy(&built.stderr));
-    PathBuf::from(said.lines().last().expect("`xtask deb` prints the path"))
+/// Builds a package from the binaries under test, once per run of the tests, and returns its path.
+pub fn build(package: &str) -> PathBuf {
+    // nextest runs each test in its own process.
+    let this_run = std::env::var("NEXTEST_RUN_ID").unwrap_or_else(|_| std::process::id().to_string());
+    let folder = once(&format!("package-{package}"), &this_run, |folder| {
+        let mut build = Command::new(hopmesh().with_file_name("xtask"));
+        build.args(["deb", package, "--binary"]).arg(hopmesh());
+        // A good compression of a debug binary takes a minute.
+        build.arg("--output").arg(folder).env("DPKG_DEB_COMPRESSOR_TYPE", "none");
+        run(&mut build)?;
+        fs::remove_dir_all(folder.join(package))
+    });
+    let folder = folder.unwrap_or_else(|why| panic!("{why}"));
+    let file = fs::read_dir(folder).ok().and_then(|mut files| files.next()?.ok());
+    file.expect("`xtask deb` has created the package").path()
 }
 
 /// Installs a package, including downgrades.

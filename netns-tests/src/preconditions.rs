@@ -36,7 +36,10 @@ impl LabFolder {
             "the netns tests create network namespaces: run them as root"
         );
         sweep();
-        let prefix = format!("hm{}x{}", std::process::id(), LABS.fetch_add(1, Ordering::Relaxed));
+        let next = || format!("hm{}x{}", std::process::id(), LABS.fetch_add(1, Ordering::Relaxed));
+        // A killed process with the same ID may have left its folder behind.
+        let is_free = |prefix: &String| !std::env::temp_dir().join(prefix).exists();
+        let prefix = std::iter::repeat_with(next).find(is_free).expect("the names do not end");
         let folder = std::env::temp_dir().join(&prefix);
         fs::create_dir(&folder).unwrap_or_else(|error| panic!("cannot create {}: {error}", folder.display()));
         Arc::new(Self { prefix, folder })

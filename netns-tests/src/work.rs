@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::debian::run;
-use crate::{Booted, Machine, debian_for_workloads, package, wait_until};
+use crate::debian::{debian_for_workloads, run};
+use crate::{Booted, Machine, package, wait_until};
 
 /// Time until an agent answers, on a busy machine.
 const READY: Duration = Duration::from_secs(90);
@@ -67,7 +67,7 @@ impl Work {
         let layer = folder.with_extension("layer");
         std::fs::create_dir_all(&layer).expect("the lab's folder is ours");
         for name in packages {
-            let file = package::build(name, folder);
+            let file = package::build(name);
             run(Command::new("dpkg-deb").arg("--extract").arg(file).arg(&layer))
                 .expect("the package is valid");
         }

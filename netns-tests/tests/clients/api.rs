@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use netns_tests::{
-    DEADLINE, Lab, Machine, OwnEtc, Process, hopmesh, not_run, python, refused, wait_until, with_mount,
+    DEADLINE, Lab, Machine, OwnEtc, Process, hopmesh, python, refused, wait_until, with_mount,
 };
 use serde_json::Value;
 
@@ -19,10 +19,7 @@ const LEASE: Duration = Duration::from_secs(10);
 
 #[test]
 fn the_python_client_in_the_documentation_works_as_it_stands() {
-    let python = match python() {
-        Ok(python) => python.display().to_string(),
-        Err(why) => return not_run("a client in Python", &why),
-    };
+    let python = python().expect("the packages can be installed").display().to_string();
     let code = PAGE.split_once("```python\n").and_then(|(_, rest)| rest.split_once("```"));
     let (code, _) = code.expect("the page has a client");
     let lab = Lab::new();

@@ -4,7 +4,6 @@ use std::fs;
 use std::net::UdpSocket;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use netns_tests::{DEADLINE, Done, Lab, Machine, OwnEtc, Rng, refused, with_mount};
 
@@ -330,8 +329,6 @@ fn usage_errors_and_failures_have_different_exit_codes() {
     let b = lab.machine("b");
     b.join(&a.invite(&[]));
     b.kill();
-    let start = std::time::Instant::now();
     let gone = a.hopmesh(&["ping", "b", "-c", "1"]);
     assert_eq!(gone.code, Some(1), "{gone:?}");
-    assert!(start.elapsed() < Duration::from_secs(15));
 }

@@ -85,12 +85,16 @@ fn both_ends_vanish_with_the_other_machine_and_return_with_it() {
     wait_until("the wire is back", 2 * DEADLINE, ping);
 }
 
-/// Prints the times of the requests, which depend on the load of the machine.
-#[test]
-fn a_thousand_wires_open_and_end_with_their_process() {
-    let (a, _, b, _) = Lab::new().pair();
-    let (_managers, client, server) = ([&a, &b].map(Nsm::start), a.container("c"), b.container("s"));
-    let _offer = agent(&b, &server, "offer db --addresses 10.9.0.0/20");
-    run("thousand", [(&a.state_dir(), &client), (&b.state_dir(), &server)]);
-    await_no_wires([&client, &server]);
+mod long {
+    use super::*;
+
+    /// Prints the times of the requests, which depend on the load of the machine.
+    #[test]
+    fn a_thousand_wires_open_and_end_with_their_process() {
+        let (a, _, b, _) = Lab::new().pair();
+        let (_managers, client, server) = ([&a, &b].map(Nsm::start), a.container("c"), b.container("s"));
+        let _offer = agent(&b, &server, "offer db --addresses 10.9.0.0/20");
+        run("thousand", [(&a.state_dir(), &client), (&b.state_dir(), &server)]);
+        await_no_wires([&client, &server]);
+    }
 }

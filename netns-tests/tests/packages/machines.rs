@@ -5,10 +5,11 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use netns_tests::package::{HOST, build, install, only_the_user_is_left, snapshot};
-use netns_tests::{Booted, DEADLINE, Lab, Rng, debian, not_run, wait_until};
+use netns_tests::{Booted, DEADLINE, Lab, Rng, debian, wait_until};
 
 /// Maximum time until a node has its sessions again after its unit has been started, on a busy machine.
-const BACK: Duration = Duration::from_secs(5);
+/// `paths::faults` checks the guaranteed time, with little other load.
+const BACK: Duration = Duration::from_secs(10);
 /// Number of kills at random moments, unless `HOPMESH_KILLS` is set. Each takes about two seconds.
 const KILLS: usize = 8;
 /// Maximum pause before the next kill in milliseconds. The unit waits one second before a restart, so the kill hits a
@@ -17,7 +18,7 @@ const LIFE_MAX_MS: usize = 1600;
 
 /// Two packages with the binary under test, the second with a later version number.
 fn packages(folder: &Path) -> [PathBuf; 2] {
-    let (first, later) = (build("hopmesh", folder), folder.join("later.deb"));
+    let (first, later) = (build("hopmesh"), folder.join("later.deb"));
     let script = r#"dpkg-deb --raw-extract "$1" "$3/tree" && sed -i 's/^Version: .*/&+later/' "$3/tree/DEBIAN/control" \
         && dpkg-deb --root-owner-group -Zgzip -z1 --build "$3/tree" "$2" && rm -r "$3/tree""#;
     let mut rename = Command::new("sh");
@@ -53,10 +54,7 @@ fn invite(machine: &Booted) -> String {
 
 #[test]
 fn two_machines_work_unattended_after_installation() {
-    let debian = match debian() {
-        Ok(tree) => tree,
-        Err(why) => return not_run("machines that boot", &why),
-    };
+    let debian = debian().expect("the tree can be created");
     let lab = Lab::new();
     let (net_a, net_b) = (lab.machine("ada"), lab.machine("bob"));
     let files = packages(net_a.folder());
@@ -95,14 +93,11 @@ fn two_machines_work_unattended_after_installation() {
 
 #[test]
 fn the_service_runs_an_open_network() {
-    let debian = match debian() {
-        Ok(tree) => tree,
-        Err(why) => return not_run("machines that boot", &why),
-    };
+    let debian = debian().expect("the tree can be created");
     let lab = Lab::new();
     let (net, stranger) = (lab.machine("ada"), lab.machine("bob"));
     let ada = Booted::start(&net, &debian);
-    ada.put(&build("hopmesh", net.folder()), "root/hopmesh.deb");
+    ada.put(&build("hopmesh"), "root/hopmesh.deb");
     install(&ada, "hopmesh.deb");
     let printed = ada.shell("hopmesh up --network garden --open");
     assert!(printed.contains("does not expire") && printed.contains("hopmesh@garden"), "{printed}");
@@ -111,15 +106,12 @@ fn the_service_runs_an_open_network() {
 
 #[test]
 fn the_hub_is_installed_runs_and_is_purged() {
-    let debian = match debian() {
-        Ok(tree) => tree,
-        Err(why) => return not_run("machines that boot", &why),
-    };
+    let debian = debian().expect("the tree can be created");
     let lab = Lab::new();
     let net = lab.machine("ada");
     let mut ada = Booted::start(&net, &debian);
     for package in ["hopmesh", "hopmesh-hub"] {
-        ada.put(&build(package, net.folder()), &format!("root/{package}.deb"));
+        ada.put(&build(package), &format!("root/{package}.deb"));
     }
     install(&ada, "hopmesh.deb");
     ada.shell("mkdir -p /etc/hopmesh && echo HOPMESH_HUB_WEBSOCKET_PORT=8099 > /etc/hopmesh/hub-home.env");
@@ -175,10 +167,7 @@ const HOME_SERVER: &str = "systemctl disable --quiet --now systemd-resolved && r
 
 #[test]
 fn other_services_of_a_home_server_keep_working() {
-    let debian = match debian() {
-        Ok(tree) => tree,
-        Err(why) => return not_run("machines that boot", &why),
-    };
+    let debian = debian().expect("the tree can be created");
     let lab = Lab::new();
     let (net_server, net_laptop) = (lab.machine("server"), lab.machine("laptop"));
     let files = packages(net_server.folder());

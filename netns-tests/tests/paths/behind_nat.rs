@@ -98,34 +98,6 @@ fn two_homes_with_the_same_range_connect_behind_one_carrier() {
     }
 }
 
-#[test]
-fn a_mapping_that_lives_for_five_seconds_is_kept() {
-    let internet = Internet::new();
-    let [anchor, public] = internet.anchors(["anchor", "public"]);
-    let routers = [home(&internet, NatKind::PortRestricted), home(&internet, NatKind::PortRestricted)];
-    for router in &routers {
-        router.set_lifetime_s(5);
-    }
-    let (a, b) = (routers[0].machine("a"), routers[1].machine("b"));
-    let [up, joined] = join(&anchor, [&a, &b]);
-    a.must_ping(joined.v4.into());
-    await_path(&a, "b", FOUND, PathKind::is_direct);
-    for machine in [&a, &b] {
-        await_keepalive(machine);
-    }
-    // The connection is idle for two lifetimes, because that is the subject of the test.
-    std::thread::sleep(Duration::from_secs(10));
-    for from in [&public, &b] {
-        let text = ping(from, up.v4.into(), 3);
-        assert!(
-            text.received >= 3 && text.lost().is_empty(),
-            "{} does not reach a: {}",
-            from.name(),
-            text.text
-        );
-    }
-}
-
 /// Checks that traffic from a home to `far` continues after an event on the home's router.
 fn survives(
     internet: &Internet,
@@ -197,4 +169,36 @@ fn a_machine_moves_from_one_home_to_another() {
     // Twice the usual time, because reconnecting the cable also takes time.
     let told = stop_ping(running);
     assert!(told.longest_gap_s() <= 2.0 * RESUMED_S, "stood still for {} s", told.longest_gap_s());
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn a_mapping_that_lives_for_five_seconds_is_kept() {
+        let internet = Internet::new();
+        let [anchor, public] = internet.anchors(["anchor", "public"]);
+        let routers = [home(&internet, NatKind::PortRestricted), home(&internet, NatKind::PortRestricted)];
+        for router in &routers {
+            router.set_lifetime_s(5);
+        }
+        let (a, b) = (routers[0].machine("a"), routers[1].machine("b"));
+        let [up, joined] = join(&anchor, [&a, &b]);
+        a.must_ping(joined.v4.into());
+        await_path(&a, "b", FOUND, PathKind::is_direct);
+        for machine in [&a, &b] {
+            await_keepalive(machine);
+        }
+        // The connection is idle for two lifetimes, because that is the subject of the test.
+        std::thread::sleep(Duration::from_secs(10));
+        for from in [&public, &b] {
+            let text = ping(from, up.v4.into(), 3);
+            assert!(
+                text.received >= 3 && text.lost().is_empty(),
+                "{} does not reach a: {}",
+                from.name(),
+                text.text
+            );
+        }
+    }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use netns_tests::package::{build, install, only_the_user_is_left, snapshot};
 use netns_tests::{
     Booted, DEADLINE, Echo, Implementation, Internet, Machine, NatKind, Process, Share, debian, hopmesh,
-    not_run, wait_until,
+    wait_until,
 };
 
 const PAGE: &str = include_str!("../../../addons/share/README.md");
@@ -107,17 +107,14 @@ fn the_example_publishes_a_forum() {
 
 #[test]
 fn the_package_serves_a_visitor_without_a_node_and_then_an_owner() {
-    let debian = match debian() {
-        Ok(tree) => tree,
-        Err(why) => return not_run("machines that boot", &why),
-    };
+    let debian = debian().expect("the tree can be created");
     let internet = Internet::new();
     let (server, net) = (internet.public("server"), internet.public("ada"));
     server.up();
     let (_echo, agent) = (Echo::start(&server, 7), Share::start(&server, &[], &[]));
     let ada = Booted::start(&net, &debian);
     for package in ["hopmesh", "hopmesh-share"] {
-        ada.put(&build(package, net.folder()), &format!("root/{package}.deb"));
+        ada.put(&build(package), &format!("root/{package}.deb"));
     }
     install(&ada, "hopmesh.deb");
     ada.shell(&format!("hopmesh join {} && systemctl stop hopmesh@home", server.invite(&[])));

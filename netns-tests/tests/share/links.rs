@@ -48,8 +48,8 @@ fn stop_ends_live_connections_and_the_owner_sees_who_was_there() {
         "{visit}"
     );
 
-    let start = Instant::now();
     owner.json(&["share", "stop", "web"]);
+    let start = Instant::now();
     await_reset(stream);
     eprintln!("stop took {:?}", start.elapsed());
     assert!(start.elapsed() < ENDED);

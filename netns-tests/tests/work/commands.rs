@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use netns_tests::{Booted, Internet, Machine, NatKind, Work, debian_for_workloads, not_run};
+use netns_tests::{Booted, Internet, Machine, NatKind, Work};
 use serde_json::{Value, json};
 
 const NAMES: [&str; 5] = ["laptop", "desk", "a", "b", "c"];
@@ -21,9 +21,6 @@ files."/etc/db.sh" = 'touch /srv/db/data && echo "$ROLE at $ETCD_ENDPOINTS" && e
 
 #[test]
 fn workloads_outlive_their_submitter_and_their_machines() {
-    if let Err(why) = debian_for_workloads() {
-        return not_run("machines that boot", &why);
-    }
     let internet = Internet::new();
     let (admin, homes) = (internet.public("admin"), NAMES.map(|_| internet.home(NatKind::PortRestricted)));
     admin.up();

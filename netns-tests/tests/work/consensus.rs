@@ -91,58 +91,6 @@ fn exclusive_work_never_runs_twice_and_its_etcd_is_repaired_and_removed() {
     assert!(runs.len() >= 3 && runs.windows(2).all(|pair| pair[0].1 < pair[1].0), "{runs:?}");
 }
 
-#[test]
-fn patroni_loses_no_acknowledged_write() {
-    let lab = Lab::new();
-    let nets = [0, 1, 2].map(|index| lab.machine(NAMES[index]));
-    let mut all = Work::start(nets.each_ref());
-    all[0].put(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../addons/work/postgres.toml"), "postgres.toml");
-    submit(&all, &["db", "--exclusive", "--volume", "/srv/db", "--memory", "1G", "./postgres.toml"]);
-    let hosts =
-        expect(&all, "three replicas run", || Some(ready(&all[0], "db")).filter(|hosts| hosts.len() == 3));
-    assert_eq!(BTreeSet::from_iter(&hosts).len(), 3);
-    // Every machine writes, so an isolated leader has a client too.
-    let write = |machine: &Booted| {
-        drop(machine.run(&["systemd-run", "--unit=writer", "python3", "-uc", WRITER, HOSTS]).ok())
-    };
-    all.iter().for_each(write);
-    let await_leader = |all: &[Booted], what, not: Option<usize>| {
-        let witness = not.map_or(0, |machine| (machine + 1) % 3);
-        expect(all, what, || {
-            acknowledged(&all[witness])
-                .last()
-                .map(|write| hosts[write.1])
-                .filter(|leader| Some(*leader) != not)
-        })
-    };
-
-    await_standbys(&all);
-    let first = await_leader(&all, "writes succeed", None);
-    all[first].power_off();
-    await_leader(&all, "writes succeed without the killed leader", Some(first));
-    all[first].power_on();
-    write(&all[first]);
-
-    await_standbys(&all);
-    let second = expect(&all, "all machines write to one leader", || {
-        let leaders = all.each_ref().map(|machine| acknowledged(machine).last().map(|write| hosts[write.1]));
-        leaders[0].filter(|_| leaders == [leaders[0]; 3])
-    });
-    nets[second].unplug();
-    await_leader(&all, "writes succeed without the isolated leader", Some(second));
-    nets[second].plug();
-
-    await_standbys(&all);
-    let writes = Vec::from_iter(all.iter().flat_map(acknowledged));
-    let rows = expect(&all, "the leader answers", || query(&all[0], "select n from numbers"));
-    let rows = BTreeSet::from_iter(rows.lines());
-    let lost = Vec::from_iter(writes.iter().filter(|write| !rows.contains(write.0.as_str())));
-    assert!(lost.is_empty(), "lost {lost:?}");
-    println!("{} acknowledged writes", writes.len());
-    // A shutdown would wait for PostgreSQL.
-    all.iter().for_each(Booted::power_off);
-}
-
 /// Waits until Patroni can fail over.
 fn await_standbys(all: &[Booted]) {
     expect(all, "two standbys follow, one of them synchronously", || {
@@ -215,4 +163,65 @@ fn expect<T>(all: &[Booted], what: &str, mut look: impl FnMut() -> Option<T>) ->
         .iter()
         .filter_map(|machine| Some(machine.spawn(&["hopmesh", "work", "list"])?.done(PATIENCE).stdout));
     panic!("timeout: {what}\n{}", lists.collect::<String>());
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn patroni_loses_no_acknowledged_write() {
+        let lab = Lab::new();
+        let nets = [0, 1, 2].map(|index| lab.machine(NAMES[index]));
+        let mut all = Work::start(nets.each_ref());
+        all[0].put(
+            &Path::new(env!("CARGO_MANIFEST_DIR")).join("../addons/work/postgres.toml"),
+            "postgres.toml",
+        );
+        submit(&all, &["db", "--exclusive", "--volume", "/srv/db", "--memory", "1G", "./postgres.toml"]);
+        let hosts = expect(&all, "three replicas run", || {
+            Some(ready(&all[0], "db")).filter(|hosts| hosts.len() == 3)
+        });
+        assert_eq!(BTreeSet::from_iter(&hosts).len(), 3);
+        // Every machine writes, so an isolated leader has a client too.
+        let write = |machine: &Booted| {
+            drop(machine.run(&["systemd-run", "--unit=writer", "python3", "-uc", WRITER, HOSTS]).ok())
+        };
+        all.iter().for_each(write);
+        let await_leader = |all: &[Booted], what, not: Option<usize>| {
+            let witness = not.map_or(0, |machine| (machine + 1) % 3);
+            expect(all, what, || {
+                acknowledged(&all[witness])
+                    .last()
+                    .map(|write| hosts[write.1])
+                    .filter(|leader| Some(*leader) != not)
+            })
+        };
+
+        await_standbys(&all);
+        let first = await_leader(&all, "writes succeed", None);
+        all[first].power_off();
+        await_leader(&all, "writes succeed without the killed leader", Some(first));
+        all[first].power_on();
+        write(&all[first]);
+
+        await_standbys(&all);
+        let second = expect(&all, "all machines write to one leader", || {
+            let leaders =
+                all.each_ref().map(|machine| acknowledged(machine).last().map(|write| hosts[write.1]));
+            leaders[0].filter(|_| leaders == [leaders[0]; 3])
+        });
+        nets[second].unplug();
+        await_leader(&all, "writes succeed without the isolated leader", Some(second));
+        nets[second].plug();
+
+        await_standbys(&all);
+        let writes = Vec::from_iter(all.iter().flat_map(acknowledged));
+        let rows = expect(&all, "the leader answers", || query(&all[0], "select n from numbers"));
+        let rows = BTreeSet::from_iter(rows.lines());
+        let lost = Vec::from_iter(writes.iter().filter(|write| !rows.contains(write.0.as_str())));
+        assert!(lost.is_empty(), "lost {lost:?}");
+        println!("{} acknowledged writes", writes.len());
+        // A shutdown would wait for PostgreSQL.
+        all.iter().for_each(Booted::power_off);
+    }
 }

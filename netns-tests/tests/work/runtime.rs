@@ -76,7 +76,7 @@ fn an_upgrade_keeps_the_pods_and_a_purge_keeps_only_volumes() {
     let net = lab.machine("ada");
     let ada = &Booted::start(&net, &debian().unwrap());
     for package in ["hopmesh", "hopmesh-work"] {
-        ada.put(&build(package, net.folder()), &format!("root/{package}.deb"));
+        ada.put(&build(package), &format!("root/{package}.deb"));
     }
     install(ada, "hopmesh.deb");
     let before = snapshot(ada);

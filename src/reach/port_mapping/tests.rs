@@ -30,7 +30,9 @@ struct Asked {
 
 impl Router {
     async fn new() -> Self {
-        let ip = Ipv4Addr::new(127, 53, 51, ROUTERS.fetch_add(1, Ordering::Relaxed));
+        // Tests may run in separate processes.
+        let [.., high, low] = std::process::id().to_be_bytes();
+        let ip = Ipv4Addr::new(127, high | 0x80, low, ROUTERS.fetch_add(1, Ordering::Relaxed));
         let socket = UdpSocket::bind((ip, crab_nat::GATEWAY_PORT)).await.unwrap();
         Self { socket, network: GatewayLink { gateway: ip, local: Ipv4Addr::LOCALHOST } }
     }

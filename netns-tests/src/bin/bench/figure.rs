@@ -20,6 +20,7 @@ pub(crate) enum Figure {
     PingP50,
     PingP99,
     RssIdle,
+    AnonymousIdle,
     RssPeak,
     IdleCpu,
     Foreign,
@@ -27,7 +28,7 @@ pub(crate) enum Figure {
 
 impl Figure {
     /// All figures in the order of the table, with their titles and numbers of decimals.
-    pub(crate) const ALL: [(Self, &'static str, usize); 16] = [
+    pub(crate) const ALL: [(Self, &'static str, usize); 17] = [
         (Self::Tcp, "TCP, 1 stream, Gbit/s", 2),
         (Self::TcpReverse, "TCP, 1 stream, reverse, Gbit/s", 2),
         (Self::TcpFour, "TCP, 4 streams, Gbit/s", 2),
@@ -40,7 +41,8 @@ impl Figure {
         (Self::SojournP99, "ping p99 under a flood, ms", 2),
         (Self::PingP50, "ping p50, µs", 0),
         (Self::PingP99, "ping p99, µs", 0),
-        (Self::RssIdle, "RSS idle, MB", 1),
+        (Self::RssIdle, "RSS after a command, MB", 1),
+        (Self::AnonymousIdle, "anonymous memory after a command, MB", 1),
         (Self::RssPeak, "RSS peak after load, MB", 1),
         (Self::IdleCpu, "CPU idle, % of a core", 3),
         (Self::Foreign, "foreign load, % of the machine", 1),

@@ -1,13 +1,17 @@
 //! Memory usage of the larger daemon.
 
-use netns_tests::{peak_rss_kib, rss_kib};
+use netns_tests::{anonymous_kib, peak_rss_kib, rss_kib};
 
 use super::Subject;
 use crate::figure::{Figure, Figures};
 
-/// Resident memory after the daemons have been idle.
+/// Resident and anonymous memory of idle daemons. Those of Hopmesh answer a command first.
 pub(super) fn idle(subject: &Subject<'_>) -> Figures {
-    largest(subject, Figure::RssIdle, rss_kib)
+    for machine in subject.machines.iter().filter(|machine| machine.runs()) {
+        let _status = machine.status();
+    }
+    [largest(subject, Figure::RssIdle, rss_kib), largest(subject, Figure::AnonymousIdle, anonymous_kib)]
+        .concat()
 }
 
 /// Highest resident memory so far.
