@@ -1,5 +1,6 @@
 //! Checks the Debian package with Debian's own tools. If they are missing, the tests fail only in CI.
 
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
@@ -23,12 +24,26 @@ fn build() -> Vec<PathBuf> {
         not_run("dpkg-deb is not installed, or hopmesh was not built");
         return vec![];
     }
+    // nextest runs each test in its own process. The first one builds the packages, and lists them after the run's ID.
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("packages");
+    fs::create_dir_all(&folder).expect("the target directory is writable");
+    let lock = File::create(folder.join("lock")).expect("the target directory is writable");
+    lock.lock().expect("the file system has locks");
+    let run = std::env::var("NEXTEST_RUN_ID").unwrap_or_else(|_| std::process::id().to_string()) + "\n";
+    if let Some(paths) = fs::read_to_string(folder.join("list")).unwrap_or_default().strip_prefix(&run) {
+        return paths.lines().map(PathBuf::from).collect();
+    }
     let mut deb = Command::new(xtask);
     // A good compression of the debug binary takes a minute.
-    deb.args(["deb", "--binary"]).arg(&hopmesh).env("DPKG_DEB_COMPRESSOR_LEVEL", "1");
+    deb.args(["deb", "--binary"])
+        .arg(&hopmesh)
+        .arg("--output")
+        .arg(&folder)
+        .env("DPKG_DEB_COMPRESSOR_LEVEL", "1");
     let done = deb.output().expect("xtask was built");
     let said = String::from_utf8_lossy(&done.stdout);
     assert!(done.status.success(), "{said}{}", String::from_utf8_lossy(&done.stderr));
+    fs::write(folder.join("list"), run + &said).expect("the target directory is writable");
     said.lines().map(PathBuf::from).collect()
 }
 
@@ -73,10 +88,17 @@ fn the_package_has_what_a_machine_needs() {
     let contents: String = packages().iter().map(|package| dpkg_deb(&["--contents"], package)).collect();
     assert!(contents.lines().all(|line| line.contains(" root/root ")), "{contents}");
     assert!(!contents.contains("/etc/"), "nothing is configured:\n{contents}");
-    let docs =
-        std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs")).expect("they are there");
+    let docs = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs")).expect("they are there");
     for name in docs.map(|entry| entry.expect("a folder").file_name().into_string().expect("plain text")) {
         assert!(contents.contains(&format!("/docs/{name}")), "README points to {name}");
+    }
+    for link in include_str!("../../docs/README.md").split("](").skip(1) {
+        let (link, _) = link.split_once(')').expect("the link ends");
+        let page = link.strip_prefix("../").map_or_else(|| format!("docs/{link}"), str::to_owned);
+        assert!(
+            contents.contains(&format!(" ./usr/share/doc/hopmesh/{page}\n")),
+            "the index links to {page}"
+        );
     }
 
     let control = dpkg_deb(&["--field"], &package);
@@ -90,7 +112,7 @@ fn the_scripts_start_nothing() {
         |package: &PathBuf| package.with_file_name(dpkg_deb(&["--show", "--showformat=${Package}"], package));
     let scripts = |tree: PathBuf| ["postinst", "prerm", "postrm"].map(|name| tree.join("DEBIAN").join(name));
     for script in packages().iter().map(tree).flat_map(scripts) {
-        let text = std::fs::read_to_string(&script).expect("a script of the package");
+        let text = fs::read_to_string(&script).expect("a script of the package");
         // A removal needs this socket for a moment, to stop the containers.
         let text = text.replace("systemctl start hopmesh-work-podman.socket", "");
         for word in ["enable", "start ", "hopmesh up", "hopmesh join"] {
@@ -132,8 +154,12 @@ fn lintian_finds_no_error() {
 fn the_units_are_hardly_exposed() {
     // The threshold in tenths. `systemd-analyze` fails above it.
     let words = ["security", "--offline=true", "--no-pager", "--threshold=20"];
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../systemd");
-    let files = folder.read_dir().expect("it is there").map(|entry| entry.expect("readable").path());
+    let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let entries = |folder: PathBuf| {
+        folder.read_dir().expect("it is there").map(|entry| entry.expect("readable").path())
+    };
+    let owners = entries(checkout.join("addons")).filter(|path| path.is_dir()).chain([checkout]);
+    let files = owners.flat_map(|owner| entries(owner.join("systemd")));
     let need_root = [
         "hopmesh-resolver@.service",
         "hopmesh-wire-helper.service",
@@ -185,7 +211,7 @@ fn each_shell_takes_its_completions() {
 fn every_manual_page_is_set_without_a_warning() {
     let Some(package) = package() else { return };
     let pages = package.with_file_name("hopmesh").join("usr/share/man/man1");
-    let pages = std::fs::read_dir(pages).expect("the package has manual pages");
+    let pages = fs::read_dir(pages).expect("the package has manual pages");
     let arguments = ["--warnings=w", "--local-file", "--troff-device=utf8", "--ditroff"];
     for page in pages.map(|entry| entry.expect("readable").path()) {
         let Some((succeeded, said)) = where_it_is("man", &arguments, &page) else { return };

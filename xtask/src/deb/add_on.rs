@@ -1,6 +1,6 @@
 //! The packages of the programs that run beside a node.
 //!
-//! The add-on `NAME` is a row of [`ADD_ONS`] and three files in `systemd/`: `NAME@.service`,
+//! The package `NAME` is a row of [`ADD_ONS`] and three files in its add-on's `systemd/`: `NAME@.service`,
 //! `sysusers.d/NAME.conf` and `callers/NAME.toml`. A purge removes `/var/lib/PROGRAM` and `/run/PROGRAM` for each program.
 
 /// All add-ons.
@@ -12,7 +12,7 @@ pub(super) const ADD_ONS: &[AddOn] = &[
         units: &[],
         depends: &[],
         scripts: &[],
-        docs: &["hub.md", "topics.md"],
+        docs: &["README.md", "topics.md"],
         description: &[
             "channels and MQTT topics for programs in a Hopmesh network",
             "The hub on each machine serves its local programs and browsers, and exchanges",
@@ -26,7 +26,7 @@ pub(super) const ADD_ONS: &[AddOn] = &[
         units: &["hopmesh-wire-helper.socket", "hopmesh-wire-helper.service"],
         depends: &["iproute2", "nftables"],
         scripts: &[],
-        docs: &["wires.md", "nsm.md"],
+        docs: &["README.md", "nsm.md"],
         description: &[
             "network services over virtual wires in a Hopmesh network",
             "A container or namespace asks for a network service by name, and gets an",
@@ -48,7 +48,7 @@ pub(super) const ADD_ONS: &[AddOn] = &[
             ("prerm", include_str!("../../../packaging/deb/add-on/work.prerm")),
             ("postrm", include_str!("../../../packaging/deb/add-on/work.postrm")),
         ],
-        docs: &["work.md", "postgres.toml"],
+        docs: &["README.md", "postgres.toml"],
         description: &[
             "workloads without a control plane in a Hopmesh network",
             "Runs programs on the machines that have room, and elsewhere when one fails.",
@@ -62,7 +62,7 @@ pub(super) const ADD_ONS: &[AddOn] = &[
         units: &[],
         depends: &[],
         scripts: &[("postrm", include_str!("../../../packaging/deb/add-on/share.postrm"))],
-        docs: &["share.md"],
+        docs: &["README.md", "PROTOCOL.md", "dht/README.md"],
         description: &[
             "links to single services of a Hopmesh network",
             "Shares one service with people outside the network, opens such links, and",
@@ -77,7 +77,7 @@ pub(super) struct AddOn {
     pub(super) name: &'static str,
     /// The crates that contain its programs.
     pub(super) crates: &'static [&'static str],
-    /// Further units in `systemd/`.
+    /// Further units in its `systemd/`.
     pub(super) units: &'static [&'static str],
     /// Packages that it needs besides the node.
     pub(super) depends: &'static [&'static str],
@@ -85,7 +85,7 @@ pub(super) struct AddOn {
     pub(super) programs: &'static [&'static str],
     /// Maintainer scripts, each with lines that are appended to it.
     pub(super) scripts: &'static [(&'static str, &'static str)],
-    /// Its pages in `docs/`. They are installed beside those of the node, so that the links between them work.
+    /// Its pages, relative to its folder.
     docs: &'static [&'static str],
     /// A summary, and then lines of less than 80 characters.
     pub(super) description: &'static [&'static str],
@@ -95,13 +95,23 @@ impl AddOn {
     /// Files of the repository that are installed unchanged, with their target paths.
     pub(super) fn files(&self) -> Vec<(String, String)> {
         let name = self.name;
-        let page = |page| (format!("docs/{page}"), format!("usr/share/doc/hopmesh/docs/{page}"));
+        let systemd = format!("{}/systemd", self.folder());
         let files = [
-            (format!("systemd/{name}@.service"), format!("usr/lib/systemd/system/{name}@.service")),
-            (format!("systemd/sysusers.d/{name}.conf"), format!("usr/lib/sysusers.d/{name}.conf")),
-            (format!("systemd/callers/{name}.toml"), format!("usr/lib/hopmesh/callers/{name}.toml")),
+            (format!("{systemd}/{name}@.service"), format!("usr/lib/systemd/system/{name}@.service")),
+            (format!("{systemd}/sysusers.d/{name}.conf"), format!("usr/lib/sysusers.d/{name}.conf")),
+            (format!("{systemd}/callers/{name}.toml"), format!("usr/lib/hopmesh/callers/{name}.toml")),
         ];
-        let unit = |unit| (format!("systemd/{unit}"), format!("usr/lib/systemd/system/{unit}"));
-        files.into_iter().chain(self.units.iter().map(unit)).chain(self.docs.iter().map(page)).collect()
+        let unit = |unit| (format!("{systemd}/{unit}"), format!("usr/lib/systemd/system/{unit}"));
+        files.into_iter().chain(self.units.iter().map(unit)).collect()
+    }
+
+    /// The paths of its pages in the repository.
+    pub(super) fn pages(&self) -> impl Iterator<Item = String> {
+        self.docs.iter().map(|page| format!("{}/{page}", self.folder()))
+    }
+
+    /// Its folder in the repository.
+    fn folder(&self) -> String {
+        self.name.replace("hopmesh-", "addons/")
     }
 }

@@ -18,28 +18,20 @@ const FILES: &[(&str, &str)] = &[
     ("systemd/tmpfiles.d/hopmesh.conf", "usr/lib/tmpfiles.d/hopmesh.conf"),
     ("systemd/polkit/50-hopmesh.rules", "usr/share/polkit-1/rules.d/50-hopmesh.rules"),
     ("config/example.toml", "usr/share/doc/hopmesh/examples/example.toml"),
-    ("README.md", "usr/share/doc/hopmesh/README.md"),
-    ("SECURITY.md", "usr/share/doc/hopmesh/SECURITY.md"),
-    ("CHANGELOG.md", "usr/share/doc/hopmesh/CHANGELOG.md"),
-    ("docs/reference/api.md", "usr/share/doc/hopmesh/docs/api.md"),
-    ("docs/guide/dns.md", "usr/share/doc/hopmesh/docs/dns.md"),
-    ("docs/guide/service.md", "usr/share/doc/hopmesh/docs/service.md"),
-    ("docs/guide/diagnosis.md", "usr/share/doc/hopmesh/docs/diagnosis.md"),
-    ("docs/internals/decisions.md", "usr/share/doc/hopmesh/docs/decisions.md"),
-    ("docs/guide/exits.md", "usr/share/doc/hopmesh/docs/exits.md"),
-    ("docs/guide/guests.md", "usr/share/doc/hopmesh/docs/guests.md"),
-    ("docs/guide/mtu.md", "usr/share/doc/hopmesh/docs/mtu.md"),
-    ("docs/guide/open.md", "usr/share/doc/hopmesh/docs/open.md"),
-    ("docs/internals/paths.md", "usr/share/doc/hopmesh/docs/paths.md"),
-    ("docs/guide/policy.md", "usr/share/doc/hopmesh/docs/policy.md"),
-    ("docs/guide/recovery.md", "usr/share/doc/hopmesh/docs/recovery.md"),
-    ("docs/internals/registry.md", "usr/share/doc/hopmesh/docs/registry.md"),
-    ("docs/guide/routes.md", "usr/share/doc/hopmesh/docs/routes.md"),
-    ("docs/internals/performance.md", "usr/share/doc/hopmesh/docs/performance.md"),
-    ("docs/guide/web.md", "usr/share/doc/hopmesh/docs/web.md"),
-    ("docs/reference/metrics.md", "usr/share/doc/hopmesh/docs/metrics.md"),
-    ("docs/reference/grafana/hopmesh.json", "usr/share/doc/hopmesh/docs/grafana/hopmesh.json"),
 ];
+/// Files and folders of the repository that the node's package installs in [`PAGES`].
+const NODE_PAGES: [&str; 8] = [
+    "ARCHITECTURE.md",
+    "CHANGELOG.md",
+    "CONTRIBUTING.md",
+    "README.md",
+    "SECURITY.md",
+    "config/example.toml",
+    "docs",
+    "wire/PROTOCOL.md",
+];
+/// The folder for the pages of all packages. They keep their paths of the repository, so that their links work.
+const PAGES: &str = "usr/share/doc/hopmesh";
 /// The target paths of the shell completions.
 const COMPLETIONS: [(&str, &str); 3] = [
     ("bash", "usr/share/bash-completion/completions/hopmesh"),
@@ -55,7 +47,10 @@ pub(super) fn all(build: &Build) -> Result<(), Failure> {
     }
     build.programs().iter().try_for_each(|(from, to)| program(build, from, to))?;
     match build.add_on {
-        Some(add_on) => add_on.files().iter().try_for_each(|(from, to)| copy(build, from, to))?,
+        Some(add_on) => {
+            add_on.files().iter().try_for_each(|(from, to)| copy(build, from, to))?;
+            add_on.pages().try_for_each(|page| pages(build, &page))?;
+        }
         None => node_files(build)?,
     }
     copy(build, "packaging/deb/copyright", &format!("usr/share/doc/{}/copyright", build.name))?;
@@ -67,12 +62,26 @@ pub(super) fn all(build: &Build) -> Result<(), Failure> {
 
 fn node_files(build: &Build) -> Result<(), Failure> {
     FILES.iter().try_for_each(|(from, to)| copy(build, from, to))?;
+    NODE_PAGES.iter().try_for_each(|path| pages(build, path))?;
     for (shell, to) in COMPLETIONS {
         let script = output(Command::new(&build.binary).args(["completions", shell]));
         let script = script.ok_or_else(|| Failure::Failed(format!("no completions for {shell}")))?;
         put(build, to, script.as_bytes())?;
     }
     manual(build)
+}
+
+/// Installs a page of the repository, or all pages below a folder.
+fn pages(build: &Build, path: &str) -> Result<(), Failure> {
+    let source = build.checkout.join(path);
+    if !source.is_dir() {
+        return copy(build, path, &format!("{PAGES}/{path}"));
+    }
+    let os = |error| unusable(&source, &error);
+    for entry in fs::read_dir(&source).map_err(os)? {
+        pages(build, &format!("{path}/{}", entry.map_err(os)?.file_name().display()))?;
+    }
+    Ok(())
 }
 
 /// Installs a file of the repository.
