@@ -10,10 +10,6 @@ use serde_json::Value;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Package {
     pub(crate) name: String,
-    /// The SPDX licence expression.
-    pub(crate) license: Option<String>,
-    /// The registry or repository; `None` for a local path.
-    pub(crate) source: Option<String>,
     /// Whether the package belongs to the workspace.
     pub(crate) member: bool,
     /// IDs of its dependencies and build dependencies.
@@ -27,7 +23,7 @@ pub(crate) struct Package {
 pub(crate) struct Graph(pub(crate) BTreeMap<String, Package>);
 
 impl Graph {
-    /// Runs `cargo metadata` once for all tests, for all targets and with the locked versions.
+    /// Runs `cargo metadata` once per process, for all targets and with the locked versions.
     pub(crate) fn of_this_workspace() -> Self {
         static TOLD: LazyLock<Graph> = LazyLock::new(|| {
             let mut cargo = Command::new(env!("CARGO"));
@@ -48,8 +44,6 @@ impl Graph {
             let id = text(&package["id"]).expect("a package has an id");
             let known = Package {
                 name: text(&package["name"]).expect("a package has a name"),
-                license: text(&package["license"]),
-                source: text(&package["source"]),
                 member: members.contains(&id),
                 ..Package::default()
             };

@@ -1,5 +1,5 @@
 //! Checks rules that no change may break silently: dependencies between crates, dependencies below the sans-IO line,
-//! licences and sources of packages, and clippy's bans. Each rule is a function that returns the violations, so that
+//! retries of tests, and clippy's bans. Each rule is a function that returns the violations, so that
 //! other tests can break the rule and check that it is noticed.
 
 #![cfg(test)]
@@ -8,9 +8,9 @@ mod arrows;
 mod bans;
 mod claims;
 mod graph;
-mod licences;
 mod links;
 mod renames;
+mod retries;
 mod samples;
 mod sources;
 

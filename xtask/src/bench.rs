@@ -2,9 +2,9 @@
 
 use std::process::Command;
 
-use crate::package;
 use crate::privilege::Privilege;
 use crate::process::{Failure, build_hopmesh, build_programs, cargo, run};
+use crate::setup::{packages, tools};
 
 /// Runs the benchmarks of all crates, then compares the tunnels. If the first argument names a measurement (`tunnels`,
 /// `paths`, `names`, or one that `netns-tests/bench --help` lists), runs only that one.
@@ -13,36 +13,36 @@ use crate::process::{Failure, build_hopmesh, build_programs, cargo, run};
 /// If something cannot be built or run.
 pub(crate) fn run_all(arguments: &[String]) -> Result<(), Failure> {
     let privilege = Privilege::find("measuring in network namespaces")?;
-    package::install()?;
+    packages::install_for_tests(privilege)?;
     let (program, arguments) = match arguments.first().map_or("-", String::as_str) {
         program @ ("paths" | "names") => (program, &arguments[1..]),
         "tunnels" => ("bench", &arguments[1..]),
         "topics" => {
-            build_programs(&["hopmesh-hub"], "dist")?;
+            build_programs(&["hopmesh-hub"], "release")?;
             ("bench", arguments)
         }
         "wires" => {
-            build_programs(&["hopmesh-nsm", "hopmesh-nsm-vwire", "hopmesh-wire-helper"], "dist")?;
+            build_programs(&["hopmesh-nsm", "hopmesh-nsm-vwire", "hopmesh-nsm-helper"], "release")?;
             ("bench", arguments)
         }
         "work" => {
-            build_programs(&["hopmesh-work", "hopmesh-work-runtime", "xtask"], "dist")?;
+            build_programs(&["hopmesh-work", "hopmesh-work-runner", "xtask"], "release")?;
             ("bench", arguments)
         }
         "hop" => {
-            run(dist("build").args(["--package", "hopmesh-netns-tests", "--example", "forwarder"]))?;
+            run(release("build").args(["--package", "hopmesh-netns-tests", "--example", "forwarder"]))?;
             ("bench", arguments)
         }
         option if option.starts_with('-') => {
-            run(dist("bench").args(["--workspace", "--exclude", "hopmesh-netns-tests"]))?;
+            run(release("bench").args(["--workspace", "--exclude", "hopmesh-netns-tests"]))?;
             ("bench", arguments)
         }
         _ => ("bench", arguments),
     };
-    let binary = build_hopmesh("dist")?;
-    run(dist("build").args(["--package", "hopmesh-netns-tests", "--bin", program]))?;
+    let binary = build_hopmesh("release")?;
+    run(release("build").args(["--package", "hopmesh-netns-tests", "--bin", program]))?;
     let path = std::env::var("PATH").unwrap_or_default();
-    let path = format!("PATH={}:{path}:/usr/sbin:/sbin", package::newest_tunnels().display());
+    let path = format!("PATH={}:{path}:/usr/sbin:/sbin", tools::newest_tunnels().display());
     // The variables go through `env`, because sudo clears the environment.
     let mut command = privilege.command("env");
     command.args(["-u", "RUST_BACKTRACE", &path, &format!("HOPMESH_BIN={}", binary.display())]);
@@ -50,6 +50,6 @@ pub(crate) fn run_all(arguments: &[String]) -> Result<(), Failure> {
 }
 
 /// A cargo command with the profile of the Debian package.
-fn dist(action: &str) -> Command {
-    cargo([action, "--locked", "--profile", "dist"])
+fn release(action: &str) -> Command {
+    cargo([action, "--locked", "--profile", "release"])
 }

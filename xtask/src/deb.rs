@@ -10,7 +10,7 @@ mod stage;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::process::{Failure, build_programs, output, run, target_directory};
+use crate::process::{Failure, build_programs, output, run, target_directory, unusable};
 use add_on::{ADD_ONS, AddOn};
 
 /// The name of the node's package, crate and program.
@@ -57,7 +57,7 @@ pub(crate) fn build(arguments: &[String]) -> Result<(), Failure> {
         let names = all().map(|(name, _)| name).collect::<Vec<_>>().join("] [");
         Failure::Usage(format!("use `deb [{names}] [--profile PROFILE | --binary FILE] [--output FOLDER]`"))
     };
-    let (mut packages, mut profile, mut binary, mut folder) = (vec![], "dist", None, None);
+    let (mut packages, mut profile, mut binary, mut folder) = (vec![], "release", None, None);
     let mut words = arguments.iter().map(String::as_str);
     while let Some(word) = words.next() {
         match word {
@@ -145,9 +145,4 @@ impl Time {
             .ok_or_else(|| Failure::Failed("git does not report the time of the last commit".into()))?;
         Ok(Self { unix_s: unix_s.to_owned(), words: words.to_owned() })
     }
-}
-
-/// The error for a file or folder that cannot be used.
-fn unusable(path: &Path, error: &std::io::Error) -> Failure {
-    Failure::Failed(format!("cannot use {}: {error}", path.display()))
 }

@@ -1,20 +1,16 @@
 //! The task runner: `cargo xtask up`, `join`, `test`, `bench` and `deb`. It needs only cargo, so it has no
 //! dependencies.
 //!
-//! Must never: install, change or run anything that the command did not request. Commands that need root run
+//! Must never: install, change or run anything that the command does not need. Commands that need root run
 //! individually through sudo, and cargo itself always runs as the user.
 
 mod bench;
 mod deb;
-mod formats;
 mod node;
-mod package;
 mod privilege;
 mod process;
-mod programs;
-mod quick;
-mod ring;
-mod tally;
+mod setup;
+mod test;
 
 use std::process::ExitCode;
 
@@ -26,9 +22,10 @@ Usage: cargo xtask COMMAND
   up [ARGUMENTS]     builds hopmesh and runs `hopmesh up ARGUMENTS` as root
   join [ARGUMENTS]   builds hopmesh and runs `hopmesh join ARGUMENTS` as root, which asks for the invite
   test quick         compiles everything, and runs the unit tests of the packages that you have changed
-  test [GROUP...]    installs the Debian packages that the tests need, then runs everything that CI runs;
+  test [GROUP...]    installs the programs that the tests need, then runs everything that CI runs;
                      GROUP is lint, unit, sim, netns or long (thousands of random networks in the
-                     simulator and the slow tests, for releases)
+                     simulator and the slow tests, for releases);
+                     `test netns -- roaming`: only the tests with `roaming` in their name
   bench [ARGUMENTS]  runs the benchmarks, and compares Hopmesh with other tunnels;
                      `bench tunnels`: only the comparison;
                      `bench hop`: cost of a hop compared with a plain forwarder;
@@ -49,7 +46,7 @@ fn main() -> ExitCode {
     let rest: Vec<String> = arguments.collect();
     let done = match command.as_str() {
         "up" | "join" => node::run(&command, &rest),
-        "test" => ring::run_rings(&rest),
+        "test" => test::run(&rest),
         "bench" => bench::run_all(&rest),
         "deb" => deb::build(&rest),
         "help" | "--help" | "-h" => {
@@ -63,7 +60,7 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(Failure::Reported) => ExitCode::from(1),
         Err(failure) => {
-            eprintln!("{failure}");
+            eprintln!("xtask: {failure}");
             ExitCode::from(if matches!(failure, Failure::Usage(_)) { 2 } else { 1 })
         }
     }

@@ -6,6 +6,7 @@ use std::process::Command;
 
 use crate::privilege::Privilege;
 use crate::process::{Failure, build_hopmesh, words};
+use crate::setup::packages;
 
 /// The prefix of every invite.
 const INVITE_PREFIX: &str = "hopmesh1";
@@ -22,7 +23,8 @@ pub(crate) fn run(what: &str, arguments: &[String]) -> Result<(), Failure> {
         )));
     }
     let privilege = Privilege::find("a network interface")?;
-    let binary = build_hopmesh("release")?;
+    packages::install_for_node(privilege)?;
+    let binary = build_hopmesh("quick")?;
     let mut command = privilege.command(binary);
     command.arg(what).args(arguments).env_remove("RUST_BACKTRACE");
     let error = command.exec();

@@ -3,10 +3,9 @@
 use std::ffi::{OsStr, OsString};
 use std::fmt;
 use std::io::{BufRead, BufReader, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-
-use crate::tally::TestCounts;
+use std::time::Instant;
 
 /// Why a task failed.
 #[derive(Debug)]
@@ -23,16 +22,21 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Reported => Ok(()),
-            Self::Failed(sentence) | Self::Usage(sentence) => write!(f, "xtask: {}", sentence.trim_end()),
+            Self::Failed(sentence) | Self::Usage(sentence) => f.write_str(sentence.trim_end()),
         }
     }
 }
 
 /// Creates a command for the cargo that runs this program.
 pub(crate) fn cargo<const N: usize>(arguments: [&str; N]) -> Command {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo"));
-    let mut command = Command::new(cargo);
+    let mut command = plain_command(std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo")));
     command.args(arguments);
+    command
+}
+
+/// Creates a command without the environment variables that would disturb builds and tests.
+pub(crate) fn plain_command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
     // Backtraces slow down failing tests and cost a fifth of the CPU time in benchmarks. Enable them manually if you
     // need them.
     command.env_remove("RUST_BACKTRACE").env_remove("RUST_LIB_BACKTRACE");
@@ -56,13 +60,10 @@ pub(crate) fn workspace<const N: usize>(action: &str, arguments: [&str; N]) -> C
     command
 }
 
-/// Runs its arguments so that they give way to every other process at once (`SCHED_IDLE`).
-pub(crate) const WHEN_IDLE: [&str; 3] = ["chrt", "--idle", "0"];
-
-/// The same command under [`WHEN_IDLE`].
+/// The same command at a priority that gives way to every other process at once (`SCHED_IDLE`).
 pub(crate) fn when_idle(command: &Command) -> Command {
-    let mut idle = Command::new(WHEN_IDLE[0]);
-    idle.args(&WHEN_IDLE[1..]).arg(command.get_program()).args(command.get_args());
+    let mut idle = Command::new("chrt");
+    idle.args(["--idle", "0"]).arg(command.get_program()).args(command.get_args());
     for (name, value) in command.get_envs() {
         match value {
             Some(value) => idle.env(name, value),
@@ -84,23 +85,28 @@ pub(crate) fn run(command: &mut Command) -> Result<(), Failure> {
     Err(Failure::Failed(format!("`{}` failed ({status})", words(command))))
 }
 
-/// Runs a command, prints its output line by line, and counts the test results in it. Also returns whether the command
-/// succeeded.
+/// Runs a command between a heading and its duration. Passes each line of its output, including errors, to `read`.
 ///
 /// # Errors
-/// If the command cannot be started.
-pub(crate) fn run_counting(command: &mut Command) -> Result<(TestCounts, bool), Failure> {
-    let mut child = command.stdout(Stdio::piped()).spawn().map_err(|e| not_started(command, &e))?;
-    let output = child.stdout.take().expect("stdout was piped one line above");
-    let mut tally = TestCounts::default();
-    for line in BufReader::new(output).split(b'\n') {
-        let Ok(line) = line else { break };
+/// If the command cannot be started or fails.
+pub(crate) fn run_step(step: &str, mut command: Command, mut read: impl FnMut(&str)) -> Result<(), Failure> {
+    announce(&format!("{step}: {}", words(&command)));
+    let began = Instant::now();
+    let mut start = || {
+        let (reader, writer) = std::io::pipe()?;
+        Ok((reader, command.stdout(writer.try_clone()?).stderr(writer).spawn()?))
+    };
+    let (reader, mut child) = start().map_err(|error| not_started(&command, &error))?;
+    // The command holds the pipe open.
+    drop(command);
+    for line in BufReader::new(reader).split(b'\n').map_while(Result::ok) {
         let line = String::from_utf8_lossy(&line);
-        tally.read(&line);
         println!("{line}");
+        read(&line);
     }
-    let status = child.wait().map_err(|e| not_started(command, &e))?;
-    Ok((tally, status.success()))
+    let status = child.wait().map_err(|error| Failure::Failed(error.to_string()))?;
+    println!("--- {step}: {} s", began.elapsed().as_secs());
+    if status.success() { Ok(()) } else { Err(Failure::Failed(status.to_string())) }
 }
 
 /// The standard output of a program; `None` if it fails.
@@ -157,6 +163,16 @@ pub(crate) fn target_directory() -> Result<PathBuf, Failure> {
     Ok(PathBuf::from(path))
 }
 
-pub(crate) fn not_started(command: &Command, error: &std::io::Error) -> Failure {
+/// The top folder of the repository.
+pub(crate) fn checkout() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is a folder of the workspace")
+}
+
+/// The error for a file or folder that cannot be used.
+pub(crate) fn unusable(path: &Path, error: &std::io::Error) -> Failure {
+    Failure::Failed(format!("cannot use {}: {error}", path.display()))
+}
+
+fn not_started(command: &Command, error: &std::io::Error) -> Failure {
     Failure::Failed(format!("`{}` cannot be run: {error}", words(command)))
 }

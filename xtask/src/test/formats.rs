@@ -3,13 +3,12 @@
 
 use std::fs;
 use std::hash::{DefaultHasher, Hasher};
-use std::path::Path;
 use std::process::Command;
 
-use crate::process::{Failure, cargo, output, run};
+use crate::process::{Failure, cargo, checkout, output, run};
 
 /// The test program whose long tests run the oldest supported version.
-pub(crate) const PROGRAM: &str = "compatibility";
+pub(super) const PROGRAM: &str = "compatibility";
 /// The oldest supported version.
 const OLDEST: &str = "3b3775b";
 /// Contains the fingerprint with which these tests last passed.
@@ -31,14 +30,14 @@ const READERS: [&str; 2] = ["Decode", "Deserialize"];
 ///
 /// # Errors
 /// If the git history lacks that commit, or the build fails.
-pub(crate) fn build_oldest() -> Result<(), Failure> {
+pub(super) fn build_oldest() -> Result<(), Failure> {
     if std::env::var_os("HOPMESH_OLDEST_BIN").is_some() {
         return Ok(());
     }
-    let folder = root().join("target/oldest");
+    let folder = checkout().join("target/oldest");
     // The files get the time of the commit, so cargo builds them only once.
     let extract = r#"mkdir -p "$0" && git archive --output "$0.tar" "$1" && tar -xf "$0.tar" -C "$0""#;
-    run(Command::new("sh").current_dir(root()).args(["-c", extract]).arg(&folder).arg(OLDEST)).map_err(
+    run(Command::new("sh").current_dir(checkout()).args(["-c", extract]).arg(&folder).arg(OLDEST)).map_err(
         |_| {
             Failure::Failed(format!(
                 "cannot extract {OLDEST}: run `git fetch --unshallow`, or set HOPMESH_OLDEST_BIN"
@@ -50,17 +49,17 @@ pub(crate) fn build_oldest() -> Result<(), Failure> {
 }
 
 /// A hash of all source files that define a format.
-pub(crate) struct Fingerprint(String);
+pub(super) struct Fingerprint(String);
 
 impl Fingerprint {
     /// Returns the fingerprint of the working tree if the tests of mixed networks have not passed with it. Outside a
     /// git checkout, there is neither a change nor an old version, so this returns `None`.
-    pub(crate) fn untested() -> Option<Self> {
+    pub(super) fn untested() -> Option<Self> {
         let arguments = ["ls-files", "--cached", "--others", "--exclude-standard", "*.rs"];
-        let listed = output(Command::new("git").current_dir(root()).args(arguments))?;
-        let read = |path| Some((path, fs::read_to_string(root().join(path)).ok()?));
+        let listed = output(Command::new("git").current_dir(checkout()).args(arguments))?;
+        let read = |path| Some((path, fs::read_to_string(checkout().join(path)).ok()?));
         let current = Self::of(listed.lines().filter_map(read).collect());
-        let tested = fs::read_to_string(root().join(TESTED)).unwrap_or_default();
+        let tested = fs::read_to_string(checkout().join(TESTED)).unwrap_or_default();
         (tested != current.0).then_some(current)
     }
 
@@ -68,9 +67,9 @@ impl Fingerprint {
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub(crate) fn save(&self) -> Result<(), Failure> {
+    pub(super) fn save(&self) -> Result<(), Failure> {
         println!("mixed networks work with the changed formats: commit {TESTED}");
-        let written = fs::write(root().join(TESTED), &self.0);
+        let written = fs::write(checkout().join(TESTED), &self.0);
         written.map_err(|error| Failure::Failed(format!("cannot write {TESTED}: {error}")))
     }
 
@@ -93,10 +92,6 @@ fn defines_format(path: &str, text: &str) -> bool {
     (is_handwritten || is_derived) && !path.contains("tests") && !path.starts_with("xtask/")
 }
 
-fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is a folder of the workspace")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -106,17 +101,17 @@ mod tests {
         let matters =
             |path, text: &str| Fingerprint::of(vec![(path, text.into())]).0 != Fingerprint::of(vec![]).0;
         assert!(matters("wire/src/invite.rs", "const LENGTH: usize = 1;"));
-        assert!(matters("work/src/new.rs", "#[derive(Deserialize)] struct New;"));
+        assert!(matters("addons/work/src/new.rs", "#[derive(Deserialize)] struct New;"));
         assert!(!matters("wire/src/invite.rs", "/// A comment."));
         assert!(!matters("wire/src/record/tests.rs", "fn test() {}"));
-        assert!(!matters("src/cli/top.rs", "fn draw() {}"));
+        assert!(!matters("cli/src/top.rs", "fn draw() {}"));
     }
 
     #[test]
     fn the_listed_sources_and_the_test_program_exist() {
         let program = format!("netns-tests/tests/{PROGRAM}/long.rs");
         for path in HANDWRITTEN.into_iter().chain([program.as_str()]) {
-            assert!(root().join(path).exists(), "{path} has moved");
+            assert!(checkout().join(path).exists(), "{path} has moved");
         }
     }
 }

@@ -4,17 +4,18 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::process::{Failure, cargo, output};
+use crate::process::{Failure, cargo, checkout, output};
 
 /// The unit tests of each package with changed files.
 ///
 /// # Errors
 /// If git cannot list the changed files.
-pub(crate) fn tests() -> Result<Vec<Command>, Failure> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is a folder of the workspace");
+pub(super) fn tests() -> Result<Vec<Command>, Failure> {
+    let root = checkout();
     let tests = manifests(root, &changed_files(root)?).into_iter().map(|manifest| {
-        let mut test = cargo(["test", "--locked", "--lib", "--bins", "--manifest-path"]);
-        test.arg(manifest);
+        let mut test = cargo(["test", "--locked", "--bins", "--manifest-path"]);
+        let has_library = ["src/lib.rs", "lib.rs"].iter().any(|file| manifest.with_file_name(file).exists());
+        test.arg(manifest).args(has_library.then_some("--lib"));
         test
     });
     Ok(tests.collect())
@@ -48,8 +49,8 @@ mod tests {
 
     #[test]
     fn files_belong_to_the_nearest_package() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-        let files = ["overlay/src/node/clock.rs", "overlay/src/lib.rs", "src/cli/mod.rs", "README.md"];
+        let root = checkout();
+        let files = ["overlay/src/node/clock.rs", "overlay/src/lib.rs", "src/dns/mod.rs", "README.md"];
         let found = manifests(root, &files.map(PathBuf::from));
         assert_eq!(found, ["Cargo.toml", "overlay/Cargo.toml"].map(|manifest| root.join(manifest)).into());
     }

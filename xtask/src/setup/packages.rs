@@ -1,19 +1,21 @@
-//! The Debian packages that the tests and benchmarks need.
+//! The Debian packages that a node, the tests and the benchmarks need.
 
 use std::fs;
-use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use super::tools;
 use crate::privilege::Privilege;
-use crate::process::{Failure, announce, run};
+use crate::process::{Failure, announce, checkout, run, unusable};
 
 /// Packages for `netns-tests` and for tests with other projects' programs, in addition to Debian's base system.
-const PACKAGES: [&str; 44] = [
+const PACKAGES: [&str; 45] = [
     "bind9-dnsutils",
     // A browser without a user interface, for the tests of `hopmesh web`: 64 MB.
     "chromium-headless-shell",
     // The only file in the container of `tests/nsm/vwires.rs`.
     "busybox-static",
+    // For the downloads of pip and npm.
+    "ca-certificates",
     "conntrack",
     "curl",
     // Contains only the program. The package `dbus` would also start it as a service.
@@ -71,7 +73,7 @@ const PACKAGES: [&str; 44] = [
     "zsh",
 ];
 
-/// Packages that `tests/resolver_root` unpacks in an isolated folder. They must never be installed: systemd-resolved
+/// Packages that the tests of the host's resolver unpack in an isolated folder. They must never be installed: systemd-resolved
 /// would replace the host's resolv.conf, NetworkManager would take over its interfaces, and the two packages with
 /// `resolvconf` conflict.
 const DOWNLOADED: [&str; 6] =
@@ -79,92 +81,83 @@ const DOWNLOADED: [&str; 6] =
 /// The download folder, relative to the repository.
 const DOWNLOADS: &str = "target/debian";
 
-/// Installs and downloads the missing packages.
+/// Installs nftables, without which a node protects and forwards nothing, unless it is installed.
 ///
 /// # Errors
-/// If apt-get fails, or if it is needed and there is no way to run it as root.
-pub(crate) fn install() -> Result<(), Failure> {
-    install_missing()?;
-    download_missing()
+/// If apt-get fails.
+pub(crate) fn install_for_node(root: Privilege) -> Result<(), Failure> {
+    if tools::is_installed("nft") { Ok(()) } else { install(root, &["nftables"]) }
 }
 
-/// Unpacks wireguard-go and nebula from Debian unstable, and returns the folder of the programs. The wireguard-go of
-/// Debian 12 lacks segmentation offload and is four times slower. If the download fails, benchmarks use that one.
-pub(crate) fn newest_tunnels() -> PathBuf {
-    const SCRIPT: &str = r#"
-        mkdir -p "$0/lists/partial" && cd "$0"
-        mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | head -n 1)
-        echo "deb $mirror sid main" >sid.list
-        sid() {
-            apt-get -qq -o Dir::Etc::sourcelist="$PWD/sid.list" -o Dir::Etc::sourceparts=/dev/null \
-                -o Dir::State::Lists="$PWD/lists" -o Dir::Cache="$PWD" "$@"
-        }
-        sid update
-        sid download wireguard-go nebula
-        for package in *.deb; do dpkg --extract "$package" .; done
-    "#;
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/newest");
-    let programs = folder.join("usr/bin");
-    if !programs.join("nebula").exists()
-        && run(Command::new("sh").args(["-ec", SCRIPT]).arg(&folder)).is_err()
-    {
-        println!("Cannot download the newest wireguard-go and nebula: comparing with the installed ones.");
-    }
-    programs
+/// Installs and downloads the missing packages of the tests.
+///
+/// # Errors
+/// If apt-get fails.
+pub(crate) fn install_for_tests(root: Privilege) -> Result<(), Failure> {
+    install(root, &PACKAGES)?;
+    download_missing(root)
 }
 
-fn install_missing() -> Result<(), Failure> {
-    let mut query = Command::new("dpkg-query");
-    query.args(["--show", "--showformat", "${Package} ${Status}\n"]).args(PACKAGES).stderr(Stdio::null());
-    let Ok(known) = query.output() else {
+/// The packages of the tests that are not installed. It is empty on a system without dpkg.
+pub(crate) fn missing_for_tests() -> Vec<&'static str> {
+    status(&PACKAGES).map(|status| missing(&PACKAGES, &status)).unwrap_or_default()
+}
+
+fn install(root: Privilege, packages: &[&str]) -> Result<(), Failure> {
+    let Some(status) = status(packages) else {
         println!(
             "This system is not Debian: install these packages or their equivalents yourself: {}.",
-            PACKAGES.join(", ")
+            packages.join(", ")
         );
         return Ok(());
     };
-    let missing = missing(&String::from_utf8_lossy(&known.stdout));
+    let missing = missing(packages, &status);
     if missing.is_empty() {
         return Ok(());
     }
     announce(&format!("installing {}", missing.join(" ")));
-    let privilege = Privilege::find("installing packages")?;
-    run(privilege.command("apt-get").arg("update"))?;
-    // Pass the variable through `env`, because sudo clears the environment. Without it, the installation of iperf3 asks
-    // a question.
-    let mut install = privilege.command("env");
-    install.args([
-        "DEBIAN_FRONTEND=noninteractive",
-        "apt-get",
-        "install",
-        "--yes",
-        "--no-install-recommends",
-        // If another miniupnpd is installed, fail instead of removing it.
-        "--no-remove",
-    ]);
-    run(install.args(missing))
+    run(&mut apt_get(root, &["update"]))?;
+    // If another miniupnpd is installed, fail instead of removing it.
+    run(apt_get(root, &["install", "--yes", "--no-install-recommends", "--no-remove"]).args(missing))
 }
 
-/// The packages that are not installed according to the output of `dpkg-query`.
-fn missing(status: &str) -> Vec<&'static str> {
+fn apt_get(root: Privilege, arguments: &[&str]) -> Command {
+    let mut command = tools::command("apt-get");
+    // Without this, the installation of iperf3 asks a question.
+    command.env("DEBIAN_FRONTEND", "noninteractive").arg("--quiet").args(arguments);
+    let mut command = root.elevate(command);
+    // The standard input of `cargo xtask join` may carry the invite.
+    command.stdin(Stdio::null());
+    command
+}
+
+/// One line for each of the packages that dpkg knows; `None` on a system without dpkg.
+fn status(packages: &[&str]) -> Option<String> {
+    let mut query = Command::new("dpkg-query");
+    query.args(["--show", "--showformat", "${Package} ${Status}\n"]).args(packages);
+    Some(String::from_utf8_lossy(&query.output().ok()?.stdout).into_owned())
+}
+
+/// The packages that are not installed according to their [`status`].
+fn missing<'a>(packages: &[&'a str], status: &str) -> Vec<&'a str> {
     let installed =
         |package: &str| status.lines().any(|line| line == format!("{package} install ok installed"));
-    PACKAGES.into_iter().filter(|package| !installed(package)).collect()
+    packages.iter().copied().filter(|package| !installed(package)).collect()
 }
 
-fn download_missing() -> Result<(), Failure> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(DOWNLOADS);
-    let failed = |error| Failure::Failed(format!("cannot use {}: {error}", folder.display()));
+fn download_missing(root: Privilege) -> Result<(), Failure> {
+    let folder = checkout().join(DOWNLOADS);
+    let failed = |error| unusable(&folder, &error);
     fs::create_dir_all(&folder).map_err(failed)?;
     let entries = fs::read_dir(&folder).map_err(failed)?.filter_map(Result::ok);
     let files: Vec<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
     let wanted = not_downloaded(&files);
-    if wanted.is_empty() || Command::new("apt-get").arg("--version").stdout(Stdio::null()).status().is_err() {
+    if wanted.is_empty() || !tools::is_installed("apt-get") {
         return Ok(());
     }
     announce(&format!("downloading {}", wanted.join(" ")));
-    run(Privilege::find("updating the package lists")?.command("apt-get").arg("update"))?;
-    run(Command::new("apt-get").arg("download").args(wanted).current_dir(&folder))
+    run(&mut apt_get(root, &["update"]))?;
+    run(Command::new("apt-get").args(["--quiet", "download"]).args(wanted).current_dir(&folder))
 }
 
 /// The packages that are missing among the downloaded files.
@@ -191,13 +184,13 @@ mod tests {
 
     #[test]
     fn removed_unknown_and_half_installed_packages_are_missing() {
-        assert_eq!(missing(""), PACKAGES);
+        assert_eq!(missing(&PACKAGES, ""), PACKAGES);
         let all: String =
             PACKAGES.iter().map(|package| format!("{package} install ok installed\n")).collect();
-        assert!(missing(&all).is_empty());
+        assert!(missing(&PACKAGES, &all).is_empty());
         let status = all.replace("iperf3 install ok installed", "iperf3 deinstall ok config-files");
-        assert_eq!(missing(&status), ["iperf3"]);
+        assert_eq!(missing(&PACKAGES, &status), ["iperf3"]);
         let status = all.replace("procps install ok installed", "procps install ok half-configured");
-        assert_eq!(missing(&status), ["procps"]);
+        assert_eq!(missing(&PACKAGES, &status), ["procps"]);
     }
 }

@@ -1,0 +1,4 @@
+//! Gets the programs that a node, the tests and the benchmarks need.
+
+pub(crate) mod packages;
+pub(crate) mod tools;

@@ -1,0 +1,190 @@
+//! Programs that Debian 12 lacks, or has in an unsuitable version. They are put into `target/tools`, without root.
+
+use std::ffi::OsString;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use crate::process::{Failure, announce, cargo, checkout, plain_command, run, unusable};
+
+/// The Debian release that has Node.js and kubectl.
+const RELEASE: &str = "trixie";
+
+/// Runs the tests.
+pub(crate) const NEXTEST: Tool = Tool {
+    name: "cargo-nextest",
+    version_arguments: &["--version"],
+    is_suitable: |version| version >= [0, 9, 132].as_slice(),
+    source: Source::Crate { version: "0.9.132" },
+};
+/// Checks the licences and sources of dependencies.
+pub(crate) const DENY: Tool = Tool {
+    name: "cargo-deny",
+    version_arguments: &["--version"],
+    is_suitable: |version| version >= [0, 19].as_slice(),
+    source: Source::Crate { version: "0.19.0" },
+};
+/// Runs the JavaScript clients of the hub. Version 20.10 added WebSockets.
+pub(crate) const NODE: Tool = Tool {
+    name: "node",
+    version_arguments: &["--version"],
+    is_suitable: |version| version >= [20, 10].as_slice() && is_installed("npm"),
+    source: Source::DebianNode,
+};
+/// A test compares its output with a transcript of this version.
+pub(crate) const KUBECTL: Tool = Tool {
+    name: "kubectl",
+    version_arguments: &["version", "--client"],
+    is_suitable: |version| version.starts_with(&[1, 32]),
+    source: Source::Debian,
+};
+
+/// A program that the tests need.
+pub(crate) struct Tool {
+    name: &'static str,
+    /// Makes it print its version.
+    version_arguments: &'static [&'static str],
+    is_suitable: fn(&[u32]) -> bool,
+    source: Source,
+}
+
+enum Source {
+    /// The build of conda-forge if micromamba is installed, because compiling takes minutes. Otherwise crates.io.
+    Crate { version: &'static str },
+    /// The package of the same name in [`RELEASE`].
+    Debian,
+    /// Node.js and npm of [`RELEASE`] with all their libraries, behind the script `node.sh`.
+    DebianNode,
+}
+
+impl Tool {
+    /// Makes the program available to [`command`], unless PATH has a suitable version.
+    ///
+    /// # Errors
+    /// If it cannot be downloaded or built.
+    pub(crate) fn provide(&self) -> Result<(), Failure> {
+        let name = self.name;
+        // Only root can run our Node.js, so it cannot be asked for its version.
+        let is_unpacked = matches!(self.source, Source::DebianNode) && folder().join("bin/node").exists();
+        if is_unpacked || self.version().is_some_and(|version| (self.is_suitable)(&version)) {
+            return Ok(());
+        }
+        announce(&format!("installing {name} in target/tools"));
+        let installed = match self.source {
+            Source::Crate { version } => from_conda(name, version).or_else(|_| from_crates_io(name, version)),
+            Source::Debian => unpack(name, RELEASE, &["download", name])
+                .and_then(|tree| link(name, &tree.join("usr/bin").join(name))),
+            Source::DebianNode => unpack_node(),
+        };
+        installed.map_err(|failure| {
+            Failure::Failed(format!("cannot get {name} ({failure}): install it as CONTRIBUTING.md says"))
+        })
+    }
+
+    fn version(&self) -> Option<Vec<u32>> {
+        let printed = command(self.name).args(self.version_arguments).output().ok()?;
+        parse_version(&String::from_utf8_lossy(&printed.stdout))
+    }
+}
+
+/// Creates a command with [`path`] as its PATH.
+pub(crate) fn command(program: &str) -> Command {
+    let mut command = plain_command(program);
+    command.env("PATH", path());
+    command
+}
+
+/// Whether a program is in [`path`].
+pub(crate) fn is_installed(program: &str) -> bool {
+    std::env::split_paths(&path()).any(|folder| folder.join(program).is_file())
+}
+
+/// Unpacks wireguard-go and nebula from Debian unstable, and returns the folder of the programs. The wireguard-go of
+/// Debian 12 lacks segmentation offload and is four times slower. If the download fails, benchmarks use that one.
+pub(crate) fn newest_tunnels() -> PathBuf {
+    let programs = folder().join("tunnels/tree/usr/bin");
+    if !programs.exists() && unpack("tunnels", "sid", &["download", "wireguard-go", "nebula"]).is_err() {
+        println!("Cannot download the newest wireguard-go and nebula: comparing with the installed ones.");
+    }
+    programs
+}
+
+/// The user's PATH, after our tools, and before the folders that only root's PATH contains.
+fn path() -> OsString {
+    let mut path = folder().join("bin").into_os_string();
+    path.push(":");
+    path.push(std::env::var_os("PATH").unwrap_or_default());
+    path.push(":/usr/sbin:/sbin");
+    path
+}
+
+fn folder() -> PathBuf {
+    checkout().join("target/tools")
+}
+
+/// The first version number in a text, such as `[1, 32, 4]` in `Client Version: v1.32.4-dispatcher`.
+fn parse_version(text: &str) -> Option<Vec<u32>> {
+    let mut numbers = text.split(|c: char| !c.is_ascii_digit() && c != '.');
+    numbers.find(|number| number.contains('.'))?.split('.').map(|part| part.parse().ok()).collect()
+}
+
+fn from_conda(name: &str, version: &str) -> Result<(), Failure> {
+    let prefix = folder().join(name);
+    let mut create = Command::new("micromamba");
+    create.args(["create", "--quiet", "--yes", "--no-deps", "--override-channels", "--channel=conda-forge"]);
+    create.arg("--root-prefix").arg(folder().join("conda")).arg("--prefix").arg(&prefix);
+    run(create.arg(format!("{name}={version}")).stdin(Stdio::null()))?;
+    link(name, &prefix.join("bin").join(name))
+}
+
+fn from_crates_io(name: &str, version: &str) -> Result<(), Failure> {
+    let root = folder().join(name);
+    // The default features add nothing that we use, such as nextest's update of itself.
+    let mut install = cargo(["install", "--locked", "--no-default-features", name, "--version", version]);
+    run(install.arg("--root").arg(&root))?;
+    link(name, &root.join("bin").join(name))
+}
+
+fn unpack_node() -> Result<(), Failure> {
+    let download = ["install", "--download-only", "--no-install-recommends", "nodejs", "npm"];
+    let script = unpack("nodejs", RELEASE, &download)?.with_file_name("node.sh");
+    fs::write(&script, include_str!("node.sh"))
+        .and_then(|()| fs::set_permissions(&script, Permissions::from_mode(0o755)))
+        .map_err(|error| unusable(&script, &error))?;
+    link("npm", &script)?;
+    link("node", &script)
+}
+
+/// Unpacks the packages that apt-get downloads with these arguments from a Debian suite. Returns the tree of files.
+fn unpack(name: &str, suite: &str, arguments: &[&str]) -> Result<PathBuf, Failure> {
+    let own = folder().join(name);
+    let mut script = Command::new("sh");
+    script.args(["-ec", include_str!("unpack.sh"), "unpack.sh"]).arg(&own).arg(suite).args(arguments);
+    run(&mut script).map_err(|_| Failure::Failed(format!("the download from Debian {suite} failed")))?;
+    Ok(own.join("tree"))
+}
+
+/// Adds a program to [`path`].
+fn link(name: &str, program: &Path) -> Result<(), Failure> {
+    let bin = folder().join("bin");
+    fs::create_dir_all(&bin).map_err(|error| unusable(&bin, &error))?;
+    run(Command::new("ln").args(["--symbolic", "--relative", "--force"]).arg(program).arg(bin.join(name)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn accepts_only_suitable_versions() {
+        let accepts =
+            |tool: &Tool, text| parse_version(text).is_some_and(|version| (tool.is_suitable)(&version));
+        assert!(accepts(&KUBECTL, "Client Version: v1.32.4-dispatcher\nKustomize Version: v5.5.0"));
+        assert!(!accepts(&KUBECTL, "Client Version: v1.33.0"));
+        assert!(accepts(&NEXTEST, "cargo-nextest 0.9.143 (60fa45f63 2026-08-04)"));
+        assert!(!accepts(&NEXTEST, "cargo-nextest 0.9.99"));
+        assert!(!accepts(&NODE, "v18.20.4"));
+        assert!(!accepts(&DENY, ""));
+    }
+}
