@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::{NatProfile, NetcheckReply, PathKind, Ports, WhyReply};
+use api::{NatProfile, NetcheckReply, PathKind, PortAllocation, WhyReply};
 use clap::Args;
 
 use super::access;
@@ -83,7 +83,7 @@ fn netcheck_lines(reply: &NetcheckReply) -> Vec<String> {
     row("IPv6", ipv6(reply));
     row("seen as", or(seen(reply), "not known yet"));
     row("candidates", or(listed(reply.candidates.clone(), "  "), "none"));
-    let mapping = reply.port_mapping.as_ref().map(|mapping| mapping.words.clone());
+    let mapping = reply.port_mapping.as_ref().map(|mapping| mapping.summary.clone());
     row("port mapping", or(mapping.unwrap_or_default(), "not known"));
     row("anchors", anchors(reply));
     row(
@@ -98,16 +98,19 @@ fn netcheck_lines(reply: &NetcheckReply) -> Vec<String> {
 
 /// Describes the NAT in words.
 fn nat(nat: Option<&NatProfile>) -> String {
-    or(nat.map_or(String::new(), |nat| nat.words.clone()), "not known yet")
+    or(nat.map_or(String::new(), |nat| nat.summary.clone()), "not known yet")
 }
 
 /// The measured properties of the NAT, if there are any.
 fn nat_detail(nat: &NatProfile) -> Option<String> {
     let known = (nat.mapping(), nat.filtering(), nat.ports()) != <_>::default();
     let ports = match nat.ports() {
-        Ports::Sequential => format!(" by {}", nat.port_step()),
-        Ports::Block => format!(" {} to {}", nat.port_first(), nat.port_last()),
-        Ports::Unspecified | Ports::Preserved | Ports::Fixed | Ports::Random => String::new(),
+        PortAllocation::Sequential => format!(" by {}", nat.port_step()),
+        PortAllocation::Block => format!(" {} to {}", nat.port_first(), nat.port_last()),
+        PortAllocation::Unspecified
+        | PortAllocation::Preserved
+        | PortAllocation::Fixed
+        | PortAllocation::Random => String::new(),
     };
     known.then(|| {
         format!(
@@ -124,14 +127,14 @@ fn ipv6(reply: &NetcheckReply) -> String {
     if !ipv6.has_address {
         return "no global address".to_owned();
     }
-    format!("global address, connectivity {}", view::reach_word(ipv6.reach()))
+    format!("global address, connectivity {}", view::reach_word(ipv6.reachability()))
 }
 
 /// Lists each address once, with the nodes that observed it: `203.0.113.5:41641 by b, c`.
 fn seen(reply: &NetcheckReply) -> String {
     let mut by: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for observed in &reply.observed {
-        by.entry(&observed.address).or_default().push(observed.by.clone());
+        by.entry(&observed.address).or_default().push(observed.observer.clone());
     }
     let lines = by.into_iter().map(|(address, by)| format!("{address} by {}", listed(by, ", ")));
     listed(lines.collect(), "; ")
@@ -172,12 +175,12 @@ fn why_lines(reply: &WhyReply) -> Vec<String> {
     for (at, advice) in reply.advice.iter().enumerate() {
         row(if at == 0 { "to do" } else { "or" }, advice.clone());
     }
-    row("NAT here", nat(reply.ours.as_ref()));
+    row("NAT here", nat(reply.local_nat.as_ref()));
     row(
         "NAT there",
-        or(reply.theirs.as_ref().map_or(String::new(), |there| nat(Some(there))), "not known yet"),
+        or(reply.remote_nat.as_ref().map_or(String::new(), |there| nat(Some(there))), "not known yet"),
     );
-    if let Some(wait) = seconds(reply.next_try_s) {
+    if let Some(wait) = seconds(reply.next_attempt_s) {
         row("next try", format!("in {wait}"));
     }
     lines.extend(table.lines());
@@ -217,9 +220,9 @@ fn attempts(reply: &WhyReply) -> Vec<String> {
         table.row([
             attempt.strategy.clone(),
             attempt.probes.to_string(),
-            took(attempt.took_s),
+            took(attempt.duration_s),
             attempt.result.clone(),
-            seconds(Some(attempt.ago_s)).map_or(String::new(), |ago| format!("{ago} ago")),
+            seconds(Some(attempt.age_s)).map_or(String::new(), |ago| format!("{ago} ago")),
         ]);
     }
     let mut lines = table.lines();

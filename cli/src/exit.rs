@@ -130,15 +130,15 @@ fn list(context: &mut Context<'_>) -> Result<(), Failure> {
     if context.json() {
         let exits: Vec<_> = reply.exits.iter().map(exit_json).collect();
         return context.print_json(
-            &json!({ "exits": exits, "allow_lan": reply.allow_lan, "is_offered": reply.is_offered }),
+            &json!({ "exits": exits, "allow_lan": reply.allow_lan, "is_offered": reply.is_exit }),
         );
     }
-    if reply.is_offered {
+    if reply.is_exit {
         context.print_line("this machine is an exit")?;
     }
     if reply.exits.is_empty() {
         let command = context.command_line("exit offer");
-        return if reply.is_offered {
+        return if reply.is_exit {
             context.print_line("there are no other exits")
         } else {
             context.print_line(format!("no exits yet: run `{command}` on the machine that should become one"))
@@ -156,7 +156,7 @@ fn lines(reply: &api::ListExitsReply) -> Vec<String> {
             (false, true) => "IPv6",
             (false, false) => "-",
         };
-        let here = match (exit.is_chosen, reply.allow_lan) {
+        let here = match (exit.is_selected, reply.allow_lan) {
             (false, _) => "-",
             (true, false) => "used",
             (true, true) => "used, LAN allowed",
@@ -169,10 +169,10 @@ fn lines(reply: &api::ListExitsReply) -> Vec<String> {
 /// The state in words, also used by `status`.
 pub(super) fn state_words(state: api::ExitState) -> &'static str {
     match state {
-        api::ExitState::Reached => "reachable",
-        api::ExitState::Silent => "does not answer",
-        api::ExitState::NotOffered => "no longer an exit",
-        api::ExitState::Gone => "no longer a member",
+        api::ExitState::Reachable => "reachable",
+        api::ExitState::Unreachable => "does not answer",
+        api::ExitState::NotAnExit => "no longer an exit",
+        api::ExitState::Removed => "no longer a member",
         api::ExitState::Unspecified => "-",
     }
 }

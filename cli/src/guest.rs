@@ -141,7 +141,7 @@ pub(super) fn table(guests: &[api::Guest]) -> Vec<String> {
         Table::with_headings(["GUEST", "HOST", "LAST HANDSHAKE", "FROM", "RECEIVED", "SENT", "ADDRESSES"]);
     for guest in guests {
         let handshake = guest.last_handshake_s.and_then(|s| Duration::try_from_secs_f64(s).ok());
-        let figure = |count| if guest.is_own { text::bytes(count) } else { "-".to_owned() };
+        let figure = |count| if guest.is_local { text::bytes(count) } else { "-".to_owned() };
         table.row([
             guest.name.clone(),
             guest.host.clone(),

@@ -158,8 +158,8 @@ fn summary(reply: &StatusReply, shares: &[Share]) -> Vec<String> {
         row("interface", format!("{}  MTU {}", interface.name, interface.mtu));
     }
     row("listening", reply.listen.join("  "));
-    if let Some(names) = &reply.names {
-        row("names", names.host.clone());
+    if let Some(dns) = &reply.dns {
+        row("names", dns.host_resolver.clone());
     }
     if let Some(exit) = &reply.exit {
         let besides = if reply.allow_lan { ", LAN allowed" } else { "" };
@@ -171,7 +171,7 @@ fn summary(reply: &StatusReply, shares: &[Share]) -> Vec<String> {
     if reply.is_root_key_only_here {
         row("root key", "only on this machine: `hopmesh recovery create` prints a copy".to_owned());
     }
-    if let Some(held) = reply.held.as_ref().filter(|held| held.shards > 1 || !held.is_complete) {
+    if let Some(held) = reply.registry.as_ref().filter(|held| held.shards > 1 || !held.is_complete) {
         row("records", records(held));
     }
     row("up", format!("{}  version {}", text::duration(Duration::from_secs(reply.uptime_s)), reply.version));
@@ -208,7 +208,7 @@ fn passed_on(proxied_services: &[api::ProxiedService]) -> String {
     let counts = [
         (sum(|proxied| proxied.connections.into()), "connections"),
         (sum(|proxied| proxied.refused), "refused"),
-        (sum(|proxied| proxied.unreached), "unreachable"),
+        (sum(|proxied| proxied.unreachable), "unreachable"),
     ];
     let counts = counts.iter().filter(|(count, _)| *count > 0);
     let counts: Vec<_> = counts.map(|(count, word)| format!("{count} {word}")).collect();
@@ -216,7 +216,7 @@ fn passed_on(proxied_services: &[api::ProxiedService]) -> String {
     format!("{}{separator}{}", phrases.join(", "), counts.join(", "))
 }
 
-fn records(held: &api::Held) -> String {
+fn records(held: &api::RegistryStats) -> String {
     let part = match (held.shards, held.is_complete) {
         (1, true) => return held.records.to_string(),
         (1, false) => "services not complete yet".to_owned(),
@@ -261,7 +261,7 @@ fn wire_counts(groups: &[api::WireGroup]) -> String {
 
 /// Example: `2 on this machine, 1 connected; 3 on others`.
 fn guest_counts(guests: &[api::Guest]) -> String {
-    let own = guests.iter().filter(|guest| guest.is_own).count();
+    let own = guests.iter().filter(|guest| guest.is_local).count();
     let connected = guests.iter().filter(|guest| guest.last_handshake_s.is_some()).count();
     match (own, guests.len() - own) {
         (0, others) => format!("{others} on other machines"),
@@ -365,7 +365,7 @@ pub(super) fn path(path: Option<&api::Path>) -> String {
     match path.kind() {
         PathKind::Direct => format!("direct{remote}"),
         PathKind::Stream => format!("stream (TCP){remote}"),
-        PathKind::Hop => {
+        PathKind::Via => {
             let hops = if path.hops.is_empty() { "hops".to_owned() } else { path.hops.join(", ") };
             format!("via {hops}{}", if path.pending { " (being set up)" } else { "" })
         }

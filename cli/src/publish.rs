@@ -122,14 +122,14 @@ impl Unpublish {
         let request = api::UnpublishRequest { name: self.name, version: self.version };
         let reply = Daemon::reach(context)?
             .ask(ANSWER_TIMEOUT, async |client| client.services().unpublish(request).await)?;
-        let api::UnpublishReply { name, withdrawn, is_declared } = reply;
+        let api::UnpublishReply { name, withdrawn, is_configured } = reply;
         if context.json() {
             return context
-                .print_json(&json!({ "name": name, "withdrawn": withdrawn, "declared": is_declared }));
+                .print_json(&json!({ "name": name, "withdrawn": withdrawn, "declared": is_configured }));
         }
         let versions = if withdrawn > 1 { format!(" ({withdrawn} versions)") } else { String::new() };
         context.print_line(format!("{name} is withdrawn{versions}"))?;
-        if is_declared {
+        if is_configured {
             context.print_line(
                 "it is also in the configuration: remove it there, or the next start publishes it again",
             )?;

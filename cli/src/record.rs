@@ -258,7 +258,7 @@ fn record_json(record: &Record) -> Value {
 }
 
 fn change_json(change: &WatchRecordsReply) -> Value {
-    let kind = match change.kind() {
+    let kind = match change.change() {
         RecordChangeKind::Added => "added",
         RecordChangeKind::Changed => "changed",
         RecordChangeKind::Removed => "removed",
@@ -290,7 +290,7 @@ fn change_line(change: &WatchRecordsReply) -> String {
     let record = change.record.as_ref();
     let record =
         record.map(|r| format!("{} of {}: {}", r.name, r.owner, shown(&r.value))).unwrap_or_default();
-    match change.kind() {
+    match change.change() {
         RecordChangeKind::Added => format!("+ {record}"),
         RecordChangeKind::Changed => format!("~ {record}"),
         RecordChangeKind::Removed => format!("- {record}"),

@@ -177,7 +177,7 @@ fn lines(routes: &[api::Route]) -> Vec<String> {
     let mut table = Table::with_headings(["PREFIX", "ROUTER", "ADVERTISED", "APPROVED", "MODE", "HERE"]);
     for route in routes {
         for router in &route.routers {
-            let how = match (router.is_offered, &router.behind, router.no_snat) {
+            let how = match (router.is_advertised, &router.behind, router.no_snat) {
                 (false, _, _) => "-".to_owned(),
                 (true, behind, no_snat) => {
                     let snat = if no_snat { "no snat" } else { "snat" };
@@ -188,7 +188,7 @@ fn lines(routes: &[api::Route]) -> Vec<String> {
             table.row([
                 route.prefix.clone(),
                 router.node.clone(),
-                yes(router.is_offered),
+                yes(router.is_advertised),
                 yes(router.is_approved),
                 how,
                 here(route, router),
@@ -202,10 +202,10 @@ fn lines(routes: &[api::Route]) -> Vec<String> {
 fn here(route: &api::Route, router: &api::SubnetRouter) -> String {
     match route.state() {
         api::RouteState::Active if route.via == router.node => "used".to_owned(),
-        api::RouteState::Active if router.is_approved && router.is_offered => "standby".to_owned(),
+        api::RouteState::Active if router.is_approved && router.is_advertised => "standby".to_owned(),
         api::RouteState::Serving => "served by this machine".to_owned(),
         api::RouteState::Rejected => format!("rejected: {}", route.reason),
-        api::RouteState::PendingApproval if router.is_offered && !router.is_approved => {
+        api::RouteState::PendingApproval if router.is_advertised && !router.is_approved => {
             "waiting for an admin's approval".to_owned()
         }
         api::RouteState::PendingApproval if !route.reason.is_empty() => route.reason.clone(),

@@ -129,7 +129,7 @@ fn service_table(services: &[Service]) -> Vec<String> {
     for service in services {
         let owner = if service.owner.is_empty() { "former member" } else { &service.owner };
         // Until an admin has confirmed the owner, an older member could still claim the name.
-        let owner = if service.title() == OwnershipBasis::Claimed && !service.owner.is_empty() {
+        let owner = if service.ownership_basis() == OwnershipBasis::Claimed && !service.owner.is_empty() {
             format!("{owner} (unconfirmed)")
         } else {
             owner.to_owned()
@@ -183,7 +183,7 @@ fn socket(instance: &Instance) -> String {
 pub(super) fn change_line(change: &WatchReply) -> String {
     let service = &change.service;
     let instance = change.instance.as_ref().map(|instance| described(service, instance)).unwrap_or_default();
-    match change.kind() {
+    match change.change() {
         ChangeKind::Owned if change.owner.is_empty() => format!("= {service} belongs to a former member"),
         ChangeKind::Owned => format!("= {service} belongs to {}", change.owner),
         ChangeKind::Released => format!("= {service} no longer has an owner"),

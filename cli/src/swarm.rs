@@ -116,13 +116,12 @@ fn print(change: &WatchReply, context: &mut Context<'_>) -> Result<(), Failure> 
 impl Members {
     /// Returns the change to print, if any.
     fn handle_change(&mut self, mut change: WatchReply) -> Option<WatchReply> {
-        let kind = change.kind();
+        let kind = change.change();
         let Some(instance) = &mut change.instance else {
             return (kind == ChangeKind::Present).then_some(change);
         };
-        let rtt_ms = if instance.node_id == self.own_id { Some(0.0) } else { instance.rtt_ms };
-        let member =
-            self.nodes.entry(instance.node_id.clone()).or_insert(Member { rtt_ms, ..Member::default() });
+        let rtt_ms = if instance.id == self.own_id { Some(0.0) } else { instance.rtt_ms };
+        let member = self.nodes.entry(instance.id.clone()).or_insert(Member { rtt_ms, ..Member::default() });
         instance.rtt_ms = member.rtt_ms;
         if kind == ChangeKind::Removed {
             member.by_version.remove(&instance.version);
@@ -130,8 +129,8 @@ impl Members {
             member.by_version.insert(instance.version.clone(), instance.clone());
         }
         if member.by_version.is_empty() {
-            self.nodes.remove(&instance.node_id);
-            self.due.remove(&instance.node_id);
+            self.nodes.remove(&instance.id);
+            self.due.remove(&instance.id);
         }
         self.choose_measured();
         Some(change)
@@ -162,7 +161,7 @@ impl Members {
         let Some(member) = self.nodes.get_mut(node).filter(differs) else { return vec![] };
         member.rtt_ms = rtt_ms;
         let change = |instance: &Instance| WatchReply {
-            kind: ChangeKind::Changed.into(),
+            change: ChangeKind::Changed.into(),
             service: self.service.clone(),
             instance: Some(Instance { rtt_ms, ..instance.clone() }),
             ..WatchReply::default()
@@ -179,8 +178,8 @@ mod tests {
     fn a_large_swarm_is_measured_in_part_and_jitter_is_not_printed() {
         let mut members = Members { own_id: "990".to_owned(), ..Members::default() };
         for id in 0..1000 {
-            let instance = Some(Instance { node_id: format!("{id:03}"), ..Instance::default() });
-            let change = WatchReply { kind: ChangeKind::Added.into(), instance, ..WatchReply::default() };
+            let instance = Some(Instance { id: format!("{id:03}"), ..Instance::default() });
+            let change = WatchReply { change: ChangeKind::Added.into(), instance, ..WatchReply::default() };
             assert!(members.handle_change(change).is_some());
         }
         assert_eq!(members.due.len(), MEASURED_MAX);

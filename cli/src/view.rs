@@ -226,12 +226,12 @@ impl<'a> From<&'a api::StatusReply> for Status<'a> {
             uptime_s: reply.uptime_s,
             peers: reply.peers.iter().map(Peer::from).collect(),
             drops: &reply.drops,
-            names: reply.names.as_ref().map(|names| Names {
+            names: reply.dns.as_ref().map(|names| Names {
                 domain: &names.domain,
                 listen: &names.listen,
-                host: &names.host,
+                host: &names.host_resolver,
             }),
-            held: reply.held.as_ref().map(|held| Held {
+            held: reply.registry.as_ref().map(|held| Held {
                 records: held.records,
                 sharded: held.sharded,
                 full_replication_max: held.full_replication_max,
@@ -265,7 +265,7 @@ impl<'a> From<&'a api::Guest> for Guest<'a> {
             host: &guest.host,
             addresses: &guest.addresses,
             public_key: data_encoding::BASE64.encode(&guest.public_key),
-            tunnel: guest.is_own.then(|| GuestTunnel {
+            tunnel: guest.is_local.then(|| GuestTunnel {
                 remote: guest.remote.as_deref(),
                 last_handshake_s: guest.last_handshake_s.map(thousandths),
                 rx_bytes: guest.rx_bytes,
@@ -284,9 +284,9 @@ impl<'a> From<&'a api::ProxiedService> for ProxiedService<'a> {
             port: service.port,
             to: &service.to,
             connections: service.connections,
-            passed: service.passed,
+            passed: service.proxied,
             refused: service.refused,
-            unreached: service.unreached,
+            unreached: service.unreachable,
         }
     }
 }
@@ -342,7 +342,7 @@ pub(super) fn state_word(state: PeerState) -> &'static str {
 pub(super) fn kind_word(kind: PathKind) -> &'static str {
     match kind {
         PathKind::Direct => "direct",
-        PathKind::Hop => "via",
+        PathKind::Via => "via",
         PathKind::Stream => "stream",
         PathKind::None | PathKind::Unspecified => "none",
     }

@@ -193,7 +193,7 @@ impl NameService {
     }
 
     /// The DNS section of `status`.
-    pub(super) fn view(&self) -> Option<api::Names> {
+    pub(super) fn view(&self) -> Option<api::DnsServer> {
         let server = self.server.as_ref()?;
         let listen: Vec<String> = server.dns.addresses().iter().map(ToString::to_string).collect();
         let host = match &self.resolver {
@@ -204,7 +204,7 @@ impl NameService {
                 listen.join(" ")
             ),
         };
-        Some(api::Names { domain: server.domain.clone(), listen, host })
+        Some(api::DnsServer { domain: server.domain.clone(), listen, host_resolver: host })
     }
 
     /// One sentence per problem.

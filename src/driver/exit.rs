@@ -316,7 +316,7 @@ impl Driver {
         api::ListExitsReply {
             exits: self.node.exits().iter().map(exit).collect(),
             allow_lan: self.exit.choice().is_some_and(|choice| choice.allow_lan),
-            is_offered: self.routes.is_exit(),
+            is_exit: self.routes.is_exit(),
         }
     }
 }
@@ -335,10 +335,10 @@ fn used(pending_change: &ExitChange) -> api::SelectExitReply {
 /// An exit node, as a message of the API.
 fn exit(view: &ExitView) -> api::Exit {
     let state = match view.state {
-        ExitState::Reached => api::ExitState::Reached,
-        ExitState::Silent => api::ExitState::Silent,
-        ExitState::NotOffered => api::ExitState::NotOffered,
-        ExitState::Gone => api::ExitState::Gone,
+        ExitState::Reached => api::ExitState::Reachable,
+        ExitState::Silent => api::ExitState::Unreachable,
+        ExitState::NotOffered => api::ExitState::NotAnExit,
+        ExitState::Gone => api::ExitState::Removed,
     };
     api::Exit {
         node: view.name.to_string(),
@@ -346,7 +346,7 @@ fn exit(view: &ExitView) -> api::Exit {
         state: state.into(),
         ipv4: view.families.v4,
         ipv6: view.families.v6,
-        is_chosen: view.is_chosen,
+        is_selected: view.is_chosen,
     }
 }
 

@@ -190,7 +190,7 @@ impl Driver {
                 host: guest.host_name.to_string(),
                 addresses: guest.addresses.iter().map(ToString::to_string).collect(),
                 public_key: guest.key.0.to_vec(),
-                is_own: guest.host == own,
+                is_local: guest.host == own,
                 remote: state.remote.and_then(|remote| remote.address()).map(|address| address.to_string()),
                 last_handshake_s: state.last_handshake.map(|age| age.as_secs_f64()),
                 rx_bytes: state.rx_bytes,
@@ -217,7 +217,7 @@ impl Driver {
                 host,
                 addresses: addresses.map(|address| address.to_string()).collect(),
                 public_key: guest.key.0.to_vec(),
-                is_own: true,
+                is_local: true,
                 ..api::Guest::default()
             }),
             host_public_key: self.shared.guests.public_key().0.to_vec(),

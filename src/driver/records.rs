@@ -312,7 +312,7 @@ impl Watcher {
         let mut again = interval(FIND_AGAIN);
         let mut before = self.snapshots.borrow_and_update().clone();
         self.send(changes(&[], self.selection.of(&before)), &replies).await?;
-        let present = api::WatchRecordsReply { kind: RecordChangeKind::Present.into(), record: None };
+        let present = api::WatchRecordsReply { change: RecordChangeKind::Present.into(), record: None };
         self.send_one(present, &replies).await?;
         loop {
             tokio::select! {
@@ -336,7 +336,7 @@ impl Watcher {
     ) -> Result<(), Status> {
         for (kind, record) in changes {
             let record = Some(message(record, clock::now()));
-            self.send_one(api::WatchRecordsReply { kind: kind.into(), record }, replies).await?;
+            self.send_one(api::WatchRecordsReply { change: kind.into(), record }, replies).await?;
         }
         Ok(())
     }

@@ -230,17 +230,17 @@ impl Driver {
             return Err(CallError::new(CallErrorKind::NotFound, message));
         }
         self.files.clear_failure();
-        let mut is_declared = false;
+        let mut is_configured = false;
         for ours in &meant {
             self.node.unpublish(&ours.0, ours.1.as_ref(), clock::now()).map_err(|error| no(&error))?;
-            is_declared |= self.services.configured.remove(ours);
+            is_configured |= self.services.configured.remove(ours);
         }
         self.refresh_services();
         self.files.check_saved()?;
         Ok(api::UnpublishReply {
             name: name.to_string(),
             withdrawn: u32::try_from(meant.len()).unwrap_or(u32::MAX),
-            is_declared,
+            is_configured,
         })
     }
 
@@ -270,7 +270,7 @@ impl Driver {
         &mut self,
         mut definition: PublishedService,
         sharing_nodes: &[String],
-        is_declared: bool,
+        is_configured: bool,
     ) -> Result<(), CallError> {
         if let Some(guest) = self.services.missing_guest(&definition) {
             let message = format!("this machine has no guest {guest}: `hopmesh guest list` shows all guests");
@@ -292,7 +292,7 @@ impl Driver {
         let addresses = self.host.own_ips();
         let offered = match self.services.proxied_services.open(&definition, &addresses) {
             Err(error) => Err(cannot_proxy(&error)),
-            Ok(()) if is_declared => {
+            Ok(()) if is_configured => {
                 self.node.publish_configured(definition, now).map_err(|error| no(&error))
             }
             Ok(()) => self.node.publish(definition, now).map_err(|error| no(&error)),

@@ -80,7 +80,7 @@ pub(crate) async fn await_published(node: &Node, name: &str) -> Result<Protocol>
 async fn resolve(node: &Node, name: &str) -> Result<(Service, Protocol)> {
     let instances =
         timeout(TARGET_TIMEOUT, instances(node, name)).await.context("the node does not answer")??;
-    let own = instances.iter().filter(|instance| instance.node_id == node.id);
+    let own = instances.iter().filter(|instance| instance.id == node.id);
     let own = match (own.max_by_key(|instance| instance.is_healthy), instances.first()) {
         (Some(own), _) => own,
         (None, Some(other)) => bail!("{name} runs on {}: run `hopmesh share {name}` there", other.node),
@@ -101,7 +101,7 @@ async fn instances(node: &Node, name: &str) -> Result<Vec<api::Instance>> {
     }
     let request = api::WatchRequest { name: Some(name.into()) };
     let (mut stream, mut instances) = (node.client()?.services().watch(request).await?.into_inner(), vec![]);
-    while let Some(change) = stream.message().await?.filter(|change| change.kind() != ChangeKind::Present) {
+    while let Some(change) = stream.message().await?.filter(|change| change.change() != ChangeKind::Present) {
         instances.extend(change.instance);
     }
     Ok(instances)

@@ -43,7 +43,7 @@ async fn copy_daemon(agent: &Agent) -> Result<()> {
         Mirror { epoch: agent.mirror.borrow().epoch + 1, node_name: node.name, ..Mirror::default() };
     while first.apply_wire(wire_changes.message().await?.context("ended")?) {}
     while let Some(change) =
-        service_changes.message().await?.filter(|change| change.kind() != ChangeKind::Present)
+        service_changes.message().await?.filter(|change| change.change() != ChangeKind::Present)
     {
         first.apply_instance(&node.id, change);
     }
@@ -76,8 +76,8 @@ impl Mirror {
     }
 
     fn apply_instance(&mut self, node: &str, change: api::WatchReply) -> bool {
-        let is_removed = change.kind() == ChangeKind::Removed;
-        let Some(instance) = change.instance.filter(|instance| instance.node_id == node) else {
+        let is_removed = change.change() == ChangeKind::Removed;
+        let Some(instance) = change.instance.filter(|instance| instance.id == node) else {
             return false;
         };
         let key = (change.service, instance.version.clone());

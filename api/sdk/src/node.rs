@@ -141,7 +141,7 @@ impl Node {
         let mut initial = Some(Records::new());
         while let Some(change) = stream.message().await? {
             match &mut initial {
-                Some(_) if change.kind() == RecordChangeKind::Present => {
+                Some(_) if change.change() == RecordChangeKind::Present => {
                     drop(records.send_replace(initial.take().unwrap_or_default()))
                 }
                 Some(initial) => apply(initial, change),
@@ -153,7 +153,7 @@ impl Node {
 }
 
 fn apply(records: &mut Records, change: api::WatchRecordsReply) {
-    let (kind, Some(record)) = (change.kind(), change.record) else { return };
+    let (kind, Some(record)) = (change.change(), change.record) else { return };
     let key = (record.name.clone(), record.owner_id.clone());
     if kind == RecordChangeKind::Removed {
         records.remove(&key);

@@ -16,7 +16,7 @@ pub struct Guest {
     pub public_key: ::prost::alloc::vec::Vec<u8>,
     /// Whether this node hosts the guest. Otherwise, the fields below are absent or 0.
     #[prost(bool, tag = "5")]
-    pub is_own: bool,
+    pub is_local: bool,
     /// Last known address of the guest, as ADDRESS:PORT; absent until the guest has connected.
     #[prost(string, optional, tag = "6")]
     pub remote: ::core::option::Option<::prost::alloc::string::String>,
@@ -50,7 +50,7 @@ pub struct Exit {
     pub ipv6: bool,
     /// Whether this machine uses the exit.
     #[prost(bool, tag = "6")]
-    pub is_chosen: bool,
+    pub is_selected: bool,
 }
 /// The admission of public members to an open network.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -61,7 +61,7 @@ pub struct AdmissionState {
     /// Maximum number of public members.
     #[prost(uint32, tag = "2")]
     pub limit: u32,
-    /// The part of the limit that this node hands out; 0 unless it is an admin.
+    /// The part of the limit that this node may admit; 0 unless it is an admin.
     #[prost(uint32, tag = "3")]
     pub places: u32,
     /// Number of those places that are taken.
@@ -108,13 +108,13 @@ pub enum ExitState {
     /// Unknown.
     Unspecified = 0,
     /// The exit is connected and forwards packets.
-    Reached = 1,
+    Reachable = 1,
     /// The exit does not answer.
-    Silent = 2,
-    /// The node is a member, but does not offer itself as an exit.
-    NotOffered = 3,
+    Unreachable = 2,
+    /// The node is a member, but no longer an exit.
+    NotAnExit = 3,
     /// The node is no longer a member.
-    Gone = 4,
+    Removed = 4,
 }
 impl ExitState {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -124,20 +124,20 @@ impl ExitState {
     pub fn as_str_name(&self) -> &'static str {
         match self {
             Self::Unspecified => "EXIT_STATE_UNSPECIFIED",
-            Self::Reached => "EXIT_STATE_REACHED",
-            Self::Silent => "EXIT_STATE_SILENT",
-            Self::NotOffered => "EXIT_STATE_NOT_OFFERED",
-            Self::Gone => "EXIT_STATE_GONE",
+            Self::Reachable => "EXIT_STATE_REACHABLE",
+            Self::Unreachable => "EXIT_STATE_UNREACHABLE",
+            Self::NotAnExit => "EXIT_STATE_NOT_AN_EXIT",
+            Self::Removed => "EXIT_STATE_REMOVED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
     pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
         match value {
             "EXIT_STATE_UNSPECIFIED" => Some(Self::Unspecified),
-            "EXIT_STATE_REACHED" => Some(Self::Reached),
-            "EXIT_STATE_SILENT" => Some(Self::Silent),
-            "EXIT_STATE_NOT_OFFERED" => Some(Self::NotOffered),
-            "EXIT_STATE_GONE" => Some(Self::Gone),
+            "EXIT_STATE_REACHABLE" => Some(Self::Reachable),
+            "EXIT_STATE_UNREACHABLE" => Some(Self::Unreachable),
+            "EXIT_STATE_NOT_AN_EXIT" => Some(Self::NotAnExit),
+            "EXIT_STATE_REMOVED" => Some(Self::Removed),
             _ => None,
         }
     }
@@ -644,10 +644,10 @@ pub struct StatusReply {
     pub problems: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The DNS server for mesh names; absent if it does not run.
     #[prost(message, optional, tag = "10")]
-    pub names: ::core::option::Option<Names>,
+    pub dns: ::core::option::Option<DnsServer>,
     /// The records that this node holds.
     #[prost(message, optional, tag = "12")]
-    pub held: ::core::option::Option<Held>,
+    pub registry: ::core::option::Option<RegistryStats>,
     /// The WireGuard guests of all nodes.
     #[prost(message, repeated, tag = "14")]
     pub guests: ::prost::alloc::vec::Vec<Guest>,
@@ -660,7 +660,7 @@ pub struct StatusReply {
     /// Whether local networks remain reachable while an exit is in use.
     #[prost(bool, tag = "16")]
     pub allow_lan: bool,
-    /// Whether this node offers itself as an exit.
+    /// Whether this node is an exit.
     #[prost(bool, tag = "17")]
     pub is_exit: bool,
     /// Whether this node holds the network's root key and no copy of the key was ever made.
@@ -715,17 +715,17 @@ pub struct ProxiedService {
     pub connections: u32,
     /// Connections and UDP clients that reached the target since the service was published.
     #[prost(uint64, tag = "7")]
-    pub passed: u64,
+    pub proxied: u64,
     /// Connections and UDP clients that were rejected, or dropped to make room for others.
     #[prost(uint64, tag = "8")]
     pub refused: u64,
     /// Connections and UDP clients whose target could not be reached.
     #[prost(uint64, tag = "9")]
-    pub unreached: u64,
+    pub unreachable: u64,
 }
 /// The records that a node holds. In large networks, service records and claims are split into shards.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Held {
+pub struct RegistryStats {
     /// Number of all records.
     #[prost(uint64, tag = "1")]
     pub records: u64,
@@ -744,7 +744,7 @@ pub struct Held {
 }
 /// The DNS server for mesh names.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Names {
+pub struct DnsServer {
     /// Domain of all mesh names, such as home.internal.
     #[prost(string, tag = "1")]
     pub domain: ::prost::alloc::string::String,
@@ -753,7 +753,7 @@ pub struct Names {
     pub listen: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// One sentence: whether this machine's resolver uses this server.
     #[prost(string, tag = "3")]
-    pub host: ::prost::alloc::string::String,
+    pub host_resolver: ::prost::alloc::string::String,
 }
 /// A network.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -901,7 +901,7 @@ pub struct MeshReply {
     pub nodes: ::prost::alloc::vec::Vec<MeshNode>,
     /// Number of omitted nodes. Anchors are included first.
     #[prost(uint32, tag = "2")]
-    pub left_out: u32,
+    pub nodes_omitted: u32,
 }
 /// A node and its direct links.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -949,7 +949,7 @@ pub struct NetcheckReply {
     pub nat: ::core::option::Option<NatProfile>,
     /// Addresses of this node as other nodes and servers see them.
     #[prost(message, repeated, tag = "2")]
-    pub observed: ::prost::alloc::vec::Vec<Observed>,
+    pub observed: ::prost::alloc::vec::Vec<Observation>,
     /// Public addresses of this node that enough observers agree on, as ADDRESS:PORT.
     #[prost(string, repeated, tag = "3")]
     pub reflexive: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -960,10 +960,10 @@ pub struct NetcheckReply {
     #[prost(message, optional, tag = "5")]
     pub port_mapping: ::core::option::Option<PortMapping>,
     /// Whether UDP reaches other nodes.
-    #[prost(enumeration = "Reach", tag = "6")]
+    #[prost(enumeration = "Reachability", tag = "6")]
     pub udp: i32,
     /// Whether TCP reaches other nodes.
-    #[prost(enumeration = "Reach", tag = "7")]
+    #[prost(enumeration = "Reachability", tag = "7")]
     pub tcp: i32,
     /// IPv6 connectivity beyond the local network.
     #[prost(message, optional, tag = "8")]
@@ -992,7 +992,7 @@ pub struct NetcheckReply {
 pub struct NatProfile {
     /// Summary for users, as one sentence.
     #[prost(string, tag = "1")]
-    pub words: ::prost::alloc::string::String,
+    pub summary: ::prost::alloc::string::String,
     /// Whether the NAT translates addresses.
     #[prost(bool, tag = "2")]
     pub translates: bool,
@@ -1003,27 +1003,27 @@ pub struct NatProfile {
     #[prost(enumeration = "Dependence", tag = "4")]
     pub filtering: i32,
     /// How the NAT chooses external ports.
-    #[prost(enumeration = "Ports", tag = "5")]
+    #[prost(enumeration = "PortAllocation", tag = "5")]
     pub ports: i32,
-    /// Difference between consecutive ports; present only with PORTS_SEQUENTIAL.
+    /// Difference between consecutive ports; present only with PORT_ALLOCATION_SEQUENTIAL.
     #[prost(sint32, optional, tag = "6")]
     pub port_step: ::core::option::Option<i32>,
-    /// Lowest port of the block; present only with PORTS_BLOCK.
+    /// Lowest port of the block; present only with PORT_ALLOCATION_BLOCK.
     #[prost(uint32, optional, tag = "7")]
     pub port_first: ::core::option::Option<u32>,
-    /// Highest port of the block; present only with PORTS_BLOCK.
+    /// Highest port of the block; present only with PORT_ALLOCATION_BLOCK.
     #[prost(uint32, optional, tag = "8")]
     pub port_last: ::core::option::Option<u32>,
 }
 /// The address of this node as seen by an observer.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Observed {
+pub struct Observation {
     /// Observed address, as ADDRESS:PORT.
     #[prost(string, tag = "1")]
     pub address: ::prost::alloc::string::String,
     /// Name of the observing node or server.
     #[prost(string, tag = "2")]
-    pub by: ::prost::alloc::string::String,
+    pub observer: ::prost::alloc::string::String,
 }
 /// A port mapping on the router.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1033,7 +1033,7 @@ pub struct PortMapping {
     pub state: i32,
     /// State as text, including the reason for a failure.
     #[prost(string, tag = "2")]
-    pub words: ::prost::alloc::string::String,
+    pub summary: ::prost::alloc::string::String,
     /// External address on the router, as ADDRESS:PORT; absent without a mapping.
     #[prost(string, optional, tag = "3")]
     pub external: ::core::option::Option<::prost::alloc::string::String>,
@@ -1048,8 +1048,8 @@ pub struct Ipv6 {
     #[prost(bool, tag = "1")]
     pub has_address: bool,
     /// Whether IPv6 reaches other nodes.
-    #[prost(enumeration = "Reach", tag = "2")]
-    pub reach: i32,
+    #[prost(enumeration = "Reachability", tag = "2")]
+    pub reachability: i32,
 }
 /// An anchor that this node is connected to.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1108,16 +1108,16 @@ pub struct WhyReply {
     pub path: ::core::option::Option<Path>,
     /// The NAT or firewall in front of this node.
     #[prost(message, optional, tag = "4")]
-    pub ours: ::core::option::Option<NatProfile>,
+    pub local_nat: ::core::option::Option<NatProfile>,
     /// The NAT or firewall in front of the other node; absent until that node has reported it.
     #[prost(message, optional, tag = "5")]
-    pub theirs: ::core::option::Option<NatProfile>,
+    pub remote_nat: ::core::option::Option<NatProfile>,
     /// Attempts to find a direct path, latest first.
     #[prost(message, repeated, tag = "6")]
     pub attempts: ::prost::alloc::vec::Vec<Attempt>,
     /// Seconds until the next attempt; absent if none is planned.
     #[prost(double, optional, tag = "7")]
-    pub next_try_s: ::core::option::Option<f64>,
+    pub next_attempt_s: ::core::option::Option<f64>,
     /// Reason for the current path, as one sentence.
     #[prost(string, tag = "8")]
     pub reason: ::prost::alloc::string::String,
@@ -1136,13 +1136,13 @@ pub struct Attempt {
     pub probes: u32,
     /// Duration in seconds, so far if the attempt is in progress.
     #[prost(double, tag = "3")]
-    pub took_s: f64,
+    pub duration_s: f64,
     /// Result, as text.
     #[prost(string, tag = "4")]
     pub result: ::prost::alloc::string::String,
     /// Seconds since the attempt began.
     #[prost(double, tag = "5")]
-    pub ago_s: f64,
+    pub age_s: f64,
 }
 /// Request to send one overlay ping.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1228,8 +1228,8 @@ pub enum PathKind {
     None = 1,
     /// Datagrams go directly to the peer over UDP.
     Direct = 2,
-    /// One or more hops relay the datagrams.
-    Hop = 3,
+    /// Datagrams go via one or more hops, which relay them.
+    Via = 3,
     /// Datagrams go directly to the peer over a TCP connection.
     Stream = 4,
 }
@@ -1243,7 +1243,7 @@ impl PathKind {
             Self::Unspecified => "PATH_KIND_UNSPECIFIED",
             Self::None => "PATH_KIND_NONE",
             Self::Direct => "PATH_KIND_DIRECT",
-            Self::Hop => "PATH_KIND_HOP",
+            Self::Via => "PATH_KIND_VIA",
             Self::Stream => "PATH_KIND_STREAM",
         }
     }
@@ -1253,7 +1253,7 @@ impl PathKind {
             "PATH_KIND_UNSPECIFIED" => Some(Self::Unspecified),
             "PATH_KIND_NONE" => Some(Self::None),
             "PATH_KIND_DIRECT" => Some(Self::Direct),
-            "PATH_KIND_HOP" => Some(Self::Hop),
+            "PATH_KIND_VIA" => Some(Self::Via),
             "PATH_KIND_STREAM" => Some(Self::Stream),
             _ => None,
         }
@@ -1301,7 +1301,7 @@ impl Dependence {
 /// How a NAT chooses the external port of a mapping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
-pub enum Ports {
+pub enum PortAllocation {
     /// Unknown.
     Unspecified = 0,
     /// The same as the internal port.
@@ -1315,30 +1315,30 @@ pub enum Ports {
     /// Random ports.
     Random = 5,
 }
-impl Ports {
+impl PortAllocation {
     /// String value of the enum field names used in the ProtoBuf definition.
     ///
     /// The values are not transformed in any way and thus are considered stable
     /// (if the ProtoBuf definition does not change) and safe for programmatic use.
     pub fn as_str_name(&self) -> &'static str {
         match self {
-            Self::Unspecified => "PORTS_UNSPECIFIED",
-            Self::Preserved => "PORTS_PRESERVED",
-            Self::Fixed => "PORTS_FIXED",
-            Self::Sequential => "PORTS_SEQUENTIAL",
-            Self::Block => "PORTS_BLOCK",
-            Self::Random => "PORTS_RANDOM",
+            Self::Unspecified => "PORT_ALLOCATION_UNSPECIFIED",
+            Self::Preserved => "PORT_ALLOCATION_PRESERVED",
+            Self::Fixed => "PORT_ALLOCATION_FIXED",
+            Self::Sequential => "PORT_ALLOCATION_SEQUENTIAL",
+            Self::Block => "PORT_ALLOCATION_BLOCK",
+            Self::Random => "PORT_ALLOCATION_RANDOM",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
     pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
         match value {
-            "PORTS_UNSPECIFIED" => Some(Self::Unspecified),
-            "PORTS_PRESERVED" => Some(Self::Preserved),
-            "PORTS_FIXED" => Some(Self::Fixed),
-            "PORTS_SEQUENTIAL" => Some(Self::Sequential),
-            "PORTS_BLOCK" => Some(Self::Block),
-            "PORTS_RANDOM" => Some(Self::Random),
+            "PORT_ALLOCATION_UNSPECIFIED" => Some(Self::Unspecified),
+            "PORT_ALLOCATION_PRESERVED" => Some(Self::Preserved),
+            "PORT_ALLOCATION_FIXED" => Some(Self::Fixed),
+            "PORT_ALLOCATION_SEQUENTIAL" => Some(Self::Sequential),
+            "PORT_ALLOCATION_BLOCK" => Some(Self::Block),
+            "PORT_ALLOCATION_RANDOM" => Some(Self::Random),
             _ => None,
         }
     }
@@ -1346,7 +1346,7 @@ impl Ports {
 /// Whether a protocol reaches other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
-pub enum Reach {
+pub enum Reachability {
     /// Unknown.
     Unspecified = 0,
     /// It reaches other nodes.
@@ -1354,24 +1354,24 @@ pub enum Reach {
     /// It does not reach other nodes.
     Blocked = 2,
 }
-impl Reach {
+impl Reachability {
     /// String value of the enum field names used in the ProtoBuf definition.
     ///
     /// The values are not transformed in any way and thus are considered stable
     /// (if the ProtoBuf definition does not change) and safe for programmatic use.
     pub fn as_str_name(&self) -> &'static str {
         match self {
-            Self::Unspecified => "REACH_UNSPECIFIED",
-            Self::Works => "REACH_WORKS",
-            Self::Blocked => "REACH_BLOCKED",
+            Self::Unspecified => "REACHABILITY_UNSPECIFIED",
+            Self::Works => "REACHABILITY_WORKS",
+            Self::Blocked => "REACHABILITY_BLOCKED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
     pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
         match value {
-            "REACH_UNSPECIFIED" => Some(Self::Unspecified),
-            "REACH_WORKS" => Some(Self::Works),
-            "REACH_BLOCKED" => Some(Self::Blocked),
+            "REACHABILITY_UNSPECIFIED" => Some(Self::Unspecified),
+            "REACHABILITY_WORKS" => Some(Self::Works),
+            "REACHABILITY_BLOCKED" => Some(Self::Blocked),
             _ => None,
         }
     }
@@ -1385,7 +1385,7 @@ pub enum PortMappingState {
     /// Disabled in the configuration.
     Off = 1,
     /// Waiting for routers to answer.
-    Asking = 2,
+    Requesting = 2,
     /// A router forwards a port to this node.
     Mapped = 3,
     /// No router has mapped a port.
@@ -1400,7 +1400,7 @@ impl PortMappingState {
         match self {
             Self::Unspecified => "PORT_MAPPING_STATE_UNSPECIFIED",
             Self::Off => "PORT_MAPPING_STATE_OFF",
-            Self::Asking => "PORT_MAPPING_STATE_ASKING",
+            Self::Requesting => "PORT_MAPPING_STATE_REQUESTING",
             Self::Mapped => "PORT_MAPPING_STATE_MAPPED",
             Self::Failed => "PORT_MAPPING_STATE_FAILED",
         }
@@ -1410,7 +1410,7 @@ impl PortMappingState {
         match value {
             "PORT_MAPPING_STATE_UNSPECIFIED" => Some(Self::Unspecified),
             "PORT_MAPPING_STATE_OFF" => Some(Self::Off),
-            "PORT_MAPPING_STATE_ASKING" => Some(Self::Asking),
+            "PORT_MAPPING_STATE_REQUESTING" => Some(Self::Requesting),
             "PORT_MAPPING_STATE_MAPPED" => Some(Self::Mapped),
             "PORT_MAPPING_STATE_FAILED" => Some(Self::Failed),
             _ => None,
@@ -2104,9 +2104,9 @@ pub struct ListExitsReply {
     /// Whether local networks remain reachable while an exit is in use.
     #[prost(bool, tag = "2")]
     pub allow_lan: bool,
-    /// Whether this node offers itself as an exit.
+    /// Whether this node is an exit.
     #[prost(bool, tag = "3")]
-    pub is_offered: bool,
+    pub is_exit: bool,
 }
 /// Generated client implementations.
 pub mod exits_client {
@@ -5725,7 +5725,7 @@ pub struct ListRecordsReply {
     #[prost(message, repeated, tag = "1")]
     pub records: ::prost::alloc::vec::Vec<Record>,
     /// Whether this node holds all records of the network. If not, the list lacks some, and Get finds them by name. All
-    /// messages of a list say the same.
+    /// messages of a list have the same value.
     #[prost(bool, tag = "2")]
     pub is_complete: bool,
 }
@@ -5745,7 +5745,7 @@ pub struct WatchRecordsRequest {
 pub struct WatchRecordsReply {
     /// Type of the change.
     #[prost(enumeration = "RecordChangeKind", tag = "1")]
-    pub kind: i32,
+    pub change: i32,
     /// The record after the change, or its last state if it was removed; absent with RECORD_CHANGE_KIND_PRESENT.
     #[prost(message, optional, tag = "2")]
     pub record: ::core::option::Option<Record>,
@@ -5758,7 +5758,7 @@ pub enum RecordChangeKind {
     Unspecified = 0,
     /// A record was added.
     Added = 1,
-    /// A record has another value or owner's name, or has become permanent or a lease.
+    /// A record's value or owner name has changed, or it has become permanent or a lease.
     Changed = 2,
     /// A record was deleted or has expired, or its owner is no longer a member.
     Removed = 3,
@@ -5977,7 +5977,7 @@ pub mod records_client {
             req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Records", "List"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// Streams the current records, then every change. The renewal of a lease with the same value is no change. If the
+        /// Streams the current records, then every change. The renewal of a lease with the same value is not a change. If the
         /// reader is too slow, the stream ends with RESOURCE_EXHAUSTED; the caller may watch again.
         pub async fn watch(
             &mut self,
@@ -6053,7 +6053,7 @@ pub mod records_server {
             >
             + std::marker::Send
             + 'static;
-        /// Streams the current records, then every change. The renewal of a lease with the same value is no change. If the
+        /// Streams the current records, then every change. The renewal of a lease with the same value is not a change. If the
         /// reader is too slow, the stream ends with RESOURCE_EXHAUSTED; the caller may watch again.
         async fn watch(
             &self,
@@ -6526,7 +6526,7 @@ pub struct SubnetRouter {
     pub is_approved: bool,
     /// Whether the node advertises the route.
     #[prost(bool, tag = "4")]
-    pub is_offered: bool,
+    pub is_advertised: bool,
     /// Real prefix of the subnet; absent if members use that prefix.
     #[prost(string, optional, tag = "5")]
     pub behind: ::core::option::Option<::prost::alloc::string::String>,
@@ -7254,7 +7254,7 @@ pub struct UnpublishReply {
     pub withdrawn: u32,
     /// Whether the configuration contains one of them, which will be published again at the next start.
     #[prost(bool, tag = "3")]
-    pub is_declared: bool,
+    pub is_configured: bool,
 }
 /// Request for all services.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -7285,9 +7285,9 @@ pub struct Service {
     /// All instances. Healthy instances are first: the one in use, then the others by round-trip time.
     #[prost(message, repeated, tag = "4")]
     pub instances: ::prost::alloc::vec::Vec<Instance>,
-    /// Why this node owns the name.
+    /// Why the owner has the name.
     #[prost(enumeration = "OwnershipBasis", tag = "5")]
-    pub title: i32,
+    pub ownership_basis: i32,
 }
 /// One instance of a service.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -7297,7 +7297,7 @@ pub struct Instance {
     pub node: ::prost::alloc::string::String,
     /// Node ID in base32.
     #[prost(string, tag = "2")]
-    pub node_id: ::prost::alloc::string::String,
+    pub id: ::prost::alloc::string::String,
     /// Mesh addresses without prefix length, IPv4 first.
     #[prost(string, repeated, tag = "3")]
     pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -7370,7 +7370,7 @@ pub struct WatchRequest {
 pub struct WatchReply {
     /// Type of the change.
     #[prost(enumeration = "ChangeKind", tag = "1")]
-    pub kind: i32,
+    pub change: i32,
     /// Name of the service; empty with CHANGE_KIND_PRESENT.
     #[prost(string, tag = "2")]
     pub service: ::prost::alloc::string::String,
@@ -7429,9 +7429,9 @@ pub enum OwnershipBasis {
     Unspecified = 0,
     /// An admin has reserved the name for the owner.
     Delegated = 1,
-    /// An admin has confirmed that this claim was first. No other member can take over the name.
-    Confirmed = 2,
-    /// The owner claims the name, and no admin has confirmed it yet. A claim by an older member would take precedence.
+    /// An admin has attested that this claim was first. No other member can take over the name.
+    Attested = 2,
+    /// The owner claims the name, and no admin has attested it yet. A claim by an older member would take precedence.
     Claimed = 3,
 }
 impl OwnershipBasis {
@@ -7443,7 +7443,7 @@ impl OwnershipBasis {
         match self {
             Self::Unspecified => "OWNERSHIP_BASIS_UNSPECIFIED",
             Self::Delegated => "OWNERSHIP_BASIS_DELEGATED",
-            Self::Confirmed => "OWNERSHIP_BASIS_CONFIRMED",
+            Self::Attested => "OWNERSHIP_BASIS_ATTESTED",
             Self::Claimed => "OWNERSHIP_BASIS_CLAIMED",
         }
     }
@@ -7452,7 +7452,7 @@ impl OwnershipBasis {
         match value {
             "OWNERSHIP_BASIS_UNSPECIFIED" => Some(Self::Unspecified),
             "OWNERSHIP_BASIS_DELEGATED" => Some(Self::Delegated),
-            "OWNERSHIP_BASIS_CONFIRMED" => Some(Self::Confirmed),
+            "OWNERSHIP_BASIS_ATTESTED" => Some(Self::Attested),
             "OWNERSHIP_BASIS_CLAIMED" => Some(Self::Claimed),
             _ => None,
         }
@@ -8278,7 +8278,7 @@ pub mod wires_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Carries packets between two TUN or TAP devices, on this machine or on two. The node does not look at their addresses.
+    /// Carries packets between two TUN or TAP devices, on this machine or on two. The node ignores their addresses.
     ///
     /// A program opens each end on that end's own node, so no other machine can create anything here. Choosing the endpoint
     /// and agreeing on the number are the program's tasks. An end is closed when its lease expires, its device is deleted,
@@ -8405,7 +8405,7 @@ pub mod wires_client {
             req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Wires", "Attach"));
             self.inner.unary(req, path, codec).await
         }
-        /// Starts the leases of ends again.
+        /// Renews the leases of ends.
         pub async fn renew(
             &mut self,
             request: impl tonic::IntoRequest<super::RenewWiresRequest>,
@@ -8516,7 +8516,7 @@ pub mod wires_server {
             &self,
             request: tonic::Request<super::AttachWireRequest>,
         ) -> std::result::Result<tonic::Response<super::Wire>, tonic::Status>;
-        /// Starts the leases of ends again.
+        /// Renews the leases of ends.
         async fn renew(
             &self,
             request: tonic::Request<super::RenewWiresRequest>,
@@ -8549,7 +8549,7 @@ pub mod wires_server {
             request: tonic::Request<super::WatchWiresRequest>,
         ) -> std::result::Result<tonic::Response<Self::WatchStream>, tonic::Status>;
     }
-    /// Carries packets between two TUN or TAP devices, on this machine or on two. The node does not look at their addresses.
+    /// Carries packets between two TUN or TAP devices, on this machine or on two. The node ignores their addresses.
     ///
     /// A program opens each end on that end's own node, so no other machine can create anything here. Choosing the endpoint
     /// and agreeing on the number are the program's tasks. An end is closed when its lease expires, its device is deleted,

@@ -38,18 +38,18 @@ pub(super) fn check(around: &Inputs) -> Outcome {
         Ok(answers) => &answers.status,
         Err(outcome) => return outcome,
     };
-    let Some(names) = &status.names else {
+    let Some(dns) = &status.dns else {
         return Outcome::ok("the DNS server is disabled in the configuration");
     };
     let node = status.node.clone().unwrap_or_default();
-    let name = format!("{}.{}", node.name, names.domain);
+    let name = format!("{}.{}", node.name, dns.domain);
     judge(&Facts {
         own: node.addresses.iter().filter_map(|address| address.parse().ok()).collect(),
-        server: ask_server(&names.listen, &name),
+        server: ask_server(&dns.listen, &name),
         is_host_off: around.settings.as_ref().ok().map(|settings| settings.dns.host == DnsHost::Off),
         nsswitch: fs::read_to_string("/etc/nsswitch.conf").ok().and_then(|text| hosts_line(&text)),
         host: ask_host(&name),
-        described: names.host.clone(),
+        described: dns.host_resolver.clone(),
         name,
     })
 }

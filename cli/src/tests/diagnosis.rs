@@ -11,11 +11,11 @@ fn text(text: &str) -> String {
 
 fn hard_nat() -> api::NatProfile {
     api::NatProfile {
-        words: text("a NAT that is hard"),
+        summary: text("a NAT that is hard"),
         translates: true,
         mapping: api::Dependence::AddressAndPortDependent.into(),
         filtering: api::Dependence::AddressDependent.into(),
-        ports: api::Ports::Block.into(),
+        ports: api::PortAllocation::Block.into(),
         port_first: Some(10240),
         port_last: Some(10751),
         ..api::NatProfile::default()
@@ -27,7 +27,7 @@ fn path(kind: api::PathKind) -> api::Path {
 }
 
 fn netcheck() -> api::NetcheckReply {
-    let seen = |address, by| api::Observed { address: text(address), by: text(by) };
+    let seen = |address, by| api::Observation { address: text(address), observer: text(by) };
     let anchor = api::Anchor { name: text("b"), id: text("b0"), path: Some(path(api::PathKind::Direct)) };
     api::NetcheckReply {
         nat: Some(hard_nat()),
@@ -40,13 +40,13 @@ fn netcheck() -> api::NetcheckReply {
         candidates: vec![text("192.168.1.5:41820"), text("198.51.100.1:10300")],
         port_mapping: Some(api::PortMapping {
             state: api::PortMappingState::Mapped.into(),
-            words: text("198.51.100.1:41820 via UPnP"),
+            summary: text("198.51.100.1:41820 via UPnP"),
             external: Some(text("198.51.100.1:41820")),
             protocol: Some(text("UPnP")),
         }),
-        udp: api::Reach::Works.into(),
-        tcp: api::Reach::Blocked.into(),
-        ipv6: Some(api::Ipv6 { has_address: true, reach: api::Reach::Unspecified.into() }),
+        udp: api::Reachability::Works.into(),
+        tcp: api::Reachability::Blocked.into(),
+        ipv6: Some(api::Ipv6 { has_address: true, reachability: api::Reachability::Unspecified.into() }),
         anchors: vec![anchor],
         is_anchor: false,
         lan: Some(api::Lan { beacons: 2 }),
@@ -61,26 +61,26 @@ fn why() -> api::WhyReply {
     api::WhyReply {
         node: text("b"),
         id: text("b0"),
-        path: Some(api::Path { hops, loss_per_mille: Some(0), ..path(api::PathKind::Hop) }),
-        ours: Some(hard_nat()),
-        theirs: Some(api::NatProfile { words: text("a NAT at b"), ..api::NatProfile::default() }),
+        path: Some(api::Path { hops, loss_per_mille: Some(0), ..path(api::PathKind::Via) }),
+        local_nat: Some(hard_nat()),
+        remote_nat: Some(api::NatProfile { summary: text("a NAT at b"), ..api::NatProfile::default() }),
         attempts: vec![
             api::Attempt {
                 strategy: text("birthday"),
                 probes: 1024,
-                took_s: 3.5,
+                duration_s: 3.5,
                 result: text("no answer"),
-                ago_s: 61.0,
+                age_s: 61.0,
             },
             api::Attempt {
                 strategy: text("plain"),
                 probes: 30,
-                took_s: 0.15,
+                duration_s: 0.15,
                 result: text("no answer"),
-                ago_s: 70.0,
+                age_s: 70.0,
             },
         ],
-        next_try_s: Some(250.0),
+        next_attempt_s: Some(250.0),
         reason: text("both NATs are hard"),
         advice: vec![text("Forward a port."), text("Give both IPv6.")],
     }
@@ -213,7 +213,7 @@ fn an_anchor_says_so_and_a_dht_says_how_far_it_is() {
     };
     let out = said(api::NetcheckReply { is_anchor: true, ..<_>::default() });
     assert!(out.contains("anchors       this node is one; others: none known\n"), "{out}");
-    let seen = |n| api::Observed { address: format!("192.0.2.{n}:7"), by: text("b") };
+    let seen = |n| api::Observation { address: format!("192.0.2.{n}:7"), observer: text("b") };
     let out = said(api::NetcheckReply { observed: (1..=9).map(seen).collect(), ..<_>::default() });
     assert!(out.contains("192.0.2.4:7 by b; and 5 more\n"), "{out}");
     for (dht, words) in [
@@ -274,7 +274,7 @@ NAT there  not known yet
     assert!(out.starts_with("b: no path\n\nreason     silence\n"), "{out}");
     let out = said(api::WhyReply { attempts: vec![api::Attempt::default(); 13], ..<_>::default() });
     assert!(out.ends_with("\nand 3 earlier attempts: see --json\n"), "{out}");
-    let evil = api::Attempt { result: text("\x1b[2J"), took_s: f64::NAN, ago_s: -1.0, ..<_>::default() };
+    let evil = api::Attempt { result: text("\x1b[2J"), duration_s: f64::NAN, age_s: -1.0, ..<_>::default() };
     let out = said(api::WhyReply { node: text("b\x1b"), attempts: vec![evil], ..<_>::default() });
     assert!(!out.contains(|c: char| c != '\n' && c.is_control()), "{out:?}");
 }
@@ -288,7 +288,7 @@ fn peers_show_hops_and_streams() {
         ["peers", "status"].map(|command| daemon.run(&[command]).out)
     };
     let hops = vec![text("b"), text("c")];
-    let via = api::Path { hops, ..path(api::PathKind::Hop) };
+    let via = api::Path { hops, ..path(api::PathKind::Via) };
     let stream = api::Path { remote: Some(text("203.0.113.5:443")), ..path(api::PathKind::Stream) };
     for (path, words) in [
         (via.clone(), " via b, c  12.4 ms "),

@@ -5,21 +5,21 @@ use serde_json::json;
 use super::{FakeDaemon, assert_sends, hopmesh};
 
 fn exits() -> api::ListExitsReply {
-    let exit = |node: &str, state: api::ExitState, ipv6, is_chosen| api::Exit {
+    let exit = |node: &str, state: api::ExitState, ipv6, is_selected| api::Exit {
         node: node.to_owned(),
         id: format!("{node}0{node}1"),
         state: state.into(),
         ipv4: true,
         ipv6,
-        is_chosen,
+        is_selected,
     };
     api::ListExitsReply {
         exits: vec![
-            exit("home-server", api::ExitState::Silent, true, true),
-            exit("office", api::ExitState::Reached, false, false),
+            exit("home-server", api::ExitState::Unreachable, true, true),
+            exit("office", api::ExitState::Reachable, false, false),
         ],
         allow_lan: true,
-        is_offered: false,
+        is_exit: false,
     }
 }
 
@@ -44,7 +44,7 @@ office       IPv4       reachable        -
     let none = FakeDaemon::new().on(|_: api::ListExitsRequest| Ok(api::ListExitsReply::default()));
     let said = none.run(&["exit", "list"]).out;
     assert!(said.starts_with("no exits yet: run `hopmesh"), "{said}");
-    let offered = || api::ListExitsReply { is_offered: true, ..<_>::default() };
+    let offered = || api::ListExitsReply { is_exit: true, ..<_>::default() };
     let alone = FakeDaemon::new().on(move |_: api::ListExitsRequest| Ok(offered()));
     assert_eq!(alone.run(&["exit", "list"]).out, "this machine is an exit\nthere are no other exits\n");
 }

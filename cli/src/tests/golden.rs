@@ -93,12 +93,12 @@ fn every_kind_of_path() {
             json!({ "kind": "stream", "remote": "203.0.113.5:443" }),
         ),
         (
-            api::PathKind::Hop,
+            api::PathKind::Via,
             api::Path { hops: hops(), ..plain() },
             json!({ "kind": "via", "remote": null, "hops": ["b", "c"] }),
         ),
         (
-            api::PathKind::Hop,
+            api::PathKind::Via,
             api::Path { hops: hops(), pending: true, ..plain() },
             json!({ "kind": "via", "remote": null, "hops": ["b", "c"], "pending": true }),
         ),

@@ -15,7 +15,7 @@ fn phone() -> api::Guest {
         host: "a".to_owned(),
         addresses: vec!["10.7.255.224".to_owned(), "fd12::9".to_owned()],
         public_key: vec![5; 32],
-        is_own: true,
+        is_local: true,
         remote: Some("198.51.100.7:51820".to_owned()),
         last_handshake_s: Some(61.5),
         rx_bytes: 1_250_000,
@@ -35,7 +35,7 @@ fn others() -> api::Guest {
 
 fn added(public_key: Vec<u8>) -> api::AddGuestReply {
     api::AddGuestReply {
-        guest: Some(api::Guest { public_key, is_own: true, ..phone() }),
+        guest: Some(api::Guest { public_key, is_local: true, ..phone() }),
         host_public_key: vec![7; 32],
         endpoints: vec!["198.51.100.1:41820".to_owned()],
         allowed_ips: vec!["10.7.0.0/16".to_owned(), "fd12::/48".to_owned()],

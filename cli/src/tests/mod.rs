@@ -52,21 +52,21 @@ fn proxied() -> api::ProxiedService {
         port: 631,
         to: "192.168.1.9:80".to_owned(),
         connections: 3,
-        passed: 40,
+        proxied: 40,
         refused: 7,
-        unreached: 0,
+        unreachable: 0,
     }
 }
 
 fn exit() -> api::Exit {
-    let state = api::ExitState::Reached.into();
+    let state = api::ExitState::Reachable.into();
     api::Exit {
         node: "b".to_owned(),
         id: "b0b1b2".to_owned(),
         state,
         ipv4: true,
         ipv6: false,
-        is_chosen: true,
+        is_selected: true,
     }
 }
 
@@ -120,12 +120,12 @@ pub(super) fn status() -> api::StatusReply {
             peer("d", "d0d1", 4, api::PeerState::Revoked, None),
         ],
         drops: [("replay", 2), ("no route", 30)].map(|(reason, count)| (text(reason), count)).into(),
-        names: Some(api::Names {
+        dns: Some(api::DnsServer {
             domain: text("home.internal"),
             listen: vec![text("10.7.0.1:53")],
-            host: text("names under home.internal are resolved by systemd-resolved"),
+            host_resolver: text("names under home.internal are resolved by systemd-resolved"),
         }),
-        held: Some(api::Held {
+        registry: Some(api::RegistryStats {
             records: 812,
             sharded: 790,
             full_replication_max: 1000,

@@ -43,7 +43,7 @@ d     10.7.0.4  revoked    none                      -       -
 fn ordinary() -> api::StatusReply {
     let mut reply = status();
     reply.problems.clear();
-    reply.held = None;
+    reply.registry = None;
     reply.exit = None;
     reply.proxied_services.clear();
     reply.network.as_mut().unwrap().ipv6_prefix = "fd12:3456:789a::/48".to_owned();
@@ -188,7 +188,7 @@ fn ping_prints_a_line_a_reply_and_a_summary() {
             1 => Ok(pong()),
             2 => Err(Status::deadline_exceeded("no answer")),
             _ => {
-                let kind = api::PathKind::Hop.into();
+                let kind = api::PathKind::Via.into();
                 let path = api::Path { kind, hops: vec!["c".to_owned()], ..api::Path::default() };
                 Ok(api::PingReply { rtt_ms: 2.4, path: Some(path), ..pong() })
             }

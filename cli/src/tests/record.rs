@@ -146,7 +146,7 @@ fn put_and_delete_say_that_they_are_done() {
 
 /// A daemon that sends changes and then stops.
 fn changing() -> FakeDaemon {
-    let change = |kind: RecordChangeKind, record| api::WatchRecordsReply { kind: kind.into(), record };
+    let change = |kind: RecordChangeKind, record| api::WatchRecordsReply { change: kind.into(), record };
     let door = |value: &[u8]| Some(record("notes/door", "a", value, None));
     let changes = [
         change(RecordChangeKind::Added, door(b"open")),

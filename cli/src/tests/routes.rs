@@ -7,11 +7,11 @@ use super::{FakeDaemon, assert_sends};
 /// The state of two subnets.
 fn routes() -> api::ListRoutesReply {
     let text = str::to_owned;
-    let router = |node: &str, is_approved, is_offered| api::SubnetRouter {
+    let router = |node: &str, is_approved, is_advertised| api::SubnetRouter {
         node: text(node),
         id: format!("{node}0{node}1"),
         is_approved,
-        is_offered,
+        is_advertised,
         ..api::SubnetRouter::default()
     };
     let mapped =

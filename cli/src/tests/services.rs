@@ -11,7 +11,7 @@ use super::{FakeDaemon, assert_sends};
 fn instance(name: &str, number: u8, version: &str, rtt_ms: Option<f64>) -> api::Instance {
     api::Instance {
         node: name.to_owned(),
-        node_id: format!("id{number}"),
+        id: format!("id{number}"),
         addresses: vec![format!("10.7.0.{number}"), format!("fd12::{number}")],
         port: 8080,
         protocol: api::Protocol::Tcp.into(),
@@ -26,12 +26,12 @@ fn instance(name: &str, number: u8, version: &str, rtt_ms: Option<f64>) -> api::
 
 /// Two services. `web` has four instances, one of them unhealthy. `db` has no instances, and its owner is not a member.
 pub(crate) fn services() -> api::ListServicesReply {
-    let service = |name: &str, owner: &str, owner_id: &str, title: OwnershipBasis, instances| api::Service {
+    let service = |name: &str, owner: &str, owner_id: &str, basis: OwnershipBasis, instances| api::Service {
         name: name.to_owned(),
         owner: owner.to_owned(),
         owner_id: owner_id.to_owned(),
         instances,
-        title: title.into(),
+        ownership_basis: basis.into(),
     };
     let ill = api::Instance { is_healthy: false, ..instance("d", 4, "2", None) };
     let instances = vec![
@@ -41,7 +41,7 @@ pub(crate) fn services() -> api::ListServicesReply {
         ill,
     ];
     let db = service("db", "", "id9", OwnershipBasis::Claimed, vec![]);
-    let web = service("web", "a", "id1", OwnershipBasis::Confirmed, instances);
+    let web = service("web", "a", "id1", OwnershipBasis::Attested, instances);
     api::ListServicesReply { services: vec![db, web], shards: 1 }
 }
 
@@ -110,7 +110,7 @@ fn services_says_when_it_knows_only_a_part() {
 #[test]
 fn an_owner_that_no_admin_has_confirmed_is_marked() {
     let mut claimed = services();
-    claimed.services.iter_mut().for_each(|service| service.set_title(OwnershipBasis::Claimed));
+    claimed.services.iter_mut().for_each(|service| service.set_ownership_basis(OwnershipBasis::Claimed));
     let out = daemon(claimed).run(&["services"]).out;
     assert!(out.contains("  a (unconfirmed)  ") && out.contains("  former member  "), "{out}");
 }
@@ -185,7 +185,12 @@ fn owned(service: &str, owner: &str, owner_id: &str) -> api::WatchReply {
 }
 
 fn change(kind: ChangeKind, service: &str, instance: Option<api::Instance>) -> api::WatchReply {
-    api::WatchReply { kind: kind.into(), service: service.to_owned(), instance, ..api::WatchReply::default() }
+    api::WatchReply {
+        change: kind.into(),
+        service: service.to_owned(),
+        instance,
+        ..api::WatchReply::default()
+    }
 }
 
 #[test]
@@ -264,7 +269,7 @@ fn publish_says_where_and_unpublish_that_it_is_gone() {
         })
         .on(|api::UnpublishRequest { name, version }| {
             let withdrawn = if version.is_some() { 1 } else { 2 };
-            Ok(api::UnpublishReply { name, withdrawn, is_declared: version.is_none() })
+            Ok(api::UnpublishReply { name, withdrawn, is_configured: version.is_none() })
         });
     let publish = ["publish", "web", "--port", "80", "--version", "2"];
     assert_eq!(daemon.run(&publish).out, "web version 2 is published at 10.7.0.1:80 and [fd12::1]:80\n");

@@ -33,7 +33,7 @@ fn two_looks() -> [StatusReply; 2] {
     b.rx_packets += 25_000;
     b.tx_packets += 400;
     let via =
-        api::Path { kind: api::PathKind::Hop.into(), hops: vec!["b".to_owned()], ..api::Path::default() };
+        api::Path { kind: api::PathKind::Via.into(), hops: vec!["b".to_owned()], ..api::Path::default() };
     after.peers[0].path = Some(api::Path { rtt_ms: Some(12.44), ..via });
     after.peers[0].set_state(PeerState::Connected);
     [before, after]

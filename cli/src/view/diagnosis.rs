@@ -1,6 +1,6 @@
 //! The JSON output of `netcheck` and `why`.
 
-use api::{Dependence, PortMappingState, Ports, Reach};
+use api::{Dependence, PortAllocation, PortMappingState, Reachability};
 use serde::Serialize;
 
 use super::{Path, thousandths};
@@ -105,7 +105,7 @@ struct AttemptJson<'a> {
 
 impl<'a> From<&'a api::NetcheckReply> for Netcheck<'a> {
     fn from(reply: &'a api::NetcheckReply) -> Self {
-        let seen = |seen: &'a api::Observed| Observed { address: &seen.address, by: &seen.by };
+        let seen = |seen: &'a api::Observation| Observed { address: &seen.address, by: &seen.observer };
         let anchor = |anchor: &'a api::Anchor| Anchor {
             name: &anchor.name,
             id: &anchor.id,
@@ -120,7 +120,7 @@ impl<'a> From<&'a api::NetcheckReply> for Netcheck<'a> {
             port_mapping: PortMapping::from(reply.port_mapping.as_ref()),
             udp: reach_word(reply.udp()),
             tcp: reach_word(reply.tcp()),
-            ipv6: Ipv6 { has_address: ipv6.has_address, reach: reach_word(ipv6.reach()) },
+            ipv6: Ipv6 { has_address: ipv6.has_address, reach: reach_word(ipv6.reachability()) },
             anchors: reply.anchors.iter().map(anchor).collect(),
             is_anchor: reply.is_anchor,
             lan: reply.lan.map(|lan| Lan { beacons: lan.beacons }),
@@ -141,18 +141,18 @@ impl<'a> From<&'a api::WhyReply> for Why<'a> {
         let attempt = |attempt: &'a api::Attempt| AttemptJson {
             strategy: &attempt.strategy,
             probes: attempt.probes,
-            took_s: thousandths(attempt.took_s),
+            took_s: thousandths(attempt.duration_s),
             result: &attempt.result,
-            ago_s: thousandths(attempt.ago_s),
+            ago_s: thousandths(attempt.age_s),
         };
         Self {
             node: &reply.node,
             id: &reply.id,
             path: Path::from(reply.path.as_ref()),
-            ours: reply.ours.as_ref().map(Nat::from),
-            theirs: reply.theirs.as_ref().map(Nat::from),
+            ours: reply.local_nat.as_ref().map(Nat::from),
+            theirs: reply.remote_nat.as_ref().map(Nat::from),
             attempts: reply.attempts.iter().map(attempt).collect(),
-            next_try_s: reply.next_try_s.map(thousandths),
+            next_try_s: reply.next_attempt_s.map(thousandths),
             reason: &reply.reason,
             access: vec![],
             advice: &reply.advice,
@@ -163,7 +163,7 @@ impl<'a> From<&'a api::WhyReply> for Why<'a> {
 impl<'a> From<&'a api::NatProfile> for Nat<'a> {
     fn from(nat: &'a api::NatProfile) -> Self {
         Self {
-            words: &nat.words,
+            words: &nat.summary,
             translates: nat.translates,
             mapping: dependence_word(nat.mapping()),
             filtering: dependence_word(nat.filtering()),
@@ -180,13 +180,13 @@ impl<'a> From<Option<&'a api::PortMapping>> for PortMapping<'a> {
         let state = match mapping.map_or(PortMappingState::Unspecified, api::PortMapping::state) {
             PortMappingState::Unspecified => "unknown",
             PortMappingState::Off => "off",
-            PortMappingState::Asking => "asking",
+            PortMappingState::Requesting => "asking",
             PortMappingState::Mapped => "mapped",
             PortMappingState::Failed => "failed",
         };
         Self {
             state,
-            words: mapping.map_or("", |mapping| &mapping.words),
+            words: mapping.map_or("", |mapping| &mapping.summary),
             external: mapping.and_then(|mapping| mapping.external.as_deref()),
             protocol: mapping.and_then(|mapping| mapping.protocol.as_deref()),
         }
@@ -204,22 +204,22 @@ pub(crate) fn dependence_word(dependence: Dependence) -> &'static str {
 }
 
 /// The name of a port allocation behaviour, in JSON and text.
-pub(crate) fn ports_word(ports: Ports) -> &'static str {
+pub(crate) fn ports_word(ports: PortAllocation) -> &'static str {
     match ports {
-        Ports::Unspecified => "unknown",
-        Ports::Preserved => "preserved",
-        Ports::Fixed => "fixed",
-        Ports::Sequential => "sequential",
-        Ports::Block => "block",
-        Ports::Random => "random",
+        PortAllocation::Unspecified => "unknown",
+        PortAllocation::Preserved => "preserved",
+        PortAllocation::Fixed => "fixed",
+        PortAllocation::Sequential => "sequential",
+        PortAllocation::Block => "block",
+        PortAllocation::Random => "random",
     }
 }
 
 /// The name of a connectivity result, in JSON and text.
-pub(crate) fn reach_word(reach: Reach) -> &'static str {
+pub(crate) fn reach_word(reach: Reachability) -> &'static str {
     match reach {
-        Reach::Unspecified => "unknown",
-        Reach::Works => "works",
-        Reach::Blocked => "blocked",
+        Reachability::Unspecified => "unknown",
+        Reachability::Works => "works",
+        Reachability::Blocked => "blocked",
     }
 }

@@ -10,16 +10,16 @@ pub(crate) fn exit_json(exit: &api::Exit) -> Value {
         "state": state_word(exit.state()),
         "ipv4": exit.ipv4,
         "ipv6": exit.ipv6,
-        "is_chosen": exit.is_chosen,
+        "is_chosen": exit.is_selected,
     })
 }
 
 fn state_word(state: api::ExitState) -> &'static str {
     match state {
-        api::ExitState::Reached => "reached",
-        api::ExitState::Silent => "silent",
-        api::ExitState::NotOffered => "not_offered",
-        api::ExitState::Gone => "gone",
+        api::ExitState::Reachable => "reached",
+        api::ExitState::Unreachable => "silent",
+        api::ExitState::NotAnExit => "not_offered",
+        api::ExitState::Removed => "gone",
         api::ExitState::Unspecified => "unknown",
     }
 }

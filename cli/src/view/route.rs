@@ -9,7 +9,7 @@ pub(crate) fn route_json(route: &api::Route) -> Value {
             "node": router.node,
             "id": router.id,
             "is_approved": router.is_approved,
-            "is_offered": router.is_offered,
+            "is_offered": router.is_advertised,
             "behind": router.behind,
             "no_snat": router.no_snat,
         })

@@ -57,10 +57,10 @@ impl<'a> From<&'a api::Service> for Service<'a> {
             name: &service.name,
             owner: non_empty(&service.owner),
             owner_id: &service.owner_id,
-            title: match service.title() {
+            title: match service.ownership_basis() {
                 OwnershipBasis::Unspecified => None,
                 OwnershipBasis::Delegated => Some("delegated"),
-                OwnershipBasis::Confirmed => Some("confirmed"),
+                OwnershipBasis::Attested => Some("confirmed"),
                 OwnershipBasis::Claimed => Some("claimed"),
             },
             instances: service.instances.iter().map(Instance::from).collect(),
@@ -72,7 +72,7 @@ impl<'a> From<&'a api::Instance> for Instance<'a> {
     fn from(instance: &'a api::Instance) -> Self {
         Self {
             node: &instance.node,
-            id: &instance.node_id,
+            id: &instance.id,
             addresses: &instance.addresses,
             port: instance.port,
             protocol: protocol_word(instance.protocol()),
@@ -89,7 +89,7 @@ impl<'a> From<&'a api::Instance> for Instance<'a> {
 impl<'a> From<&'a api::WatchReply> for Change<'a> {
     fn from(change: &'a api::WatchReply) -> Self {
         Self {
-            change: change_word(change.kind()),
+            change: change_word(change.change()),
             service: &change.service,
             owner: non_empty(&change.owner),
             owner_id: &change.owner_id,

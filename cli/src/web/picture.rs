@@ -116,7 +116,7 @@ fn spots<'a>(status: &'a StatusReply, mesh: &'a MeshReply) -> Vec<Spot<'a>> {
             is_own,
             state,
             is_anchor: told.is_some_and(|node| node.is_anchor),
-            nat: told.and_then(|node| node.nat.as_ref()).map(|nat| nat.words.as_str()),
+            nat: told.and_then(|node| node.nat.as_ref()).map(|nat| nat.summary.as_str()),
         }
     };
     let peers = status.peers.iter().filter(|peer| peer.state() != PeerState::Revoked);
@@ -198,7 +198,7 @@ impl<'a> Links<'a> {
             let why = "they advertise no link; in large networks, nodes connect only when packets need it";
             return plain("unknown", "not known", why.to_owned());
         }
-        let before = |node: &MeshNode| node.nat.as_ref().map_or("not known", |nat| &nat.words).to_owned();
+        let before = |node: &MeshNode| node.nat.as_ref().map_or("not known", |nat| &nat.summary).to_owned();
         let between = format!("NAT of {}: {}; NAT of {}: {}", a.name, before(a), b.name, before(b));
         match self.route(a, b) {
             Some(hops) => {

@@ -35,7 +35,7 @@ fn house() -> api::StatusReply {
     let [c, b, _] = &mut house.peers[..] else { panic!("three peers") };
     c.set_state(api::PeerState::Connected);
     let hops = vec![b.name.clone()];
-    c.path = Some(api::Path { kind: api::PathKind::Hop.into(), hops, rtt_ms: Some(12.5), ..<_>::default() });
+    c.path = Some(api::Path { kind: api::PathKind::Via.into(), hops, rtt_ms: Some(12.5), ..<_>::default() });
     let e = api::Peer {
         name: "e".to_owned(),
         id: "e0".to_owned(),
@@ -52,7 +52,7 @@ fn mesh() -> api::MeshReply {
         id: id.to_owned(),
         is_hop: true,
         is_anchor: name == "b",
-        nat: Some(api::NatProfile { words: format!("a NAT of {name}"), ..<_>::default() }),
+        nat: Some(api::NatProfile { summary: format!("a NAT of {name}"), ..<_>::default() }),
         links: links
             .iter()
             .map(|(node, id, rtt_ms)| api::MeshLink {
@@ -64,7 +64,7 @@ fn mesh() -> api::MeshReply {
     };
     let [a, b, c] = [("a", "a0a1a2a3a4a5a6a7", 0.8), ("b", "b0b1b2b3b4b5b6b7", 0.8), ("c", "c0c1", 12.0)];
     let nodes = vec![node("a", a.1, &[b]), node("b", b.1, &[a, c]), node("c", c.1, &[("b", b.1, 12.0)])];
-    api::MeshReply { nodes, left_out: 0 }
+    api::MeshReply { nodes, nodes_omitted: 0 }
 }
 
 fn why(node: &str) -> api::WhyReply {

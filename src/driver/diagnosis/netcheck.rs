@@ -15,14 +15,17 @@ pub(super) fn netcheck(view: &Netcheck, reachability: &Reachability) -> api::Net
         observed: view
             .observed
             .iter()
-            .map(|seen| api::Observed { address: seen.address.to_string(), by: seen.by.clone() })
+            .map(|seen| api::Observation { address: seen.address.to_string(), observer: seen.by.clone() })
             .collect(),
         reflexive: view.reflexive.iter().map(ToString::to_string).collect(),
         candidates: view.candidates.iter().map(ToString::to_string).collect(),
         port_mapping: Some(port_mapping(&reachability.port_mapping)),
         udp: reach(view.udp).into(),
         tcp: reach(view.tcp).into(),
-        ipv6: Some(api::Ipv6 { has_address: view.ipv6.has_address, reach: reach(view.ipv6.reach).into() }),
+        ipv6: Some(api::Ipv6 {
+            has_address: view.ipv6.has_address,
+            reachability: reach(view.ipv6.reach).into(),
+        }),
         anchors: view.anchors.iter().map(|view| anchor(view, reachability)).collect(),
         is_anchor: view.is_anchor,
         lan: view.beacons.map(|beacons| api::Lan { beacons }),
@@ -83,10 +86,10 @@ pub(super) fn why(view: &Why, reachability: &Reachability) -> api::WhyReply {
         node: view.name.to_string(),
         id: view.node.to_string(),
         path: Some(path(&view.path, view.round_trip, view.loss_per_mille, view.mtu, reachability)),
-        ours: Some(nat(&view.ours)),
-        theirs: view.theirs.as_ref().map(nat),
+        local_nat: Some(nat(&view.ours)),
+        remote_nat: view.theirs.as_ref().map(nat),
         attempts: view.attempts.iter().map(attempt).collect(),
-        next_try_s: view.next_try.as_ref().map(Duration::as_secs_f64),
+        next_attempt_s: view.next_try.as_ref().map(Duration::as_secs_f64),
         reason: view.reason.clone(),
         advice: view.advice.clone(),
     }
@@ -114,7 +117,7 @@ pub(super) fn mesh(view: &MeshView) -> api::MeshReply {
     };
     api::MeshReply {
         nodes: view.nodes.iter().map(node).collect(),
-        left_out: u32::try_from(view.left_out).unwrap_or(u32::MAX),
+        nodes_omitted: u32::try_from(view.left_out).unwrap_or(u32::MAX),
     }
 }
 
@@ -122,9 +125,9 @@ fn attempt(view: &WhyAttempt) -> api::Attempt {
     api::Attempt {
         strategy: view.strategy.clone(),
         probes: view.probes,
-        took_s: view.took.as_secs_f64(),
+        duration_s: view.took.as_secs_f64(),
         result: view.result.clone(),
-        ago_s: view.ago.as_secs_f64(),
+        age_s: view.ago.as_secs_f64(),
     }
 }
 
@@ -144,15 +147,15 @@ fn nat(profile: &NatProfile) -> api::NatProfile {
         Ports::Unknown | Ports::Preserved | Ports::Fixed | Ports::Random => (None, None),
     };
     let ports = match profile.ports {
-        Ports::Unknown => api::Ports::Unspecified,
-        Ports::Preserved => api::Ports::Preserved,
-        Ports::Fixed => api::Ports::Fixed,
-        Ports::Sequential { .. } => api::Ports::Sequential,
-        Ports::Block { .. } => api::Ports::Block,
-        Ports::Random => api::Ports::Random,
+        Ports::Unknown => api::PortAllocation::Unspecified,
+        Ports::Preserved => api::PortAllocation::Preserved,
+        Ports::Fixed => api::PortAllocation::Fixed,
+        Ports::Sequential { .. } => api::PortAllocation::Sequential,
+        Ports::Block { .. } => api::PortAllocation::Block,
+        Ports::Random => api::PortAllocation::Random,
     };
     api::NatProfile {
-        words: nat_words(profile).to_owned(),
+        summary: nat_words(profile).to_owned(),
         translates: profile.translates,
         mapping: dependence(profile.mapping).into(),
         filtering: dependence(profile.filtering).into(),
@@ -172,20 +175,20 @@ fn dependence(dependence: Dependence) -> api::Dependence {
     }
 }
 
-fn reach(reach: overlay::Reach) -> api::Reach {
+fn reach(reach: overlay::Reach) -> api::Reachability {
     match reach {
-        overlay::Reach::Unknown => api::Reach::Unspecified,
-        overlay::Reach::Works => api::Reach::Works,
-        overlay::Reach::Blocked => api::Reach::Blocked,
+        overlay::Reach::Unknown => api::Reachability::Unspecified,
+        overlay::Reach::Works => api::Reachability::Works,
+        overlay::Reach::Blocked => api::Reachability::Blocked,
     }
 }
 
 fn port_mapping(view: &PortMappingView) -> api::PortMapping {
-    use api::PortMappingState::{Asking, Failed, Mapped, Off, Unspecified};
-    let (state, words) = match view {
+    use api::PortMappingState::{Failed, Mapped, Off, Requesting, Unspecified};
+    let (state, summary) = match view {
         PortMappingView::Unknown => (Unspecified, "not known".to_owned()),
         PortMappingView::Off => (Off, "off in the configuration".to_owned()),
-        PortMappingView::Asking => (Asking, "asking the router".to_owned()),
+        PortMappingView::Asking => (Requesting, "asking the router".to_owned()),
         PortMappingView::Mapped { protocol, external } => (Mapped, format!("{external} via {protocol}")),
         PortMappingView::Failed { why } => (Failed, format!("none: {why}")),
     };
@@ -199,7 +202,7 @@ fn port_mapping(view: &PortMappingView) -> api::PortMapping {
         | PortMappingView::Failed { .. } => None,
     };
     let (external, protocol) = mapped.unzip();
-    api::PortMapping { state: state.into(), words, external, protocol }
+    api::PortMapping { state: state.into(), summary, external, protocol }
 }
 
 #[cfg(test)]

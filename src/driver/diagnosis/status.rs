@@ -21,7 +21,7 @@ pub(super) struct Inputs<'a> {
     pub(super) drops: &'a Drops,
     pub(super) reachability: &'a Reachability,
     pub(super) problems: Vec<String>,
-    pub(super) names: Option<api::Names>,
+    pub(super) names: Option<api::DnsServer>,
     pub(super) guests: Vec<api::Guest>,
     pub(super) wires: Vec<api::WireGroup>,
     pub(super) proxied_services: Vec<api::ProxiedService>,
@@ -43,7 +43,7 @@ pub(super) fn status(view: &View, around: Inputs<'_>) -> api::StatusReply {
     let own = &view.own;
     let mut problems = view.problems.clone();
     problems.extend(around.problems);
-    let api::ListExitsReply { exits, allow_lan, is_offered: is_exit } = around.exits;
+    let api::ListExitsReply { exits, allow_lan, is_exit } = around.exits;
     api::StatusReply {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         network: Some(api::Network {
@@ -68,8 +68,8 @@ pub(super) fn status(view: &View, around: Inputs<'_>) -> api::StatusReply {
         problems,
         guests: around.guests,
         wires: around.wires,
-        names: around.names,
-        held: Some(api::Held {
+        dns: around.names,
+        registry: Some(api::RegistryStats {
             records: view.held.records as u64,
             sharded: view.held.sharded as u64,
             full_replication_max: view.held.full_replication_max as u64,
@@ -77,7 +77,7 @@ pub(super) fn status(view: &View, around: Inputs<'_>) -> api::StatusReply {
             is_complete: view.held.is_complete,
         }),
         proxied_services: around.proxied_services,
-        exit: exits.into_iter().find(|exit| exit.is_chosen),
+        exit: exits.into_iter().find(|exit| exit.is_selected),
         allow_lan,
         is_exit,
         is_root_key_only_here: view.is_root_key_only_here,
@@ -97,9 +97,9 @@ pub(super) fn proxied_service(service: ProxiedServiceView) -> api::ProxiedServic
         port: service.port.into(),
         to: service.target.to_string(),
         connections: u32::try_from(service.connections).unwrap_or(u32::MAX),
-        passed: service.counted.passed,
+        proxied: service.counted.passed,
         refused: service.counted.refused,
-        unreached: service.counted.unreached,
+        unreachable: service.counted.unreached,
     }
 }
 
@@ -169,7 +169,7 @@ pub(super) fn path(
     match view {
         PathView::None => {}
         PathView::Via { hops, is_established } => {
-            path.set_kind(api::PathKind::Hop);
+            path.set_kind(api::PathKind::Via);
             path.hops = hops.iter().map(|(_, name)| name.to_string()).collect();
             path.pending = !is_established;
         }
@@ -182,7 +182,7 @@ pub(super) fn path(
             path.remote = reachability.streams.get(number).map(ToString::to_string);
         }
         // The hops are unknown here. The Node reports them with `PathView::Via`.
-        PathView::Direct { remote: Remote::Circuit(_) } => path.set_kind(api::PathKind::Hop),
+        PathView::Direct { remote: Remote::Circuit(_) } => path.set_kind(api::PathKind::Via),
     }
     path
 }

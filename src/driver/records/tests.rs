@@ -126,7 +126,7 @@ fn line(change: Result<api::WatchRecordsReply, Status>) -> String {
     match change {
         Ok(change) => {
             let name = change.record.as_ref().map_or("", |record| &record.name);
-            format!("{:?} {name}", change.kind()).trim_end().to_owned()
+            format!("{:?} {name}", change.change()).trim_end().to_owned()
         }
         Err(end) => format!("{:?}", end.code()),
     }

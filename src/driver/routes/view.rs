@@ -34,7 +34,7 @@ fn router(view: &RouterView) -> api::SubnetRouter {
         node: view.name.to_string(),
         id: view.node.to_string(),
         is_approved: view.is_approved,
-        is_offered: view.offer.is_some(),
+        is_advertised: view.offer.is_some(),
         behind: view.offer.and_then(|offer| offer.behind).map(|behind| behind.to_string()),
         no_snat: view.offer.is_some_and(|offer| !offer.is_masqueraded),
     }

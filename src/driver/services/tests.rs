@@ -68,14 +68,14 @@ fn services_are_listed_by_name_with_their_owners() {
     let reply = zone::services(&zone(), &BTreeMap::new());
     let [db, web] = &reply.services[..] else { panic!("{reply:?}") };
     assert_eq!((db.name.as_str(), db.owner.as_str(), &db.owner_id), ("db", "", &node(9).to_string()));
-    assert_eq!((db.title(), db.instances.len()), (api::OwnershipBasis::Claimed, 0));
+    assert_eq!((db.ownership_basis(), db.instances.len()), (api::OwnershipBasis::Claimed, 0));
     assert_eq!((web.name.as_str(), web.owner.as_str()), ("web", "a"));
-    assert_eq!(web.title(), api::OwnershipBasis::Confirmed);
+    assert_eq!(web.ownership_basis(), api::OwnershipBasis::Attested);
     let nodes: Vec<_> = web.instances.iter().map(|instance| instance.node.as_str()).collect();
     assert_eq!(nodes, ["c", "b", "a", "d"]);
     let c = api::Instance {
         node: "c".to_owned(),
-        node_id: node(3).to_string(),
+        id: node(3).to_string(),
         addresses: vec!["10.7.0.3".to_owned(), "fd12::3".to_owned()],
         port: 8080,
         protocol: api::Protocol::Tcp.into(),
@@ -182,7 +182,7 @@ async fn told(watching: Watching, name: Option<Name>) -> Vec<String> {
     let line = |change: Result<api::WatchReply, Status>| match change {
         Ok(change) => {
             let who = change.instance.as_ref().map_or(&change.owner, |instance| &instance.node);
-            format!("{:?} {} {who}", change.kind(), change.service).trim_end().to_owned()
+            format!("{:?} {} {who}", change.change(), change.service).trim_end().to_owned()
         }
         Err(end) => format!("{:?}", end.code()),
     };

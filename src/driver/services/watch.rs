@@ -126,5 +126,5 @@ fn replies(before: &Zone, after: &Zone, name: Option<&Name>) -> Vec<api::WatchRe
 }
 
 fn reply(kind: api::ChangeKind, service: String) -> api::WatchReply {
-    api::WatchReply { kind: kind.into(), service, ..api::WatchReply::default() }
+    api::WatchReply { change: kind.into(), service, ..api::WatchReply::default() }
 }

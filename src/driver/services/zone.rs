@@ -21,7 +21,7 @@ pub(super) fn services(zone: &Zone, targets: &Targets) -> api::ListServicesReply
         owner: owners.get(&service.owner).map_or_else(String::new, ToString::to_string),
         owner_id: service.owner.to_string(),
         instances: service.instances.iter().map(|one| with_target(zone, targets, name, one)).collect(),
-        title: title(service.title).into(),
+        ownership_basis: ownership_basis(service.title).into(),
     };
     api::ListServicesReply {
         services: zone.services.iter().map(service).collect(),
@@ -29,10 +29,10 @@ pub(super) fn services(zone: &Zone, targets: &Targets) -> api::ListServicesReply
     }
 }
 
-fn title(title: OwnershipBasis) -> api::OwnershipBasis {
-    match title {
+fn ownership_basis(basis: OwnershipBasis) -> api::OwnershipBasis {
+    match basis {
         OwnershipBasis::Delegated => api::OwnershipBasis::Delegated,
-        OwnershipBasis::Attested => api::OwnershipBasis::Confirmed,
+        OwnershipBasis::Attested => api::OwnershipBasis::Attested,
         OwnershipBasis::Claimed => api::OwnershipBasis::Claimed,
     }
 }
@@ -55,7 +55,7 @@ pub(super) fn instance(instance: &Instance) -> api::Instance {
     };
     api::Instance {
         node: instance.node_name.to_string(),
-        node_id: instance.node.to_string(),
+        id: instance.node.to_string(),
         addresses: vec![instance.v4.to_string(), instance.v6.to_string()],
         port: instance.port.into(),
         protocol: protocol.into(),

@@ -70,7 +70,7 @@ fn an_admin_sets_tags_publishes_a_service_and_approves_a_route() {
     let router = |node: &str, is_approved| api::SubnetRouter {
         node: node.into(),
         id: format!("{node}0"),
-        is_offered: true,
+        is_advertised: true,
         is_approved,
         ..<_>::default()
     };

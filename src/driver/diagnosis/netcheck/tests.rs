@@ -59,19 +59,25 @@ fn every_part_finds_its_field() {
     };
     let reply = netcheck(&view(), &reachability);
     let nat = reply.nat.clone().unwrap();
-    assert_eq!((nat.ports(), nat.port_first, nat.port_last), (api::Ports::Block, Some(10240), Some(10751)));
+    assert_eq!(
+        (nat.ports(), nat.port_first, nat.port_last),
+        (api::PortAllocation::Block, Some(10240), Some(10751))
+    );
     assert_eq!((nat.mapping(), nat.translates), (api::Dependence::AddressAndPortDependent, true));
-    assert!(nat.words.contains("from a block"), "{}", nat.words);
+    assert!(nat.summary.contains("from a block"), "{}", nat.summary);
     assert_eq!(
         reply.observed,
-        [api::Observed { address: "198.51.100.1:10300".to_owned(), by: "b".to_owned() }]
+        [api::Observation { address: "198.51.100.1:10300".to_owned(), observer: "b".to_owned() }]
     );
     assert_eq!(
         (&reply.reflexive, &reply.candidates),
         (&reply.candidates, &vec!["192.168.1.5:41820".to_owned()])
     );
-    assert_eq!((reply.udp(), reply.tcp()), (api::Reach::Works, api::Reach::Unspecified));
-    assert_eq!(reply.ipv6.map(|ipv6| (ipv6.has_address, ipv6.reach())), Some((true, api::Reach::Blocked)));
+    assert_eq!((reply.udp(), reply.tcp()), (api::Reachability::Works, api::Reachability::Unspecified));
+    assert_eq!(
+        reply.ipv6.map(|ipv6| (ipv6.has_address, ipv6.reachability())),
+        Some((true, api::Reachability::Blocked))
+    );
     let path = reply.anchors[0].path.clone().unwrap();
     assert_eq!(
         (path.kind(), path.remote.as_deref(), path.rtt_ms),
@@ -80,7 +86,7 @@ fn every_part_finds_its_field() {
     let mapping = reply.port_mapping.unwrap();
     assert_eq!((mapping.state(), mapping.protocol()), (api::PortMappingState::Mapped, "UPnP"));
     assert_eq!(
-        (mapping.words.as_str(), mapping.external()),
+        (mapping.summary.as_str(), mapping.external()),
         ("198.51.100.1:41820 via UPnP", "198.51.100.1:41820")
     );
     assert_eq!(reply.dht.map(|dht| (dht.nodes, dht.last_published_s)), Some((120, Some(60.0))));
@@ -116,16 +122,16 @@ fn problems_are_reported_with_solutions() {
 
 #[test]
 fn a_port_mapping_has_its_words() {
-    use api::PortMappingState::{Asking, Failed, Off, Unspecified};
+    use api::PortMappingState::{Failed, Off, Requesting, Unspecified};
     let failed = PortMappingView::Failed { why: "no router answers".to_owned() };
     for (view, state, words) in [
         (PortMappingView::Unknown, Unspecified, "not known"),
         (PortMappingView::Off, Off, "off in the configuration"),
-        (PortMappingView::Asking, Asking, "asking the router"),
+        (PortMappingView::Asking, Requesting, "asking the router"),
         (failed, Failed, "none: no router answers"),
     ] {
         let mapping = port_mapping(&view);
-        assert_eq!((mapping.state(), mapping.words.as_str()), (state, words));
+        assert_eq!((mapping.state(), mapping.summary.as_str()), (state, words));
         assert_eq!((mapping.external, mapping.protocol), (None, None));
     }
 }
@@ -156,24 +162,24 @@ fn a_why_keeps_what_was_tried() {
     let reply = why(&view, &Reachability::default());
     assert_eq!((reply.node.as_str(), reply.id), ("b", NodeId([2; 32]).to_string()));
     let path = reply.path.unwrap();
-    assert_eq!((path.kind(), path.hops, path.pending), (api::PathKind::Hop, vec!["c".to_owned()], true));
+    assert_eq!((path.kind(), path.hops, path.pending), (api::PathKind::Via, vec!["c".to_owned()], true));
     assert_eq!((path.rtt_ms, path.loss_per_mille, path.mtu), (Some(2000.0), Some(15), Some(1440)));
-    let theirs = reply.theirs.unwrap();
-    assert_eq!((theirs.ports(), theirs.port_step), (api::Ports::Sequential, Some(-2)));
+    let theirs = reply.remote_nat.unwrap();
+    assert_eq!((theirs.ports(), theirs.port_step), (api::PortAllocation::Sequential, Some(-2)));
     let attempt = api::Attempt {
         strategy: "plain".to_owned(),
         probes: 30,
-        took_s: 3.0,
+        duration_s: 3.0,
         result: "no answer".to_owned(),
-        ago_s: 4.0,
+        age_s: 4.0,
     };
-    assert_eq!((reply.attempts, reply.next_try_s), (vec![attempt], Some(5.0)));
+    assert_eq!((reply.attempts, reply.next_attempt_s), (vec![attempt], Some(5.0)));
     assert_eq!((reply.reason.as_str(), reply.advice), ("so", vec!["Do.".to_owned()]));
 }
 
 #[test]
 fn every_path_has_its_kind() {
-    use api::PathKind::{Direct, Hop, None as Nowhere, Stream};
+    use api::PathKind::{Direct, None as Nowhere, Stream, Via};
     let direct = |remote| PathView::Direct { remote };
     let reachability =
         Reachability { streams: [(7, address("203.0.113.5:443"))].into(), ..Reachability::default() };
@@ -182,7 +188,7 @@ fn every_path_has_its_kind() {
         (direct(Remote::udp(address("203.0.113.5:1"))), Direct, Some("203.0.113.5:1")),
         (direct(Remote::Stream(7)), Stream, Some("203.0.113.5:443")),
         (direct(Remote::Stream(8)), Stream, None),
-        (direct(Remote::Circuit(1)), Hop, None),
+        (direct(Remote::Circuit(1)), Via, None),
     ] {
         let path = path(&view, None, None, None, &reachability);
         assert_eq!((path.kind(), path.remote.as_deref(), path.pending), (kind, remote, false), "{view:?}");
