@@ -2,12 +2,14 @@
 //!
 //! The files in `proto` define the API: one gRPC service per subject. [`connect`] returns a [`Client`] for a daemon's
 //! unix socket, which has a client for each service. This crate makes no decisions.
+//! Every message implements `serde::Serialize`, which gives the JSON of `hopmesh --json`.
 //!
 //! The code in `src/generated` is generated from these files and committed. After a change to them, run
 //! `UPDATE=1 cargo test -p hopmesh-api`.
 
 mod connect;
 mod descriptors;
+mod json;
 
 #[expect(
     clippy::too_many_lines,
@@ -23,3 +25,4 @@ mod generated {
 pub use connect::{Client, ConnectError, connect};
 pub use descriptors::{DescriptorStream, Descriptors};
 pub use generated::*;
+pub use json::Named;

@@ -4,10 +4,15 @@ use std::error::Error;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use prost_types::field_descriptor_proto::{Label, Type};
+use prost_types::{EnumDescriptorProto, FieldDescriptorProto};
+
 /// The generated code, relative to this crate. Its name is that of the protobuf package.
 const GENERATED: &str = "src/generated/hopmesh.v1.rs";
 /// Set this variable to write the file instead of comparing it.
 const UPDATE: &str = "UPDATE";
+/// The only field that has two forms in JSON.
+const RECORD_VALUE: &str = ".hopmesh.v1.Record.value";
 
 /// Generates the code from all files in `proto`, without the protoc program.
 fn generate(root: &Path) -> Result<String, Box<dyn Error>> {
@@ -18,8 +23,52 @@ fn generate(root: &Path) -> Result<String, Box<dyn Error>> {
     let descriptors = protox::compile(files, [root.join("proto")])?;
     let target = tempfile::tempdir()?;
     // Ordered maps, so that programs print a message in the same way each time.
-    tonic_prost_build::configure().btree_map(".").out_dir(target.path()).compile_fds(descriptors)?;
-    Ok(fs::read_to_string(target.path().join("hopmesh.v1.rs"))?)
+    let mut builder = tonic_prost_build::configure()
+        .btree_map(".")
+        .message_attribute(".", "#[derive(serde::Serialize)]")
+        .out_dir(target.path());
+    for message in descriptors.file.iter().flat_map(|file| &file.message_type) {
+        for field in &message.field {
+            let path = format!(".hopmesh.v1.{}.{}", message.name(), field.name());
+            if let Some(attribute) = serde_attribute(&path, field) {
+                builder = builder.field_attribute(path, attribute);
+            }
+        }
+    }
+    let names: String = descriptors.file.iter().flat_map(|file| &file.enum_type).map(impl_named).collect();
+    builder.compile_fds(descriptors)?;
+    Ok(fs::read_to_string(target.path().join("hopmesh.v1.rs"))? + &names)
+}
+
+/// The attribute that writes a field with a function of `src/json.rs`; `None` if serde's default is right.
+#[expect(clippy::wildcard_enum_match_arm, reason = "protobuf has 18 types, and most need no attribute")]
+fn serde_attribute(path: &str, field: &FieldDescriptorProto) -> Option<String> {
+    let with = |function: &str| Some(format!("#[serde(serialize_with = \"crate::json::{function}\")]"));
+    let is_plain = field.label() != Label::Repeated && !field.proto3_optional();
+    match field.r#type() {
+        Type::Enum => with(&format!("name::<{}, _>", field.type_name().rsplit('.').next()?)),
+        Type::String if is_plain => with("text"),
+        Type::Double => with("rounded"),
+        Type::Bytes if path == RECORD_VALUE => Some(format!("#[serde(flatten)] {}", with("record_value")?)),
+        Type::Bytes => with("base64"),
+        _ => None,
+    }
+}
+
+/// The code that implements `Named` for an enum. The value `ROUTE_STATE_PENDING_APPROVAL` of `RouteState` is the variant
+/// `PendingApproval` with the name `pending-approval`.
+fn impl_named(descriptor: &EnumDescriptorProto) -> String {
+    let prefix_words = descriptor.name().matches(char::is_uppercase).count();
+    let mut code = format!("impl crate::Named for {} {{\n", descriptor.name());
+    code += "    fn name(self) -> &'static str {\n        match self {\n";
+    for value in &descriptor.value {
+        let words: Vec<&str> = value.name().split('_').skip(prefix_words).collect();
+        let variant: String =
+            words.iter().map(|word| word[..1].to_owned() + &word[1..].to_lowercase()).collect();
+        let name = if value.number() == 0 { "unknown".to_owned() } else { words.join("-").to_lowercase() };
+        code += &format!("            Self::{variant} => \"{name}\",\n");
+    }
+    code + "        }\n    }\n}\n"
 }
 
 #[test]

@@ -3,7 +3,6 @@
 use std::net::IpAddr;
 
 use clap::Args;
-use serde_json::{Value, json};
 
 use super::client::{ANSWER_TIMEOUT, Daemon};
 use super::context::Context;
@@ -43,7 +42,7 @@ impl Can {
         let (destination, port) = split_port(&self.to);
         let reply = allowed(&mut Daemon::reach(context)?, &self.from, destination, port)?;
         if context.json() {
-            context.print_json(&decision_json(&reply))?;
+            context.print_json(&reply)?;
         } else {
             context.print_lines(decision_lines(&reply))?;
         }
@@ -54,12 +53,14 @@ impl Can {
 impl Tag {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
         let request = api::TagRequest { machine: self.machine, tags: self.tags };
-        let api::TagReply { machine, tags } =
+        let reply =
             Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.policy().tag(request).await)?;
-        match &tags[..] {
-            _ if context.json() => context.print_json(&json!({ "machine": machine, "tags": tags })),
-            [] => context.print_line(format!("{machine} now has no tags")),
-            tags => context.print_line(format!("{machine} is now tagged {}", tags.join(", "))),
+        if context.json() {
+            return context.print_json(&reply);
+        }
+        match &reply.tags[..] {
+            [] => context.print_line(format!("{} now has no tags", reply.machine)),
+            tags => context.print_line(format!("{} is now tagged {}", reply.machine, tags.join(", "))),
         }
     }
 }
@@ -79,13 +80,6 @@ fn allowed(daemon: &mut Daemon, from: &str, to: &str, port: &str) -> Result<api:
 pub(super) fn decision_lines(reply: &api::AllowedReply) -> Vec<String> {
     let first = format!("{}  {}", if reply.is_allowed { "yes" } else { "no " }, reply.reason);
     [first].into_iter().chain(reply.details.iter().map(|detail| format!("     {detail}"))).collect()
-}
-
-pub(super) fn decision_json(reply: &api::AllowedReply) -> Value {
-    let api::AllowedReply { is_allowed, reason, document, line, details } = reply;
-    let (document, line) =
-        (Some(document).filter(|name| !name.is_empty()), Some(line).filter(|line| **line > 0));
-    json!({ "is_allowed": is_allowed, "reason": reason, "document": document, "line": line, "details": details })
 }
 
 /// Splits `TO[:PORT]`. The colons of an IPv6 address, of `tag:NAME` and of a resource do not start a port.

@@ -14,7 +14,6 @@ use super::configuration::{self, Configuration};
 use super::context::Context;
 use super::failure::Failure;
 use super::text::clean;
-use super::view;
 use crate::doctor::command::{inputs, lines};
 use crate::doctor::{self, Inputs, Reached};
 use crate::redact::Redactor;
@@ -108,8 +107,8 @@ fn sections(around: &Inputs, configuration: &Result<Configuration, String>) -> V
     ];
     match &around.reached {
         Reached::Up(answers) => {
-            sections.push(("status and peers", pretty(&view::Status::from(&answers.status))));
-            sections.push(("netcheck", pretty(&view::Netcheck::from(&answers.netcheck))));
+            sections.push(("status and peers", pretty(&answers.status)));
+            sections.push(("netcheck", pretty(&answers.netcheck)));
         }
         Reached::Down => sections.push(("status and peers", "the daemon is not running".to_owned())),
         Reached::NotPermitted => {

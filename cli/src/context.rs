@@ -74,4 +74,15 @@ impl<'w> Context<'w> {
         line.push(b'\n');
         self.write_raw(&line)
     }
+
+    /// Prints the fields of a reply like [`Context::print_json`], after `"ok": true`.
+    pub(super) fn print_json_ok(&mut self, reply: &impl Serialize) -> Result<(), Failure> {
+        #[derive(Serialize)]
+        struct Success<T> {
+            ok: bool,
+            #[serde(flatten)]
+            reply: T,
+        }
+        self.print_json(&Success { ok: true, reply })
+    }
 }

@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::{NatProfile, NetcheckReply, PathKind, PortAllocation, WhyReply};
+use api::{Named, NatProfile, NetcheckReply, PathKind, PortAllocation, WhyReply};
 use clap::Args;
+use serde::Serialize;
 
 use super::access;
 use super::client::{ANSWER_TIMEOUT, Daemon};
@@ -13,7 +14,7 @@ use super::context::Context;
 use super::failure::Failure;
 use super::observe::path;
 use super::text::{self, Table};
-use super::{value, view};
+use super::value;
 
 /// Maximum number of addresses, names or anchors per line. The JSON output contains all of them.
 const SHOWN_MAX: usize = 4;
@@ -35,13 +36,22 @@ pub(super) struct Why {
     node: String,
 }
 
+/// The output of `why --json`.
+#[derive(Serialize)]
+struct WhyWithAccess<'a> {
+    #[serde(flatten)]
+    why: &'a WhyReply,
+    /// The decisions of the access policy: to the node, and from it.
+    access: &'a [api::AllowedReply],
+}
+
 impl Netcheck {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let request = api::NetcheckRequest {};
         let reply = Daemon::reach(context)?
             .ask(ANSWER_TIMEOUT, async |client| client.diagnosis().netcheck(request).await)?;
         if context.json() {
-            return context.print_json(&view::Netcheck::from(&reply));
+            return context.print_json(&reply);
         }
         context.print_lines(netcheck_lines(&reply))
     }
@@ -54,9 +64,7 @@ impl Why {
         let reply = daemon.ask(ANSWER_TIMEOUT, async |client| client.diagnosis().why(request).await)?;
         let decisions = access::both_directions(&mut daemon, &self.node);
         if context.json() {
-            let mut why = view::Why::from(&reply);
-            why.access = decisions.iter().map(access::decision_json).collect();
-            return context.print_json(&why);
+            return context.print_json(&WhyWithAccess { why: &reply, access: &decisions });
         }
         context.print_lines(why_lines(&reply))?;
         if !decisions.is_empty() {
@@ -78,8 +86,8 @@ fn netcheck_lines(reply: &NetcheckReply) -> Vec<String> {
     if let Some(detail) = reply.nat.as_ref().and_then(nat_detail) {
         row("", detail);
     }
-    row("UDP", view::reach_word(reply.udp()).to_owned());
-    row("TCP", view::reach_word(reply.tcp()).to_owned());
+    row("UDP", reply.udp().name().to_owned());
+    row("TCP", reply.tcp().name().to_owned());
     row("IPv6", ipv6(reply));
     row("seen as", or(seen(reply), "not known yet"));
     row("candidates", or(listed(reply.candidates.clone(), "  "), "none"));
@@ -115,9 +123,9 @@ fn nat_detail(nat: &NatProfile) -> Option<String> {
     known.then(|| {
         format!(
             "mapping {}, filtering {}, ports {}{ports}",
-            view::dependence_word(nat.mapping()),
-            view::dependence_word(nat.filtering()),
-            view::ports_word(nat.ports())
+            nat.mapping().name(),
+            nat.filtering().name(),
+            nat.ports().name()
         )
     })
 }
@@ -127,7 +135,7 @@ fn ipv6(reply: &NetcheckReply) -> String {
     if !ipv6.has_address {
         return "no global address".to_owned();
     }
-    format!("global address, connectivity {}", view::reach_word(ipv6.reachability()))
+    format!("global address, connectivity {}", ipv6.reachability().name())
 }
 
 /// Lists each address once, with the nodes that observed it: `203.0.113.5:41641 by b, c`.

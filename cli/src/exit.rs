@@ -8,7 +8,6 @@ use super::context::Context;
 use super::failure::Failure;
 use super::text::Table;
 use super::value;
-use super::view::exit_json;
 use hopmesh::driver;
 
 /// Stands for no exit. A node with this name can be selected by its address or ID.
@@ -85,7 +84,7 @@ fn offer(context: &mut Context<'_>, withdraw: bool) -> Result<(), Failure> {
     let api::OfferExitReply {} =
         Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.exits().offer(request).await)?;
     if context.json() {
-        return context.print_json(&json!({ "ok": true, "is_offered": !withdraw }));
+        return context.print_json(&json!({ "ok": true, "is_exit": !withdraw }));
     }
     if withdraw {
         return context.print_line("this machine is no longer an exit");
@@ -100,8 +99,7 @@ fn use_node(context: &mut Context<'_>, node: String, allow_lan: bool) -> Result<
     let reply =
         Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.exits().select(request).await)?;
     if context.json() {
-        let api::SelectExitReply { node, id, allow_lan } = reply;
-        return context.print_json(&json!({ "node": node, "id": id, "allow_lan": allow_lan }));
+        return context.print_json(&reply);
     }
     let besides = if reply.allow_lan { "; local networks remain reachable" } else { "" };
     context.print_line(format!("all traffic of this machine now goes through {}{besides}", reply.node))
@@ -128,10 +126,7 @@ fn list(context: &mut Context<'_>) -> Result<(), Failure> {
     let reply = Daemon::reach(context)?
         .ask(ANSWER_TIMEOUT, async |client| client.exits().list(api::ListExitsRequest {}).await)?;
     if context.json() {
-        let exits: Vec<_> = reply.exits.iter().map(exit_json).collect();
-        return context.print_json(
-            &json!({ "exits": exits, "allow_lan": reply.allow_lan, "is_offered": reply.is_exit }),
-        );
+        return context.print_json(&reply);
     }
     if reply.is_exit {
         context.print_line("this machine is an exit")?;

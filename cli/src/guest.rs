@@ -14,7 +14,7 @@ use super::client::{ANSWER_TIMEOUT, Daemon};
 use super::context::Context;
 use super::failure::Failure;
 use super::text::{self, Table};
-use super::{qr, value, view};
+use super::{qr, value};
 pub(super) use configuration::Configuration;
 use platform::entropy;
 
@@ -96,7 +96,7 @@ impl Add {
         let configuration = Configuration::new(&reply, secret.as_deref());
         if context.json() {
             return context.print_json(&json!({
-                "guest": reply.guest.as_ref().map(view::Guest::from),
+                "guest": reply.guest,
                 "configuration": *configuration.text(),
                 "endpoints": reply.endpoints,
                 "warning": reply.warning,
@@ -124,8 +124,7 @@ fn list(context: &mut Context<'_>) -> Result<(), Failure> {
     let reply = Daemon::reach(context)?
         .ask(ANSWER_TIMEOUT, async |client| client.guests().list(api::ListGuestsRequest {}).await)?;
     if context.json() {
-        let guests: Vec<_> = reply.guests.iter().map(view::Guest::from).collect();
-        return context.print_json(&json!({ "guests": guests }));
+        return context.print_json(&reply);
     }
     if reply.guests.is_empty() {
         let add = context.command_line("guest add phone");
@@ -161,7 +160,7 @@ impl Remove {
         let reply = Daemon::reach(context)?
             .ask(ANSWER_TIMEOUT, async |client| client.guests().remove(request).await)?;
         if context.json() {
-            return context.print_json(&json!({ "ok": true, "name": reply.name }));
+            return context.print_json_ok(&reply);
         }
         context.print_line(format!("removed guest {}", reply.name))
     }

@@ -3,7 +3,6 @@
 use std::net::IpAddr;
 
 use clap::Args;
-use serde_json::json;
 
 use super::client::{ANSWER_TIMEOUT, Daemon};
 use super::context::Context;
@@ -27,13 +26,7 @@ impl Whois {
         let reply = Daemon::reach(context)?
             .ask(ANSWER_TIMEOUT, async |client| client.identity().who_is(request).await)?;
         if context.json() {
-            let api::WhoIsReply { node, id, roles, tags, services, is_self, guest, host, host_id } = reply;
-            return context.print_json(&match guest {
-                Some(guest) => json!({ "guest": guest, "host": host, "host_id": host_id, "tags": tags }),
-                None => json!({
-                    "node": node, "id": id, "roles": roles, "tags": tags, "services": services, "is_self": is_self,
-                }),
-            });
+            return context.print_json(&reply);
         }
         context.print_lines(lines(&reply))
     }

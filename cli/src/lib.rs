@@ -48,7 +48,6 @@ mod tests;
 mod text;
 mod top;
 mod value;
-mod view;
 mod web;
 
 use std::ffi::OsString;

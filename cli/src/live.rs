@@ -11,7 +11,7 @@ use super::client::Daemon;
 use super::context::Context;
 use super::failure::Failure;
 use super::observe::status_lines;
-use super::{shares, view};
+use super::shares::{self, StatusWithShares};
 
 /// Moves the cursor to the top left and clears the screen. The scrollback is kept.
 const CLEAR: &[u8] = b"\x1b[H\x1b[2J";
@@ -91,8 +91,7 @@ impl Block {
         let shares = if answer.is_ok() { shares::open(context) } else { vec![] };
         if context.json() {
             let value = match &answer {
-                Ok(reply) => serde_json::to_value(view::Status::from(reply).with_shares(&shares))
-                    .map_err(io::Error::from)?,
+                Ok(status) => serde_json::json!(StatusWithShares { status, shares: &shares }),
                 Err(sentence) => serde_json::json!({ "error": sentence }),
             };
             return Ok(Self::Json(value));

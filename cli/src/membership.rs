@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use serde_json::json;
 
 use super::client::{ANSWER_TIMEOUT, Daemon};
 use super::context::Context;
@@ -112,8 +111,7 @@ impl Invite {
         let reply = Daemon::reach(context)?
             .ask(ANSWER_TIMEOUT, async |client| client.membership().invite(request).await)?;
         if context.json() {
-            return context
-                .print_json(&json!({ "invite": reply.invite, "expires_unix": reply.expires_unix }));
+            return context.print_json(&reply);
         }
         context.print_line(reply.invite)
     }
@@ -125,8 +123,7 @@ impl Rename {
         let reply = Daemon::reach(context)?
             .ask(RENAME_TIMEOUT, async |client| client.membership().rename(request).await)?;
         if context.json() {
-            let api::RenameReply { node, id, former_name } = reply;
-            return context.print_json(&json!({ "node": node, "id": id, "former_name": former_name }));
+            return context.print_json(&reply);
         }
         if reply.node == reply.former_name {
             return context.print_line(format!("{} already has this name", reply.node));
@@ -144,7 +141,7 @@ impl Assign {
         let reply = Daemon::reach(context)?
             .ask(ANSWER_TIMEOUT, async |client| client.membership().assign(request).await)?;
         if context.json() {
-            return context.print_json(&json!({ "node": reply.node, "address": reply.address }));
+            return context.print_json(&reply);
         }
         context.print_line(format!("{} now has the address {}", reply.node, reply.address))
     }
@@ -156,8 +153,7 @@ impl Delegate {
         let reply = Daemon::reach(context)?
             .ask(ANSWER_TIMEOUT, async |client| client.membership().delegate(request).await)?;
         if context.json() {
-            return context
-                .print_json(&json!({ "node": reply.node, "id": reply.id, "services": reply.services }));
+            return context.print_json(&reply);
         }
         match &reply.services[..] {
             [] => context.print_line(format!("{} no longer has reserved service names", reply.node)),
@@ -172,7 +168,7 @@ impl Revoke {
         let reply = Daemon::reach(context)?
             .ask(ANSWER_TIMEOUT, async |client| client.membership().revoke(request).await)?;
         if context.json() {
-            return context.print_json(&json!({ "ok": true, "node": reply.node, "id": reply.id }));
+            return context.print_json_ok(&reply);
         }
         let rotation = if reply.keeps_key { "" } else { "; rotating the network key" };
         context.print_line(format!("revoked {} (id {}){rotation}", reply.node, reply.id))

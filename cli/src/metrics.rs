@@ -1,7 +1,6 @@
 //! `metrics`: prints the counters of a node.
 
 use clap::Args;
-use serde_json::json;
 
 use super::client::{ANSWER_TIMEOUT, Daemon};
 use super::context::Context;
@@ -19,7 +18,7 @@ impl Metrics {
         let reply = Daemon::reach(context)?
             .ask(ANSWER_TIMEOUT, async |client| client.diagnosis().metrics(request).await)?;
         if context.json() {
-            return context.print_json(&json!({ "text": reply.text }));
+            return context.print_json(&reply);
         }
         context.print_lines(reply.text.lines())
     }

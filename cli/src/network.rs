@@ -1,7 +1,6 @@
 //! `network`: the link and the settings of an open network.
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
 
 use super::client::{ANSWER_TIMEOUT, Daemon};
 use super::context::Context;
@@ -49,24 +48,19 @@ impl Network {
             Action::Limit { limit } => (None, Some(limit)),
         };
         let request = api::AdmissionRequest { is_open, limit };
-        let api::AdmissionReply { link, state } = Daemon::reach(context)?
+        let reply = Daemon::reach(context)?
             .ask(ANSWER_TIMEOUT, async |client| client.membership().admission(request).await)?;
         if context.json() {
-            return context.print_json(&json!({ "link": link, "admission": state.as_ref().map(json) }));
+            return context.print_json(&reply);
         }
-        match state {
-            _ if matches!(self.action, Action::Link) => context.print_line(link),
+        match reply.admission {
+            _ if matches!(self.action, Action::Link) => context.print_line(reply.link),
             Some(state) => context.print_line(describe(&state)),
             None => {
                 context.print_line("this machine has not received the settings yet: try again in a moment")
             }
         }
     }
-}
-
-pub(super) fn json(state: &api::AdmissionState) -> Value {
-    let api::AdmissionState { is_open, limit, places, places_taken } = state;
-    json!({ "is_open": is_open, "limit": limit, "places": places, "places_taken": places_taken })
 }
 
 /// Example: `open, limit 1000; 3 of this admin's 500 places are taken`.

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
-use api::{PathKind, Peer, PeerState, StatusReply};
+use api::{Named, PathKind, Peer, PeerState, StatusReply};
 use clap::Args;
 use serde_json::json;
 
@@ -14,7 +14,6 @@ use super::failure::Failure;
 use super::live::{Screen, watch_status};
 use super::shares::{self, Share};
 use super::text::{self, Table};
-use super::view;
 
 /// Maximum number of lines in the output of `status`: a screen of 24 lines without the prompt.
 const SCREEN_LINES: usize = 23;
@@ -69,7 +68,7 @@ impl Status {
         let reply = ask(context, false)?;
         let shares = shares::open(context);
         if context.json() {
-            return context.print_json(&view::Status::from(&reply).with_shares(&shares));
+            return context.print_json(&shares::StatusWithShares { status: &reply, shares: &shares });
         }
         context.print_lines(status_lines(&reply, &shares, &context.program()))
     }
@@ -79,9 +78,7 @@ impl Peers {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let reply = ask(context, self.all)?;
         if context.json() {
-            let peers: Vec<_> = reply.peers.iter().map(view::Peer::from).collect();
-            let guests: Vec<_> = reply.guests.iter().map(view::Guest::from).collect();
-            return context.print_json(&json!({ "peers": peers, "guests": guests }));
+            return context.print_json(&json!({ "peers": reply.peers, "guests": reply.guests }));
         }
         if reply.peers.is_empty() && reply.guests.is_empty() {
             let invite = context.command_line("invite");
@@ -235,7 +232,7 @@ fn peer_counts(peers: &[Peer]) -> String {
         PeerState::Revoked,
     ];
     let count = |state| peers.iter().filter(|peer| peer.state() == state).count();
-    let counts = states.map(|state| (count(state), view::state_word(state)));
+    let counts = states.map(|state| (count(state), state.name()));
     let phrases: Vec<_> = counts
         .iter()
         .filter(|(count, _)| *count > 0)
@@ -355,7 +352,7 @@ fn peer_table(peers: &[&Peer]) -> Vec<String> {
 }
 
 fn state(peer: &Peer) -> String {
-    view::state_word(peer.state()).to_owned()
+    peer.state().name().to_owned()
 }
 
 /// Examples: `direct 203.0.113.5:41641`, `via b, c`, `stream (TCP) 203.0.113.5:443`.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use api::{PingReply, PingRequest};
 use clap::Args;
+use serde::Serialize;
 use serde_json::{Value, json};
 use tonic::Code;
 
@@ -13,7 +14,6 @@ use super::failure::Failure;
 use super::observe::path;
 use super::text::{self, milliseconds};
 use super::value;
-use super::view;
 
 /// Timeout for a response. It allows for a handshake and one lost packet.
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
@@ -117,15 +117,19 @@ impl PingStats {
     }
 
     fn to_json(&self, asked: &str) -> Value {
-        let reply = |(sequence, reply): &(u32, PingReply)| {
-            let rtt_ms = view::thousandths(reply.rtt_ms);
-            json!({ "sequence": sequence, "rtt_ms": rtt_ms, "path": view::Path::from(reply.path.as_ref()) })
-        };
+        #[derive(Serialize)]
+        struct Numbered<'a> {
+            sequence: u32,
+            #[serde(flatten)]
+            reply: &'a PingReply,
+        }
+        let replies: Vec<_> =
+            self.replies.iter().map(|(sequence, reply)| Numbered { sequence: *sequence, reply }).collect();
         json!({
             "node": self.replies.first().map_or(asked, |(_, reply)| &reply.node),
             "sent": self.sent,
             "received": self.replies.len(),
-            "replies": self.replies.iter().map(reply).collect::<Vec<_>>(),
+            "replies": replies,
         })
     }
 }

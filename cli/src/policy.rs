@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use policy::files::RULES;
-use serde_json::{Value, json};
 use wire::policy::FILES_LENGTH_MAX;
 
 use super::client::{ANSWER_TIMEOUT, Daemon};
@@ -110,7 +109,7 @@ impl Policy {
             Action::Set { file, yes } => set(read(&file)?, yes, context),
             Action::Test { file } => {
                 let effect = test(read(&file)?, context)?;
-                if context.json() { context.print_json(&effect_json(&effect)) } else { Ok(()) }
+                if context.json() { context.print_json(&effect) } else { Ok(()) }
             }
             Action::Status => status::show(context),
             Action::Log { count } => log(count, context),
@@ -124,10 +123,11 @@ fn get(version: String, context: &Context<'_>) -> Result<api::GetPolicyReply, Fa
 }
 
 fn show(document: &str, version: String, context: &mut Context<'_>) -> Result<(), Failure> {
-    let api::GetPolicyReply { documents, is_set } = get(version, context)?;
+    let reply = get(version, context)?;
     if context.json() {
-        return context.print_json(&json!({ "is_set": is_set, "documents": documents }));
+        return context.print_json(&reply);
     }
+    let documents = reply.documents;
     let names = documents.keys().cloned().collect::<Vec<_>>().join(", ");
     let missing = || Failure::Failed(format!("the policy has no document {document}, only {names}"));
     context.print_lines(documents.get(document).ok_or_else(missing)?.replace('\t', "    ").lines())?;
@@ -184,7 +184,7 @@ fn test(change: api::PolicyChange, context: &mut Context<'_>) -> Result<api::Pol
     }
     match effect.failures.len() {
         0 => Ok(effect),
-        _ if context.json() => context.print_json(&effect_json(&effect)).and(Err(Failure::AlreadyReported)),
+        _ if context.json() => context.print_json(&effect).and(Err(Failure::AlreadyReported)),
         failed => Err(Failure::Failed(format!(
             "{failed} of {} expectations failed, and nothing was changed",
             effect.expectations
@@ -200,7 +200,7 @@ fn set(change: api::PolicyChange, yes: bool, context: &mut Context<'_>) -> Resul
     let effect =
         Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.policy().set(change).await)?;
     if context.json() {
-        context.print_json(&effect_json(&effect))
+        context.print_json(&effect)
     } else if effect.is_unchanged {
         Ok(())
     } else {
@@ -252,42 +252,14 @@ fn access_change(change: &api::AccessChange) -> String {
     format!("Access {verb} from {sources} to {destinations}{colon}{}", change.ports)
 }
 
-fn effect_json(effect: &api::PolicyEffect) -> Value {
-    let change = |api::AccessChange { is_gained, sources, destinations, ports }: &api::AccessChange| json!({ "is_gained": is_gained, "sources": sources, "destinations": destinations, "ports": ports });
-    json!({
-        "changes": effect.changes.iter().map(change).collect::<Vec<_>>(),
-        "changes_omitted": effect.changes_omitted,
-        "expectations": effect.expectations,
-        "failures": effect.failures,
-        "warnings": effect.warnings,
-        "is_unchanged": effect.is_unchanged,
-        "version": Some(&effect.version).filter(|id| !id.is_empty()),
-    })
-}
-
 fn log(count: u32, context: &mut Context<'_>) -> Result<(), Failure> {
     let request = api::PolicyLogRequest { count };
-    let versions = Daemon::reach(context)?
-        .ask(ANSWER_TIMEOUT, async |client| client.policy().log(request).await)?
-        .versions;
+    let reply =
+        Daemon::reach(context)?.ask(ANSWER_TIMEOUT, async |client| client.policy().log(request).await)?;
     if context.json() {
-        let entry = |api::PolicyVersion {
-                         id,
-                         parents,
-                         follows_gap,
-                         author,
-                         author_id,
-                         signed_unix,
-                         changes,
-                     }| {
-            json!({
-                "id": id, "parents": parents, "follows_gap": follows_gap, "author": author, "author_id": author_id,
-                "signed_unix": signed_unix, "changes": changes,
-            })
-        };
-        return context
-            .print_json(&json!({ "versions": versions.into_iter().map(entry).collect::<Vec<_>>() }));
+        return context.print_json(&reply);
     }
+    let versions = reply.versions;
     if versions.is_empty() {
         return context.print_line(format!(
             "No policy has been set: create one with `{}`.",

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use overlay::{HealthCheck, Target};
-use serde_json::json;
 
 use super::client::{ANSWER_TIMEOUT, Daemon};
 use super::context::Context;
@@ -79,15 +78,7 @@ impl Publish {
         let reply = Daemon::reach(context)?
             .ask(ANSWER_TIMEOUT, async |client| client.services().publish(request).await)?;
         if context.json() {
-            let mut fields = json!({
-                "name": reply.name,
-                "version": reply.version,
-                "addresses": reply.addresses,
-            });
-            if let Some(to) = reply.to {
-                fields["to"] = to.into();
-            }
-            return context.print_json(&fields);
+            return context.print_json(&reply);
         }
         context.print_line(published(reply))
     }
@@ -122,11 +113,10 @@ impl Unpublish {
         let request = api::UnpublishRequest { name: self.name, version: self.version };
         let reply = Daemon::reach(context)?
             .ask(ANSWER_TIMEOUT, async |client| client.services().unpublish(request).await)?;
-        let api::UnpublishReply { name, withdrawn, is_configured } = reply;
         if context.json() {
-            return context
-                .print_json(&json!({ "name": name, "withdrawn": withdrawn, "declared": is_configured }));
+            return context.print_json(&reply);
         }
+        let api::UnpublishReply { name, withdrawn, is_configured } = reply;
         let versions = if withdrawn > 1 { format!(" ({withdrawn} versions)") } else { String::new() };
         context.print_line(format!("{name} is withdrawn{versions}"))?;
         if is_configured {

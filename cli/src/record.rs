@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use api::{Record, RecordChangeKind, WatchRecordsReply};
 use clap::{Args, Subcommand};
-use data_encoding::{BASE64, HEXLOWER};
-use serde_json::{Value, json};
+use data_encoding::HEXLOWER;
+use serde_json::json;
 use wire::record::APP_RECORD_LENGTH_MAX;
 
 use super::client::{ANSWER_TIMEOUT, Daemon};
@@ -149,8 +149,7 @@ impl Get {
             return Err(Failure::Failed(message));
         }
         if context.json() {
-            let records: Vec<Value> = wanted.into_iter().map(record_json).collect();
-            return context.print_json(&json!({ "name": self.name, "records": records }));
+            return context.print_json(&json!({ "name": self.name, "records": wanted }));
         }
         let [record] = wanted[..] else {
             let message = format!(
@@ -182,8 +181,7 @@ impl List {
             is_complete &= part.is_complete;
         }
         if context.json() {
-            let records: Vec<Value> = records.iter().map(record_json).collect();
-            return context.print_json(&json!({ "records": records, "is_complete": is_complete }));
+            return context.print_json(&api::ListRecordsReply { records, is_complete });
         }
         if !records.is_empty() {
             context.print_lines(table(&records))?;
@@ -216,7 +214,7 @@ impl Watch {
         let mut changes = daemon.ask(ANSWER_TIMEOUT, async |client| client.records().watch(request).await)?;
         while let Some(change) = daemon.next(&mut changes)? {
             if context.json() {
-                context.print_json(&change_json(&change))?;
+                context.print_json(&change)?;
             } else {
                 context.print_line(change_line(&change))?;
             }
@@ -243,32 +241,6 @@ fn done(context: &mut Context<'_>, name: &str, what: &str) -> Result<(), Failure
 /// The beginning of all names in a namespace.
 fn prefix(namespace: &str) -> String {
     format!("{namespace}/")
-}
-
-/// A record for programs. `value` is null unless the value is text; `value_base64` is always there.
-fn record_json(record: &Record) -> Value {
-    json!({
-        "name": record.name,
-        "owner": record.owner,
-        "owner_id": record.owner_id,
-        "value": std::str::from_utf8(&record.value).ok(),
-        "value_base64": BASE64.encode(&record.value),
-        "expires_s": record.expires_s,
-    })
-}
-
-fn change_json(change: &WatchRecordsReply) -> Value {
-    let kind = match change.change() {
-        RecordChangeKind::Added => "added",
-        RecordChangeKind::Changed => "changed",
-        RecordChangeKind::Removed => "removed",
-        RecordChangeKind::Present => "present",
-        RecordChangeKind::Unspecified => "unknown",
-    };
-    match &change.record {
-        Some(record) => json!({ "change": kind, "record": record_json(record) }),
-        None => json!({ "change": kind }),
-    }
 }
 
 fn table(records: &[Record]) -> Vec<String> {

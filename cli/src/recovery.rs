@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use serde_json::json;
 use wire::RecoveryKey;
 use zeroize::Zeroizing;
 
@@ -62,8 +61,7 @@ impl Create {
         let reply = Daemon::reach(context)?
             .ask(ANSWER_TIMEOUT, async |client| client.membership().create_recovery_key(request).await)?;
         if context.json() {
-            let keys = reply.keys.iter().map(|key| json!({ "line": key.line, "holder": key.holder }));
-            return context.print_json(&json!({ "keys": keys.collect::<Vec<_>>() }));
+            return context.print_json(&reply);
         }
         let network = context.network().to_owned();
         let is_whole = reply.keys.len() == 1;
@@ -114,7 +112,7 @@ fn recover(context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure
     let reply =
         daemon.ask(ANSWER_TIMEOUT, async |client| client.membership().use_recovery_key(request).await)?;
     if context.json() {
-        return context.print_json(&json!({ "ok": true, "node": reply.node, "id": reply.id }));
+        return context.print_json_ok(&reply);
     }
     context.print_line(format!("{} now holds the network's root key and is an admin.", reply.node))?;
     let revoke = context.command_line("revoke NODE");

@@ -1,7 +1,6 @@
 //! `reload`: reloads the configuration.
 
 use clap::Args;
-use serde_json::json;
 
 use super::client::{ANSWER_TIMEOUT, Daemon};
 use super::context::Context;
@@ -20,9 +19,7 @@ impl Reload {
         let reply = Daemon::reach(context)?
             .ask(ANSWER_TIMEOUT, async |client| client.daemon().reload(request).await)?;
         if context.json() {
-            let api::ReloadReply { applied, at_start, at_joining } = reply;
-            return context
-                .print_json(&json!({ "applied": applied, "at_start": at_start, "at_joining": at_joining }));
+            return context.print_json(&reply);
         }
         context.print_lines(sentences(&reply))
     }

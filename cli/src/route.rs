@@ -9,7 +9,6 @@ use super::context::Context;
 use super::failure::Failure;
 use super::text::Table;
 use super::value;
-use super::view::route_json;
 
 /// Reach subnets behind machines: advertise, approve and list routes
 #[derive(Debug, Args)]
@@ -108,12 +107,12 @@ impl Advertise {
             behind: self.known_as.map(|_| self.subnet.to_string()),
             no_snat: self.no_snat,
         };
-        let api::AdvertiseRouteReply { node, prefix, is_approved } = Daemon::reach(context)?
+        let reply = Daemon::reach(context)?
             .ask(ANSWER_TIMEOUT, async |client| client.routes().advertise(request).await)?;
         if context.json() {
-            return context
-                .print_json(&json!({ "node": node, "prefix": prefix, "is_approved": is_approved }));
+            return context.print_json(&reply);
         }
+        let api::AdvertiseRouteReply { node, prefix, is_approved } = reply;
         if is_approved {
             return context.print_line(format!("{node} is a router for {prefix}"));
         }
@@ -129,8 +128,8 @@ impl Target {
         let reply = Daemon::reach(context)?
             .ask(ANSWER_TIMEOUT, async |client| client.routes().approve(request).await)?;
         if context.json() {
-            let (node, id) = (reply.node, reply.id);
-            return context.print_json(&json!({ "node": node, "id": id, "prefix": prefix.to_string() }));
+            return context
+                .print_json(&json!({ "node": reply.node, "id": reply.id, "prefix": prefix.to_string() }));
         }
         context.print_line(format!("{} is approved as a router for {prefix}", reply.node))
     }
@@ -141,8 +140,8 @@ impl Target {
         let reply = Daemon::reach(context)?
             .ask(ANSWER_TIMEOUT, async |client| client.routes().reject(request).await)?;
         if context.json() {
-            let (node, id) = (reply.node, reply.id);
-            return context.print_json(&json!({ "node": node, "id": id, "prefix": prefix.to_string() }));
+            return context
+                .print_json(&json!({ "node": reply.node, "id": reply.id, "prefix": prefix.to_string() }));
         }
         context.print_line(format!("{} is no longer a router for {prefix}", reply.node))
     }
@@ -162,8 +161,7 @@ fn list(context: &mut Context<'_>) -> Result<(), Failure> {
     let reply = Daemon::reach(context)?
         .ask(ANSWER_TIMEOUT, async |client| client.routes().list(api::ListRoutesRequest {}).await)?;
     if context.json() {
-        let routes: Vec<_> = reply.routes.iter().map(route_json).collect();
-        return context.print_json(&json!({ "routes": routes }));
+        return context.print_json(&reply);
     }
     if reply.routes.is_empty() {
         let command = context.command_line("route advertise PREFIX");

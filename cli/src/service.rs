@@ -1,8 +1,7 @@
 //! `services`, `resolve` and `watch`: show services and their instances.
 
-use api::{ChangeKind, Instance, OwnershipBasis, Service, WatchReply};
+use api::{ChangeKind, Instance, Named, OwnershipBasis, Service, WatchReply};
 use clap::Args;
-use serde_json::json;
 
 use super::client::{ANSWER_TIMEOUT, Daemon};
 use super::context::Context;
@@ -10,7 +9,6 @@ use super::failure::Failure;
 use super::publish::labels;
 use super::text::{self, Table};
 use super::value;
-use super::view::{self, protocol_word};
 
 /// List the network's services: owner, number of healthy instances, nearest instance
 #[derive(Debug, Args)]
@@ -59,11 +57,7 @@ impl Services {
         let reply = Daemon::reach(context)?
             .ask(ANSWER_TIMEOUT, async |client| client.services().list(request).await)?;
         if context.json() {
-            let services: Vec<_> = reply.services.iter().map(view::Service::from).collect();
-            return context.print_json(&match reply.shards {
-                1 => json!({ "services": services }),
-                shards => json!({ "services": services, "shards": shards }),
-            });
+            return context.print_json(&reply);
         }
         if reply.shards != 1 {
             context.print_lines(service_table(&reply.services))?;
@@ -90,8 +84,7 @@ impl Resolve {
         let reply = Daemon::reach(context)?
             .ask(ANSWER_TIMEOUT, async |client| client.services().resolve(request).await)?;
         if context.json() {
-            let instances: Vec<_> = reply.instances.iter().map(view::Instance::from).collect();
-            return context.print_json(&json!({ "name": reply.name, "instances": instances }));
+            return context.print_json(&reply);
         }
         context.print_lines(reply.instances.iter().map(socket))
     }
@@ -105,7 +98,7 @@ impl Watch {
             daemon.ask(ANSWER_TIMEOUT, async |client| client.services().watch(request).await)?;
         while let Some(change) = daemon.next(&mut changes)? {
             if context.json() {
-                context.print_json(&view::Change::from(&change))?;
+                context.print_json(&change)?;
             } else {
                 context.print_line(change_line(&change))?;
             }
@@ -199,6 +192,6 @@ fn described(service: &str, instance: &Instance) -> String {
     let version = instance.version.as_ref().map_or_else(String::new, |version| format!(" {version}"));
     let health = if instance.is_healthy { "healthy" } else { "unhealthy" };
     let labels = instance.labels.iter().map(|(key, value)| format!(", {key}={value}")).collect::<String>();
-    let (node, at, protocol) = (&instance.node, socket(instance), protocol_word(instance.protocol()));
+    let (node, at, protocol) = (&instance.node, socket(instance), instance.protocol().name());
     format!("{service}{version} on {node} at {at} {protocol}, {health}{labels}")
 }

@@ -22,6 +22,14 @@ pub(super) struct Share {
     state: String,
 }
 
+/// The output of `status --json`: the state of the node, and the shares.
+#[derive(Serialize)]
+pub(super) struct StatusWithShares<'a> {
+    #[serde(flatten)]
+    pub(super) status: &'a api::StatusReply,
+    pub(super) shares: &'a [Share],
+}
+
 /// The output of `share list --json`.
 #[derive(Deserialize)]
 struct Listed {

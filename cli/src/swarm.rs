@@ -13,7 +13,7 @@ use super::client::{ANSWER_TIMEOUT, Daemon};
 use super::context::Context;
 use super::failure::Failure;
 use super::service::change_line;
-use super::{text, value, view};
+use super::{text, value};
 
 /// Nodes that are measured. Each ping needs a session, so a large swarm must not connect everyone with everyone.
 const MEASURED_MAX: usize = 64;
@@ -104,7 +104,7 @@ async fn ping(client: Client, node: String) -> (String, Result<f64, Status>) {
 
 fn print(change: &WatchReply, context: &mut Context<'_>) -> Result<(), Failure> {
     if context.json() {
-        return context.print_json(&view::Change::from(change));
+        return context.print_json(change);
     }
     let Some(instance) = &change.instance else {
         return context.print_line("-- end of current instances; changes follow --");

@@ -193,7 +193,7 @@ impl Driver {
             self.answer_written(changed, drop)?;
         }
         let link = self.node.link(clock::now()).map_err(|error| refusal(&error))?;
-        Ok(api::AdmissionReply { link: link.to_string(), state: self.admission_state() })
+        Ok(api::AdmissionReply { link: link.to_string(), admission: self.admission_state() })
     }
 
     pub(super) fn admission_state(&self) -> Option<api::AdmissionState> {

@@ -100,27 +100,29 @@ fn netcheck_as_json() {
     let done = daemon().run(&["netcheck", "--json"]);
     assert_eq!((done.code, done.err.as_str()), (0, ""));
     let nat = json!({
-        "words": "a NAT that is hard", "translates": true, "mapping": "address-and-port-dependent",
+        "summary": "a NAT that is hard", "translates": true, "mapping": "address-and-port-dependent",
         "filtering": "address-dependent", "ports": "block", "port_step": null,
         "port_first": 10240, "port_last": 10751,
     });
-    let path = json!({ "kind": "direct", "remote": null, "rtt_ms": 12.4, "loss_per_mille": null });
+    let path = json!({
+        "kind": "direct", "remote": null, "rtt_ms": 12.4, "loss_per_mille": null, "mtu": null, "hops": [], "pending": false,
+    });
     assert_eq!(
         done.json(),
         json!({
             "nat": nat,
             "observed": [
-                { "address": "198.51.100.1:3462", "by": "d" },
-                { "address": "198.51.100.1:10300", "by": "b" },
-                { "address": "198.51.100.1:10300", "by": "c" },
+                { "address": "198.51.100.1:3462", "observer": "d" },
+                { "address": "198.51.100.1:10300", "observer": "b" },
+                { "address": "198.51.100.1:10300", "observer": "c" },
             ],
             "reflexive": ["198.51.100.1:10300"],
             "candidates": ["192.168.1.5:41820", "198.51.100.1:10300"],
-            "port_mapping": { "state": "mapped", "words": "198.51.100.1:41820 via UPnP",
+            "port_mapping": { "state": "mapped", "summary": "198.51.100.1:41820 via UPnP",
                               "external": "198.51.100.1:41820", "protocol": "UPnP" },
             "udp": "works",
             "tcp": "blocked",
-            "ipv6": { "has_address": true, "reach": "unknown" },
+            "ipv6": { "has_address": true, "reachability": "unknown" },
             "anchors": [{ "name": "b", "id": "b0", "path": path }],
             "is_anchor": false,
             "lan": { "beacons": 2 },
@@ -136,7 +138,7 @@ fn why_as_json() {
     let done = daemon().run(&["why", "b", "--json"]);
     assert_eq!((done.code, done.err.as_str()), (0, ""));
     let nat = |words, mapping, filtering, ports, translates, [first, last]: [Option<u32>; 2]| {
-        json!({ "words": words, "translates": translates, "mapping": mapping, "filtering": filtering,
+        json!({ "summary": words, "translates": translates, "mapping": mapping, "filtering": filtering,
                 "ports": ports, "port_step": null, "port_first": first, "port_last": last })
     };
     let (apdm, adm) = ("address-and-port-dependent", "address-dependent");
@@ -145,16 +147,18 @@ fn why_as_json() {
         json!({
             "node": "b",
             "id": "b0",
-            "path": { "kind": "via", "remote": null, "rtt_ms": 12.4, "loss_per_mille": 0, "hops": ["c"] },
-            "ours": nat("a NAT that is hard", apdm, adm, "block", true, [Some(10240), Some(10751)]),
-            "theirs": nat("a NAT at b", "unknown", "unknown", "unknown", false, [None; 2]),
+            "path": { "kind": "via", "remote": null, "rtt_ms": 12.4, "loss_per_mille": 0, "mtu": null,
+                      "hops": ["c"], "pending": false },
+            "local_nat": nat("a NAT that is hard", apdm, adm, "block", true, [Some(10240), Some(10751)]),
+            "remote_nat": nat("a NAT at b", "unknown", "unknown", "unknown", false, [None; 2]),
             "attempts": [
-                { "strategy": "birthday", "probes": 1024, "took_s": 3.5, "result": "no answer", "ago_s": 61.0 },
-                { "strategy": "plain", "probes": 30, "took_s": 0.15, "result": "no answer", "ago_s": 70.0 },
+                { "strategy": "birthday", "probes": 1024, "duration_s": 3.5, "result": "no answer", "age_s": 61.0 },
+                { "strategy": "plain", "probes": 30, "duration_s": 0.15, "result": "no answer", "age_s": 70.0 },
             ],
-            "next_try_s": 250.0,
+            "next_attempt_s": 250.0,
             "reason": "both NATs are hard",
             "advice": ["Forward a port.", "Give both IPv6."],
+            "access": [],
         })
     );
 }
@@ -200,10 +204,10 @@ keepalive     not known yet
 ";
     assert_eq!(daemon.run(&["netcheck"]).out, golden);
     let json = daemon.run(&["netcheck", "--json"]).json();
-    for absent in ["nat", "lan", "dht", "keepalive_s"] {
+    for absent in ["nat", "port_mapping", "lan", "dht", "keepalive_s"] {
         assert_eq!(json[absent], json!(null), "{absent}");
     }
-    assert_eq!(json["port_mapping"]["state"], "unknown");
+    assert_eq!(json["udp"], "unknown");
 }
 
 #[test]

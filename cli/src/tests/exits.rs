@@ -33,12 +33,12 @@ office       IPv4       reachable        -
 ";
     assert_eq!(daemon.run(&["exit", "list"]).out, golden);
     let listed = daemon.run(&["exit", "list", "--json"]).json();
-    assert_eq!((&listed["allow_lan"], &listed["is_offered"]), (&json!(true), &json!(false)));
+    assert_eq!((&listed["allow_lan"], &listed["is_exit"]), (&json!(true), &json!(false)));
     assert_eq!(
         listed["exits"][0],
         json!({
-            "node": "home-server", "id": "home-server0home-server1", "state": "silent", "ipv4": true, "ipv6": true,
-            "is_chosen": true,
+            "node": "home-server", "id": "home-server0home-server1", "state": "unreachable", "ipv4": true, "ipv6": true,
+            "is_selected": true,
         })
     );
     let none = FakeDaemon::new().on(|_: api::ListExitsRequest| Ok(api::ListExitsReply::default()));

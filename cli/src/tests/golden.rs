@@ -14,15 +14,21 @@ use hopmesh::driver::Ready;
 #[test]
 fn status_and_peers() {
     let daemon = FakeDaemon::new().on(|_: api::StatusRequest| Ok(status()));
-    let none = json!({ "kind": "none", "remote": null, "rtt_ms": null, "loss_per_mille": null });
+    let none = json!({
+        "kind": "none", "remote": null, "rtt_ms": null, "loss_per_mille": null, "mtu": null, "hops": [], "pending": false,
+    });
     let peers = json!([
         { "name": "c", "id": "c0c1", "addresses": ["10.7.0.3", "fd12::3"], "state": "offline", "path": none,
-          "rx_bytes": 0, "tx_bytes": 0, "rx_packets": 0, "tx_packets": 0, "last_handshake_s": null },
+          "rx_bytes": 0, "tx_bytes": 0, "rx_packets": 0, "tx_packets": 0, "last_handshake_s": null,
+          "clock_ahead_s": null, "revision": null, "revision_lowest": null, "revision_highest": null, "post_quantum": null },
         { "name": "b", "id": "b0b1b2b3b4b5b6b7", "addresses": ["10.7.0.2", "fd12::2"], "state": "connected",
-          "path": { "kind": "direct", "remote": "203.0.113.5:41641", "rtt_ms": 0.812, "loss_per_mille": 15, "mtu": 1440 },
-          "rx_bytes": 1_250_000, "tx_bytes": 812, "rx_packets": 900, "tx_packets": 8, "last_handshake_s": 61.5 },
+          "path": { "kind": "direct", "remote": "203.0.113.5:41641", "rtt_ms": 0.812, "loss_per_mille": 15, "mtu": 1440,
+                    "hops": [], "pending": false },
+          "rx_bytes": 1_250_000, "tx_bytes": 812, "rx_packets": 900, "tx_packets": 8, "last_handshake_s": 61.5,
+          "clock_ahead_s": null, "revision": null, "revision_lowest": null, "revision_highest": null, "post_quantum": null },
         { "name": "d", "id": "d0d1", "addresses": ["10.7.0.4", "fd12::4"], "state": "revoked", "path": none,
-          "rx_bytes": 0, "tx_bytes": 0, "rx_packets": 0, "tx_packets": 0, "last_handshake_s": null },
+          "rx_bytes": 0, "tx_bytes": 0, "rx_packets": 0, "tx_packets": 0, "last_handshake_s": null,
+          "clock_ahead_s": null, "revision": null, "revision_lowest": null, "revision_highest": null, "post_quantum": null },
     ]);
     let done = daemon.run(&["status", "--json"]);
     assert_eq!((done.code, done.err.as_str()), (0, ""));
@@ -31,7 +37,7 @@ fn status_and_peers() {
         json!({
             "version": "0.1.0",
             "network": { "name": "home", "id": "00112233445566778899aabbccddeeff",
-                         "ipv4_range": "10.7.0.0/16", "ipv6_prefix": "fd12::/48", "epoch": 3 },
+                         "ipv4_range": "10.7.0.0/16", "ipv6_prefix": "fd12::/48", "epoch": 3, "admission": null },
             "node": { "name": "a", "id": "a0a1a2a3a4a5a6a7", "addresses": ["10.7.0.1", "fd12::1"],
                       "roles": ["admin"] },
             "interface": { "name": "hm-home", "mtu": 1420 },
@@ -39,13 +45,18 @@ fn status_and_peers() {
             "uptime_s": 7500,
             "peers": peers,
             "drops": { "no route": 30, "replay": 2 },
-            "names": { "domain": "home.internal", "listen": ["10.7.0.1:53"],
-                       "host": "names under home.internal are resolved by systemd-resolved" },
-            "held": { "records": 812, "sharded": 790, "full_replication_max": 1000, "shards": 4, "is_complete": true },
+            "dns": { "domain": "home.internal", "listen": ["10.7.0.1:53"],
+                     "host_resolver": "names under home.internal are resolved by systemd-resolved" },
+            "registry": { "records": 812, "sharded": 790, "full_replication_max": 1000, "shards": 4, "is_complete": true },
             "proxied_services": vec![json!({ "name": "printer", "version": "2", "protocol": "tcp", "port": 631,
-                "to": "192.168.1.9:80", "connections": 3, "passed": 40, "refused": 7, "unreached": 0 }); 4],
-            "exit": { "node": "b", "id": "b0b1b2", "state": "reached", "ipv4": true, "ipv6": false, "is_chosen": true },
+                "to": "192.168.1.9:80", "connections": 3, "proxied": 40, "refused": 7, "unreachable": 0 }); 4],
+            "exit": { "node": "b", "id": "b0b1b2", "state": "reachable", "ipv4": true, "ipv6": false, "is_selected": true },
             "allow_lan": true,
+            "is_exit": false,
+            "is_root_key_only_here": false,
+            "guests": [],
+            "wires": [],
+            "shares": [],
             "problems": ["UDP is blocked: open port 41641"],
         })
     );
@@ -81,21 +92,25 @@ fn every_kind_of_path() {
     let hops = || vec!["b".to_owned(), "c".to_owned()];
     let plain = api::Path::default;
     for (kind, path, golden) in [
-        (api::PathKind::None, plain(), json!({ "kind": "none", "remote": null })),
+        (
+            api::PathKind::None,
+            plain(),
+            json!({ "kind": "none", "remote": null, "hops": [], "pending": false }),
+        ),
         (
             api::PathKind::Direct,
             api::Path { remote: remote(), ..plain() },
-            json!({ "kind": "direct", "remote": "203.0.113.5:443" }),
+            json!({ "kind": "direct", "remote": "203.0.113.5:443", "hops": [], "pending": false }),
         ),
         (
             api::PathKind::Stream,
             api::Path { remote: remote(), ..plain() },
-            json!({ "kind": "stream", "remote": "203.0.113.5:443" }),
+            json!({ "kind": "stream", "remote": "203.0.113.5:443", "hops": [], "pending": false }),
         ),
         (
             api::PathKind::Via,
             api::Path { hops: hops(), ..plain() },
-            json!({ "kind": "via", "remote": null, "hops": ["b", "c"] }),
+            json!({ "kind": "via", "remote": null, "hops": ["b", "c"], "pending": false }),
         ),
         (
             api::PathKind::Via,
@@ -112,10 +127,9 @@ fn every_kind_of_path() {
         let mut peer = daemon.run(&["peers", "--json"]).json()["peers"][0].take();
         assert_eq!(peer["state"], "connecting");
         let said = peer["path"].as_object_mut().unwrap();
-        assert_eq!(
-            (said.remove("rtt_ms"), said.remove("loss_per_mille")),
-            (Some(json!(null)), Some(json!(null)))
-        );
+        for unmeasured in ["rtt_ms", "loss_per_mille", "mtu"] {
+            assert_eq!(said.remove(unmeasured), Some(json!(null)), "{unmeasured}");
+        }
         assert_eq!(peer["path"], golden);
     }
 }
@@ -125,9 +139,9 @@ fn invite_assign_revoke_down_leave() {
     let daemon = admin();
     for (arguments, golden) in [
         (&["invite"][..], json!({ "invite": "hopmesh1x", "expires_unix": 1_800_000_000 })),
-        (&["assign", "b", "10.7.0.9"], json!({ "node": "b", "address": "10.7.0.9" })),
+        (&["assign", "b", "10.7.0.9"], json!({ "node": "b", "id": "b0", "address": "10.7.0.9" })),
         (&["delegate", "b", "web"], json!({ "node": "b", "id": "b0", "services": ["web"] })),
-        (&["revoke", "b"], json!({ "ok": true, "node": "b", "id": "b0" })),
+        (&["revoke", "b"], json!({ "ok": true, "node": "b", "id": "b0", "keeps_key": false })),
         (&["down"], json!({ "ok": true })),
         (&["leave"], json!({ "ok": true })),
     ] {
@@ -150,13 +164,15 @@ fn ping_counts_what_came_back() {
     });
     let done = daemon.run(&["ping", "10.7.0.2", "-c", "3", "--interval-ms", "0", "--json"]);
     assert_eq!(done.code, 0);
-    let path =
-        json!({ "kind": "direct", "remote": "203.0.113.5:41641", "rtt_ms": null, "loss_per_mille": null });
+    let path = json!({
+        "kind": "direct", "remote": "203.0.113.5:41641", "rtt_ms": null, "loss_per_mille": null, "mtu": null,
+        "hops": [], "pending": false,
+    });
     assert_eq!(
         done.json(),
         json!({ "node": "b", "sent": 3, "received": 2, "replies": [
-            { "sequence": 1, "rtt_ms": 0.813, "path": path },
-            { "sequence": 3, "rtt_ms": 0.813, "path": path },
+            { "sequence": 1, "node": "b", "id": "b0", "address": "10.7.0.2", "rtt_ms": 0.813, "path": path },
+            { "sequence": 3, "node": "b", "id": "b0", "address": "10.7.0.2", "rtt_ms": 0.813, "path": path },
         ]})
     );
 }

@@ -130,9 +130,10 @@ fn guests_are_listed_and_stand_behind_their_hosts_among_the_peers() {
     assert!(status.contains("guests     1 on this machine, 1 connected; 1 on others\n"), "{status}");
     let golden = json!([
         { "name": "phone", "host": "a", "addresses": ["10.7.255.224", "fd12::9"],
-          "public_key": BASE64.encode(&[5; 32]),
-          "tunnel": { "remote": "198.51.100.7:51820", "last_handshake_s": 61.5, "rx_bytes": 1_250_000, "tx_bytes": 812 } },
-        { "name": "tablet", "host": "nas", "addresses": ["fd12::a"], "public_key": BASE64.encode(&[6; 32]) },
+          "public_key": BASE64.encode(&[5; 32]), "is_local": true,
+          "remote": "198.51.100.7:51820", "last_handshake_s": 61.5, "rx_bytes": 1_250_000, "tx_bytes": 812 },
+        { "name": "tablet", "host": "nas", "addresses": ["fd12::a"], "public_key": BASE64.encode(&[6; 32]),
+          "is_local": false, "remote": null, "last_handshake_s": null, "rx_bytes": 0, "tx_bytes": 0 },
     ]);
     for words in [["guest", "list"], ["peers", "--json"], ["status", "--json"]] {
         assert_eq!(

@@ -58,10 +58,13 @@ fn programs_can_tell_a_guest_from_its_host() {
     let daemon = daemon();
     let node = json!({
         "node": "b", "id": "b0b1", "roles": ["member", "hop"], "tags": ["web"], "services": ["db", "mail"],
-        "is_self": false,
+        "is_self": false, "guest": null, "host": null, "host_id": null,
     });
     assert_eq!(daemon.run(&["whois", "10.7.0.2", "--json"]).json(), node);
-    let guest = json!({ "guest": "phone", "host": "b", "host_id": "b0b1", "tags": [] });
+    let guest = json!({
+        "node": null, "id": null, "roles": [], "tags": [], "services": [],
+        "is_self": false, "guest": "phone", "host": "b", "host_id": "b0b1",
+    });
     assert_eq!(daemon.run(&["whois", "10.7.0.3", "--json"]).json(), guest);
 }
 

@@ -108,7 +108,7 @@ pub(super) fn status() -> api::StatusReply {
         listen: vec![text("0.0.0.0:41641"), text("[::]:41641")],
         uptime_s: 7500,
         peers: vec![
-            peer("c", "c0c1", 3, api::PeerState::Offline, Some(none)),
+            peer("c", "c0c1", 3, api::PeerState::Offline, Some(none.clone())),
             api::Peer {
                 rx_bytes: 1_250_000,
                 tx_bytes: 812,
@@ -117,7 +117,7 @@ pub(super) fn status() -> api::StatusReply {
                 last_handshake_s: Some(61.5),
                 ..peer("b", "b0b1b2b3b4b5b6b7", 2, api::PeerState::Connected, Some(direct))
             },
-            peer("d", "d0d1", 4, api::PeerState::Revoked, None),
+            peer("d", "d0d1", 4, api::PeerState::Revoked, Some(none)),
         ],
         drops: [("replay", 2), ("no route", 30)].map(|(reason, count)| (text(reason), count)).into(),
         dns: Some(api::DnsServer {

@@ -178,7 +178,7 @@ fn watch_prints_what_there_is_and_then_each_change() {
         lines,
         [
             json!({ "change": "added", "record": door(json!("open"), "b3Blbg==") }),
-            json!({ "change": "present" }),
+            json!({ "change": "present", "record": null }),
             json!({ "change": "changed", "record": door(json!("\0"), "AA==") }),
             json!({ "change": "removed", "record": door(json!("\0"), "AA==") }),
             json!({ "error": "the daemon is going down" }),

@@ -54,7 +54,7 @@ fn json_of(name: &str, number: u8, version: &str, rtt_ms: Value) -> Value {
     json!({
         "node": name, "id": format!("id{number}"), "version": version, "protocol": "tcp", "port": 8080,
         "addresses": [format!("10.7.0.{number}"), format!("fd12::{number}")],
-        "labels": { "zone": format!("z{number}") }, "healthy": true, "rtt_ms": rtt_ms, "ttl_s": 60,
+        "labels": { "zone": format!("z{number}") }, "is_healthy": true, "rtt_ms": rtt_ms, "ttl_s": 60, "to": null,
     })
 }
 
@@ -70,12 +70,12 @@ web   2        2/3      a              10.7.0.2:8080  b   1.0 ms
     let done = daemon.run(&["services"]);
     assert_eq!((done.code, done.out.as_str(), done.err.as_str()), (0, golden, ""));
     let mut ill = json_of("d", 4, "2", json!(null));
-    ill["healthy"] = json!(false);
+    ill["is_healthy"] = json!(false);
     assert_eq!(
         daemon.run(&["services", "--json"]).json(),
-        json!({ "services": [
-            { "name": "db", "owner": null, "owner_id": "id9", "title": "claimed", "instances": [] },
-            { "name": "web", "owner": "a", "owner_id": "id1", "title": "confirmed", "instances": [
+        json!({ "shards": 1, "services": [
+            { "name": "db", "owner": null, "owner_id": "id9", "ownership_basis": "claimed", "instances": [] },
+            { "name": "web", "owner": "a", "owner_id": "id1", "ownership_basis": "attested", "instances": [
                 json_of("c", 3, "2", json!(12.0)), json_of("b", 2, "2", json!(1.0)),
                 json_of("a", 1, "1", json!(0.0)), ill,
             ] },
@@ -92,8 +92,8 @@ fn only_our_own_instance_has_a_target() {
     assert!(out.ends_with("  1.0 ms\nweb 1 on this machine is proxied to printer:80\n"), "{out}");
     let services = daemon.run(&["services", "--json"]).json();
     let instances = services["services"][1]["instances"].as_array().unwrap();
-    let targets: Vec<_> = instances.iter().map(|instance| instance.get("to").cloned()).collect();
-    assert_eq!(targets, [None, None, Some(json!("printer:80")), None]);
+    let targets: Vec<_> = instances.iter().map(|instance| instance["to"].as_str()).collect();
+    assert_eq!(targets, [None, None, Some("printer:80"), None]);
 }
 
 #[test]
@@ -238,10 +238,11 @@ fn watch_for_programs_is_a_line_of_json_for_each_change() {
     assert_eq!(
         lines,
         [
-            json!({ "change": "owned", "service": "db", "owner_id": "id9" }),
-            json!({ "change": "added", "service": "web", "instance": json_of("a", 1, "1", json!(0.0)) }),
-            json!({ "change": "present" }),
-            json!({ "change": "released", "service": "db" }),
+            json!({ "change": "owned", "service": "db", "owner": null, "owner_id": "id9", "instance": null }),
+            json!({ "change": "added", "service": "web", "owner": null, "owner_id": null,
+                    "instance": json_of("a", 1, "1", json!(0.0)) }),
+            json!({ "change": "present", "service": null, "owner": null, "owner_id": null, "instance": null }),
+            json!({ "change": "released", "service": "db", "owner": null, "owner_id": null, "instance": null }),
             json!({ "error": "the daemon is shutting down" }),
         ]
     );
@@ -275,7 +276,7 @@ fn publish_says_where_and_unpublish_that_it_is_gone() {
     assert_eq!(daemon.run(&publish).out, "web version 2 is published at 10.7.0.1:80 and [fd12::1]:80\n");
     assert_eq!(
         daemon.run(&[&publish[..], &["--json"]].concat()).json(),
-        json!({ "name": "web", "version": "2", "addresses": ["10.7.0.1:80", "[fd12::1]:80"] })
+        json!({ "name": "web", "version": "2", "addresses": ["10.7.0.1:80", "[fd12::1]:80"], "to": null })
     );
     let to = ["publish", "web", "--port", "80", "--to", "[fd00::9]:631"];
     let said = "web is published at 10.7.0.1:80 and [fd12::1]:80, proxied to [fd00::9]:631\n";
@@ -293,7 +294,7 @@ fn publish_says_where_and_unpublish_that_it_is_gone() {
     );
     assert_eq!(
         daemon.run(&["unpublish", "web", "--json"]).json(),
-        json!({ "name": "web", "withdrawn": 2, "declared": true })
+        json!({ "name": "web", "withdrawn": 2, "is_configured": true })
     );
 }
 

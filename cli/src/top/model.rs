@@ -5,12 +5,11 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use api::{PathKind, Peer, StatusReply};
+use api::{Named, PathKind, Peer, StatusReply};
 use crossterm::event::{KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
 
 use crate::observe::path;
 use crate::text::{self, clean};
-use crate::view::state_word;
 
 /// Minimum time between two samples. Rates over shorter times are meaningless.
 const SAMPLE_MIN: Duration = Duration::from_millis(50);
@@ -231,7 +230,7 @@ fn headline(status: &StatusReply) -> String {
 fn row(peer: &Peer, before: Option<&Sample>, now: Instant) -> Row {
     let kind = peer.path.as_ref().map_or(PathKind::None, api::Path::kind);
     let is_reached = !matches!(kind, PathKind::None | PathKind::Unspecified);
-    let way = if is_reached { path(peer.path.as_ref()) } else { state_word(peer.state()).to_owned() };
+    let way = if is_reached { path(peer.path.as_ref()) } else { peer.state().name().to_owned() };
     Row {
         name: clean(&peer.name),
         id: peer.id.clone(),

@@ -88,8 +88,7 @@ impl Action {
                 report::decision(client.policy().allowed(request).await?.into_inner())
             }
             Self::ReadPolicy {} => {
-                let reply = client.policy().get(api::GetPolicyRequest::default()).await?.into_inner();
-                json!({ "documents": reply.documents, "is_set": reply.is_set })
+                json!(client.policy().get(api::GetPolicyRequest::default()).await?.into_inner())
             }
             Self::TestPolicy(edit) => report::effect(client.policy().test(edit.change()).await?.get_ref()),
             Self::SetPolicy(edit) => report::effect(client.policy().set(edit.change()).await?.get_ref()),

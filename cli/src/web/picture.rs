@@ -3,13 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use api::{ListServicesReply, MeshNode, MeshReply, PathKind, Peer, PeerState, StatusReply, WhyReply};
+use api::{ListServicesReply, MeshNode, MeshReply, Named, PathKind, Peer, PeerState, StatusReply, WhyReply};
 use overlay::HOPS_MAX;
 use overlay::limits::LINKS_ADVERTISED_MAX;
 use serde::Serialize;
 
 use crate::observe::path;
-use crate::view::{self, kind_word, state_word, thousandths};
 
 /// Maximum number of nodes on the map, so that it remains readable. This node comes first, followed by connected peers
 /// and anchors.
@@ -23,15 +22,15 @@ const TELLING_ALL_MAX: usize = LINKS_ADVERTISED_MAX + 1;
 /// All data for the page.
 #[derive(Debug, Serialize)]
 pub(super) struct Picture<'a> {
-    status: view::Status<'a>,
-    routes: Vec<serde_json::Value>,
+    status: &'a StatusReply,
+    routes: &'a [api::Route],
     nodes: Vec<Spot<'a>>,
     /// Number of members that are not on the map.
     left_out: usize,
     reach: Vec<PairPath<'a>>,
     /// Number of pairs that are not in the table.
     pairs_left_out: usize,
-    services: Vec<view::Service<'a>>,
+    services: &'a [api::Service],
     /// The field `shards` of `services --json`: 1 if all services are known.
     service_shards: u32,
 }
@@ -71,7 +70,7 @@ impl<'a> Picture<'a> {
         status: &'a StatusReply,
         mesh: &'a MeshReply,
         services: &'a ListServicesReply,
-        routes: &[api::Route],
+        routes: &'a [api::Route],
         whys: &'a [WhyReply],
     ) -> Self {
         let nodes = spots(status, mesh);
@@ -93,13 +92,13 @@ impl<'a> Picture<'a> {
         pairs.truncate(PAIRS_MAX);
         reach.extend(pairs.into_iter().map(|(from, to)| links.reach(from, to)));
         Self {
-            status: view::Status::from(status),
-            routes: routes.iter().map(view::route_json).collect(),
+            status,
+            routes,
             left_out: known.saturating_sub(nodes.len()),
             nodes,
             reach,
             pairs_left_out,
-            services: services.services.iter().map(view::Service::from).collect(),
+            services: &services.services,
             service_shards: services.shards,
         }
     }
@@ -120,9 +119,8 @@ fn spots<'a>(status: &'a StatusReply, mesh: &'a MeshReply) -> Vec<Spot<'a>> {
         }
     };
     let peers = status.peers.iter().filter(|peer| peer.state() != PeerState::Revoked);
-    let mut peers: Vec<(PeerState, Spot<'a>)> = peers
-        .map(|peer| (peer.state(), spot(&peer.name, &peer.id, false, state_word(peer.state()))))
-        .collect();
+    let mut peers: Vec<(PeerState, Spot<'a>)> =
+        peers.map(|peer| (peer.state(), spot(&peer.name, &peer.id, false, peer.state().name()))).collect();
     peers.sort_by_key(|(state, spot)| (*state != PeerState::Connected, !spot.is_anchor, spot.name, spot.id));
     peers.truncate(NODES_MAX - 1);
     let mut peers: Vec<Spot<'a>> = peers.into_iter().map(|(_, spot)| spot).collect();
@@ -149,10 +147,10 @@ fn own_reach<'a>(own: &'a api::Node, peer: &'a Peer, whys: &'a [WhyReply]) -> Pa
         to: &peer.name,
         from_id: &own.id,
         to_id: &peer.id,
-        kind: kind_word(kind),
+        kind: kind.name(),
         way: path(peer.path.as_ref()),
         hops: peer.path.as_ref().map_or_else(Vec::new, |path| path.hops.iter().map(String::as_str).collect()),
-        rtt_ms: peer.path.as_ref().and_then(|path| path.rtt_ms).map(thousandths),
+        rtt_ms: peer.path.as_ref().and_then(|path| path.rtt_ms),
         why,
     }
 }
@@ -185,10 +183,7 @@ impl<'a> Links<'a> {
             why,
         };
         if let Some(link) = link {
-            return PairPath {
-                rtt_ms: Some(thousandths(link.rtt_ms)),
-                ..plain("direct", "direct", String::new())
-            };
+            return PairPath { rtt_ms: Some(link.rtt_ms), ..plain("direct", "direct", String::new()) };
         }
         let (Some(a), Some(b)) = (a, b) else {
             let silent = if a.is_none() { from.name } else { to.name };

@@ -40,9 +40,10 @@ fn house() -> api::StatusReply {
         name: "e".to_owned(),
         id: "e0".to_owned(),
         state: api::PeerState::Offline.into(),
+        path: Some(api::Path { kind: api::PathKind::None.into(), ..<_>::default() }),
         ..c.clone()
     };
-    house.peers.push(api::Peer { path: None, ..e });
+    house.peers.push(e);
     house
 }
 

@@ -33,7 +33,8 @@ fn a_network_survives_the_destruction_of_its_founder() {
     b.must_ping(third.v4.into());
     assert_eq!(a.status()["is_root_key_only_here"], true);
     let shares = create(&a, &["--shares", "anna,ben,cleo"]);
-    assert_eq!((shares.len(), a.status()["is_root_key_only_here"].is_null()), (3, true));
+    assert_eq!(shares.len(), 3);
+    assert_eq!(a.status()["is_root_key_only_here"], false);
     a.kill();
     a.wipe();
 

@@ -150,7 +150,9 @@ fn a_guest_on_a_wire_has_a_name_and_only_its_own_addresses_until_it_ends() {
     web.enter(|| UdpSocket::bind((at_b.v4, 0)).unwrap()).send_to(b"forged", (at_a.v4, 7)).unwrap();
     until("the forged packet is dropped", || b.status()["drops"]["foreign_source"].is_u64());
     drop(web);
-    until("the guest is gone", || a.status()["guests"].is_null() && b.status()["wires"].is_null());
+    until("the guest is gone", || {
+        a.status()["guests"] == serde_json::json!([]) && b.status()["wires"] == serde_json::json!([])
+    });
 }
 
 #[test]
@@ -175,6 +177,8 @@ fn a_packet_waits_for_the_session_of_a_restarted_node_and_down_leaves_nothing() 
         client.await_ping(at_a.v4.into(), DEADLINE);
         assert_eq!(addresses(), before, "the devices are the same");
         assert_eq!(b.hopmesh(&["down"]).code, Some(0));
-        until("devices and guest are gone", || addresses().is_empty() && a.status()["guests"].is_null());
+        until("devices and guest are gone", || {
+            addresses().is_empty() && a.status()["guests"] == serde_json::json!([])
+        });
     });
 }

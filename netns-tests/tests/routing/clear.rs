@@ -137,7 +137,7 @@ fn announcements_of_a_member_do_not_divert_packets_for_a_subnet() {
     // Without a router for the subnet, packets are not sent at all.
     let capture = member.capture(&format!("ip net {subnet}"));
     router.json(&["route", "withdraw", subnet]);
-    wait_until("the subnet has no router", DEADLINE, || (state(&member) == "pending approval").then_some(()));
+    wait_until("the subnet has no router", DEADLINE, || (state(&member) == "pending-approval").then_some(()));
     send_to(&member, &[address]);
     is_empty(capture, &member);
     founder.json(&["route", "reject", "r", subnet]);

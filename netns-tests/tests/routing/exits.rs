@@ -243,7 +243,7 @@ fn no_traffic_bypasses_the_exit_whatever_happens() {
     let mut flood = user.start(&["python3", "-u", "-c", FLOOD, &servers.join(","), &sites.join(",")]);
     ground.await_way(&site, &Fixture::by(first));
     assert!(ground.resolves("www.example.org"), "names are resolved by the exit");
-    assert_eq!(exit_of(&user.status()), ("e", "reached"));
+    assert_eq!(exit_of(&user.status()), ("e", "reachable"));
     others_throw_rules_away(user, first);
     ground.await_way(&site, &Fixture::by(first));
 
@@ -256,7 +256,7 @@ fn no_traffic_bypasses_the_exit_whatever_happens() {
     ground.await_way(&site, &Fixture::by(first));
 
     first.unplug();
-    wait_until("the exit is lost", DEADLINE, || (exit_of(&user.status()).1 == "silent").then_some(()));
+    wait_until("the exit is lost", DEADLINE, || (exit_of(&user.status()).1 == "unreachable").then_some(()));
     assert_eq!(site.sees(user), [None, None], "the exit is lost");
     let problems = user.status()["problems"].to_string();
     assert!(problems.contains("uses the exit e, which does not answer"), "{problems}");
@@ -265,7 +265,7 @@ fn no_traffic_bypasses_the_exit_whatever_happens() {
     assert!(ground.resolves("again.example.org"));
     second.json(&["exit", "withdraw"]);
     wait_until("the exit is withdrawn", DEADLINE, || {
-        (exit_of(&user.status()).1 == "not_offered").then_some(())
+        (exit_of(&user.status()).1 == "not-an-exit").then_some(())
     });
     assert_eq!(site.sees(user), [None, None], "the exit is withdrawn");
 

@@ -104,7 +104,7 @@ fn guests_behind_nats_join_through_a_member_and_can_be_removed() {
     let listed = founder.json(&["peers"]);
     assert_eq!(guest(&listed, "phone").expect("it stands behind its host")["host"], "host");
     let own = host.json(&["guest", "list"]);
-    let tunnel = &guest(&own, "phone").expect("its host knows it")["tunnel"];
+    let tunnel = guest(&own, "phone").expect("its host knows it");
     assert!(tunnel["last_handshake_s"].is_number() && tunnel["rx_bytes"].as_u64() > Some(1000), "{own}");
 
     // The guest's NAT gets another address. The next packet informs the host.

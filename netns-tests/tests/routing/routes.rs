@@ -82,7 +82,7 @@ fn an_office_is_reachable_and_every_machine_is_restored() {
 
     assert!(member.json(&["route", "list"])["routes"].as_array().is_some_and(Vec::is_empty));
     router.json(&["route", "advertise", OFFICE]);
-    await_state(&member, OFFICE, "pending approval");
+    await_state(&member, OFFICE, "pending-approval");
     assert_eq!(router.run(&["cat", "/proc/sys/net/ipv4/ip_forward"]).ok(), "0\n", "nothing is forwarded yet");
     serve(&founder, &router, &[(OFFICE, &[OFFICE]), (OFFICE6, &[OFFICE6])]);
     let refused = await_state(&founder, OFFICE, "rejected");
@@ -259,7 +259,7 @@ fn a_download_continues_when_its_router_is_killed() {
         let usable = route["routers"]
             .as_array()?
             .iter()
-            .filter(|r| r["is_approved"] == true && r["is_offered"] == true);
+            .filter(|r| r["is_approved"] == true && r["is_advertised"] == true);
         (usable.count() == 2 && route["state"] == "active").then_some(route)
     });
     let is_first = taken["via"] == "r";

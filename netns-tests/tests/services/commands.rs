@@ -58,7 +58,7 @@ fn changes(text: &str) -> Vec<Value> {
 fn told(watch: &Process, change: &str, node: &str, healthy: bool, patience: Duration) {
     let wanted = |value: &Value| {
         let instance = &value["instance"];
-        value["change"] == change && instance["node"] == node && instance["healthy"] == healthy
+        value["change"] == change && instance["node"] == node && instance["is_healthy"] == healthy
     };
     let found = watch.wait_stdout(patience, |text| changes(text).iter().any(wanted).then_some(()));
     assert!(found.is_some(), "no {change} of {node}, healthy {healthy}, in\n{}", watch.stdout());
@@ -214,5 +214,5 @@ fn services_in_the_configuration_are_published_until_removed() {
         resolve(&b, &["run-time"])?.first().filter(|found| found["port"] == 10).map(|_| ())
     });
     let gone = a.json(&["unpublish", "run-time"]);
-    assert_eq!((&gone["withdrawn"], &gone["declared"]), (&1.into(), &true.into()));
+    assert_eq!((&gone["withdrawn"], &gone["is_configured"]), (&1.into(), &true.into()));
 }

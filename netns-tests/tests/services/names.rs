@@ -23,7 +23,7 @@ fn machines_and_services_have_names() {
             (dig(&a, &own, name, kind) == std::slice::from_ref(&answer)).then_some(())
         });
     }
-    let names = &a.status()["names"];
+    let names = &a.status()["dns"];
     assert_eq!(names["domain"], "home.internal");
     let listen: Vec<&str> =
         names["listen"].as_array().expect("a list").iter().filter_map(|text| text.as_str()).collect();
@@ -50,7 +50,7 @@ fn machines_and_services_have_names() {
     a.stop();
     a.configure("[dns]\nenabled = false\n");
     a.up();
-    assert_eq!(a.status()["names"], serde_json::Value::Null);
+    assert_eq!(a.status()["dns"], serde_json::Value::Null);
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn the_hosts_resolver_is_configured_and_restored() {
     a.adopt(a.launch(&wrap, &["up", "--node-name", "a"], None));
     assert!(resolv().contains("nameserver 127.77."), "{}", resolv());
     assert!(resolv().ends_with(BEFORE), "who was asked before is asked still: {}", resolv());
-    let host = a.status()["names"]["host"].as_str().map(str::to_owned);
+    let host = a.status()["dns"]["host_resolver"].as_str().map(str::to_owned);
     assert!(
         host.as_deref().is_some_and(|host| host.contains("are resolved by /etc/resolv.conf")),
         "{host:?}"

@@ -149,8 +149,8 @@ fn a_proxied_printer_has_a_name_that_only_members_can_use() {
     let instance = |of: &Machine| of.json(&["services"])["services"][0]["instances"][0].clone();
     assert_eq!(instance(&a)["to"], to.as_str());
     assert_eq!((&instance(&b)["node"], &instance(&b)["to"]), (&"a".into(), &Value::Null));
-    assert_eq!(a.status()["proxied_services"][0]["passed"], 4);
-    assert!(a.status()["proxied_services"][1]["unreached"].as_u64() > Some(0));
+    assert_eq!(a.status()["proxied_services"][0]["proxied"], 4);
+    assert!(a.status()["proxied_services"][1]["unreachable"].as_u64() > Some(0));
 
     // The published service is restored after a restart, together with the one in the configuration, and also works at
     // a new mesh address.

@@ -93,7 +93,7 @@ fn down_pauses_links_and_leave_ends_them() {
     owner.up();
     agent.restart();
     assert_rejected(&friend, &link, "stopped sharing");
-    assert!(owner.status()["shares"].is_null());
+    assert_eq!(owner.status()["shares"], serde_json::json!([]));
 }
 
 #[test]

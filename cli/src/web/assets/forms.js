@@ -7,7 +7,7 @@ const chosen = (form) => selectOf(form).selectedOptions[0].text;
 
 // Enables the forms that this tab may use, and updates their choices.
 function updateForms(state) {
-  const { node, peers, guests = [] } = state.status;
+  const { node, peers, guests } = state.status;
   const isAdmin = node.roles.includes("admin");
   byId("no-key").hidden = Boolean(actionKey);
   for (const note of document.querySelectorAll(".admins-only")) note.hidden = isAdmin;
@@ -19,7 +19,7 @@ function updateForms(state) {
   writeChoices("revoke", members.map((peer) => [describe(peer), peer.id]), "There are no other machines");
   writeChoices("tag", [node, ...members, ...guests].map((machine) => [describe(machine), machine.addresses[0]]));
   const waiting = state.routes.flatMap(({ prefix, routers }) => routers
-    .filter((router) => router.is_offered && !router.is_approved)
+    .filter((router) => router.is_advertised && !router.is_approved)
     .map((router) => [`${prefix} via ${router.node}`, `${router.id} ${prefix}`]));
   writeChoices("approve", waiting, "No route is waiting for approval");
 }

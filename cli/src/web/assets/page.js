@@ -46,7 +46,7 @@ function pathWords(path) {
   switch (path.kind) {
     case "direct": return `direct ${path.remote ?? ""}`;
     case "stream": return `TCP ${path.remote ?? ""}`;
-    case "via": return `via ${(path.hops ?? []).join(", ") || "hops"}${path.pending ? " (being set up)" : ""}`;
+    case "via": return `via ${path.hops.join(", ") || "hops"}${path.pending ? " (being set up)" : ""}`;
     default: return "none";
   }
 }
@@ -106,17 +106,17 @@ function writeTables(state) {
     const [address] = instance.addresses;
     const where = `${address.includes(":") ? `[${address}]` : address}:${instance.port} ${instance.protocol}`
       + (instance.to ? `, proxied to ${instance.to}` : "");
-    const health = instance.healthy ? "healthy" : "unhealthy";
+    const health = instance.is_healthy ? "healthy" : "unhealthy";
     return [`${service.name} ${instance.id} ${instance.version}`, [
       service.name, service.owner ?? "former member", instance.node, where, instance.version ?? "–", [health, health],
       [milliseconds(instance.rtt_ms), "figure"],
     ]];
   }));
   writeTable("services", instances, "No services yet: `hopmesh publish NAME --port P` publishes one.");
-  const { wires = [] } = state.status;
+  const { wires } = state.status;
   byId("wires-section").hidden = wires.length === 0;
   writeTable("wires", wires.map((group) => [`${group.service} ${group.role} ${group.peer}`, [
-    group.service, group.role, group.peer || "the mesh", [`${group.count}`, "figure"],
+    group.service, group.role, group.peer ?? "the mesh", [`${group.count}`, "figure"],
     [bytes(group.rx_bytes), "figure"], [bytes(group.tx_bytes), "figure"],
   ]]), "There are no wires.");
   leaveOut("map-left-out", state.left_out, "more nodes are not on the map: see `hopmesh peers`.");
