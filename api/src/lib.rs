@@ -8,7 +8,6 @@
 //! `UPDATE=1 cargo test -p hopmesh-api`.
 
 mod connect;
-mod descriptors;
 mod json;
 
 #[expect(
@@ -23,6 +22,6 @@ mod generated {
 }
 
 pub use connect::{Client, ConnectError, connect};
-pub use descriptors::{DescriptorStream, Descriptors};
 pub use generated::*;
 pub use json::Named;
+pub use platform::descriptors::{DescriptorStream, Descriptors};

@@ -4,7 +4,7 @@
 //! authorized before its request is parsed.
 
 use config::Permission;
-use sdk::Accounts;
+use platform::accounts::Accounts;
 use tokio::net::UnixStream;
 use tonic::Status;
 

@@ -8,7 +8,7 @@ use futures_util::{StreamExt, stream};
 use http_body_util::StreamBody;
 use hyper::body::{Bytes, Frame};
 use hyper::{Request, Response};
-use sdk::Socket;
+use platform::socket::Socket;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tonic::body::Body;

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use overlay::{DialStreams, Node, Params, RegoRequest};
+use platform::notify::Notifier;
 use policy::RegoResults;
-use sdk::Notifier;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc as channel, oneshot};
 use tokio::task::JoinSet;

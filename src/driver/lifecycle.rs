@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use overlay::{InviteRequest, Node};
+use platform::notify::Notifier;
 use rustix::fs::Access;
 use rustix::io::Errno;
-use sdk::Notifier;
 use tonic::{Request, Response, Status};
 use wire::invite::InviteRole;
 

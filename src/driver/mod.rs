@@ -67,7 +67,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use overlay::state::StateFile;
-use sdk::Paths;
+use platform::paths::Paths;
 use tokio::runtime::{Builder, Runtime};
 
 use self::lifecycle::Shutdown;
@@ -327,7 +327,8 @@ fn load_kill_switch(directory: &StateDirectory) -> KillSwitch {
 /// The network of a state directory whose files cannot be read.
 fn network_by_path(state_dir: &Path) -> &str {
     let name = state_dir.file_name().and_then(|name| name.to_str());
-    name.filter(|name| Paths::new(Some(name), None).state_dir == state_dir).unwrap_or(sdk::DEFAULT_NETWORK)
+    name.filter(|name| Paths::new(Some(name), None).state_dir == state_dir)
+        .unwrap_or(platform::paths::DEFAULT_NETWORK)
 }
 
 /// Whether the directory contains anything. Opening an empty one would create a lock file in it.

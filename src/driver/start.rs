@@ -7,8 +7,8 @@ use anyhow::{Context, Result, anyhow, bail};
 use overlay::limits::OPEN_RANGE_LENGTH_MAX;
 use overlay::state::{Contact, Network, StateFile};
 use overlay::{CommandError, Identity, choose_ipv4_range, choose_large_ipv4_range, found, found_open};
-use sdk::Paths;
-use sdk::Socket;
+use platform::paths::Paths;
+use platform::socket::Socket;
 use std::net::SocketAddr;
 use wire::handshake::Suite;
 use wire::{Admission, Invite, Name};
@@ -180,7 +180,7 @@ fn network_name(params: &LaunchParams, loaded: Option<&Loaded>, invite: Option<&
     let known = loaded.map(|loaded| &loaded.network.name).or(invite.map(|invite| &invite.network_name));
     match known {
         Some(name) => Ok(name.clone()),
-        None => Ok(params.network.as_deref().unwrap_or(sdk::DEFAULT_NETWORK).parse()?),
+        None => Ok(params.network.as_deref().unwrap_or(platform::paths::DEFAULT_NETWORK).parse()?),
     }
 }
 

@@ -2,7 +2,7 @@
 //! ends the process.
 
 use overlay::{PeerState, View};
-use sdk::Notifier;
+use platform::notify::Notifier;
 use tokio::time::Interval;
 
 use super::driver::Driver;

@@ -10,9 +10,9 @@ use std::net::IpAddr;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 
+use platform::durable::{self, Replacement};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
-use sdk::durable::{self, Replacement};
 
 use super::error::ResolverError;
 use super::host::Host;

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use sdk::durable;
+use platform::durable;
 use zbus::wire::OwnedVariant;
 
 use super::bus::{Bus, Object};

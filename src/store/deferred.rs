@@ -1,4 +1,4 @@
-//! Writes that wait for the disk. Their content is in the spare directory ([`sdk::spare`]), where reads find it.
+//! Writes that wait for the disk. Their content is in the spare directory ([`platform::spare`]), where reads find it.
 //!
 //! The name of a copy says which version of the file on the disk it replaces. If anything changes that file, such as a
 //! later write or a restored backup, the copy no longer counts.
@@ -7,7 +7,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use sdk::{durable, spare};
+use platform::{durable, spare};
 use zeroize::Zeroizing;
 
 use super::{EXTENSION, StateDirectory, StateFile, StoreError, frame};

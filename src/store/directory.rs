@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
 use std::path::{Path, PathBuf};
 
-use sdk::durable::{self, sync_directory};
+use platform::durable::{self, sync_directory};
 use zeroize::Zeroizing;
 
 use super::erase::{erase, is_temporary};

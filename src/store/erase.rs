@@ -4,7 +4,7 @@ use std::fs::{self, OpenOptions};
 use std::io;
 use std::path::Path;
 
-use sdk::durable::TEMPORARY;
+use platform::durable::TEMPORARY;
 
 /// Whether `name` is that of a temporary file.
 pub(super) fn is_temporary(name: &str) -> bool {

@@ -9,8 +9,8 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 
+use platform::durable::PRIVATE;
 use rustix::fs::{FallocateFlags, OFlags, fallocate};
-use sdk::durable::PRIVATE;
 use zeroize::Zeroizing;
 
 use super::deferred::copy_name;

@@ -4,7 +4,7 @@ use crate::{assert_none, root, sources_below, text};
 
 /// The folders of all programs that users run.
 const FOLDERS: [&str; 6] = ["addons", "api", "cli", "daemon", "platform", "src"];
-const ALLOWED: &str = "api/sdk/src/durable.rs";
+const ALLOWED: &str = "platform/src/linux/durable.rs";
 
 /// Whether code outside its tests renames a file, through the standard library, tokio, rustix or tempfile.
 fn renames(code: &str) -> bool {

@@ -75,9 +75,9 @@ fn a_deferred_write_is_read_and_saved_later_unless_the_file_was_replaced() {
         assert_eq!(directory.deferred(), ["identity", "peers"]);
         assert_eq!(read(&directory, IDENTITY), b"new");
         fs::remove_file(path.join("filler")).unwrap();
-        sdk::durable::write(&path.join("identity.state"), &backup, 0o600).unwrap();
+        platform::durable::write(&path.join("identity.state"), &backup, 0o600).unwrap();
         directory.catch_up().unwrap();
-        assert_eq!(sdk::spare::find(path), None);
+        assert_eq!(platform::spare::find(path), None);
         assert_eq!(read(&directory, IDENTITY), b"backup");
         assert_eq!(read(&directory, PEERS), b"first");
     });

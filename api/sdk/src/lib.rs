@@ -4,28 +4,23 @@
 //! [`Node`], answers its own commands with [`control`], and finds its instances on other machines with [`Peers`].
 //! Everything runs on one thread: tasks are started with `tokio::task::spawn_local`.
 
-mod accounts;
 pub mod control;
-pub mod durable;
 mod limits;
 mod listen;
 mod node;
-mod notify;
 mod options;
-mod paths;
 mod peers;
 mod process;
 mod quota;
-mod socket;
-pub mod spare;
 
-pub use accounts::Accounts;
 pub use listen::{accept, bind, listen_on_mesh};
 pub use node::{Node, Records};
-pub use notify::Notifier;
 pub use options::Options;
-pub use paths::{DEFAULT_NETWORK, Paths};
 pub use peers::{Peer, Peers};
+pub use platform::accounts::Accounts;
+pub use platform::durable;
+pub use platform::notify::Notifier;
+pub use platform::paths::{DEFAULT_NETWORK, Paths};
+pub use platform::socket::{Socket, SocketError};
 pub use process::{LocalExecutor, print_line, printable, random, run, serve, unix_time};
 pub use quota::{Permit, Quota};
-pub use socket::{Socket, SocketError};

@@ -3,11 +3,14 @@
 //! Only this module may assume Linux. It is a thin, tested layer over system calls. It never makes decisions or
 //! parses messages of the mesh, and its errors say what to do.
 
+pub mod accounts;
 pub mod clock;
 pub mod connections;
 pub mod descriptor_store;
+pub mod descriptors;
 pub mod device;
 pub mod dns;
+pub mod durable;
 pub mod entropy;
 mod epoll;
 pub mod host;
@@ -19,9 +22,13 @@ pub mod memory;
 pub mod multicast;
 pub mod netlink;
 pub mod nftables;
+pub mod notify;
+pub mod paths;
 pub mod poll;
 pub mod priority;
 pub mod proxy;
+pub mod socket;
+pub mod spare;
 pub mod subprocess;
 pub mod systemd;
 pub mod timer;

@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use sdk::durable;
+use crate::durable;
 
 use super::{Systemd, SystemdError, UNIT, UNIT_FOLDERS};
 

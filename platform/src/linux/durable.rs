@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags};
 
-use crate::random;
+use super::entropy;
 
 /// The mode of a file that only its owner may read.
 pub const PRIVATE: u32 = 0o600;
@@ -52,8 +52,10 @@ impl Replacement {
     pub fn begin(path: &Path, mode: u32) -> io::Result<Self> {
         remove_leftovers(path);
         for _ in 0..ATTEMPTS_MAX {
+            let mut number = [0; 8];
+            entropy::fill(&mut number);
             let mut name = temporary_prefix(path);
-            name.push(format!("{:x}", u64::from_be_bytes(random())));
+            name.push(format!("{:x}", u64::from_be_bytes(number)));
             let name = path.with_file_name(name);
             let file = File::options().write(true).create_new(true).mode(PRIVATE).open(&name)?;
             let temporary = Temporary(name);

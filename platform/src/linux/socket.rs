@@ -63,7 +63,7 @@ impl Socket {
         let listener = UnixListener::bind(&fresh).map_err(os)?;
         fs::set_permissions(&fresh, Permissions::from_mode(SOCKET_MODE)).map_err(os)?;
         let file = identity(&fresh).map_err(os)?;
-        crate::durable::rename(&fresh, path).map_err(os)?;
+        super::durable::rename(&fresh, path).map_err(os)?;
         Ok(Self { listener, path: path.to_owned(), file })
     }
 }

@@ -3,7 +3,8 @@
 use std::io::ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
 use std::path::{Path, PathBuf};
 
-use crate::{Socket, SocketError, spare};
+use super::socket::{Socket, SocketError};
+use super::spare;
 
 /// The network that a command uses if none is named.
 pub const DEFAULT_NETWORK: &str = "home";

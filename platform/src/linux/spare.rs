@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use ring::digest::{SHA256, digest};
 
-use crate::paths::RUN_ROOT;
-use crate::{durable, socket};
+use super::paths::RUN_ROOT;
+use super::{durable, socket};
 
 /// The spare directory of `state_dir`, if it exists and only the owner of `state_dir` can enter it.
 #[must_use]
