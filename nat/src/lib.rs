@@ -30,5 +30,6 @@ pub use punch::{
     EscalationLevel, Punch, PunchOutput, PunchParams, PunchResult, Reason, Role, Side, Strategy, is_private,
     same_nat, strategy, strategy_on,
 };
-pub use remote::{Remote, SocketId};
+pub use remote::Remote;
 pub use topology::{Route, Topology, prefix_of};
+pub use wire::SocketId;

@@ -10,10 +10,10 @@ use crate::limits::{
     CLASS_MIN, DIAL_BACK_LIFE, OBSERVATION_LIFE, OBSERVATIONS_MAX, SAMPLES_FEW, SAMPLES_INTERVAL,
     SAMPLES_MANY, SAMPLES_ROUND, SEQUENCE_FRESH, TENTATIVE_MAX, VOTES_MAX, VOTES_MIN,
 };
-use crate::remote::SocketId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
+use wire::SocketId;
 use wire::{Candidate, Dependence, NatProfile, NodeId, Ports};
 
 /// The source of an observation.

@@ -22,12 +22,12 @@ pub use side::{Side, is_private, same_nat};
 pub use strategy::{EscalationLevel, Reason, Role, Strategy, strategy, strategy_on};
 
 use crate::limits::{ANSWERED_GAP, ANSWERED_MAX, ANSWERED_PROBES, LINGER};
-use crate::remote::SocketId;
 use plan::PunchPlan;
 use probe_sequence::{ProbeSequence, later};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Instant;
+use wire::SocketId;
 
 /// Parameters of an attempt.
 #[derive(Debug, Clone)]

@@ -20,13 +20,14 @@ mod segment_batch;
 mod segmenter;
 mod virtual_wire;
 
-pub use coalescer::{Coalescer, Joins, RUN_MAX, Written};
+pub use coalescer::{Coalescer, Joins, Written};
 pub use guest::{GUEST_MTU, for_guest, sum};
 pub use inbound::inbound;
 pub use outbound::{complete, outbound, whole_packets};
 pub use segment_batch::{SegmentBatch, SegmentBatches};
 pub use segmenter::Segmenter;
 pub use virtual_wire::outbound_wire;
+pub use wire::offload::RUN_MAX;
 
 use crate::drops::DropReason;
 use crate::tables::Port;

@@ -7,6 +7,8 @@
 
 /// Length of the header in bytes.
 pub const OFFLOAD_LENGTH: usize = 10;
+/// Maximum number of packets that are joined into one superpacket (`UDP_GRO_CNT_MAX` in Linux).
+pub const RUN_MAX: usize = 64;
 
 const NEEDS_CHECKSUM: u8 = 1;
 const SEGMENT_NONE: u8 = 0;

@@ -1,9 +1,9 @@
 //! A series of probes with its sockets, destinations and pace.
 
 use crate::limits::{CATCH_UP, PACES, ROUNDS_PER_PACE};
-use crate::remote::SocketId;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
+use wire::SocketId;
 
 /// The sockets and destinations of a series of probes.
 #[derive(Debug)]

@@ -16,14 +16,12 @@ use super::header::set_length;
 use crate::tables::Port;
 use flow::{Continuity, continuity};
 use std::ops::Range;
-use wire::offload::{Offload, Segments};
+use wire::offload::{Offload, RUN_MAX, Segments};
 use wire::packet::Packet;
 use wire::transport::{Transport, TransportKind};
 
 /// Recent runs that a packet may extend, so that packets of this many flows may alternate.
 const FLOWS_MAX: usize = 8;
-/// Packets in a run (`UDP_GRO_CNT_MAX` in Linux).
-pub const RUN_MAX: usize = 64;
 /// Maximum length of an IP packet, in bytes.
 const LENGTH_MAX: usize = 65_535;
 

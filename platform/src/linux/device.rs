@@ -6,13 +6,12 @@ use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use overlay::fastpath::RUN_MAX;
 use rustix::event::Timespec;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::fs::{FileType, fstat, makedev};
 use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
 use tokio::sync::watch;
-use wire::offload::{OFFLOAD_LENGTH, Offload};
+use wire::offload::{OFFLOAD_LENGTH, Offload, RUN_MAX};
 
 /// From Linux's `if_tun.h` and `if.h`.
 const TUNGETIFF: Opcode = opcode::read::<c_uint>(b'T', 210);

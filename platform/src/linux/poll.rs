@@ -9,8 +9,8 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-use overlay::SocketId;
 use rustix::event::{EventfdFlags, eventfd};
+use wire::SocketId;
 
 use super::device::DeviceSet;
 use super::epoll::{Epoll, Events, Token};

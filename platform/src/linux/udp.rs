@@ -28,7 +28,7 @@ use pair::Pair;
 use remote::{canonical, is_reachable};
 use spares::Spares;
 
-pub use overlay::SocketId;
+pub use wire::SocketId;
 
 pub use family_socket::{ReceiveBuffers, ReceivedSegments, SEGMENT_BATCHES_MAX, SendMode};
 pub use lane::Lane;

@@ -1,9 +1,9 @@
 //! The output of a single punch over time.
 
 use crate::punch::{Punch, PunchOutput, PunchParams, Role, Side, Strategy};
-use crate::remote::SocketId;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
+use wire::SocketId;
 use wire::{Candidate, Dependence};
 
 /// The probes that are due now.

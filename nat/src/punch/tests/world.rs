@@ -5,10 +5,10 @@ use super::nat::{Kind, Nat};
 use crate::punch::{
     EscalationLevel, Punch, PunchOutput, PunchParams, PunchResult, Shuffle, Side, Strategy, strategy_on,
 };
-use crate::remote::SocketId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
+use wire::SocketId;
 use wire::{Candidate, NatProfile};
 
 const DELAY: Duration = Duration::from_millis(20);

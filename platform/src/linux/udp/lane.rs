@@ -3,7 +3,7 @@
 
 use std::io;
 
-use overlay::SocketId;
+use wire::SocketId;
 
 use super::family_socket::SOCKET_BUFFER_SIZE;
 use super::pair::Pair;

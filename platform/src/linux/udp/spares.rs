@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
-use overlay::SocketId;
+use wire::SocketId;
 
 use super::family_socket::{FamilySocket, SOCKET_BUFFER_SIZE, Use};
 use super::{BindError, Family};
