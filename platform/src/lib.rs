@@ -1,5 +1,7 @@
 //! The boundary to the operating system.
 
 mod linux;
+pub mod underlay;
 
+pub use linux::netlink::open_underlay;
 pub use linux::*;

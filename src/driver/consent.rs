@@ -15,7 +15,7 @@ use wire::{Claims, Invite, NetworkId};
 use super::routes::table;
 use super::state::store_file;
 use crate::resolver::Host;
-use platform::netlink::Reached;
+use platform::underlay::Reached;
 
 /// The leading bits of a network's IPv6 prefix that also select its routing table and its loopback address: `fd` and two
 /// bytes of its id.

@@ -146,7 +146,11 @@ impl Driver {
 
     /// Reachability information that the Node does not track.
     pub(super) fn reachability(&self) -> Reachability {
-        Reachability { dht: Some(self.dht_view()), ..self.reach.view().clone() }
+        Reachability {
+            port_mapping: self.reach.port_mapping().clone(),
+            dht: Some(self.discovery.dht_view(&self.node)),
+            streams: self.reach.stream_remotes().clone(),
+        }
     }
 
     fn why(&self, selector: &str) -> Result<api::WhyReply, CommandError> {

@@ -4,17 +4,18 @@
 //! messages are not resent here: the Node asks again.
 
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use overlay::{Carriers, DhtEvent, DhtRequest, DhtState, DhtView, Node, PeerState, PeerView, View};
 
-use super::driver::Driver;
 use super::state;
 use crate::discovery::dht::{self, Dht, Ended};
 use crate::discovery::seeds::Seeds;
+use crate::store::StateDirectory;
 use platform::clock;
-use platform::multicast::{Interface, Multicast, ReceivedBeacon};
-use platform::netlink::Netlink;
+use platform::multicast::{Multicast, ReceivedBeacon};
+use platform::underlay::{Interface, Underlay};
 
 /// Buffer size: the longest valid datagram plus one byte, so that a longer one is not mistaken for a valid one.
 const DATAGRAM_ROOM: usize = wire::datagram::SLOW_LENGTH_MAX + 1;
@@ -24,6 +25,7 @@ const CONTACTS_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The discovery mechanisms.
 pub(super) struct Discovery {
+    underlay: Arc<dyn Underlay>,
     lan: Option<Multicast>,
     seeds: Seeds,
     dht: Option<Dht>,
@@ -51,9 +53,15 @@ impl Discovery {
     }
 
     /// Starts the mechanisms that the configuration enables. Must be called in a tokio runtime.
-    pub(super) fn start(settings: &config::Settings, contacts: Vec<SocketAddrV4>) -> Self {
+    pub(super) fn start(
+        settings: &config::Settings,
+        underlay: Arc<dyn Underlay>,
+        directory: &StateDirectory,
+    ) -> Self {
+        let contacts = state::load_dht(directory);
         let dht = dht_settings(settings, contacts.clone()).map(Dht::start);
         Self {
+            underlay,
             lan: settings.lan.enabled.then(Multicast::new),
             seeds: Seeds::new(settings.addresses.seeds.clone()),
             dht,
@@ -71,8 +79,8 @@ impl Discovery {
 
     /// Joins the multicast group on the machine's current interfaces. If these have changed, resolves the seed names
     /// again.
-    pub(super) async fn refresh_links(&mut self, netlink: &Netlink) {
-        let interfaces = match netlink.lan_interfaces().await {
+    pub(super) async fn refresh_links(&mut self) {
+        let interfaces = match self.underlay.lan_interfaces().await {
             Ok(interfaces) => interfaces,
             Err(error) => {
                 return tracing::warn!("{error}; beacons are still sent on the previous interfaces");
@@ -97,8 +105,13 @@ impl Discovery {
         }
     }
 
-    /// Passes an event to the Node.
-    pub(super) fn forward_event(&mut self, event: DiscoveryEvent, node: &mut Node) {
+    /// Passes an event to the Node. Saves a few DHT contacts, from which the client bootstraps after a restart.
+    pub(super) fn handle_event(
+        &mut self,
+        event: DiscoveryEvent,
+        node: &mut Node,
+        directory: &StateDirectory,
+    ) {
         let now = clock::now();
         match event {
             DiscoveryEvent::ReceivedBeacon(from, bytes) => node.handle_group(&bytes, from, now),
@@ -108,6 +121,11 @@ impl Discovery {
                     node.handle_dht(event, now);
                 }
             }
+        }
+        if let Some(contacts) = self.contacts_to_keep(now)
+            && let Err(error) = state::save_dht(directory, contacts)
+        {
+            tracing::debug!(%error, "cannot save the DHT contacts");
         }
     }
 
@@ -147,6 +165,16 @@ impl Discovery {
         }
     }
 
+    /// The state of the DHT client, for reports.
+    pub(super) fn dht_view(&self, node: &Node) -> DhtView {
+        DhtView {
+            is_enabled: self.dht.is_some(),
+            nodes: self.state.nodes,
+            is_bootstrapped: self.state.is_entered,
+            last_published: node.last_published().map(|at| clock::now().saturating_duration_since(at)),
+        }
+    }
+
     /// The problem that the DHT does not answer while no peer is connected: the Node has no other way to find peers.
     pub(super) fn dht_problem(&self, view: &View) -> Option<String> {
         let is_connected = |peer: &PeerView| peer.state == PeerState::Connected;
@@ -179,29 +207,6 @@ pub(super) fn dht_event(event: dht::Event) -> Option<DhtEvent> {
             contacts: state.contacts,
         }),
     })
-}
-
-impl Driver {
-    /// Saves a few DHT contacts, from which the client bootstraps after a restart.
-    pub(super) fn keep_dht_contacts(&mut self) {
-        if let Some(contacts) = self.discovery.contacts_to_keep(clock::now())
-            && let Err(error) = state::save_dht(self.files.directory(), contacts)
-        {
-            tracing::debug!(%error, "cannot save the DHT contacts");
-        }
-    }
-
-    /// The state of the DHT client, for reports.
-    pub(super) fn dht_view(&self) -> DhtView {
-        let state = &self.discovery.state;
-        let published = self.node.last_published();
-        DhtView {
-            is_enabled: self.discovery.dht.is_some(),
-            nodes: state.nodes,
-            is_bootstrapped: state.is_entered,
-            last_published: published.map(|at| clock::now().saturating_duration_since(at)),
-        }
-    }
 }
 
 async fn receive_beacon(lan: &mut Option<Multicast>, buffer: &mut [u8]) -> ReceivedBeacon {

@@ -30,25 +30,26 @@ use super::host_interface::HostInterface;
 use super::lifecycle::{Lifecycle, Shutdown};
 use super::metrics::Telemetry;
 use super::pending::Pending;
-use super::reachability::{Reachability, ReachabilityState};
+use super::reachability::Reachability;
 use super::reload::Reload;
 use super::routes::Routes;
 use super::services::Services;
 use super::snapshots::Snapshots;
 use super::start::{Started, quick_suites};
-use super::state::{self, Loaded};
+use super::state::Loaded;
 use super::supervisor::beat;
 use super::upkeep::Part;
 use super::wires::Wires;
-use super::worker::{RELEASED_MAX, SLOW_MAX, Shared, ToNode, ToWorker, WorkerPool};
+use super::worker::{RELEASED_MAX, SLOW_MAX, Shared, ToNode, WorkerPool};
 use crate::control;
 use crate::dns::{LOOKUPS_MAX, LookupRequest};
 use crate::guests::{GuestThread, Guests};
 use crate::store::StateDirectory;
 use platform::descriptor_store::Inherited;
-use platform::netlink::{Changes, Netlink};
+use platform::netlink::Netlink;
 use platform::nftables;
 use platform::timer::Timer;
+use platform::underlay::{NetworkChanges, Underlay};
 use platform::watch::FileWatch;
 use platform::{clock, entropy};
 
@@ -81,13 +82,14 @@ pub(super) struct Driver {
     pub(super) files: StateFiles,
     /// Data that the workers use too.
     pub(super) shared: Arc<Shared>,
-    pub(super) to_worker: mpsc::SyncSender<ToWorker>,
+    /// The machine's own network.
+    pub(super) underlay: Arc<dyn Underlay>,
     /// The network's names and application records, for readers on other threads.
     pub(super) snapshots: Snapshots,
     /// The mesh interface, and this node's settings on the machine.
     pub(super) host: HostInterface,
     /// How this machine is reached from outside.
-    pub(super) reach: ReachabilityState,
+    pub(super) reach: Reachability,
     /// LAN multicast, seed names and the DHT.
     pub(super) discovery: Discovery,
     /// Health checks, proxies and configured services.
@@ -110,7 +112,8 @@ pub(super) struct Driver {
 struct Parts<'a> {
     node: Node,
     shared: Shared,
-    to_worker: mpsc::SyncSender<ToWorker>,
+    underlay: Arc<dyn Underlay>,
+    reach: Reachability,
     directory: StateDirectory,
     routes: Routes,
     exit: Exit,
@@ -131,7 +134,7 @@ struct Inputs {
     jobs: channel::Receiver<Job>,
     lookups: channel::Receiver<LookupRequest>,
     /// Addresses, links and routes have changed.
-    changes: Changes,
+    changes: Box<dyn NetworkChanges>,
     /// Firewall rules have changed.
     firewall: nftables::Notices,
     /// The host's resolver configuration has changed.
@@ -150,7 +153,7 @@ impl Inputs {
         from_worker: channel::Receiver<ToNode>,
         jobs: channel::Receiver<Job>,
         lookups: channel::Receiver<LookupRequest>,
-        netlink: &Netlink,
+        underlay: &dyn Underlay,
         notifier: &Notifier,
     ) -> Result<Self> {
         Ok(Self {
@@ -161,7 +164,7 @@ impl Inputs {
             from_worker,
             jobs,
             lookups,
-            changes: netlink.changes()?,
+            changes: underlay.changes()?,
             firewall: nftables::Notices::open(),
             resolver: FileWatch::new(Path::new(RESOLV_CONF)).ok(),
             timer: Timer::new()?,
@@ -178,8 +181,20 @@ pub(super) async fn run(
     inherited: Inherited,
     on_ready: impl FnOnce(&Ready),
 ) -> Result<Shutdown> {
-    let Started { paths, directory, loaded, is_new, udp, tun, netlink, socket, settings, source, exit } =
-        started;
+    let Started {
+        paths,
+        directory,
+        loaded,
+        is_new,
+        udp,
+        tun,
+        netlink,
+        underlay,
+        socket,
+        settings,
+        source,
+        exit,
+    } = started;
     let guest_key = loaded.identity.guest_key();
     let routes = Routes::new(&loaded.network, &loaded.offers, &settings.routes);
     let mut node = make_node(loaded, &settings, udp.test_port());
@@ -188,18 +203,19 @@ pub(super) async fn run(
     let (guests, guest_datagrams) = Guests::new(guest_key, node.drops());
     let (to_node, from_worker) = channel::channel(SLOW_MAX);
     let (to_worker, from_node) = mpsc::sync_channel(RELEASED_MAX);
-    let mut reachability = Reachability::start(&settings, udp.port());
+    let reach = Reachability::start(&settings, underlay.clone(), tun.name(), udp.port());
     let (lookup, lookups) = channel::channel(LOOKUPS_MAX);
     let (sender, jobs) = channel::channel(REQUESTS_MAX);
     let notifier = Notifier::from_environment();
     // From here on, signals end the node in an orderly way.
-    let mut inputs = Inputs::new(from_worker, jobs, lookups, &netlink, &notifier)?;
+    let mut inputs = Inputs::new(from_worker, jobs, lookups, &*underlay, &notifier)?;
     let reload = Reload::new(settings.clone(), source, lookup, sender.clone(), tun.index());
-    let shared = Shared::new(&mut node, udp, reachability.sender(), guests.clone(), &settings)?;
+    let shared = Shared::new(&mut node, udp, reach.sender(), guests.clone(), to_worker, &settings)?;
     let mut driver = Driver::new(Parts {
         node,
         shared,
-        to_worker,
+        underlay,
+        reach,
         directory,
         routes,
         exit,
@@ -208,7 +224,7 @@ pub(super) async fn run(
         interface: tun.name(),
         lifecycle: Lifecycle::new(paths.socket, notifier, clock::now()),
     });
-    driver.set_up(&netlink, &mut reachability, &settings, &sender).await?;
+    driver.set_up(&netlink, &settings, &sender).await?;
     let shared = driver.shared.clone();
     let places = driver.files.guest_places().to_vec();
     let guest_thread =
@@ -224,15 +240,15 @@ pub(super) async fn run(
     // Restore anything that changed before we subscribed to changes.
     driver.keep(&[Part::Interface, Part::Routes, Part::Forwarding, Part::Resolver], &netlink).await;
     tracing::info!(interface = %driver.host.name(), "up");
-    driver.run(&netlink, &mut reachability, &mut inputs).await;
+    driver.run(&netlink, &mut inputs).await;
     if driver.lifecycle.become_ready() {
         on_ready(&driver.ready(is_new));
         driver.notify_supervisor(Notifier::ready);
         driver.resume_rotation();
-        driver.run(&netlink, &mut reachability, &mut inputs).await;
+        driver.run(&netlink, &mut inputs).await;
     }
     let shutdown = driver.lifecycle.announce_shutdown();
-    reachability.close().await;
+    driver.reach.close().await;
     driver.tear_down(&netlink, shutdown).await;
     guest_thread.stop();
     let outcome = driver.finish(worker_pool);
@@ -290,7 +306,8 @@ impl Driver {
         let Parts {
             node,
             shared,
-            to_worker,
+            underlay,
+            reach,
             directory,
             routes,
             exit,
@@ -300,15 +317,15 @@ impl Driver {
             lifecycle,
         } = parts;
         let snapshots = Snapshots::new(&node);
-        let discovery = Discovery::start(settings, state::load_dht(&directory));
+        let discovery = Discovery::start(settings, underlay.clone(), &directory);
         Self {
             pending: Pending::default(),
             files: StateFiles::new(directory),
             wires: Wires::new(shared.devices.clone()),
             shared: Arc::new(shared),
-            to_worker,
+            underlay,
             host: HostInterface::new(interface, settings),
-            reach: ReachabilityState::new(settings),
+            reach,
             discovery,
             services: Services::new(interface, snapshots.zone()),
             snapshots,
@@ -326,7 +343,6 @@ impl Driver {
     async fn set_up(
         &mut self,
         netlink: &Netlink,
-        reachability: &mut Reachability,
         settings: &config::Settings,
         jobs: &channel::Sender<Job>,
     ) -> Result<()> {
@@ -335,12 +351,13 @@ impl Driver {
         self.resume_exit();
         self.start_names(&settings.dns).await;
         self.telemetry.listen(settings.metrics.listen, jobs).await;
-        self.discovery.refresh_links(netlink).await;
-        self.refresh_addresses(netlink).await;
+        self.discovery.refresh_links().await;
+        self.reach.refresh_addresses(&self.shared.udp, &mut self.node).await;
+        self.drain_outputs();
         self.apply_routes(netlink).await;
         self.node.handle_carriers(self.discovery.carriers(), clock::now());
-        reachability.refresh_gateway(netlink).await;
-        self.node.handle_stream_port(reachability.stream_port(), clock::now());
+        self.reach.refresh_gateway().await;
+        self.node.handle_stream_port(self.reach.stream_port(), clock::now());
         Ok(())
     }
 
@@ -371,13 +388,13 @@ impl Driver {
         self.lifecycle.release_memory(clock::now());
         if self.node.claims().roles.is_public() || self.exit.choice().is_some_and(|choice| choice.allow_lan) {
             // Changes of name servers and of routes via a gateway are not reported, so read them regularly.
-            self.refresh_prefixes(netlink).await;
+            self.refresh_prefixes().await;
             self.drain_outputs();
         }
     }
 
     /// The main loop: handles one event at a time until the node is ready, or later until it shuts down.
-    async fn run(&mut self, netlink: &Netlink, reachability: &mut Reachability, inputs: &mut Inputs) {
+    async fn run(&mut self, netlink: &Netlink, inputs: &mut Inputs) {
         let Inputs {
             interrupt,
             terminate,
@@ -400,27 +417,30 @@ impl Driver {
             let deadline = deadlines.into_iter().flatten().min().unwrap_or_else(clock::now);
             tokio::select! {
                 message = from_worker.recv() => match message {
-                    Some(message) => self.take_slow(message, from_worker, reachability),
+                    Some(message) => self.take_slow(message, from_worker),
                     // The workers ended on their own, which means that the interface is gone.
                     None => self.end(Shutdown::Down, None),
                 },
                 Some(job) = jobs.recv() => self.run_job(job),
                 Some(lookup) = lookups.recv() => self.handle_dns_lookup(lookup),
                 event = self.discovery.next() => {
-                    self.discovery.forward_event(event, &mut self.node);
-                    self.keep_dht_contacts();
+                    self.discovery.handle_event(event, &mut self.node, self.files.directory());
                     self.drain_outputs();
                 }
                 Ok(()) = changes.next() => {
-                    self.discovery.refresh_links(netlink).await;
-                    self.refresh_prefixes(netlink).await;
-                    self.refresh_addresses(netlink).await;
-                    reachability.refresh_gateway(netlink).await;
+                    self.discovery.refresh_links().await;
+                    self.refresh_prefixes().await;
+                    self.reach.refresh_addresses(&self.shared.udp, &mut self.node).await;
+                    self.drain_outputs();
+                    self.reach.refresh_gateway().await;
                     self.keep(&[Part::Interface, Part::Routes, Part::Forwarding], netlink).await;
                 }
                 Ok(()) = firewall.next() => self.keep(&[Part::Firewall], netlink).await,
                 () = changed(resolver) => self.keep(&[Part::Resolver], netlink).await,
-                event = reachability.next() => self.handle_reachability(reachability, event),
+                event = self.reach.next() => {
+                    self.reach.handle_event(event, &self.shared, &mut self.node);
+                    self.drain_outputs();
+                }
                 Some(Ok((results, request))) = rego.join_next() => {
                     self.run_job(Box::new(move |driver| driver.node.handle_rego(&request, results)));
                 }
@@ -434,7 +454,7 @@ impl Driver {
                 _ = restart.recv() => self.end(Shutdown::Restart, None),
                 _ = hangup.recv() => self.reload.request(None),
             }
-            self.apply_changes(netlink, reachability).await;
+            self.apply_changes(netlink).await;
             if let Some(request) = self.node.poll_rego() {
                 rego.spawn(async { (crate::rego::evaluate(&request).await, request) });
             }
@@ -442,8 +462,9 @@ impl Driver {
     }
 
     /// Carries out the changes to the host that the last event has caused.
-    async fn apply_changes(&mut self, netlink: &Netlink, reachability: &mut Reachability) {
-        self.drain_reachability(reachability);
+    async fn apply_changes(&mut self, netlink: &Netlink) {
+        self.reach.drain_stun(&self.shared, &mut self.node);
+        self.drain_outputs();
         self.host.apply_mtu(netlink).await;
         self.apply_exit(netlink).await;
         self.apply_routes(netlink).await;
@@ -459,17 +480,12 @@ impl Driver {
         self.drain_outputs();
     }
 
-    fn take_slow(
-        &mut self,
-        first: ToNode,
-        more: &mut channel::Receiver<ToNode>,
-        reachability: &mut Reachability,
-    ) {
+    fn take_slow(&mut self, first: ToNode, more: &mut channel::Receiver<ToNode>) {
         let more = std::iter::from_fn(|| more.try_recv().ok()).take(SLOW_BATCH);
         for message in std::iter::once(first).chain(more) {
             match message {
                 ToNode::Slow(input, remote) => self.node.handle_slow(input, remote, clock::now()),
-                ToNode::Stun(from, bytes) => self.take_stun(reachability, from, &bytes),
+                ToNode::Stun(from, bytes) => self.reach.handle_stun(from, &bytes, &self.shared),
                 ToNode::TooLong(remote) => {
                     self.shared.too_long_reported.store(false, Relaxed);
                     self.node.handle_too_long(remote, clock::now());

@@ -17,7 +17,8 @@ use crate::exit::{Choice, ExitError, KillSwitch, KillSwitchPlan};
 use crate::forwarding;
 use crate::store::StateDirectory;
 use platform::clock;
-use platform::netlink::{Netlink, NetlinkError, Reached, everything};
+use platform::netlink::{Netlink, NetlinkError, everything};
+use platform::underlay::{Reached, Underlay};
 
 /// The port on which an exit answers DNS queries.
 const DNS_PORT: u16 = 53;
@@ -85,13 +86,13 @@ impl Exit {
     /// Closes the kill switch if it was closed before the start. Runs before the node sends anything.
     pub(super) async fn start(
         directory: &StateDirectory,
-        netlink: &Netlink,
+        underlay: &dyn Underlay,
         interface: &str,
         network: &str,
     ) -> Result<Self> {
         let kill_switch = KillSwitch::load(directory, network);
         let reached = match kill_switch.is_closed() {
-            true => netlink.reached_beside(interface).await?,
+            true => underlay.reached_beside(interface).await?,
             false => Reached::default(),
         };
         let lan = lan(&reached.routes);

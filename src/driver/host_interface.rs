@@ -6,7 +6,6 @@ use std::time::Instant;
 use anyhow::Result;
 use ipnet::IpNet;
 use overlay::HostAddresses;
-use wire::Candidate;
 
 use super::driver::Driver;
 use super::state;
@@ -129,7 +128,7 @@ impl Driver {
         if saved.is_none() {
             state::save_inherited(self.files.directory(), &inherited);
         }
-        self.refresh_prefixes(netlink).await;
+        self.refresh_prefixes().await;
         self.host.addresses = self.node.host_addresses();
         let applied =
             netlink.configure(&self.host.name, &self.host.addresses.own, &[], self.host.mtu, true).await?;
@@ -170,27 +169,5 @@ impl Driver {
         self.node.handle_ipv4_only(!has_ipv6, clock::now());
         let state = if has_ipv6 { "on" } else { "off" };
         tracing::info!("IPv6 is switched {state} on this machine");
-    }
-
-    /// Updates the Node's list of addresses at which this machine can be dialled.
-    pub(super) async fn refresh_addresses(&mut self, netlink: &Netlink) {
-        let local = match netlink.local_addresses(&self.host.name).await {
-            Ok(local) => local,
-            Err(error) => return tracing::warn!("{error}; using the previous list of addresses"),
-        };
-        let from_others = local.iter().filter(|address| !address.is_answered_from).map(|address| address.ip);
-        self.shared.udp.answer_from(&from_others.collect::<Vec<_>>());
-        let port = self.shared.udp.port();
-        let mut candidates = self.reach.advertised().to_vec();
-        // Alternate between IPv4 and IPv6, so that a machine with many addresses of one family still advertises some
-        // of the other.
-        let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) =
-            local.into_iter().map(|address| address.ip).partition(IpAddr::is_ipv4);
-        for i in 0..v4.len().max(v6.len()) {
-            let both = v4.get(i).into_iter().chain(v6.get(i));
-            candidates.extend(both.filter_map(|ip| Candidate::new((*ip, port).into())));
-        }
-        self.node.handle_candidates(candidates, clock::now());
-        self.drain_outputs();
     }
 }

@@ -22,8 +22,8 @@ impl Driver {
                 Output::InterfaceMtu(mtu) => self.host.request_mtu(mtu.into()),
                 Output::Beacon(bytes) => self.discovery.beacon(&bytes),
                 Output::Dht(request) => self.discovery.ask_dht(request),
-                Output::Dial(address) => self.reach.queue_dial(address),
-                Output::CloseStream(number) => self.reach.queue_close(number),
+                Output::Dial(address) => self.reach.dial(address),
+                Output::CloseStream(number) => self.reach.close_stream(number),
                 Output::OpenSockets { first, count } => self.open_sockets(first, count),
                 Output::CloseSockets { first, count } => {
                     (first.0..first.0.saturating_add(count))
@@ -35,11 +35,11 @@ impl Driver {
                     self.snapshots.publish_grants(&self.node);
                 }
                 Output::Release(packets) => {
-                    packets.into_iter().for_each(|packet| self.notify_worker(ToWorker::Released(packet)));
+                    packets.into_iter().for_each(|packet| self.shared.queue(ToWorker::Released(packet)));
                     woken = true;
                 }
                 Output::Unreachable { packet, reason } => {
-                    self.notify_worker(ToWorker::Unreachable(packet, reason));
+                    self.shared.queue(ToWorker::Unreachable(packet, reason));
                     woken = true;
                 }
                 Output::Persist { file, bytes, ticket } => {
@@ -87,12 +87,6 @@ impl Driver {
             if let Err(error) = self.shared.udp.open_spare(SocketId(id)) {
                 tracing::debug!(id, %error, "a spare socket could not be opened");
             }
-        }
-    }
-
-    pub(super) fn notify_worker(&self, message: ToWorker) {
-        if self.to_worker.try_send(message).is_err() {
-            self.shared.drops.count(overlay::DropReason::StagedFull);
         }
     }
 }

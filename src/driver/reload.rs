@@ -92,7 +92,8 @@ impl Driver {
             self.reach.apply_settings(&settings);
             self.discovery.set_seeds(settings.addresses.seeds.clone());
             self.node.handle_carriers(self.discovery.carriers(), clock::now());
-            self.refresh_addresses(netlink).await;
+            self.reach.refresh_addresses(&self.shared.udp, &mut self.node).await;
+            self.drain_outputs();
         }
         if has("dns") {
             self.dns.close(self.files.directory()).await;
@@ -104,7 +105,7 @@ impl Driver {
         }
         if has("routes") {
             self.routes.apply_settings(&settings.routes);
-            self.refresh_prefixes(netlink).await;
+            self.refresh_prefixes().await;
         }
         if has("inbound") {
             self.node.handle_exposure(super::consent::exposure(&settings.inbound));

@@ -286,8 +286,8 @@ pub(super) async fn restore_host(state: &StateDirectory) {
 
 impl Driver {
     /// Updates the Node with the prefixes that this machine reaches without the mesh.
-    pub(super) async fn refresh_prefixes(&mut self, netlink: &Netlink) {
-        match netlink.reached_beside(self.host.name()).await {
+    pub(super) async fn refresh_prefixes(&mut self) {
+        match self.underlay.reached_beside(self.host.name()).await {
             Ok(reached) => {
                 self.exit.see_networks(&reached);
                 let mut networks = host_networks(reached, &self.node.claims().network);

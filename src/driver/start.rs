@@ -9,7 +9,7 @@ use overlay::state::{Contact, Network, StateFile};
 use overlay::{CommandError, Identity, choose_ipv4_range, choose_large_ipv4_range, found, found_open};
 use platform::paths::Paths;
 use platform::socket::Socket;
-use std::net::SocketAddr;
+use std::sync::Arc;
 use wire::handshake::Suite;
 use wire::{Admission, Invite, Name};
 
@@ -20,9 +20,10 @@ use super::state::{self, Loaded};
 use super::{Launch, LaunchParams, Progress, Source, consent, dns, enrol, paths_of, routes, worker};
 use crate::store::StateDirectory;
 use platform::multicast::Asker;
-use platform::netlink::{Netlink, Reached};
+use platform::netlink::Netlink;
 use platform::tun::{NAME_LENGTH_MAX, Tun};
 use platform::udp::{BindError, Udp};
+use platform::underlay::{Reached, Underlay};
 use platform::{clock, entropy, host};
 
 /// The first UDP port to try. A second network on the same machine gets another one.
@@ -37,6 +38,7 @@ pub(super) struct Started {
     pub(super) udp: Udp,
     pub(super) tun: Tun,
     pub(super) netlink: Netlink,
+    pub(super) underlay: Arc<dyn Underlay>,
     pub(super) socket: Socket,
     pub(super) settings: config::Settings,
     pub(super) source: Source,
@@ -60,10 +62,11 @@ pub(super) async fn start(params: LaunchParams, on_progress: &mut dyn FnMut(&Pro
     }
     let network_name = network_name(&params, loaded.as_ref(), invite.as_ref())?;
     let netlink = Netlink::open()?;
-    let mut udp = bind(&directory, params.settings.listen.port)?;
+    let underlay = platform::open_underlay()?;
+    let mut udp = bind(&*underlay, &directory, params.settings.listen.port)?;
     let queues = worker::queues(worker::count(params.settings.interface.workers));
     let tun = Tun::create(&interface_name(&params.settings, &network_name)?, queues)?;
-    let exit = Exit::start(&directory, &netlink, tun.name(), network_name.as_str()).await?;
+    let exit = Exit::start(&directory, &*underlay, tun.name(), network_name.as_str()).await?;
     let socket = paths.bind()?;
     let is_new = loaded.is_none() && invite.is_none();
     let mut loaded = match (loaded, invite) {
@@ -74,16 +77,16 @@ pub(super) async fn start(params: LaunchParams, on_progress: &mut dyn FnMut(&Pro
             loaded
         }
         (None, Some(invite)) => {
-            let reached = netlink.reached_beside(tun.name()).await?;
+            let reached = underlay.reached_beside(tun.name()).await?;
             let lan = match params.settings.lan.enabled {
-                true => Asker::new(&netlink.lan_interfaces().await?),
+                true => Asker::new(&underlay.lan_interfaces().await?),
                 false => Asker::default(),
             };
-            let local = netlink.local_addresses(tun.name()).await?;
+            let local = underlay.local_addresses(tun.name()).await?;
             let local = local.into_iter().map(|address| address.ip).collect();
             let may_move = params.settings.listen.port == 0;
             let dht = dht_settings(&params.settings, state::load_dht(&directory));
-            let dht = dht.map(|settings| DhtWay { settings, local, may_move });
+            let dht = dht.map(|settings| DhtWay { settings, underlay: underlay.clone(), local, may_move });
             let ways = Ways { udp: &udp, lan: &lan, tcp: params.settings.stream.enabled, dht };
             let (loaded, sockets) = join(&directory, &params, invite, ways, reached, on_progress).await?;
             if let Some(sockets) = sockets {
@@ -94,7 +97,7 @@ pub(super) async fn start(params: LaunchParams, on_progress: &mut dyn FnMut(&Pro
         }
         (None, None) => {
             on_progress(&Progress::Creating { network: network_name.to_string() });
-            create(&directory, &params, network_name, &netlink).await?
+            create(&directory, &params, network_name, &*underlay).await?
         }
     };
     state::count_start(&directory, &mut loaded.identity);
@@ -106,6 +109,7 @@ pub(super) async fn start(params: LaunchParams, on_progress: &mut dyn FnMut(&Pro
         udp,
         tun,
         netlink,
+        underlay,
         socket,
         settings: params.settings,
         source: params.source,
@@ -195,18 +199,18 @@ fn interface_name(settings: &config::Settings, network: &Name) -> Result<String>
 }
 
 /// Binds the sockets to the configured port, otherwise to the port of the last start, otherwise to a free one.
-fn bind(directory: &StateDirectory, configured: u16) -> Result<Udp> {
+fn bind(underlay: &dyn Underlay, directory: &StateDirectory, configured: u16) -> Result<Udp> {
     if configured != 0 {
-        return Ok(Udp::bind(configured)?);
+        return Ok(underlay.bind(configured)?);
     }
     let last = state::load_port(directory);
-    let udp = match Udp::bind(last.unwrap_or(PORT_FIRST)) {
+    let udp = match underlay.bind(last.unwrap_or(PORT_FIRST)) {
         Ok(udp) => udp,
         Err(error @ BindError::PortInUse { .. }) => {
             if last.is_some() {
                 tracing::warn!("{error}; using another port, which peers detect automatically");
             }
-            Udp::bind(0)?
+            underlay.bind(0)?
         }
         Err(error) => return Err(error.into()),
     };
@@ -243,7 +247,7 @@ async fn create(
     directory: &StateDirectory,
     params: &LaunchParams,
     network_name: Name,
-    netlink: &Netlink,
+    underlay: &dyn Underlay,
 ) -> Result<Loaded> {
     let is_open = matches!(params.launch, Launch::Open);
     let range = match params.settings.network.ipv4_range {
@@ -256,7 +260,7 @@ async fn create(
         None => {
             let [a, b, c, d, e, f, g, h, ..] = entropy::seed();
             let choose = if is_open { choose_large_ipv4_range } else { choose_ipv4_range };
-            choose(&netlink.routes().await?, u64::from_le_bytes([a, b, c, d, e, f, g, h]))?
+            choose(&underlay.routes().await?, u64::from_le_bytes([a, b, c, d, e, f, g, h]))?
         }
     };
     let (name, _) = node_name(params)?;
@@ -321,18 +325,4 @@ pub(super) fn quick_suites() -> Vec<Suite> {
     #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
     let aes = false;
     if aes { vec![Suite::Aes256Gcm, Suite::ChaCha20Poly1305] } else { vec![Suite::ChaCha20Poly1305] }
-}
-
-/// The candidates from `addresses.advertise`. Addresses that cannot be dialled are logged and ignored.
-pub(super) fn advertised(settings: &config::Settings) -> Vec<wire::Candidate> {
-    let candidate = |address: &SocketAddr| {
-        let candidate = wire::Candidate::new(*address);
-        if candidate.is_none() {
-            tracing::warn!(
-                "ignoring {address} in `addresses.advertise`: no machine can connect to this address"
-            );
-        }
-        candidate
-    };
-    settings.addresses.advertise.iter().filter_map(candidate).collect()
 }

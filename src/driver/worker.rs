@@ -16,6 +16,7 @@ mod inbound;
 mod outbound;
 mod pacing;
 mod ports;
+mod streamed;
 mod wires;
 mod worker_pool;
 
@@ -103,6 +104,7 @@ pub(super) struct Shared {
     pub(super) stun_budget: Mutex<Budget>,
     /// Limits the ICMP errors for other machines behind this one (RFC 4443 section 2.4 f).
     pub(super) report_budget: Mutex<Budget>,
+    to_worker: mpsc::SyncSender<ToWorker>,
     /// One for each worker, by its number.
     pub(super) wakes: Box<[Wake]>,
     pub(super) stop: AtomicBool,
@@ -116,6 +118,7 @@ impl Shared {
         udp: Udp,
         streams: Option<StreamSender>,
         guests: Arc<Guests>,
+        to_worker: mpsc::SyncSender<ToWorker>,
         settings: &config::Settings,
     ) -> io::Result<Self> {
         Ok(Self {
@@ -125,6 +128,7 @@ impl Shared {
             streams,
             too_long_reported: AtomicBool::new(false),
             guests,
+            to_worker,
             devices: Arc::new(Devices::new(count(settings.interface.workers).get())?),
             asks_stun: !settings.stun.servers.is_empty(),
             is_realtime: settings.interface.realtime,
@@ -135,6 +139,13 @@ impl Shared {
                 .collect::<io::Result<_>>()?,
             stop: AtomicBool::new(false),
         })
+    }
+
+    /// Queues a message for the first worker, which reads it after [`Shared::wake_first`]. A full queue counts as a drop.
+    pub(super) fn queue(&self, message: ToWorker) {
+        if self.to_worker.try_send(message).is_err() {
+            self.drops.count(DropReason::StagedFull);
+        }
     }
 
     /// Wakes the worker that receives the Node's messages.

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use platform::multicast::{Interface, Multicast, ReceivedBeacon};
+use platform::multicast::{Multicast, ReceivedBeacon};
 use platform::netlink::Netlink;
+use platform::underlay::{Interface, Underlay};
 
 use crate::namespace::{add_interface, alone_with_netlink, ip};
 

@@ -4,7 +4,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use platform::netlink::{Applied, Changes, DefaultGateway, Netlink, NetlinkError, Table};
+use platform::netlink::{Applied, Netlink, NetlinkError, Table};
+use platform::underlay::{DefaultGateway, NetworkChanges, Underlay};
 use rustix::thread::CapabilitySet;
 use tokio::time::timeout;
 
@@ -209,7 +210,7 @@ fn the_default_gateway_is_that_of_the_best_route() {
     });
 }
 
-async fn is_told(changes: &mut Changes) -> bool {
+async fn is_told(changes: &mut Box<dyn NetworkChanges>) -> bool {
     timeout(PATIENCE, changes.next()).await.is_ok_and(|told| told.is_ok())
 }
 

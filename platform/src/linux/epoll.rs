@@ -12,6 +12,8 @@ use std::time::Duration;
 use rustix::event::Timespec;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::io::Errno;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 use wire::SocketId;
 
 use super::udp::Family;
@@ -94,6 +96,16 @@ impl Epoll {
     /// Removes `source` from the set, if it is there.
     pub(super) fn remove(&self, source: impl AsFd) {
         let _absent = epoll::delete(&self.fd, source);
+    }
+
+    /// Waits in the current tokio runtime until a descriptor is ready. Cancel-safe.
+    pub(super) async fn readable(&self) -> io::Result<()> {
+        // Tokio reports only changes, so register a copy each time: that also reports data that is already waiting.
+        let copy = self.fd.try_clone()?;
+        // SAFETY: the `AsyncFd` owns the descriptor from here on.
+        #[expect(unsafe_code, reason = "tokio asks that the descriptor stays open while it is registered")]
+        let copy = unsafe { AsyncFd::register_with_interest(copy, Interest::READABLE) }?;
+        copy.readable().await.map(drop)
     }
 
     /// Sleeps until a descriptor is ready or `timeout` has passed, and calls `each` for every ready one. A signal

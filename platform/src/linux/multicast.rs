@@ -15,6 +15,7 @@ use tokio::io::ReadBuf;
 use tokio::net::UdpSocket;
 
 use super::mark::mark;
+use crate::underlay::Interface;
 
 /// The IPv4 group: of local scope (RFC 2365), with no other meaning.
 pub const GROUP_V4: Ipv4Addr = Ipv4Addr::new(239, 255, 104, 109);
@@ -28,15 +29,6 @@ pub const PORT: u16 = 41_819;
 pub const INTERFACES_MAX: usize = 32;
 /// Datagrams do not leave the local network.
 const TTL: u32 = 1;
-
-/// A network interface of the machine.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Interface {
-    /// The kernel's index of the interface.
-    pub index: u32,
-    /// The kernel's name of the interface.
-    pub name: String,
-}
 
 /// A datagram that arrived at the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -201,6 +201,15 @@ impl Udp {
         }
     }
 
+    /// Waits in the current tokio runtime until any of the sockets has a datagram. Cancel-safe. Each call takes
+    /// several system calls, so workers use [`super::poll::Poll`] instead.
+    ///
+    /// # Errors
+    /// When the process has no free descriptors, or the runtime is shutting down.
+    pub async fn readable(&self) -> io::Result<()> {
+        self.epoll.readable().await
+    }
+
     /// Receives one batch from a socket, and calls `each` with every datagram and its sender. Returns the number of
     /// datagrams, or 0 if the socket is empty or does not exist. A sender is never an IPv4-mapped IPv6 address.
     ///

@@ -9,15 +9,7 @@ use rtnetlink::packet_route::route::{
 };
 
 use super::{Netlink, NetlinkError, address_of};
-
-/// The router that receives this machine's IPv4 packets to the internet.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DefaultGateway {
-    /// The router's address in the local network.
-    pub gateway: Ipv4Addr,
-    /// The source address of our packets to the router.
-    pub local: Ipv4Addr,
-}
+use crate::underlay::DefaultGateway;
 
 /// The relevant attributes of a route.
 struct Route {
@@ -28,12 +20,8 @@ struct Route {
 }
 
 impl Netlink {
-    /// The gateway of the best IPv4 default route in the main table. `None` if there is no default route, or if the
-    /// best one has no gateway, as with a tunnel: then our traffic does not pass a router on the local network.
-    ///
-    /// # Errors
-    /// [`NetlinkError`].
-    pub async fn default_gateway(&self) -> Result<Option<DefaultGateway>, NetlinkError> {
+    /// See [`crate::underlay::Underlay::default_gateway`]. Reads the main table.
+    pub(super) async fn read_default_gateway(&self) -> Result<Option<DefaultGateway>, NetlinkError> {
         let routes = self.dump_routes()?;
         // If two routes have the same metric, the kernel uses the first, and so does `min_by_key`.
         let Some(route) = routes.iter().filter_map(default_route).min_by_key(|route| route.metric) else {

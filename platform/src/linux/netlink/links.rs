@@ -4,15 +4,11 @@ use futures_util::TryStreamExt;
 use rtnetlink::packet_route::link::{InfoKind, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
 
 use super::{Netlink, NetlinkError, failure};
-use crate::linux::multicast::Interface;
+use crate::underlay::Interface;
 
 impl Netlink {
-    /// The interfaces that are up and have neighbours that can receive multicast, ordered by index. Excludes
-    /// loopback, and tunnels, because the operator of the remote end would see the beacons.
-    ///
-    /// # Errors
-    /// [`NetlinkError`].
-    pub async fn lan_interfaces(&self) -> Result<Vec<Interface>, NetlinkError> {
+    /// See [`crate::underlay::Underlay::lan_interfaces`].
+    pub(super) async fn read_lan_interfaces(&self) -> Result<Vec<Interface>, NetlinkError> {
         let mut interfaces: Vec<_> = self.dump_links().await?.iter().filter_map(lan_interface).collect();
         interfaces.sort();
         Ok(interfaces)
@@ -28,9 +24,13 @@ fn lan_interface(link: &LinkMessage) -> Option<Interface> {
     if !link.header.flags.contains(LinkFlags::Up | LinkFlags::Multicast) || !has_neighbours(link) {
         return None;
     }
+    Some(Interface { index: link.header.index, name: name_of(link)?.to_owned() })
+}
+
+pub(super) fn name_of(link: &LinkMessage) -> Option<&str> {
     link.attributes.iter().find_map(|attribute| {
         let LinkAttribute::IfName(name) = attribute else { return None };
-        Some(Interface { index: link.header.index, name: name.clone() })
+        Some(name.as_str())
     })
 }
 

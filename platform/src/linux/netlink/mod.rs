@@ -10,11 +10,13 @@ mod links;
 mod reached;
 mod route_dump;
 mod rules;
+mod underlay;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
+use std::sync::{Mutex, PoisonError};
 
 use futures_util::TryStreamExt;
 use ipnet::IpNet;
@@ -28,32 +30,21 @@ use tokio::task::JoinHandle;
 pub use changes::Changes;
 use configure::is_ipv6_off;
 pub use configure::{Applied, Held};
-use links::has_neighbours;
+use links::{has_neighbours, name_of};
 use overlay::is_private;
 
 use crate::linux::mark::addresses_to_internet;
+use crate::underlay::LocalAddress;
 pub use diversion::{Table, everything};
-pub use gateway::DefaultGateway;
-pub use reached::Reached;
+pub use underlay::open_underlay;
 
 /// An open netlink socket.
 #[derive(Debug)]
 pub struct Netlink {
     handle: Handle,
     connection: JoinHandle<()>,
-    /// The socket for listing routes.
-    dumps: OwnedFd,
-}
-
-/// An address of this machine.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LocalAddress {
-    /// The address.
-    pub ip: IpAddr,
-    /// Whether the kernel probably uses this address as the source of its replies to datagrams that arrive there. For
-    /// further addresses of an interface, and for addresses on an interface without neighbours, it uses another
-    /// source.
-    pub is_answered_from: bool,
+    /// The socket for listing routes. It serves one request at a time.
+    dumps: Mutex<OwnedFd>,
 }
 
 /// The reason why a netlink request failed.
@@ -100,24 +91,11 @@ impl Netlink {
     pub fn open() -> Result<Self, NetlinkError> {
         let (connection, handle, _) = rtnetlink::new_connection().map_err(NetlinkError::Unavailable)?;
         let dumps = route_dump::open().map_err(NetlinkError::Unavailable)?;
-        Ok(Self { handle, connection: tokio::spawn(connection), dumps })
+        Ok(Self { handle, connection: tokio::spawn(connection), dumps: Mutex::new(dumps) })
     }
 
-    /// Subscribes to changes of addresses, links, routes and rules.
-    ///
-    /// # Errors
-    /// [`NetlinkError::Unavailable`].
-    pub fn changes(&self) -> Result<Changes, NetlinkError> {
-        Changes::of_routing().map_err(NetlinkError::Unavailable)
-    }
-
-    /// Every prefix that the machine has a route to or an address in, in all tables, sorted. A new network must not
-    /// overlap with them. Excludes default routes, loopback, link-local and multicast prefixes, and routes to the internet,
-    /// from which no network is chosen.
-    ///
-    /// # Errors
-    /// [`NetlinkError`].
-    pub async fn routes(&self) -> Result<Vec<IpNet>, NetlinkError> {
+    /// See [`crate::underlay::Underlay::routes`]. Reads all tables.
+    async fn read_prefixes(&self) -> Result<Vec<IpNet>, NetlinkError> {
         let mut prefixes = BTreeSet::new();
         for route in self.dump_routes()?.iter().filter(|route| !is_cached(route)) {
             if !matches!(route.header.kind, RouteType::Broadcast | RouteType::Anycast | RouteType::Multicast)
@@ -129,21 +107,11 @@ impl Netlink {
         Ok(prefixes.into_iter().filter(is_choosable).collect())
     }
 
-    /// The addresses at which other machines may dial this one: usable, of global scope, and on interfaces that are
-    /// up, except for our own interface `except` and those of other meshes. The addresses that this machine uses towards the internet come
-    /// first, because there may be dozens of container networks.
-    ///
-    /// # Errors
-    /// [`NetlinkError`].
-    pub async fn local_addresses(&self, except: &str) -> Result<Vec<LocalAddress>, NetlinkError> {
-        let excluded = match self.index(except).await {
-            Ok(index) => Some(index),
-            Err(NetlinkError::NoInterface { .. }) => None,
-            Err(error) => return Err(error),
-        };
+    /// See [`crate::underlay::Underlay::local_addresses`].
+    async fn read_local_addresses(&self, except: &str) -> Result<Vec<LocalAddress>, NetlinkError> {
         let is_wanted = |link: &&LinkMessage| {
             link.header.flags.contains(LinkFlags::Up)
-                && Some(link.header.index) != excluded
+                && name_of(link) != Some(except)
                 && !reached::is_mesh(link)
         };
         let links = self.dump_links().await?;
@@ -191,9 +159,10 @@ impl Netlink {
     fn dump_routes(&self) -> Result<Vec<RouteMessage>, NetlinkError> {
         let v4 = RouteMessageBuilder::<std::net::Ipv4Addr>::new().build();
         let v6 = RouteMessageBuilder::<std::net::Ipv6Addr>::new().build();
+        let socket = self.dumps.lock().unwrap_or_else(PoisonError::into_inner);
         let mut routes = Vec::new();
         for family in [v4, v6] {
-            let part: Vec<_> = match route_dump::dump(&self.dumps, family) {
+            let part: Vec<_> = match route_dump::dump(&socket, family) {
                 Ok(part) => part,
                 // A kernel without IPv6 has no IPv6 routes.
                 Err(error)

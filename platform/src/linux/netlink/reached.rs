@@ -12,10 +12,11 @@ use rtnetlink::packet_route::link::{LinkAttribute, LinkMessage};
 use rtnetlink::packet_route::route::{RouteMessage, RouteType};
 
 use super::diversion::{output_of, table_of};
-use super::links::{has_neighbours, is_tun};
+use super::links::{has_neighbours, is_tun, name_of};
 use super::{
     Netlink, NetlinkError, address_of, destination, failure, is_cached, is_choosable, prefix_of_address,
 };
+use crate::underlay::Reached;
 
 /// The alias of a mesh interface, and that of a public member's.
 const ALIAS: &str = "hopmesh";
@@ -26,28 +27,6 @@ const NAME_START: &str = "hm-";
 const TABLE_START: [u8; 2] = *b"HM";
 /// Minimum prefix length of a network, for IPv4 and IPv6. Other VPNs use shorter prefixes to capture all traffic.
 const NETWORK_LENGTH_MIN: [u8; 2] = [8, 16];
-
-/// The networks that this machine reaches through interfaces other than ours. All lists are sorted.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Reached {
-    /// All prefixes that have a route.
-    pub routes: Vec<IpNet>,
-    /// Networks in which the machine has an address, or which it reaches through a tunnel. A DHCP server can add
-    /// routes, but none of these.
-    pub attached: Vec<IpNet>,
-    /// Prefixes that a mesh holds, even without a usable route, each after the number of its table. That may be ours.
-    pub held: Vec<(u32, IpNet)>,
-    /// Those of them that belong to no mesh, and the address of the default gateway.
-    pub local: Vec<IpNet>,
-    /// Networks with a route that belongs to no mesh.
-    pub routed: Vec<IpNet>,
-    /// The address of the IPv4 default gateway, if there is one.
-    pub gateways: Vec<IpNet>,
-    /// The machine's addresses in other meshes.
-    pub mesh_addresses: Vec<IpAddr>,
-    /// The addresses of our interface.
-    pub own_addresses: Vec<IpAddr>,
-}
 
 /// How the addresses and routes of an interface count for a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,16 +54,13 @@ impl Netlink {
         labelled.map_err(|error| failure(format!("setting the alias of {interface}"), error))
     }
 
-    /// The networks that this machine reaches through interfaces other than `interface`.
-    ///
-    /// # Errors
-    /// [`NetlinkError`].
-    pub async fn reached_beside(&self, interface: &str) -> Result<Reached, NetlinkError> {
-        let own = self.link(interface).await?;
+    /// See [`crate::underlay::Underlay::reached_beside`].
+    pub(super) async fn read_reached(&self, interface: &str) -> Result<Reached, NetlinkError> {
         let links = self.dump_links().await?;
+        let own = links.iter().find(|link| name_of(link) == Some(interface));
         let standing_of = |index: Option<u32>| {
             let link = links.iter().find(|link| Some(link.header.index) == index);
-            link.map_or(Standing::Lan, |link| standing(link, &own))
+            link.map_or(Standing::Lan, |link| standing(link, own))
         };
         let mut reached = Reached::default();
         let routes: Vec<RouteMessage> = self.dump_routes()?.into_iter().filter(|it| !is_cached(it)).collect();
@@ -105,7 +81,7 @@ impl Netlink {
         };
         let ignored = routes.iter().filter(counts_not).map(table_of).collect();
         reached.held = held(&routes, &ignored);
-        let gateway = self.default_gateway().await?.map(|found| IpAddr::from(found.gateway));
+        let gateway = self.read_default_gateway().await?.map(|found| IpAddr::from(found.gateway));
         reached.local.extend(gateway.map(IpNet::from));
         reached.gateways.extend(gateway.map(IpNet::from));
         Ok(reached.sorted())
@@ -175,13 +151,14 @@ fn held(routes: &[RouteMessage], ignored_tables: &BTreeSet<u32>) -> Vec<(u32, Ip
     of_kind(RouteType::Unreachable).filter(is_whole).collect()
 }
 
-fn standing(link: &LinkMessage, own: &LinkMessage) -> Standing {
-    let is_earlier = link.header.index < own.header.index;
-    if link.header.index == own.header.index {
+fn standing(link: &LinkMessage, own: Option<&LinkMessage>) -> Standing {
+    let is_later_public_member =
+        |own: &LinkMessage| has_alias(own, PUBLIC_ALIAS) && link.header.index < own.header.index;
+    if own.is_some_and(|own| own.header.index == link.header.index) {
         Standing::Own
     } else if !is_mesh(link) {
         if has_neighbours(link) { Standing::Lan } else { Standing::Tunnel }
-    } else if !has_alias(link, PUBLIC_ALIAS) || (has_alias(own, PUBLIC_ALIAS) && is_earlier) {
+    } else if !has_alias(link, PUBLIC_ALIAS) || own.is_some_and(is_later_public_member) {
         Standing::Mesh
     } else {
         Standing::YieldingMesh
@@ -190,11 +167,9 @@ fn standing(link: &LinkMessage, own: &LinkMessage) -> Standing {
 
 /// Whether this is the interface of a Hopmesh network.
 pub(super) fn is_mesh(link: &LinkMessage) -> bool {
-    let is_named =
-        |it: &LinkAttribute| matches!(it, LinkAttribute::IfName(name) if name.starts_with(NAME_START));
     has_alias(link, ALIAS)
         || has_alias(link, PUBLIC_ALIAS)
-        || (is_tun(link) && link.attributes.iter().any(is_named))
+        || (is_tun(link) && name_of(link).is_some_and(|name| name.starts_with(NAME_START)))
 }
 
 fn has_alias(link: &LinkMessage, alias: &str) -> bool {

@@ -1,0 +1,110 @@
+//! The network below the mesh: the machine's own addresses, links and routes, and the sockets that use them.
+//!
+//! An [`Underlay`] never changes the machine, and needs no privileges.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+use std::pin::Pin;
+
+use ipnet::IpNet;
+
+use crate::udp::{BindError, Udp};
+
+/// The pending answer to a query. The text of an error names the failed action.
+pub type Query<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
+
+/// Opens UDP sockets, and reports how the machine is connected. [`crate::open_underlay`] returns the one of this system.
+///
+/// `interface` is the name of the node's own device. The system need not have such an interface.
+pub trait Underlay: Send + Sync {
+    /// Opens the node's sockets on `port` of every address; 0 selects a free port. Their datagrams bypass the routes
+    /// of the mesh.
+    ///
+    /// # Errors
+    /// [`BindError`].
+    fn bind(&self, port: u16) -> Result<Udp, BindError>;
+
+    /// The addresses at which other machines may dial this one: usable, of global scope, and on interfaces that are
+    /// up, except for `interface` and those of other meshes. The addresses that this machine uses towards the internet
+    /// come first, because there may be dozens of container networks.
+    fn local_addresses<'a>(&'a self, interface: &'a str) -> Query<'a, Vec<LocalAddress>>;
+
+    /// The interfaces that are up and have neighbours that can receive multicast, ordered by index. Excludes
+    /// loopback, and tunnels, because the operator of the remote end would see the beacons.
+    fn lan_interfaces(&self) -> Query<'_, Vec<Interface>>;
+
+    /// Every prefix that the machine has a route to or an address in, sorted. A new network must not overlap with
+    /// them. Excludes default routes, loopback, link-local and multicast prefixes, and routes to the internet, from
+    /// which no network is chosen.
+    fn routes(&self) -> Query<'_, Vec<IpNet>>;
+
+    /// The networks that this machine reaches through interfaces other than `interface`.
+    fn reached_beside<'a>(&'a self, interface: &'a str) -> Query<'a, Reached>;
+
+    /// The gateway of the best IPv4 default route. `None` if there is no default route, or if the best one has no
+    /// gateway, as with a tunnel: then our traffic does not pass a router on the local network.
+    fn default_gateway(&self) -> Query<'_, Option<DefaultGateway>>;
+
+    /// Subscribes to changes of addresses, links and routes. Must be called in a tokio runtime.
+    ///
+    /// # Errors
+    /// If the system cannot report them.
+    fn changes(&self) -> io::Result<Box<dyn NetworkChanges>>;
+}
+
+/// A subscription to changes of the machine's network. It does not say what has changed: query the [`Underlay`] again.
+pub trait NetworkChanges: Send + Sync {
+    /// Waits for the next change. A burst of changes counts as one. Cancel-safe.
+    fn next(&mut self) -> Query<'_, ()>;
+}
+
+/// An address of this machine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LocalAddress {
+    /// The address.
+    pub ip: IpAddr,
+    /// Whether the kernel probably uses this address as the source of its replies to datagrams that arrive there. For
+    /// further addresses of an interface, and for addresses on an interface without neighbours, it uses another
+    /// source.
+    pub is_answered_from: bool,
+}
+
+/// A network interface of the machine.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Interface {
+    /// The kernel's index of the interface.
+    pub index: u32,
+    /// The kernel's name of the interface.
+    pub name: String,
+}
+
+/// The router that receives this machine's IPv4 packets to the internet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DefaultGateway {
+    /// The router's address in the local network.
+    pub gateway: Ipv4Addr,
+    /// The source address of our packets to the router.
+    pub local: Ipv4Addr,
+}
+
+/// The networks that this machine reaches through interfaces other than ours. All lists are sorted.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Reached {
+    /// All prefixes that have a route.
+    pub routes: Vec<IpNet>,
+    /// Networks in which the machine has an address, or which it reaches through a tunnel. A DHCP server can add
+    /// routes, but none of these.
+    pub attached: Vec<IpNet>,
+    /// Prefixes that a mesh holds, even without a usable route, each after the number of its table. That may be ours.
+    pub held: Vec<(u32, IpNet)>,
+    /// Those of them that belong to no mesh, and the address of the default gateway.
+    pub local: Vec<IpNet>,
+    /// Networks with a route that belongs to no mesh.
+    pub routed: Vec<IpNet>,
+    /// The address of the IPv4 default gateway, if there is one.
+    pub gateways: Vec<IpNet>,
+    /// The machine's addresses in other meshes.
+    pub mesh_addresses: Vec<IpAddr>,
+    /// The addresses of our interface.
+    pub own_addresses: Vec<IpAddr>,
+}

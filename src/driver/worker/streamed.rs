@@ -1,0 +1,44 @@
+//! Datagrams that arrive over TCP. The control thread runs the fast path for them, and the first worker writes their
+//! packets.
+
+use overlay::fastpath::{Inbound, SlowInput, inbound};
+use overlay::{DropReason, Remote};
+
+use super::{Shared, ToWorker};
+
+impl Shared {
+    /// Processes a datagram as a worker does for UDP. Returns the input for the Node, if there is one.
+    pub(in crate::driver) fn receive_streamed(
+        &self,
+        remote: Remote,
+        mut bytes: Vec<u8>,
+    ) -> Option<(SlowInput, Remote)> {
+        let (packet, notice) = match inbound(&self.tables.load_full(), &mut bytes, remote) {
+            Inbound::Packet(opened, notice) => (Some((opened, bytes)), notice),
+            Inbound::Fragment(packet, notice) => (packet, notice),
+            Inbound::Slow(input, remote) => return Some((input, remote)),
+            Inbound::Forward(to, notice) => {
+                self.send(to, &bytes);
+                return notice.map(|notice| (notice, remote));
+            }
+            Inbound::Answer(bytes) => {
+                self.send(remote, &bytes);
+                return None;
+            }
+            // Guests use only UDP.
+            Inbound::WireGuard => {
+                self.drops.count(DropReason::Guest);
+                return None;
+            }
+            Inbound::Drop(reason) => {
+                self.drops.count(reason);
+                return None;
+            }
+        };
+        if let Some((opened, bytes)) = packet {
+            self.queue(ToWorker::Received(opened, bytes));
+            self.wake_first();
+        }
+        notice
+    }
+}
