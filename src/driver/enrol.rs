@@ -4,6 +4,7 @@ mod rendezvous;
 
 pub(super) use rendezvous::DhtWay;
 
+use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -11,12 +12,12 @@ use anyhow::{Result, bail};
 use overlay::limits::{JOINER_DHT_AFTER, JOINER_STREAM_AFTER, STREAM_PORT};
 use overlay::state::{Contact, Network};
 use overlay::{Identity, JoinOutput, Joiner, Remote};
+use tokio::time::sleep_until;
 use wire::{Invite, Name};
 
 use super::progress::{Progress, Steps};
 use crate::stream::{StreamEvent, Streams};
 use platform::multicast::Asker;
-use platform::poll::{Poll, Wake};
 use platform::udp::{Family, ReceiveBuffers, SocketId, TEST, Udp};
 use platform::{clock, entropy};
 use rendezvous::Rendezvous;
@@ -24,9 +25,8 @@ use rendezvous::Rendezvous;
 /// Minimum sleep, so that a deadline that has just passed does not cause a busy loop.
 const SLEEP_MIN: Duration = Duration::from_millis(1);
 
-/// Polling interval while streams, the LAN or the DHT are in use, because the loop cannot wait for all sockets at
-/// once.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+/// Interval at which the sockets for the LAN are read. They cannot end a wait.
+const LAN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The ways to reach the issuer.
 pub(super) struct Ways<'a> {
@@ -62,7 +62,7 @@ pub(super) async fn enrol(
     identity: Identity,
     name: Name,
     name_is_firm: bool,
-    on_progress: &mut dyn FnMut(&Progress),
+    on_progress: impl FnMut(&Progress),
 ) -> Result<Joined> {
     let is_lost = invite.addresses.is_empty() && lan.is_empty();
     if is_lost && dht.is_none() {
@@ -70,8 +70,6 @@ pub(super) async fn enrol(
             "the invite contains no address of the machine that created it: connect that machine to a network, and create a new invite there"
         );
     }
-    let wake = Wake::new()?;
-    let mut poll = Poll::new(None, udp, &wake)?;
     let mut buffers = ReceiveBuffers::new();
     let mut steps = Steps::new(on_progress, clock::now());
     let mut tcp = Tcp {
@@ -106,14 +104,17 @@ pub(super) async fn enrol(
             }
             JoinOutput::Failed(error) => return Err(error.into()),
             JoinOutput::Wait(until) => {
-                let timeout = until.saturating_duration_since(clock::now()).max(SLEEP_MIN);
-                let timeout = tcp.take(&mut joiner, timeout).await;
-                let mut timeout = rendezvous.take(&mut joiner, udp, &mut buffers, &mut steps, timeout).await;
-                if !lan.is_empty() && joiner.answered_by().is_none() {
-                    timeout = timeout.min(LOOK_INTERVAL);
+                if joiner.answered_by().is_none() {
+                    tcp.dial_if_due(clock::now());
+                    if rendezvous.begin_if_due(&mut joiner, udp, clock::now()) {
+                        steps.asking_dht();
+                        continue;
+                    }
                 }
-                let _ready = poll.wait(Some(timeout))?;
-                receive(&mut joiner, udp, lan, &mut buffers);
+                wait(&mut joiner, udp, lan, &mut tcp, &mut rendezvous, until).await?;
+                rendezvous.receive(&mut joiner, &mut buffers);
+                receive_udp(&mut joiner, udp, SocketId::MAIN, &mut buffers);
+                receive_lan(&mut joiner, lan);
                 by_tcp |= matches!(joiner.answered_by(), Some(Remote::Stream(_)));
                 match joiner.answered_by().and_then(|remote| remote.address()) {
                     Some(address) => steps.answered(address),
@@ -124,17 +125,49 @@ pub(super) async fn enrol(
     }
 }
 
-/// Passes all waiting datagrams to the joiner.
-fn receive(joiner: &mut Joiner, udp: &Udp, lan: &Asker, buffers: &mut ReceiveBuffers) {
+/// Waits until a datagram may have arrived, a stream or the DHT has an event for the joiner, or something is due.
+async fn wait(
+    joiner: &mut Joiner,
+    udp: &Udp,
+    lan: &Asker,
+    tcp: &mut Tcp,
+    rendezvous: &mut Rendezvous,
+    mut deadline: Instant,
+) -> io::Result<()> {
+    let now = clock::now();
+    if joiner.answered_by().is_none() {
+        let lan_at = (!lan.is_empty()).then(|| now + LAN_POLL_INTERVAL);
+        deadline =
+            [tcp.dial_at, rendezvous.begin_at(), lan_at].into_iter().flatten().fold(deadline, Ord::min);
+    }
+    tokio::select! {
+        readable = udp.readable() => readable?,
+        event = tcp.next() => handle_stream_event(joiner, event),
+        event = rendezvous.next() => {
+            if let Some(event) = event? {
+                joiner.handle_dht(event, clock::now());
+            }
+        }
+        () = sleep_until(deadline.max(now + SLEEP_MIN).into()) => {}
+    }
+    Ok(())
+}
+
+/// Passes the datagrams that wait at `udp` to the joiner, which knows these sockets as `socket`.
+fn receive_udp(joiner: &mut Joiner, udp: &Udp, socket: SocketId, buffers: &mut ReceiveBuffers) {
     for family in [Family::V4, Family::V6] {
-        let take = |from: SocketAddr, datagram: &mut [u8]| {
-            joiner.handle_datagram(datagram, from.into(), clock::now());
+        let take = |address: SocketAddr, datagram: &mut [u8]| {
+            joiner.handle_datagram(datagram, Remote::Udp { socket, address }, clock::now());
         };
         // Sockets report ICMP errors for earlier datagrams. The next read continues.
         let _received = udp.receive(SocketId::MAIN, family, buffers, take);
         // A joiner expects nothing on this socket, but unread datagrams would end every sleep at once.
         let _stray = udp.receive(TEST, family, buffers, |_, _| {});
     }
+}
+
+/// Passes the answers from the LAN to the joiner.
+fn receive_lan(joiner: &mut Joiner, lan: &Asker) {
     let mut buffer = [0; wire::datagram::SLOW_LENGTH_MAX];
     while let Some((length, from)) = lan.receive(&mut buffer) {
         joiner.handle_datagram(&buffer[..length], from.into(), clock::now());
@@ -168,30 +201,32 @@ impl Tcp {
         }
     }
 
-    /// Dials when it is time and handles stream events. Returns how long the UDP sockets may sleep.
-    async fn take(&mut self, joiner: &mut Joiner, timeout: Duration) -> Duration {
-        let now = clock::now();
-        if joiner.answered_by().is_none() && self.dial_at.take_if(|at| now >= *at).is_some() {
+    fn dial_if_due(&mut self, now: Instant) {
+        if self.dial_at.take_if(|at| now >= *at).is_some() {
             let streams = Streams::new(None);
             for address in &self.to {
                 let _full = streams.dial(*address);
             }
             self.streams = Some(streams);
         }
-        let Some(streams) = &mut self.streams else {
-            let left = self.dial_at.map(|at| at.saturating_duration_since(now).max(SLEEP_MIN));
-            return left.map_or(timeout, |left| timeout.min(left));
-        };
-        match tokio::time::timeout(timeout.min(LOOK_INTERVAL), streams.next_event()).await {
-            Ok(StreamEvent::Opened { number, .. }) => {
-                joiner.handle_stream(Remote::Stream(number), clock::now())
-            }
-            Ok(StreamEvent::Datagram { number, bytes }) => {
-                joiner.handle_datagram(&bytes, Remote::Stream(number), clock::now());
-            }
-            Ok(StreamEvent::Closed { .. }) | Err(_) => {}
+    }
+
+    /// Waits for the next event of a stream. Cancel-safe.
+    async fn next(&mut self) -> StreamEvent {
+        match &mut self.streams {
+            Some(streams) => streams.next_event().await,
+            None => std::future::pending().await,
         }
-        Duration::ZERO
+    }
+}
+
+fn handle_stream_event(joiner: &mut Joiner, event: StreamEvent) {
+    match event {
+        StreamEvent::Opened { number, .. } => joiner.handle_stream(Remote::Stream(number), clock::now()),
+        StreamEvent::Datagram { number, bytes } => {
+            joiner.handle_datagram(&bytes, Remote::Stream(number), clock::now())
+        }
+        StreamEvent::Closed { .. } => {}
     }
 }
 

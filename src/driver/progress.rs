@@ -61,8 +61,8 @@ impl fmt::Display for Progress {
 }
 
 /// Reports the steps of one enrolment, each only once.
-pub(super) struct Steps<'a> {
-    report: &'a mut dyn FnMut(&Progress),
+pub(super) struct Steps<F> {
+    report: F,
     asked: BTreeSet<SocketAddr>,
     has_answer: bool,
     on_lan: bool,
@@ -71,8 +71,8 @@ pub(super) struct Steps<'a> {
     next: Instant,
 }
 
-impl<'a> Steps<'a> {
-    pub(super) fn new(report: &'a mut dyn FnMut(&Progress), now: Instant) -> Self {
+impl<F: FnMut(&Progress)> Steps<F> {
+    pub(super) fn new(report: F, now: Instant) -> Self {
         let next = now + STILL_WAITING_INTERVAL;
         Self {
             report,

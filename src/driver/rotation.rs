@@ -8,7 +8,9 @@
 //!
 //! After a crash, either the old node starts and repeats the request for the same new keys, or the new node starts.
 
-use anyhow::{Context, Result, anyhow};
+use std::sync::Arc;
+
+use anyhow::{Result, anyhow};
 use overlay::{Identity, JoinError};
 use tokio::sync::oneshot;
 use wire::{Invite, Name};
@@ -20,7 +22,7 @@ use super::lifecycle::Shutdown;
 use super::refusal::{CallError, CallErrorKind, refusal};
 use super::state::{self, Rotation};
 use platform::multicast::Asker;
-use platform::udp::Udp;
+use platform::underlay::Underlay;
 use platform::{clock, entropy};
 
 /// A request for new keys that an admin has not answered yet.
@@ -90,18 +92,17 @@ impl Driver {
     }
 
     fn ask_admin(&mut self, invite: Invite, next: Identity, reply: Option<ReplySender<api::RotateKeyReply>>) {
-        let (sender, outcome) = oneshot::channel();
-        let (identity, name, tcp) = (next.clone(), self.own().name, self.reload.may_stream());
-        // The sockets of a joiner block the thread, which must not be the control thread.
-        let asked = std::thread::Builder::new().name("rotation".to_owned()).spawn(move || {
-            // The daemon may have stopped. The next start repeats the request.
-            let _gone = sender.send(ask(invite, identity, name, tcp));
+        let (mut sender, outcome) = oneshot::channel();
+        let asking =
+            ask(self.underlay.clone(), invite, next.clone(), self.own().name, self.reload.may_stream());
+        tokio::spawn(async move {
+            // If the node stops before the answer, its next start repeats the request.
+            tokio::select! {
+                outcome = asking => drop(sender.send(outcome)),
+                () = sender.closed() => {}
+            }
         });
-        match (asked, reply) {
-            (Ok(_thread), reply) => self.pending.start_rotation(PendingRotation { next, outcome, reply }),
-            (Err(error), Some(reply)) => drop(reply.send(Err(unwritten(error)))),
-            (Err(error), None) => tracing::warn!("cannot replace the keys: {error}"),
-        }
+        self.pending.start_rotation(PendingRotation { next, outcome, reply });
     }
 
     /// Handles the admin's answer.
@@ -142,15 +143,16 @@ impl Driver {
     }
 }
 
-fn ask(invite: Invite, identity: Identity, name: Name, tcp: bool) -> Result<Joined> {
-    let runtime = super::runtime().context("cannot contact the admin")?;
-    let outcome = runtime.block_on(async {
-        let udp = Udp::bind(0)?;
-        let ways = Ways { udp: &udp, lan: &Asker::default(), tcp, dht: None };
-        enrol::enrol(ways, invite, identity, name, false, &mut |_| {}).await
-    });
-    runtime.shutdown_background();
-    outcome
+async fn ask(
+    underlay: Arc<dyn Underlay>,
+    invite: Invite,
+    identity: Identity,
+    name: Name,
+    tcp: bool,
+) -> Result<Joined> {
+    let udp = underlay.bind(0)?;
+    let ways = Ways { udp: &udp, lan: &Asker::default(), tcp, dht: None };
+    enrol::enrol(ways, invite, identity, name, false, |_| {}).await
 }
 
 fn rotated(next: &Identity, has_root_key: bool) -> api::RotateKeyReply {

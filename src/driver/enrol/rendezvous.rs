@@ -4,18 +4,20 @@
 //! invite's addresses may have made the issuer's NAT block the old ones. If the issuer answers on the new sockets,
 //! the node keeps them.
 
-use std::net::{IpAddr, SocketAddr};
-use std::time::{Duration, Instant};
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Instant;
 
-use overlay::{DhtRequest, Joiner, Remote, RendezvousParams, SocketId};
+use overlay::{DhtEvent, DhtRequest, Joiner, Remote, RendezvousParams, SocketId};
 use wire::Candidate;
 
-use super::{LOOK_INTERVAL, SLEEP_MIN};
+use super::receive_udp;
 use crate::discovery::dht::{self, Dht};
 use crate::driver::discovery::dht_event;
-use crate::driver::progress::Steps;
 use platform::clock;
-use platform::udp::{Family, ReceiveBuffers, Udp};
+use platform::udp::{ReceiveBuffers, Udp};
+use platform::underlay::Underlay;
 
 /// The joiner's id for the new sockets.
 const FRESH: SocketId = SocketId(2);
@@ -24,6 +26,8 @@ const FRESH: SocketId = SocketId(2);
 pub(in crate::driver) struct DhtWay {
     /// Settings of the DHT client.
     pub(in crate::driver) settings: dht::Settings,
+    /// Opens the new sockets.
+    pub(in crate::driver) underlay: Arc<dyn Underlay>,
     /// The machine's own addresses.
     pub(in crate::driver) local: Vec<IpAddr>,
     /// Whether the node may change its UDP port.
@@ -64,40 +68,36 @@ impl Rendezvous {
         }
     }
 
-    /// Starts when it is time and handles received messages. Returns how long the other sockets may sleep.
-    pub(super) async fn take(
-        &mut self,
-        joiner: &mut Joiner,
-        udp: &Udp,
-        buffers: &mut ReceiveBuffers,
-        steps: &mut Steps<'_>,
-        timeout: Duration,
-    ) -> Duration {
-        let now = clock::now();
-        if joiner.answered_by().is_none()
-            && now >= self.begin_at
-            && let Some(way) = self.way.take()
-        {
-            steps.asking_dht();
-            self.running = Some(begin(way, joiner, udp));
+    /// When to begin; `None` if the DHT is not used or is already running.
+    pub(super) fn begin_at(&self) -> Option<Instant> {
+        self.way.as_ref().map(|_| self.begin_at)
+    }
+
+    /// Begins if it is time. Returns whether it has begun with this call.
+    pub(super) fn begin_if_due(&mut self, joiner: &mut Joiner, udp: &Udp, now: Instant) -> bool {
+        let Some(way) = self.way.take_if(|_| now >= self.begin_at) else { return false };
+        self.running = Some(begin(way, joiner, udp));
+        true
+    }
+
+    /// Waits for an event of the DHT client or a datagram at the new sockets. Returns the event if the joiner needs it.
+    /// Cancel-safe.
+    pub(super) async fn next(&mut self) -> io::Result<Option<DhtEvent>> {
+        match &mut self.running {
+            None => std::future::pending().await,
+            Some(Running { dht, fresh: None }) => Ok(dht_event(dht.next().await)),
+            Some(Running { dht, fresh: Some(fresh) }) => tokio::select! {
+                event = dht.next() => Ok(dht_event(event)),
+                readable = fresh.readable() => readable.map(|()| None),
+            },
         }
-        let Some(Running { dht, fresh }) = &mut self.running else {
-            let left = self.begin_at.saturating_duration_since(now).max(SLEEP_MIN);
-            return if self.way.is_some() { timeout.min(left) } else { timeout };
-        };
-        if let Ok(event) = tokio::time::timeout(timeout.min(LOOK_INTERVAL), dht.next()).await
-            && let Some(event) = dht_event(event)
-        {
-            joiner.handle_dht(event, clock::now());
+    }
+
+    /// Passes the datagrams that wait at the new sockets to the joiner.
+    pub(super) fn receive(&self, joiner: &mut Joiner, buffers: &mut ReceiveBuffers) {
+        if let Some(Running { fresh: Some(fresh), .. }) = &self.running {
+            receive_udp(joiner, fresh, FRESH, buffers);
         }
-        for family in [Family::V4, Family::V6] {
-            let take = |address: SocketAddr, datagram: &mut [u8]| {
-                let remote = Remote::Udp { socket: FRESH, address };
-                joiner.handle_datagram(datagram, remote, clock::now());
-            };
-            let _received = fresh.as_ref().map(|fresh| fresh.receive(SocketId::MAIN, family, buffers, take));
-        }
-        Duration::ZERO
     }
 
     /// The new sockets, if the issuer answered on them.
@@ -107,7 +107,7 @@ impl Rendezvous {
 }
 
 fn begin(way: DhtWay, joiner: &mut Joiner, udp: &Udp) -> Running {
-    let fresh = way.may_move.then(|| Udp::bind(0).ok()).flatten();
+    let fresh = way.may_move.then(|| way.underlay.bind(0).ok()).flatten();
     let (socket, port) = match &fresh {
         Some(fresh) => (FRESH, fresh.port()),
         None => (SocketId::MAIN, udp.port()),

@@ -149,11 +149,10 @@ fn a_joiner_reports_the_contacted_and_the_answering_nodes() {
     let mut told = vec![];
     let ways = Ways { udp: &udp, lan: &Asker::default(), tcp: false, dht: None };
     let identity = Identity::generate([7; 32]);
-    let Joined { network, contacts, .. } =
-        block_on(enrol(ways, invite, identity, name("b"), true, &mut |step| {
-            told.push(step.clone());
-        }))
-        .unwrap();
+    let Joined { network, contacts, .. } = block_on(enrol(ways, invite, identity, name("b"), true, |step| {
+        told.push(step.clone());
+    }))
+    .unwrap();
     assert_eq!((network.name, contacts[0].node), (name("home"), issuer.invite.issuer));
     // A busy machine may be slow enough to report this.
     told.retain(|step| !matches!(step, Progress::StillWaiting { .. }));
@@ -176,9 +175,27 @@ fn an_invite_without_addresses_says_what_to_do() {
     let mut told = 0;
     let identity = Identity::generate([7; 32]);
     let ways = Ways { udp: &udp, lan: &Asker::default(), tcp: false, dht: None };
-    let Err(error) = block_on(enrol(ways, invite, identity, name("b"), true, &mut |_| told += 1)) else {
+    let Err(error) = block_on(enrol(ways, invite, identity, name("b"), true, |_| told += 1)) else {
         panic!("joined by nobody")
     };
     assert!(error.to_string().contains("contains no address"), "{error}");
     assert_eq!(told, 0);
+}
+
+#[test]
+fn a_joiner_does_not_block_other_tasks_of_its_runtime() {
+    let issuer = Issuer::new();
+    let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let mut invite = issuer.invite.clone();
+    invite.addresses = vec![Candidate::new(silent.local_addr().unwrap()).unwrap()];
+    block_on(async {
+        let joining = tokio::spawn(async {
+            let udp = Udp::bind(0).unwrap();
+            let ways = Ways { udp: &udp, lan: &Asker::default(), tcp: false, dht: None };
+            enrol(ways, invite, Identity::generate([7; 32]), name("b"), true, |_| {}).await.is_ok()
+        });
+        silent.set_nonblocking(true).unwrap();
+        tokio::net::UdpSocket::from_std(silent).unwrap().readable().await.unwrap();
+        assert!(!joining.is_finished(), "the joiner kept the thread until it gave up");
+    });
 }
