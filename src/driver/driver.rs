@@ -375,7 +375,7 @@ impl Driver {
     }
 
     /// Does what is due at regular intervals.
-    async fn handle_wall_clock(&mut self, netlink: &Netlink) {
+    async fn handle_wall_clock(&mut self) {
         self.node.handle_wall_clock(clock::unix_s(), clock::now());
         self.notice_suspension();
         self.files.catch_up();
@@ -446,7 +446,7 @@ impl Driver {
                 }
                 outcome = self.pending.rotation_answer() => self.finish_rotation(outcome),
                 verdict = self.services.next_verdict() => self.take_verdict(&verdict),
-                _ = wall_clock.tick() => self.handle_wall_clock(netlink).await,
+                _ = wall_clock.tick() => self.handle_wall_clock().await,
                 () = beat(heartbeat) => self.notify_supervisor(Notifier::tick),
                 () = timer.sleep_until(deadline) => self.drain_outputs(),
                 _ = interrupt.recv() => self.end(Shutdown::Down, None),

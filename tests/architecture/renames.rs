@@ -1,4 +1,4 @@
-//! Checks that only `sdk::durable` renames files, so that no write-and-rename routine can forget a sync.
+//! Checks that only `platform::durable` renames files, so that no write-and-rename routine can forget a sync.
 
 use crate::{assert_none, root, sources_below, text};
 
@@ -22,7 +22,7 @@ fn only_one_module_renames_files() {
         let name = path.strip_prefix(root()).unwrap().display().to_string();
         let is_test = name.contains("/tests/") || name.contains("/benches/") || name.ends_with("/tests.rs");
         if !is_test && name != ALLOWED && renames(&text(&path)) {
-            wrong.push(format!("{name} renames a file: use `sdk::durable`"));
+            wrong.push(format!("{name} renames a file: use `platform::durable`"));
         }
     }
     assert_none(&wrong);
