@@ -17,3 +17,4 @@ pub mod rego;
 pub mod resolver;
 pub mod store;
 pub mod stream;
+mod worker;

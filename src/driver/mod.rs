@@ -54,7 +54,6 @@ mod state;
 mod supervisor;
 mod upkeep;
 mod wires;
-mod worker;
 mod workloads;
 
 pub use progress::Progress;

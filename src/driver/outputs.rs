@@ -4,7 +4,7 @@ use overlay::{Output, SocketId};
 
 use super::driver::Driver;
 use super::events;
-use super::worker::ToWorker;
+use crate::worker::ToWorker;
 use platform::clock;
 
 impl Driver {

@@ -16,11 +16,11 @@ use platform::underlay::Underlay;
 use tokio::sync::mpsc;
 use wire::Candidate;
 
-use super::worker::Shared;
 use crate::reach::port_mapping::{Event, GatewayLink, MappingOutcome, Params, PortMapping, Report};
 use crate::reach::resolve::resolve;
 use crate::reach::stun_client::{self, StunClient};
 use crate::stream::{StreamEvent, StreamSender, StreamServer, Streams};
+use crate::worker::Shared;
 
 /// Resolved names of STUN servers that may wait for the control thread.
 const RESOLVES_MAX: usize = 8;

@@ -3,7 +3,6 @@
 //! `service` answers the API, `review` follows paths, guests and the policy, `view` describes ends, `devices` is shared
 //! with the workers, and `store` keeps ends during a restart. No call visits all ends or waits for the disk.
 
-mod devices;
 mod limits;
 mod review;
 mod service;
@@ -13,7 +12,6 @@ mod terms;
 mod tests;
 mod view;
 
-pub(super) use devices::{Attached, Devices, Target};
 pub(super) use service::WireService;
 
 use std::collections::BTreeMap;
@@ -28,11 +26,11 @@ use super::driver::Driver;
 use super::lifecycle::Shutdown;
 use super::refusal::{CallError, CallErrorKind, invalid, refusal};
 use crate::metrics::WireCounts;
-use devices::{Counters, slot_of};
-use limits::{ENDS_MAX, SHUTDOWN_WAIT};
+use crate::worker::vwire_devices::{Attached, Counters, Devices, ENDS_MAX, Target, slot_of};
+use limits::SHUTDOWN_WAIT;
 use platform::clock;
 use platform::descriptor_store::Inherited;
-use platform::device::Device;
+use platform::vwire::VwireDevice;
 use review::Known;
 use store::Store;
 use terms::{Owner, Role, Terms};
@@ -211,7 +209,7 @@ impl Wires {
     }
 
     /// Replaces the context of an end, and its device if there is a new one.
-    fn attach(&mut self, port: u32, device: Option<Device>, context: Vec<u8>) -> Result<(), CallError> {
+    fn attach(&mut self, port: u32, device: Option<VwireDevice>, context: Vec<u8>) -> Result<(), CallError> {
         let end = self.ends.get_mut(&slot_of(port)).ok_or_else(unknown)?;
         if device.as_ref().is_some_and(|device| device.is_ethernet() != end.terms.is_ethernet) {
             return Err(invalid("an Ethernet wire needs a TAP device, and an IP wire a TUN device"));
@@ -231,7 +229,7 @@ impl Wires {
     }
 
     /// Gives the device of an end to the workers.
-    fn connect(&mut self, port: u32, device: Device) {
+    fn connect(&mut self, port: u32, device: VwireDevice) {
         let Some(end) = self.ends.get_mut(&slot_of(port)) else { return };
         let attached = self.devices.insert(port, end.target, device, end.counters.clone());
         self.devices.set_ready(&attached, self.known.is_ready(end));

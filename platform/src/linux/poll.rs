@@ -12,10 +12,10 @@ use std::time::Duration;
 use rustix::event::{EventfdFlags, eventfd};
 use wire::SocketId;
 
-use super::device::DeviceSet;
 use super::epoll::{Epoll, Events, Token};
 use super::tun::Tun;
 use super::udp::{Family, Lane, SPARES_MAX, Udp};
+use super::vwire::DeviceSet;
 
 /// Space for the TUN, wires, the wake, the main and test sockets in both families, and [`SPARES_MAX`] spares, so that one
 /// wait can report them all.

@@ -148,7 +148,7 @@ impl Tun {
         if self.offloads() == Offloads::None {
             return Ok((Offload::NONE, self.device.recv(&mut buffer[OFFLOAD_LENGTH..])?));
         }
-        super::device::read(self.as_fd(), buffer)
+        super::vwire::read(self.as_fd(), buffer)
     }
 
     /// Writes one packet or superpacket, which is composed of up to `RUN_MAX` parts. Returns the number of bytes
@@ -157,7 +157,7 @@ impl Tun {
     /// # Errors
     /// Any error of the kernel: `InvalidInput` if this is not an IP packet, EIO while the interface is down.
     pub fn send<'a>(&self, offload: Offload, parts: impl Iterator<Item = &'a [u8]>) -> io::Result<usize> {
-        super::device::write(self.as_fd(), (self.offloads() != Offloads::None).then_some(offload), parts)
+        super::vwire::write(self.as_fd(), (self.offloads() != Offloads::None).then_some(offload), parts)
     }
 
     /// The name of the interface.

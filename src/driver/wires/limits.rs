@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-/// Ends on one node. systemd passes the names of their descriptors in one variable of at most 128 KiB. It must agree with
-/// `FileDescriptorStoreMax` in `hopmesh@.service`.
-pub(super) const ENDS_MAX: usize = 8192;
+use crate::worker::vwire_devices::ENDS_MAX;
+
 /// Length of an ID in bytes: room for a UUID with a prefix.
 pub(super) const ID_LENGTH_MAX: usize = 64;
 /// Length of a service's name in bytes, as for a DNS name.

@@ -7,11 +7,11 @@ use std::time::Instant;
 use overlay::{Node, WirePath};
 use wire::NodeId;
 
-use super::devices::slot_of;
 use super::terms::Role;
 use super::{End, Wires};
 use crate::driver::driver::Driver;
 use crate::driver::guests::GuestNetwork;
+use crate::worker::vwire_devices::slot_of;
 use platform::clock;
 
 /// The state of the Node at the last review.

@@ -16,7 +16,7 @@ use crate::driver::driver::Driver;
 use crate::driver::guests::ADDRESS_TIMEOUT;
 use crate::driver::refusal::CallError;
 use platform::clock;
-use platform::device::Device;
+use platform::vwire::VwireDevice;
 
 /// The service for the calls of one user.
 pub(in crate::driver) struct WireService {
@@ -164,13 +164,13 @@ impl Driver {
 }
 
 /// The device among the descriptors of the caller's connection.
-async fn adopt(descriptors: Option<&api::Descriptors>, number: u64) -> Result<Device, Status> {
+async fn adopt(descriptors: Option<&api::Descriptors>, number: u64) -> Result<VwireDevice, Status> {
     let descriptor = descriptors.and_then(|all| all.take(number)).ok_or_else(|| {
         Status::invalid_argument(format!(
             "descriptor {number} has not arrived: send it first, on the same connection"
         ))
     })?;
     let adopted =
-        tokio::task::spawn_blocking(|| Device::adopt(descriptor)).await.map_err(|_| going_down())?;
+        tokio::task::spawn_blocking(|| VwireDevice::adopt(descriptor)).await.map_err(|_| going_down())?;
     adopted.map_err(|error| Status::invalid_argument(format!("a wire cannot use this descriptor: {error}")))
 }

@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 use rustix::fs::{MemfdFlags, memfd_create};
 
-use super::devices::{Attached, slot_of};
 use super::limits::{CHANGES_MAX, SAVED_LENGTH};
 use super::terms::Terms;
+use crate::worker::vwire_devices::{Attached, slot_of};
 use platform::descriptor_store::{DescriptorStore, Inherited};
-use platform::device::Device;
+use platform::vwire::VwireDevice;
 
 /// The name of the file with the terms.
 const STATE: &str = "wires";
@@ -25,7 +25,7 @@ pub(super) struct Store(Option<(DescriptorStore, Arc<File>)>);
 
 impl Store {
     /// The ends of the previous process, with their ports. Removes all other descriptors from the store.
-    pub(super) fn restore(&mut self, mut inherited: Inherited) -> Vec<(u32, Terms, Device)> {
+    pub(super) fn restore(&mut self, mut inherited: Inherited) -> Vec<(u32, Terms, VwireDevice)> {
         if !inherited.is_empty() {
             self.start(inherited.remove(STATE).map(File::from));
         }
@@ -33,7 +33,7 @@ impl Store {
         let mut ends = vec![];
         for (name, descriptor) in inherited {
             let saved = name.parse().ok().and_then(|port| Some((port, load(state, port)?)));
-            match (saved, Device::adopt(descriptor)) {
+            match (saved, VwireDevice::adopt(descriptor)) {
                 (Some((port, terms)), Ok(device)) => ends.push((port, terms, device)),
                 _ => store.remove(&name),
             }

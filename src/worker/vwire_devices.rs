@@ -10,12 +10,15 @@ use arc_swap::ArcSwapOption;
 use overlay::{Port, WireEnd};
 use wire::record::GUESTS_MAX;
 
-use super::limits::ENDS_MAX;
-use platform::device::{Device, DeviceSet};
+use platform::vwire::{DeviceSet, VwireDevice};
+
+/// Ends on one node. systemd passes the names of their descriptors in one variable of at most 128 KiB. It must agree with
+/// `FileDescriptorStoreMax` in `hopmesh@.service`.
+pub(crate) const ENDS_MAX: usize = 8192;
 
 /// Where the packets of a device go.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::driver) enum Target {
+pub(crate) enum Target {
     /// To an end on another node.
     Remote(WireEnd),
     /// To another end on this node.
@@ -26,38 +29,38 @@ pub(in crate::driver) enum Target {
 
 /// The traffic of an end. Like the kernel, it counts a superpacket as one packet.
 #[derive(Default)]
-pub(in crate::driver) struct Counters {
-    pub(in crate::driver) rx: Counter,
-    pub(in crate::driver) tx: Counter,
+pub(crate) struct Counters {
+    pub(crate) rx: Counter,
+    pub(crate) tx: Counter,
 }
 
 #[derive(Default)]
-pub(in crate::driver) struct Counter {
+pub(crate) struct Counter {
     bytes: AtomicU64,
     packets: AtomicU64,
 }
 
 impl Counter {
-    pub(in crate::driver) fn count(&self, length: usize) {
+    pub(crate) fn count(&self, length: usize) {
         self.bytes.fetch_add(length as u64, Relaxed);
         self.packets.fetch_add(1, Relaxed);
     }
 
-    pub(super) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.bytes.load(Relaxed)
     }
 
-    pub(super) fn packets(&self) -> u64 {
+    pub(crate) fn packets(&self) -> u64 {
         self.packets.load(Relaxed)
     }
 }
 
 /// The device of an end.
-pub(in crate::driver) struct Attached {
-    pub(in crate::driver) port: u32,
-    pub(in crate::driver) target: Target,
-    pub(in crate::driver) device: Arc<Device>,
-    pub(in crate::driver) counters: Arc<Counters>,
+pub(crate) struct Attached {
+    pub(crate) port: u32,
+    pub(crate) target: Target,
+    pub(crate) device: Arc<VwireDevice>,
+    pub(crate) counters: Arc<Counters>,
     /// The worker that reads it. It changes only while `reading` is locked.
     worker: AtomicUsize,
     reading: Mutex<Reading>,
@@ -71,7 +74,7 @@ enum Reading {
 }
 
 impl Attached {
-    pub(super) fn is_stopped(&self) -> bool {
+    pub(crate) fn is_stopped(&self) -> bool {
         *self.reading() == Reading::Stopped
     }
 
@@ -81,7 +84,7 @@ impl Attached {
 }
 
 /// All devices.
-pub(in crate::driver) struct Devices {
+pub(crate) struct Devices {
     /// By the slot of their port, and guests again after these. Most nodes never allocate it.
     slots: OnceLock<Box<[ArcSwapOption<Attached>]>>,
     /// One for each worker.
@@ -91,29 +94,29 @@ pub(in crate::driver) struct Devices {
 }
 
 /// Ports count upwards, so a queued packet of a closed wire does not match the next one in the same slot.
-pub(super) fn slot_of(port: u32) -> usize {
+pub(crate) fn slot_of(port: u32) -> usize {
     port as usize % ENDS_MAX
 }
 
 impl Devices {
-    pub(in crate::driver) fn new(workers: usize) -> io::Result<Self> {
+    pub(crate) fn new(workers: usize) -> io::Result<Self> {
         let sets = (0..workers).map(|_| DeviceSet::new()).collect::<io::Result<_>>()?;
         Ok(Self { slots: OnceLock::new(), sets, workers: AtomicUsize::new(1) })
     }
 
     /// Notes that a worker runs, and returns the set that it must wait for.
-    pub(in crate::driver) fn join(&self, worker: usize) -> &DeviceSet {
+    pub(crate) fn join(&self, worker: usize) -> &DeviceSet {
         self.workers.fetch_max(worker + 1, Relaxed);
         &self.sets[worker]
     }
 
     /// The ports of some devices that a worker should read now.
-    pub(in crate::driver) fn ready(&self, worker: usize) -> impl Iterator<Item = u32> {
+    pub(crate) fn ready(&self, worker: usize) -> impl Iterator<Item = u32> {
         self.sets[worker].ready()
     }
 
     /// Calls `work` with the device behind a port, if there is one.
-    pub(in crate::driver) fn with<T>(&self, port: Port, work: impl FnOnce(&Attached) -> T) -> Option<T> {
+    pub(crate) fn with<T>(&self, port: Port, work: impl FnOnce(&Attached) -> T) -> Option<T> {
         let slots = self.slots.get()?;
         match port {
             Port::Host => None,
@@ -123,22 +126,22 @@ impl Devices {
     }
 
     /// Moves a device to the worker that receives its peer's datagrams, so that a reply wakes no other thread.
-    pub(in crate::driver) fn follow(&self, attached: &Attached, worker: usize) {
+    pub(crate) fn follow(&self, attached: &Attached, worker: usize) {
         if matches!(attached.target, Target::Remote(_)) && attached.worker.load(Relaxed) != worker {
             self.change(attached, Some(worker), None);
         }
     }
 
-    pub(in crate::driver) fn stop_reading(&self, attached: &Attached) {
+    pub(crate) fn stop_reading(&self, attached: &Attached) {
         self.change(attached, None, Some(Reading::Stopped));
     }
 
     /// Adds a device, which is not read before [`Devices::set_ready`].
-    pub(super) fn insert(
+    pub(crate) fn insert(
         &self,
         port: u32,
         target: Target,
-        device: Device,
+        device: VwireDevice,
         counters: Arc<Counters>,
     ) -> Arc<Attached> {
         let worker = AtomicUsize::new(port as usize % self.workers.load(Relaxed));
@@ -148,11 +151,11 @@ impl Devices {
         attached
     }
 
-    pub(super) fn set_ready(&self, attached: &Attached, is_ready: bool) {
+    pub(crate) fn set_ready(&self, attached: &Attached, is_ready: bool) {
         self.change(attached, None, Some(if is_ready { Reading::Active } else { Reading::Paused }));
     }
 
-    pub(super) fn remove(&self, attached: &Attached) {
+    pub(crate) fn remove(&self, attached: &Attached) {
         self.stop_reading(attached);
         self.store(attached, None);
     }

@@ -26,7 +26,7 @@ const READY_MAX: usize = 16;
 
 /// A non-blocking device with offload. Any thread may drop it: another one does the slow closing.
 #[derive(Debug)]
-pub struct Device {
+pub struct VwireDevice {
     /// `None` only during the drop.
     descriptor: Option<OwnedFd>,
     name: String,
@@ -34,7 +34,7 @@ pub struct Device {
     open: watch::Sender<()>,
 }
 
-impl Device {
+impl VwireDevice {
     /// Takes over a descriptor. This waits while the kernel configures any interface.
     ///
     /// # Errors
@@ -89,7 +89,7 @@ impl Device {
     }
 }
 
-impl AsFd for Device {
+impl AsFd for VwireDevice {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.descriptor.as_ref().expect("only the drop takes the descriptor").as_fd()
     }
@@ -128,7 +128,7 @@ fn closing() -> MutexGuard<'static, Closing> {
     CLOSING.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Drop for Device {
+impl Drop for VwireDevice {
     fn drop(&mut self) {
         let mut state = closing();
         state.queue.push_back((self.descriptor.take(), self.open.clone()));
@@ -162,14 +162,14 @@ impl DeviceSet {
     }
 
     /// Reports a device as `token` when it is deleted and, unless it `is_paused`, while it has packets.
-    pub fn add(&self, device: &Device, token: u32, is_paused: bool) -> io::Result<()> {
+    pub fn add(&self, device: &VwireDevice, token: u32, is_paused: bool) -> io::Result<()> {
         // A device never has priority data, but its deletion wakes only those who wait for some kind of input.
         let flags = if is_paused { EventFlags::PRI } else { EventFlags::IN };
         Ok(epoll::add(&self.0, device, EventData::new_u64(token.into()), flags)?)
     }
 
     /// Removes a device, if it is there.
-    pub fn remove(&self, device: &Device) {
+    pub fn remove(&self, device: &VwireDevice) {
         let _absent = epoll::delete(&self.0, device);
     }
 

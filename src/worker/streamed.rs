@@ -8,11 +8,7 @@ use super::{Shared, ToWorker};
 
 impl Shared {
     /// Processes a datagram as a worker does for UDP. Returns the input for the Node, if there is one.
-    pub(in crate::driver) fn receive_streamed(
-        &self,
-        remote: Remote,
-        mut bytes: Vec<u8>,
-    ) -> Option<(SlowInput, Remote)> {
+    pub(crate) fn receive_streamed(&self, remote: Remote, mut bytes: Vec<u8>) -> Option<(SlowInput, Remote)> {
         let (packet, notice) = match inbound(&self.tables.load_full(), &mut bytes, remote) {
             Inbound::Packet(opened, notice) => (Some((opened, bytes)), notice),
             Inbound::Fragment(packet, notice) => (packet, notice),

@@ -15,10 +15,11 @@
 mod inbound;
 mod outbound;
 mod pacing;
+mod pool;
 mod ports;
 mod streamed;
-mod wires;
-mod worker_pool;
+pub(crate) mod vwire_devices;
+mod vwires;
 
 use std::io;
 use std::net::SocketAddr;
@@ -33,7 +34,6 @@ use overlay::{DropReason, Drops, Node, Port, Remote, Tables};
 use wire::icmp::Unreachable;
 use wire::offload::OFFLOAD_LENGTH;
 
-use super::wires::Devices;
 use crate::guests::{Guests, Scratch};
 use crate::reach::stun::Budget;
 use crate::stream::StreamSender;
@@ -42,13 +42,14 @@ use platform::clock;
 use platform::poll::{Poll, Ready, Wake};
 use platform::tun::{Offloads, Tun};
 use platform::udp::{Lane as FurtherLane, ReceiveBuffers, SEGMENT_BATCHES_MAX, Udp};
+use vwire_devices::Devices;
 
-pub(super) use worker_pool::{WorkerPool, count, queues};
+pub(crate) use pool::{WorkerPool, count, queues};
 
 /// Maximum number of messages that wait for the Node: about 20 ms of its work.
-pub(super) const SLOW_MAX: usize = 512;
+pub(crate) const SLOW_MAX: usize = 512;
 /// Maximum number of packets that wait for the first worker: many times the number that one peer stages.
-pub(super) const RELEASED_MAX: usize = 4096;
+pub(crate) const RELEASED_MAX: usize = 4096;
 /// Maximum length of a packet or superpacket, with the Ethernet header of a wire.
 const PACKET_LENGTH_MAX: usize = 65_535 + wire::frame::LINK_LENGTH_MAX;
 /// Maximum number of reads from a device or socket before the other inputs get their turn.
@@ -60,7 +61,7 @@ const BATCH_USUAL: usize = SEGMENT_BATCHES_MAX * RUN_MAX;
 
 /// A message from a worker to the Node.
 #[derive(Debug)]
-pub(super) enum ToNode {
+pub(crate) enum ToNode {
     /// A datagram that the fast path could not handle, and its sender.
     Slow(SlowInput, Remote),
     /// A datagram that may be the answer of a STUN server.
@@ -74,7 +75,7 @@ pub(super) enum ToNode {
 }
 
 /// A message from the Node to the first worker.
-pub(super) enum ToWorker {
+pub(crate) enum ToWorker {
     /// A packet that was waiting for a session.
     Released(Vec<u8>),
     /// A packet that arrived over TCP, and its position in the bytes.
@@ -84,36 +85,36 @@ pub(super) enum ToWorker {
 }
 
 /// The state that the workers and the control thread share.
-pub(super) struct Shared {
-    pub(super) udp: Udp,
-    pub(super) tables: ArcSwap<Tables>,
-    pub(super) drops: Arc<Drops>,
+pub(crate) struct Shared {
+    pub(crate) udp: Udp,
+    pub(crate) tables: ArcSwap<Tables>,
+    pub(crate) drops: Arc<Drops>,
     /// Sends datagrams over TCP.
-    pub(super) streams: Option<StreamSender>,
+    pub(crate) streams: Option<StreamSender>,
     /// Set by a worker when it reports fragmentation, cleared when the Node handles the report.
-    pub(super) too_long_reported: AtomicBool,
+    pub(crate) too_long_reported: AtomicBool,
     /// Whether we query STUN servers. If not, their answers are unexpected.
-    pub(super) asks_stun: bool,
+    pub(crate) asks_stun: bool,
     /// Whether workers may use real-time priority.
     is_realtime: bool,
     /// The WireGuard guests of this machine.
-    pub(super) guests: Arc<Guests>,
+    pub(crate) guests: Arc<Guests>,
     /// The devices of wires.
-    pub(super) devices: Arc<Devices>,
+    pub(crate) devices: Arc<Devices>,
     /// Limits how many STUN requests we answer.
-    pub(super) stun_budget: Mutex<Budget>,
+    pub(crate) stun_budget: Mutex<Budget>,
     /// Limits the ICMP errors for other machines behind this one (RFC 4443 section 2.4 f).
-    pub(super) report_budget: Mutex<Budget>,
+    pub(crate) report_budget: Mutex<Budget>,
     to_worker: mpsc::SyncSender<ToWorker>,
     /// One for each worker, by its number.
-    pub(super) wakes: Box<[Wake]>,
-    pub(super) stop: AtomicBool,
+    pub(crate) wakes: Box<[Wake]>,
+    pub(crate) stop: AtomicBool,
 }
 
 impl Shared {
     /// # Errors
     /// If the system has no more file descriptors.
-    pub(super) fn new(
+    pub(crate) fn new(
         node: &mut Node,
         udp: Udp,
         streams: Option<StreamSender>,
@@ -142,24 +143,24 @@ impl Shared {
     }
 
     /// Queues a message for the first worker, which reads it after [`Shared::wake_first`]. A full queue counts as a drop.
-    pub(super) fn queue(&self, message: ToWorker) {
+    pub(crate) fn queue(&self, message: ToWorker) {
         if self.to_worker.try_send(message).is_err() {
             self.drops.count(DropReason::StagedFull);
         }
     }
 
     /// Wakes the worker that receives the Node's messages.
-    pub(super) fn wake_first(&self) {
+    pub(crate) fn wake_first(&self) {
         self.wakes[0].wake();
     }
 
     /// Sends a datagram. Failures are counted.
-    pub(super) fn send(&self, remote: Remote, bytes: &[u8]) {
+    pub(crate) fn send(&self, remote: Remote, bytes: &[u8]) {
         self.send_with_ttl(remote, bytes, None);
     }
 
     /// Sends a datagram without fragmentation. Returns false if the machine knows that it is too long for the path.
-    pub(super) fn send_whole(&self, remote: Remote, bytes: &[u8]) -> bool {
+    pub(crate) fn send_whole(&self, remote: Remote, bytes: &[u8]) -> bool {
         let Remote::Udp { socket, address } = remote else {
             self.send(remote, bytes);
             return true;
@@ -171,7 +172,7 @@ impl Shared {
     }
 
     /// Like [`Shared::send`], with an optional TTL.
-    pub(super) fn send_with_ttl(&self, remote: Remote, bytes: &[u8], ttl: Option<u8>) {
+    pub(crate) fn send_with_ttl(&self, remote: Remote, bytes: &[u8], ttl: Option<u8>) {
         let sent = match remote {
             Remote::Udp { socket, address } => self.udp.send_from(socket, address, bytes, ttl).is_ok(),
             Remote::Stream(number) => {

@@ -15,18 +15,18 @@ use platform::tun::{Queues, Tun};
 const USUAL_MAX: usize = 4;
 
 /// The number of workers to start.
-pub(in crate::driver) fn count(configured: Option<NonZeroUsize>) -> NonZeroUsize {
+pub(crate) fn count(configured: Option<NonZeroUsize>) -> NonZeroUsize {
     let cores = || available_parallelism().map_or(1, NonZeroUsize::get);
     configured.or_else(|| NonZeroUsize::new(cores().min(USUAL_MAX))).unwrap_or(NonZeroUsize::MIN)
 }
 
 /// The kind of TUN queues for this number of workers.
-pub(in crate::driver) fn queues(workers: NonZeroUsize) -> Queues {
+pub(crate) fn queues(workers: NonZeroUsize) -> Queues {
     if workers.get() > 1 { Queues::Several } else { Queues::One }
 }
 
 /// All workers.
-pub(in crate::driver) struct WorkerPool {
+pub(crate) struct WorkerPool {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<Result<()>>>,
 }
@@ -37,7 +37,7 @@ impl WorkerPool {
     ///
     /// # Errors
     /// When a thread cannot be started.
-    pub(in crate::driver) fn start(
+    pub(crate) fn start(
         tun: Tun,
         shared: &Arc<Shared>,
         to_node: &tokio::sync::mpsc::Sender<ToNode>,
@@ -78,7 +78,7 @@ impl WorkerPool {
     ///
     /// # Errors
     /// The error of the first worker that failed.
-    pub(in crate::driver) fn stop(self) -> Result<()> {
+    pub(crate) fn stop(self) -> Result<()> {
         self.shared.stop();
         let join = |thread: JoinHandle<Result<()>>| {
             thread.join().unwrap_or_else(|_| Err(anyhow!("a worker thread failed")))

@@ -6,8 +6,8 @@ use overlay::fastpath::{Outbound, SegmentBatch, outbound_wire};
 use overlay::{DropReason, Port, Tables, WireEnd};
 use wire::offload::{OFFLOAD_LENGTH, Offload};
 
+use super::vwire_devices::{Attached, Target};
 use super::{Buffers, PAUSE, Sending, ToNode, Worker};
-use crate::driver::wires::{Attached, Target};
 
 impl Worker {
     /// Reads packets from some ready devices and sends them.
