@@ -1,5 +1,6 @@
 //! The boundary to the operating system.
 
+pub mod device;
 mod linux;
 pub mod underlay;
 

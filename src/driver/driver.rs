@@ -46,6 +46,7 @@ use crate::guests::{GuestThread, Guests};
 use crate::store::StateDirectory;
 use crate::worker::{RELEASED_MAX, SLOW_MAX, Shared, ToNode, WorkerPool};
 use platform::descriptor_store::Inherited;
+use platform::device::Device;
 use platform::netlink::Netlink;
 use platform::nftables;
 use platform::timer::Timer;

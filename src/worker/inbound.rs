@@ -11,7 +11,7 @@ use wire::offload::Offload;
 use super::{Buffers, Lane, READ_BYTES_MAX, READS_MAX, ToNode, Worker};
 use crate::reach::stun::{self, looks_like_stun};
 use platform::clock;
-use platform::tun::Offloads;
+use platform::device::{Device, Offloads};
 use platform::udp::{Family, SEGMENT_BATCHES_MAX};
 
 /// Consecutive datagrams of a batch to forward to the same remote in one system call.
@@ -31,7 +31,7 @@ impl Forwarded {
     }
 }
 
-impl Worker {
+impl<D: Device> Worker<D> {
     pub(super) fn drain_udp(&self, tables: &Tables, socket: SocketId, family: Family, buffers: &mut Buffers) {
         for _ in 0..READS_MAX / SEGMENT_BATCHES_MAX {
             let received = match &self.lane {
@@ -155,20 +155,20 @@ impl Worker {
             let (offload, parts) = (written.offload(), written.parts().map(|range| &bytes[range]));
             match written.port() {
                 Port::Host => self.write(offload, parts),
-                port @ (Port::Guest(_) | Port::Wire(_)) => self.write_device(port, offload, parts),
+                port @ (Port::Guest(_) | Port::Wire(_)) => self.write_vwire(port, offload, parts),
             }
         }
         coalescer.clear();
     }
 
-    /// Writes a packet to the TUN. Completes the checksum first if the kernel does not.
+    /// Writes a packet to the host's device. Completes the checksum first if the device does not.
     pub(super) fn write<'a>(&self, offload: Offload, parts: impl Iterator<Item = &'a [u8]>) {
-        let written = if offload != Offload::NONE && self.tun.offloads() == Offloads::None {
+        let written = if offload != Offload::NONE && self.device.offloads() == Offloads::None {
             let mut packet = parts.flatten().copied().collect::<Vec<u8>>();
             overlay::fastpath::complete(offload, &mut packet);
-            self.tun.send(Offload::NONE, std::iter::once(&packet[..]))
+            self.device.send(Offload::NONE, std::iter::once(&packet[..]))
         } else {
-            self.tun.send(offload, parts)
+            self.device.send(offload, parts)
         };
         if written.is_err() {
             self.shared.drops.count(DropReason::SendError);

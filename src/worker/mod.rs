@@ -1,8 +1,8 @@
-//! A worker: a thread that moves packets between its TUN queue and its UDP sockets via the fast path.
+//! A worker: a thread that moves packets between its queue of the [`Device`] and its UDP sockets via the fast path.
 //!
 //! ```text
-//! TUN ─read─▶ superpacket ─fastpath::outbound─▶ segmented, encrypted in place ─▶ batch ─one call─▶ UDP
-//! UDP ─batch─▶ datagrams ─fastpath::inbound─▶ decrypted in place ─▶ coalesced ─one gather write─▶ TUN
+//! device ─read─▶ superpacket ─fastpath::outbound─▶ segmented, encrypted in place ─▶ batch ─one call─▶ UDP
+//! UDP ────batch─▶ datagrams ─fastpath::inbound─▶ decrypted in place ─▶ coalesced ─one gather write─▶ device
 //! ```
 //!
 //! There is one worker per core, up to a limit. The kernel gives all datagrams of a remote to the same worker, and
@@ -39,12 +39,12 @@ use crate::reach::stun::Budget;
 use crate::stream::StreamSender;
 use pacing::{Load, PAUSE, Priority};
 use platform::clock;
+use platform::device::{Device, Offloads};
 use platform::poll::{Poll, Ready, Wake};
-use platform::tun::{Offloads, Tun};
 use platform::udp::{Lane as FurtherLane, ReceiveBuffers, SEGMENT_BATCHES_MAX, Udp};
 use vwire_devices::Devices;
 
-pub(crate) use pool::{WorkerPool, count, queues};
+pub(crate) use pool::{WorkerPool, count};
 
 /// Maximum number of messages that wait for the Node: about 20 ms of its work.
 pub(crate) const SLOW_MAX: usize = 512;
@@ -54,7 +54,7 @@ pub(crate) const RELEASED_MAX: usize = 4096;
 const PACKET_LENGTH_MAX: usize = 65_535 + wire::frame::LINK_LENGTH_MAX;
 /// Maximum number of reads from a device or socket before the other inputs get their turn.
 const READS_MAX: usize = 64;
-/// Maximum number of bytes in a round from the TUN, from sockets, and from wires. Beyond it, each input gets one read.
+/// Maximum number of bytes in a round from the device, from sockets, and from wires. Beyond it, each input gets one read.
 const READ_BYTES_MAX: usize = 256 << 10;
 /// Usual number of datagrams in a batch. Buffers grow if there are more.
 const BATCH_USUAL: usize = SEGMENT_BATCHES_MAX * RUN_MAX;
@@ -113,7 +113,7 @@ pub(crate) struct Shared {
 
 impl Shared {
     /// # Errors
-    /// If the system has no more file descriptors.
+    /// If the process lacks the resources for its workers.
     pub(crate) fn new(
         node: &mut Node,
         udp: Udp,
@@ -205,8 +205,8 @@ impl Lane {
 }
 
 /// The state of one worker.
-struct Worker {
-    tun: Tun,
+struct Worker<D> {
+    device: D,
     lane: Lane,
     shared: Arc<Shared>,
     to_node: tokio::sync::mpsc::Sender<ToNode>,
@@ -245,16 +245,16 @@ impl Buffers {
     }
 }
 
-impl Worker {
+impl<D: Device> Worker<D> {
     /// Moves packets until the worker is stopped or the interface is gone.
     fn run(&self) -> Result<()> {
-        let mut buffers = Buffers::new(self.tun.offloads());
+        let mut buffers = Buffers::new(self.device.offloads());
         let wake = &self.shared.wakes[self.lane.number()];
         let mut poll = match &self.lane {
-            Lane::First(_) => Poll::new(Some(&self.tun), &self.shared.udp, wake)?,
-            Lane::Further { lane, .. } => Poll::new_on_lane(&self.tun, lane, wake)?,
+            Lane::First(_) => Poll::new(Some(self.device.readiness()), &self.shared.udp, wake)?,
+            Lane::Further { lane, .. } => Poll::new_on_lane(self.device.readiness(), lane, wake)?,
         };
-        poll.add_devices(self.shared.devices.join(self.lane.number()))?;
+        poll.add_vwires(self.shared.devices.join(self.lane.number()))?;
         let mut priority = self.shared.is_realtime.then(|| Priority::set(true));
         while !self.shared.stop.load(Relaxed) {
             let ready = poll.wait(None)?;
@@ -279,15 +279,15 @@ impl Worker {
         // A session may have been published during this round, before a packet for it was queued.
         let tables = &self.shared.tables.load();
         // The kernel answers pings and TCP segments during our write, so replies can leave in the same round.
-        if ready.tun || !ready.sockets.is_empty() {
+        if ready.device || !ready.sockets.is_empty() {
             let send = |offload, packet: &mut [u8], sending: &mut Sending| {
                 self.send_packet(tables, Port::Host, offload, packet, sending);
             };
-            self.drain(buffers, |buffer| self.tun.recv(buffer), send)
-                .map_err(|error| anyhow!("the interface {} is gone: {error}", self.tun.name()))?;
+            self.drain(buffers, |buffer| self.device.recv(buffer), send)
+                .map_err(|error| anyhow!("the interface {} is gone: {error}", self.device.name()))?;
         }
-        if ready.devices {
-            self.drain_devices(buffers);
+        if ready.vwires {
+            self.drain_vwires(buffers);
         }
         self.flush(&mut buffers.sending);
         Ok(())

@@ -9,6 +9,7 @@ use overlay::{DropReason, Remote};
 use wire::offload::{OFFLOAD_LENGTH, Offload};
 
 use super::{Buffers, READ_BYTES_MAX, READS_MAX, Sending, Shared, ToNode, Worker};
+use platform::device::Device;
 use platform::udp::SendMode;
 
 impl Shared {
@@ -30,7 +31,7 @@ impl Shared {
     }
 }
 
-impl Worker {
+impl<D: Device> Worker<D> {
     /// Passes the packets of a device to `send`. Fails if the device is gone.
     pub(super) fn drain(
         &self,

@@ -8,7 +8,7 @@ use std::thread::{Builder, JoinHandle, available_parallelism};
 use anyhow::{Context, Result, anyhow};
 
 use super::{FurtherLane, Lane, Shared, ToNode, ToWorker, Worker};
-use platform::tun::{Queues, Tun};
+use platform::device::Device;
 
 /// Maximum number of workers if the configuration does not set one. A mesh of laptops gains nothing from more, and
 /// each worker needs its own buffers.
@@ -20,11 +20,6 @@ pub(crate) fn count(configured: Option<NonZeroUsize>) -> NonZeroUsize {
     configured.or_else(|| NonZeroUsize::new(cores().min(USUAL_MAX))).unwrap_or(NonZeroUsize::MIN)
 }
 
-/// The kind of TUN queues for this number of workers.
-pub(crate) fn queues(workers: NonZeroUsize) -> Queues {
-    if workers.get() > 1 { Queues::Several } else { Queues::One }
-}
-
 /// All workers.
 pub(crate) struct WorkerPool {
     shared: Arc<Shared>,
@@ -32,37 +27,38 @@ pub(crate) struct WorkerPool {
 }
 
 impl WorkerPool {
-    /// Starts one worker for each wake in `shared`, or fewer if the system does not provide enough queues and
+    /// Starts one worker for each wake in `shared`, or fewer if the device and the system do not provide enough queues and
     /// sockets.
     ///
     /// # Errors
     /// When a thread cannot be started.
-    pub(crate) fn start(
-        tun: Tun,
+    pub(crate) fn start<D: Device>(
+        device: D,
         shared: &Arc<Shared>,
         to_node: &tokio::sync::mpsc::Sender<ToNode>,
         from_node: mpsc::Receiver<ToWorker>,
     ) -> Result<Self> {
         let mut workers = vec![];
-        for number in 1..shared.wakes.len() {
-            match further(&tun, shared) {
-                Ok((tun, lane)) => workers.push((tun, Lane::Further { number, lane })),
+        let count = if D::IS_MULTI_QUEUE { shared.wakes.len() } else { 1 };
+        for number in 1..count {
+            match further(&device, shared) {
+                Ok((device, lane)) => workers.push((device, Lane::Further { number, lane })),
                 Err(error) => {
-                    tracing::warn!("continuing with {number} of {} workers: {error}", shared.wakes.len());
+                    tracing::warn!("continuing with {number} of {count} workers: {error}");
                     break;
                 }
             }
         }
-        workers.push((tun, Lane::First(from_node)));
+        workers.push((device, Lane::First(from_node)));
         let mut worker_pool = Self { shared: shared.clone(), threads: vec![] };
-        for (tun, lane) in workers {
-            let worker = Worker { tun, lane, shared: shared.clone(), to_node: to_node.clone() };
+        for (device, lane) in workers {
+            let worker = Worker { device, lane, shared: shared.clone(), to_node: to_node.clone() };
             worker_pool.add(worker).inspect_err(|_| shared.stop())?;
         }
         Ok(worker_pool)
     }
 
-    fn add(&mut self, worker: Worker) -> Result<()> {
+    fn add(&mut self, worker: Worker<impl Device>) -> Result<()> {
         let name = format!("worker-{}", worker.lane.number());
         let run = move || {
             // Stop all workers even if this one fails: datagrams for its sockets would be lost, because no other
@@ -88,9 +84,9 @@ impl WorkerPool {
     }
 }
 
-/// A TUN queue and sockets for an additional worker.
-fn further(tun: &Tun, shared: &Shared) -> Result<(Tun, FurtherLane)> {
-    Ok((tun.another_queue()?, shared.udp.open_lane()?))
+/// A queue and sockets for an additional worker.
+fn further<D: Device>(device: &D, shared: &Shared) -> Result<(D, FurtherLane)> {
+    Ok((device.another_queue()?, shared.udp.open_lane()?))
 }
 
 /// Stops all workers when it is dropped.

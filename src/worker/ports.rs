@@ -1,4 +1,4 @@
-//! Packets between the ports of this machine and the mesh: the host's TUN, the tunnels of guests, and wires.
+//! Packets between the ports of this machine and the mesh: the host's device, the tunnels of guests, and wires.
 
 use std::net::IpAddr;
 use std::ops::Range;
@@ -13,8 +13,9 @@ use wire::reset::tcp_reset;
 
 use super::{Buffers, Sending, ToNode, Worker};
 use platform::clock;
+use platform::device::Device;
 
-impl Worker {
+impl<D: Device> Worker<D> {
     /// Sends a packet that entered through a port to its peer, or to another port.
     pub(super) fn send_packet(
         &self,
@@ -78,7 +79,7 @@ impl Worker {
             return self.write(offload, std::iter::once(&*packet));
         }
         let Some(guest) = self.tunnel_of(port) else {
-            return self.write_device(port, offload, std::iter::once(&*packet));
+            return self.write_vwire(port, offload, std::iter::once(&*packet));
         };
         let Sending { batches, guest: scratch } = sending;
         let mut send = |remote: Remote, bytes: &[u8]| {

@@ -8,20 +8,21 @@ use wire::offload::{OFFLOAD_LENGTH, Offload};
 
 use super::vwire_devices::{Attached, Target};
 use super::{Buffers, PAUSE, Sending, ToNode, Worker};
+use platform::device::Device;
 
-impl Worker {
+impl<D: Device> Worker<D> {
     /// Reads packets from some ready devices and sends them.
-    pub(super) fn drain_devices(&self, buffers: &mut Buffers) {
+    pub(super) fn drain_vwires(&self, buffers: &mut Buffers) {
         let ready = self.shared.devices.ready(self.lane.number());
         // A device becomes ready after the tables with its session are published, possibly during this round.
         let tables = self.shared.tables.load();
         buffers.load.read_bytes = 0;
         for port in ready {
-            self.shared.devices.with(Port::Wire(port), |from| self.drain_device(&tables, from, buffers));
+            self.shared.devices.with(Port::Wire(port), |from| self.drain_vwire(&tables, from, buffers));
         }
     }
 
-    fn drain_device(&self, tables: &Tables, from: &Attached, buffers: &mut Buffers) {
+    fn drain_vwire(&self, tables: &Tables, from: &Attached, buffers: &mut Buffers) {
         let send = |offload, frame: &mut [u8], sending: &mut Sending| {
             from.counters.tx.count(frame.len());
             match &from.target {
@@ -60,11 +61,11 @@ impl Worker {
         let mut send = |batch: &SegmentBatch| self.send_segment_batch(batch);
         match outbound_wire(tables, end, offload, frame, &mut sending.batches, &mut send) {
             Outbound::Sealed => {}
-            Outbound::Deliver(to) => self.write_device(to, offload, once(&*frame)),
+            Outbound::Deliver(to) => self.write_vwire(to, offload, once(&*frame)),
             Outbound::TooBig(mtu) => {
                 self.shared.drops.count(DropReason::TooBig);
                 if let Some(report) = wire::frame::too_big(frame, end.is_ethernet, mtu) {
-                    self.write_device(Port::Wire(port), Offload::NONE, once(&report[..]));
+                    self.write_vwire(Port::Wire(port), Offload::NONE, once(&report[..]));
                 }
             }
             Outbound::Stage(_) => self.shared.drops.count(DropReason::PeerOffline),
@@ -73,7 +74,7 @@ impl Worker {
     }
 
     /// Writes a packet or frame to the device of a wire.
-    pub(super) fn write_device<'a>(
+    pub(super) fn write_vwire<'a>(
         &self,
         port: Port,
         offload: Offload,

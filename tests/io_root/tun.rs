@@ -3,8 +3,9 @@
 use std::net::{Ipv4Addr, UdpSocket};
 use std::time::Duration;
 
+use platform::device::{Device, Offloads};
 use platform::poll::{Poll, Ready, Wake};
-use platform::tun::{Offloads, Queues, Tun, TunError};
+use platform::tun::{Queues, Tun, TunError};
 use platform::udp::Udp;
 use rustix::mount::{MountFlags, mount};
 use rustix::thread::CapabilitySet;
@@ -83,8 +84,8 @@ fn packets_cross_both_ways_and_nothing_is_sent_unasked() {
         let port = program.local_addr().unwrap().port();
 
         program.send_to(b"outbound", (them, 7)).unwrap();
-        let mut poll = Poll::new(Some(&tun), &udp, &wake).unwrap();
-        assert_eq!(poll.wait(PATIENCE).unwrap(), Ready { tun: true, ..Ready::default() });
+        let mut poll = Poll::new(Some(tun.readiness()), &udp, &wake).unwrap();
+        assert_eq!(poll.wait(PATIENCE).unwrap(), Ready { device: true, ..Ready::default() });
         let mut buffer = [0; 2000];
         let (offload, length) = tun.recv(&mut buffer).unwrap();
         // This is the first packet: the kernel has sent neither router solicitations nor multicast reports.
@@ -156,10 +157,10 @@ fn an_interface_removed_under_us_is_an_error_and_no_hang() {
     alone(|| {
         let tun = Tun::create("hm-gone", Queues::One).unwrap();
         let (udp, wake) = (Udp::bind(0).unwrap(), Wake::new().unwrap());
-        let mut poll = Poll::new(Some(&tun), &udp, &wake).unwrap();
+        let mut poll = Poll::new(Some(tun.readiness()), &udp, &wake).unwrap();
         assert_eq!(poll.wait(Some(Duration::ZERO)).unwrap(), Ready::default());
         ip("link del hm-gone");
-        assert!(poll.wait(PATIENCE).unwrap().tun);
+        assert!(poll.wait(PATIENCE).unwrap().device);
         let error = tun.recv(&mut [0; 100]).unwrap_err();
         assert_ne!(error.kind(), std::io::ErrorKind::WouldBlock, "{error}");
         assert!(send(&tun, &[0x45; 100]).is_err());

@@ -21,36 +21,36 @@ use super::udp::Family;
 /// The source that is readable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Token {
-    /// The TUN queue.
-    Tun,
+    /// The queue of the node's device.
+    Device,
     /// The `Wake` of the sleeping thread.
     Wake,
-    /// The set with the devices of wires.
-    Devices,
+    /// The set with the devices of vwires.
+    Vwires,
     /// One of the UDP sockets.
     Udp(SocketId, Family),
 }
 
 /// Larger than any value that a socket's id and family bit can have.
-const TUN: u64 = 1 << 32;
+const DEVICE: u64 = 1 << 32;
 const WAKE: u64 = 2 << 32;
-const DEVICES: u64 = 3 << 32;
+const VWIRES: u64 = 3 << 32;
 
 impl Token {
     fn to_u64(self) -> u64 {
         match self {
-            Self::Tun => TUN,
+            Self::Device => DEVICE,
             Self::Wake => WAKE,
-            Self::Devices => DEVICES,
+            Self::Vwires => VWIRES,
             Self::Udp(SocketId(id), family) => u64::from(id) << 1 | u64::from(family == Family::V6),
         }
     }
 
     fn from_u64(data: u64) -> Self {
         match data {
-            TUN => Self::Tun,
+            DEVICE => Self::Device,
             WAKE => Self::Wake,
-            DEVICES => Self::Devices,
+            VWIRES => Self::Vwires,
             udp => {
                 let id = u16::try_from(udp >> 1).expect("only what `to_u64` gave is in a set");
                 Self::Udp(SocketId(id), if udp & 1 == 1 { Family::V6 } else { Family::V4 })
@@ -142,7 +142,7 @@ mod tests {
     fn each_token_comes_back_as_itself() {
         let sockets = [0, 1, 2, 301, u16::MAX].map(SocketId);
         let udp = sockets.into_iter().flat_map(|id| [Family::V4, Family::V6].map(|f| Token::Udp(id, f)));
-        for token in [Token::Tun, Token::Wake, Token::Devices].into_iter().chain(udp) {
+        for token in [Token::Device, Token::Wake, Token::Vwires].into_iter().chain(udp) {
             assert_eq!(Token::from_u64(token.to_u64()), token);
         }
     }

@@ -1,23 +1,22 @@
-//! The wait of a worker: until its TUN queue or a UDP socket is readable, a [`Wake`] is triggered, or a timeout has
+//! The wait of a worker: until its device or a UDP socket is readable, a [`Wake`] is triggered, or a timeout has
 //! passed.
 //!
 //! [`Udp`] maintains the set of its sockets, because another thread opens and closes spare ones. A [`Poll`] adds the
-//! TUN and the wake to that set. Each round takes one system call, whose cost depends on the number of ready
+//! device and the wake to that set. Each round takes one system call, whose cost depends on the number of ready
 //! descriptors.
 
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
 use rustix::event::{EventfdFlags, eventfd};
 use wire::SocketId;
 
 use super::epoll::{Epoll, Events, Token};
-use super::tun::Tun;
 use super::udp::{Family, Lane, SPARES_MAX, Udp};
 use super::vwire::DeviceSet;
 
-/// Space for the TUN, wires, the wake, the main and test sockets in both families, and [`SPARES_MAX`] spares, so that one
+/// Space for the device, vwires, the wake, the main and test sockets in both families, and [`SPARES_MAX`] spares, so that one
 /// wait can report them all.
 const EVENTS_MAX: usize = SPARES_MAX + 7;
 
@@ -42,19 +41,30 @@ impl Wake {
         let _ = rustix::io::write(&self.event, &1u64.to_ne_bytes());
     }
 
-    fn clear(&self) {
+    /// Makes a device without a descriptor ready from [`Wake::wake`] until [`Wake::clear`].
+    #[must_use]
+    pub fn readiness(&self) -> Readiness<'_> {
+        Readiness(self.event.as_fd())
+    }
+
+    /// Cancels a pending wake.
+    pub fn clear(&self) {
         let _ = rustix::io::read(&self.event, &mut [0; 8]);
     }
 }
+
+/// The source through which a device wakes its worker.
+#[derive(Debug, Clone, Copy)]
+pub struct Readiness<'a>(pub(super) BorrowedFd<'a>);
 
 /// The reasons why a wait ended. All are unset after a timeout. A descriptor with an error counts as ready, so that
 /// the next read returns the error.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Ready<'a> {
-    /// The TUN has a packet from this machine.
-    pub tun: bool,
-    /// The device of a wire has a packet.
-    pub devices: bool,
+    /// The device has a packet from this machine.
+    pub device: bool,
+    /// The device of a vwire has a packet.
+    pub vwires: bool,
     /// Another thread called [`Wake::wake`]. The wake has been reset.
     pub wake: bool,
     /// The sockets with datagrams. They are reported again until their datagrams are read, and may have been closed since.
@@ -64,7 +74,7 @@ pub struct Ready<'a> {
 /// The descriptors on which one thread sleeps. Each [`Udp`] or [`Lane`] can have only one `Poll` at a time, because
 /// two would consume each other's wakes.
 pub struct Poll<'a> {
-    tun: Option<&'a Tun>,
+    device: Option<Readiness<'a>>,
     epoll: &'a Epoll,
     wake: &'a Wake,
     events: Events,
@@ -72,28 +82,28 @@ pub struct Poll<'a> {
 }
 
 impl<'a> Poll<'a> {
-    /// Prepares to wait for all of these. `tun` is `None` if there is no TUN yet.
+    /// Prepares to wait for all of these.
     ///
     /// # Errors
     /// When the kernel has no memory for it.
-    pub fn new(tun: Option<&'a Tun>, udp: &'a Udp, wake: &'a Wake) -> io::Result<Self> {
-        Self::on(udp.epoll(), tun, wake)
+    pub fn new(device: Option<Readiness<'a>>, udp: &'a Udp, wake: &'a Wake) -> io::Result<Self> {
+        Self::on(udp.epoll(), device, wake)
     }
 
     /// Like [`Poll::new`], for the thread of an additional lane.
     ///
     /// # Errors
     /// When the kernel has no memory for it.
-    pub fn new_on_lane(tun: &'a Tun, lane: &'a Lane, wake: &'a Wake) -> io::Result<Self> {
-        Self::on(lane.epoll(), Some(tun), wake)
+    pub fn new_on_lane(device: Readiness<'a>, lane: &'a Lane, wake: &'a Wake) -> io::Result<Self> {
+        Self::on(lane.epoll(), Some(device), wake)
     }
 
-    fn on(epoll: &'a Epoll, tun: Option<&'a Tun>, wake: &'a Wake) -> io::Result<Self> {
+    fn on(epoll: &'a Epoll, device: Option<Readiness<'a>>, wake: &'a Wake) -> io::Result<Self> {
         let (events, sockets) = (Events::with_room_for(EVENTS_MAX), Vec::with_capacity(EVENTS_MAX));
-        let poll = Self { tun, epoll, wake, events, sockets };
+        let poll = Self { device, epoll, wake, events, sockets };
         poll.epoll.add(&wake.event, Token::Wake)?;
-        if let Some(tun) = tun {
-            poll.epoll.add(tun, Token::Tun)?;
+        if let Some(Readiness(device)) = device {
+            poll.epoll.add(device, Token::Device)?;
         }
         Ok(poll)
     }
@@ -102,8 +112,8 @@ impl<'a> Poll<'a> {
     ///
     /// # Errors
     /// When the kernel has no memory for it.
-    pub fn add_devices(&self, devices: &DeviceSet) -> io::Result<()> {
-        self.epoll.add(devices, Token::Devices)
+    pub fn add_vwires(&self, devices: &DeviceSet) -> io::Result<()> {
+        self.epoll.add(devices, Token::Vwires)
     }
 
     /// Sleeps until something is readable or `timeout` has passed. Without a timeout, this may take forever.
@@ -114,8 +124,8 @@ impl<'a> Poll<'a> {
         let (mut ready, sockets) = (Ready::default(), &mut self.sockets);
         sockets.clear();
         self.epoll.wait(&mut self.events, timeout, |token| match token {
-            Token::Tun => ready.tun = true,
-            Token::Devices => ready.devices = true,
+            Token::Device => ready.device = true,
+            Token::Vwires => ready.vwires = true,
             Token::Wake => ready.wake = true,
             Token::Udp(socket, family) => sockets.push((socket, family)),
         })?;
@@ -129,8 +139,8 @@ impl<'a> Poll<'a> {
 impl Drop for Poll<'_> {
     fn drop(&mut self) {
         self.epoll.remove(&self.wake.event);
-        if let Some(tun) = self.tun {
-            self.epoll.remove(tun);
+        if let Some(Readiness(device)) = self.device {
+            self.epoll.remove(device);
         }
     }
 }

@@ -5,17 +5,21 @@
 //!
 //! With offload (IFF_VNET_HDR, which every supported Linux has), one read returns a superpacket of up to 64 KiB that
 //! the kernel has not segmented, and one write accepts such a superpacket. An [`Offload`] describes its segments. If
-//! the kernel refuses offload, packets are read and written one by one, and [`Tun::offloads`] says so.
+//! the kernel refuses offload, packets are read and written one by one, and [`Device::offloads`] says so.
 
 use std::fmt;
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd};
+use std::num::NonZeroUsize;
+use std::os::fd::AsFd;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 
 use rustix::io::Errno;
 use tun_rs::{DeviceBuilder, DeviceBuilderGuard, SyncDevice};
 use wire::offload::{OFFLOAD_LENGTH, Offload};
+
+use super::poll::Readiness;
+use crate::device::{Device, Offloads};
 
 /// The device file through which TUN interfaces are created.
 pub(super) const DEVICE: &str = "/dev/net/tun";
@@ -27,10 +31,18 @@ pub const NAME_LENGTH_MAX: usize = 15;
 pub enum Queues {
     /// One.
     One,
-    /// Several, each with its own queue ([`Tun::another_queue`]). The kernel sends a flow's packets to the queue that
+    /// Several, each with its own queue ([`Device::another_queue`]). The kernel sends a flow's packets to the queue that
     /// last received the flow's other direction. For such a device, the kernel allocates a queueing discipline for
     /// each of 256 queues.
     Several,
+}
+
+impl Queues {
+    /// The queues for this number of workers.
+    #[must_use]
+    pub fn for_workers(workers: NonZeroUsize) -> Self {
+        if workers.get() > 1 { Self::Several } else { Self::One }
+    }
 }
 
 /// One queue of our TUN interface.
@@ -38,18 +50,6 @@ pub struct Tun {
     device: SyncDevice,
     name: String,
     index: u32,
-}
-
-/// The offloads of a TUN device. The kernel segments the superpackets that we write, passes on unsegmented ones, and
-/// completes checksums.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Offloads {
-    /// None: packets are read and written one by one.
-    None,
-    /// For TCP (Linux 2.6.27).
-    Tcp,
-    /// For UDP as well (Linux 6.2).
-    TcpAndUdp,
 }
 
 /// The reason why there is no TUN interface.
@@ -119,53 +119,6 @@ impl Tun {
         Ok(Self { device, name: name.to_owned(), index })
     }
 
-    /// Opens another queue of an interface that was created for several.
-    ///
-    /// # Errors
-    /// `Unsupported` if the interface was created for one queue, or any error of the kernel.
-    pub fn another_queue(&self) -> io::Result<Self> {
-        let device = self.device.try_clone()?;
-        device.set_nonblocking(true)?;
-        Ok(Self { device, name: self.name.clone(), index: self.index })
-    }
-
-    /// The offloads that the kernel supports for this device.
-    #[must_use]
-    pub fn offloads(&self) -> Offloads {
-        match (self.device.tcp_gso(), self.device.udp_gso()) {
-            (false, _) => Offloads::None,
-            (true, false) => Offloads::Tcp,
-            (true, true) => Offloads::TcpAndUdp,
-        }
-    }
-
-    /// Reads one packet or superpacket into `buffer`, after the first [`OFFLOAD_LENGTH`] bytes, which are for the
-    /// header. Returns its offload information and its length. The length is 0 if the kernel's header is invalid.
-    ///
-    /// # Errors
-    /// `WouldBlock` if there is no packet. Any other error means that the interface is gone.
-    pub fn recv(&self, buffer: &mut [u8]) -> io::Result<(Offload, usize)> {
-        if self.offloads() == Offloads::None {
-            return Ok((Offload::NONE, self.device.recv(&mut buffer[OFFLOAD_LENGTH..])?));
-        }
-        super::vwire::read(self.as_fd(), buffer)
-    }
-
-    /// Writes one packet or superpacket, which is composed of up to `RUN_MAX` parts. Returns the number of bytes
-    /// written. Without offload support, it must be a single complete packet.
-    ///
-    /// # Errors
-    /// Any error of the kernel: `InvalidInput` if this is not an IP packet, EIO while the interface is down.
-    pub fn send<'a>(&self, offload: Offload, parts: impl Iterator<Item = &'a [u8]>) -> io::Result<usize> {
-        super::vwire::write(self.as_fd(), (self.offloads() != Offloads::None).then_some(offload), parts)
-    }
-
-    /// The name of the interface.
-    #[must_use]
-    pub fn name(&self) -> &str {
-        &self.name
-    }
-
     /// The index of the interface in its network namespace.
     #[must_use]
     pub fn index(&self) -> u32 {
@@ -173,9 +126,49 @@ impl Tun {
     }
 }
 
-impl AsFd for Tun {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.device.as_fd()
+impl Device for Tun {
+    const IS_MULTI_QUEUE: bool = true;
+
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    #[inline]
+    fn offloads(&self) -> Offloads {
+        match (self.device.tcp_gso(), self.device.udp_gso()) {
+            (false, _) => Offloads::None,
+            (true, false) => Offloads::Tcp,
+            (true, true) => Offloads::TcpAndUdp,
+        }
+    }
+
+    /// Fails unless the interface was created with [`Queues::Several`].
+    fn another_queue(&self) -> io::Result<Self> {
+        let device = self.device.try_clone()?;
+        device.set_nonblocking(true)?;
+        Ok(Self { device, name: self.name.clone(), index: self.index })
+    }
+
+    fn readiness(&self) -> Readiness<'_> {
+        Readiness(self.device.as_fd())
+    }
+
+    /// The length is 0 if the kernel's header is invalid.
+    #[inline]
+    fn recv(&self, buffer: &mut [u8]) -> io::Result<(Offload, usize)> {
+        if self.offloads() == Offloads::None {
+            return Ok((Offload::NONE, self.device.recv(&mut buffer[OFFLOAD_LENGTH..])?));
+        }
+        super::vwire::read(self.device.as_fd(), buffer)
+    }
+
+    /// Fails with `InvalidInput` if this is not an IP packet, and with EIO while the interface is down.
+    fn send<'a>(&self, offload: Offload, parts: impl Iterator<Item = &'a [u8]>) -> io::Result<usize> {
+        super::vwire::write(
+            self.device.as_fd(),
+            (self.offloads() != Offloads::None).then_some(offload),
+            parts,
+        )
     }
 }
 

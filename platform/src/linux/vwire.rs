@@ -78,12 +78,12 @@ impl VwireDevice {
         async move { _ = open.changed().await }
     }
 
-    /// See [`super::tun::Tun::recv`].
+    /// See [`crate::device::Device::recv`].
     pub fn recv(&self, buffer: &mut [u8]) -> io::Result<(Offload, usize)> {
         read(self.as_fd(), buffer)
     }
 
-    /// See [`super::tun::Tun::send`].
+    /// See [`crate::device::Device::send`].
     pub fn send<'a>(&self, offload: Offload, parts: impl Iterator<Item = &'a [u8]>) -> io::Result<usize> {
         write(self.as_fd(), Some(offload), parts)
     }
