@@ -386,7 +386,6 @@ impl Driver {
         self.reopen_proxies();
         self.route_dns_to_exit();
         self.shared.udp.retry_segmentation();
-        self.lifecycle.release_memory(clock::now());
         if self.node.claims().roles.is_public() || self.exit.choice().is_some_and(|choice| choice.allow_lan) {
             // Changes of name servers and of routes via a gateway are not reported, so read them regularly.
             self.refresh_prefixes().await;
@@ -476,7 +475,6 @@ impl Driver {
     /// Runs a call of the API.
     fn run_job(&mut self, job: Job) {
         self.node.handle_wall_clock(clock::unix_s(), clock::now());
-        self.lifecycle.note_call(clock::now());
         job(self);
         self.drain_outputs();
     }

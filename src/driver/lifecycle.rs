@@ -17,15 +17,11 @@ use super::driver::Driver;
 use super::files::StateFiles;
 use super::refusal::{CallError, CallErrorKind, refusal};
 use super::{FIRST_INVITE_LIFE, Ready};
-use platform::{clock, memory};
+use platform::clock;
 
 /// Maximum time that a start waits for the records of another member. After this, a machine without a network is ready
 /// too. Comparing records takes a few round trips.
 const FIRST_RECORDS_WAIT: Duration = Duration::from_secs(2);
-/// Time after the start or an API call from which the daemon counts as idle, and releases the pages of its code.
-const IDLE_AFTER: Duration = Duration::from_secs(5);
-/// How often an idle daemon releases them again. Handshakes and changes of the host touch further pages over time.
-const RELEASE_INTERVAL: Duration = Duration::from_secs(600);
 /// Sessions and leases survive a shorter suspension.
 const SUSPENSION_MIN: Duration = Duration::from_secs(30);
 
@@ -52,8 +48,6 @@ pub(super) struct Lifecycle {
     ready_by: Option<Instant>,
     /// How long the machine had been suspended when we last checked.
     suspended: Duration,
-    /// When to release the pages of code.
-    release_at: Instant,
     /// Set when the node shuts down, with the caller that waits for the end.
     shutdown: Option<(Shutdown, Option<ReplySender<()>>)>,
     /// The path of the control socket.
@@ -67,7 +61,6 @@ impl Lifecycle {
             deadline: now,
             ready_by: Some(now + FIRST_RECORDS_WAIT),
             suspended: clock::suspended(),
-            release_at: now + IDLE_AFTER,
             shutdown: None,
             socket,
         }
@@ -101,19 +94,6 @@ impl Lifecycle {
     /// Sets the time at which the Node must be polled again.
     pub(super) fn set_deadline(&mut self, deadline: Instant) {
         self.deadline = deadline;
-    }
-
-    /// Notes an API call.
-    pub(super) fn note_call(&mut self, now: Instant) {
-        self.release_at = now + IDLE_AFTER;
-    }
-
-    /// Shrinks the resident memory if the daemon is idle.
-    pub(super) fn release_memory(&mut self, now: Instant) {
-        if now >= self.release_at {
-            self.release_at = now + RELEASE_INTERVAL;
-            memory::release_code_pages();
-        }
     }
 
     /// Whether the machine was suspended for at least [`SUSPENSION_MIN`] since the last call.

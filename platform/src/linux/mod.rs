@@ -17,7 +17,6 @@ pub mod inspect;
 pub mod lock;
 pub mod loopback;
 pub mod mark;
-pub mod memory;
 pub mod multicast;
 pub mod netlink;
 pub mod nftables;
