@@ -1,6 +1,5 @@
 //! The owner's consent to a network: the checks before joining, and the inbound filter.
 
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use anyhow::{Result, bail};
@@ -22,8 +21,6 @@ use platform::underlay::Reached;
 const SHARED_ID_BITS: u8 = 24;
 /// Maximum number of entries beside a state directory that are searched for other networks.
 const NEIGHBOURS_MAX: usize = 256;
-/// The mode bit of a directory that every user may write to.
-const WRITABLE_BY_ALL: u32 = 0o002;
 
 /// Refuses a network that would take the names or the routing table of another one. Runs before the invite is used.
 pub(super) fn check_network(invite: &Invite, reached: &Reached, settings: &Settings) -> Result<()> {
@@ -67,7 +64,8 @@ pub(super) fn host_networks(reached: Reached, network: &NetworkId) -> HostNetwor
 /// The ranges of the networks that have invited this machine and keep their state beside `state_dir`. The kernel shows them
 /// only while their nodes run, and a stranger's network must not receive their packets in between.
 pub(super) fn invited_ranges(state_dir: &Path) -> Vec<IpNet> {
-    let is_protected = |parent: &&Path| parent.metadata().is_ok_and(|it| it.mode() & WRITABLE_BY_ALL == 0);
+    let is_protected =
+        |parent: &&Path| parent.metadata().is_ok_and(|it| !platform::file::is_writable_by_all(&it));
     let entries = state_dir.parent().filter(is_protected).and_then(|parent| parent.read_dir().ok());
     let range = |directory: &Path| {
         let identity = Identity::decode(&store_file(StateFile::Identity).peek(directory)?).ok()?;

@@ -6,8 +6,6 @@ use std::time::{Duration, Instant};
 
 use overlay::{InviteRequest, Node};
 use platform::notify::Notifier;
-use rustix::fs::Access;
-use rustix::io::Errno;
 use tonic::{Request, Response, Status};
 use wire::invite::InviteRole;
 
@@ -154,7 +152,7 @@ impl api::daemon_server::Daemon for ControlThread {
 impl Driver {
     fn leave(&mut self, force: bool, reply: ReplySender<()>) {
         // Leaving revokes this machine and opens the kill switch, so it must not begin if the keys cannot be erased.
-        if rustix::fs::access(self.files.directory().path(), Access::WRITE_OK) == Err(Errno::ROFS) {
+        if platform::file::is_on_read_only_disk(self.files.directory().path()) {
             let message = "cannot erase this machine's keys, because the disk is read-only: repair it first";
             return drop(reply.send(Err(CallError::new(CallErrorKind::Precondition, message.to_owned()))));
         }

@@ -3,9 +3,8 @@
 
 use std::io::{Write, stdin, stdout};
 
-use anyhow::{Result, anyhow, ensure};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use rustix::time::{ClockId, clock_gettime};
+use anyhow::{Result, ensure};
+use platform::child::{limit_further_cpu, limit_memory};
 use serde_json::Value;
 
 use super::{Batch, CPU_S_MAX, Line, MEMORY_MIB_MAX};
@@ -17,14 +16,13 @@ const ERROR_LENGTH_MAX: usize = 300;
 
 /// Answers one batch. The input `null` only asks whether the documents can be parsed.
 pub(super) fn serve() -> Result<()> {
-    limit(Resource::Core, 0)?;
-    limit(Resource::Data, MEMORY_MIB_MAX << 20)?;
+    limit_memory(MEMORY_MIB_MAX << 20)?;
     let Batch { documents, inputs } = serde_json::from_reader(stdin().lock())?;
-    extend_cpu_limit()?;
+    limit_further_cpu(CPU_S_MAX)?;
     let mut engine = regorus::Engine::new();
     let parsed = documents.into_iter().try_for_each(|(name, text)| engine.add_policy(name, text).map(drop));
     for input in inputs {
-        extend_cpu_limit()?;
+        limit_further_cpu(CPU_S_MAX)?;
         let line: Line = match &parsed {
             Ok(()) if input.is_null() => Ok(false.into()),
             Ok(()) => answer(&mut engine, &input).map_err(|error| one_line(&error)),
@@ -56,15 +54,4 @@ fn one_line(error: &anyhow::Error) -> String {
         |line: &str| line.trim_start_matches(|c: char| c.is_ascii_digit() || c == ' ').starts_with('|');
     let lines: Vec<&str> = lines.filter(|line| !line.is_empty() && !is_quote(line)).collect();
     lines.join(": ").chars().take(ERROR_LENGTH_MAX).collect()
-}
-
-/// The kernel counts whole seconds, so the time that is already used is rounded up.
-fn extend_cpu_limit() -> Result<()> {
-    let used_s = u64::try_from(clock_gettime(ClockId::ProcessCPUTime).tv_sec)? + 1;
-    limit(Resource::Cpu, used_s + CPU_S_MAX)
-}
-
-fn limit(resource: Resource, value: u64) -> Result<()> {
-    let limit = Rlimit { current: Some(value), ..getrlimit(resource) };
-    setrlimit(resource, limit).map_err(|error| anyhow!("cannot limit {resource:?}: {error}"))
 }

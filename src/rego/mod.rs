@@ -115,8 +115,7 @@ async fn run(documents: &PolicyFiles, inputs: &[Value]) -> Vec<Line> {
 }
 
 async fn run_child(batch: &Batch) -> std::io::Result<Vec<Line>> {
-    // This path still works after an upgrade has replaced the program's file.
-    let mut command = tokio::process::Command::new("/proc/self/exe");
+    let mut command = platform::child::this_program();
     command.arg("eval-rego").env_clear().kill_on_drop(true);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
     let exchange = async {

@@ -4,7 +4,6 @@
 //! later write or a restored backup, the copy no longer counts.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use platform::{durable, spare};
@@ -94,7 +93,7 @@ impl StateDirectory {
 /// The name of the copy that replaces the present version of the file `name`.
 pub(super) fn copy_name(directory: &Path, name: &str) -> String {
     match fs::metadata(directory.join(name)) {
-        Ok(file) => format!("{name}{REPLACES}{}-{}.{}", file.ino(), file.mtime(), file.mtime_nsec()),
+        Ok(file) => format!("{name}{REPLACES}{}", platform::file::version(&file)),
         Err(_) => format!("{name}{REPLACES}none"),
     }
 }

@@ -2,7 +2,6 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read};
-use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
 use std::path::{Path, PathBuf};
 
 use platform::durable::{self, sync_directory};
@@ -12,13 +11,12 @@ use super::erase::{erase, is_temporary};
 use super::error::{Precaution, StoreError};
 use super::reserve::RESERVE_FILE;
 use super::{CONTENT_SIZE_MAX, EXTENSION, StateFile, frame};
+use platform::file::{give_to_root, is_open_to_others, make_directory_private, mode, owner};
 use platform::host::effective_uid;
 use platform::lock::{LOCK_FILE, StateLock};
 
 /// The user ID of root.
 const ROOT: u32 = 0;
-/// Permission bits that give access to other users.
-const OTHERS: u32 = 0o077;
 /// Separates the name of a damaged file from its number after the file was set aside.
 const CORRUPT: &str = ".corrupt-";
 /// Maximum number of damaged copies kept per file. After that, the last one is overwritten.
@@ -58,7 +56,7 @@ impl StateDirectory {
         })?;
         let metadata = fs::metadata(path).map_err(|error| StoreError::new(path, error))?;
         check_owner(path, &metadata)?;
-        if metadata.mode() & OTHERS != 0 {
+        if is_open_to_others(&metadata) {
             keep_others_out(path, &metadata)?;
         }
         let lock = StateLock::acquire(path).map_err(|error| StoreError::of_lock(path, error))?;
@@ -73,14 +71,13 @@ impl StateDirectory {
     /// # Errors
     /// [`StoreError`] if a daemon has the directory open or the system denies the change.
     pub fn take_over(path: &Path) -> Result<(), StoreError> {
-        let is_others = |metadata: fs::Metadata| metadata.is_dir() && metadata.uid() != ROOT;
+        let is_others = |metadata: fs::Metadata| metadata.is_dir() && owner(&metadata) != ROOT;
         if effective_uid() != ROOT || !fs::symlink_metadata(path).is_ok_and(is_others) {
             return Ok(());
         }
         let _lock = StateLock::acquire(path).map_err(|error| StoreError::of_lock(path, error))?;
         // The directory comes first: after that, no other user can replace a file in it.
-        let own =
-            |path: &Path| lchown(path, Some(ROOT), Some(ROOT)).map_err(|error| StoreError::new(path, error));
+        let own = |path: &Path| give_to_root(path).map_err(|error| StoreError::new(path, error));
         own(path)?;
         for entry in fs::read_dir(path).map_err(|error| StoreError::new(path, error))? {
             own(&entry.map_err(|error| StoreError::new(path, error))?.path())?;
@@ -126,7 +123,7 @@ impl StateDirectory {
         };
         let metadata = opened.metadata().map_err(os)?;
         check_owner(&path, &metadata)?;
-        if metadata.mode() & OTHERS != 0 {
+        if is_open_to_others(&metadata) {
             return Err(too_open(&path, &metadata, Precaution::File));
         }
         // One extra byte detects a file that grows while it is read. The vector must never be reallocated, because that
@@ -252,7 +249,8 @@ pub(super) fn is_ours(name: &str) -> bool {
 }
 
 fn check_owner(path: &Path, metadata: &fs::Metadata) -> Result<(), StoreError> {
-    let (owner, us) = (metadata.uid(), effective_uid());
+    let owner = owner(metadata);
+    let us = effective_uid();
     if owner == us { Ok(()) } else { Err(StoreError::WrongOwner { path: path.to_owned(), owner, us }) }
 }
 
@@ -262,11 +260,11 @@ fn keep_others_out(path: &Path, metadata: &fs::Metadata) -> Result<(), StoreErro
     if fs::read_dir(path).map_err(os)?.next().is_some() {
         return Err(too_open(path, metadata, Precaution::Directory));
     }
-    fs::set_permissions(path, fs::Permissions::from_mode(0o700)).map_err(os)
+    make_directory_private(path).map_err(os)
 }
 
 fn too_open(path: &Path, metadata: &fs::Metadata, precaution: Precaution) -> StoreError {
-    StoreError::TooOpen { path: path.to_owned(), mode: metadata.mode() & 0o777, precaution }
+    StoreError::TooOpen { path: path.to_owned(), mode: mode(metadata) & 0o777, precaution }
 }
 
 /// Reads until `buffer` is full or the file ends. Returns the number of bytes read.

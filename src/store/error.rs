@@ -1,9 +1,8 @@
 //! Errors of the state directory. Each message contains a solution.
 
 use std::io;
+use std::io::ErrorKind::{NotADirectory, PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
 use std::path::{Path, PathBuf};
-
-use rustix::io::Errno;
 
 use platform::lock::LockError;
 
@@ -122,7 +121,7 @@ fn advice(is_precious: bool) -> &'static str {
 }
 
 fn unlock(source: &io::Error) -> &'static str {
-    if source.kind() == io::ErrorKind::ReadOnlyFilesystem {
+    if source.kind() == ReadOnlyFilesystem {
         "remount it writable (`mount -o remount,rw`), and check `dmesg` to see whether the disk is damaged"
     } else {
         "run hopmesh with sudo, or choose another --state-dir"
@@ -133,11 +132,14 @@ impl StoreError {
     /// Maps a system error at `path` to a [`StoreError`].
     pub(super) fn new(path: &Path, source: io::Error) -> Self {
         let path = path.to_owned();
-        match source.raw_os_error().map(Errno::from_raw_os_error) {
-            Some(Errno::NOTDIR) => Self::NotADirectory { path },
-            Some(Errno::NOSPC | Errno::DQUOT) => Self::Full { path },
-            Some(Errno::ACCESS | Errno::PERM | Errno::ROFS) => Self::Unwritable { path, source },
-            _ => Self::Os { path, source },
+        if source.kind() == NotADirectory {
+            Self::NotADirectory { path }
+        } else if matches!(source.kind(), StorageFull | QuotaExceeded) {
+            Self::Full { path }
+        } else if matches!(source.kind(), PermissionDenied | ReadOnlyFilesystem) {
+            Self::Unwritable { path, source }
+        } else {
+            Self::Os { path, source }
         }
     }
 

@@ -5,12 +5,10 @@
 //! length of 32 bits, the name of the deferred copy, and a frame. After an interrupted write, the frame does not verify,
 //! and the reserve is ignored. Read-only disks and full copy-on-write file systems reject the write.
 
-use std::fs::{self, File};
-use std::io::{self, Read};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::fs::File;
+use std::io::{self, Read, Write};
 
-use platform::durable::PRIVATE;
-use rustix::fs::{FallocateFlags, OFlags, fallocate};
+use platform::file::{allocate, open_in_place};
 use zeroize::Zeroizing;
 
 use super::deferred::copy_name;
@@ -30,7 +28,7 @@ impl StateDirectory {
         let reserve = self.open_reserve()?;
         let wanted = (2 * size as u64).next_multiple_of(HEADROOM) + HEADROOM;
         if reserve.metadata()?.len() < wanted {
-            fallocate(&reserve, FallocateFlags::empty(), 0, wanted)?;
+            allocate(&reserve, wanted)?;
         }
         Ok(())
     }
@@ -46,8 +44,8 @@ impl StateDirectory {
         let entry =
             [copy_name(self.path(), &file.file_name()).as_bytes(), &frame::seal(file, content)].concat();
         let length = u32::try_from(entry.len()).map_err(io::Error::other)?;
-        let reserve = self.open_reserve()?;
-        reserve.write_all_at(&[&length.to_be_bytes()[..], &entry].concat(), 0)?;
+        let mut reserve = self.open_reserve()?;
+        reserve.write_all(&[&length.to_be_bytes()[..], &entry].concat())?;
         reserve.sync_all()
     }
 
@@ -72,8 +70,6 @@ impl StateDirectory {
     }
 
     fn open_reserve(&self) -> io::Result<File> {
-        let mut options = fs::OpenOptions::new();
-        options.write(true).create(true).truncate(false).mode(PRIVATE);
-        options.custom_flags(OFlags::NOFOLLOW.bits().cast_signed()).open(self.path().join(RESERVE_FILE))
+        open_in_place(&self.path().join(RESERVE_FILE))
     }
 }

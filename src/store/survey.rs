@@ -2,13 +2,13 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
 use super::directory::is_ours;
 use super::erase::is_temporary;
 use super::{Damage, EXTENSION, frame};
+use platform::file::{is_open_to_others, mode};
 use zeroize::Zeroizing;
 
 /// Maximum number of directory entries to inspect. A node has about a dozen.
@@ -66,9 +66,8 @@ fn look(path: &Path, name: &str) -> io::Result<Option<Found>> {
         return Ok((age > WRITE_TIME_MAX).then_some(Found::Leftover));
     }
     let Some(stem) = name.strip_suffix(EXTENSION) else { return Ok(Some(Found::SetAside)) };
-    let mode = metadata.permissions().mode() & 0o7777;
-    if mode & 0o077 != 0 {
-        return Ok(Some(Found::Exposed(mode)));
+    if is_open_to_others(&metadata) {
+        return Ok(Some(Found::Exposed(mode(&metadata))));
     }
     let size = usize::try_from(metadata.len()).unwrap_or(usize::MAX).min(frame::FRAME_SIZE_MAX) + 1;
     let mut bytes = Zeroizing::new(vec![0; size]);
@@ -81,6 +80,8 @@ fn look(path: &Path, name: &str) -> io::Result<Option<Found>> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
     use crate::store::{StateDirectory, StateFile};
 

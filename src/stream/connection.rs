@@ -9,8 +9,7 @@ use std::sync::Arc;
 
 use futures_util::stream::{SplitSink, SplitStream};
 use futures_util::{SinkExt, StreamExt};
-use socket2::SockRef;
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::TcpStream;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::error::ProtocolError;
@@ -22,7 +21,6 @@ use super::limits::{DATAGRAM_LENGTH_MAX, READ_SIZE, SEND_QUEUE_MAX, WRITE_SIZE};
 use super::outbound::Registered;
 use super::upgrade::{self, UpgradeError};
 use super::{CloseReason, Shared, StreamEvent};
-use platform::mark::mark;
 
 type Source = SplitStream<WebSocketStream<TcpStream>>;
 type Sink = SplitSink<WebSocketStream<TcpStream>, Message>;
@@ -79,9 +77,7 @@ pub(super) async fn dial(shared: Arc<Shared>, slot: Slot, registered: Registered
 }
 
 async fn connect(remote: SocketAddr) -> Result<(TcpStream, Vec<u8>), UpgradeError> {
-    let socket = if remote.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    mark(&socket)?;
-    let mut stream = socket.connect(remote).await?;
+    let mut stream = platform::stream::connect(remote).await?;
     prepare(&stream);
     let rest = upgrade::ask(&mut stream, remote).await?;
     Ok((stream, rest))
@@ -91,7 +87,7 @@ async fn connect(remote: SocketAddr) -> Result<(TcpStream, Vec<u8>), UpgradeErro
 /// options too.
 fn prepare(stream: &TcpStream) {
     let _slower = stream.set_nodelay(true);
-    let _more_delay = SockRef::from(stream).set_tcp_notsent_lowat(SEND_QUEUE_MAX);
+    let _more_delay = platform::stream::limit_send_queue(stream, SEND_QUEUE_MAX);
 }
 
 async fn websocket(stream: TcpStream, rest: Vec<u8>, role: Role) -> WebSocketStream<TcpStream> {

@@ -4,7 +4,6 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
-use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpListener;
 
 use super::Shared;
@@ -12,7 +11,6 @@ use super::admission::Slot;
 use super::connection;
 use super::limits::{ACCEPT_PAUSE, BACKLOG};
 use platform::clock;
-use platform::mark::mark;
 
 /// A TCP socket that accepts streams.
 pub struct StreamServer {
@@ -26,17 +24,7 @@ impl StreamServer {
     /// # Errors
     /// Any system error, for example if the port is in use or privileged.
     pub fn bind(local: SocketAddr) -> io::Result<Self> {
-        let socket = Socket::new(Domain::for_address(local), Type::STREAM, Some(Protocol::TCP))?;
-        if local.is_ipv6() {
-            socket.set_only_v6(!local.ip().is_unspecified())?;
-        }
-        mark(&socket)?;
-        // Remaining connections of an earlier run must not block the port.
-        socket.set_reuse_address(true)?;
-        socket.set_nonblocking(true)?;
-        socket.bind(&local.into())?;
-        socket.listen(BACKLOG)?;
-        let listener = TcpListener::from_std(socket.into())?;
+        let listener = platform::stream::listen(local, BACKLOG)?;
         let port = listener.local_addr()?.port();
         Ok(Self { listener, port })
     }

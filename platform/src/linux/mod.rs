@@ -4,6 +4,7 @@
 //! parses messages of the mesh, and its errors say what to do.
 
 pub mod accounts;
+pub mod child;
 pub mod clock;
 pub mod connections;
 pub mod descriptor_store;
@@ -12,6 +13,7 @@ pub mod dns;
 pub mod durable;
 pub mod entropy;
 mod epoll;
+pub mod file;
 pub mod host;
 pub mod inspect;
 pub mod lock;
@@ -27,6 +29,7 @@ pub mod priority;
 pub mod proxy;
 pub mod socket;
 pub mod spare;
+pub mod stream;
 pub mod subprocess;
 pub mod systemd;
 pub mod timer;

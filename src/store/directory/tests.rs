@@ -2,6 +2,8 @@
 
 use std::os::unix::fs::symlink;
 
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+
 use super::*;
 use crate::store::Damage;
 

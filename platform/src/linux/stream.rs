@@ -1,0 +1,46 @@
+//! TCP sockets for the streams between nodes. Like the UDP sockets, they bypass the routes of the mesh.
+
+use std::io;
+use std::net::SocketAddr;
+
+use socket2::{Domain, Protocol, SockRef, Socket, Type};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+
+use super::mark::mark;
+
+/// Listens on `local`, with room for `backlog` waiting connections. On `[::]`, accepts IPv4 too. Must be called in a
+/// tokio runtime.
+///
+/// # Errors
+/// Any system error, for example if the port is in use or privileged.
+pub fn listen(local: SocketAddr, backlog: i32) -> io::Result<TcpListener> {
+    let socket = Socket::new(Domain::for_address(local), Type::STREAM, Some(Protocol::TCP))?;
+    if local.is_ipv6() {
+        socket.set_only_v6(!local.ip().is_unspecified())?;
+    }
+    mark(&socket)?;
+    // Remaining connections of an earlier run must not block the port.
+    socket.set_reuse_address(true)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&local.into())?;
+    socket.listen(backlog)?;
+    TcpListener::from_std(socket.into())
+}
+
+/// Connects to `remote`.
+///
+/// # Errors
+/// Any system error.
+pub async fn connect(remote: SocketAddr) -> io::Result<TcpStream> {
+    let socket = if remote.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    mark(&socket)?;
+    socket.connect(remote).await
+}
+
+/// Accepts writes only while fewer than `bytes` have not been sent yet.
+///
+/// # Errors
+/// Any system error. The connection still works.
+pub fn limit_send_queue(stream: &TcpStream, bytes: u32) -> io::Result<()> {
+    SockRef::from(stream).set_tcp_notsent_lowat(bytes)
+}
