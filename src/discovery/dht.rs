@@ -166,7 +166,7 @@ impl Actor {
             Ok(node) => {
                 // The DHT helps to find other nodes, including the exit, so its datagrams must not be routed through
                 // the exit.
-                let socket = socket_at(node.info().await.local_addr().port());
+                let socket = socket_at(node.info().await.local_addr());
                 let socket = socket.and_then(|socket| mark(&socket).map(|()| socket));
                 if let Err(error) = &socket {
                     tracing::warn!(%error, "datagrams of the DHT may be routed through the exit");

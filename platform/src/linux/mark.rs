@@ -3,8 +3,8 @@
 
 use std::fs;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
-use std::os::fd::{AsFd, BorrowedFd, RawFd};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV4, UdpSocket};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 
 use nix::sys::socket::{SockType, SockaddrStorage, getsockname, getsockopt, setsockopt, sockopt};
 
@@ -12,28 +12,30 @@ use nix::sys::socket::{SockType, SockaddrStorage, getsockname, getsockopt, setso
 /// another's datagrams.
 pub const MARK: u32 = 0x484d;
 
-/// A copy of this process's socket at an IPv4 UDP port. For sockets that belong to a library, which does not expose them.
+/// A copy of this process's UDP socket at `local`. For sockets that belong to a library, which does not expose them.
 ///
 /// # Errors
 /// Any error of the kernel, or [`io::ErrorKind::NotFound`] if there is no such socket.
-pub fn socket_at(port: u16) -> io::Result<UdpSocket> {
+pub fn socket_at(local: SocketAddrV4) -> io::Result<UdpSocket> {
+    let is_wanted = |descriptor: BorrowedFd<'_>| {
+        let address = || getsockname::<SockaddrStorage>(descriptor.as_raw_fd()).ok();
+        getsockopt(&descriptor, sockopt::SockType) == Ok(SockType::Datagram)
+            && address().is_some_and(|address| address.as_sockaddr_in() == Some(&local.into()))
+    };
     for entry in fs::read_dir("/proc/self/fd")? {
         let Some(number) = entry?.file_name().to_str().and_then(|name| name.parse::<RawFd>().ok()) else {
             continue;
         };
         // SAFETY: the number is not -1. Even if it refers to another file by now, we only read its type and address,
-        // and copy it only if it is a socket at that port.
+        // and copy it only if it is a socket at that address.
         #[expect(unsafe_code, reason = "the socket is a library's, which gives only its address")]
         let descriptor = unsafe { BorrowedFd::borrow_raw(number) };
-        let is_datagrams =
-            getsockopt(&descriptor, sockopt::SockType).is_ok_and(|kind| kind == SockType::Datagram);
-        let at = || {
-            getsockname::<SockaddrStorage>(number)
-                .ok()
-                .and_then(|name| name.as_sockaddr_in().map(|v4| v4.port()))
-        };
-        if is_datagrams && at() == Some(port) {
-            return descriptor.try_clone_to_owned().map(UdpSocket::from);
+        if is_wanted(descriptor) {
+            // Another thread may have reused the number since, so check the copy too.
+            let copy = descriptor.try_clone_to_owned()?;
+            if is_wanted(copy.as_fd()) {
+                return Ok(copy.into());
+            }
         }
     }
     Err(io::ErrorKind::NotFound.into())
@@ -64,5 +66,21 @@ pub fn mark(socket: &impl AsFd) -> io::Result<()> {
     match setsockopt(&socket.as_fd(), sockopt::Mark, &MARK) {
         Err(nix::errno::Errno::EPERM) => Ok(()),
         outcome => Ok(outcome?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sockets_on_the_same_port_are_distinguished_by_their_address() {
+        let first = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let port = first.local_addr().unwrap().port();
+        let _second = UdpSocket::bind(("127.0.0.2", port)).unwrap();
+        for last in [1, 2] {
+            let local = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, last), port);
+            assert_eq!(socket_at(local).unwrap().local_addr().unwrap(), local.into());
+        }
     }
 }

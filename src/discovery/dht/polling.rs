@@ -41,7 +41,8 @@ mod tests {
     #[test]
     fn work_ends_the_long_read_of_an_idle_thread() {
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
-        let polling = Polling(platform::mark::socket_at(socket.local_addr().unwrap().port()).unwrap());
+        let local = std::net::SocketAddrV4::new([0; 4].into(), socket.local_addr().unwrap().port());
+        let polling = Polling(platform::mark::socket_at(local).unwrap());
         polling.set_idle(true).unwrap();
         assert_eq!(socket.read_timeout().unwrap(), Some(IDLE_TIMEOUT));
         polling.set_idle(false).unwrap();
