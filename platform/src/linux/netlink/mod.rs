@@ -271,6 +271,7 @@ fn failure(what: String, error: rtnetlink::Error) -> NetlinkError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::underlay::Underlay;
 
     #[test]
     fn only_prefixes_a_network_could_take_count() {
