@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::symlink;
 
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
 
 use super::*;
 use crate::store::Damage;
