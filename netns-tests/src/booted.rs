@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::debian::debian;
 use crate::{Done, Machine, Process, wait_until};
 
 /// Timeout for a boot, on a machine that is also compiling.
@@ -48,13 +49,13 @@ pub struct Booted {
 }
 
 impl Booted {
-    /// Boots a copy of the tree `debian`.
+    /// Boots a copy of the Debian tree.
     ///
     /// # Panics
     /// If it does not boot.
     #[must_use]
-    pub fn start(machine: &Machine, debian: &Path) -> Self {
-        let booted = Self::launch(machine, &[debian], false);
+    pub fn start(machine: &Machine) -> Self {
+        let booted = Self::launch(machine, &[&debian()], false);
         booted.await_boot();
         booted
     }

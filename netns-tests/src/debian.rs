@@ -1,4 +1,4 @@
-//! The trees that [`crate::Booted`] machines start from. Each is created once per checkout, which takes a minute.
+//! The tree that [`crate::Booted`] machines start from. It is created once per checkout, which takes two minutes.
 
 use std::fs::{self, File};
 use std::io;
@@ -21,31 +21,21 @@ install -D /etc/resolv.conf "$0/run/systemd/resolve/stub-resolv.conf"
 touch "$0/etc/hosts" && mount --bind /etc/hosts "$0/etc/hosts"
 chroot "$0" sh -ec "$1""#;
 
-/// Returns the basic tree.
+/// Returns the tree. For workloads, it also has Python, etcd, Patroni, PostgreSQL, podman and BusyBox.
 ///
-/// # Errors
-/// Returns the reason if this machine cannot create it.
-pub fn debian() -> Result<PathBuf, String> {
-    once(RELEASE, PACKAGES, |tree| {
+/// # Panics
+/// If this machine cannot create it.
+pub(crate) fn debian() -> PathBuf {
+    let tree = once(RELEASE, &[PACKAGES, WORKLOADS].concat(), |tree| {
         let include = format!("--include={PACKAGES}");
         run(Command::new("debootstrap").args(["--variant=minbase", &include, RELEASE]).arg(tree))?;
         // nspawn makes the device accessible to root only, but Debian's default mode permits all users.
         fs::write(tree.join("etc/tmpfiles.d/tun.conf"), "z /dev/net/tun 0666\n")?;
         fs::write(tree.join("etc/machine-id"), "")?;
-        run(Command::new("systemctl").arg("--root").arg(tree).arg("disable").args(OFF))
-    })
-}
-
-/// Returns a tree that also has Python, etcd, Patroni, PostgreSQL, podman and BusyBox.
-///
-/// # Errors
-/// Returns the reason if this machine cannot create it.
-pub(crate) fn debian_for_workloads() -> Result<PathBuf, String> {
-    let basic = debian()?;
-    once("workloads", &[PACKAGES, WORKLOADS].concat(), |tree| {
-        run(Command::new("cp").arg("--archive").arg(basic).arg(tree))?;
+        run(Command::new("systemctl").arg("--root").arg(tree).arg("disable").args(OFF))?;
         run(Command::new("unshare").args(["--mount", "sh", "-ec", INSIDE]).arg(tree).arg(WORKLOADS))
-    })
+    });
+    tree.unwrap_or_else(|why| panic!("{why}"))
 }
 
 /// Creates a tree unless it exists with this recipe. Other threads and programs wait for it.

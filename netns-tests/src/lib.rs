@@ -59,7 +59,6 @@ pub use add_on::AddOn;
 pub use binary::{hopmesh, oldest_hopmesh};
 pub use booted::Booted;
 pub use capture::{Capture, captured_udp};
-pub use debian::debian;
 pub use emulated::{EMULATED_DEADLINE, Emulated, Running};
 pub use fault::{as_nobody, with_mount};
 pub use flood::Flood;

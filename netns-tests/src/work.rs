@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::debian::{debian_for_workloads, run};
+use crate::debian::{debian, run};
 use crate::{Booted, Machine, package, wait_until};
 
 /// Time until an agent answers, on a busy machine.
@@ -62,7 +62,7 @@ impl Work {
         packages: &[&str],
         has_controllers: bool,
     ) -> [Booted; N] {
-        let debian = debian_for_workloads().unwrap_or_else(|why| panic!("{why}"));
+        let debian = debian();
         let folder: &Path = machines[0].folder();
         let layer = folder.with_extension("layer");
         std::fs::create_dir_all(&layer).expect("the lab's folder is ours");

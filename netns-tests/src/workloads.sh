@@ -1,5 +1,5 @@
 #!/bin/sh -e
-# Runs in a copy of the Debian tree, and adds the programs that the tests of workloads need.
+# Runs in the Debian tree, and adds the programs that the tests of workloads need.
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8
 mount -t proc proc /proc
 printf '#!/bin/sh\nexit 101\n' > /usr/sbin/policy-rc.d

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpListener;
 
 use netns_tests::package::{build, install, only_the_user_is_left, snapshot};
-use netns_tests::{Booted, DEADLINE, Lab, Nsm, debian, wait_until};
+use netns_tests::{Booted, DEADLINE, Lab, Nsm, wait_until};
 
 const PAGE: &str = include_str!("../../../addons/nsm/README.md");
 /// Sends back everything that it receives from the endpoint.
@@ -12,7 +12,6 @@ const ECHO: &str = "systemd-run --collect --unit echo -p NetworkNamespacePath=/r
 
 #[test]
 fn a_transfer_through_a_units_wire_survives_kill_9_of_each_service() {
-    let debian = debian().expect("the tree can be created");
     let lab = Lab::new();
     let (server, net) = (lab.machine("server"), lab.machine("ada"));
     server.up();
@@ -29,7 +28,7 @@ fn a_transfer_through_a_units_wire_survives_kill_9_of_each_service() {
     ];
     let _offer = server.launch(&[], &offer, None);
 
-    let ada = Booted::start(&net, &debian);
+    let ada = Booted::start(&net);
     for package in ["hopmesh", "hopmesh-nsm"] {
         ada.put(&build(package), &format!("root/{package}.deb"));
     }

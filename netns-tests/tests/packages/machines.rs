@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use netns_tests::package::{HOST, build, install, only_the_user_is_left, snapshot};
-use netns_tests::{Booted, DEADLINE, Lab, Rng, debian, wait_until};
+use netns_tests::{Booted, DEADLINE, Lab, Rng, wait_until};
 
 /// Maximum time until a node has its sessions again after its unit has been started, on a busy machine.
 /// `paths::faults` checks the guaranteed time, with little other load.
@@ -54,11 +54,10 @@ fn invite(machine: &Booted) -> String {
 
 #[test]
 fn two_machines_work_unattended_after_installation() {
-    let debian = debian().expect("the tree can be created");
     let lab = Lab::new();
     let (net_a, net_b) = (lab.machine("ada"), lab.machine("bob"));
     let files = packages(net_a.folder());
-    let mut machines = [&net_a, &net_b].map(|machine| Booted::start(machine, &debian));
+    let mut machines = [&net_a, &net_b].map(Booted::start);
     let before = machines.each_ref().map(snapshot);
     for machine in &machines {
         machine.put(&files[0], "root/first.deb");
@@ -93,10 +92,9 @@ fn two_machines_work_unattended_after_installation() {
 
 #[test]
 fn the_service_runs_an_open_network() {
-    let debian = debian().expect("the tree can be created");
     let lab = Lab::new();
     let (net, stranger) = (lab.machine("ada"), lab.machine("bob"));
-    let ada = Booted::start(&net, &debian);
+    let ada = Booted::start(&net);
     ada.put(&build("hopmesh"), "root/hopmesh.deb");
     install(&ada, "hopmesh.deb");
     let printed = ada.shell("hopmesh up --network garden --open");
@@ -106,10 +104,9 @@ fn the_service_runs_an_open_network() {
 
 #[test]
 fn the_hub_is_installed_runs_and_is_purged() {
-    let debian = debian().expect("the tree can be created");
     let lab = Lab::new();
     let net = lab.machine("ada");
-    let mut ada = Booted::start(&net, &debian);
+    let mut ada = Booted::start(&net);
     for package in ["hopmesh", "hopmesh-hub"] {
         ada.put(&build(package), &format!("root/{package}.deb"));
     }
@@ -167,11 +164,10 @@ const HOME_SERVER: &str = "systemctl disable --quiet --now systemd-resolved && r
 
 #[test]
 fn other_services_of_a_home_server_keep_working() {
-    let debian = debian().expect("the tree can be created");
     let lab = Lab::new();
     let (net_server, net_laptop) = (lab.machine("server"), lab.machine("laptop"));
     let files = packages(net_server.folder());
-    let [mut server, laptop] = [&net_server, &net_laptop].map(|machine| Booted::start(machine, &debian));
+    let [mut server, laptop] = [&net_server, &net_laptop].map(Booted::start);
     let _ = server.shell(HOME_SERVER);
     for machine in [&server, &laptop] {
         machine.put(&files[0], "root/first.deb");

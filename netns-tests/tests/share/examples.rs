@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use netns_tests::package::{build, install, only_the_user_is_left, snapshot};
 use netns_tests::{
-    Booted, DEADLINE, Echo, Implementation, Internet, Machine, NatKind, Process, Share, debian, hopmesh,
-    wait_until,
+    Booted, DEADLINE, Echo, Implementation, Internet, Machine, NatKind, Process, Share, hopmesh, wait_until,
 };
 
 const PAGE: &str = include_str!("../../../addons/share/README.md");
@@ -107,12 +106,11 @@ fn the_example_publishes_a_forum() {
 
 #[test]
 fn the_package_serves_a_visitor_without_a_node_and_then_an_owner() {
-    let debian = debian().expect("the tree can be created");
     let internet = Internet::new();
     let (server, net) = (internet.public("server"), internet.public("ada"));
     server.up();
     let (_echo, agent) = (Echo::start(&server, 7), Share::start(&server, &[], &[]));
-    let ada = Booted::start(&net, &debian);
+    let ada = Booted::start(&net);
     for package in ["hopmesh", "hopmesh-share"] {
         ada.put(&build(package), &format!("root/{package}.deb"));
     }

@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use netns_tests::package::{build, install, only_the_user_is_left, snapshot};
-use netns_tests::{Booted, Lab, Work, debian, wait_until};
+use netns_tests::{Booted, Lab, Work, wait_until};
 use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Value, json};
 
@@ -74,10 +74,12 @@ fn images() {
 fn an_upgrade_keeps_the_pods_and_a_purge_keeps_only_volumes() {
     let lab = Lab::new();
     let net = lab.machine("ada");
-    let ada = &Booted::start(&net, &debian().unwrap());
+    let ada = &Booted::start(&net);
     for package in ["hopmesh", "hopmesh-work"] {
         ada.put(&build(package), &format!("root/{package}.deb"));
     }
+    // The package must also work on a machine without podman.
+    ada.shell("rm /usr/bin/podman /usr/bin/crun");
     install(ada, "hopmesh.deb");
     let before = snapshot(ada);
     install(ada, "hopmesh-work.deb");
