@@ -1,11 +1,11 @@
 //! Connects to a running daemon through its unix socket.
 
 use std::io;
-use std::os::fd::OwnedFd;
 use std::path::Path;
 
 use hyper_util::rt::TokioIo;
-use tokio::net::UnixStream;
+use platform::descriptors::{Descriptor, Descriptors};
+use platform::socket::Connection;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::generated::daemon_client::DaemonClient;
@@ -19,7 +19,6 @@ use crate::generated::records_client::RecordsClient;
 use crate::generated::routes_client::RoutesClient;
 use crate::generated::services_client::ServicesClient;
 use crate::generated::wires_client::WiresClient;
-use crate::{DescriptorStream, Descriptors};
 
 /// A client of the daemon behind one socket, with a client for each of its services.
 ///
@@ -91,7 +90,7 @@ impl Client {
 
     /// Sends a descriptor with the next request, and returns the number by which that request can name it.
     #[must_use]
-    pub fn send_descriptor(&self, descriptor: OwnedFd) -> u64 {
+    pub fn send_descriptor(&self, descriptor: Descriptor) -> u64 {
         self.1.send(descriptor)
     }
 
@@ -125,7 +124,7 @@ const AUTHORITY: &str = "http://hopmesh";
 ///
 /// See [`ConnectError`].
 pub async fn connect(path: &Path) -> Result<Client, ConnectError> {
-    let stream = DescriptorStream::new(UnixStream::connect(path).await.map_err(refused)?, 0);
+    let stream = Connection::open(path).await.map_err(refused)?.into_stream(0);
     let descriptors = stream.descriptors();
     let mut once = Some(TokioIo::new(stream));
     let connector = tower::service_fn(move |_| {

@@ -5,11 +5,12 @@
 
 use config::Permission;
 use platform::accounts::Accounts;
-use tokio::net::UnixStream;
+use platform::paths::CALLER_FOLDERS;
+use platform::socket::{Connection, Credentials};
 use tonic::Status;
 
 use super::GROUP;
-use super::programs::{FOLDERS, Permissions, permissions_of};
+use super::programs::{Permissions, permissions_of};
 
 /// The callers that a method accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,17 +41,16 @@ enum Rights {
 }
 
 impl Caller {
-    /// Identifies the process at the other end of `stream`. The account files are read again for each connection, so
+    /// Identifies the process at the other end of `connection`. The account files are read again for each connection, so
     /// that new members of the group need not wait for a restart. Root and the daemon's own user do not need them.
-    pub(super) fn of(stream: &UnixStream, daemon_uid: u32) -> Self {
-        let Ok(credentials) = stream.peer_cred() else {
+    pub(super) fn of(connection: &Connection, daemon_uid: u32) -> Self {
+        let Some(Credentials { uid, gid }) = connection.peer() else {
             return Self { uid: None, rights: Rights::Program(Permissions::default()) };
         };
-        let (uid, gid) = (credentials.uid(), credentials.gid());
         let rights = rights(uid, &[], daemon_uid, None).unwrap_or_else(|| {
             let accounts = Accounts::read();
             let groups = [accounts.groups_of(uid), vec![gid]].concat();
-            let program = || Rights::Program(permissions_of(&accounts.names_of(uid), &FOLDERS));
+            let program = || Rights::Program(permissions_of(&accounts.names_of(uid), &CALLER_FOLDERS));
             rights(uid, &groups, daemon_uid, accounts.group_id(GROUP)).unwrap_or_else(program)
         });
         Self { uid: Some(uid), rights }
@@ -81,7 +81,7 @@ impl Caller {
                 "only root may do this, because it returns a key: run it with sudo".to_owned()
             }
             (Rights::Program(Permissions { allow, .. }), Access::Program(needed)) if !allow.is_empty() => {
-                let [folder, _] = FOLDERS;
+                let [folder, _] = CALLER_FOLDERS;
                 format!(
                     "{} may not do this: add \"{needed}\" to `allow` in its file in {folder}",
                     self.name()
@@ -100,7 +100,7 @@ impl Caller {
     pub fn check_namespace(&self, namespace: &str) -> Result<(), Status> {
         match &self.rights {
             Rights::Program(Permissions { namespaces, .. }) if !namespaces.contains(namespace) => {
-                let [folder, _] = FOLDERS;
+                let [folder, _] = CALLER_FOLDERS;
                 Err(Status::permission_denied(format!(
                     "{} may not write records in the namespace {namespace}: add \"{namespace}\" to `namespaces` in its file in {folder}",
                     self.name()
@@ -214,8 +214,8 @@ pub(super) mod tests {
 
     #[tokio::test]
     async fn our_own_process_is_the_daemons_user() {
-        let (ours, _theirs) = UnixStream::pair().unwrap();
+        let (ours, _theirs) = tokio::net::UnixStream::pair().unwrap();
         let uid = rustix::process::geteuid().as_raw();
-        assert_eq!(Caller::of(&ours, uid), Caller { uid: Some(uid), rights: Rights::Owner });
+        assert_eq!(Caller::of(&ours.into(), uid), Caller { uid: Some(uid), rights: Rights::Owner });
     }
 }

@@ -7,10 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use config::{Permission, Program};
-
-/// The folder for the administrator's files, and the one for those of packages. A file in the first replaces the file
-/// with the same name in the second.
-pub(super) const FOLDERS: [&str; 2] = ["/etc/hopmesh/callers", "/usr/lib/hopmesh/callers"];
+use platform::paths::CALLER_FOLDERS;
 
 /// The permissions of a program's user. Other users have none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -36,7 +33,7 @@ pub(super) fn permissions_of(names: &[&str], folders: &[impl AsRef<Path>]) -> Pe
 /// One sentence for each file with an error. Such a file permits nothing.
 #[must_use]
 pub fn problems() -> Vec<String> {
-    problems_in(&FOLDERS)
+    problems_in(&CALLER_FOLDERS)
 }
 
 fn problems_in(folders: &[impl AsRef<Path>]) -> Vec<String> {

@@ -8,7 +8,6 @@ use std::future::{Future, ready};
 use std::pin::pin;
 use std::time::Duration;
 
-use api::DescriptorStream;
 use config::Permission;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::Incoming;
@@ -16,8 +15,7 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use platform::socket::Socket;
-use tokio::net::{UnixListener, UnixStream};
+use platform::socket::{Connection, Socket};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time;
@@ -64,7 +62,7 @@ pub async fn serve(
     answer: impl Fn(&Caller, Request<Body>) -> GrpcFuture + Clone + Send + 'static,
     shutdown: impl Future<Output = ()>,
 ) {
-    let daemon_uid = rustix::process::geteuid().as_raw();
+    let daemon_uid = platform::host::effective_uid();
     let room = || Connections::new(CONNECTIONS_PER_USER_MAX, CONNECTIONS_MAX);
     let (mut of_root, mut of_users) = (room(), room());
     let (closing, closed) = watch::channel(());
@@ -73,7 +71,7 @@ pub async fn serve(
     loop {
         tokio::select! {
             () = &mut shutdown => break,
-            stream = accept(&socket.listener) => {
+            stream = accept(&socket) => {
                 let caller = Caller::of(&stream, daemon_uid);
                 let connections = if caller.is_root() { &mut of_root } else { &mut of_users };
                 let (user, calls) = (caller.uid, Calls::default());
@@ -91,10 +89,10 @@ pub async fn serve(
     }
 }
 
-async fn accept(listener: &UnixListener) -> UnixStream {
+async fn accept(socket: &Socket) -> Connection {
     loop {
-        match listener.accept().await {
-            Ok((stream, _)) => return stream,
+        match socket.accept().await {
+            Ok(connection) => return connection,
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a control connection");
                 time::sleep(ACCEPT_PAUSE).await;
@@ -106,14 +104,14 @@ async fn accept(listener: &UnixListener) -> UnixStream {
 /// Serves one connection until the client closes it. After the sender of `closed` is dropped, completes the pending
 /// calls and closes the connection.
 pub(super) async fn converse(
-    stream: UnixStream,
+    stream: Connection,
     caller: Caller,
     access: fn(&str) -> Access,
     answer: impl Fn(&Caller, Request<Body>) -> GrpcFuture,
     mut closed: watch::Receiver<()>,
     calls: Calls,
 ) {
-    let stream = DescriptorStream::new(stream, caller.check(WIRES).map_or(0, |()| DESCRIPTORS_MAX));
+    let stream = stream.into_stream(caller.check(WIRES).map_or(0, |()| DESCRIPTORS_MAX));
     let descriptors = stream.descriptors();
     let counted = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(descriptors.clone());

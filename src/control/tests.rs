@@ -156,7 +156,7 @@ async fn connected(
     let (closing, closed) = watch::channel(());
     tokio::spawn(async move {
         let (stream, _) = listener.accept().await.unwrap();
-        converse(stream, caller, access, answer, closed, Calls::default()).await;
+        converse(stream.into(), caller, access, answer, closed, Calls::default()).await;
     });
     (api::connect(&path).await.unwrap(), closing)
 }

@@ -16,6 +16,9 @@ use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::UnixStream;
 
+/// An open file, socket or device that can be passed to another process.
+pub type Descriptor = OwnedFd;
+
 /// A unix stream that sends and receives [`Descriptors`].
 #[derive(Debug)]
 pub struct DescriptorStream {

@@ -1,11 +1,12 @@
-//! Owners, permissions and disk space of files.
+//! Owners, permissions and disk space of files, and files in memory.
 
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, lchown};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, lchown};
 use std::path::Path;
 
-use rustix::fs::{Access, FallocateFlags, OFlags, access, fallocate};
+use rustix::fs::{Access, FallocateFlags, MemfdFlags, OFlags, access, fallocate, memfd_create};
 use rustix::io::Errno;
 
 use super::durable::PRIVATE;
@@ -78,4 +79,54 @@ pub fn open_in_place(path: &Path) -> io::Result<File> {
 /// The system's.
 pub fn allocate(file: &File, length: u64) -> io::Result<()> {
     Ok(fallocate(file, FallocateFlags::empty(), 0, length)?)
+}
+
+/// A file in memory, which ends with its last descriptor. Only the parts that were written use memory.
+#[derive(Debug)]
+pub struct MemoryFile(File);
+
+impl MemoryFile {
+    /// Creates an empty file. The name is only for debugging.
+    ///
+    /// # Errors
+    /// The system's.
+    pub fn create(name: &str) -> io::Result<Self> {
+        Ok(memfd_create(name, MemfdFlags::CLOEXEC)?.into())
+    }
+
+    /// Reads from `offset` on, and returns the number of bytes.
+    ///
+    /// # Errors
+    /// The system's.
+    pub fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.0.read_at(buffer, offset)
+    }
+
+    /// Writes all bytes at `offset`.
+    ///
+    /// # Errors
+    /// The system's.
+    pub fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.0.write_all_at(bytes, offset)
+    }
+
+    /// Sets `length` bytes at `offset` to zero, and frees their memory.
+    ///
+    /// # Errors
+    /// The system's.
+    pub fn erase(&self, offset: u64, length: u64) -> io::Result<()> {
+        Ok(fallocate(&self.0, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, offset, length)?)
+    }
+}
+
+impl From<OwnedFd> for MemoryFile {
+    fn from(descriptor: OwnedFd) -> Self {
+        Self(descriptor.into())
+    }
+}
+
+impl AsFd for MemoryFile {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
 }

@@ -14,6 +14,9 @@ const STATE_ROOT: &str = "/var/lib/hopmesh";
 pub(crate) const RUN_ROOT: &str = "/run/hopmesh";
 /// Contains one configuration file per network.
 const CONFIG_ROOT: &str = "/etc/hopmesh";
+/// The folders with the permissions of programs: the administrator's, and the one of packages. A file in the first
+/// replaces the file with the same name in the second.
+pub const CALLER_FOLDERS: [&str; 2] = ["/etc/hopmesh/callers", "/usr/lib/hopmesh/callers"];
 /// Name of the control socket inside a state directory that was given explicitly.
 const SOCKET_NAME: &str = "control.sock";
 

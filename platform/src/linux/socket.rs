@@ -7,7 +7,9 @@ use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, PermissionsExt}
 use std::os::unix::net::UnixStream as StdStream;
 use std::path::{Path, PathBuf};
 
-use tokio::net::UnixListener;
+use tokio::net::{UnixListener, UnixStream};
+
+use super::descriptors::DescriptorStream;
 
 /// All users may connect, which requires write permission on the socket. The server decides what they may do.
 const SOCKET_MODE: u32 = 0o666;
@@ -65,6 +67,55 @@ impl Socket {
         let file = identity(&fresh).map_err(os)?;
         super::durable::rename(&fresh, path).map_err(os)?;
         Ok(Self { listener, path: path.to_owned(), file })
+    }
+
+    /// Waits for the next connection. Cancel-safe.
+    ///
+    /// # Errors
+    /// The system's, usually a lack of descriptors.
+    pub async fn accept(&self) -> io::Result<Connection> {
+        Ok(Connection(self.listener.accept().await?.0))
+    }
+}
+
+/// A connection to a [`Socket`], at either end.
+#[derive(Debug)]
+pub struct Connection(UnixStream);
+
+/// The user of a process, according to the kernel.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Credentials {
+    /// Effective user ID.
+    pub uid: u32,
+    /// Effective group ID.
+    pub gid: u32,
+}
+
+impl Connection {
+    /// Connects to the socket at `path`.
+    ///
+    /// # Errors
+    /// `NotFound` or `ConnectionRefused` if no process listens there, or any other system error.
+    pub async fn open(path: &Path) -> io::Result<Self> {
+        UnixStream::connect(path).await.map(Self)
+    }
+
+    /// The user of the process at the other end, if the kernel provides it.
+    #[must_use]
+    pub fn peer(&self) -> Option<Credentials> {
+        self.0.peer_cred().ok().map(|peer| Credentials { uid: peer.uid(), gid: peer.gid() })
+    }
+
+    /// The bytes of the connection. The stream keeps at most `descriptors_max` received descriptors.
+    #[must_use]
+    pub fn into_stream(self, descriptors_max: usize) -> DescriptorStream {
+        DescriptorStream::new(self.0, descriptors_max)
+    }
+}
+
+impl From<UnixStream> for Connection {
+    fn from(stream: UnixStream) -> Self {
+        Self(stream)
     }
 }
 

@@ -3,17 +3,14 @@
 //! Each device is stored under the number of its port. The terms of all ends are in one file in memory, which is stored
 //! too. So nothing reaches the disk, and the state ends together with the devices.
 
-use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::sync::Arc;
-
-use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::limits::{CHANGES_MAX, SAVED_LENGTH};
 use super::terms::Terms;
 use crate::worker::vwire_devices::{Attached, slot_of};
 use platform::descriptor_store::{DescriptorStore, Inherited};
+use platform::file::MemoryFile;
 use platform::vwire::VwireDevice;
 
 /// The name of the file with the terms.
@@ -21,13 +18,13 @@ const STATE: &str = "wires";
 
 /// It starts with the first device, and does nothing without a service manager.
 #[derive(Default)]
-pub(super) struct Store(Option<(DescriptorStore, Arc<File>)>);
+pub(super) struct Store(Option<(DescriptorStore, Arc<MemoryFile>)>);
 
 impl Store {
     /// The ends of the previous process, with their ports. Removes all other descriptors from the store.
     pub(super) fn restore(&mut self, mut inherited: Inherited) -> Vec<(u32, Terms, VwireDevice)> {
         if !inherited.is_empty() {
-            self.start(inherited.remove(STATE).map(File::from));
+            self.start(inherited.remove(STATE).map(MemoryFile::from));
         }
         let Some((store, state)) = &self.0 else { return vec![] };
         let mut ends = vec![];
@@ -61,8 +58,7 @@ impl Store {
     /// Removes a device. Its terms go first, so that a crash cannot bring the end back.
     pub(super) fn remove(&self, port: u32) {
         if let Some((store, state)) = &self.0 {
-            let hole = rustix::fs::FallocateFlags::PUNCH_HOLE | rustix::fs::FallocateFlags::KEEP_SIZE;
-            let _until_reused = rustix::fs::fallocate(state, hole, offset_of(port), SAVED_LENGTH as u64);
+            let _until_reused = state.erase(offset_of(port), SAVED_LENGTH as u64);
             store.remove(&port.to_string());
         }
     }
@@ -76,7 +72,7 @@ impl Store {
         store.close();
     }
 
-    fn start(&mut self, state: Option<File>) {
+    fn start(&mut self, state: Option<MemoryFile>) {
         match open(state) {
             Ok(opened) => self.0 = opened,
             Err(error) => tracing::warn!(%error, "wires will not survive a restart"),
@@ -84,17 +80,17 @@ impl Store {
     }
 }
 
-fn open(state: Option<File>) -> io::Result<Option<(DescriptorStore, Arc<File>)>> {
+fn open(state: Option<MemoryFile>) -> io::Result<Option<(DescriptorStore, Arc<MemoryFile>)>> {
     let Some(store) = DescriptorStore::open(CHANGES_MAX)? else { return Ok(None) };
     if let Some(state) = state {
         return Ok(Some((store, Arc::new(state))));
     }
-    let state = Arc::new(File::from(memfd_create(STATE, MemfdFlags::CLOEXEC)?));
+    let state = Arc::new(MemoryFile::create(STATE)?);
     store.add(STATE, state.clone());
     Ok(Some((store, state)))
 }
 
-fn load(state: &File, port: u32) -> Option<Terms> {
+fn load(state: &MemoryFile, port: u32) -> Option<Terms> {
     let mut bytes = [0; SAVED_LENGTH];
     let length = state.read_at(&mut bytes, offset_of(port)).ok()?;
     let (saved, terms): (u32, Terms) = minicbor::decode(&bytes[..length]).ok()?;
