@@ -7,12 +7,16 @@
 #![expect(clippy::unwrap_used, reason = "in a test, a panic that names the line is what is wanted")]
 
 mod bus;
+mod dns;
 mod file;
 mod killed;
 mod machine;
+#[path = "../../platform/tests/platform_root/namespace.rs"]
+mod namespace;
 mod network_manager;
 mod resolvconf;
 mod resolved;
 mod server;
+mod store;
 #[path = "../../src/dns/world.rs"]
 mod world;

@@ -8,7 +8,8 @@ use platform::multicast::{Multicast, ReceivedBeacon};
 use platform::netlink::Netlink;
 use platform::underlay::{Interface, Underlay};
 
-use crate::namespace::{add_interface, alone_with_netlink, ip};
+use crate::interfaces::{add_interface, alone_with_netlink};
+use crate::namespace::ip;
 
 /// Timeout for datagrams.
 const PATIENCE: Duration = Duration::from_secs(30);

@@ -4,7 +4,8 @@ use platform::udp::{BindError, Udp};
 use rustix::net::sockopt::{socket_recv_buffer_size, socket_send_buffer_size};
 use rustix::thread::CapabilitySet;
 
-use crate::namespace::{add_interface, alone, give_up, ip};
+use crate::interfaces::{add_interface, give_up};
+use crate::namespace::{alone, ip};
 
 #[test]
 fn buffers_are_as_large_as_asked_for_whatever_the_limit() {

@@ -9,7 +9,8 @@ use platform::underlay::{DefaultGateway, NetworkChanges, Underlay};
 use rustix::thread::CapabilitySet;
 use tokio::time::timeout;
 
-use crate::namespace::{add_interface, alone_with_netlink, give_up, ip};
+use crate::interfaces::{add_interface, alone_with_netlink, give_up};
+use crate::namespace::ip;
 
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Longer than notifications are collected. If none arrives within this time, there is none.

@@ -11,7 +11,8 @@ use rustix::mount::{MountFlags, mount};
 use rustix::thread::CapabilitySet;
 use wire::offload::{OFFLOAD_LENGTH, Offload, PartialChecksum, SegmentKind, Segments};
 
-use crate::namespace::{add_interface, alone, alone_with_netlink, give_up, ip};
+use crate::interfaces::{add_interface, alone_with_netlink, give_up};
+use crate::namespace::{alone, ip};
 
 const PATIENCE: Option<Duration> = Some(Duration::from_secs(5));
 /// The position of the UDP checksum after an IPv4 header without options.
