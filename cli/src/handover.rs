@@ -16,7 +16,7 @@ use super::failure::Failure;
 use super::lifecycle::{announce, params, show};
 use hopmesh::driver::{self, FIRST_INVITE_LIFE, Launch, Ready};
 use hopmesh::store::StateDirectory;
-use platform::host;
+use platform::process;
 use platform::systemd::{Systemd, SystemdError, unit};
 
 /// Returns systemd if it can run the selected node.
@@ -33,7 +33,7 @@ pub(super) fn enabled(context: &Context<'_>) -> Option<Systemd> {
 
 /// Stops the selected node from starting at boot, if we run as root. Returns a description of the result.
 pub(super) fn disable(context: &Context<'_>, systemd: &Systemd) -> Result<&'static str, Failure> {
-    if host::effective_uid() != 0 {
+    if process::effective_uid() != 0 {
         return Ok("the node is down until the next boot; to keep it down, run `sudo hopmesh down`");
     }
     systemd.disable(context.network())?;
@@ -48,7 +48,7 @@ pub(super) fn run(
     node_name: Option<String>,
     launch: Launch,
 ) -> Result<(), Failure> {
-    if host::effective_uid() != 0 {
+    if process::effective_uid() != 0 {
         return Err(Failure::Failed("only root can start services: run it with sudo".to_owned()));
     }
     let network = network_of(context, &launch)?;

@@ -16,7 +16,7 @@ use super::recovery::ask_line;
 use super::text::{self, Table};
 use super::{handover, log, qr, shares, value};
 use hopmesh::driver::{self, Launch, LaunchParams, Progress, Ready};
-use platform::host;
+use platform::process;
 
 /// Maximum size of an invite on standard input, in bytes. Invites are shorter.
 const INVITE_LENGTH_MAX: u64 = 4096;
@@ -99,7 +99,7 @@ impl Down {
             daemon.ask(ANSWER_TIMEOUT, async |client| client.daemon().down(request).await)?;
         }
         let stays = service.map(|systemd| handover::disable(context, &systemd)).transpose()?;
-        if !was_up && host::effective_uid() == 0 {
+        if !was_up && process::effective_uid() == 0 {
             // The daemon may have been killed before it could undo its changes.
             driver::restore_host(&context.paths.state_dir, false)?;
         }
@@ -191,7 +191,7 @@ pub(super) fn show(step: &Progress, json: bool, err: &mut dyn Write) {
 fn out_of_arguments(invite: String) -> Result<String, Failure> {
     // Any other text is not a secret, and is rejected soon anyway.
     if invite.trim().parse::<Invite>().is_ok() {
-        host::move_argument_to_stdin(&invite).map_err(|error| {
+        process::move_argument_to_stdin(&invite).map_err(|error| {
             Failure::Failed(format!("cannot hide the invite ({error}): run `hopmesh join` and paste it"))
         })?;
     }

@@ -75,7 +75,7 @@ use crate::forwarding;
 use crate::resolver::{Host, restore};
 use crate::store::{StateDirectory, StoreError};
 use platform::descriptor_store::{self, Inherited};
-use platform::host;
+use platform::process;
 
 /// How a node starts.
 pub enum Launch {
@@ -215,8 +215,8 @@ pub fn prepare(params: LaunchParams, on_progress: &mut dyn FnMut(&Progress)) -> 
 
 /// Runs `work`, which needs the node's keys, to completion on this thread. Keeps the keys out of core files.
 fn to_its_end<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
-    host::protect_memory().context("cannot keep keys out of core files")?;
-    host::raise_descriptor_limit();
+    process::protect_memory().context("cannot keep keys out of core files")?;
+    process::raise_descriptor_limit();
     let runtime = runtime()?;
     let outcome = runtime.block_on(work);
     // Do not wait for unanswered name lookups: they would block for half a minute.
@@ -273,7 +273,7 @@ pub fn restore_host(state_dir: &Path, is_restart: bool) -> anyhow::Result<bool> 
         return Ok(false);
     }
     // A systemd service runs the node as its own user, which gets the directory back at the next start.
-    if host::effective_uid() == 0 {
+    if process::effective_uid() == 0 {
         StateDirectory::take_over(state_dir)?;
     }
     undo_changes(&StateDirectory::open(state_dir)?, is_restart)
@@ -289,7 +289,7 @@ pub fn open_exit(state_dir: &Path) -> anyhow::Result<bool> {
         return Ok(false);
     }
     // A systemd service runs the node as its own user, which gets the directory back at the next start.
-    if host::effective_uid() == 0 {
+    if process::effective_uid() == 0 {
         StateDirectory::take_over(state_dir)?;
     }
     open_exit_of(&StateDirectory::open(state_dir)?)

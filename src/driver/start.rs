@@ -26,7 +26,7 @@ use platform::netlink::Netlink;
 use platform::tun::{NAME_LENGTH_MAX, Queues, Tun};
 use platform::udp::{BindError, Udp};
 use platform::underlay::{Reached, Underlay};
-use platform::{clock, entropy, host};
+use platform::{clock, entropy, process};
 
 /// The first UDP port to try. A second network on the same machine gets another one.
 const PORT_FIRST: u16 = 41820;
@@ -231,7 +231,7 @@ fn node_name(params: &LaunchParams) -> Result<(Name, bool)> {
             Ok((name, true))
         }
         None => {
-            let host = host::hostname().and_then(|host| host.parse().ok());
+            let host = process::hostname().and_then(|host| host.parse().ok());
             Ok((host.unwrap_or("node".parse()?), false))
         }
     }

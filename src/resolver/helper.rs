@@ -24,7 +24,7 @@ use super::limits::{HELPER_INTERFACES_MAX, HELPER_MESSAGE_LENGTH_MAX, HELPER_WAI
 use super::plan::ResolverPlan;
 use super::{Resolver, file, journal, network_manager, resolvconf, restore};
 use crate::store::StateDirectory;
-use platform::host::effective_uid;
+use platform::process::effective_uid;
 use platform::tun;
 
 /// The socket on which systemd listens (`systemd/hopmesh-resolver.socket`), relative to the host's root.

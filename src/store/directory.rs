@@ -12,8 +12,8 @@ use super::error::{Precaution, StoreError};
 use super::reserve::RESERVE_FILE;
 use super::{CONTENT_SIZE_MAX, EXTENSION, StateFile, frame};
 use platform::file::{give_to_root, is_open_to_others, make_directory_private, mode, owner};
-use platform::host::effective_uid;
 use platform::lock::{LOCK_FILE, StateLock};
+use platform::process::effective_uid;
 
 /// The user ID of root.
 const ROOT: u32 = 0;

@@ -6,8 +6,8 @@ use std::os::unix::fs::MetadataExt;
 
 use super::{Inputs, Outcome};
 use hopmesh::store::{self, Damage, Found};
-use platform::host::effective_uid;
 use platform::inspect;
+use platform::process::effective_uid;
 
 /// Minimum free space, in bytes. The largest state files need a few MB.
 const FREE_SPACE_LEAST: u64 = 64 << 20;
