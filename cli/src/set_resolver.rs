@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::failure::Failure;
-use hopmesh::resolver::{Host, serve};
+use hopmesh::store::open_journal;
+use platform::resolver::{System, serve};
 
 /// Configure this machine's resolver for a node that does not run as root
 #[derive(Debug, Args)]
@@ -23,6 +24,12 @@ impl SetResolver {
             ));
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        Ok(runtime.block_on(serve(Host::default(), &state, stdin().lock(), stdout().lock()))?)
+        Ok(runtime.block_on(serve(
+            System::default(),
+            &state,
+            &open_journal,
+            stdin().lock(),
+            stdout().lock(),
+        ))?)
     }
 }

@@ -1,6 +1,7 @@
 //! The boundary to the operating system.
 
 pub mod device;
+pub mod host;
 mod linux;
 pub mod underlay;
 

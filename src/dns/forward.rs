@@ -48,7 +48,6 @@ use ipnet::IpNet;
 use super::counters::Counters;
 use super::limits::UPSTREAM_TIMEOUT;
 use super::message::Transport;
-use crate::resolver::Host;
 use exchange::{Question, exchange, says_no};
 use upstreams::Upstreams;
 
@@ -76,19 +75,13 @@ struct Inner {
 #[derive(Debug)]
 enum To {
     /// The host's resolvers.
-    Host(Host),
+    Host,
     /// Fixed servers, for tests.
     #[cfg_attr(not(test), expect(dead_code, reason = "resolvers of tests have no port 53"))]
     These(Vec<SocketAddr>),
 }
 
 impl Forwarding {
-    /// Forwards to the resolvers of `host`. No source is permitted yet.
-    #[must_use]
-    pub fn new(host: Host) -> Self {
-        Self::to(To::Host(host), UPSTREAM_TIMEOUT)
-    }
-
     fn to(to: To, timeout: Duration) -> Self {
         Self(Arc::new(Inner {
             permitted: ArcSwap::default(),
@@ -149,8 +142,9 @@ impl Forwarding {
 }
 
 impl Default for Forwarding {
+    /// Forwards to the host's resolvers. No source is permitted yet.
     fn default() -> Self {
-        Self::new(Host::default())
+        Self::to(To::Host, UPSTREAM_TIMEOUT)
     }
 }
 
@@ -197,7 +191,7 @@ impl Forwarder {
         let Inner { own, exit, to, timeout, .. } = &*self.forwarding.0;
         let upstreams = match (exit.load_full(), to) {
             (Some(exit), _) => exit.to_vec(),
-            (None, To::Host(host)) => self.upstreams.borrow_mut().of(host, &own.load()),
+            (None, To::Host) => self.upstreams.borrow_mut().of_host(&own.load()),
             (None, To::These(these)) => these.clone(),
         };
         let question = Question { bytes: question, end };

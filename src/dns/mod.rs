@@ -80,6 +80,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use platform::dns::{DnsBindError, bind, bind_privileged};
+use platform::host::PortRedirect;
 use server::{Listening, Shared, Sockets};
 
 pub use client::ask;
@@ -95,15 +96,6 @@ pub struct LookupRequest {
     pub name: wire::Name,
     /// Receives a zone that covers the name, or `None` if no member replied.
     pub reply: oneshot::Sender<Option<Arc<Zone>>>,
-}
-
-/// A DNS address whose port may belong to another program. Queries sent to it must be redirected to our port.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PortRedirect {
-    /// The address that programs send queries to.
-    pub asked: SocketAddr,
-    /// The port that we listen on, at the same IP address.
-    pub port: u16,
 }
 
 /// The running DNS server. Dropping it stops the server.

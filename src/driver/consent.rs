@@ -13,7 +13,7 @@ use wire::{Claims, Invite, NetworkId};
 
 use super::routes::table;
 use super::state::store_file;
-use crate::resolver::Host;
+use platform::resolver;
 use platform::underlay::Reached;
 
 /// The leading bits of a network's IPv6 prefix that also select its routing table and its loopback address: `fd` and two
@@ -34,7 +34,7 @@ pub(super) fn check_network(invite: &Invite, reached: &Reached, settings: &Setti
     let is_resolved = settings.dns.enabled && settings.dns.host == DnsHost::Auto;
     let is_taken =
         |domain: &&String| format!(".{domain}").ends_with(&format!(".{zone}").to_ascii_lowercase());
-    if is_resolved && let Some(domain) = Host::default().search_domains().iter().find(is_taken) {
+    if is_resolved && let Some(domain) = resolver::search_domains().iter().find(is_taken) {
         bail!(
             "this network would answer for the names below {zone}, but this machine already uses the domain {domain}: set another `dns.suffix` in the configuration"
         );
@@ -57,7 +57,7 @@ pub(super) fn host_networks(reached: Reached, network: &NetworkId) -> HostNetwor
     attached
         .extend(held.into_iter().filter(|(number, _)| *number != table(network)).map(|(_, prefix)| prefix));
     // This node may be among the name servers.
-    let servers = Host::default().all_servers().into_iter().filter(|server| !own_addresses.contains(server));
+    let servers = resolver::all_name_servers().into_iter().filter(|server| !own_addresses.contains(server));
     HostNetworks { attached, local, routed, name_servers: servers.collect(), mesh_addresses }
 }
 

@@ -13,9 +13,10 @@ use tokio::sync::mpsc;
 use wire::address::ipv6_prefix;
 use wire::credential::Claims;
 
-use crate::dns::{Counted, Dns, Domain, Forwarding, LookupRequest, PortRedirect, loopback_address};
-use crate::resolver::{Host, Resolver, ResolverError, ResolverKind, ResolverPlan, Zone, restore};
+use crate::dns::{Counted, Dns, Domain, Forwarding, LookupRequest, loopback_address};
 use crate::store::StateDirectory;
+use platform::host::{PortRedirect, ResolverPlan, Zone};
+use platform::resolver::{Resolver, ResolverError, ResolverKind, System, restore};
 
 /// The port that resolvers query. Most cannot use another one.
 const PORT: u16 = 53;
@@ -111,7 +112,7 @@ impl NameService {
         tracing::info!(%domain, addresses = ?dns.addresses(), "the DNS server is running");
         self.server = Some(Server { dns, domain, listen, is_led, interface, index });
         self.resolver = match settings.host {
-            DnsHost::Auto => Some(Resolver::detect(Host::default()).await),
+            DnsHost::Auto => Some(Resolver::detect(System::default()).await),
             DnsHost::Off => None,
         };
         self.configure_resolver(own, state).await;
@@ -143,7 +144,7 @@ impl NameService {
         let is_lost = resolver.is_lost();
         if is_lost || self.problem.is_some() || matches!(resolver.kind(), ResolverKind::Nothing(_)) {
             // A different program may manage the host's resolver by now.
-            let found = Resolver::detect(Host::default()).await;
+            let found = Resolver::detect(System::default()).await;
             if found.kind() != resolver.kind() {
                 self.resolver = Some(found);
             }
@@ -272,7 +273,7 @@ impl Server {
 
 /// Undoes changes to the host's resolver that a killed node left behind.
 pub(super) async fn restore_host(state: &StateDirectory) {
-    match restore(&Host::default(), state).await {
+    match restore(&System::default(), state).await {
         Ok(true) => tracing::info!("restored the host's resolver configuration after the last run"),
         Ok(false) => {}
         Err(error) => tracing::warn!("{error}"),

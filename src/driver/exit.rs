@@ -14,9 +14,9 @@ use super::driver::Driver;
 use super::parse::parse_node;
 use super::refusal::{CallError, CallErrorKind, refusal};
 use crate::exit::{Choice, ExitError, KillSwitch, KillSwitchPlan};
-use crate::forwarding;
 use crate::store::StateDirectory;
 use platform::clock;
+use platform::forwarding;
 use platform::netlink::{Netlink, NetlinkError, everything};
 use platform::underlay::{Reached, Underlay};
 

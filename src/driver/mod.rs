@@ -71,11 +71,11 @@ use tokio::runtime::{Builder, Runtime};
 
 use self::lifecycle::Shutdown;
 use crate::exit::{self as kill_switch, KillSwitch};
-use crate::forwarding;
-use crate::resolver::{Host, restore};
 use crate::store::{StateDirectory, StoreError};
 use platform::descriptor_store::{self, Inherited};
+use platform::forwarding;
 use platform::process;
+use platform::resolver::{System, restore};
 
 /// How a node starts.
 pub enum Launch {
@@ -351,7 +351,7 @@ fn open_exit_of(directory: &StateDirectory) -> anyhow::Result<bool> {
 fn undo_changes(directory: &StateDirectory, is_restart: bool) -> anyhow::Result<bool> {
     runtime()?.block_on(async {
         // Restore both, even if one of them fails.
-        let names = restore(&Host::default(), directory).await;
+        let names = restore(&System::default(), directory).await;
         let routes = match is_restart {
             true => forwarding::restore_rules(directory).await,
             false => forwarding::restore(directory).await,

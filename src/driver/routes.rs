@@ -19,10 +19,10 @@ use super::driver::Driver;
 use super::parse::parse_node;
 use super::refusal::{CallError, CallErrorKind, invalid, refusal};
 use super::state;
-use crate::dns::PortRedirect;
-use crate::forwarding::{self, Forwarding, ForwardingError, ForwardingPlan};
 use crate::store::StateDirectory;
 use platform::clock;
+use platform::forwarding::{self, Forwarding, ForwardingError, ForwardingPlan};
+use platform::host::PortRedirect;
 use platform::mark::MARK;
 use platform::netlink::{Netlink, NetlinkError, Table, everything};
 

@@ -11,6 +11,7 @@ mod directory;
 mod erase;
 mod error;
 mod frame;
+mod journal;
 mod reserve;
 mod survey;
 
@@ -21,6 +22,7 @@ use zeroize::Zeroizing;
 pub use directory::{StateDirectory, Wiped};
 pub use error::{Precaution, StoreError};
 pub use frame::Damage;
+pub use journal::open_journal;
 pub use survey::{Found, survey};
 
 /// Maximum content of a file, in bytes. No node comes close to it, and a file of this size can still be read quickly.

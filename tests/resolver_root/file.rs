@@ -3,8 +3,8 @@
 
 use std::fs;
 
-use hopmesh::resolver::{Host, Resolver, ResolverKind, restore};
 use hopmesh::store::StateDirectory;
+use platform::resolver::{Resolver, ResolverKind, System, restore};
 
 use crate::machine::{OURS, OURS_ON_LOOPBACK, THEIRS, alone, look_up, plan, put_resolv_conf};
 use crate::server::{OUR_ANSWER, Server, THEIR_ANSWER};
@@ -16,7 +16,7 @@ fn the_c_library_goes_on_where_ours_refuses_or_is_gone() {
         put_resolv_conf(&found);
         let theirs = Server::theirs(THEIRS);
         let ours = Server::ours(OURS_ON_LOOPBACK);
-        let host = Host::default();
+        let host = System::default();
         let mut resolver = Resolver::detect(host.clone()).await;
         assert_eq!(*resolver.kind(), ResolverKind::File);
         let state = StateDirectory::open("/run/state".as_ref()).unwrap();
@@ -42,13 +42,13 @@ fn a_file_that_is_mounted_is_written_in_place() {
         put_resolv_conf(&format!("nameserver {THEIRS}\n"));
         rustix::mount::mount_bind("/etc/resolv.conf", "/etc/resolv.conf").unwrap();
         let state = StateDirectory::open("/run/state".as_ref()).unwrap();
-        let mut resolver = Resolver::detect(Host::default()).await;
+        let mut resolver = Resolver::detect(System::default()).await;
         resolver.apply(&plan(7, &[OURS]), &state).await.unwrap();
         assert!(resolver.is_in_effect());
         // Simulate a kill during a write.
         let text = fs::read_to_string("/etc/resolv.conf").unwrap();
         fs::write("/etc/resolv.conf", &text[..text.len() / 2]).unwrap();
-        assert!(restore(&Host::default(), &state).await.unwrap());
+        assert!(restore(&System::default(), &state).await.unwrap());
         assert_eq!(fs::read_to_string("/etc/resolv.conf").unwrap(), format!("nameserver {THEIRS}\n"));
     });
 }

@@ -6,8 +6,8 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Command, ExitStatus};
 
-use hopmesh::resolver::{Host, Resolver, ResolverKind, restore};
 use hopmesh::store::StateDirectory;
+use platform::resolver::{Resolver, ResolverKind, System, restore};
 
 use crate::machine::{OURS, OURS_ON_LOOPBACK, THEIRS, alone, plan};
 use crate::network_manager::{OUR_FILE, PACKAGES, await_answer, start_network_manager};
@@ -27,8 +27,8 @@ const CALLS_BESIDES: [&str; 2] = ["clone3,vfork", "sendmsg,sendto"];
 const DEATHS_MAX: u32 = 200;
 const SIGKILL: i32 = 9;
 
-fn host(root: &Path) -> Host {
-    Host { root: root.to_owned(), ..Host::default() }
+fn host(root: &Path) -> System {
+    System { root: root.to_owned(), ..System::default() }
 }
 
 fn state(root: &Path) -> StateDirectory {
@@ -141,7 +141,7 @@ fn resolvconf_always_names_the_host_s_server() {
         while let Some(death) = deaths.die("/".as_ref()) {
             assert!(resolv_conf().contains(&format!("nameserver {THEIRS}\n")), "{death}: {}", resolv_conf());
             with_ours += u32::from(resolv_conf().contains(OURS));
-            undone += u32::from(restore(&Host::default(), &state("/".as_ref())).await.unwrap());
+            undone += u32::from(restore(&System::default(), &state("/".as_ref())).await.unwrap());
             assert_eq!(resolv_conf(), found, "{death}");
         }
         assert!(
@@ -169,7 +169,7 @@ fn network_manager_always_asks_the_host_s_server() {
         while let Some(death) = deaths.die("/".as_ref()) {
             with_ours += u32::from(Path::new(OUR_FILE).exists());
             await_answer("www.example.org", THEIR_ANSWER);
-            undone += u32::from(restore(&Host::default(), &state("/".as_ref())).await.unwrap());
+            undone += u32::from(restore(&System::default(), &state("/".as_ref())).await.unwrap());
             assert_eq!(fs::read_dir(directory).unwrap().count(), 0, "{death}");
         }
         await_answer("www.example.org", THEIR_ANSWER);

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::thread;
 
-use hopmesh::resolver::{ResolverPlan, Zone};
+use platform::host::{ResolverPlan, Zone};
 use platform::netlink::Netlink;
 use platform::tun::{Queues, Tun};
 use rustix::mount::{

@@ -1,4 +1,4 @@
-//! Tests `src/resolver` with real resolvers: Debian's systemd-resolved, both programs named resolvconf, the C library
+//! Tests `platform/src/linux/resolver` with real resolvers: Debian's systemd-resolved, both programs named resolvconf, the C library
 //! with a plain resolv.conf, and NetworkManager.
 //!
 //! Needs root. Each test runs in separate namespaces, on a root folder whose changes are in memory, so that it cannot

@@ -5,8 +5,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Instant;
 
-use hopmesh::resolver::{Host, Resolver, ResolverKind, ResolverPlan, restore};
 use hopmesh::store::StateDirectory;
+use platform::host::ResolverPlan;
+use platform::resolver::{Resolver, ResolverKind, System, restore};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::bus::{Daemon, PATIENCE, add_user, start, start_bus};
@@ -68,7 +69,7 @@ fn dnsmasq_asks_us_for_names_of_the_mesh_and_nobody_else() {
         let (ours, theirs) = (Server::ours(OURS), Server::theirs(THEIRS));
         let _daemons = start_network_manager("dnsmasq").await;
         await_answer("www.example.org", THEIR_ANSWER);
-        let host = Host::default();
+        let host = System::default();
         let state = StateDirectory::open("/run/state".as_ref()).unwrap();
         let mut resolver = Resolver::detect(host.clone()).await;
         assert_eq!(*resolver.kind(), ResolverKind::NetworkManager);
@@ -100,7 +101,7 @@ fn dnsmasq_asks_us_for_all_names_while_there_is_an_exit() {
         // The kill switch blocks queries to the local network's own server.
         drop(theirs);
         let state = StateDirectory::open("/run/state".as_ref()).unwrap();
-        let mut resolver = Resolver::detect(Host::default()).await;
+        let mut resolver = Resolver::detect(System::default()).await;
         let all = ResolverPlan { is_everything: true, ..plan(tun.index(), &[OURS]) };
         resolver.apply(&all, &state).await.unwrap();
         await_answer("www.example.org", OUR_ANSWER);
@@ -116,7 +117,7 @@ fn without_dnsmasq_network_manager_is_left_alone() {
         let _theirs = Server::theirs(THEIRS);
         let _daemons = start_network_manager("default").await;
         await_answer("www.example.org", THEIR_ANSWER);
-        let resolver = Resolver::detect(Host::default()).await;
+        let resolver = Resolver::detect(System::default()).await;
         assert!(matches!(resolver.kind(), ResolverKind::Nothing(_)), "{:?}", resolver.kind());
         assert!(resolver.describe().contains("dns=dnsmasq"), "{}", resolver.describe());
     });

@@ -4,8 +4,8 @@ use std::fs;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-use hopmesh::resolver::{Host, Resolver, ResolverError, ResolverKind, restore};
 use hopmesh::store::StateDirectory;
+use platform::resolver::{Resolver, ResolverError, ResolverKind, System, restore};
 
 use crate::machine::{
     OURS, OURS_ON_LOOPBACK, THEIRS, alone, link_resolv_conf, look_up, plan, put_resolv_conf,
@@ -45,7 +45,7 @@ fn servers() -> Vec<String> {
 async fn ours_goes_first_and_goes() {
     let found = resolv_conf();
     assert_eq!(servers(), [THEIRS]);
-    let host = Host::default();
+    let host = System::default();
     let state = StateDirectory::open("/run/state".as_ref()).unwrap();
     let mut resolver = Resolver::detect(host.clone()).await;
     assert_eq!(*resolver.kind(), ResolverKind::Resolvconf);
@@ -94,7 +94,7 @@ fn names_are_resolved_by_either_server() {
         let _tun = crate::machine::join_mesh(&netlink).await;
         let (ours, theirs) = (Server::ours(OURS), Server::theirs(THEIRS));
         let state = StateDirectory::open("/run/state".as_ref()).unwrap();
-        let mut resolver = Resolver::detect(Host::default()).await;
+        let mut resolver = Resolver::detect(System::default()).await;
         resolver.apply(&plan(7, &[OURS]), &state).await.unwrap();
         assert_eq!(look_up("a.home.internal").as_deref(), Some(OUR_ANSWER));
         assert_eq!(theirs.asked(), [""; 0], "names of the mesh got out");
@@ -111,11 +111,11 @@ fn a_resolver_on_the_machine_keeps_its_place() {
             add("lo.dnsmasq", "nameserver 127.0.0.1\n");
             let found = resolv_conf();
             let state = StateDirectory::open("/run/state".as_ref()).unwrap();
-            let mut resolver = Resolver::detect(Host::default()).await;
+            let mut resolver = Resolver::detect(System::default()).await;
             let error = resolver.apply(&plan(7, &[OURS]), &state).await.unwrap_err();
             assert!(matches!(error, ResolverError::NotFirst { .. }), "{package}: {error}");
             assert_eq!(resolv_conf(), found, "{package}");
-            assert!(!restore(&Host::default(), &state).await.unwrap(), "{package}: it was taken back");
+            assert!(!restore(&System::default(), &state).await.unwrap(), "{package}: it was taken back");
         });
     }
 }

@@ -7,9 +7,10 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use hopmesh::dns::{Dns, Domain};
-use hopmesh::resolver::{Host, Obstacle, Resolver, ResolverKind, ResolverPlan, restore};
 use hopmesh::store::StateDirectory;
+use platform::host::ResolverPlan;
 use platform::netlink::Netlink;
+use platform::resolver::{Obstacle, Resolver, ResolverKind, System, restore};
 
 use crate::bus::{Daemon, start_bus, start_resolved};
 use crate::machine::{
@@ -33,7 +34,7 @@ async fn start() -> (Daemon, Daemon, Server) {
 }
 
 async fn detect() -> Resolver {
-    let resolver = Resolver::detect(Host::default()).await;
+    let resolver = Resolver::detect(System::default()).await;
     assert_eq!(*resolver.kind(), ResolverKind::Resolved);
     resolver
 }
@@ -214,7 +215,7 @@ fn kill_9_leaves_nothing() {
         child.kill().unwrap();
         child.wait().unwrap();
         assert_as_found(&theirs);
-        assert!(!restore(&Host::default(), &state()).await.unwrap(), "there was something to undo");
+        assert!(!restore(&System::default(), &state()).await.unwrap(), "there was something to undo");
     });
 }
 
@@ -231,13 +232,13 @@ fn a_resolver_that_programs_pass_by_is_named() {
     alone(&["systemd-resolved"], |_| async {
         let (_bus, resolved, _theirs) = start().await;
         link_resolv_conf("../run/systemd/resolve/resolv.conf");
-        let resolver = Resolver::detect(Host::default()).await;
+        let resolver = Resolver::detect(System::default()).await;
         assert_eq!(*resolver.kind(), ResolverKind::Nothing(Obstacle::ResolvedBypassed));
         assert!(resolver.describe().contains("ln -sf"), "{}", resolver.describe());
         std::fs::write("/etc/nsswitch.conf", "hosts: files resolve [!UNAVAIL=return] dns\n").unwrap();
         let _ = detect().await;
         drop(resolved);
-        let resolver = Resolver::detect(Host::default()).await;
+        let resolver = Resolver::detect(System::default()).await;
         assert_eq!(*resolver.kind(), ResolverKind::Nothing(Obstacle::ResolvedSilent));
     });
 }

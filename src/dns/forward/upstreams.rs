@@ -1,4 +1,4 @@
-//! The servers that the host itself uses, from its current resolv.conf.
+//! The servers that the host itself uses.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 use ipnet::Ipv4Net;
 
 use crate::dns::limits::UPSTREAMS_MAX;
-use crate::resolver::Host;
-use platform::clock;
+use platform::{clock, resolver};
 
 /// The port of the upstreams.
 const PORT: u16 = 53;
@@ -27,14 +26,19 @@ pub(super) struct Upstreams {
 
 impl Upstreams {
     /// The host's servers except for `own` addresses, in the host's order.
-    pub(super) fn of(&mut self, host: &Host, own: &BTreeSet<IpAddr>) -> Vec<SocketAddr> {
-        self.at(host, own, clock::now())
+    pub(super) fn of_host(&mut self, own: &BTreeSet<IpAddr>) -> Vec<SocketAddr> {
+        self.at(resolver::name_servers, own, clock::now())
     }
 
-    fn at(&mut self, host: &Host, own: &BTreeSet<IpAddr>, now: Instant) -> Vec<SocketAddr> {
+    fn at(
+        &mut self,
+        read: impl FnOnce() -> Vec<IpAddr>,
+        own: &BTreeSet<IpAddr>,
+        now: Instant,
+    ) -> Vec<SocketAddr> {
         let is_fresh = |at: &Instant| now.checked_duration_since(*at).is_some_and(|age| age < READ_INTERVAL);
         if !self.read.as_ref().is_some_and(|(at, _)| is_fresh(at)) {
-            self.read = Some((now, host.servers()));
+            self.read = Some((now, read()));
         }
         let (_, servers) = self.read.as_ref().expect("it was read just now, or before");
         let is_node = |address: &IpAddr| matches!(address, IpAddr::V4(v4) if NODES.contains(v4));
@@ -49,22 +53,19 @@ mod tests {
 
     #[test]
     fn the_hosts_servers_are_read_again_after_a_while_and_ours_are_none() {
-        let root = tempfile::tempdir().unwrap();
-        let host = Host { root: root.path().to_owned(), bus: String::new() };
-        let write = |text: &str| std::fs::write(root.path().join("etc/resolv.conf"), text).unwrap();
         let own = BTreeSet::from(["10.77.0.1".parse().unwrap()]);
         let mut upstreams = Upstreams::default();
-        let mut at = |now| upstreams.at(&host, &own, now).iter().map(ToString::to_string).collect::<Vec<_>>();
+        let mut at = |servers: &[&str], now| {
+            let read = || servers.iter().map(|server| server.parse().unwrap()).collect();
+            upstreams.at(read, &own, now).iter().map(ToString::to_string).collect::<Vec<_>>()
+        };
         let began = clock::now();
-        assert!(at(began).is_empty(), "there is no file");
-        std::fs::create_dir(root.path().join("etc")).unwrap();
-        write(
-            "nameserver 127.77.3.4\nnameserver 10.77.0.1\n#nameserver 192.0.2.9\nnameserver 127.0.0.53\nnameserver 2001:db8::1\n",
-        );
-        assert!(at(began).is_empty(), "it was read just now");
+        assert!(at(&[], began).is_empty(), "the host has no servers");
+        let servers = ["127.77.3.4", "10.77.0.1", "127.0.0.53", "2001:db8::1"];
+        assert!(at(&servers, began).is_empty(), "the list was read just now");
         let later = began + READ_INTERVAL;
-        assert_eq!(at(later), ["127.0.0.53:53", "[2001:db8::1]:53"]);
-        write("nameserver 192.0.2.1\nnameserver 192.0.2.2\nnameserver 192.0.2.3\nnameserver 192.0.2.4\n");
-        assert_eq!(at(later + READ_INTERVAL), ["192.0.2.1:53", "192.0.2.2:53", "192.0.2.3:53"]);
+        assert_eq!(at(&servers, later), ["127.0.0.53:53", "[2001:db8::1]:53"]);
+        let servers = ["192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"];
+        assert_eq!(at(&servers, later + READ_INTERVAL), ["192.0.2.1:53", "192.0.2.2:53", "192.0.2.3:53"]);
     }
 }

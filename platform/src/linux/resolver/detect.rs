@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 use super::bus::Bus;
-use super::host::Host;
+use super::system::System;
 use super::{network_manager, resolved};
 
 /// The addresses of systemd-resolved's stub listener.
@@ -102,7 +102,7 @@ impl fmt::Display for Obstacle {
 }
 
 /// Detects how `host` resolves names.
-pub(super) async fn detect(host: &Host) -> ResolverKind {
+pub(super) async fn detect(host: &System) -> ResolverKind {
     let link = fs::read_link(host.resolv_conf()).ok();
     let leads_to = |place: &str| link.as_ref().is_some_and(|link| link.to_string_lossy().contains(place));
     let servers = host.servers();

@@ -17,7 +17,7 @@ async fn kind(files: &[(&str, &str)]) -> ResolverKind {
         }
     }
     let before = tree(root.path());
-    let host = Host { root: root.path().to_owned(), bus: "unix:path=/nonexistent".into() };
+    let host = System { root: root.path().to_owned(), bus: "unix:path=/nonexistent".into() };
     let kind = detect(&host).await;
     assert_eq!(tree(root.path()), before, "looking has changed something");
     kind
@@ -102,7 +102,7 @@ async fn links_to_elsewhere_and_no_file_are_left_alone() {
 fn nss_resolve_is_found_among_the_sources_of_hosts() {
     let root = tempfile::tempdir().unwrap();
     fs::create_dir(root.path().join("etc")).unwrap();
-    let host = Host { root: root.path().to_owned(), bus: String::new() };
+    let host = System { root: root.path().to_owned(), bus: String::new() };
     for (text, expected) in [
         ("passwd: files\nhosts: files resolve [!UNAVAIL=return] dns\n", true),
         ("hosts: files dns\n", false),

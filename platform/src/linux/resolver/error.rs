@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use rustix::io::Errno;
 
-use crate::store::StoreError;
+use crate::host::JournalError;
 
 /// Why the host's DNS could not be changed or restored. In every case, names that resolved before still resolve.
 #[derive(Debug, thiserror::Error)]
@@ -136,7 +136,7 @@ pub enum ResolverError {
     },
     /// The state directory cannot be read or written.
     #[error(transparent)]
-    Store(#[from] StoreError),
+    Store(#[from] JournalError),
 }
 
 /// The solution for errors that have a typical cause with resolv.conf.

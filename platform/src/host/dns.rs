@@ -1,7 +1,7 @@
 //! The settings that the host's resolver needs to send us queries: zones, server addresses and interface.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -30,6 +30,15 @@ pub struct ResolverPlan {
     pub zones: Vec<Zone>,
     /// Whether we also resolve all other names.
     pub is_everything: bool,
+}
+
+/// A DNS address whose port may belong to another program. Queries sent to it must be redirected to our port.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PortRedirect {
+    /// The address that programs send queries to.
+    pub asked: SocketAddr,
+    /// The port that we listen on, at the same IP address.
+    pub port: u16,
 }
 
 /// A zone that we resolve: `home.internal`, `77.10.in-addr.arpa`.
@@ -87,12 +96,12 @@ impl fmt::Display for Zone {
 
 impl ResolverPlan {
     /// The first loopback address. Queries to it fail immediately when our server is not running.
-    pub(super) fn loopback_server(&self) -> Option<IpAddr> {
+    pub(crate) fn loopback_server(&self) -> Option<IpAddr> {
         self.servers.iter().copied().find(IpAddr::is_loopback)
     }
 
     /// The first address that is not a loopback address.
-    pub(super) fn mesh_server(&self) -> Option<IpAddr> {
+    pub(crate) fn mesh_server(&self) -> Option<IpAddr> {
         self.servers.iter().copied().find(|server| !server.is_loopback())
     }
 }

@@ -15,9 +15,9 @@ use wire::record::AdvertisedRoute;
 
 use super::ForwardingPlan;
 use super::switch::Switch;
-use crate::dns::PortRedirect;
-use platform::mark::MARK;
-use platform::nftables::removal;
+use crate::host::PortRedirect;
+use crate::linux::mark::MARK;
+use crate::linux::nftables::removal;
 
 /// The rules for a plan. `off` lists the families for which forwarding was off: for them, only our own traffic is
 /// forwarded.

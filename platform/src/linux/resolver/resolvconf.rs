@@ -12,20 +12,19 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::error::ResolverError;
-use super::host::Host;
 use super::journal::{self, Undo};
 use super::limits::{PROGRAM_WAIT, WORDS_LENGTH_MAX};
-use super::plan::ResolverPlan;
-use crate::store::StateDirectory;
-use platform::subprocess::first_words;
+use super::system::System;
+use crate::host::{Journal, ResolverPlan};
+use crate::linux::subprocess::first_words;
 
 /// Prefix of our records' names.
 const RECORD: &str = "vpn.";
 
 pub(super) async fn apply(
-    host: &Host,
+    host: &System,
     plan: &ResolverPlan,
-    state: &StateDirectory,
+    state: &dyn Journal,
 ) -> Result<(), ResolverError> {
     let place = "in the mesh";
     let server = plan.mesh_server().ok_or(ResolverError::NoServer { resolver: "resolvconf", place })?;
@@ -43,7 +42,7 @@ pub(super) async fn apply(
     }
 }
 
-pub(super) async fn undo(host: &Host, name: &str) -> Result<(), ResolverError> {
+pub(super) async fn undo(host: &System, name: &str) -> Result<(), ResolverError> {
     // If the program was uninstalled, its records are gone too.
     let Some(program) = host.resolvconf() else { return Ok(()) };
     // `-f` makes openresolv ignore a missing record. Debian's version ignores everything after the name.

@@ -6,16 +6,15 @@ use std::fmt::Write as _;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use platform::durable;
+use crate::linux::durable;
 use zbus::wire::OwnedVariant;
 
 use super::bus::{Bus, Object};
 use super::error::ResolverError;
 use super::file::remove_if_there;
-use super::host::Host;
 use super::journal::{self, Undo};
-use super::plan::ResolverPlan;
-use crate::store::StateDirectory;
+use super::system::System;
+use crate::host::{Journal, ResolverPlan};
 
 const MANAGER: Object = Object {
     service: "org.freedesktop.NetworkManager",
@@ -43,9 +42,9 @@ pub(super) async fn has_dnsmasq(bus: &Bus) -> bool {
 }
 
 pub(super) async fn apply(
-    host: &Host,
+    host: &System,
     plan: &ResolverPlan,
-    state: &StateDirectory,
+    state: &dyn Journal,
 ) -> Result<(), ResolverError> {
     journal::write(state, &Undo::Dnsmasq { interface: plan.interface.clone() })?;
     let path = path(host, &plan.interface);
@@ -54,11 +53,11 @@ pub(super) async fn apply(
 }
 
 /// Whether our settings file for an interface exists.
-pub(super) fn is_configured(host: &Host, interface: &str) -> bool {
+pub(super) fn is_configured(host: &System, interface: &str) -> bool {
     path(host, interface).exists()
 }
 
-pub(super) async fn undo(host: &Host, interface: &str) -> Result<(), ResolverError> {
+pub(super) async fn undo(host: &System, interface: &str) -> Result<(), ResolverError> {
     let path = path(host, interface);
     durable::remove_leftovers(&path);
     remove_if_there(&path).map_err(|source| ResolverError::File { path, source })?;
@@ -90,7 +89,7 @@ fn settings(plan: &ResolverPlan) -> String {
     text
 }
 
-fn path(host: &Host, interface: &str) -> PathBuf {
+fn path(host: &System, interface: &str) -> PathBuf {
     host.dnsmasq_directory().join(format!("hopmesh-{interface}.conf"))
 }
 
@@ -103,7 +102,7 @@ fn write(path: &Path, text: &str) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resolver::plan::Zone;
+    use crate::host::Zone;
 
     #[test]
     fn dnsmasq_is_told_the_zones_and_no_default() {

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use super::bus::{Bus, Object, is_unknown_method};
 use super::error::ResolverError;
-use super::plan::{ResolverPlan, Zone};
+use crate::host::{ResolverPlan, Zone};
 
 const SERVICE: &str = "org.freedesktop.resolve1";
 const UNIT: &str = "systemd-resolved";

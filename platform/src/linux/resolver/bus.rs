@@ -6,8 +6,8 @@ use zbus::connection::Builder;
 use zbus::{Connection, DynamicType, Message};
 
 use super::error::ResolverError;
-use super::host::Host;
 use super::limits::BUS_WAIT;
+use super::system::System;
 
 /// The target of a call: an interface of an object that a service provides.
 #[derive(Debug, Clone, Copy)]
@@ -23,7 +23,7 @@ pub(super) struct Object {
 pub(super) struct Bus(Connection);
 
 impl Bus {
-    pub(super) async fn connect(host: &Host) -> Result<Self, ResolverError> {
+    pub(super) async fn connect(host: &System) -> Result<Self, ResolverError> {
         let builder = Builder::address(host.bus.as_str()).method_timeout(BUS_WAIT);
         let no_bus = |source| ResolverError::NoBus { address: host.bus.clone(), source };
         match timeout(BUS_WAIT, builder.build()).await {

@@ -9,9 +9,9 @@ use minicbor::{Decode, Encode};
 
 use super::error::ResolverError;
 use super::resolvconf;
-use crate::store::{StateDirectory, StateFile, StoreError};
+use crate::host::{Journal, JournalError};
 
-const JOURNAL: StateFile = StateFile::rebuildable("resolver");
+const JOURNAL: &str = "resolver";
 
 /// A change to undo. Settings of systemd-resolved are not listed: they disappear with the link, and the link with our
 /// process.
@@ -72,10 +72,10 @@ pub(super) struct Lines {
 }
 
 /// The change that an earlier run has not undone.
-pub(super) fn read(state: &StateDirectory) -> Result<Option<Undo>, ResolverError> {
+pub(super) fn read(state: &dyn Journal) -> Result<Option<Undo>, ResolverError> {
     let content = match state.read(JOURNAL) {
         Ok(content) => content,
-        Err(StoreError::Corrupt { .. }) => return Err(damaged(state)?),
+        Err(JournalError::Corrupt) => return Err(damaged(state)?),
         Err(error) => return Err(error.into()),
     };
     match content {
@@ -88,18 +88,18 @@ pub(super) fn read(state: &StateDirectory) -> Result<Option<Undo>, ResolverError
 }
 
 /// Records a change. Must be called before the change is made.
-pub(super) fn write(state: &StateDirectory, undo: &Undo) -> Result<(), ResolverError> {
+pub(super) fn write(state: &dyn Journal, undo: &Undo) -> Result<(), ResolverError> {
     let content = minicbor::to_vec(undo).expect("writing to memory does not fail");
-    Ok(state.write_or_defer(JOURNAL, &content)?)
+    Ok(state.write(JOURNAL, &content)?)
 }
 
 /// Records that everything is undone.
-pub(super) fn clear(state: &StateDirectory) -> Result<(), ResolverError> {
-    Ok(state.write_or_defer(JOURNAL, &[])?)
+pub(super) fn clear(state: &dyn Journal) -> Result<(), ResolverError> {
+    Ok(state.write(JOURNAL, &[])?)
 }
 
 /// Moves a damaged journal aside, so that it does not block the next start.
-fn damaged(state: &StateDirectory) -> Result<ResolverError, ResolverError> {
+fn damaged(state: &dyn Journal) -> Result<ResolverError, ResolverError> {
     Ok(ResolverError::JournalDamaged { aside: state.set_aside(JOURNAL)? })
 }
 
@@ -126,11 +126,12 @@ mod address {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::host::PlainJournal;
 
     #[test]
     fn the_journal_is_readable_until_it_is_cleared() {
         let parent = tempfile::tempdir().unwrap();
-        let state = StateDirectory::open(&parent.path().join("state")).unwrap();
+        let state = PlainJournal::open(&parent.path().join("state")).unwrap();
         assert_eq!(read(&state).unwrap(), None);
         clear(&state).unwrap();
         assert_eq!(read(&state).unwrap(), None);
@@ -157,7 +158,7 @@ mod tests {
     fn a_damaged_journal_is_named_once() {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("state");
-        let state = StateDirectory::open(&path).unwrap();
+        let state = PlainJournal::open(&path).unwrap();
         for damage in [b"HOPMESH1".as_slice(), b"\0\0\0\0"] {
             write(&state, &Undo::Record { name: "vpn.hm0".into() }).unwrap();
             std::fs::write(path.join("resolver.state"), damage).unwrap();

@@ -3,8 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
-use crate::store::StoreError;
-use platform::netlink::NetlinkError;
+use crate::host::JournalError;
+use crate::linux::netlink::NetlinkError;
 
 /// Why forwarding failed, or a change could not be undone.
 #[derive(Debug, thiserror::Error)]
@@ -27,7 +27,7 @@ pub enum ForwardingError {
     Netlink(#[from] NetlinkError),
     /// The journal cannot be read or written. Without it, nothing is changed.
     #[error(transparent)]
-    Store(#[from] StoreError),
+    Store(#[from] JournalError),
     /// The journal is damaged, so the changes of a killed run are unknown.
     #[error("the record of earlier changes for forwarding is damaged and was moved to {}: check `nft list tables`, `ip rule` and `sysctl net.ipv4.ip_forward`", aside.display())]
     JournalDamaged {

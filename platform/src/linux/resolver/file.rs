@@ -10,17 +10,16 @@ use std::net::IpAddr;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 
-use platform::durable::{self, Replacement};
+use crate::linux::durable::{self, Replacement};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 
 use super::error::ResolverError;
-use super::host::Host;
 use super::journal::{self, Lines, Undo};
 use super::limits::{EDITS_MAX, FILE_SIZE_MAX};
-use super::plan::ResolverPlan;
+use super::system::System;
 use super::text::{self, InsertError};
-use crate::store::StateDirectory;
+use crate::host::{Journal, ResolverPlan};
 
 /// The content and metadata of the file.
 struct Found {
@@ -34,7 +33,7 @@ pub(super) fn server(plan: &ResolverPlan) -> Option<IpAddr> {
     plan.loopback_server().or(plan.mesh_server())
 }
 
-pub(super) fn apply(host: &Host, plan: &ResolverPlan, state: &StateDirectory) -> Result<(), ResolverError> {
+pub(super) fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journal) -> Result<(), ResolverError> {
     let path = host.resolv_conf();
     let place = "on this machine";
     let server = server(plan).ok_or(ResolverError::NoServer { resolver: "/etc/resolv.conf", place })?;
@@ -48,7 +47,7 @@ pub(super) fn apply(host: &Host, plan: &ResolverPlan, state: &StateDirectory) ->
     })
 }
 
-pub(super) fn undo(host: &Host, lines: &Lines) -> Result<(), ResolverError> {
+pub(super) fn undo(host: &System, lines: &Lines) -> Result<(), ResolverError> {
     edit(&host.resolv_conf(), |found| {
         // If the file is written in place, we may have been killed in the middle.
         if lines.after.starts_with(found) || found.trim_ascii_end() == lines.before.trim_ascii_end() {
@@ -61,7 +60,7 @@ pub(super) fn undo(host: &Host, lines: &Lines) -> Result<(), ResolverError> {
 }
 
 /// Removes all lines that are marked with an interface, without a journal.
-pub(super) fn remove_marked(host: &Host, interface: &str) -> Result<(), ResolverError> {
+pub(super) fn remove_marked(host: &System, interface: &str) -> Result<(), ResolverError> {
     edit(&host.resolv_conf(), |found| Ok(text::remove(found, interface)))
 }
 

@@ -7,14 +7,15 @@ use std::path::PathBuf;
 use tempfile::TempDir;
 
 use super::*;
-use crate::resolver::{Resolver, ResolverKind, Zone, restore};
+use crate::host::{PlainJournal, Zone};
+use crate::linux::resolver::{Resolver, ResolverKind, restore};
 
 const FOUND: &str = "# mine\nsearch lan\nnameserver 192.0.2.1\nnameserver 192.0.2.2\noptions edns0\n";
 
 struct Machine {
     directory: TempDir,
-    host: Host,
-    state: StateDirectory,
+    host: System,
+    state: PlainJournal,
     resolver: Resolver,
 }
 
@@ -23,8 +24,8 @@ impl Machine {
         let directory = tempfile::tempdir().unwrap();
         fs::create_dir(directory.path().join("etc")).unwrap();
         fs::write(directory.path().join("etc/resolv.conf"), text).unwrap();
-        let host = Host { root: directory.path().to_owned(), bus: "unix:path=/nonexistent".into() };
-        let state = StateDirectory::open(&directory.path().join("state")).unwrap();
+        let host = System { root: directory.path().to_owned(), bus: "unix:path=/nonexistent".into() };
+        let state = PlainJournal::open(&directory.path().join("state")).unwrap();
         let resolver = Resolver::detect(host.clone()).await;
         assert_eq!(*resolver.kind(), ResolverKind::File);
         Self { directory, host, state, resolver }
@@ -143,7 +144,7 @@ async fn two_networks_share_the_file_and_a_third_does_not() {
     machine.apply().await.unwrap();
     let mut others = Vec::new();
     for (interface, expected) in [("hm1", true), ("hm2", false)] {
-        let state = StateDirectory::open(&machine.directory.path().join(interface)).unwrap();
+        let state = PlainJournal::open(&machine.directory.path().join(interface)).unwrap();
         let mut resolver = Resolver::detect(machine.host.clone()).await;
         assert_eq!(resolver.apply(&plan(interface), &state).await.is_ok(), expected, "{interface}");
         others.push((resolver, state));

@@ -15,21 +15,21 @@ const UPSTREAM_LISTS: [&str; 2] =
 
 /// A host: the root of its file system, and its system bus.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Host {
+pub struct System {
     /// The directory that stands for `/`.
     pub root: PathBuf,
     /// The D-Bus address of the system bus.
     pub bus: String,
 }
 
-impl Default for Host {
+impl Default for System {
     /// This machine.
     fn default() -> Self {
         Self { root: "/".into(), bus: "unix:path=/run/dbus/system_bus_socket".into() }
     }
 }
 
-impl Host {
+impl System {
     pub(super) fn resolv_conf(&self) -> PathBuf {
         self.root.join("etc/resolv.conf")
     }
@@ -46,17 +46,17 @@ impl Host {
     }
 
     /// The servers that the C library uses, in order.
-    pub(crate) fn servers(&self) -> Vec<IpAddr> {
+    pub(super) fn servers(&self) -> Vec<IpAddr> {
         self.resolv_conf_text().map_or(vec![], |text| text::servers(&text).collect())
     }
 
     /// The servers that the C library uses, and those behind systemd-resolved and NetworkManager's dnsmasq.
-    pub(crate) fn all_servers(&self) -> Vec<IpAddr> {
+    pub(super) fn all_servers(&self) -> Vec<IpAddr> {
         self.all_texts().flat_map(|text| text::servers(&text).collect::<Vec<_>>()).collect()
     }
 
     /// The domains that the host appends to short names, in lower case and without a final dot.
-    pub(crate) fn search_domains(&self) -> Vec<String> {
+    pub(super) fn search_domains(&self) -> Vec<String> {
         self.all_texts().flat_map(|text| text::search_domains(&text)).collect()
     }
 

@@ -7,7 +7,7 @@
 //! stop:   restore forwarding ──▶ delete the table ──▶ empty the journal
 //! ```
 //!
-//! The journal also contains the routing table for the mesh (`io::netlink`). This table outlives a crash, so that
+//! The journal also contains the routing table for the mesh (`netlink`). This table outlives a crash, so that
 //! packets for the mesh do not leave unencrypted until the next start.
 //!
 //! **Must never** forward traffic that the user did not ask for. If forwarding was off, our rules drop everything
@@ -28,11 +28,10 @@ use std::path::Path;
 use ipnet::IpNet;
 use wire::record::AdvertisedRoute;
 
-use crate::dns::PortRedirect;
-use crate::store::StateDirectory;
+use crate::host::{Journal, PortRedirect};
+use crate::linux::netlink::Netlink;
+use crate::linux::nftables;
 use journal::Undo;
-use platform::netlink::Netlink;
-use platform::nftables;
 use switch::Switch;
 
 /// The packets that the machine accepts and forwards.
@@ -94,11 +93,7 @@ impl Forwarding {
     ///
     /// # Errors
     /// [`ForwardingError`]; no subnet is forwarded then.
-    pub async fn apply(
-        &mut self,
-        plan: ForwardingPlan,
-        state: &StateDirectory,
-    ) -> Result<(), ForwardingError> {
+    pub async fn apply(&mut self, plan: ForwardingPlan, state: &dyn Journal) -> Result<(), ForwardingError> {
         if self.applied.as_ref() == Some(&plan) {
             return Ok(());
         }
@@ -133,7 +128,7 @@ impl Forwarding {
     ///
     /// # Errors
     /// [`ForwardingError`]; remaining changes are undone by [`restore`].
-    pub async fn revert(&mut self, state: &StateDirectory) -> Result<(), ForwardingError> {
+    pub async fn revert(&mut self, state: &dyn Journal) -> Result<(), ForwardingError> {
         self.applied = None;
         undo_forwarding(&mut self.undo).await?;
         journal::write(state, &self.undo)
@@ -143,7 +138,7 @@ impl Forwarding {
     ///
     /// # Errors
     /// [`ForwardingError::Store`]; the next call tries again.
-    pub fn note_table(&mut self, table: Option<u32>, state: &StateDirectory) -> Result<(), ForwardingError> {
+    pub fn note_table(&mut self, table: Option<u32>, state: &dyn Journal) -> Result<(), ForwardingError> {
         if self.undo.table != table {
             let before = std::mem::replace(&mut self.undo.table, table);
             journal::write(state, &self.undo).inspect_err(|_| self.undo.table = before)?;
@@ -176,7 +171,7 @@ impl Forwarding {
         Ok(is_off)
     }
 
-    async fn change(&mut self, plan: &ForwardingPlan, state: &StateDirectory) -> Result<(), ForwardingError> {
+    async fn change(&mut self, plan: &ForwardingPlan, state: &dyn Journal) -> Result<(), ForwardingError> {
         for switch in plan.switches() {
             // If we turned it on earlier, the journal already has the original value.
             if !self.undo.has(switch) && !switch.is_on()? {
@@ -209,7 +204,7 @@ impl Forwarding {
 ///
 /// # Errors
 /// [`ForwardingError`]; changes that were not undone stay in the journal.
-pub async fn restore(state: &StateDirectory) -> Result<bool, ForwardingError> {
+pub async fn restore(state: &dyn Journal) -> Result<bool, ForwardingError> {
     let restored = restore_rules(state).await?;
     let Some(table) = journal::read(state)?.table else { return Ok(restored) };
     Netlink::open()?.undivert(table).await?;
@@ -222,7 +217,7 @@ pub async fn restore(state: &StateDirectory) -> Result<bool, ForwardingError> {
 ///
 /// # Errors
 /// [`ForwardingError`]; changes that were not undone stay in the journal.
-pub async fn restore_rules(state: &StateDirectory) -> Result<bool, ForwardingError> {
+pub async fn restore_rules(state: &dyn Journal) -> Result<bool, ForwardingError> {
     let mut undo = journal::read(state)?;
     let is_clean = undo.rules.is_none() && undo.switches.is_empty();
     if !is_clean {

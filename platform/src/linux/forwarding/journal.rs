@@ -5,9 +5,9 @@ use minicbor::{Decode, Encode};
 
 use super::error::ForwardingError;
 use super::switch::Switch;
-use crate::store::{StateDirectory, StateFile, StoreError};
+use crate::host::{Journal, JournalError};
 
-const JOURNAL: StateFile = StateFile::rebuildable("forwarding");
+const JOURNAL: &str = "forwarding";
 
 /// The changes to undo. An empty file stands for none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
@@ -31,10 +31,10 @@ impl Undo {
 }
 
 /// The changes that an earlier run has not undone.
-pub(super) fn read(state: &StateDirectory) -> Result<Undo, ForwardingError> {
+pub(super) fn read(state: &dyn Journal) -> Result<Undo, ForwardingError> {
     let content = match state.read(JOURNAL) {
         Ok(content) => content.unwrap_or_default(),
-        Err(StoreError::Corrupt { .. }) => return Err(damaged(state)?),
+        Err(JournalError::Corrupt) => return Err(damaged(state)?),
         Err(error) => return Err(error.into()),
     };
     if content.is_empty() {
@@ -47,30 +47,31 @@ pub(super) fn read(state: &StateDirectory) -> Result<Undo, ForwardingError> {
 }
 
 /// Records changes. Must be called before they are made. Creates no file on a machine that was never changed.
-pub(super) fn write(state: &StateDirectory, undo: &Undo) -> Result<(), ForwardingError> {
+pub(super) fn write(state: &dyn Journal, undo: &Undo) -> Result<(), ForwardingError> {
     let is_nothing = *undo == Undo::default();
     if is_nothing && state.read(JOURNAL).is_ok_and(|content| content.is_none()) {
         return Ok(());
     }
     let content =
         if is_nothing { vec![] } else { minicbor::to_vec(undo).expect("writing to memory does not fail") };
-    Ok(state.write_or_defer(JOURNAL, &content)?)
+    Ok(state.write(JOURNAL, &content)?)
 }
 
 /// Moves a damaged journal aside, so that it does not block the next start.
-fn damaged(state: &StateDirectory) -> Result<ForwardingError, ForwardingError> {
+fn damaged(state: &dyn Journal) -> Result<ForwardingError, ForwardingError> {
     Ok(ForwardingError::JournalDamaged { aside: state.set_aside(JOURNAL)? })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::host::PlainJournal;
 
     #[test]
     fn the_journal_is_readable_until_it_is_undone() {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("state");
-        let state = StateDirectory::open(&path).unwrap();
+        let state = PlainJournal::open(&path).unwrap();
         write(&state, &Undo::default()).unwrap();
         assert!(!path.join("forwarding.state").exists());
         assert_eq!(read(&state).unwrap(), Undo::default());
@@ -89,7 +90,7 @@ mod tests {
     fn a_damaged_journal_is_named_once() {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("state");
-        let state = StateDirectory::open(&path).unwrap();
+        let state = PlainJournal::open(&path).unwrap();
         for damage in [b"HOPMESH1".as_slice(), b"\0\0\0\0"] {
             write(&state, &Undo { table: Some(1), ..Undo::default() }).unwrap();
             std::fs::write(path.join("forwarding.state"), damage).unwrap();

@@ -9,61 +9,44 @@
 //! **Must never** leave the host without working DNS, even if the process is killed at any moment. Each change is
 //! journalled in the state directory before it is made. [`restore`] undoes the changes of a killed run, and removes
 //! only what we added.
-//!
-//! ```no_run
-//! # use hopmesh::resolver::{Host, ResolverPlan, Resolver, Zone, restore};
-//! # use hopmesh::store::StateDirectory;
-//! # async fn example(state: &StateDirectory) -> Result<(), hopmesh::resolver::ResolverError> {
-//! let host = Host::default();
-//! restore(&host, state).await?; // at the start, before the TUN is made; an error is a warning, no reason not to start
-//! let mut resolver = Resolver::detect(host).await;
-//! let zones = Zone::new("home.internal").into_iter().chain(Zone::reverse("10.77.0.0/16".parse().expect("a prefix")));
-//! let servers = vec!["127.0.0.77".parse().expect("an address"), "10.77.0.1".parse().expect("an address")];
-//! let plan = ResolverPlan { interface: "hm0".into(), index: 7, servers, zones: zones.collect(), is_everything: false };
-//! resolver.apply(&plan, state).await?; // once the DNS server listens and the link is up; again when they change
-//! println!("{}", resolver.describe());
-//! resolver.revert(state).await?; // at the end, while the DNS server still answers
-//! # Ok(())
-//! # }
-//! ```
 
 mod bus;
 mod detect;
 mod error;
 mod file;
 mod helper;
-mod host;
 mod journal;
 mod limits;
 mod network_manager;
-mod plan;
 mod resolvconf;
 mod resolved;
+mod system;
 mod text;
 
 pub use detect::{Obstacle, ResolverKind};
 pub use error::ResolverError;
-pub use helper::serve;
-pub use host::Host;
-pub use plan::{ResolverPlan, Zone};
+pub use helper::{OpenJournal, serve};
+pub use system::System;
+
+use std::net::IpAddr;
 
 use bus::Bus;
 use helper::Request;
 use journal::Undo;
 
-use crate::store::StateDirectory;
+use crate::host::{Journal, ResolverPlan, Zone};
 
 /// The host's resolver, and the plan that was applied to it.
 #[derive(Debug)]
 pub struct Resolver {
-    host: Host,
+    host: System,
     kind: ResolverKind,
     applied: Option<ResolverPlan>,
 }
 
 impl Resolver {
     /// Detects how `host` resolves names. Changes nothing.
-    pub async fn detect(host: Host) -> Self {
+    pub async fn detect(host: System) -> Self {
         let kind = detect::detect(&host).await;
         Self { host, kind, applied: None }
     }
@@ -79,7 +62,7 @@ impl Resolver {
     ///
     /// # Errors
     /// [`ResolverError`]; the host is then as it was before.
-    pub async fn apply(&mut self, plan: &ResolverPlan, state: &StateDirectory) -> Result<(), ResolverError> {
+    pub async fn apply(&mut self, plan: &ResolverPlan, state: &dyn Journal) -> Result<(), ResolverError> {
         self.applied = None;
         restore(&self.host, state).await?;
         match self.change(plan, state).await {
@@ -100,7 +83,7 @@ impl Resolver {
     ///
     /// # Errors
     /// [`ResolverError`]; remaining changes are undone by [`restore`], or disappear with the link.
-    pub async fn revert(&mut self, state: &StateDirectory) -> Result<(), ResolverError> {
+    pub async fn revert(&mut self, state: &dyn Journal) -> Result<(), ResolverError> {
         match self.applied.take() {
             Some(plan) => self.take_back(&plan, state).await,
             None => restore(&self.host, state).await.map(drop),
@@ -155,14 +138,14 @@ impl Resolver {
         }
     }
 
-    async fn change(&self, plan: &ResolverPlan, state: &StateDirectory) -> Result<(), ResolverError> {
+    async fn change(&self, plan: &ResolverPlan, state: &dyn Journal) -> Result<(), ResolverError> {
         match self.kind {
             ResolverKind::NetworkManager | ResolverKind::Resolvconf | ResolverKind::File
                 if helper::is_used(&self.host) =>
             {
                 let interface = plan.interface.clone();
                 journal::write(state, &Undo::ByHelper { interface })?;
-                helper::ask(&self.host, Request::Apply(plan.clone())).await
+                helper::ask(&self.host, Request::Apply(plan.clone()), state).await
             }
             ResolverKind::Resolved => resolved::apply(&Bus::connect(&self.host).await?, plan).await,
             ResolverKind::NetworkManager => network_manager::apply(&self.host, plan, state).await,
@@ -172,7 +155,7 @@ impl Resolver {
         }
     }
 
-    async fn take_back(&self, plan: &ResolverPlan, state: &StateDirectory) -> Result<(), ResolverError> {
+    async fn take_back(&self, plan: &ResolverPlan, state: &dyn Journal) -> Result<(), ResolverError> {
         if self.kind == ResolverKind::Resolved {
             resolved::revert(&Bus::connect(&self.host).await?, plan).await?;
         }
@@ -185,18 +168,36 @@ impl Resolver {
 ///
 /// # Errors
 /// [`ResolverError`]; changes that were not undone stay in the journal.
-pub async fn restore(host: &Host, state: &StateDirectory) -> Result<bool, ResolverError> {
+pub async fn restore(host: &System, state: &dyn Journal) -> Result<bool, ResolverError> {
     let Some(undo) = journal::read(state)? else { return Ok(false) };
     match undo {
         // The journal may be from a run as root, whose changes only the helper can undo.
         undo if helper::is_used(host) => {
-            helper::ask(host, Request::Restore { interface: undo.interface().to_owned() }).await?;
+            helper::ask(host, Request::Restore { interface: undo.interface().to_owned() }, state).await?;
         }
         Undo::Lines(lines) => file::undo(host, &lines)?,
         Undo::Dnsmasq { interface } => network_manager::undo(host, &interface).await?,
-        Undo::ByHelper { interface } => helper::ask(host, Request::Restore { interface }).await?,
+        Undo::ByHelper { interface } => helper::ask(host, Request::Restore { interface }, state).await?,
         Undo::Record { name } => resolvconf::undo(host, &name).await?,
     }
     journal::clear(state)?;
     Ok(true)
+}
+
+/// The name servers that this machine's programs query, in order.
+#[must_use]
+pub fn name_servers() -> Vec<IpAddr> {
+    System::default().servers()
+}
+
+/// Like [`name_servers`], and also the servers behind a resolver that runs on this machine.
+#[must_use]
+pub fn all_name_servers() -> Vec<IpAddr> {
+    System::default().all_servers()
+}
+
+/// The domains that this machine appends to short names, in lower case and without a final dot.
+#[must_use]
+pub fn search_domains() -> Vec<String> {
+    System::default().search_domains()
 }

@@ -12,6 +12,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
+use futures_util::future::BoxFuture;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -19,13 +20,12 @@ use tokio::net::UnixStream;
 use tokio::time::timeout;
 
 use super::error::ResolverError;
-use super::host::Host;
 use super::limits::{HELPER_INTERFACES_MAX, HELPER_MESSAGE_LENGTH_MAX, HELPER_WAIT};
-use super::plan::ResolverPlan;
+use super::system::System;
 use super::{Resolver, file, journal, network_manager, resolvconf, restore};
-use crate::store::StateDirectory;
-use platform::process::effective_uid;
-use platform::tun;
+use crate::host::{Journal, JournalError, ResolverPlan};
+use crate::linux::process::effective_uid;
+use crate::linux::tun;
 
 /// The socket on which systemd listens (`systemd/hopmesh-resolver.socket`), relative to the host's root.
 const SOCKET: &str = "run/hopmesh-resolver.socket";
@@ -33,6 +33,9 @@ const SOCKET: &str = "run/hopmesh-resolver.socket";
 const STATE: &str = "var/lib/hopmesh-resolver";
 /// The response after success. Any other response is an error message.
 const DONE: &str = "done";
+
+/// Opens the journal in a directory, which it creates if necessary.
+pub type OpenJournal<'a> = &'a (dyn Fn(&Path) -> Result<Box<dyn Journal>, JournalError> + Sync);
 
 /// A node's request to the helper. The node is not trusted, so the request is validated: the interface becomes part of
 /// file names.
@@ -57,17 +60,30 @@ impl Request {
 }
 
 /// Whether the node needs the helper and `host` has one.
-pub(super) fn is_used(host: &Host) -> bool {
+pub(super) fn is_used(host: &System) -> bool {
     effective_uid() != 0 && host.root.join(SOCKET).exists()
 }
 
 /// Sends a request to the helper. As root, carries it out directly, with the helper's journal.
-pub(super) async fn ask(host: &Host, request: Request) -> Result<(), ResolverError> {
-    if effective_uid() == 0 {
-        // Boxed, because the future contains itself: `carry_out` can call this function.
-        return Box::pin(carry_out(host.clone(), &host.root.join(STATE), request)).await;
-    }
-    let request = serde_json::to_vec(&request).expect("writing to memory does not fail");
+pub(super) fn ask<'a>(
+    host: &'a System,
+    request: Request,
+    state: &'a dyn Journal,
+) -> BoxFuture<'a, Result<(), ResolverError>> {
+    // Boxed, because the future contains itself: `carry_out` can call this function.
+    Box::pin(async move {
+        match effective_uid() {
+            0 => {
+                carry_out(host.clone(), &host.root.join(STATE), &|path| state.open_another(path), request)
+                    .await
+            }
+            _ => send(host, &request).await,
+        }
+    })
+}
+
+async fn send(host: &System, request: &Request) -> Result<(), ResolverError> {
+    let request = serde_json::to_vec(request).expect("writing to memory does not fail");
     let answer = match timeout(HELPER_WAIT, exchange(&host.root.join(SOCKET), &request)).await {
         Ok(answer) => answer,
         Err(elapsed) => Err(elapsed.into()),
@@ -95,16 +111,27 @@ async fn exchange(path: &Path, request: &[u8]) -> io::Result<String> {
 ///
 /// # Errors
 /// If the response cannot be written. If the resolver cannot be changed, the response contains the reason.
-pub async fn serve(host: Host, states: &Path, input: impl Read, mut output: impl Write) -> io::Result<()> {
+pub async fn serve(
+    host: System,
+    states: &Path,
+    open: OpenJournal<'_>,
+    input: impl Read,
+    mut output: impl Write,
+) -> io::Result<()> {
     let outcome = match serde_json::from_reader(input.take(HELPER_MESSAGE_LENGTH_MAX)) {
-        Ok(request) => carry_out(host, states, request).await,
+        Ok(request) => carry_out(host, states, open, request).await,
         Err(error) => Err(ResolverError::Request { what: error.to_string() }),
     };
     let answer = outcome.map_or_else(|error| error.to_string(), |()| DONE.to_owned());
     output.write_all(answer.as_bytes())
 }
 
-async fn carry_out(host: Host, states: &Path, request: Request) -> Result<(), ResolverError> {
+async fn carry_out(
+    host: System,
+    states: &Path,
+    open: OpenJournal<'_>,
+    request: Request,
+) -> Result<(), ResolverError> {
     let interface = request.interface().to_owned();
     if !tun::is_name(&interface) {
         return Err(ResolverError::Request { what: format!("{interface:?} is not a valid interface name") });
@@ -119,15 +146,13 @@ async fn carry_out(host: Host, states: &Path, request: Request) -> Result<(), Re
             if !path.exists() && read_dir(states).map_err(os)?.count() >= HELPER_INTERFACES_MAX {
                 return Err(ResolverError::TooManyInterfaces);
             }
-            let state = StateDirectory::open(&path)?;
-            Resolver::detect(host).await.apply(&plan, &state).await
+            let state = open(&path)?;
+            Resolver::detect(host).await.apply(&plan, &*state).await
         }
-        Request::Restore { .. } if path.exists() => {
-            restore(&host, &StateDirectory::open(&path)?).await.map(drop)
-        }
+        Request::Restore { .. } if path.exists() => restore(&host, &*open(&path)?).await.map(drop),
         Request::Restore { .. } => remove_all(&host, &interface).await,
     };
-    forget_if_undone(&path)?;
+    forget_if_undone(&path, open)?;
     outcome
 }
 
@@ -139,10 +164,10 @@ fn take_turn(states: &Path) -> io::Result<File> {
 }
 
 /// Removes a journal that is empty, so that journals exist only for interfaces with changes.
-fn forget_if_undone(path: &Path) -> Result<(), ResolverError> {
+fn forget_if_undone(path: &Path, open: OpenJournal<'_>) -> Result<(), ResolverError> {
     if path.exists() {
-        let state = StateDirectory::open(path)?;
-        if journal::read(&state)?.is_none() {
+        let state = open(path)?;
+        if journal::read(&*state)?.is_none() {
             state.wipe()?;
         }
     }
@@ -151,7 +176,7 @@ fn forget_if_undone(path: &Path) -> Result<(), ResolverError> {
 
 /// Removes all settings that are marked with this interface, without a journal. A node that ran as root and was killed
 /// left them.
-async fn remove_all(host: &Host, interface: &str) -> Result<(), ResolverError> {
+async fn remove_all(host: &System, interface: &str) -> Result<(), ResolverError> {
     file::remove_marked(host, interface)?;
     if network_manager::is_configured(host, interface) {
         network_manager::undo(host, interface).await?;
@@ -162,7 +187,7 @@ async fn remove_all(host: &Host, interface: &str) -> Result<(), ResolverError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resolver::Zone;
+    use crate::host::{PlainJournal, Zone};
 
     const BEFORE: &str = "nameserver 192.0.2.1\n";
 
@@ -181,9 +206,16 @@ mod tests {
     }
 
     async fn served(root: &Path, request: &[u8]) -> io::Result<String> {
-        let host = Host { root: root.into(), bus: "unix:path=/nonexistent".into() };
+        let host = System { root: root.into(), bus: "unix:path=/nonexistent".into() };
         let mut answer = vec![];
-        serve(host, &root.join("state"), request, &mut answer).await?;
+        serve(
+            host,
+            &root.join("state"),
+            &|path| Ok(Box::new(PlainJournal::open(path)?)),
+            request,
+            &mut answer,
+        )
+        .await?;
         Ok(String::from_utf8(answer).unwrap())
     }
 
@@ -217,8 +249,8 @@ mod tests {
         let resolv_conf = root.path().join("etc/resolv.conf");
         std::fs::create_dir(root.path().join("etc")).unwrap();
         std::fs::write(&resolv_conf, BEFORE).unwrap();
-        let host = Host { root: root.path().into(), bus: "unix:path=/nonexistent".into() };
-        let state = StateDirectory::open(&root.path().join("of-root")).unwrap();
+        let host = System { root: root.path().into(), bus: "unix:path=/nonexistent".into() };
+        let state = PlainJournal::open(&root.path().join("of-root")).unwrap();
         file::apply(&host, &plan("hm-home"), &state).unwrap();
         for (interface, is_left) in [("hm-other", true), ("hm-home", false)] {
             assert_eq!(served(root.path(), &restore(interface)).await.unwrap(), DONE);
