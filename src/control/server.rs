@@ -62,7 +62,7 @@ pub async fn serve(
     answer: impl Fn(&Caller, Request<Body>) -> GrpcFuture + Clone + Send + 'static,
     shutdown: impl Future<Output = ()>,
 ) {
-    let daemon_uid = platform::host::effective_uid();
+    let daemon_uid = platform::process::effective_uid();
     let room = || Connections::new(CONNECTIONS_PER_USER_MAX, CONNECTIONS_MAX);
     let (mut of_root, mut of_users) = (room(), room());
     let (closing, closed) = watch::channel(());

@@ -65,7 +65,7 @@ mod server;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
-mod world;
+pub(crate) mod world;
 
 use std::collections::BTreeSet;
 use std::io;

@@ -82,11 +82,11 @@ impl Driver {
             drops: &self.shared.drops,
             reachability: &self.reachability(),
             problems: self.problems(&view),
-            names: self.dns.view(),
+            names: self.host.name_service().map(status::names),
             guests: self.guest_views(),
             wires: self.wires.groups(),
             proxied_services: self.services.proxy_views().map(status::proxied_service).collect(),
-            exits: self.exits(),
+            exits: super::exit::exits(&self.node, &self.host),
         };
         let mut status = status::status(&view, around);
         if let Some(node) = &mut status.node {
@@ -99,16 +99,13 @@ impl Driver {
 
     /// One sentence per problem that the Node does not know about.
     pub(super) fn problems(&self, view: &View) -> Vec<String> {
-        let here = [self.files.problem(), self.host.problem(), self.discovery.dht_problem(view)];
+        let here = [self.files.problem(), self.discovery.dht_problem(view)];
         here.into_iter()
             .flatten()
             .chain(self.services.problems())
-            .chain(self.dns.problems())
-            .chain(self.routes.problem())
-            .chain(self.exit.problem())
+            .chain(self.host.problems())
             .chain(self.telemetry.problem())
             .chain(self.reload.problem())
-            .chain(self.host.conflicts(clock::now()))
             .chain(control::problems())
             .collect()
     }

@@ -4,7 +4,6 @@
 //! the workers are handled in batches. Then `drain_outputs` carries out the Node's outputs until it waits. State is written before the next output
 //! is taken, so later outputs may rely on it.
 
-use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -22,36 +21,29 @@ use wire::credential::Claims;
 use super::Ready;
 use super::control_thread::{Job, REQUESTS_MAX, ReplySender};
 use super::discovery::Discovery;
-use super::dns::NameService;
-use super::exit::Exit;
 use super::files::StateFiles;
 use super::grpc;
-use super::host_interface::HostInterface;
 use super::lifecycle::{Lifecycle, Shutdown};
 use super::metrics::Telemetry;
 use super::pending::Pending;
 use super::reachability::Reachability;
 use super::reload::Reload;
-use super::routes::Routes;
 use super::services::Services;
 use super::snapshots::Snapshots;
 use super::start::{Started, quick_suites};
 use super::state::Loaded;
 use super::supervisor::beat;
-use super::upkeep::Part;
 use super::wires::Wires;
 use crate::control;
 use crate::dns::{LOOKUPS_MAX, LookupRequest};
 use crate::guests::{GuestThread, Guests};
+use crate::host::{HostManager, HostOutput, HostParams, NameSources, consent};
 use crate::store::StateDirectory;
 use crate::worker::{RELEASED_MAX, SLOW_MAX, Shared, ToNode, WorkerPool};
 use platform::descriptor_store::Inherited;
 use platform::device::Device;
-use platform::netlink::Netlink;
-use platform::nftables;
 use platform::timer::Timer;
 use platform::underlay::{NetworkChanges, Underlay};
-use platform::watch::FileWatch;
 use platform::{clock, entropy};
 
 /// How often the Node gets the wall-clock time, in addition to every command. Only credentials and invites depend on
@@ -59,20 +51,6 @@ use platform::{clock, entropy};
 const WALL_CLOCK_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum number of further worker messages that are handled before the Node's outputs are carried out.
 const SLOW_BATCH: usize = 64;
-
-/// The host's resolver configuration, whichever program manages it.
-const RESOLV_CONF: &str = "/etc/resolv.conf";
-
-/// Waits until the watched file changes, or forever if it cannot be watched.
-async fn changed(watch: &mut Option<FileWatch>) {
-    let is_changed = match watch {
-        Some(watch) => watch.next().await.is_ok(),
-        None => false,
-    };
-    if !is_changed {
-        std::future::pending::<()>().await;
-    }
-}
 
 /// The control thread's state. Each part belongs to the module that defines it.
 pub(super) struct Driver {
@@ -88,19 +66,13 @@ pub(super) struct Driver {
     /// The network's names and application records, for readers on other threads.
     pub(super) snapshots: Snapshots,
     /// The mesh interface, and this node's settings on the machine.
-    pub(super) host: HostInterface,
+    pub(super) host: HostManager,
     /// How this machine is reached from outside.
     pub(super) reach: Reachability,
     /// LAN multicast, seed names and the DHT.
     pub(super) discovery: Discovery,
     /// Health checks, proxies and configured services.
     pub(super) services: Services,
-    /// DNS for this machine's programs.
-    pub(super) dns: NameService,
-    /// Routes to the mesh and to subnets.
-    pub(super) routes: Routes,
-    /// The exit that this machine uses, and the kill switch.
-    pub(super) exit: Exit,
     /// The ends of virtual wires.
     pub(super) wires: Wires,
     pub(super) telemetry: Telemetry,
@@ -116,8 +88,8 @@ struct Parts<'a> {
     underlay: Arc<dyn Underlay>,
     reach: Reachability,
     directory: StateDirectory,
-    routes: Routes,
-    exit: Exit,
+    host: HostManager,
+    snapshots: Snapshots,
     settings: &'a config::Settings,
     reload: Reload,
     /// Name of the interface.
@@ -136,10 +108,6 @@ struct Inputs {
     lookups: channel::Receiver<LookupRequest>,
     /// Addresses, links and routes have changed.
     changes: Box<dyn NetworkChanges>,
-    /// Firewall rules have changed.
-    firewall: nftables::Notices,
-    /// The host's resolver configuration has changed.
-    resolver: Option<FileWatch>,
     /// For the next deadline of the Node or of a command.
     timer: Timer,
     wall_clock: Interval,
@@ -166,8 +134,6 @@ impl Inputs {
             jobs,
             lookups,
             changes: underlay.changes()?,
-            firewall: nftables::Notices::open(),
-            resolver: FileWatch::new(Path::new(RESOLV_CONF)).ok(),
             timer: Timer::new()?,
             wall_clock: tokio::time::interval(WALL_CLOCK_INTERVAL),
             heartbeat: notifier.interval().map(tokio::time::interval),
@@ -182,25 +148,12 @@ pub(super) async fn run(
     inherited: Inherited,
     on_ready: impl FnOnce(&Ready),
 ) -> Result<Shutdown> {
-    let Started {
-        paths,
-        directory,
-        loaded,
-        is_new,
-        udp,
-        tun,
-        netlink,
-        underlay,
-        socket,
-        settings,
-        source,
-        exit,
-    } = started;
+    let Started { paths, directory, loaded, is_new, udp, tun, underlay, socket, settings, source, host } =
+        started;
     let guest_key = loaded.identity.guest_key();
-    let routes = Routes::new(&loaded.network, &loaded.offers, &settings.routes);
+    let offers = loaded.offers.clone();
+    let network_name = loaded.network.name.to_string();
     let mut node = make_node(loaded, &settings, udp.test_port());
-    node.handle_exposure(super::consent::exposure(&settings.inbound));
-    node.handle_offers(routes.offers().to_vec(), clock::now());
     let (guests, guest_datagrams) = Guests::new(guest_key, node.drops());
     let (to_node, from_worker) = channel::channel(SLOW_MAX);
     let (to_worker, from_node) = mpsc::sync_channel(RELEASED_MAX);
@@ -210,7 +163,13 @@ pub(super) async fn run(
     let notifier = Notifier::from_environment();
     // From here on, signals end the node in an orderly way.
     let mut inputs = Inputs::new(from_worker, jobs, lookups, &*underlay, &notifier)?;
-    let reload = Reload::new(settings.clone(), source, lookup, sender.clone(), tun.index());
+    let reload = Reload::new(settings.clone(), source, sender.clone());
+    let interface_index = tun.index();
+    let port = udp.port();
+    let snapshots = Snapshots::new(&node);
+    let names = NameSources { zone: snapshots.zone(), lookups: lookup };
+    let params = HostParams { network_name, offers, settings: &settings, interface_index, port, names };
+    let host = HostManager::new(host, node.claims(), params);
     let shared = Shared::new(&mut node, udp, reach.sender(), guests.clone(), to_worker, &settings)?;
     let mut driver = Driver::new(Parts {
         node,
@@ -218,14 +177,14 @@ pub(super) async fn run(
         underlay,
         reach,
         directory,
-        routes,
-        exit,
+        host,
+        snapshots,
         settings: &settings,
         reload,
         interface: tun.name(),
         lifecycle: Lifecycle::new(paths.socket, notifier, clock::now()),
     });
-    driver.set_up(&netlink, &settings, &sender).await?;
+    driver.set_up(&settings, &sender).await?;
     let shared = driver.shared.clone();
     let places = driver.files.guest_places().to_vec();
     let guest_thread =
@@ -239,18 +198,18 @@ pub(super) async fn run(
         let _closed = stopped.await;
     }));
     // Restore anything that changed before we subscribed to changes.
-    driver.keep(&[Part::Interface, Part::Routes, Part::Forwarding, Part::Resolver], &netlink).await;
+    driver.host.repair(&mut driver.node, driver.files.directory()).await;
     tracing::info!(interface = %driver.host.name(), "up");
-    driver.run(&netlink, &mut inputs).await;
+    driver.run(&mut inputs).await;
     if driver.lifecycle.become_ready() {
         on_ready(&driver.ready(is_new));
         driver.notify_supervisor(Notifier::ready);
         driver.resume_rotation();
-        driver.run(&netlink, &mut inputs).await;
+        driver.run(&mut inputs).await;
     }
     let shutdown = driver.lifecycle.announce_shutdown();
     driver.reach.close().await;
-    driver.tear_down(&netlink, shutdown).await;
+    driver.tear_down(shutdown).await;
     guest_thread.stop();
     let outcome = driver.finish(worker_pool);
     drop(stop_server);
@@ -289,6 +248,8 @@ fn make_node(loaded: Loaded, settings: &config::Settings, test_port: u16) -> Nod
     if crate::rego::IS_SUPPORTED {
         node.handle_rego_support(clock::now());
     }
+    node.handle_exposure(consent::exposure(&settings.inbound));
+    node.handle_offers(loaded.offers, clock::now());
     node
 }
 
@@ -310,14 +271,13 @@ impl Driver {
             underlay,
             reach,
             directory,
-            routes,
-            exit,
+            host,
+            snapshots,
             settings,
             reload,
             interface,
             lifecycle,
         } = parts;
-        let snapshots = Snapshots::new(&node);
         let discovery = Discovery::start(settings, underlay.clone(), &directory);
         Self {
             pending: Pending::default(),
@@ -325,14 +285,11 @@ impl Driver {
             wires: Wires::new(shared.devices.clone()),
             shared: Arc::new(shared),
             underlay,
-            host: HostInterface::new(interface, settings),
+            host,
             reach,
             discovery,
             services: Services::new(interface, snapshots.zone()),
             snapshots,
-            dns: NameService::default(),
-            routes,
-            exit,
             telemetry: Telemetry::new(clock::now()),
             reload,
             lifecycle,
@@ -341,21 +298,14 @@ impl Driver {
     }
 
     /// Configures the machine, and tells the Node how it is connected.
-    async fn set_up(
-        &mut self,
-        netlink: &Netlink,
-        settings: &config::Settings,
-        jobs: &channel::Sender<Job>,
-    ) -> Result<()> {
-        self.configure_host(netlink).await?;
+    async fn set_up(&mut self, settings: &config::Settings, jobs: &channel::Sender<Job>) -> Result<()> {
+        self.host.start(&*self.underlay, &mut self.node, self.files.directory()).await?;
         self.set_guests(&self.node.hosted_guests());
-        self.resume_exit();
-        self.start_names(&settings.dns).await;
         self.telemetry.listen(settings.metrics.listen, jobs).await;
         self.discovery.refresh_links().await;
         self.reach.refresh_addresses(&self.shared.udp, &mut self.node).await;
         self.drain_outputs();
-        self.apply_routes(netlink).await;
+        self.apply_host().await;
         self.node.handle_carriers(self.discovery.carriers(), clock::now());
         self.reach.refresh_gateway().await;
         self.node.handle_stream_port(self.reach.stream_port(), clock::now());
@@ -363,13 +313,11 @@ impl Driver {
     }
 
     /// Undoes the changes to the machine, except for those that must outlast a restart.
-    async fn tear_down(&mut self, netlink: &Netlink, shutdown: Shutdown) {
-        // Restores the host's resolver while our DNS server can still answer.
-        self.dns.close(self.files.directory()).await;
+    async fn tear_down(&mut self, shutdown: Shutdown) {
         let is_restart = matches!(shutdown, Shutdown::Restart | Shutdown::Again);
-        self.routes.close(netlink, self.files.directory(), is_restart).await;
+        self.host.stop(is_restart, self.files.directory()).await;
         if shutdown == Shutdown::Leave {
-            self.exit.leave(self.files.directory()).await;
+            self.host.leave(self.files.directory()).await;
         }
         self.keep_guest_places();
         self.wires.finish(shutdown).await;
@@ -380,21 +328,19 @@ impl Driver {
         self.node.handle_wall_clock(clock::unix_s(), clock::now());
         self.notice_suspension();
         self.files.catch_up();
-        self.dns.retry(&self.own(), self.files.directory()).await;
         self.retry_configured();
         self.keep_guest_places();
         self.reopen_proxies();
-        self.route_dns_to_exit();
+        self.host.refresh_exit_servers(&self.node);
         self.shared.udp.retry_segmentation();
-        if self.node.claims().roles.is_public() || self.exit.choice().is_some_and(|choice| choice.allow_lan) {
-            // Changes of name servers and of routes via a gateway are not reported, so read them regularly.
+        if self.host.polls_networks(&self.node) {
             self.refresh_prefixes().await;
             self.drain_outputs();
         }
     }
 
     /// The main loop: handles one event at a time until the node is ready, or later until it shuts down.
-    async fn run(&mut self, netlink: &Netlink, inputs: &mut Inputs) {
+    async fn run(&mut self, inputs: &mut Inputs) {
         let Inputs {
             interrupt,
             terminate,
@@ -404,8 +350,6 @@ impl Driver {
             jobs,
             lookups,
             changes,
-            firewall,
-            resolver,
             timer,
             wall_clock,
             heartbeat,
@@ -433,10 +377,8 @@ impl Driver {
                     self.reach.refresh_addresses(&self.shared.udp, &mut self.node).await;
                     self.drain_outputs();
                     self.reach.refresh_gateway().await;
-                    self.keep(&[Part::Interface, Part::Routes, Part::Forwarding], netlink).await;
                 }
-                Ok(()) = firewall.next() => self.keep(&[Part::Firewall], netlink).await,
-                () = changed(resolver) => self.keep(&[Part::Resolver], netlink).await,
+                () = self.host.changed() => self.host.repair(&mut self.node, self.files.directory()).await,
                 event = self.reach.next() => {
                     self.reach.handle_event(event, &self.shared, &mut self.node);
                     self.drain_outputs();
@@ -454,7 +396,7 @@ impl Driver {
                 _ = restart.recv() => self.end(Shutdown::Restart, None),
                 _ = hangup.recv() => self.reload.request(None),
             }
-            self.apply_changes(netlink).await;
+            self.apply_changes().await;
             if let Some(request) = self.node.poll_rego() {
                 rego.spawn(async { (crate::rego::evaluate(&request).await, request) });
             }
@@ -462,14 +404,25 @@ impl Driver {
     }
 
     /// Carries out the changes to the host that the last event has caused.
-    async fn apply_changes(&mut self, netlink: &Netlink) {
+    async fn apply_changes(&mut self) {
         self.reach.drain_stun(&self.shared, &mut self.node);
         self.drain_outputs();
-        self.host.apply_mtu(netlink).await;
-        self.apply_exit(netlink).await;
-        self.apply_routes(netlink).await;
-        self.run_reload(netlink).await;
-        self.apply_addresses(netlink).await;
+        self.run_reload().await;
+        self.apply_host().await;
+    }
+
+    async fn apply_host(&mut self) {
+        while let Some(output) = self.host.apply(&mut self.node, self.files.directory()).await {
+            match output {
+                HostOutput::ExitChanged => self.drain_outputs(),
+                HostOutput::Readdressed => self.refresh_services(),
+            }
+        }
+    }
+
+    /// Reads the networks that this machine reaches without the mesh.
+    pub(super) async fn refresh_prefixes(&mut self) {
+        self.host.refresh_networks(&*self.underlay, &mut self.node, self.files.directory()).await;
     }
 
     /// Runs a call of the API.

@@ -17,7 +17,7 @@ use super::parse::parse_address;
 use super::refusal::{CallError, CallErrorKind, invalid, refusal};
 use super::state;
 use platform::clock;
-use platform::netlink::everything;
+use platform::host::everything;
 
 /// How long a command waits for a new guest's address. A running admin assigns one within a second; if that admin
 /// fails, another one does so `GRANT_DELAY_S` later.
@@ -94,7 +94,7 @@ fn parse_guest(request: &api::AddGuestRequest) -> Result<GuestRequest, CallError
 impl Driver {
     /// Adds a guest. The caller gets its answer when the guest has an address.
     fn add_guest(&mut self, request: GuestRequest, is_full: bool, reply: ReplySender<api::AddGuestReply>) {
-        if is_full && !self.leads_out() {
+        if is_full && !self.host.routes_to_internet() {
             let message = "this machine cannot route a guest's internet traffic: run `hopmesh exit offer` to make it an exit, or \
                 `hopmesh exit use NODE` to use one; then add the guest again";
             let _gone = reply.send(Err(CallError::new(CallErrorKind::Precondition, message.to_owned())));
@@ -122,7 +122,7 @@ impl Driver {
         tunnels.retain(|position, _| !self.wires.has_guest(*position));
         self.shared.guests.set(&tunnels);
         self.refresh_guest_services(hosted);
-        self.permit_names();
+        self.host.refresh_dns_clients(&self.node);
     }
 
     fn remove_guest(&mut self, name: &Name) -> Result<api::RemoveGuestReply, CallError> {
@@ -232,9 +232,8 @@ impl Driver {
 
     pub(super) fn guest_network(&self) -> GuestNetwork {
         let own = self.own();
-        let names = self.dns.view();
-        let listen = names.iter().flat_map(|names| &names.listen);
-        let answered: Vec<SocketAddr> = listen.filter_map(|address| address.parse().ok()).collect();
+        let names = self.host.name_service();
+        let answered = names.as_ref().map_or(&[][..], |names| &names.listen);
         let mesh = diagnosis::addresses(&own);
         let is_answered = |address: &&String| {
             answered.iter().any(|a| a.port() == DNS_PORT && a.ip().to_string() == **address)

@@ -101,7 +101,7 @@ impl Driver {
             sent: self.node.sent(),
             handshakes: self.node.handshakes(),
             events: &self.telemetry.events,
-            dns: self.dns.counted(),
+            dns: self.host.dns_counters(),
             proxied_services: self.services.proxy_counts(),
             wires: self.wires.counts(),
             services: self.node.zone().services.len(),

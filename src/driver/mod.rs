@@ -17,11 +17,9 @@
 //! building the reply: `diagnosis`, `identity`, `membership`, `services`, `records`, `guests`, `wires`, `routes`, `exit` and
 //! `lifecycle`. `control_thread` explains how a call reaches the driver.
 
-mod consent;
 mod control_thread;
 mod diagnosis;
 mod discovery;
-mod dns;
 mod driver;
 mod enrol;
 mod events;
@@ -29,7 +27,6 @@ mod exit;
 mod files;
 mod grpc;
 mod guests;
-mod host_interface;
 mod identity;
 mod lifecycle;
 mod lookup;
@@ -50,9 +47,8 @@ mod routes;
 mod services;
 mod snapshots;
 mod start;
-mod state;
+pub(crate) mod state;
 mod supervisor;
-mod upkeep;
 mod wires;
 mod workloads;
 
@@ -70,12 +66,10 @@ use platform::paths::Paths;
 use tokio::runtime::{Builder, Runtime};
 
 use self::lifecycle::Shutdown;
-use crate::exit::{self as kill_switch, KillSwitch};
-use crate::store::{StateDirectory, StoreError};
+use crate::host;
+use crate::store::StateDirectory;
 use platform::descriptor_store::{self, Inherited};
-use platform::forwarding;
-use platform::process;
-use platform::resolver::{System, restore};
+use platform::{process, system_host};
 
 /// How a node starts.
 pub enum Launch {
@@ -252,10 +246,7 @@ pub fn leave_offline(state_dir: &Path, force: bool) -> anyhow::Result<()> {
         }
     }
     // Only this directory records the changes that a killed node made to the machine, so undo them first.
-    undo_changes(&directory, false)?;
-    if kill_switch::may_be_chosen(state_dir) {
-        open_exit_of(&directory)?;
-    }
+    runtime()?.block_on(host::release(&mut *system_host(), &directory))?;
     let wiped = directory.wipe()?;
     if !wiped.left.is_empty() {
         tracing::warn!(left = ?wiped.left, "kept files in the state directory that do not belong to Hopmesh");
@@ -263,101 +254,33 @@ pub fn leave_offline(state_dir: &Path, force: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Undoes the changes that a killed node left on this machine. Returns whether there were any. If the node is about
-/// to start again (`is_restart`), packets for the mesh are still dropped until then.
+/// Runs [`host::restore_host`] on this machine.
 ///
 /// # Errors
-/// When the node is running, or a change cannot be undone.
+/// See there.
 pub fn restore_host(state_dir: &Path, is_restart: bool) -> anyhow::Result<bool> {
-    if !has_entries(state_dir) {
-        return Ok(false);
-    }
-    // A systemd service runs the node as its own user, which gets the directory back at the next start.
-    if process::effective_uid() == 0 {
-        StateDirectory::take_over(state_dir)?;
-    }
-    undo_changes(&StateDirectory::open(state_dir)?, is_restart)
+    runtime()?.block_on(host::restore_host(&mut *system_host(), state_dir, is_restart))
 }
 
-/// Opens the kill switch while the node is not running, so that traffic leaves as it did before an exit was chosen.
-/// Returns whether an exit was in use.
+/// Runs [`host::open_exit`] on this machine.
 ///
 /// # Errors
-/// When the node is running, or the kill switch cannot be opened.
+/// See there.
 pub fn open_exit(state_dir: &Path) -> anyhow::Result<bool> {
-    if !has_entries(state_dir) {
-        return Ok(false);
-    }
-    // A systemd service runs the node as its own user, which gets the directory back at the next start.
-    if process::effective_uid() == 0 {
-        StateDirectory::take_over(state_dir)?;
-    }
-    open_exit_of(&StateDirectory::open(state_dir)?)
+    runtime()?.block_on(host::open_exit(&mut *system_host(), state_dir))
 }
 
-/// Closes the kill switch while the node is not running, so that traffic can leave only through the chosen exit.
-/// Returns whether an exit was chosen.
+/// Runs [`host::close_exit`] on this machine.
 ///
 /// # Errors
-/// When the node is running, or the kill switch cannot be closed.
+/// See there.
 pub fn close_exit(state_dir: &Path) -> anyhow::Result<bool> {
-    runtime()?.block_on(close_exit_in(state_dir))
-}
-
-/// See [`close_exit`]. No damage to the state directory keeps the kill switch open.
-async fn close_exit_in(state_dir: &Path) -> anyhow::Result<bool> {
-    if !kill_switch::may_be_chosen(state_dir) {
-        return Ok(false);
-    }
-    let kill_switch = match StateDirectory::open(state_dir) {
-        Ok(directory) => load_kill_switch(&directory),
-        Err(error @ StoreError::AlreadyRunning(_)) => return Err(error.into()),
-        Err(_) => KillSwitch::unreadable(network_by_path(state_dir)),
-    };
-    kill_switch.close_again().await?;
-    Ok(kill_switch.is_closed())
-}
-
-fn load_kill_switch(directory: &StateDirectory) -> KillSwitch {
-    let name = state::load_network_name(directory);
-    KillSwitch::load(directory, name.as_deref().unwrap_or(network_by_path(directory.path())))
-}
-
-/// The network of a state directory whose files cannot be read.
-fn network_by_path(state_dir: &Path) -> &str {
-    let name = state_dir.file_name().and_then(|name| name.to_str());
-    name.filter(|name| Paths::new(Some(name), None).state_dir == state_dir)
-        .unwrap_or(platform::paths::DEFAULT_NETWORK)
-}
-
-/// Whether the directory contains anything. Opening an empty one would create a lock file in it.
-fn has_entries(state_dir: &Path) -> bool {
-    state_dir.read_dir().is_ok_and(|mut entries| entries.next().is_some())
+    runtime()?.block_on(host::close_exit(&mut *system_host(), state_dir))
 }
 
 /// A runtime for commands that do not run a node.
 fn runtime() -> io::Result<Runtime> {
     Builder::new_current_thread().enable_all().build()
-}
-
-fn open_exit_of(directory: &StateDirectory) -> anyhow::Result<bool> {
-    let mut kill_switch = load_kill_switch(directory);
-    let was_closed = kill_switch.is_closed();
-    runtime()?.block_on(kill_switch.open(directory))?;
-    Ok(was_closed)
-}
-
-/// Undoes the changes that a killed node made to this machine. Returns whether there were any.
-fn undo_changes(directory: &StateDirectory, is_restart: bool) -> anyhow::Result<bool> {
-    runtime()?.block_on(async {
-        // Restore both, even if one of them fails.
-        let names = restore(&System::default(), directory).await;
-        let routes = match is_restart {
-            true => forwarding::restore_rules(directory).await,
-            false => forwarding::restore(directory).await,
-        };
-        Ok(names? | routes?)
-    })
 }
 
 /// The sentence with its first letter capitalised.

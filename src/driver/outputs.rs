@@ -19,7 +19,7 @@ impl Driver {
                         self.node.handle_refused(node, token, clock::now());
                     }
                 }
-                Output::InterfaceMtu(mtu) => self.host.request_mtu(mtu.into()),
+                Output::InterfaceMtu(mtu) => self.host.handle_path_mtu(mtu),
                 Output::Beacon(bytes) => self.discovery.beacon(&bytes),
                 Output::Dht(request) => self.discovery.ask_dht(request),
                 Output::Dial(address) => self.reach.dial(address),
@@ -49,10 +49,10 @@ impl Driver {
                 Output::PingDone { ticket, outcome } => self.ping_done(ticket, outcome),
                 Output::Addresses(addresses) => {
                     tracing::info!(?addresses, "an admin has changed this machine's mesh addresses");
-                    self.host.note_new_addresses();
+                    self.host.handle_new_addresses();
                 }
                 Output::Guests(hosted) => self.set_guests(&hosted),
-                Output::Routes(routes) => self.routes.request(routes),
+                Output::Routes(routes) => self.host.handle_routes(routes),
                 Output::Zone(zone) => {
                     self.services.handle_zone(zone.clone());
                     self.snapshots.publish_zone(zone);

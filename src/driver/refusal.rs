@@ -2,6 +2,8 @@
 
 use overlay::CommandError;
 
+use crate::host::RequestError;
+
 /// Why a call was rejected or failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct CallError {
@@ -36,6 +38,22 @@ impl CallError {
     /// Creates a refusal of `kind` with `message`.
     pub(super) fn new(kind: CallErrorKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into() }
+    }
+}
+
+impl From<RequestError> for CallError {
+    fn from(error: RequestError) -> Self {
+        let kind = match &error {
+            RequestError::Command(error) => return refusal(error),
+            RequestError::NotAdvertised(_) => CallErrorKind::NotFound,
+            RequestError::TooManySubnets
+            | RequestError::AlreadyAdvertised { .. }
+            | RequestError::UsesExit
+            | RequestError::IsExit
+            | RequestError::NoDnsServer => CallErrorKind::Precondition,
+            RequestError::Store(_) | RequestError::Host(_) => CallErrorKind::Internal,
+        };
+        Self::new(kind, error.to_string())
     }
 }
 

@@ -6,12 +6,10 @@ use tokio::sync::mpsc;
 
 use super::Source;
 use super::control_thread::{Job, ReplySender};
-use super::dns::Sources;
 use super::driver::{Driver, exit_params, hop_params};
 use super::refusal::{CallError, CallErrorKind};
-use crate::dns::LookupRequest;
+use crate::host::consent;
 use platform::clock;
-use platform::netlink::Netlink;
 
 /// The configuration, and everything needed to reload it.
 pub(super) struct Reload {
@@ -20,28 +18,14 @@ pub(super) struct Reload {
     /// The configuration that was read last.
     current: Settings,
     source: Source,
-    lookups: mpsc::Sender<LookupRequest>,
     jobs: mpsc::Sender<Job>,
-    /// Index of the mesh interface.
-    link: u32,
     /// `Some` if a reload was requested, with the callers that wait for it.
     asked: Option<Vec<ReplySender<api::ReloadReply>>>,
 }
 
 impl Reload {
-    pub(super) fn new(
-        settings: Settings,
-        source: Source,
-        lookups: mpsc::Sender<LookupRequest>,
-        jobs: mpsc::Sender<Job>,
-        link: u32,
-    ) -> Self {
-        Self { started: settings.clone(), current: settings, source, lookups, jobs, link, asked: None }
-    }
-
-    /// The DNS settings that apply.
-    pub(super) fn dns(&self) -> &config::Dns {
-        &self.current.dns
+    pub(super) fn new(settings: Settings, source: Source, jobs: mpsc::Sender<Job>) -> Self {
+        Self { started: settings.clone(), current: settings, source, jobs, asked: None }
     }
 
     /// Whether this node may dial others over TCP.
@@ -65,10 +49,10 @@ impl Reload {
 
 impl Driver {
     /// Reloads the configuration if a reload was requested.
-    pub(super) async fn run_reload(&mut self, netlink: &Netlink) {
+    pub(super) async fn run_reload(&mut self) {
         let Some(asked) = self.reload.asked.take() else { return };
         let outcome = match (self.reload.source.read)() {
-            Ok(settings) => Ok(self.take_settings(settings, netlink).await),
+            Ok(settings) => Ok(self.take_settings(settings).await),
             Err(error) => {
                 let message = format!("the node keeps its current configuration: {error}");
                 tracing::warn!("{message}");
@@ -81,7 +65,7 @@ impl Driver {
         }
     }
 
-    async fn take_settings(&mut self, settings: Settings, netlink: &Netlink) -> api::ReloadReply {
+    async fn take_settings(&mut self, settings: Settings) -> api::ReloadReply {
         let changed = changes(&self.reload.current, &settings);
         let has = |table| changed.iter().any(|key| key.table == table);
         (self.reload.source.set_log_level)(settings.log.level);
@@ -96,19 +80,17 @@ impl Driver {
             self.drain_outputs();
         }
         if has("dns") {
-            self.dns.close(self.files.directory()).await;
-            self.start_names(&settings.dns).await;
-            self.apply_routes(netlink).await;
+            self.host.handle_dns_settings(&settings.dns, &self.node, self.files.directory()).await;
         }
         if has("metrics") {
             self.telemetry.listen(settings.metrics.listen, &self.reload.jobs).await;
         }
         if has("routes") {
-            self.routes.apply_settings(&settings.routes);
+            self.host.handle_route_settings(&settings.routes);
             self.refresh_prefixes().await;
         }
         if has("inbound") {
-            self.node.handle_exposure(super::consent::exposure(&settings.inbound));
+            self.node.handle_exposure(consent::exposure(&settings.inbound));
         }
         if has("service") {
             self.reconfigure_services(settings.service.clone());
@@ -122,20 +104,6 @@ impl Driver {
         tracing::info!(applied = ?reply.applied, at_start = ?reply.at_start, "reloaded the configuration");
         self.reload.current = settings;
         reply
-    }
-
-    /// Starts the DNS server with these settings.
-    pub(super) async fn start_names(&mut self, settings: &config::Dns) {
-        let sources = Sources {
-            zone: self.snapshots.zone(),
-            lookups: self.reload.lookups.clone(),
-            interface: self.host.name().to_owned(),
-            index: self.reload.link,
-        };
-        let is_everything = self.exit.choice().is_some();
-        self.dns.set_addresses(self.host.addresses().clone());
-        self.dns.start(settings, sources, &self.own(), self.files.directory(), is_everything).await;
-        self.permit_names();
     }
 }
 

@@ -15,18 +15,18 @@ use wire::{Admission, Invite, Name};
 
 use super::discovery::dht_settings;
 use super::enrol::{DhtWay, Joined, Ways};
-use super::exit::Exit;
 use super::state::{self, Loaded};
-use super::{Launch, LaunchParams, Progress, Source, consent, dns, enrol, paths_of, routes};
+use super::{Launch, LaunchParams, Progress, Source, enrol, paths_of};
+use crate::host::{self, GuardedHost, consent};
 use crate::store::StateDirectory;
 use crate::worker;
 use platform::device::Device;
+use platform::host::Host;
 use platform::multicast::Asker;
-use platform::netlink::Netlink;
 use platform::tun::{NAME_LENGTH_MAX, Queues, Tun};
 use platform::udp::{BindError, Udp};
 use platform::underlay::{Reached, Underlay};
-use platform::{clock, entropy, process};
+use platform::{clock, entropy, process, system_host};
 
 /// The first UDP port to try. A second network on the same machine gets another one.
 const PORT_FIRST: u16 = 41820;
@@ -39,12 +39,11 @@ pub(super) struct Started {
     pub(super) is_new: bool,
     pub(super) udp: Udp,
     pub(super) tun: Tun,
-    pub(super) netlink: Netlink,
     pub(super) underlay: Arc<dyn Underlay>,
     pub(super) socket: Socket,
     pub(super) settings: config::Settings,
     pub(super) source: Source,
-    pub(super) exit: Exit,
+    pub(super) host: GuardedHost,
 }
 
 /// Prepares everything that is needed to create the Node.
@@ -55,20 +54,20 @@ pub(super) async fn start(params: LaunchParams, on_progress: &mut dyn FnMut(&Pro
     };
     check_invite(&params, invite.as_ref())?;
     let mut paths = paths_of(&params, invite.as_ref().map(|invite| invite.network_name.as_str()));
+    let mut host = system_host();
     // This comes first, because any later step may fail. They all meet and report the same errors.
-    let _reported_later = super::close_exit_in(&paths.state_dir).await;
-    let directory = open(&paths).await?;
+    let _reported_later = host::close_exit(&mut *host, &paths.state_dir).await;
+    let directory = open(&paths, &mut *host).await?;
     let loaded = state::load(&directory)?;
     if let Some(loaded) = &loaded {
         check_membership(&params, loaded, invite.as_ref())?;
     }
     let network_name = network_name(&params, loaded.as_ref(), invite.as_ref())?;
-    let netlink = Netlink::open()?;
     let underlay = platform::open_underlay()?;
     let mut udp = bind(&*underlay, &directory, params.settings.listen.port)?;
     let queues = Queues::for_workers(worker::count(params.settings.interface.workers));
     let tun = Tun::create(&interface_name(&params.settings, &network_name)?, queues)?;
-    let exit = Exit::start(&directory, &*underlay, tun.name(), network_name.as_str()).await?;
+    let host = GuardedHost::new(host, tun.name(), network_name.as_str(), &*underlay, &directory).await?;
     let socket = paths.bind()?;
     let is_new = loaded.is_none() && invite.is_none();
     let mut loaded = match (loaded, invite) {
@@ -110,22 +109,20 @@ pub(super) async fn start(params: LaunchParams, on_progress: &mut dyn FnMut(&Pro
         is_new,
         udp,
         tun,
-        netlink,
         underlay,
         socket,
         settings: params.settings,
         source: params.source,
-        exit,
+        host,
     })
 }
 
 /// Opens the state directory, unless a later version has written to it. Undoes changes that a killed node left on the
 /// host.
-async fn open(paths: &Paths) -> Result<StateDirectory> {
+async fn open(paths: &Paths, host: &mut dyn Host) -> Result<StateDirectory> {
     let directory = StateDirectory::open(&paths.state_dir)?;
     directory.refuse_later()?;
-    dns::restore_host(&directory).await;
-    routes::restore_host(&directory).await;
+    host::recover(host, &directory).await;
     Ok(directory)
 }
 

@@ -134,7 +134,7 @@ pub(super) struct Loaded {
 }
 
 /// The store's name and category for a state file of `overlay`.
-pub(super) fn store_file(file: state::StateFile) -> StateFile {
+pub(crate) fn store_file(file: state::StateFile) -> StateFile {
     match file {
         state::StateFile::Identity => const { StateFile::precious("identity") },
         state::StateFile::Network => const { StateFile::precious("network") },
@@ -208,7 +208,7 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
 
 /// Reads the routes that this machine advertises.
 /// The name of the network, if the membership can be read. Changes no file.
-pub(super) fn load_network_name(directory: &StateDirectory) -> Option<String> {
+pub(crate) fn load_network_name(directory: &StateDirectory) -> Option<String> {
     let identity = load_identity(directory).ok()??;
     let bytes = directory.read(store_file(state::StateFile::Network)).ok()??;
     Some(Network::decode(&bytes, &identity).ok()?.name.to_string())
@@ -225,7 +225,7 @@ fn load_offers(directory: &StateDirectory) -> Result<Vec<AdvertisedRoute>> {
 }
 
 /// Saves the routes that this machine advertises.
-pub(super) fn save_offers(
+pub(crate) fn save_offers(
     directory: &StateDirectory,
     offers: &Vec<AdvertisedRoute>,
 ) -> Result<(), StoreError> {
@@ -312,13 +312,13 @@ pub(super) fn save_port(directory: &StateDirectory, port: u16) {
 }
 
 /// The subnets that need no consent. `None` if only earlier versions have run here, and empty if the file is damaged.
-pub(super) fn load_inherited(directory: &StateDirectory) -> Option<Vec<IpNet>> {
+pub(crate) fn load_inherited(directory: &StateDirectory) -> Option<Vec<IpNet>> {
     let bytes = directory.read(INHERITED).transpose()?.unwrap_or_default();
     Some(String::from_utf8_lossy(&bytes).lines().filter_map(|line| line.parse().ok()).collect())
 }
 
 /// Saves the subnets that need no consent.
-pub(super) fn save_inherited(directory: &StateDirectory, subnets: &[IpNet]) {
+pub(crate) fn save_inherited(directory: &StateDirectory, subnets: &[IpNet]) {
     let lines: Vec<String> = subnets.iter().map(ToString::to_string).collect();
     if let Err(error) = directory.write_or_defer(INHERITED, lines.join("\n").as_bytes()) {
         tracing::warn!("{error}");

@@ -4,7 +4,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use platform::netlink::{Applied, Netlink, NetlinkError, Table};
+use platform::host::Table;
+use platform::netlink::{Applied, Netlink, NetlinkError};
 use platform::underlay::{DefaultGateway, NetworkChanges, Underlay};
 use rustix::thread::CapabilitySet;
 use tokio::time::timeout;

@@ -108,6 +108,12 @@ pub(in crate::driver) fn addresses(claims: &Claims) -> Vec<String> {
     vec![claims.ipv4.addr().to_string(), claims.ipv6().to_string()]
 }
 
+/// The DNS section of the status.
+pub(super) fn names(view: crate::host::NameServiceView) -> api::DnsServer {
+    let listen = view.listen.iter().map(ToString::to_string).collect();
+    api::DnsServer { domain: view.domain, listen, host_resolver: view.host }
+}
+
 /// The names of a node's roles.
 pub(in crate::driver) fn roles(claims: &Claims) -> Vec<String> {
     let mut roles = vec![if claims.roles.admin { "admin" } else { "member" }.to_owned()];

@@ -35,7 +35,7 @@ pub struct Changes {
 
 impl Changes {
     /// Notifies about links, addresses, routes and rules.
-    pub(super) fn of_routing() -> io::Result<Self> {
+    pub(in crate::linux) fn of_routing() -> io::Result<Self> {
         // `None` means protocol number 0, which is NETLINK_ROUTE.
         Self::open(None, GROUPS)
     }

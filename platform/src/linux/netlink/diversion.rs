@@ -19,6 +19,7 @@ use rtnetlink::packet_route::route::{RouteAttribute, RouteHeader, RouteMessage, 
 use rustix::io::Errno;
 
 use super::{Netlink, NetlinkError, destination, errno, failure, is_cached, is_ipv6_off};
+use crate::host::{Table, everything};
 
 /// The metric of `unreachable` routes. It gives them the lowest priority.
 const LAST: u32 = u32::MAX;
@@ -26,19 +27,6 @@ const LAST: u32 = u32::MAX;
 const MAIN: u32 = RouteHeader::RT_TABLE_MAIN as u32;
 /// The index of no interface.
 const NO_INTERFACE: u32 = 0;
-
-/// The content of our routing table. The longest prefix decides.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Table {
-    /// Prefixes of the mesh. They are routed to our interface, and have a fallback in the main table.
-    pub mesh: Vec<IpNet>,
-    /// Other prefixes that are routed to our interface.
-    pub through: Vec<IpNet>,
-    /// Prefixes that must not be reached.
-    pub blocked: Vec<IpNet>,
-    /// Prefixes for which the machine's other tables decide.
-    pub beside: Vec<IpNet>,
-}
 
 /// The effect of a route in our table. Routes are added in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -182,12 +170,6 @@ impl Netlink {
             Err(error) => Err(failure(what, error)),
         }
     }
-}
-
-/// The default routes of both address families.
-#[must_use]
-pub fn everything() -> [IpNet; 2] {
-    [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()].map(|any: IpAddr| IpNet::new_assert(any, 0))
 }
 
 fn way_of(route: &RouteMessage, interface: u32) -> Option<Way> {

@@ -35,7 +35,6 @@ use overlay::is_private;
 
 use crate::linux::mark::addresses_to_internet;
 use crate::underlay::LocalAddress;
-pub use diversion::{Table, everything};
 pub use underlay::open_underlay;
 
 /// An open netlink socket.

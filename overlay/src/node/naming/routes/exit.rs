@@ -1,7 +1,7 @@
 //! Exits: members that route other members' internet traffic, and the one that this machine has chosen.
 //!
 //! The choice remains valid while the exit is unavailable; packets to the internet are dropped then. The host decides
-//! which of this machine's packets enter the mesh at all (`src/exit`).
+//! which of this machine's packets enter the mesh at all (`src/host`).
 
 use super::{Naming, NamingContext};
 use crate::tables::{ByFamily, Routes};

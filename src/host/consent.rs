@@ -11,8 +11,8 @@ use policy::Ports;
 use wire::address::ipv6_prefix;
 use wire::{Claims, Invite, NetworkId};
 
-use super::routes::table;
-use super::state::store_file;
+use crate::driver::state::store_file;
+use platform::host::table_number;
 use platform::resolver;
 use platform::underlay::Reached;
 
@@ -23,7 +23,7 @@ const SHARED_ID_BITS: u8 = 24;
 const NEIGHBOURS_MAX: usize = 256;
 
 /// Refuses a network that would take the names or the routing table of another one. Runs before the invite is used.
-pub(super) fn check_network(invite: &Invite, reached: &Reached, settings: &Settings) -> Result<()> {
+pub(crate) fn check_network(invite: &Invite, reached: &Reached, settings: &Settings) -> Result<()> {
     let similar = IpNet::new_assert(ipv6_prefix(&invite.network).addr().into(), SHARED_ID_BITS);
     if let Some(address) = reached.mesh_addresses.iter().find(|address| similar.contains(*address)) {
         bail!(
@@ -43,7 +43,7 @@ pub(super) fn check_network(invite: &Invite, reached: &Reached, settings: &Setti
 }
 
 /// Refuses a range that is public or in use on this machine, unless the configuration names it.
-pub(super) fn check_range(own: &Claims, reached: Reached, settings: &Settings) -> Result<()> {
+pub(crate) fn check_range(own: &Claims, reached: Reached, settings: &Settings) -> Result<()> {
     match Consent::new(host_networks(reached, &own.network), settings.routes.accept.clone(), own).objection()
     {
         Some(objection) => bail!("cannot join: {objection}"),
@@ -54,8 +54,9 @@ pub(super) fn check_range(own: &Claims, reached: Reached, settings: &Settings) -
 /// The networks and name servers that the machine reaches without this mesh.
 pub(super) fn host_networks(reached: Reached, network: &NetworkId) -> HostNetworks {
     let Reached { mut attached, held, local, routed, mesh_addresses, own_addresses, .. } = reached;
-    attached
-        .extend(held.into_iter().filter(|(number, _)| *number != table(network)).map(|(_, prefix)| prefix));
+    attached.extend(
+        held.into_iter().filter(|(number, _)| *number != table_number(network)).map(|(_, prefix)| prefix),
+    );
     // This node may be among the name servers.
     let servers = resolver::all_name_servers().into_iter().filter(|server| !own_addresses.contains(server));
     HostNetworks { attached, local, routed, name_servers: servers.collect(), mesh_addresses }
@@ -78,7 +79,7 @@ pub(super) fn invited_ranges(state_dir: &Path) -> Vec<IpNet> {
 }
 
 /// The inbound filter of a configuration, if it sets one.
-pub(super) fn exposure(settings: &Inbound) -> Option<Exposure> {
+pub(crate) fn exposure(settings: &Inbound) -> Option<Exposure> {
     let entries = settings.allow.as_ref()?;
     let ports_of = |entry: &String| match entry.as_str() {
         Inbound::EVERYTHING => Some(Ports::all()),

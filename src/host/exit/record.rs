@@ -5,8 +5,7 @@ use std::path::Path;
 use minicbor::{Decode, Encode};
 use wire::NodeId;
 
-use super::error::ExitError;
-use crate::store::{StateDirectory, StateFile};
+use crate::store::{StateDirectory, StateFile, StoreError};
 
 /// Precious: the choice cannot be recovered from elsewhere, and without it, a reboot would open the kill switch. Absent if
 /// no exit is chosen, so that no damage can close the kill switch then. Older versions left an empty content instead.
@@ -14,28 +13,28 @@ const EXIT: StateFile = StateFile::precious("exit");
 
 /// The user's choice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
-pub struct Choice {
+pub(crate) struct Choice {
     /// The exit node.
     #[n(0)]
-    pub node: NodeId,
+    pub(crate) node: NodeId,
     /// Whether local networks may be reached directly.
     #[n(1)]
-    pub allow_lan: bool,
+    pub(crate) allow_lan: bool,
 }
 
 /// The choice, and the change that was made for it.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(super) struct Record {
+pub(in crate::host) struct Record {
     #[n(0)]
-    pub(super) choice: Choice,
-    /// Name of our nftables table.
+    pub(in crate::host) choice: Choice,
+    /// Name of the kill switch.
     #[n(1)]
-    pub(super) table: String,
+    pub(in crate::host) table: String,
 }
 
 /// The saved state of the kill switch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Saved {
+pub(in crate::host) enum Saved {
     Open,
     Chosen(Record),
     /// The file is damaged or cannot be read. The kill switch is closed, but the exit is unknown.
@@ -43,12 +42,12 @@ pub(super) enum Saved {
 }
 
 /// Whether the state directory has a choice, intact or not. This needs neither its lock nor a working disk for writes.
-pub(super) fn exists(state_dir: &Path) -> bool {
+pub(in crate::host) fn exists(state_dir: &Path) -> bool {
     EXIT.path_in(state_dir).symlink_metadata().is_ok()
         && EXIT.peek(state_dir).is_none_or(|content| !content.is_empty())
 }
 
-pub(super) fn read(state: &StateDirectory) -> Saved {
+pub(in crate::host) fn read(state: &StateDirectory) -> Saved {
     match state.read(EXIT) {
         Ok(None) => Saved::Open,
         Ok(Some(bytes)) if bytes.is_empty() => {
@@ -60,7 +59,7 @@ pub(super) fn read(state: &StateDirectory) -> Saved {
     }
 }
 
-pub(super) fn write(state: &StateDirectory, saved: &Saved) -> Result<(), ExitError> {
+pub(in crate::host) fn write(state: &StateDirectory, saved: &Saved) -> Result<(), StoreError> {
     match saved {
         // The owner may need the internet to repair the disk. A reboot before that closes the kill switch again.
         Saved::Open => state.remove(EXIT).or_else(|error| state.defer(EXIT, &[]).map_err(|_| error))?,

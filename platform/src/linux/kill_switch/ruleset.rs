@@ -5,16 +5,17 @@ use std::fmt::Write;
 
 use ipnet::IpNet;
 
-use super::KillSwitchPlan;
-use platform::mark::MARK;
-use platform::nftables::removal;
+use crate::host::KillSwitch;
+use crate::linux::mark::MARK;
+use crate::linux::nftables::removal;
 
 /// Multicast and broadcast addresses of a local network, which routers do not forward.
 const LAN_V4: [&str; 2] = ["224.0.0.0/24", "255.255.255.255"];
 const LAN_V6: [&str; 2] = ["fe80::/10", "ff02::/16"];
 
 /// The rules for a plan.
-pub(super) fn ruleset(table: &str, plan: &KillSwitchPlan) -> String {
+pub(super) fn ruleset(plan: &KillSwitch) -> String {
+    let table = &plan.name;
     let mut text = removal(table);
     // Writing to a `String` cannot fail.
     let _ = writeln!(text, "table inet {table} {{");
@@ -26,7 +27,7 @@ pub(super) fn ruleset(table: &str, plan: &KillSwitchPlan) -> String {
 
 /// Traffic of this machine that may leave: to itself, into the mesh, datagrams that carry the mesh, and DHCP and
 /// neighbour discovery.
-fn output(text: &mut String, plan: &KillSwitchPlan) {
+fn output(text: &mut String, plan: &KillSwitch) {
     let passes = format!(
         "\t\tmeta mark {MARK:#x} accept
 \t\tudp sport 68 udp dport 67 accept
@@ -38,14 +39,14 @@ fn output(text: &mut String, plan: &KillSwitchPlan) {
 }
 
 /// Traffic that this machine forwards for others, such as its containers, may enter and leave the mesh.
-fn forward(text: &mut String, plan: &KillSwitchPlan) {
+fn forward(text: &mut String, plan: &KillSwitch) {
     let out = plan.interface.iter().map(|interface| format!("\t\tiifname \"{interface}\" accept\n"));
     chain(text, plan, "forward", &out.collect::<String>(), "");
 }
 
 /// A chain on a hook. It accepts packets to this machine, into the mesh and, if allowed, to local networks, as well as
 /// those that the rules in `before` and `after` accept. It drops all others.
-fn chain(text: &mut String, plan: &KillSwitchPlan, hook: &str, before: &str, after: &str) {
+fn chain(text: &mut String, plan: &KillSwitch, hook: &str, before: &str, after: &str) {
     let mesh = plan.interface.iter().map(|interface| format!(", \"{interface}\""));
     let _ = write!(
         text,
@@ -60,7 +61,7 @@ fn chain(text: &mut String, plan: &KillSwitchPlan, hook: &str, before: &str, aft
 }
 
 /// Accepts local networks, if allowed, but not DNS: their name servers would send our queries to the internet.
-fn lan(text: &mut String, plan: &KillSwitchPlan) {
+fn lan(text: &mut String, plan: &KillSwitch) {
     let Some(lan) = &plan.lan else { return };
     let of = |is_ipv4: bool, more: &[&str]| {
         let prefixes = lan.iter().filter(|prefix| prefix.addr().is_ipv4() == is_ipv4).map(IpNet::to_string);
@@ -83,8 +84,9 @@ mod tests {
 
     const TABLE: &str = "hopmesh-home-exit";
 
-    fn plan(lan: Option<&[&str]>) -> KillSwitchPlan {
-        KillSwitchPlan {
+    fn plan(lan: Option<&[&str]>) -> KillSwitch {
+        KillSwitch {
+            name: TABLE.to_owned(),
             interface: Some("hm-home".to_owned()),
             lan: lan.map(|lan| lan.iter().map(|prefix| prefix.parse().unwrap()).collect()),
         }
@@ -112,12 +114,12 @@ table inet hopmesh-home-exit {
 	}
 }
 "#;
-        assert_eq!(ruleset(TABLE, &plan(None)), expected);
+        assert_eq!(ruleset(&plan(None)), expected);
     }
 
     #[test]
     fn before_there_is_an_interface_nothing_passes_into_it() {
-        let rules = ruleset(TABLE, &KillSwitchPlan { interface: None, ..plan(None) });
+        let rules = ruleset(&KillSwitch { interface: None, ..plan(None) });
         assert_eq!(rules.matches("oifname { \"lo\" } accept").count(), 2, "{rules}");
         assert!(!rules.contains("iifname") && !rules.contains("hm-home\""), "{rules}");
         assert_eq!(rules.matches("counter drop").count(), 2, "{rules}");
@@ -125,11 +127,11 @@ table inet hopmesh-home-exit {
 
     #[test]
     fn local_networks_pass_when_they_may_but_not_their_name_servers() {
-        let rules = ruleset(TABLE, &plan(Some(&["192.168.1.0/24", "fd09::/64"])));
+        let rules = ruleset(&plan(Some(&["192.168.1.0/24", "fd09::/64"])));
         let names = rules.find("th dport { 53, 853 } drop").unwrap();
         let v4 = rules.find("ip daddr { 192.168.1.0/24, 224.0.0.0/24, 255.255.255.255 } accept").unwrap();
         let v6 = rules.find("ip6 daddr { fd09::/64, fe80::/10, ff02::/16 } accept").unwrap();
         assert!(names < v4 && v4 < v6 && v6 < rules.find("counter drop").unwrap(), "{rules}");
-        assert!(ruleset(TABLE, &plan(Some(&[]))).contains("ip daddr { 224.0.0.0/24, 255.255.255.255 }"));
+        assert!(ruleset(&plan(Some(&[]))).contains("ip daddr { 224.0.0.0/24, 255.255.255.255 }"));
     }
 }

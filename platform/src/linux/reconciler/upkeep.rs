@@ -1,12 +1,7 @@
-//! Restores this node's settings on the machine when the kernel reports that another program has changed them. If
-//! that program keeps changing them, the node pauses for a while and reports the problem.
+//! Counts repairs. If another program keeps changing a setting, the node pauses for a while and reports the problem.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
-
-use super::driver::Driver;
-use platform::clock;
-use platform::netlink::Netlink;
 
 /// If a part was restored more often than this...
 const PUT_BACK_MAX: usize = 8;
@@ -32,7 +27,7 @@ pub(super) enum Part {
 
 impl Part {
     /// The name of the part, for use in a sentence.
-    fn name(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         match self {
             Self::Interface => "the addresses of the mesh interface",
             Self::Routes => "the routes of the mesh",
@@ -84,55 +79,15 @@ impl Upkeep {
     }
 }
 
-impl Driver {
-    /// Restores those of these parts that another program has changed.
-    pub(super) async fn keep(&mut self, parts: &[Part], netlink: &Netlink) {
-        for part in parts {
-            if !self.host.should_restore(*part, clock::now()) {
-                continue;
-            }
-            match self.put_back(*part, netlink).await {
-                Ok(false) => {}
-                Ok(true) => {
-                    tracing::warn!("another program changed {}: restored the original state", part.name());
-                    self.host.note_restored(*part, clock::now());
-                }
-                Err(error) => tracing::error!("cannot restore {}: {error}", part.name()),
-            }
-        }
-    }
-
-    /// Restores a part if necessary. Returns whether it was.
-    async fn put_back(&mut self, part: Part, netlink: &Netlink) -> Result<bool, String> {
-        match part {
-            Part::Interface => {
-                let held = netlink.hold_interface(self.host.name(), &self.host.addresses().own).await;
-                let held = held.map_err(|error| error.to_string())?;
-                self.note_ipv6(held.ipv6);
-                Ok(held.is_restored)
-            }
-            Part::Routes => {
-                let kill_switch = self.exit.hold_routes(netlink, self.routes.beside()).await;
-                let mesh = self.routes.hold(netlink, self.host.name()).await;
-                kill_switch.and_then(|kill_switch| Ok(mesh? | kill_switch)).map_err(|error| error.to_string())
-            }
-            Part::Firewall => {
-                let kill_switch = self.exit.hold().await.map_err(|error| error.to_string())?;
-                Ok(self.routes.hold_rules().await.map_err(|error| error.to_string())? | kill_switch)
-            }
-            Part::Forwarding => self.routes.hold_switches().map_err(|error| error.to_string()),
-            Part::Resolver => Ok(self.dns.hold(&self.own(), self.files.directory()).await),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::linux::clock;
 
     #[test]
     fn repairs_pause_when_another_program_keeps_undoing_them() {
-        let (mut upkeep, mut now) = (Upkeep::default(), clock::now());
+        let mut upkeep = Upkeep::default();
+        let mut now = clock::now();
         for _ in 0..100 {
             upkeep.note_put_back(Part::Routes, now);
             now += CONTEST_TIME / 4;

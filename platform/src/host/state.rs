@@ -1,0 +1,107 @@
+//! The desired state of a machine, as a plain value.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use ipnet::IpNet;
+use wire::NetworkId;
+use wire::record::AdvertisedRoute;
+
+use super::{PortRedirect, ResolverPlan};
+
+/// Everything that a node wants from its machine. A starting node fills in one part after the other.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HostState {
+    /// The kill switch. `None` does not open one that is closed.
+    pub kill_switch: Option<KillSwitch>,
+    /// The mesh interface.
+    pub interface: Option<Interface>,
+    /// Routes and forwarding, which need the interface. `None` keeps the routes of the last run.
+    pub routing: Option<Routing>,
+    /// The settings of the machine's resolver. `None` restores its own.
+    pub dns: Option<ResolverPlan>,
+}
+
+/// Blocks all traffic except that of the mesh, even after the node has ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KillSwitch {
+    /// Identifies it on the machine, across processes and versions.
+    pub name: String,
+    /// The mesh interface. `None` before it exists.
+    pub interface: Option<String>,
+    /// Prefixes of local networks, if they may be reached directly.
+    pub lan: Option<Vec<IpNet>>,
+}
+
+/// The mesh interface, which exists already.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Interface {
+    /// Its name.
+    pub name: String,
+    /// Whether the node is a public member, whose addresses yield to those of other nodes on the machine.
+    pub is_public_member: bool,
+    /// The MTU in bytes.
+    pub mtu: u32,
+    /// The addresses, each with the prefix length of its network. With `None`, the interface is only labelled as a
+    /// mesh's, and stays down.
+    pub addresses: Option<Vec<IpNet>>,
+}
+
+/// The packets that the machine routes into the mesh, accepts and forwards.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Routing {
+    /// Name of the network.
+    pub network: String,
+    /// See [`table_number`].
+    pub table_number: u32,
+    /// The routes. The kill switch lets [`Table::beside`] pass its own routes too.
+    pub table: Table,
+    /// Prefixes whose packets may leave only through the mesh interface, except those in [`Table::beside`].
+    pub confined: Vec<IpNet>,
+    /// The subnets to forward packets to.
+    pub served: Vec<AdvertisedRoute>,
+    /// The node's UDP port, if peers may have addresses in prefixes that are routed into the mesh. Their datagrams must
+    /// pass a reverse-path filter.
+    pub underlay_port: Option<u16>,
+    /// DNS addresses whose port may belong to another program.
+    pub port_redirects: Vec<PortRedirect>,
+    /// Mesh addresses whose DNS queries are redirected, in addition to this machine's own.
+    pub dns_clients: Vec<IpNet>,
+}
+
+/// The content of our routing table. The longest prefix decides.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Table {
+    /// Prefixes of the mesh. They are routed to our interface, and have a fallback in the main table.
+    pub mesh: Vec<IpNet>,
+    /// Other prefixes that are routed to our interface.
+    pub through: Vec<IpNet>,
+    /// Prefixes that must not be reached.
+    pub blocked: Vec<IpNet>,
+    /// Prefixes for which the machine's other tables decide.
+    pub beside: Vec<IpNet>,
+}
+
+/// The default routes of both address families.
+#[must_use]
+pub fn everything() -> [IpNet; 2] {
+    [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()].map(|any: IpAddr| IpNet::new_assert(any, 0))
+}
+
+/// The number of a network's routing table: "HM" and two bytes of the network's id, which keeps several networks on
+/// one machine apart.
+#[must_use]
+pub fn table_number(network: &NetworkId) -> u32 {
+    u32::from_be_bytes([b'H', b'M', network.0[0], network.0[1]])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_network_has_a_table_above_those_of_the_kernel() {
+        let of = |first: u8| table_number(&NetworkId([first; 16]));
+        assert_ne!(of(1), of(2));
+        assert!(of(0) > 255 && of(255) > 255);
+    }
+}

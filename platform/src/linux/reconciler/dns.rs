@@ -1,0 +1,117 @@
+//! Keeps the machine's resolver pointed at our DNS server. A failure becomes a problem in `status`.
+
+use std::future::pending;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+
+use crate::host::{Journal, ResolverPlan};
+use crate::linux::resolver::{Resolver, ResolverError, ResolverKind, System};
+
+/// The first wait after a disk may have prevented a change. Nothing reports that a disk is writable again.
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(10);
+/// The wait doubles up to about five minutes, because each attempt may start the privileged helper.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(320);
+
+/// The machine's resolver, while the node uses it.
+#[derive(Default)]
+pub(super) struct HostDns {
+    managed: Option<(Resolver, ResolverPlan)>,
+    /// Why the machine does not use our server.
+    problem: Option<String>,
+    retry: Option<Retry>,
+}
+
+/// The next attempt after a failure.
+#[derive(Clone, Copy)]
+struct Retry {
+    at: Instant,
+    /// The wait after that attempt.
+    delay: Duration,
+}
+
+impl HostDns {
+    /// Applies a plan, or restores the machine's own settings.
+    pub(super) async fn apply(&mut self, plan: Option<ResolverPlan>, journal: &dyn Journal) {
+        match (std::mem::take(self).managed, plan) {
+            (Some((resolver, _)), Some(plan)) => self.managed = Some((resolver, plan)),
+            (None, Some(plan)) => self.managed = Some((Resolver::detect(System::default()).await, plan)),
+            (Some((mut resolver, _)), None) => {
+                if let Err(error) = resolver.revert(journal).await {
+                    tracing::warn!("{error}");
+                }
+            }
+            (None, None) => {}
+        }
+        self.configure(journal).await;
+    }
+
+    /// Restores the settings if another program has overwritten them. Returns whether it had.
+    pub(super) async fn hold(&mut self, journal: &dyn Journal) -> bool {
+        let Some((resolver, _)) = &mut self.managed else { return false };
+        let is_lost = resolver.is_lost();
+        if is_lost || self.problem.is_some() || matches!(resolver.kind(), ResolverKind::Nothing(_)) {
+            // A different program may manage the host's resolver by now.
+            let found = Resolver::detect(System::default()).await;
+            if found.kind() != resolver.kind() {
+                *resolver = found;
+            }
+            self.configure(journal).await;
+        }
+        is_lost
+    }
+
+    /// Waits until [`Self::retry`] would make an attempt.
+    pub(super) async fn retry_due(&self) {
+        match self.retry {
+            Some(retry) => sleep_until(retry.at).await,
+            None => pending().await,
+        }
+    }
+
+    /// Repeats a failed change, if that is due.
+    pub(super) async fn retry(&mut self, journal: &dyn Journal) {
+        let Some(Retry { delay, .. }) = self.retry.take_if(|retry| retry.at <= Instant::now()) else {
+            return;
+        };
+        self.configure(journal).await;
+        self.retry =
+            self.retry.map(|_| Retry { at: Instant::now() + delay, delay: RETRY_DELAY_MAX.min(delay * 2) });
+    }
+
+    async fn configure(&mut self, journal: &dyn Journal) {
+        let Some((resolver, plan)) = &mut self.managed else { return };
+        if matches!(resolver.kind(), ResolverKind::Nothing(_)) {
+            return;
+        }
+        self.problem = None;
+        self.retry = None;
+        if plan.servers.is_empty() {
+            self.problem =
+                Some("This machine cannot resolve names of the mesh, because its resolver only queries port 53: add an address with port 53 to `dns.listen`.".to_owned());
+        } else if let Err(error) = resolver.apply(plan, journal).await {
+            let may_be_disk = matches!(
+                error,
+                ResolverError::File { .. } | ResolverError::Store(_) | ResolverError::Helper { .. }
+            );
+            self.retry =
+                may_be_disk.then(|| Retry { at: Instant::now() + RETRY_DELAY_MIN, delay: RETRY_DELAY_MIN });
+            self.problem = Some(format!("This machine does not resolve names of the mesh: {error}."));
+        }
+        if let Some(problem) = &self.problem {
+            tracing::warn!("{problem}");
+        }
+    }
+
+    pub(super) fn sends_all_queries(&self) -> bool {
+        self.managed.as_ref().is_some_and(|(resolver, _)| resolver.kind().asks_everything())
+    }
+
+    pub(super) fn describe(&self) -> Option<String> {
+        self.managed.as_ref().map(|(resolver, _)| resolver.describe())
+    }
+
+    pub(super) fn problem(&self) -> Option<&str> {
+        self.problem.as_deref()
+    }
+}

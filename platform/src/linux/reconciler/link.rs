@@ -1,0 +1,145 @@
+//! The mesh interface: its addresses and MTU, the routes into it, and forwarding.
+
+use ipnet::IpNet;
+
+use crate::host::{Interface, Journal, Routing};
+use crate::linux::forwarding::{self, Forwarding, ForwardingError, ForwardingPlan};
+use crate::linux::mark::MARK;
+use crate::linux::netlink::{Netlink, NetlinkError};
+
+/// The mesh interface and its settings.
+pub(super) struct Link {
+    netlink: Netlink,
+    name: String,
+    /// The addresses that it should have. `None` until it is up.
+    addresses: Option<Vec<IpNet>>,
+    /// The MTU that it has, in bytes.
+    mtu: u32,
+    is_ipv4_only: bool,
+    /// Why it lacks an address.
+    problem: Option<String>,
+    forwarding: Forwarding,
+}
+
+impl Link {
+    /// Labels the interface for the other nodes on this machine.
+    pub(super) async fn label(interface: &Interface) -> Result<Self, NetlinkError> {
+        let netlink = Netlink::open()?;
+        netlink.label(&interface.name, interface.is_public_member).await?;
+        Ok(Self {
+            netlink,
+            name: interface.name.clone(),
+            addresses: None,
+            mtu: interface.mtu,
+            is_ipv4_only: false,
+            problem: None,
+            forwarding: Forwarding::default(),
+        })
+    }
+
+    /// Sets the MTU and the addresses. Returns whether the addresses have changed. Fails only if the interface cannot be
+    /// brought up: later failures must not stop the node.
+    pub(super) async fn update(&mut self, interface: &Interface) -> Result<bool, NetlinkError> {
+        let Some(addresses) = &interface.addresses else { return Ok(false) };
+        let is_readdressed = self.addresses != interface.addresses;
+        if self.addresses.replace(addresses.clone()).is_none() {
+            self.mtu = interface.mtu;
+            self.is_ipv4_only =
+                !self.netlink.configure(&self.name, addresses, &[], self.mtu, true).await?.ipv6;
+            return Ok(true);
+        }
+        if interface.mtu != self.mtu {
+            self.set_mtu(interface.mtu).await;
+        }
+        if is_readdressed && let Err(error) = self.netlink.replace_addresses(&self.name, addresses, &[]).await
+        {
+            let problem = format!(
+                "Cannot assign the new addresses to the interface: {error}. Restart the node to try again."
+            );
+            tracing::error!("{problem}");
+            self.problem = Some(problem);
+        }
+        Ok(is_readdressed)
+    }
+
+    async fn set_mtu(&mut self, mtu: u32) {
+        match self.netlink.set_mtu(&self.name, mtu).await {
+            Ok(()) => {
+                tracing::info!(before = self.mtu, mtu, "changed the MTU of the interface");
+                self.mtu = mtu;
+            }
+            Err(error) => tracing::warn!("{error}; the MTU remains unchanged"),
+        }
+    }
+
+    pub(super) async fn apply_routing(
+        &mut self,
+        routing: &Routing,
+        journal: &dyn Journal,
+    ) -> Result<(), ForwardingError> {
+        let plan = ForwardingPlan {
+            network: routing.network.clone(),
+            interface: self.name.clone(),
+            own: self.addresses.iter().flatten().map(IpNet::addr).collect(),
+            port_redirects: routing.port_redirects.clone(),
+            askers: routing.dns_clients.clone(),
+            marked_port: routing.underlay_port.filter(|_| forwarding::is_strict()),
+            served: routing.served.clone(),
+            confined: routing.confined.clone(),
+            beside: routing.table.beside.clone(),
+        };
+        // Try every step even if another one fails. Traffic must not leave unencrypted, even without a disk or
+        // nftables.
+        let noted = self.forwarding.note_table(Some(routing.table_number), journal);
+        let forwarded = self.forwarding.apply(plan, journal).await;
+        let routed = self.hold_routes(routing).await;
+        noted.and(forwarded).and(routed.map(drop).map_err(ForwardingError::from))
+    }
+
+    /// Restores the machine's routing. With `is_restart`, our table stays and drops packets for the mesh.
+    pub(super) async fn undo_routing(&mut self, routing: &Routing, is_restart: bool, journal: &dyn Journal) {
+        let mut undone = vec![self.forwarding.revert(journal).await];
+        if !is_restart {
+            undone.push(self.netlink.undivert(routing.table_number).await.map_err(ForwardingError::from));
+            undone.push(self.forwarding.note_table(None, journal));
+        }
+        for error in undone.into_iter().filter_map(Result::err) {
+            tracing::warn!("{error}");
+        }
+    }
+
+    /// Brings the interface up and restores missing addresses. Returns whether this was necessary.
+    pub(super) async fn hold_addresses(&mut self) -> Result<bool, NetlinkError> {
+        let Some(addresses) = &self.addresses else { return Ok(false) };
+        let held = self.netlink.hold_interface(&self.name, addresses).await?;
+        self.is_ipv4_only = !held.ipv6;
+        Ok(held.is_restored)
+    }
+
+    /// Restores missing routes in our table, and the rule that selects the table. Returns whether anything was missing.
+    pub(super) async fn hold_routes(&self, routing: &Routing) -> Result<bool, NetlinkError> {
+        // Fill the table before the rule selects it.
+        let is_filled = self.netlink.fill_table(routing.table_number, &self.name, &routing.table).await?;
+        Ok(self.netlink.divert(routing.table_number, MARK).await? | is_filled)
+    }
+
+    pub(super) fn netlink(&self) -> &Netlink {
+        &self.netlink
+    }
+
+    pub(super) fn forwarding(&self) -> &Forwarding {
+        &self.forwarding
+    }
+
+    pub(super) fn mtu(&self) -> u32 {
+        self.mtu
+    }
+
+    pub(super) fn is_ipv4_only(&self) -> bool {
+        self.is_ipv4_only
+    }
+
+    pub(super) fn problem(&self) -> Option<&str> {
+        self.problem.as_deref()
+    }
+}

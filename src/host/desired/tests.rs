@@ -1,0 +1,150 @@
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use ipnet::IpNet;
+use platform::host::{BoxFuture, Host, HostError, HostStatus, Journal, KillSwitch, Unmanaged, everything};
+use platform::underlay::Reached;
+use wire::{NetworkId, NodeId};
+
+use super::*;
+use crate::host::NameSources;
+use crate::host::exit::{Choice, may_be_chosen};
+use crate::store::StateDirectory;
+
+const CHOICE: Choice = Choice { node: NodeId([7; 32]), allow_lan: true };
+
+/// A host that accepts every state, and cannot open its kill switch.
+struct StuckClosed;
+
+impl Host for StuckClosed {
+    fn apply<'a>(
+        &'a mut self,
+        _: &'a HostState,
+        journal: &'a dyn Journal,
+    ) -> BoxFuture<'a, Result<(), HostError>> {
+        assert!(journal.read("exit").unwrap().is_some(), "the choice is saved before the host changes");
+        Box::pin(async { Ok(()) })
+    }
+    fn changed(&mut self) -> BoxFuture<'_, ()> {
+        unreachable!()
+    }
+    fn repair<'a>(&'a mut self, _: &'a dyn Journal) -> BoxFuture<'a, ()> {
+        unreachable!()
+    }
+    fn status(&self) -> HostStatus {
+        unreachable!()
+    }
+    fn undo<'a>(&'a mut self, _: bool, _: &'a dyn Journal) -> BoxFuture<'a, ()> {
+        unreachable!()
+    }
+    fn recover<'a>(
+        &'a mut self,
+        _: bool,
+        _: &'a dyn Journal,
+    ) -> BoxFuture<'a, Vec<Result<&'static str, HostError>>> {
+        unreachable!()
+    }
+    fn close_kill_switch<'a>(&'a mut self, _: &'a KillSwitch) -> BoxFuture<'a, Result<(), HostError>> {
+        unreachable!()
+    }
+    fn open_kill_switch<'a>(&'a mut self, _: &'a str) -> BoxFuture<'a, Result<(), HostError>> {
+        Box::pin(async { Err(HostError::KillSwitch("stuck".into())) })
+    }
+}
+
+fn net(text: &str) -> IpNet {
+    text.parse().unwrap()
+}
+
+/// A running node without a DNS server, and its state directory.
+fn running() -> (Desired, StateDirectory, tempfile::TempDir) {
+    let parent = tempfile::tempdir().unwrap();
+    let directory = StateDirectory::open(&parent.path().join("state")).unwrap();
+    let zone = Arc::new(ArcSwap::from_pointee(crate::dns::world::home()));
+    let sources = NameSources { zone, lookups: tokio::sync::mpsc::channel(1).0 };
+    let mut desired = Desired {
+        stage: Stage::Running,
+        interface: MeshInterface {
+            name: "hm-home".to_owned(),
+            index: 7,
+            is_public_member: false,
+            configured_mtu: None,
+            path_mtu: 1400,
+            addresses: HostAddresses { own: vec![net("10.77.0.1/16")], ceded: vec![] },
+        },
+        routes: Routes::new("home".to_owned(), &NetworkId([1; 16]), 41820),
+        exit: Exit::load(&directory, "home"),
+        names: NameService::new(config::Settings::default().dns, sources),
+    };
+    desired.routes.wanted.mesh = vec![net("10.77.0.0/16")];
+    (desired, directory, parent)
+}
+
+#[test]
+fn a_starting_node_keeps_the_routes_of_the_last_run() {
+    let (mut desired, ..) = running();
+    desired.stage = Stage::Claiming;
+    assert_eq!(desired.state().interface.unwrap().addresses, None);
+    desired.stage = Stage::Addressed;
+    assert_eq!(desired.state().interface.unwrap().addresses, Some(vec![net("10.77.0.1/16")]));
+    assert_eq!(desired.state().routing, None);
+    desired.stage = Stage::Running;
+    assert_eq!(desired.state().routing.unwrap().confined, [net("10.77.0.0/16")]);
+}
+
+#[test]
+fn a_configured_mtu_overrides_the_measured_one() {
+    let (mut desired, ..) = running();
+    assert_eq!(desired.state().interface.unwrap().mtu, 1400);
+    desired.interface.configured_mtu = Some(1280);
+    assert_eq!(desired.state().interface.unwrap().mtu, 1280);
+}
+
+#[tokio::test]
+async fn an_exit_gets_all_traffic_except_that_for_local_networks() {
+    let (mut desired, directory, _parent) = running();
+    assert_eq!(desired.state().kill_switch, None);
+    assert_eq!(desired.state().routing.unwrap().underlay_port, None);
+    let lan = net("192.168.1.0/24");
+    let gateway = net("192.168.1.1/32");
+    desired.exit.handle_networks(&Reached {
+        routes: vec![lan, net("8.8.8.0/24")],
+        gateways: vec![gateway],
+        ..Reached::default()
+    });
+    desired.exit.close(CHOICE, desired.state(), &mut StuckClosed, &directory).await.unwrap();
+    desired.routes.exit_bypass = desired.exit.bypass();
+    assert_eq!(desired.state().kill_switch.unwrap().lan, Some(vec![lan]));
+    let routing = desired.state().routing.unwrap();
+    assert_eq!(routing.table.through, everything());
+    assert_eq!(routing.table.beside, [lan, gateway]);
+    assert_eq!(routing.underlay_port, Some(41820));
+    assert_eq!(desired.exit.kill_switch(None).unwrap().lan, None, "nothing passes at boot");
+}
+
+#[tokio::test]
+async fn a_choice_is_dropped_if_the_kill_switch_cannot_close() {
+    let (mut desired, directory, _parent) = running();
+    desired.exit.close(CHOICE, desired.state(), &mut Unmanaged::default(), &directory).await.unwrap_err();
+    assert_eq!(desired.state().kill_switch, None);
+    assert!(!may_be_chosen(directory.path()));
+}
+
+#[tokio::test]
+async fn a_choice_is_kept_if_the_kill_switch_cannot_open() {
+    let (mut desired, directory, _parent) = running();
+    desired.exit.close(CHOICE, desired.state(), &mut StuckClosed, &directory).await.unwrap();
+    desired.exit.open(&mut StuckClosed, &directory).await.unwrap_err();
+    assert!(desired.state().kill_switch.is_some());
+    assert_eq!(Exit::load(&directory, "home").choice(), Some(CHOICE));
+}
+
+#[test]
+fn an_unreadable_choice_blocks_everything() {
+    let (mut desired, ..) = running();
+    desired.exit = Exit::unreadable("home");
+    let expected =
+        KillSwitch { name: "hopmesh-home-exit".to_owned(), interface: Some("hm-home".to_owned()), lan: None };
+    assert_eq!(desired.state().kill_switch, Some(expected));
+    assert!(desired.exit.problem().is_some());
+}

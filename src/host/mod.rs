@@ -1,0 +1,27 @@
+//! This node's settings on its machine: addresses, routes, DNS, forwarding and the kill switch.
+//!
+//! ```text
+//! Node, user, other networks ──▶ HostManager ──▶ `desired` ──▶ HostState ──▶ platform::host::Host ──▶ the machine
+//! ```
+//!
+//! `manager` takes the inputs and orders the changes. `offline` works while no node runs.
+//!
+//! **Must never** change the machine except through a [`platform::host::Host`].
+
+pub(crate) mod consent;
+mod desired;
+mod error;
+mod exit;
+mod guarded;
+mod manager;
+mod name_service;
+mod offline;
+mod routes;
+
+pub use error::RequestError;
+pub(crate) use guarded::GuardedHost;
+pub(crate) use manager::{HostManager, HostOutput, HostParams};
+pub use name_service::NameServiceView;
+pub(crate) use name_service::NameSources;
+pub use offline::{close_exit, open_exit, restore_host};
+pub(crate) use offline::{recover, release};

@@ -1,0 +1,186 @@
+//! The DNS server for this machine's programs, and the resolver settings that point to it.
+//!
+//! A failure here never stops the node from starting. It becomes a problem in `status`.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use config::DnsHost;
+use ipnet::IpNet;
+use overlay::HostAddresses;
+use platform::host::{PortRedirect, ResolverPlan, Zone};
+use tokio::sync::mpsc;
+use wire::address::ipv6_prefix;
+use wire::credential::Claims;
+
+use crate::dns::{Counted, Dns, Domain, Forwarding, LookupRequest, loopback_address};
+
+/// The port that resolvers query. Most cannot use another one.
+pub(super) const PORT: u16 = 53;
+
+/// The DNS server, if it is enabled.
+pub(super) struct NameService {
+    /// The settings for the next [`Self::start`].
+    pub(super) settings: config::Dns,
+    sources: NameSources,
+    server: Option<Server>,
+    /// Why the server is not running.
+    problem: Option<String>,
+    /// Whether the host should send us queries for all names, not only for mesh names.
+    pub(super) resolves_all_names: bool,
+    /// Where queries for names outside the mesh go, and for which clients. It outlives a restart of the server.
+    pub(super) forwarding: Forwarding,
+}
+
+/// The sources of the DNS server's answers.
+pub(crate) struct NameSources {
+    /// The network's names.
+    pub(crate) zone: Arc<ArcSwap<overlay::Zone>>,
+    /// Lookups that other members must answer.
+    pub(crate) lookups: mpsc::Sender<LookupRequest>,
+}
+
+/// The state of a running DNS server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NameServiceView {
+    /// The domain of the network's names.
+    pub domain: String,
+    /// The addresses at which the server answers.
+    pub listen: Vec<SocketAddr>,
+    /// How this machine resolves names of the mesh.
+    pub host: String,
+}
+
+/// The running server.
+struct Server {
+    dns: Dns,
+    domain: String,
+    /// The domain and the reverse zones.
+    zones: Vec<Zone>,
+    /// Whether the host redirects queries to the server, so that another program may use port 53.
+    is_redirected: bool,
+}
+
+impl NameService {
+    pub(super) fn new(settings: config::Dns, sources: NameSources) -> Self {
+        Self {
+            settings,
+            sources,
+            server: None,
+            problem: None,
+            resolves_all_names: false,
+            forwarding: Forwarding::default(),
+        }
+    }
+
+    /// Starts the server. The interface must have its addresses.
+    pub(super) fn start(&mut self, own: &Claims, addresses: &HostAddresses) {
+        if !self.settings.enabled {
+            return;
+        }
+        match self.spawn(own, &addresses.ceded) {
+            Ok(server) => self.server = Some(server),
+            Err(error) => {
+                let problem = format!("The DNS server is not running: {error}.");
+                tracing::warn!("{problem}");
+                self.problem = Some(problem);
+            }
+        }
+        self.rebind(own, addresses);
+        if let Some(Server { dns, domain, .. }) = &self.server {
+            tracing::info!(%domain, addresses = ?dns.addresses(), "the DNS server is running");
+            // The host may send us all queries from the moment that it is configured, before it can report that.
+            self.forwarding.serve_host(self.settings.host == DnsHost::Auto);
+        }
+    }
+
+    fn spawn(&self, own: &Claims, ceded: &[IpNet]) -> anyhow::Result<Server> {
+        let NameSources { zone, lookups } = &self.sources;
+        let network = zone.load().network.clone();
+        let domain =
+            Domain::new(&network, &self.settings.suffix, own.ipv4.trunc(), ipv6_prefix(&own.network))?;
+        let domain = domain.without(ceded.to_vec());
+        let name = domain.name();
+        let ranges =
+            own.network_prefixes().into_iter().filter(|range| !ceded.iter().any(|part| range.contains(part)));
+        Ok(Server {
+            dns: Dns::start_with_lookups(zone.clone(), domain, [], lookups.clone(), self.forwarding.clone())?,
+            zones: Zone::new(&name).into_iter().chain(ranges.flat_map(Zone::reverse)).collect(),
+            domain: name,
+            // Configured addresses are bound with exactly their ports, so other programs must leave these free.
+            is_redirected: self.settings.listen.is_none(),
+        })
+    }
+
+    /// Moves the server to this machine's mesh addresses, unless the configuration sets others.
+    pub(super) fn rebind(&mut self, own: &Claims, addresses: &HostAddresses) {
+        let Some(server) = &mut self.server else { return };
+        let loopback = IpAddr::V4(loopback_address(&own.network));
+        let usual =
+            addresses.own.iter().map(IpNet::addr).chain([loopback]).map(|ip| SocketAddr::new(ip, PORT));
+        server
+            .dns
+            .rebind(self.settings.listen.clone().unwrap_or_else(|| usual.collect()), server.is_redirected);
+    }
+
+    /// Binds port 53 itself, because the host cannot redirect queries. Returns whether it had relied on that.
+    pub(super) fn bind_directly(&mut self, own: &Claims, addresses: &HostAddresses) -> bool {
+        let was_redirected =
+            self.server.as_mut().is_some_and(|server| std::mem::take(&mut server.is_redirected));
+        if was_redirected {
+            self.rebind(own, addresses);
+        }
+        was_redirected
+    }
+
+    pub(super) fn stop(&mut self) {
+        self.problem = None;
+        if let Some(server) = self.server.take() {
+            server.dns.shutdown();
+        }
+    }
+
+    /// The settings for the host's resolver, if it should use the server. The mesh addresses come first, because every
+    /// resolver can reach them through the interface.
+    pub(super) fn desired(&self, interface: &str, index: u32) -> Option<ResolverPlan> {
+        let server = self.server.as_ref().filter(|_| self.settings.host == DnsHost::Auto)?;
+        let at_port = server.dns.addresses().into_iter().filter(|address| address.port() == PORT);
+        let mut servers: Vec<IpAddr> = at_port.map(|address| address.ip()).collect();
+        servers.sort_by_key(|address| (address.is_loopback(), address.is_ipv6()));
+        Some(ResolverPlan {
+            interface: interface.to_owned(),
+            index,
+            servers,
+            zones: server.zones.clone(),
+            is_everything: self.resolves_all_names,
+        })
+    }
+
+    /// The redirects that the server needs for queries to port 53.
+    pub(super) fn port_redirects(&self) -> Vec<PortRedirect> {
+        self.server.as_ref().map(|server| server.dns.port_redirects()).unwrap_or_default()
+    }
+
+    /// The server's query counters, or `None` if it is not running.
+    pub(super) fn counted(&self) -> Option<Counted> {
+        self.server.as_ref().map(|server| server.dns.counted())
+    }
+
+    /// `resolver` is the host's description of its resolver, if it has changed it.
+    pub(super) fn view(&self, resolver: Option<String>) -> Option<NameServiceView> {
+        let Server { dns, domain, .. } = self.server.as_ref()?;
+        let listen = dns.addresses();
+        let host = resolver.unwrap_or_else(|| {
+            let listen = listen.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
+            format!("names under {domain} are available at {listen}; this machine's resolver is not changed")
+        });
+        Some(NameServiceView { domain: domain.clone(), listen, host })
+    }
+
+    /// One sentence per problem.
+    pub(super) fn problems(&self) -> impl Iterator<Item = String> {
+        let unbound = self.server.iter().flat_map(|server| server.dns.problems());
+        unbound.map(|problem| format!("{problem}.")).chain(self.problem.clone())
+    }
+}

@@ -1,0 +1,101 @@
+//! Changes to the host while no node is running.
+
+use std::path::Path;
+
+use platform::host::Host;
+use platform::paths::{DEFAULT_NETWORK, Paths};
+
+use super::exit::{Exit, may_be_chosen};
+use crate::driver::state;
+use crate::store::{StateDirectory, StoreError};
+
+/// Undoes the changes that a killed node left on this machine. Returns whether there were any. If the node is about
+/// to start again (`is_restart`), packets for the mesh are still dropped until then.
+///
+/// # Errors
+/// When the node is running, or a change cannot be undone.
+pub async fn restore_host(host: &mut dyn Host, state_dir: &Path, is_restart: bool) -> anyhow::Result<bool> {
+    let Some(directory) = take_over(state_dir)? else { return Ok(false) };
+    undo_changes(host, &directory, is_restart).await
+}
+
+/// Opens the kill switch, so that traffic leaves as it did before an exit was chosen. Returns whether an exit was in use.
+///
+/// # Errors
+/// When the node is running, or the kill switch cannot be opened.
+pub async fn open_exit(host: &mut dyn Host, state_dir: &Path) -> anyhow::Result<bool> {
+    let Some(directory) = take_over(state_dir)? else { return Ok(false) };
+    let mut exit = load_exit(&directory);
+    let was_closed = exit.is_closed();
+    exit.open(host, &directory).await?;
+    Ok(was_closed)
+}
+
+/// Closes the kill switch, so that traffic can leave only through the chosen exit. Returns whether an exit was chosen. No
+/// damage to the state directory keeps the kill switch open.
+///
+/// # Errors
+/// When the node is running, or the kill switch cannot be closed.
+pub async fn close_exit(host: &mut dyn Host, state_dir: &Path) -> anyhow::Result<bool> {
+    if !may_be_chosen(state_dir) {
+        return Ok(false);
+    }
+    let exit = match StateDirectory::open(state_dir) {
+        Ok(directory) => load_exit(&directory),
+        Err(error @ StoreError::AlreadyRunning(_)) => return Err(error.into()),
+        Err(_) => Exit::unreadable(network_by_path(state_dir)),
+    };
+    if let Some(kill_switch) = exit.kill_switch(None) {
+        host.close_kill_switch(&kill_switch).await?;
+    }
+    Ok(exit.is_closed())
+}
+
+/// Undoes the changes of a killed node before the next one starts. A failure is no reason not to start.
+pub(crate) async fn recover(host: &mut dyn Host, directory: &StateDirectory) {
+    for outcome in host.recover(true, directory).await {
+        match outcome {
+            Ok(part) => tracing::info!("restored the host's {part} after the last run"),
+            Err(error) => tracing::warn!("{error}"),
+        }
+    }
+}
+
+/// Undoes all changes and opens the kill switch, because the machine leaves the network.
+pub(crate) async fn release(host: &mut dyn Host, directory: &StateDirectory) -> anyhow::Result<()> {
+    undo_changes(host, directory, false).await?;
+    if may_be_chosen(directory.path()) {
+        load_exit(directory).open(host, directory).await?;
+    }
+    Ok(())
+}
+
+async fn undo_changes(
+    host: &mut dyn Host,
+    directory: &StateDirectory,
+    is_restart: bool,
+) -> anyhow::Result<bool> {
+    let restored: Result<Vec<_>, _> = host.recover(is_restart, directory).await.into_iter().collect();
+    Ok(!restored?.is_empty())
+}
+
+/// Opens a state directory, unless it is empty: that would create a lock file in it.
+fn take_over(state_dir: &Path) -> Result<Option<StateDirectory>, StoreError> {
+    if !state_dir.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
+        return Ok(None);
+    }
+    // A systemd service runs the node as its own user, which gets the directory back at the next start.
+    StateDirectory::take_over(state_dir)?;
+    StateDirectory::open(state_dir).map(Some)
+}
+
+fn load_exit(directory: &StateDirectory) -> Exit {
+    let name = state::load_network_name(directory);
+    Exit::load(directory, name.as_deref().unwrap_or(network_by_path(directory.path())))
+}
+
+/// The network of a state directory whose files cannot be read.
+fn network_by_path(state_dir: &Path) -> &str {
+    let name = state_dir.file_name().and_then(|name| name.to_str());
+    name.filter(|name| Paths::new(Some(name), None).state_dir == state_dir).unwrap_or(DEFAULT_NETWORK)
+}

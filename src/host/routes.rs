@@ -1,0 +1,164 @@
+//! Routes to the mesh and to subnets: the ones that this machine advertises, and the ones that it wants in the kernel.
+
+use ipnet::IpNet;
+use overlay::{HostRoutes, Node};
+use platform::clock;
+use platform::host::{PortRedirect, Routing, Table, everything, table_number};
+use wire::NetworkId;
+use wire::credential::PREFIXES_MAX;
+use wire::record::AdvertisedRoute;
+
+use super::RequestError;
+use crate::driver::state;
+use crate::store::StateDirectory;
+
+/// The routes that this machine advertises, as chosen by the user.
+pub(super) struct Offers(pub(super) Vec<AdvertisedRoute>);
+
+impl Offers {
+    /// Whether this machine advertises itself as an exit.
+    pub(super) fn has_exit(&self) -> bool {
+        self.0.iter().any(AdvertisedRoute::is_exit)
+    }
+
+    pub(super) fn advertise(
+        &mut self,
+        offer: AdvertisedRoute,
+        node: &mut Node,
+        directory: &StateDirectory,
+    ) -> Result<(), RequestError> {
+        node.check_prefix(offer.prefix)?;
+        let mut offers = self.0.clone();
+        offers.retain(|other| other.prefix != offer.prefix);
+        if offers.iter().filter(|offer| !offer.is_exit()).count() >= PREFIXES_MAX {
+            return Err(RequestError::TooManySubnets);
+        }
+        if let Some(other) = offers.iter().find(|other| other.subnet() == offer.subnet()) {
+            return Err(RequestError::AlreadyAdvertised { subnet: offer.subnet(), prefix: other.prefix });
+        }
+        offers.push(offer);
+        self.replace(offers, node, directory)
+    }
+
+    pub(super) fn withdraw(
+        &mut self,
+        prefix: IpNet,
+        node: &mut Node,
+        directory: &StateDirectory,
+    ) -> Result<(), RequestError> {
+        let mut offers = self.0.clone();
+        offers.retain(|offer| offer.prefix != prefix || offer.is_exit());
+        if offers.len() == self.0.len() {
+            return Err(RequestError::NotAdvertised(prefix));
+        }
+        self.replace(offers, node, directory)
+    }
+
+    /// Replaces the default routes that this machine advertises as an exit.
+    pub(super) fn set_exit(
+        &mut self,
+        default_routes: impl Iterator<Item = IpNet>,
+        node: &mut Node,
+        directory: &StateDirectory,
+    ) -> Result<(), RequestError> {
+        let subnets = self.0.iter().copied().filter(|offer| !offer.is_exit());
+        self.replace(subnets.chain(default_routes.map(AdvertisedRoute::exit)).collect(), node, directory)
+    }
+
+    /// Saves the routes before the Node advertises them.
+    fn replace(
+        &mut self,
+        offers: Vec<AdvertisedRoute>,
+        node: &mut Node,
+        directory: &StateDirectory,
+    ) -> Result<(), RequestError> {
+        if !offers.is_empty() {
+            node.must_be_invited()?;
+        }
+        state::save_offers(directory, &offers)?;
+        self.0.clone_from(&offers);
+        node.handle_offers(offers, clock::now());
+        Ok(())
+    }
+}
+
+/// The inputs of the machine's routing.
+pub(super) struct Routes {
+    network: String,
+    table_number: u32,
+    /// The node's UDP port.
+    port: u16,
+    /// The Node's routes.
+    pub(super) wanted: HostRoutes,
+    /// With `Some`, all traffic is routed into the mesh, except to these prefixes.
+    pub(super) exit_bypass: Option<Vec<IpNet>>,
+    /// Redirects to our DNS server, for this machine and for `dns_clients`.
+    pub(super) port_redirects: Vec<PortRedirect>,
+    pub(super) dns_clients: Vec<IpNet>,
+}
+
+impl Routes {
+    pub(super) fn new(network: String, id: &NetworkId, port: u16) -> Self {
+        Self {
+            network,
+            table_number: table_number(id),
+            port,
+            wanted: HostRoutes::default(),
+            exit_bypass: None,
+            port_redirects: vec![],
+            dns_clients: vec![],
+        }
+    }
+
+    pub(super) fn desired(&self) -> Routing {
+        let wanted = &self.wanted;
+        let routes_outside_mesh = !wanted.taken.is_empty() || self.exit_bypass.is_some();
+        Routing {
+            network: self.network.clone(),
+            table_number: self.table_number,
+            table: content(wanted, self.exit_bypass.as_deref()),
+            confined: [&wanted.mesh[..], &wanted.taken, &wanted.blocked].concat(),
+            served: wanted.served.clone(),
+            underlay_port: routes_outside_mesh.then_some(self.port),
+            port_redirects: self.port_redirects.clone(),
+            dns_clients: self.dns_clients.clone(),
+        }
+    }
+}
+
+/// The content of our routing table. With `bypass`, all traffic uses the exit, except to these prefixes.
+fn content(wanted: &HostRoutes, bypass: Option<&[IpNet]>) -> Table {
+    let through = || wanted.members.iter().chain(&wanted.taken);
+    // Mesh prefixes never bypass the exit: a route from a DHCP server must not divert their packets, which would
+    // leave unencrypted.
+    let is_ours = |prefix: &IpNet| {
+        through().chain(&wanted.mesh).chain(&wanted.blocked).any(|ours| ours.contains(prefix))
+    };
+    let beside = bypass.into_iter().flatten().filter(|prefix| !is_ours(prefix));
+    Table {
+        beside: wanted.local.iter().chain(beside).copied().collect(),
+        blocked: wanted.blocked.clone(),
+        mesh: wanted.mesh.clone(),
+        through: through().copied().chain(bypass.into_iter().flat_map(|_| everything())).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn local_prefixes_beside_an_exit_do_not_shadow_the_mesh() {
+        let net = |text: &str| text.parse::<IpNet>().unwrap();
+        let wanted = HostRoutes {
+            mesh: vec![net("10.77.0.0/16")],
+            taken: vec![net("192.168.9.0/24")],
+            ..HostRoutes::default()
+        };
+        let lan = ["10.77.0.2/32", "10.0.0.0/8", "192.168.9.5/32", "192.168.1.0/24"].map(net);
+        let table = content(&wanted, Some(&lan));
+        assert_eq!(table.beside, ["10.0.0.0/8", "192.168.1.0/24"].map(net));
+        assert_eq!((table.mesh.len(), table.through.len()), (1, 3));
+        assert_eq!(content(&wanted, None).through, [net("192.168.9.0/24")]);
+    }
+}
