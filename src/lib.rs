@@ -1,7 +1,6 @@
 //! The daemon and the command line. This crate uses the clock, sockets, TUN, files and the operating system. It never
 //! makes protocol decisions: those belong to `overlay`.
 
-mod connection_limit;
 pub mod control;
 pub mod discovery;
 pub mod dns;

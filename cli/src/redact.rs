@@ -85,11 +85,10 @@ impl Redactor {
         match address {
             IpAddr::V4(ip) => {
                 let [first, second, ..] = ip.octets();
-                let is_shared = first == 100 && (64..128).contains(&second);
                 // A netmask, or the version number of a program.
                 let is_none = first == 0 || ip.is_broadcast() || (first == 255 && second == 255);
-                let stays = ip.is_private() || ip.is_loopback() || ip.is_link_local() || ip.is_multicast();
-                (!(stays || is_shared || is_none)).then_some("public-v4")
+                let stays = sdk::is_private(address) || ip.is_multicast();
+                (!(stays || is_none)).then_some("public-v4")
             }
             IpAddr::V6(ip) => {
                 let stays = ip.is_loopback() || ip.is_unspecified() || ip.is_multicast();

@@ -27,8 +27,8 @@ pub use observe::{DialBack, Observations, Observer};
 pub use path_mtu::{Look, MTU_ASSUMED, MTU_MAX, MTU_MIN, Measured, Mtu, PathMtu, SizeProbe};
 pub use paths::{Output, Paths, Pong, Traffic, WaitReason};
 pub use punch::{
-    EscalationLevel, Punch, PunchOutput, PunchParams, PunchResult, Reason, Role, Side, Strategy, is_private,
-    same_nat, strategy, strategy_on,
+    EscalationLevel, Punch, PunchOutput, PunchParams, PunchResult, Reason, Role, Side, Strategy, same_nat,
+    strategy, strategy_on,
 };
 pub use remote::Remote;
 pub use topology::{Route, Topology, prefix_of};

@@ -19,8 +19,7 @@ mod primary;
 
 use crate::candidates::{Candidates, Source};
 use crate::limits::{CHALLENGE_TIME, LOOK_ACTIVE, PROBE_ACTIVE_INTERVAL, PROBE_IDLE_INTERVAL, PROBES_MAX};
-use crate::punch::is_private;
-use crate::unverified::{AddressBlock, UnverifiedAddressBudget};
+use crate::unverified::UnverifiedAddressBudget;
 use crate::{Remote, SocketId};
 use challenge::Challenge;
 pub use primary::Traffic;
@@ -29,6 +28,7 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 use wire::Candidate;
+use wire::address::{BlockSize, is_private};
 
 /// The next action for the paths of a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,7 +95,7 @@ pub struct Paths {
     /// The same limit for probes that open a direct path.
     punched: UnverifiedAddressBudget,
     /// Networks in which a hop observes the peer.
-    observed: Vec<AddressBlock>,
+    observed: Vec<IpAddr>,
     suspicion: bool,
     idle_interval: Duration,
     /// Traffic counters at the latest check.
@@ -200,14 +200,15 @@ impl Paths {
     /// A hop observes the peer at these addresses.
     pub fn handle_observed(&mut self, addresses: &[Candidate]) {
         self.observed =
-            addresses.iter().map(|address| AddressBlock::of(address.socket_address().ip())).collect();
+            addresses.iter().map(|address| BlockSize::SITE.block_of(address.socket_address().ip())).collect();
     }
 
     /// Whether a probe that opens a direct path may be sent to an address. Few probes may go to a network that only the
     /// peer itself has named, since that could be a victim.
     pub fn may_punch(&mut self, ip: IpAddr, now: Instant) -> bool {
-        let network = AddressBlock::of(ip);
-        let was_reached = |known: &Candidate| AddressBlock::of(known.socket_address().ip()) == network;
+        let network = BlockSize::SITE.block_of(ip);
+        let was_reached =
+            |known: &Candidate| BlockSize::SITE.block_of(known.socket_address().ip()) == network;
         is_private(ip)
             || self.observed.contains(&network)
             || self.candidates.remembered().iter().any(was_reached)

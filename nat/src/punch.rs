@@ -12,13 +12,10 @@
 
 mod plan;
 mod probe_sequence;
-mod shuffle;
 mod side;
 mod strategy;
 
-#[cfg(test)]
-pub(crate) use shuffle::Shuffle;
-pub use side::{Side, is_private, same_nat};
+pub use side::{Side, same_nat};
 pub use strategy::{EscalationLevel, Reason, Role, Strategy, strategy, strategy_on};
 
 use crate::limits::{ANSWERED_GAP, ANSWERED_MAX, ANSWERED_PROBES, LINGER};

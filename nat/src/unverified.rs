@@ -11,6 +11,7 @@ use crate::limits::{
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::Instant;
+use wire::address::BlockSize;
 
 /// Datagrams sent to the networks that a peer has announced.
 #[derive(Debug, Default)]
@@ -21,7 +22,8 @@ pub(crate) struct UnverifiedAddressBudget {
 
 #[derive(Debug)]
 struct Asked {
-    network: AddressBlock,
+    /// Limits apply to a whole [`BlockSize::SITE`], because a victim may have several addresses.
+    network: IpAddr,
     datagrams: u32,
     last: Instant,
 }
@@ -30,7 +32,7 @@ impl UnverifiedAddressBudget {
     /// Returns whether this number of datagrams may be sent to an address now, and counts them. A node without other
     /// peers has a higher limit, because no other node can help it find the peer.
     pub(crate) fn take(&mut self, ip: IpAddr, datagrams: u32, is_alone: bool, now: Instant) -> bool {
-        let network = AddressBlock::of(ip);
+        let network = BlockSize::SITE.block_of(ip);
         let at_once = if is_alone { UNVERIFIED_ALONE } else { UNVERIFIED_AT_ONCE };
         let Some(asked) = self.asked.iter_mut().find(|asked| asked.network == network) else {
             self.asked.truncate(UNVERIFIED_NETWORKS_MAX - 1);
@@ -60,19 +62,6 @@ impl UnverifiedAddressBudget {
     /// We have moved to another network, where addresses may answer that did not answer before.
     pub(crate) fn forget(&mut self) {
         self.asked.clear();
-    }
-}
-
-/// The /24 or /56 prefix of an address. Limits apply to a prefix because a victim may have several addresses.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct AddressBlock(u128);
-
-impl AddressBlock {
-    pub(crate) fn of(ip: IpAddr) -> Self {
-        Self(match ip.to_canonical() {
-            IpAddr::V4(ip) => u128::from(ip.to_bits() >> 8),
-            IpAddr::V6(ip) => ip.to_bits() >> 72 << 72,
-        })
     }
 }
 

@@ -5,10 +5,11 @@ use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
+use ::wire::SplitMix64;
 use ring::digest::{Context, Digest, SHA256};
 use serde_json::Value;
 
-use crate::{Machine, Process, Rng};
+use crate::{Machine, Process};
 
 /// A stream that makes no progress for this long has failed.
 const STALL: Duration = Duration::from_secs(20);
@@ -70,7 +71,7 @@ pub fn hashed_transfer(from: &Machine, to: &Machine, address: IpAddr, size: usiz
 fn send(target: SocketAddr, size: usize) -> Digest {
     let mut stream = TcpStream::connect_timeout(&target, STALL).expect("the mesh carries TCP");
     stream.set_write_timeout(Some(STALL)).expect("not zero");
-    let mut rng = Rng::new(size as u64);
+    let mut rng = SplitMix64::new(size as u64);
     let mut hash = Context::new(&SHA256);
     let mut block = vec![0; 1 << 18];
     let mut left = size;

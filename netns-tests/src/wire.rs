@@ -11,10 +11,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use ::wire::SplitMix64;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tun_rs::{DeviceBuilder, Layer, SyncDevice};
 
-use crate::Rng;
 use crate::frame::{alter_udp, udp_payload};
 use crate::preconditions::Namespace;
 
@@ -113,7 +113,7 @@ impl Wire {
             in_flight: BTreeMap::new(),
             numbered: 0,
             latest: [Instant::now(); 2],
-            rng: Rng::new(1),
+            rng: SplitMix64::new(1),
         };
         let carrier = std::thread::spawn(move || carrier.run(&stopped));
         Self { shared, stop, carrier: Some(carrier) }
@@ -159,7 +159,7 @@ struct Carrier {
     numbered: u64,
     /// Arrival time of the last frame to each end that was not deliberately reordered.
     latest: [Instant; 2],
-    rng: Rng,
+    rng: SplitMix64,
 }
 
 impl Carrier {
@@ -254,6 +254,6 @@ impl Carrier {
 
     /// A random number from 0 (inclusive) to 1 (exclusive).
     fn fraction(&mut self) -> f64 {
-        (self.rng.roll() >> 11) as f64 / (1_u64 << 53) as f64
+        (self.rng.draw() >> 11) as f64 / (1_u64 << 53) as f64
     }
 }

@@ -24,12 +24,14 @@ use crate::mac1_keys::Mac1Keys;
 use crate::random::Random;
 use copies::Copies;
 use nat::Remote;
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::Hash;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::{Duration, Instant};
+use wire::address::BlockSize;
 use wire::datagram::{CookieReply, Initiation, write_cookie_reply};
+use wire::limiter::{Counter, CounterTable};
 use wire::mac::{self, Cookie, MAC_LENGTH};
 
 /// Interval at which budgets are renewed.
@@ -64,23 +66,6 @@ const EARLIER: Limits = Limits {
     replies: EARLIER_COOKIE_REPLIES_MAX,
 };
 
-/// Counts events in the current second. The upper 32 bits contain the number of that second, so that no reset is needed.
-#[derive(Default)]
-struct Counter(AtomicU64);
-
-impl Counter {
-    /// Adds one, and returns the previous count.
-    fn note(&self, second: u32) -> u32 {
-        let before = self.0.load(Relaxed);
-        if (before >> 32) as u32 == second {
-            self.0.fetch_add(1, Relaxed) as u32
-        } else {
-            self.0.store(u64::from(second) << 32 | 1, Relaxed);
-            0
-        }
-    }
-}
-
 /// Counters for [`Limits`].
 #[derive(Default)]
 struct Seen {
@@ -95,7 +80,7 @@ struct Counts {
     second: AtomicU32,
     copies: Copies,
     /// Budgets of address ranges, peers and invites. Owners whose hash selects the same counter share its budget.
-    shares: Box<[Counter]>,
+    shares: CounterTable,
     latest: Seen,
     earlier: Seen,
     /// Enrolments with the public link. A proof of work takes the place of the cookie.
@@ -121,7 +106,7 @@ impl HandshakeLimiter {
         let counts = Counts {
             second: AtomicU32::new(0),
             copies: Copies::default(),
-            shares: (0..SHARES_COUNTED).map(|_| Counter::default()).collect(),
+            shares: CounterTable::new(SHARES_COUNTED),
             latest: Seen::default(),
             earlier: Seen::default(),
             link: Seen::default(),
@@ -166,7 +151,7 @@ impl HandshakeLimiter {
         self.counts.is_used.store(true, Relaxed);
         let address = address_of(remote);
         if shows_cookie && self.secrets.iter().any(|secret| macs.shows(&cookie(secret, address))) {
-            let may = (self.take_share(prefix_of(address.ip()), INITIATIONS_PER_PREFIX)
+            let may = (self.take_share(BlockSize::HOST.block_of(address.ip()), INITIATIONS_PER_PREFIX)
                 && self.take(&seen.with_cookie, limits.with_cookie))
                 || (has_session() && self.take_share(address, INITIATIONS_PER_SESSION));
             return if may { Verdict::Admit } else { Verdict::Refuse(DropReason::HandshakeFlood) };
@@ -200,11 +185,7 @@ impl HandshakeLimiter {
 
     /// Charges this owner's budget for the current second. Returns `false` if it is exhausted.
     pub(crate) fn take_share(&self, owner: impl Hash, most: u32) -> bool {
-        let mut hasher = DefaultHasher::new();
-        // The hash is keyed, so that nobody can find out who shares their counter.
-        (self.secrets[1], owner).hash(&mut hasher);
-        let place = hasher.finish() as usize % self.counts.shares.len();
-        self.take(&self.counts.shares[place], most)
+        self.take(self.counts.shares.counter(self.secrets[1], owner), most)
     }
 
     /// Notes that the Node has processed this initiation. Copies of it are dropped from now on.
@@ -223,7 +204,7 @@ impl HandshakeLimiter {
     }
 
     fn take(&self, counter: &Counter, most: u32) -> bool {
-        let before = counter.note(self.second());
+        let before = counter.increment(self.second());
         if before + 1 >= most {
             self.counts.is_spent.store(true, Relaxed);
         }
@@ -276,14 +257,6 @@ pub(crate) fn address_of(remote: Remote) -> SocketAddr {
         Remote::Circuit(label) => label,
     };
     SocketAddr::new(IpAddr::V6((u128::from(number) << 64).into()), 0)
-}
-
-/// The address range that shares a budget: one IPv4 address or an IPv6 /64.
-fn prefix_of(ip: IpAddr) -> u128 {
-    match ip.to_canonical() {
-        IpAddr::V4(v4) => v4.to_bits().into(),
-        IpAddr::V6(v6) => v6.to_bits() >> 64 << 64,
-    }
 }
 
 fn cookie(secret: &[u8; 32], remote: SocketAddr) -> Cookie {

@@ -52,7 +52,7 @@ pub use node::{
     MeshNode, MeshView, NameStatus, Netcheck, Node, Observed, Output, Params, PathView, PeerView, PolicyView,
     PortMappingView, PublishError, Reach, RegoRequest, RouteRefusal, RouteState, RouteView, RouterView,
     Selected, Side, Situation, View, WaitReason, WhoIs, Why, WhyAttempt, WorkloadHead, add_service, advise,
-    is_private, nat_words, reason, rough_time,
+    nat_words, reason, rough_time,
 };
 pub use peer::PeerState;
 pub use registry::claim::OwnershipBasis;

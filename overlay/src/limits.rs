@@ -7,6 +7,8 @@ pub use clock::*;
 pub use open::*;
 
 use std::time::Duration;
+use wire::address::BlockSize;
+use wire::limiter::PrefixLimits;
 
 /// A session is replaced at this age. This is WireGuard's value: keys live for minutes, not hours.
 pub const REKEY_AFTER: Duration = Duration::from_secs(120);
@@ -95,8 +97,6 @@ pub const COPIES_PER_SECOND: u64 = 8;
 pub const COPIES_REMEMBERED: usize = 4096;
 /// Counters for the budgets of address ranges, peers and invites.
 pub const SHARES_COUNTED: usize = 4096;
-/// Prefixes from which address records are accepted within one second.
-pub const COUNTED_PREFIXES_MAX: usize = 1024;
 
 /// Previous network secrets that a member keeps. A node that missed this many revocations can still reconnect. An
 /// unauthenticated datagram costs the same, however many there are.
@@ -462,10 +462,9 @@ pub const BEACON_INTERVAL: Duration = Duration::from_secs(30);
 /// Interval of LAN beacons while no peer is missing: another node may still be looking for us.
 pub const BEACON_INTERVAL_CONTENT: Duration = Duration::from_secs(300);
 /// Address records that are processed per second. Each costs one signature to verify and one to create, 0.1 ms
-/// together. This limit equals one per cent of a core.
-pub const ADDRESS_RECORDS_MAX: u32 = 100;
-/// Address records per second from one IPv4 address or IPv6 /64.
-pub const ADDRESS_RECORDS_PER_PREFIX: u32 = 10;
+/// together, so the total equals one per cent of a core.
+pub const ADDRESS_RECORD_LIMITS: PrefixLimits =
+    PrefixLimits { block: BlockSize::HOST, per_block: 10, total: 100, counters: 1024 };
 /// Peers that are known only from an address record: any member can invent nodes.
 pub const ADDRESS_ONLY_PEERS_MAX: usize = 16;
 /// Such a peer is deleted unless a handshake has proved its membership by then.

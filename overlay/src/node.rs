@@ -81,9 +81,7 @@ pub use naming::{
 };
 pub use open::AdmissionView;
 pub use output::{Event, Output, WaitReason};
-pub use peering::{
-    AddressRecordSource, Carriers, DhtEvent, DhtRequest, DhtState, DialStreams, HopParams, is_private,
-};
+pub use peering::{AddressRecordSource, Carriers, DhtEvent, DhtRequest, DhtState, DialStreams, HopParams};
 pub(crate) use peering::{KeepReason, Punching};
 pub use policy_reports::MachinePolicy;
 pub use problem::rough_time;

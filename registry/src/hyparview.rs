@@ -35,15 +35,15 @@ mod random_walk;
 mod timers;
 
 use crate::limits::LOST_MAX;
-use crate::random::Random;
 use active::Active;
 use attempts::{Attempts, Purpose};
-use pace::{Announcements, Mixing, Search};
+use pace::{Mixing, Search};
 use passive::{Entry, Passive};
 use random_walk::Shuffles;
 use std::collections::VecDeque;
 use std::time::Instant;
-use wire::{NodeId, ViewMessage};
+use wire::limiter::TokenBucket;
+use wire::{NodeId, SplitMix64, ViewMessage};
 
 /// The next action.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,7 +68,7 @@ pub enum HyParViewOutput {
 pub struct HyParView {
     own: NodeId,
     started: Instant,
-    random: Random,
+    random: SplitMix64,
     active: Active,
     passive: Passive,
     attempts: Attempts,
@@ -79,7 +79,7 @@ pub struct HyParView {
     search: Search,
     shuffles: Shuffles,
     mixing: Mixing,
-    announcements: Announcements,
+    announcements: TokenBucket,
     outputs: VecDeque<HyParViewOutput>,
 }
 
@@ -87,7 +87,7 @@ impl HyParView {
     /// Starts with empty views.
     #[must_use]
     pub fn new(own: NodeId, seed: u64, now: Instant) -> Self {
-        let mut random = Random::new(seed);
+        let mut random = SplitMix64::new(seed);
         let mixing = Mixing::new(&mut random, now);
         let shuffles = Shuffles::new(&mut random, now);
         Self {
@@ -102,7 +102,7 @@ impl HyParView {
             search: Search::new(now),
             shuffles,
             mixing,
-            announcements: Announcements::new(now),
+            announcements: TokenBucket::default(),
             outputs: VecDeque::new(),
         }
     }

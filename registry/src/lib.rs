@@ -33,7 +33,6 @@ mod guests;
 pub mod hyparview;
 pub mod limits;
 pub mod plumtree;
-mod random;
 mod range;
 mod rate_limiter;
 mod registry;

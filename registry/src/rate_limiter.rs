@@ -7,12 +7,13 @@ use crate::limits::{GOSSIP_BURST, GOSSIP_INTERVAL, RATE_LIMIT_OWNERS_MAX, RATE_L
 use std::collections::BTreeMap;
 use std::time::Instant;
 use wire::NodeId;
+use wire::limiter::{Rate, TokenBucket};
 
 /// The remaining allowance of each owner.
 #[derive(Debug, Default)]
 pub struct RateLimiter {
-    /// For each owner below its full allowance, the time at which the allowance is full again.
-    paid: BTreeMap<NodeId, Instant>,
+    /// The owners below their full allowance.
+    buckets: BTreeMap<NodeId, TokenBucket>,
     next_pruning: Option<Instant>,
 }
 
@@ -25,22 +26,20 @@ impl RateLimiter {
     /// Like [`RateLimiter::take`], for a record that counts `weight` times.
     pub fn take_weighted(&mut self, owner: NodeId, weight: u32, now: Instant) -> bool {
         self.prune(now);
-        if !self.paid.contains_key(&owner) && self.paid.len() >= RATE_LIMIT_OWNERS_MAX {
+        if !self.buckets.contains_key(&owner) && self.buckets.len() >= RATE_LIMIT_OWNERS_MAX {
             return false;
         }
-        let paid = self.paid.entry(owner).or_insert(now);
-        let after = (*paid).max(now) + GOSSIP_INTERVAL * weight;
-        let has_some = after <= now + GOSSIP_INTERVAL * GOSSIP_BURST;
-        if has_some {
-            *paid = after;
-        }
-        has_some
+        self.buckets.entry(owner).or_default().take(
+            Rate::every(GOSSIP_INTERVAL, GOSSIP_BURST),
+            weight.into(),
+            now,
+        )
     }
 
     /// Removes owners with a full allowance.
     fn prune(&mut self, now: Instant) {
         if self.next_pruning.is_none_or(|at| at <= now) {
-            self.paid.retain(|_, paid| *paid > now);
+            self.buckets.retain(|_, bucket| !bucket.is_full(now));
             self.next_pruning = Some(now + RATE_LIMIT_PRUNING);
         }
     }
@@ -83,6 +82,6 @@ mod tests {
         let most = RATE_LIMIT_OWNERS_MAX as u32;
         assert_eq!((0..most + 5).filter(|n| rate_limiter.take(node(*n), now)).count(), RATE_LIMIT_OWNERS_MAX);
         assert!(rate_limiter.take(node(most), now + RATE_LIMIT_PRUNING));
-        assert_eq!(rate_limiter.paid.len(), 1);
+        assert_eq!(rate_limiter.buckets.len(), 1);
     }
 }

@@ -124,7 +124,8 @@ impl<N: Ord + Copy> Default for AddressBook<N> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::Random;
+    use crate::testing::random_prefix;
+    use wire::SplitMix64;
 
     fn prefixes(texts: &[&str]) -> Vec<IpNet> {
         texts.iter().map(|text| text.parse().unwrap()).collect()
@@ -212,13 +213,13 @@ mod tests {
 
     #[test]
     fn every_order_of_arrival_ends_in_the_naive_answer() {
-        let mut random = Random::new(11);
+        let mut random = SplitMix64::new(11);
         let mut conflicts = 0;
         for _ in 0..300 {
             let mut events: Vec<Event> = (0..random.below(30))
                 .map(|_| {
-                    let prefixes = (0..random.below(9)).map(|_| random.prefix()).collect();
-                    (random.below(12), u64::from(random.below(8)), prefixes)
+                    let prefixes = (0..random.below(9)).map(|_| random_prefix(&mut random)).collect();
+                    (random.below(12) as u32, random.below(8) as u64, prefixes)
                 })
                 .collect();
             let (owners, losers) = naive(&events);
@@ -243,12 +244,12 @@ mod tests {
 
     #[test]
     fn removal_leaves_what_a_book_without_the_node_has() {
-        let mut random = Random::new(12);
+        let mut random = SplitMix64::new(12);
         for _ in 0..200 {
             let (mut book, mut without) = (AddressBook::new(), AddressBook::new());
             for serial in 0..20 {
                 let node = random.below(5);
-                let prefixes: Vec<IpNet> = (0..random.below(4)).map(|_| random.prefix()).collect();
+                let prefixes: Vec<IpNet> = (0..random.below(4)).map(|_| random_prefix(&mut random)).collect();
                 book.claim(node, serial, &prefixes);
                 if node != 3 {
                     without.claim(node, serial, &prefixes);

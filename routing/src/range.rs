@@ -6,6 +6,8 @@
 use crate::Taken;
 use ipnet::{IpNet, Ipv4Net};
 use std::net::Ipv4Addr;
+use std::ops::RangeInclusive;
+use wire::SplitMix64;
 
 /// Shortest prefix that counts as an obstacle. Shorter routes are catch-alls: `0.0.0.0/0`, or the two halves of it that
 /// a VPN installs. They overlap everything, and any range of ours is more specific.
@@ -92,7 +94,7 @@ pub fn choose_ipv4_range(routes: &[IpNet], seed: u64) -> Result<Ipv4Net, RangeEr
 pub fn choose_large_ipv4_range(routes: &[IpNet], seed: u64) -> Result<Ipv4Net, RangeError> {
     let popular =
         |range: &Ipv4Net| POPULAR_10.iter().filter(|x| range.contains(&Ipv4Addr::new(10, **x, 0, 0))).count();
-    let all = Order(seed).shuffled(0..=15, |x| (Ipv4Addr::new(10, x << 4, 0, 0), 12));
+    let all = shuffled(&mut SplitMix64::new(seed), 0..=15, |x| (Ipv4Addr::new(10, x << 4, 0, 0), 12));
     let best = all.into_iter().filter(|range| !overlaps(routes, *range)).min_by_key(popular);
     best.map_or_else(|| choose_ipv4_range(routes, seed), Ok)
 }
@@ -109,10 +111,10 @@ fn overlaps(routes: &[IpNet], range: Ipv4Net) -> bool {
 
 /// All candidate ranges in order of preference.
 fn candidates(seed: u64) -> Vec<Ipv4Net> {
-    let mut order = Order(seed);
-    let tens = order.shuffled(0..=255, |x| (Ipv4Addr::new(10, x, 0, 0), 16));
-    let middle = order.shuffled(16..=31, |x| (Ipv4Addr::new(172, x, 0, 0), 16));
-    let small = order.shuffled(0..=255, |x| (Ipv4Addr::new(192, 168, x, 0), 24));
+    let mut random = SplitMix64::new(seed);
+    let tens = shuffled(&mut random, 0..=255, |x| (Ipv4Addr::new(10, x, 0, 0), 16));
+    let middle = shuffled(&mut random, 16..=31, |x| (Ipv4Addr::new(172, x, 0, 0), 16));
+    let small = shuffled(&mut random, 0..=255, |x| (Ipv4Addr::new(192, 168, x, 0), 24));
     let (popular, rare): (Vec<_>, Vec<_>) =
         [tens, middle, small].concat().into_iter().partition(|range| is_popular(*range));
     [rare, popular].concat()
@@ -126,29 +128,16 @@ fn is_popular(range: Ipv4Net) -> bool {
     }
 }
 
-/// A seeded pseudo-random sequence (SplitMix64). It must not be used for secrets.
-struct Order(u64);
-
-impl Order {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    /// One range per octet, in seeded order.
-    fn shuffled(
-        &mut self,
-        octets: std::ops::RangeInclusive<u8>,
-        range: impl Fn(u8) -> (Ipv4Addr, u8),
-    ) -> Vec<Ipv4Net> {
-        let mut keyed: Vec<_> = octets.map(|octet| (self.next(), range(octet))).collect();
-        keyed.sort_unstable();
-        let net = |(_, (address, length))| Ipv4Net::new(address, length).expect("the lengths are at most 24");
-        keyed.into_iter().map(net).collect()
-    }
+/// One range per octet, in random order.
+fn shuffled(
+    random: &mut SplitMix64,
+    octets: RangeInclusive<u8>,
+    range: impl Fn(u8) -> (Ipv4Addr, u8),
+) -> Vec<Ipv4Net> {
+    let mut keyed: Vec<_> = octets.map(|octet| (random.draw(), range(octet))).collect();
+    keyed.sort_unstable();
+    let net = |(_, (address, length))| Ipv4Net::new(address, length).expect("the lengths are at most 24");
+    keyed.into_iter().map(net).collect()
 }
 
 /// Allocates a node's address in the network's range: the requested one, or else the lowest free one.

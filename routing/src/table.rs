@@ -122,9 +122,10 @@ impl<T: Copy + fmt::Debug> fmt::Debug for RouteTable<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::Random;
+    use crate::testing::random_prefix;
     use std::collections::BTreeMap;
     use std::net::Ipv6Addr;
+    use wire::SplitMix64;
 
     fn table(routes: &[(&str, u32)]) -> RouteTable<u32> {
         routes.iter().map(|(prefix, to)| (prefix.parse().unwrap(), *to)).collect()
@@ -181,18 +182,18 @@ mod tests {
 
     #[test]
     fn agrees_with_a_naive_search() {
-        let mut random = Random::new(5);
+        let mut random = SplitMix64::new(5);
         for _ in 0..200 {
             let mut naive = BTreeMap::new();
             let mut table = RouteTable::new();
             for to in 0..random.below(40) {
-                let prefix = random.prefix();
+                let prefix = random_prefix(&mut random);
                 assert_eq!(table.insert(prefix, to), naive.insert(prefix.trunc(), to));
             }
             assert_eq!(table.len(), naive.len());
             assert!(table.iter().eq(naive.iter().map(|(prefix, to)| (*prefix, *to))), "in order");
             for _ in 0..200 {
-                let address = random.prefix().addr();
+                let address = random_prefix(&mut random).addr();
                 let best = naive.iter().filter(|(prefix, _)| prefix.contains(&address));
                 let best = best.max_by_key(|(prefix, _)| prefix.prefix_len()).map(|(_, to)| *to);
                 assert_eq!(table.lookup(address), best, "{address} in {table:?}");

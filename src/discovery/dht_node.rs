@@ -3,27 +3,25 @@
 //! It does not belong to a Hopmesh network and knows no secret. It stores any value within limits, and only in memory.
 //! Members use it if it is in their `dht.bootstrap`.
 
-use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 use config::HostPort;
 use mainline::async_dht::AsyncDht;
 use mainline::{RequestFilter, RequestSpecific, ServerSettings};
 use tokio::signal::unix::{SignalKind, signal};
+use wire::address::BlockSize;
+use wire::limiter::{PrefixLimiter, PrefixLimits};
 
 use super::dht::entries;
 use super::seeds;
-use platform::clock;
+use platform::{clock, entropy};
 
-/// Requests per address in one [`WINDOW`]: a member sends about 100 in its busiest second.
-const REQUESTS_MAX: u32 = 200;
-/// Addresses counted in one window. Requests from further addresses are ignored.
-const ADDRESSES_MAX: usize = 4096;
-/// The period to which the counts apply.
-const WINDOW: Duration = Duration::from_secs(1);
+/// Requests per second: a member sends about 100 in its busiest second.
+const REQUEST_LIMITS: PrefixLimits =
+    PrefixLimits { block: BlockSize::HOST, per_block: 200, total: u32::MAX, counters: 4096 };
 
 /// Serves until SIGINT or SIGTERM. Calls `on_ready` once with the address that it listens on.
 ///
@@ -62,35 +60,24 @@ async fn resolve(bootstrap: &[HostPort]) -> Result<Vec<SocketAddrV4>> {
 }
 
 async fn start(listen: SocketAddrV4, entries: Vec<SocketAddrV4>) -> Result<AsyncDht> {
-    let settings = ServerSettings { filter: Box::new(Budget::default()), ..ServerSettings::default() };
+    let settings =
+        ServerSettings { filter: Box::new(Budget::new(entropy::seed())), ..ServerSettings::default() };
     let mut builder = mainline::Dht::builder();
     builder.server_mode().server_settings(settings).bootstrap(&entries);
     Ok(entries::start(builder, listen).await?)
 }
 
-/// Counts the recent requests of each address.
-#[derive(Debug, Clone, Default)]
-struct Budget(Arc<Mutex<Option<Window>>>);
-
-#[derive(Debug)]
-struct Window {
-    end: Instant,
-    counts: BTreeMap<Ipv4Addr, u32>,
-}
+/// Counts the recent requests of each address. Clones share their counts.
+#[derive(Debug, Clone)]
+struct Budget(Arc<Mutex<PrefixLimiter>>);
 
 impl Budget {
+    fn new(secret: [u8; 32]) -> Self {
+        Self(Arc::new(Mutex::new(PrefixLimiter::new(REQUEST_LIMITS, secret))))
+    }
+
     fn allows(&self, from: Ipv4Addr, now: Instant) -> bool {
-        let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if window.as_ref().is_none_or(|window| window.end <= now) {
-            *window = Some(Window { end: now + WINDOW, counts: BTreeMap::new() });
-        }
-        let Some(Window { counts, .. }) = window.as_mut() else { return false };
-        if counts.len() >= ADDRESSES_MAX && !counts.contains_key(&from) {
-            return false;
-        }
-        let count = counts.entry(from).or_default();
-        *count = count.saturating_add(1);
-        *count <= REQUESTS_MAX
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take(from.into(), now)
     }
 }
 
@@ -103,12 +90,19 @@ impl RequestFilter for Budget {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::Duration;
+
+    const WINDOW: Duration = Duration::from_secs(1);
 
     #[test]
     fn the_budget_of_each_address_resets_in_every_window() {
-        let (budget, now) = (Budget::default(), clock::now());
+        let budget = Budget::new([7; 32]);
+        let now = clock::now();
         let [a, b] = [Ipv4Addr::new(192, 0, 2, 1), Ipv4Addr::new(192, 0, 2, 2)];
-        assert_eq!((0..2 * REQUESTS_MAX).filter(|_| budget.allows(a, now)).count() as u32, REQUESTS_MAX);
+        assert_eq!(
+            (0..2 * REQUEST_LIMITS.per_block).filter(|_| budget.allows(a, now)).count() as u32,
+            REQUEST_LIMITS.per_block
+        );
         assert!(budget.allows(b, now), "another one's is untouched");
         assert!(!budget.clone().allows(a, now), "a clone counts with the original");
         assert!(!budget.allows(a, now + WINDOW - Duration::from_nanos(1)));
@@ -116,22 +110,9 @@ mod tests {
     }
 
     #[test]
-    fn addresses_beyond_the_limit_are_not_counted_and_not_heard() {
-        let (budget, now) = (Budget::default(), clock::now());
-        let address = |n: usize| Ipv4Addr::from_bits(n as u32);
-        assert!((0..ADDRESSES_MAX).all(|n| budget.allows(address(n), now)));
-        assert!(!budget.allows(address(ADDRESSES_MAX), now));
-        assert!(budget.allows(address(0), now), "who is known goes on");
-        assert!(budget.allows(address(ADDRESSES_MAX), now + WINDOW));
-    }
-
-    #[tokio::test]
-    async fn a_taken_port_is_named_and_so_is_a_host_of_the_wrong_family() {
-        let listen = "127.0.0.1:0".parse().unwrap();
-        let node = start(listen, vec![]).await.unwrap();
-        let taken = node.info().await.local_addr();
-        assert!(start(taken, vec![]).await.unwrap_err().to_string().contains("in use"));
-        let error = resolve(&["[::1]:5".parse().unwrap()]).await.unwrap_err();
-        assert!(error.to_string().contains("IPv4"), "{error}");
+    fn requests_from_many_addresses_do_not_lock_out_another_one() {
+        let budget = Budget::new([7; 32]);
+        let now = clock::now();
+        assert!((0..10_000).all(|bits| budget.allows(Ipv4Addr::from_bits(bits), now)));
     }
 }

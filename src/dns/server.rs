@@ -15,6 +15,7 @@ use tokio::net::{TcpListener, UdpSocket};
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet, LocalSet};
+use wire::limiter::{Permit, Quota};
 
 use super::LookupRequest;
 use super::authority::Authority;
@@ -26,7 +27,6 @@ use super::limits::{
     TCP_CONNECTIONS_PER_SOURCE,
 };
 use super::message::{ResponseSummary, Transport, respond, respond_nowhere, respond_unable, unknown};
-use crate::connection_limit::{ConnectionLimit, Permit};
 
 /// The addresses and their sockets. The map is replaced as a whole, so that a change never waits for the thread.
 pub(super) type Listening = BTreeMap<SocketAddr, Arc<Sockets>>;
@@ -97,9 +97,9 @@ struct Server {
     shared: Arc<Shared>,
     /// Built from the latest zone on the first query that needs it.
     authority: RefCell<Rc<Authority>>,
-    connections: ConnectionLimit,
+    connections: Quota<IpAddr>,
     /// Queries that are being forwarded.
-    forwards: ConnectionLimit,
+    forwards: Quota<IpAddr>,
     forwarder: Forwarder,
     /// Number of queries that wait for information from other members.
     waiting: Cell<usize>,
@@ -131,8 +131,8 @@ impl Server {
         let authority = Authority::new(shared.domain.clone(), shared.zone.load_full());
         Self {
             authority: RefCell::new(Rc::new(authority)),
-            connections: ConnectionLimit::new(TCP_CONNECTIONS_MAX, TCP_CONNECTIONS_PER_SOURCE),
-            forwards: ConnectionLimit::new(FORWARDS_MAX, FORWARDS_PER_SOURCE_MAX),
+            connections: Quota::with_total(TCP_CONNECTIONS_PER_SOURCE, TCP_CONNECTIONS_MAX),
+            forwards: Quota::with_total(FORWARDS_PER_SOURCE_MAX, FORWARDS_MAX),
             forwarder: Forwarder::new(shared.forwarding.clone()),
             waiting: Cell::new(0),
             shared,
@@ -171,7 +171,7 @@ impl Server {
             Some(Foreign::Passes(end)) if is_host && self.forwarder.comes_back(request, end) => {
                 self.counted(respond(request, transport, &authority, answer))
             }
-            Some(Foreign::Passes(end)) => Response::Later(Later::Foreign(end, self.forwards.take(source))),
+            Some(Foreign::Passes(end)) => Response::Later(Later::Foreign(end, self.forwards.acquire(source))),
             Some(Foreign::Stays) => self.counted(respond_nowhere(request, answer)),
             None => self.counted(respond(request, transport, &authority, answer)),
         }
@@ -250,7 +250,7 @@ impl Server {
             self.shared.counters.stranger();
             return None;
         }
-        let permit = self.connections.take(source);
+        let permit = self.connections.acquire(source);
         if permit.is_none() {
             self.shared.counters.connection_refused();
         }

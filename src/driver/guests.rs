@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use overlay::fastpath::GUEST_MTU;
 use overlay::{
-    GuestRequest, GuestView, HostedGuest, HostedGuests, PortMappingView, RouteState, RouteView, is_private,
+    GuestRequest, GuestView, HostedGuest, HostedGuests, PortMappingView, RouteState, RouteView,
 };
 use tonic::{Request, Response, Status};
 use wire::Name;
@@ -18,6 +18,7 @@ use super::refusal::{CallError, CallErrorKind, invalid, refusal};
 use super::state;
 use platform::clock;
 use platform::host::everything;
+use wire::address::is_private;
 
 /// How long a command waits for a new guest's address. A running admin assigns one within a second; if that admin
 /// fails, another one does so `GRANT_DELAY_S` later.

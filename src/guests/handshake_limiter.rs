@@ -7,9 +7,10 @@ use boringtun::noise::TunnResult;
 use boringtun::noise::rate_limiter::RateLimiter;
 use boringtun::x25519::{PublicKey, StaticSecret};
 use overlay::Remote;
+use platform::entropy;
+use wire::limiter::PrefixLimiter;
 
-use super::budgets::Budgets;
-use super::limits::WITHOUT_COOKIE_PER_SECOND;
+use super::limits::{PREFIX_LIMITS, WITHOUT_COOKIE_PER_SECOND};
 
 /// Length of `WireGuard`'s cookie reply, in bytes.
 const COOKIE_REPLY_LENGTH: usize = 64;
@@ -29,7 +30,7 @@ pub(super) struct HandshakeLimiter {
     secret: StaticSecret,
     public: PublicKey,
     limiter: Arc<RateLimiter>,
-    budgets: Budgets,
+    budgets: PrefixLimiter,
     queue: SyncSender<GuestThreadMessage>,
 }
 
@@ -37,7 +38,7 @@ impl HandshakeLimiter {
     pub(super) fn new(secret: StaticSecret, queue: SyncSender<GuestThreadMessage>) -> Self {
         let public = PublicKey::from(&secret);
         let limiter = Arc::new(RateLimiter::new(&public, WITHOUT_COOKIE_PER_SECOND));
-        Self { secret, public, limiter, budgets: Budgets::default(), queue }
+        Self { secret, public, limiter, budgets: PrefixLimiter::new(PREFIX_LIMITS, entropy::seed()), queue }
     }
 
     pub(super) fn secret(&self) -> &StaticSecret {
@@ -75,7 +76,7 @@ impl HandshakeLimiter {
     /// its address; if it is missing, we send a cookie reply. Returns `false` if the message was dropped.
     pub(super) fn admit(&self, message: &[u8], remote: Remote, send: &mut dyn FnMut(Remote, &[u8])) -> bool {
         let address = remote.address().map(|address| address.ip());
-        if address.is_some_and(|ip| !self.budgets.permits(ip)) {
+        if address.is_some_and(|ip| !self.budgets.take_shared(ip)) {
             return false;
         }
         let mut cookie = [0; COOKIE_REPLY_LENGTH];

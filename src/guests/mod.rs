@@ -12,7 +12,6 @@
 //! **Invariant**: an unauthenticated message costs the worker at most a MAC check and a cookie reply. Most messages of
 //! a flood from one prefix only cost a counter. The content of a tunnel is not trusted; the fast path checks it.
 
-mod budgets;
 mod guest;
 mod handshake_limiter;
 mod limits;

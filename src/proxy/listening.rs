@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 use wire::service::Protocol;
 
+use super::connection_limit::ConnectionLimit;
 use super::counters::Counters;
 use super::limits::{
     ASSOCIATIONS_PER_SERVICE_MAX, CLOSING_PATIENCE, CONNECTIONS_PER_SERVICE_MAX, RESOLVING_MAX,
@@ -21,7 +22,6 @@ use super::limits::{
 use super::tcp::{self, Connections};
 use super::udp::{self, Associations};
 use super::{Common, Presence, ProxyError};
-use crate::connection_limit::ConnectionLimit;
 use platform::proxy::{self, Obstacle, obstacle};
 
 /// The thread that forwards all traffic. Dropping this ends its tasks.

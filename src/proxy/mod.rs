@@ -17,6 +17,7 @@
 //! Must never listen on other addresses, connect to a node of the network (see [`UpstreamDialer`]), or exceed the
 //! limits in `limits`.
 
+mod connection_limit;
 mod counters;
 mod limits;
 mod listening;
@@ -38,7 +39,7 @@ use tokio::sync::Semaphore;
 use wire::Name;
 use wire::service::{Protocol, Version};
 
-use crate::connection_limit::ConnectionLimit;
+use connection_limit::ConnectionLimit;
 use counters::Counters;
 use limits::{
     ASSOCIATION_IDLE, ASSOCIATIONS_MAX, ASSOCIATIONS_PER_SOURCE_MAX, CONNECTIONS_MAX,

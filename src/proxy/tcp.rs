@@ -9,9 +9,9 @@ use tokio::io::copy_bidirectional_with_sizes;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
+use super::connection_limit::{ConnectionLimit, Permit};
 use super::limits::{CHUNK_LENGTH, SOCKET_AGAIN};
 use super::{Common, counters::Counters};
-use crate::connection_limit::{ConnectionLimit, Permit};
 use platform::proxy::{prepare, reset_when_closed};
 
 /// State that the connections of one proxied service share.

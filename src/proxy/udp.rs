@@ -12,9 +12,9 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, timeout_at};
 
+use super::connection_limit::{ConnectionLimit, Permit};
 use super::limits::{BATCH, DATAGRAM_LENGTH_MAX, SOCKET_AGAIN, WAITING_MAX};
 use super::{Common, Presence, counters::Counters};
-use crate::connection_limit::{ConnectionLimit, Permit};
 
 /// State that the UDP clients of one proxied service share.
 #[derive(Debug)]

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use wire::address::BlockSize;
+use wire::limiter::PrefixLimits;
+
 /// Requested lifetime of a port mapping, as recommended by RFC 6886 section 3.3.
 pub const LEASE: Duration = Duration::from_secs(2 * 3600);
 /// Longest lifetime that we accept: some routers express "forever" as a number of years.
@@ -41,13 +44,11 @@ pub(super) const WORDS_LENGTH_MAX: usize = 120;
 /// Maximum length of a Binding request, in bytes: 576, IPv4's minimum reassembly size, less the headers (RFC 8489
 /// section 6.1). No legitimate request is longer.
 pub const STUN_REQUEST_LENGTH_MAX: usize = 548;
-/// Binding requests answered per second in total: at most 5 kB/s of responses. Each member may send several.
-pub const STUN_ANSWERS_PER_SECOND: u16 = 100;
-/// Binding requests answered per second for one /24 or /56. Households and small parts of a carrier's network send
-/// fewer, and the victim of a forged source address receives at most 480 bytes per second.
-pub const STUN_ANSWERS_PER_PREFIX: u8 = 10;
-/// Number of counters for prefixes. Prefixes that share a counter also share its budget.
-pub(super) const STUN_COUNTERS: usize = 1024;
+/// Responses to unauthenticated senders, which are STUN responses or ICMP errors. The total is at most 5 kB/s of STUN,
+/// and each member may send several requests. Households and small parts of a carrier's network stay below the limit of
+/// their block, and the victim of a forged source address receives at most 480 bytes per second.
+pub const RESPONSE_LIMITS: PrefixLimits =
+    PrefixLimits { block: BlockSize::SITE, per_block: 10, total: 100, counters: 1024 };
 /// Unknown attributes listed in an error response: enough for diagnosis, and the response stays small.
 pub(super) const STUN_UNKNOWN_MAX: usize = 8;
 

@@ -2,7 +2,7 @@
 //!
 //! Requests are unauthenticated and their source may be forged. Therefore:
 //!
-//! * Only Binding requests are answered, only to valid addresses, and only within a [`Budget`]. All other messages cost
+//! * Only Binding requests are answered, only to valid addresses, and only within a [`budget`]. All other messages cost
 //!   a few comparisons and no allocation.
 //! * The response contains only XOR-MAPPED-ADDRESS: 32 bytes for IPv4, 44 for IPv6. It must not exceed half the size of
 //!   the request, including the IP and UDP headers. Requests shorter than 92 or 136 bytes therefore get no response.
@@ -12,18 +12,15 @@
 //!
 //! This module must never trust a request, or store anything about it except for a count.
 
-mod budget;
-
 use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
 use stun_rs::attributes::stun::{ErrorCode, UnknownAttributes, XorMappedAddress};
 use stun_rs::methods::BINDING;
 use stun_rs::{MessageClass, MessageDecoder, MessageEncoder, StunAttribute, StunMessage, StunMessageBuilder};
+use wire::limiter::PrefixLimiter;
 
-pub use budget::Budget;
-
-use super::limits::{STUN_REQUEST_LENGTH_MAX, STUN_UNKNOWN_MAX};
+use super::limits::{RESPONSE_LIMITS, STUN_REQUEST_LENGTH_MAX, STUN_UNKNOWN_MAX};
 
 /// Length of the header, and of the shortest message, in bytes.
 const HEADER_LENGTH: usize = 20;
@@ -49,10 +46,21 @@ pub fn looks_like_stun(datagram: &[u8]) -> bool {
     datagram.len() >= HEADER_LENGTH && datagram[0] <= 1 && datagram[4..8] == MAGIC_COOKIE
 }
 
+/// A full budget for responses to unauthenticated senders.
+#[must_use]
+pub fn budget() -> PrefixLimiter {
+    PrefixLimiter::new(RESPONSE_LIMITS, platform::entropy::seed())
+}
+
 /// The response to a Binding request from `from`. Send it there from the socket that received the request. Returns
 /// `None` if the datagram is not a valid request or the budget is used up.
 #[must_use]
-pub fn answer(datagram: &[u8], from: SocketAddr, budget: &mut Budget, now: Instant) -> Option<Vec<u8>> {
+pub fn answer(
+    datagram: &[u8],
+    from: SocketAddr,
+    budget: &mut PrefixLimiter,
+    now: Instant,
+) -> Option<Vec<u8>> {
     let from = SocketAddr::new(from.ip().to_canonical(), from.port());
     if !is_whole_request(datagram) || !is_possible(from) {
         return None;

@@ -1,29 +1,19 @@
-//! Limits the number and the rate of streams, in total and per source. Free of I/O, except that a dropped [`Slot`]
-//! frees its place.
+//! Limits the number and the rate of streams, in total and per source: an IPv4 address or an IPv6 /64.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv6Addr};
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::net::IpAddr;
+use std::time::Instant;
 
-use super::Shared;
+use wire::address::BlockSize;
+use wire::limiter::{Permit, Quota, Rate, TokenBucket};
+
 use super::limits::{
     ACCEPTED_MAX, ACCEPTED_PER_PREFIX_MAX, DIALLED_MAX, PREFIX_BURST, PREFIX_INTERVAL, PREFIXES_MAX,
     TOTAL_BURST, TOTAL_INTERVAL,
 };
 
-/// The source of a connection, for the limits: an IPv4 address, or the /64 prefix of an IPv6 address.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Prefix(IpAddr);
-
-impl Prefix {
-    fn of(ip: IpAddr) -> Self {
-        Self(match ip.to_canonical() {
-            IpAddr::V4(ip) => IpAddr::V4(ip),
-            IpAddr::V6(ip) => IpAddr::V6(Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64)),
-        })
-    }
-}
+const PREFIX_RATE: Rate = Rate::every(PREFIX_INTERVAL, PREFIX_BURST);
+const TOTAL_RATE: Rate = Rate::every(TOTAL_INTERVAL, TOTAL_BURST);
 
 /// The reason why a connection is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,100 +28,57 @@ pub(super) enum AdmissionError {
     PrefixTooFast,
 }
 
-/// A token bucket.
-#[derive(Debug, Clone, Copy)]
-struct Bucket {
-    /// The time at which the bucket is full again. It may have passed.
-    full_at: Instant,
-}
-
-impl Bucket {
-    /// Takes one token, if there is one.
-    fn take(full_at: Option<Self>, burst: u32, interval: Duration, now: Instant) -> Option<Self> {
-        let full_at = full_at.map_or(now, |bucket| bucket.full_at.max(now)) + interval;
-        (full_at <= now + interval * burst).then_some(Self { full_at })
-    }
-}
-
 /// The counts and rates of all connections.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Ledger {
-    accepted: BTreeMap<Prefix, usize>,
-    dialled: usize,
-    total: Option<Bucket>,
-    prefixes: BTreeMap<Prefix, Bucket>,
+    accepted: Quota<IpAddr>,
+    dialled: Quota<()>,
+    total: TokenBucket,
+    prefixes: BTreeMap<IpAddr, TokenBucket>,
+}
+
+impl Default for Ledger {
+    fn default() -> Self {
+        Self {
+            accepted: Quota::with_total(ACCEPTED_PER_PREFIX_MAX, ACCEPTED_MAX),
+            dialled: Quota::new(DIALLED_MAX),
+            total: TokenBucket::default(),
+            prefixes: BTreeMap::new(),
+        }
+    }
 }
 
 impl Ledger {
     /// Admits a connection from `ip`, or rejects it. A rejected connection does not count against the limits.
-    fn accept(&mut self, ip: IpAddr, now: Instant) -> Result<Prefix, AdmissionError> {
-        let prefix = Prefix::of(ip);
+    pub(super) fn accept(&mut self, ip: IpAddr, now: Instant) -> Result<Permit, AdmissionError> {
+        let prefix = BlockSize::HOST.block_of(ip);
         if self.prefixes.len() >= PREFIXES_MAX {
-            self.prefixes.retain(|_, bucket| bucket.full_at > now);
+            self.prefixes.retain(|_, bucket| !bucket.is_full(now));
         }
-        let own = Bucket::take(self.prefixes.get(&prefix).copied(), PREFIX_BURST, PREFIX_INTERVAL, now)
-            .ok_or(AdmissionError::PrefixTooFast)?;
-        let from_there = self.accepted.get(&prefix).copied().unwrap_or(0);
-        if from_there >= ACCEPTED_PER_PREFIX_MAX {
+        let mut bucket = self.prefixes.get(&prefix).copied().unwrap_or_default();
+        if !bucket.take(PREFIX_RATE, 1, now) {
+            return Err(AdmissionError::PrefixTooFast);
+        }
+        if self.accepted.taken_by(&prefix) >= ACCEPTED_PER_PREFIX_MAX {
             return Err(AdmissionError::PrefixFull);
         }
-        if self.counts().0 >= ACCEPTED_MAX {
-            return Err(AdmissionError::Full);
+        if !self.total.has(TOTAL_RATE, 1, now) {
+            return Err(AdmissionError::TooFast);
         }
-        self.total =
-            Some(Bucket::take(self.total, TOTAL_BURST, TOTAL_INTERVAL, now).ok_or(AdmissionError::TooFast)?);
-        self.prefixes.insert(prefix, own);
-        self.accepted.insert(prefix, from_there + 1);
-        Ok(prefix)
+        let permit = self.accepted.acquire(prefix).ok_or(AdmissionError::Full)?;
+        self.total.charge(TOTAL_RATE, 1, now);
+        self.prefixes.insert(prefix, bucket);
+        Ok(permit)
     }
 
-    fn dial(&mut self) -> bool {
-        let has_room = self.dialled < DIALLED_MAX;
-        self.dialled += usize::from(has_room);
-        has_room
-    }
-
-    /// Frees the place of an accepted connection, or of a dialled one if `prefix` is `None`.
-    fn release(&mut self, prefix: Option<Prefix>) {
-        let Some(prefix) = prefix else {
-            self.dialled -= 1;
-            return;
-        };
-        match self.accepted.get_mut(&prefix) {
-            Some(count) if *count > 1 => *count -= 1,
-            Some(_) | None => _ = self.accepted.remove(&prefix),
-        }
+    /// A permit for a connection that this node dials, unless there are [`DIALLED_MAX`] already.
+    pub(super) fn dial(&self) -> Option<Permit> {
+        self.dialled.acquire(())
     }
 
     /// The numbers of accepted and of dialled connections.
     pub(super) fn counts(&self) -> (usize, usize) {
-        (self.accepted.values().sum(), self.dialled)
-    }
-}
-
-/// The place of one connection. Dropping it frees the place.
-pub(super) struct Slot {
-    shared: Arc<Shared>,
-    prefix: Option<Prefix>,
-}
-
-impl Slot {
-    /// Reserves a place for a connection that another node has dialled.
-    pub(super) fn accepted(shared: &Arc<Shared>, ip: IpAddr, now: Instant) -> Result<Self, AdmissionError> {
-        let prefix = shared.ledger().accept(ip, now)?;
-        Ok(Self { shared: Arc::clone(shared), prefix: Some(prefix) })
-    }
-
-    /// Reserves a place for a connection that this node dials, if there is one.
-    pub(super) fn dialled(shared: &Arc<Shared>) -> Option<Self> {
-        let has_room = shared.ledger().dial();
-        has_room.then(|| Self { shared: Arc::clone(shared), prefix: None })
-    }
-}
-
-impl Drop for Slot {
-    fn drop(&mut self) {
-        self.shared.ledger().release(self.prefix);
+        (self.accepted.taken(), self.dialled.taken())
     }
 }
 
@@ -139,6 +86,7 @@ impl Drop for Slot {
 mod tests {
     use super::*;
     use platform::clock;
+    use std::time::Duration;
 
     /// Long enough to refill every bucket.
     const PAUSE: Duration = Duration::from_secs(3600);
@@ -154,11 +102,11 @@ mod tests {
             ("2001:db8::1", "2001:db8::ffff:2:3:4", "2001:db8:0:1::1"),
         ] {
             let (mut ledger, now) = (Ledger::default(), clock::now());
-            let prefixes: Vec<_> = (0..16).map(|_| ledger.accept(ip(one), now).unwrap()).collect();
-            assert_eq!(ledger.accept(ip(same), now), Err(AdmissionError::PrefixFull));
-            ledger.accept(ip(other), now).unwrap();
-            ledger.release(Some(prefixes[0]));
-            ledger.accept(ip(same), now).unwrap();
+            let mut permits: Vec<_> = (0..16).map(|_| ledger.accept(ip(one), now).unwrap()).collect();
+            assert_eq!(ledger.accept(ip(same), now).err(), Some(AdmissionError::PrefixFull));
+            let _other = ledger.accept(ip(other), now).unwrap();
+            permits.pop();
+            let _same = ledger.accept(ip(same), now).unwrap();
             assert_eq!(ledger.counts(), (17, 0));
         }
     }
@@ -166,34 +114,31 @@ mod tests {
     #[test]
     fn there_are_256_places_in_all() {
         let (mut ledger, mut now) = (Ledger::default(), clock::now());
+        let mut permits = vec![];
         for i in 0..=255 {
             now += PAUSE;
-            ledger.accept(ip(&format!("192.0.2.{i}")), now).unwrap();
+            permits.push(ledger.accept(ip(&format!("192.0.2.{i}")), now).unwrap());
         }
         now += PAUSE;
-        assert_eq!(ledger.accept(ip("198.51.100.1"), now), Err(AdmissionError::Full));
-        ledger.release(Some(Prefix::of(ip("192.0.2.7"))));
+        assert_eq!(ledger.accept(ip("198.51.100.1"), now).err(), Some(AdmissionError::Full));
+        permits.pop();
         ledger.accept(ip("198.51.100.1"), now).unwrap();
     }
 
     #[test]
     fn dialled_ones_have_places_of_their_own() {
-        let mut ledger = Ledger::default();
-        assert!((0..DIALLED_MAX).all(|_| ledger.dial()));
-        assert!(!ledger.dial());
+        let ledger = Ledger::default();
+        let mut permits: Vec<_> = (0..DIALLED_MAX).map(|_| ledger.dial().unwrap()).collect();
+        assert!(ledger.dial().is_none());
         assert_eq!(ledger.counts(), (0, DIALLED_MAX));
-        ledger.release(None);
-        assert!(ledger.dial());
+        permits.pop();
+        assert!(ledger.dial().is_some());
     }
 
     #[test]
     fn only_the_source_that_reconnects_too_fast_is_rejected() {
         let (mut ledger, mut now) = (Ledger::default(), clock::now());
-        let mut come_and_go = |from: &str, now| {
-            let place = ledger.accept(ip(from), now)?;
-            ledger.release(Some(place));
-            Ok(())
-        };
+        let mut come_and_go = |from: &str, now| ledger.accept(ip(from), now).map(drop);
         for _ in 0..PREFIX_BURST {
             come_and_go("192.0.2.1", now).unwrap();
         }
@@ -210,10 +155,7 @@ mod tests {
         let mut accepted = 0;
         for i in 0..20_000_u32 {
             match ledger.accept(IpAddr::V4(i.into()), now) {
-                Ok(prefix) => {
-                    accepted += 1;
-                    ledger.release(Some(prefix));
-                }
+                Ok(_permit) => accepted += 1,
                 Err(refusal) => assert_eq!(refusal, AdmissionError::TooFast),
             }
             assert!(ledger.prefixes.len() <= PREFIXES_MAX);

@@ -16,17 +16,17 @@ use tokio_tungstenite::tungstenite::error::ProtocolError;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Bytes, Error, Message};
 
-use super::admission::Slot;
 use super::limits::{DATAGRAM_LENGTH_MAX, READ_SIZE, SEND_QUEUE_MAX, WRITE_SIZE};
 use super::outbound::Registered;
 use super::upgrade::{self, UpgradeError};
 use super::{CloseReason, Shared, StreamEvent};
+use wire::limiter::Permit;
 
 type Source = SplitStream<WebSocketStream<TcpStream>>;
 type Sink = SplitSink<WebSocketStream<TcpStream>, Message>;
 
 /// Handles a connection that another node has dialled.
-pub(super) async fn accept(shared: Arc<Shared>, slot: Slot, mut stream: TcpStream, remote: SocketAddr) {
+pub(super) async fn accept(shared: Arc<Shared>, permit: Permit, mut stream: TcpStream, remote: SocketAddr) {
     prepare(&stream);
     let answered = timeout(shared.timing.handshake, upgrade::answer(&mut stream));
     let answered = tokio::select! {
@@ -39,7 +39,7 @@ pub(super) async fn accept(shared: Arc<Shared>, slot: Slot, mut stream: TcpStrea
             let opened = StreamEvent::Opened { number: registered.number, remote, dialled: false };
             shared.emit(opened).await;
             let websocket = websocket(stream, rest, Role::Server).await;
-            carry(&shared, slot, registered, websocket).await;
+            carry(&shared, permit, registered, websocket).await;
         }
         Ok(Err(UpgradeError::Refused)) => {
             tracing::debug!(%remote, "a TCP connection did not request a stream")
@@ -52,7 +52,7 @@ pub(super) async fn accept(shared: Arc<Shared>, slot: Slot, mut stream: TcpStrea
 }
 
 /// Dials a connection and handles it.
-pub(super) async fn dial(shared: Arc<Shared>, slot: Slot, registered: Registered, remote: SocketAddr) {
+pub(super) async fn dial(shared: Arc<Shared>, permit: Permit, registered: Registered, remote: SocketAddr) {
     let number = registered.number;
     let stop = registered.stop();
     let connected = tokio::select! {
@@ -64,7 +64,7 @@ pub(super) async fn dial(shared: Arc<Shared>, slot: Slot, registered: Registered
         Ok(Ok((stream, rest))) => {
             shared.emit(StreamEvent::Opened { number, remote, dialled: true }).await;
             let websocket = websocket(stream, rest, Role::Client).await;
-            return carry(&shared, slot, registered, websocket).await;
+            return carry(&shared, permit, registered, websocket).await;
         }
         Ok(Err(UpgradeError::Refused)) => CloseReason::NoNode,
         // The server accepted the connection, but closed it when it received our request.
@@ -72,7 +72,7 @@ pub(super) async fn dial(shared: Arc<Shared>, slot: Slot, registered: Registered
         Ok(Err(UpgradeError::Io(error))) => CloseReason::Os(error.kind()),
         Err(_late) => CloseReason::NoAnswer,
     };
-    drop((registered, slot));
+    drop((registered, permit));
     shared.emit(StreamEvent::Closed { number, reason }).await;
 }
 
@@ -104,7 +104,7 @@ async fn websocket(stream: TcpStream, rest: Vec<u8>, role: Role) -> WebSocketStr
 /// Carries datagrams in both directions until the stream ends.
 async fn carry(
     shared: &Shared,
-    slot: Slot,
+    permit: Permit,
     mut registered: Registered,
     websocket: WebSocketStream<TcpStream>,
 ) {
@@ -116,7 +116,7 @@ async fn carry(
         () = stop.notified() => return,
         () = shared.events.closed() => return,
     };
-    drop((registered, slot));
+    drop((registered, permit));
     tracing::debug!(number, %reason, "a stream was closed");
     shared.emit(StreamEvent::Closed { number, reason }).await;
 }

@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use admission::{Ledger, Slot};
+use admission::Ledger;
 use limits::{EVENTS_MAX, Timing};
 use outbound::Outbound;
 
@@ -150,10 +150,10 @@ impl Streams {
     /// wait in its queue. Returns `None` if there are [`DIALLED_MAX`] dialled streams already.
     #[must_use]
     pub fn dial(&self, remote: SocketAddr) -> Option<u32> {
-        let slot = Slot::dialled(&self.shared)?;
+        let permit = self.shared.ledger().dial()?;
         let stream = self.shared.outbound.register();
         let number = stream.number;
-        tokio::spawn(connection::dial(Arc::clone(&self.shared), slot, stream, remote));
+        tokio::spawn(connection::dial(Arc::clone(&self.shared), permit, stream, remote));
         Some(number)
     }
 

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use tokio::net::TcpListener;
 
 use super::Shared;
-use super::admission::Slot;
 use super::connection;
 use super::limits::{ACCEPT_PAUSE, BACKLOG};
 use platform::clock;
@@ -70,9 +69,10 @@ impl StreamServer {
             match self.listener.accept().await {
                 Ok((stream, remote)) => {
                     let remote = SocketAddr::new(remote.ip().to_canonical(), remote.port());
-                    match Slot::accepted(&shared, remote.ip(), clock::now()) {
-                        Ok(slot) => {
-                            tokio::spawn(connection::accept(Arc::clone(&shared), slot, stream, remote));
+                    let admitted = shared.ledger().accept(remote.ip(), clock::now());
+                    match admitted {
+                        Ok(permit) => {
+                            tokio::spawn(connection::accept(Arc::clone(&shared), permit, stream, remote));
                         }
                         Err(refusal) => tracing::debug!(%remote, ?refusal, "a stream was refused"),
                     }

@@ -35,14 +35,14 @@ use wire::icmp::Unreachable;
 use wire::offload::OFFLOAD_LENGTH;
 
 use crate::guests::{Guests, Scratch};
-use crate::reach::stun::Budget;
+use crate::reach::stun;
 use crate::stream::StreamSender;
 use pacing::{Load, PAUSE, Priority};
-use platform::clock;
 use platform::device::{Device, Offloads};
 use platform::poll::{Poll, Ready, Wake};
 use platform::udp::{Lane as FurtherLane, ReceiveBuffers, SEGMENT_BATCHES_MAX, Udp};
 use vwire_devices::Devices;
+use wire::limiter::PrefixLimiter;
 
 pub(crate) use pool::{WorkerPool, count};
 
@@ -102,9 +102,9 @@ pub(crate) struct Shared {
     /// The devices of wires.
     pub(crate) devices: Arc<Devices>,
     /// Limits how many STUN requests we answer.
-    pub(crate) stun_budget: Mutex<Budget>,
+    pub(crate) stun_budget: Mutex<PrefixLimiter>,
     /// Limits the ICMP errors for other machines behind this one (RFC 4443 section 2.4 f).
-    pub(crate) report_budget: Mutex<Budget>,
+    pub(crate) report_budget: Mutex<PrefixLimiter>,
     to_worker: mpsc::SyncSender<ToWorker>,
     /// One for each worker, by its number.
     pub(crate) wakes: Box<[Wake]>,
@@ -133,8 +133,8 @@ impl Shared {
             devices: Arc::new(Devices::new(count(settings.interface.workers).get())?),
             asks_stun: !settings.stun.servers.is_empty(),
             is_realtime: settings.interface.realtime,
-            stun_budget: Mutex::new(Budget::new(clock::now())),
-            report_budget: Mutex::new(Budget::new(clock::now())),
+            stun_budget: Mutex::new(stun::budget()),
+            report_budget: Mutex::new(stun::budget()),
             wakes: (0..count(settings.interface.workers).get())
                 .map(|_| Wake::new())
                 .collect::<io::Result<_>>()?,

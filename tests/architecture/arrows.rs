@@ -51,7 +51,7 @@ pub(crate) const CRATES: &[Crate] = &[
         &["hopmesh-config", "hopmesh-overlay", "hopmesh-policy", "hopmesh-registry", "hopmesh-wire"],
     ),
     above("hopmesh-api", "api", &["hopmesh-platform"]),
-    above("hopmesh-sdk", "api/sdk", &["hopmesh-api", "hopmesh-platform"]),
+    above("hopmesh-sdk", "api/sdk", &["hopmesh-api", "hopmesh-platform", "hopmesh-wire"]),
     below("hopmesh-hub-engine", "addons/hub/engine", &[]),
     below("hopmesh-hub-broker", "addons/hub/broker", &["hopmesh-hub-engine"]),
     below("hopmesh-hub-switch", "addons/hub/switch", &["hopmesh-hub-engine"]),
@@ -77,7 +77,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "hopmesh-wire",
         ],
     ),
-    above("hopmesh-platform", "platform", &["hopmesh-overlay", "hopmesh-wire"]),
+    above("hopmesh-platform", "platform", &["hopmesh-wire"]),
     above("hopmesh-daemon", "daemon", &["hopmesh"]),
     above(
         "hopmesh-cli",
@@ -135,7 +135,7 @@ pub(crate) const CRATES: &[Crate] = &[
         &["hopmesh-api", "hopmesh-sdk", "hopmesh-nsm-helper", "hopmesh-work-model", "hopmesh-work-runtime"],
     ),
     below("hopmesh-work-sim", "addons/work/sim", &["hopmesh-work-placement"]),
-    below("hopmesh-share-dht", "addons/share/dht", &[]),
+    below("hopmesh-share-dht", "addons/share/dht", &["hopmesh-wire"]),
     above("hopmesh-share-https", "addons/share/https", &["hopmesh-sdk"]),
     above(
         "hopmesh-share",

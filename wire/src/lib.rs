@@ -1,8 +1,11 @@
 //! The wire format: ids, credentials, invites, datagrams, control messages, records and inner packets.
 //!
 //! All other crates use these types. Input from the network is parsed here, once; other crates never handle raw bytes.
-//! This crate must not use time, randomness or state. `PROTOCOL.md`, included below, describes the same format for
-//! other implementations.
+//! The formats must not use time, randomness or state. `PROTOCOL.md`, included below, describes them for other
+//! implementations.
+//!
+//! As the one crate that all others can use, it also has [`limiter`] and [`SplitMix64`]. Their callers own the state, and
+//! pass in the time and the seed.
 //!
 #![doc = include_str!("../PROTOCOL.md")]
 
@@ -22,6 +25,7 @@ pub mod handshake;
 pub mod icmp;
 mod id;
 pub mod invite;
+pub mod limiter;
 mod line;
 pub mod mac;
 pub mod mss;

@@ -8,9 +8,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
 use anyhow::Result;
-use sdk::Records;
+use sdk::{BlockSize, Rate, Records, TokenBucket};
 
-use crate::address::prefix;
 use crate::agent::Agent;
 use crate::limits::{
     COOKIE_PERIOD_S, REGISTRATION_TTL, REGISTRATIONS_MAX, RELAY_RATE, RELAY_RATE_SOURCE, RELAY_RATE_TOTAL,
@@ -34,20 +33,14 @@ struct Gateway {
     keys: BTreeMap<RendezvousId, BTreeSet<[u8; 32]>>,
     owners: BTreeMap<RendezvousId, Owner>,
     /// The budgets of the owners' address prefixes.
-    sources: BTreeMap<IpAddr, Budget>,
-    budget: Budget,
+    sources: BTreeMap<IpAddr, TokenBucket>,
+    budget: TokenBucket,
 }
 
 struct Owner {
     address: SocketAddr,
     renewed: Instant,
-    budget: Budget,
-}
-
-/// A token bucket that holds the bytes of one second.
-struct Budget {
-    spent: f64,
-    updated: Instant,
+    budget: TokenBucket,
 }
 
 /// Serves as a gateway while this machine has a public address, unless that is switched off.
@@ -87,7 +80,7 @@ impl Gateway {
             keys,
             owners,
             sources,
-            budget: Budget::new(now),
+            budget: TokenBucket::default(),
         }
     }
 
@@ -140,8 +133,8 @@ impl Gateway {
             return None;
         }
         self.owners.retain(|_, owner| now < owner.renewed + REGISTRATION_TTL);
-        self.sources.retain(|_, budget| now < budget.updated + REGISTRATION_TTL);
-        let budget = self.owners.remove(&message.id).map_or(Budget::new(now), |owner| owner.budget);
+        self.sources.retain(|_, budget| !budget.is_full(now));
+        let budget = self.owners.remove(&message.id).map(|owner| owner.budget).unwrap_or_default();
         (self.owners.len() < REGISTRATIONS_MAX).then(|| {
             self.owners.insert(message.id, Owner { address: from, renewed: now, budget });
         })
@@ -162,10 +155,14 @@ impl Gateway {
             return None;
         }
         let datagram = Message { kind: Kind::Deliver, ..message }.encode(payload);
-        let source = self.sources.entry(prefix(owner.address.ip())).or_insert(Budget::new(now));
-        let is_allowed = owner.budget.spend(datagram.len(), RELAY_RATE, now)
-            && source.spend(datagram.len(), RELAY_RATE_SOURCE, now)
-            && self.budget.spend(datagram.len(), RELAY_RATE_TOTAL, now);
+        let source = self.sources.entry(BlockSize::SUBSCRIBER.block_of(owner.address.ip())).or_default();
+        // Each bucket holds the bytes of one second.
+        let take = |bucket: &mut TokenBucket, rate| {
+            bucket.take(Rate::per_second(rate, rate), datagram.len() as u64, now)
+        };
+        let is_allowed = take(&mut owner.budget, RELAY_RATE)
+            && take(source, RELAY_RATE_SOURCE)
+            && take(&mut self.budget, RELAY_RATE_TOTAL);
         is_allowed.then_some((if from == visitor { owner.address } else { visitor }, datagram))
     }
 
@@ -178,20 +175,6 @@ impl Gateway {
         let period = ((now - self.started).as_secs() / COOKIE_PERIOD_S).saturating_sub(age);
         let input = Message { address, ..Message::new(Kind::Cookie, id, period) };
         u64::from_be_bytes(derive(&self.secret, &input.encode(&[])))
-    }
-}
-
-impl Budget {
-    fn new(now: Instant) -> Self {
-        Self { spent: 0.0, updated: now }
-    }
-
-    fn spend(&mut self, bytes: usize, rate: f64, now: Instant) -> bool {
-        let spent = (self.spent - (now - self.updated).as_secs_f64() * rate).max(0.0) + bytes as f64;
-        if spent <= rate {
-            *self = Self { spent, updated: now };
-        }
-        spent <= rate
     }
 }
 

@@ -112,11 +112,11 @@ pub(crate) const REGISTRATIONS_MAX: usize = 1024;
 /// A cookie is valid for one or two periods of this many seconds. After that, a visitor that has left gets no traffic.
 pub(crate) const COOKIE_PERIOD_S: u64 = 15;
 /// Bytes per second that a gateway relays for one registration: 40 Mbit/s, the uplink of a home.
-pub(crate) const RELAY_RATE: f64 = 5e6;
+pub(crate) const RELAY_RATE: u64 = 5_000_000;
 /// The same for all registrations from one subscriber, so that one member leaves room for others.
-pub(crate) const RELAY_RATE_SOURCE: f64 = 2.0 * RELAY_RATE;
+pub(crate) const RELAY_RATE_SOURCE: u64 = 2 * RELAY_RATE;
 /// Bytes per second that a gateway relays in total.
-pub(crate) const RELAY_RATE_TOTAL: f64 = 4.0 * RELAY_RATE;
+pub(crate) const RELAY_RATE_TOTAL: u64 = 4 * RELAY_RATE;
 
 // Connections.
 

@@ -4,7 +4,6 @@ use std::net::{IpAddr, SocketAddr};
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 
-use crate::address::is_public;
 use crate::limits::{ADDRESSES_MAX, PORT};
 use crate::link::derive;
 use crate::message::take;
@@ -35,7 +34,7 @@ impl Location {
     pub(crate) fn restrict(&mut self) {
         self.port = PORT;
         for addresses in [&mut self.direct, &mut self.reflexive, &mut self.gateways, &mut self.nodes] {
-            addresses.retain(|address| is_public(address.ip()));
+            addresses.retain(|address| sdk::is_internet(address.ip()));
         }
     }
 

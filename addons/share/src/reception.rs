@@ -5,13 +5,12 @@ use std::rc::Rc;
 
 use anyhow::{Context, Result};
 use quinn::{Connection, Incoming};
-use sdk::{Permit, Quota};
+use sdk::{BlockSize, Permit, Quota};
 use tokio::io::AsyncReadExt;
 use tokio::net::UdpSocket;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::{sleep, timeout};
 
-use crate::address::prefix;
 use crate::agent::Agent;
 use crate::limits::{
     HANDSHAKE_TIMEOUT, HANDSHAKES_MAX, PAYLOAD_BYTES_MAX, PING_INTERVAL, RELAYED_HANDSHAKES_MAX,
@@ -47,7 +46,10 @@ pub(crate) async fn run(agent: &Rc<Agent>) -> Result<()> {
         let (path, socket) = (incoming.remote_address(), &agent.network.socket);
         let (from, gateway) = (socket.visitor(path).ip(), socket.gateway(path));
         let handshakes = if is_alias(path) { &relayed } else { &direct };
-        match sources.acquire((gateway, prefix(from))).zip(handshakes.acquire(gateway)) {
+        match sources
+            .acquire((gateway, BlockSize::SUBSCRIBER.block_of(from)))
+            .zip(handshakes.acquire(gateway))
+        {
             Some((source, handshake)) => {
                 drop(spawn_local(serve(agent.clone(), incoming, from, source, handshake)))
             }

@@ -6,12 +6,12 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use sdk::unix_time;
+use sdk::{BlockSize, unix_time};
 use share_dht::{Event, Item};
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
 
-use crate::address::{may_refer, prefix};
+use crate::address::may_refer;
 use crate::agent::Agent;
 use crate::discovery::mailbox;
 use crate::limits::{CHECK_INTERVAL, DHT_RETRY, PUNCH_PAUSES_MS, PUNCHES_MAX, SOURCE_PUNCHES_MAX};
@@ -126,9 +126,15 @@ impl Rendezvous {
     /// Opens our NAT for a visitor now, and sends it a few punches later. Returns whether the NAT is open.
     fn punch(self: &Rc<Self>, origin: Origin, visitor: SocketAddr) -> bool {
         let mut punching = self.punching.borrow_mut();
-        let others = || punching.iter().filter(|(other, _)| *other == origin).map(|(_, to)| prefix(to.ip()));
+        let others = || {
+            punching
+                .iter()
+                .filter(|(other, _)| *other == origin)
+                .map(|(_, to)| BlockSize::SUBSCRIBER.block_of(to.ip()))
+        };
         if others().count() < PUNCHES_MAX
-            && others().filter(|&to| to == prefix(visitor.ip())).count() < SOURCE_PUNCHES_MAX
+            && others().filter(|&to| to == BlockSize::SUBSCRIBER.block_of(visitor.ip())).count()
+                < SOURCE_PUNCHES_MAX
             && punching.insert((origin, visitor))
         {
             // The address is unverified, so the punch does not reveal the ID.

@@ -11,7 +11,6 @@ mod node;
 mod options;
 mod peers;
 mod process;
-mod quota;
 
 pub use listen::{accept, bind, listen_on_mesh};
 pub use node::{Node, Records};
@@ -23,4 +22,5 @@ pub use platform::notify::Notifier;
 pub use platform::paths::{DEFAULT_NETWORK, Paths};
 pub use platform::socket::{Socket, SocketError};
 pub use process::{LocalExecutor, print_line, printable, random, run, serve, unix_time};
-pub use quota::{Permit, Quota};
+pub use wire::address::{BlockSize, NOT_INTERNET, is_internet, is_private};
+pub use wire::limiter::{Permit, Quota, Rate, TokenBucket};

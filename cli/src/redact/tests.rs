@@ -1,24 +1,12 @@
 //! Tests that secrets are masked in every encoding, and that the data that a report needs is kept.
 
 use data_encoding::{BASE32_NOPAD, BASE64, BASE64URL_NOPAD, HEXLOWER, HEXUPPER};
+use wire::SplitMix64;
 
 use super::*;
 
-/// A deterministic random number generator (splitmix64).
-struct Numbers(u64);
-
-impl Numbers {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    fn bytes<const N: usize>(&mut self) -> [u8; N] {
-        std::array::from_fn(|_| self.next().to_le_bytes()[0])
-    }
+fn bytes<const N: usize>(numbers: &mut SplitMix64) -> [u8; N] {
+    std::array::from_fn(|_| numbers.draw().to_le_bytes()[0])
 }
 
 fn redactor() -> Redactor {
@@ -42,12 +30,12 @@ const AROUND: [&str; 10] = [
 
 #[test]
 fn secrets_never_survive() {
-    let mut numbers = Numbers(1);
+    let mut numbers = SplitMix64::new(1);
     for _ in 0..500 {
-        let key: [u8; 32] = numbers.bytes();
-        let half: [u8; 16] = numbers.bytes();
+        let key: [u8; 32] = bytes(&mut numbers);
+        let half: [u8; 16] = bytes(&mut numbers);
         let mut spelt =
-            vec![format!("hopmesh1{}", BASE32_NOPAD.encode(&numbers.bytes::<120>()).to_lowercase())];
+            vec![format!("hopmesh1{}", BASE32_NOPAD.encode(&bytes::<120>(&mut numbers)).to_lowercase())];
         for bytes in [key.as_slice(), &half] {
             spelt.extend([HEXLOWER.encode(bytes), HEXUPPER.encode(bytes)]);
             spelt.extend([BASE64.encode(bytes), BASE64URL_NOPAD.encode(bytes)]);
@@ -68,11 +56,12 @@ fn secrets_never_survive() {
 
 #[test]
 fn public_addresses_never_survive_and_private_ones_do() {
-    let mut numbers = Numbers(2);
+    let mut numbers = SplitMix64::new(2);
     let redactor = redactor();
     for _ in 0..500 {
-        let v4 = std::net::Ipv4Addr::from([203, numbers.bytes::<1>()[0], numbers.bytes::<1>()[0], 77]);
-        let mut octets: [u8; 16] = numbers.bytes();
+        let v4 =
+            std::net::Ipv4Addr::from([203, bytes::<1>(&mut numbers)[0], bytes::<1>(&mut numbers)[0], 77]);
+        let mut octets: [u8; 16] = bytes(&mut numbers);
         octets[..4].copy_from_slice(&[0x20, 0x01, 0x0d, 0xb8]);
         // A run of zeros, which the short form abbreviates.
         octets[6..10].fill(0);

@@ -71,10 +71,10 @@ fn block(sorted: &[u16]) -> Ports {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::punch::Shuffle;
+    use wire::SplitMix64;
 
     fn drawn(first: u16, last: u16, count: usize, seed: u64) -> Vec<u16> {
-        Shuffle::new(seed).ports((first..=last).collect(), count)
+        SplitMix64::new(seed).some_of((first..=last).collect(), count)
     }
 
     #[test]

@@ -299,7 +299,7 @@ fn samples_are_wanted_of_nats_whose_ports_vary_and_tell_sequence_from_block() {
     assert_eq!(f.seen.predicted(f.now), Some(port + 37), "answers overtake each other");
 
     let mut f = Fixture::new();
-    let mut shuffle = crate::punch::Shuffle::new(3);
+    let mut shuffle = wire::SplitMix64::new(3);
     let mut block = || 10_240 + u16::try_from(shuffle.below(512)).unwrap();
     (1..=3).for_each(|number| f.says(member(number), &format!("203.0.113.1:{}", block())));
     assert_eq!(f.seen.wants_samples(f.now), Some(SAMPLES_FEW));

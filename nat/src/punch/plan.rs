@@ -2,7 +2,6 @@
 
 use super::PunchParams;
 use super::probe_sequence::{ProbeSequence, Schedule};
-use super::shuffle::Shuffle;
 use super::side::{Side, targets, targets_beside};
 use super::strategy::{Role, Strategy, is_refused};
 use crate::limits::{
@@ -13,6 +12,7 @@ use crate::limits::{
 use std::net::SocketAddr;
 use std::time::Duration;
 use wire::Ports;
+use wire::SplitMix64;
 
 /// The sockets and probes of one attempt.
 #[derive(Debug)]
@@ -105,7 +105,7 @@ impl PunchPlan {
 
     /// The peer's ports are unpredictable: tries many of them.
     fn try_many(&mut self, params: &PunchParams, aim: SocketAddr, ports: u16) {
-        let tried = Shuffle::new(params.seed).ports(params.theirs.block().collect(), usize::from(ports));
+        let tried = SplitMix64::new(params.seed).some_of(params.theirs.block().collect(), usize::from(ports));
         let schedule = Schedule::Ports(aim.ip(), tried);
         self.sequences.push(ProbeSequence::once(schedule, SPRAY_GAP, Some(params.start)));
         self.lasts = self.lasts.max(SPRAY_GAP * u32::from(ports));
@@ -121,7 +121,7 @@ impl PunchPlan {
             }
         };
         let size = theirs.len();
-        let ports = Shuffle::new(params.seed).ports(theirs, size);
+        let ports = SplitMix64::new(params.seed).some_of(theirs, size);
         let sockets = usize::from(probes).div_ceil(size).min(usize::from(BLOCK_SOCKETS_MAX));
         self.sockets = u16::try_from(sockets).expect("bounded just now");
         let count = usize::from(probes).min(sockets * size);

@@ -1,8 +1,9 @@
 //! The information that each side of a punch sends to the other: its NAT profile and its addresses.
 
 use crate::limits::{PORT_MIN, TARGETS_MAX};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
+use wire::address::is_private;
 use wire::{Candidate, NatProfile, Ports};
 
 /// One side of a punch, as it describes itself in a punch request.
@@ -106,29 +107,11 @@ enum Scope {
 }
 
 fn scope(candidate: &Candidate) -> Scope {
-    scope_of(candidate.socket_address().ip())
-}
-
-/// Whether an address belongs to a private network or to the inside of a carrier-grade NAT.
-#[must_use]
-pub fn is_private(ip: IpAddr) -> bool {
-    scope_of(ip) == Scope::Private
-}
-
-fn scope_of(ip: IpAddr) -> Scope {
-    match ip {
-        IpAddr::V4(ip) if ip.is_private() || ip.is_loopback() || ip.is_link_local() || is_shared(ip) => {
-            Scope::Private
-        }
+    match candidate.socket_address().ip() {
+        ip if is_private(ip) => Scope::Private,
         IpAddr::V4(_) => Scope::PublicV4,
-        IpAddr::V6(ip) if ip.is_unique_local() || ip.is_loopback() => Scope::Private,
         IpAddr::V6(_) => Scope::PublicV6,
     }
-}
-
-/// Whether the address is reserved for carrier-grade NAT (RFC 6598).
-fn is_shared(ip: Ipv4Addr) -> bool {
-    ip.octets()[0] == 100 && ip.octets()[1] & 0xc0 == 64
 }
 
 #[cfg(test)]

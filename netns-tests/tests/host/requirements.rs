@@ -5,7 +5,8 @@ use std::net::UdpSocket;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
-use netns_tests::{DEADLINE, Done, Lab, Machine, OwnEtc, Rng, refused, with_mount};
+use netns_tests::{DEADLINE, Done, Lab, Machine, OwnEtc, refused, with_mount};
+use wire::SplitMix64;
 
 fn under(machine: &Machine, mount: &str, words: &[&str]) -> Done {
     let wrap = with_mount(mount);
@@ -126,7 +127,7 @@ fn damaged(whole: &[u8]) -> Vec<Vec<u8>> {
     let mut zeros = whole.to_vec();
     zeros.fill(0);
     let mut garbage = vec![0; 1000];
-    Rng::new(1).fill(&mut garbage);
+    SplitMix64::new(1).fill(&mut garbage);
     let size = whole.len();
     let mut all = vec![garbage, [whole, b"and more"].concat()];
     if size > 0 {

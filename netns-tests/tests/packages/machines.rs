@@ -5,7 +5,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use netns_tests::package::{HOST, build, install, only_the_user_is_left, snapshot};
-use netns_tests::{Booted, DEADLINE, Lab, Rng, wait_until};
+use netns_tests::{Booted, DEADLINE, Lab, wait_until};
+use wire::SplitMix64;
 
 /// Maximum time until a node has its sessions again after its unit has been started, on a busy machine.
 /// `paths::faults` checks the guaranteed time, with little other load.
@@ -320,7 +321,7 @@ fn it_comes_back(ada: &Booted, bob: &mut Booted) {
 /// its own names.
 fn it_survives_being_killed(ada: &Booted, bob: &Booted) {
     let kills = std::env::var("HOPMESH_KILLS").ok().map_or(KILLS, |kills| kills.parse().expect("a number"));
-    let (before, mut rng, mut slowest) = (id(bob), Rng::new(7), Duration::ZERO);
+    let (before, mut rng, mut slowest) = (id(bob), SplitMix64::new(7), Duration::ZERO);
     for kill in 1..=kills {
         std::thread::sleep(Duration::from_millis(rng.below(LIFE_MAX_MS) as u64));
         // If the unit is waiting for its next start, there is no process to kill.

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
 
-use netns_tests::{Fault, Internet, Lab, LinkConditions, Machine, Rng, Underlay, hashed_transfer};
+use netns_tests::{Fault, Internet, Lab, LinkConditions, Machine, Underlay, hashed_transfer};
 use platform::udp::{TEST, Udp};
+use wire::SplitMix64;
 
 /// Number of datagrams in a batch.
 const TRAIN: usize = 20;
@@ -20,7 +21,7 @@ const LONGEST: usize = 1372;
 /// The content of a datagram: its number, followed by random data with that number as the seed.
 fn content(number: u64, length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
-    Rng::new(number).fill(&mut bytes);
+    SplitMix64::new(number).fill(&mut bytes);
     bytes[..8].copy_from_slice(&number.to_le_bytes());
     bytes
 }
@@ -37,7 +38,7 @@ fn send_segment_batches(from: &Machine, to: &Machine, addresses: &[IpAddr]) -> B
         from.ip(&format!("route replace {address} dev hm-home"));
     }
     let outbox = from.enter(|| Udp::bind(0).expect("sockets"));
-    let mut rng = Rng::new(7);
+    let mut rng = SplitMix64::new(7);
     let mut arrived = BTreeSet::new();
     for segment_batch in 0..TRAINS {
         let inbox = &inboxes[usize::try_from(segment_batch).expect("few") % inboxes.len()];

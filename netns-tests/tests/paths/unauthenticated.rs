@@ -4,9 +4,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use netns_tests::{
-    DEADLINE, Lab, Machine, Rng, Up, captured_udp, drops, peer, ping, receives, rss_kib, stop_ping,
-    wait_until,
+    DEADLINE, Lab, Machine, Up, captured_udp, drops, peer, ping, receives, rss_kib, stop_ping, wait_until,
 };
+use wire::SplitMix64;
 
 /// Maximum growth of memory in KiB, regardless of the input.
 const GROWTH_KIB: u64 = 16 * 1024;
@@ -110,7 +110,7 @@ fn garbage_of_every_length_is_dropped_and_counted() {
     let steady = b.ping_on(founder.v4.into(), 100);
     let mut poured = 0;
     for target in a.underlay() {
-        let mut rng = Rng::new(7);
+        let mut rng = SplitMix64::new(7);
         let rubbish = lengths().flat_map(move |length| {
             let mut plain = vec![0; length];
             rng.fill(&mut plain);
@@ -140,7 +140,7 @@ fn unharmed(node: &Machine, pid: u32, memory_kib: u64) {
 }
 
 /// Variations of a datagram that an eavesdropper can create: complete, extended, truncated, and with flipped bits.
-fn variations(datagram: &[u8], rng: &mut Rng) -> Vec<Vec<u8>> {
+fn variations(datagram: &[u8], rng: &mut SplitMix64) -> Vec<Vec<u8>> {
     let mut all = vec![datagram.to_vec(), [datagram, &[0]].concat()];
     let size = datagram.len();
     all.extend((0..size.min(80)).map(|end| datagram[..end].to_vec()));
@@ -185,7 +185,7 @@ fn replayed_datagrams_are_harmless() {
     let steady = b.ping_on(founder.v4.into(), 100);
     for (node, port) in nodes {
         for target in node.underlay() {
-            let mut rng = Rng::new(11);
+            let mut rng = SplitMix64::new(11);
             let replayed =
                 captured.clone().into_iter().flat_map(move |datagram| variations(&datagram, &mut rng));
             pour(&stranger, SocketAddr::new(target, port), replayed);

@@ -3,7 +3,7 @@
 //! A few per second pass as they are. Beyond that, the worker replies with a challenge, and stores nothing. A solution
 //! proves the sender's address and some work, and gives access to a larger budget, of which each prefix has a share.
 
-use super::{HandshakeLimiter, Verdict, address_of, prefix_of};
+use super::{HandshakeLimiter, Verdict, address_of};
 use crate::drops::DropReason;
 use crate::limits::{
     CHALLENGE_LIFE_S, COOKIE_REPLIES_MAX, LINK_PER_PREFIX, LINK_PER_PROOF, LINK_PER_WIDE_PREFIX,
@@ -11,7 +11,9 @@ use crate::limits::{
 };
 use crate::open::Prefix;
 use nat::Remote;
+use std::net::IpAddr;
 use wire::InviteId;
+use wire::address::BlockSize;
 use wire::datagram::{Enrolment, write_enrolment};
 use wire::mac::{self, Cookie};
 use wire::open::{FIRST_BODY_LENGTH, LINK_ID, is_solution};
@@ -60,10 +62,18 @@ impl HandshakeLimiter {
     }
 
     fn challenge(&self, message: &Enrolment<'_>, remote: Remote, period: u32) -> Cookie {
-        let address = prefix_of(address_of(remote).ip()).to_le_bytes();
+        let address = match BlockSize::HOST.block_of(address_of(remote).ip()) {
+            IpAddr::V4(ip) => u128::from(ip.to_bits()),
+            IpAddr::V6(ip) => ip.to_bits(),
+        };
         mac::mac(
             &self.secrets[0],
-            &[b"challenge", &address, &message.conversation.to_le_bytes(), &period.to_le_bytes()],
+            &[
+                b"challenge",
+                &address.to_le_bytes(),
+                &message.conversation.to_le_bytes(),
+                &period.to_le_bytes(),
+            ],
         )
     }
 }

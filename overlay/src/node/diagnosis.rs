@@ -12,7 +12,7 @@ use super::Node;
 use crate::limits::STREAM_PORT;
 use crate::peer::{ConnectState, Peer, PeerState};
 use nat::{PunchResult, Remote};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use wire::{Candidate, Name, NatProfile, NodeId};
 
@@ -349,12 +349,9 @@ fn udp_address(path: &PathView) -> Option<SocketAddr> {
     }
 }
 
-/// Whether the address is in 2000::/3, the part of IPv6 that is routed between networks.
 fn is_global_ipv6(candidate: &Candidate) -> bool {
-    match candidate.socket_address().ip() {
-        IpAddr::V6(ip) => ip.segments()[0] >> 13 == 1,
-        IpAddr::V4(_) => false,
-    }
+    let ip = candidate.socket_address().ip();
+    ip.is_ipv6() && wire::address::is_internet(ip)
 }
 
 #[cfg(test)]

@@ -52,7 +52,6 @@ pub use discovery::{AddressRecordSource, Carriers, DhtEvent, DhtRequest, DhtStat
 pub(super) use output::PeeringOutput;
 pub(crate) use punching::Punching;
 pub(super) use reachability::Reachability;
-pub use reachability::is_private;
 pub use relay::HopParams;
 pub use stream::DialStreams;
 
@@ -122,7 +121,7 @@ impl Peering {
             punch_sockets: PunchSockets::default(),
             dialling: Dialling::new(params.streams, now),
             mtu: InterfaceMtu::new(params.mtu_max),
-            discovery: Discovery::new(&params.network.secrets, now),
+            discovery: Discovery::new(&params.network.secrets),
             connections: ConnectionManager::new(now),
             pings: Pings::default(),
             sent: TrafficStats::default(),

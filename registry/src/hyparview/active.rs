@@ -1,11 +1,10 @@
 //! The active view: the neighbours of a node. Neighbours that have not confirmed the link for some time are asked to.
 
 use crate::limits::{ACTIVE_MAX, ANSWER_TIMEOUT, ANSWER_TRIES, CONFIRM_INTERVAL};
-use crate::random::Random;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Instant;
-use wire::NodeId;
+use wire::{NodeId, SplitMix64};
 
 /// A link to a neighbour.
 #[derive(Debug, Clone, Copy)]
@@ -57,7 +56,7 @@ impl Active {
     }
 
     /// The view must not be full.
-    pub(super) fn insert(&mut self, node: NodeId, age: u8, random: &mut Random, now: Instant) {
+    pub(super) fn insert(&mut self, node: NodeId, age: u8, random: &mut SplitMix64, now: Instant) {
         debug_assert!(!self.is_full(), "somebody is displaced first");
         let deadline = now + random.jitter(CONFIRM_INTERVAL);
         self.0.insert(node, Link { since: now, age, questions: 0, deadline });
@@ -69,13 +68,13 @@ impl Active {
 
     /// Chooses the neighbour to drop: the younger of two random links. The oldest link is never dropped, so a node
     /// cannot be isolated by repeated requests. Dropping always the youngest would make old nodes form a closed group.
-    pub(super) fn displaced(&self, random: &mut Random) -> Option<NodeId> {
+    pub(super) fn displaced(&self, random: &mut SplitMix64) -> Option<NodeId> {
         let drawn = random.some_of(self.0.iter().collect(), 2);
         drawn.into_iter().max_by_key(|(node, link)| (link.since, Reverse(**node))).map(|(node, _)| *node)
     }
 
     /// A neighbour has confirmed the link. Returns whether a request was pending.
-    pub(super) fn confirm(&mut self, node: &NodeId, random: &mut Random, now: Instant) -> bool {
+    pub(super) fn confirm(&mut self, node: &NodeId, random: &mut SplitMix64, now: Instant) -> bool {
         let Some(link) = self.0.get_mut(node) else { return false };
         let was_asked = link.questions > 0;
         link.questions = 0;

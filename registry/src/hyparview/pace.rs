@@ -1,11 +1,11 @@
-//! Intervals of our own attempts, and limits for actions that other nodes trigger.
+//! Intervals of our own attempts.
 
 use crate::limits::{
-    JOIN_INTERVAL, JOINS_AT_ONCE, MIX_INTERVAL, MIX_INTERVAL_FACTOR, MIX_INTERVAL_MIN, MIX_RECALL_TIME,
-    PROMOTION_PAUSE, PROMOTION_PAUSE_FEW, PROMOTION_PAUSE_MAX, START_DELAY,
+    MIX_INTERVAL, MIX_INTERVAL_FACTOR, MIX_INTERVAL_MIN, MIX_RECALL_TIME, PROMOTION_PAUSE,
+    PROMOTION_PAUSE_FEW, PROMOTION_PAUSE_MAX, START_DELAY,
 };
-use crate::random::Random;
 use std::time::{Duration, Instant};
+use wire::SplitMix64;
 
 /// The schedule of searches for new neighbours.
 #[derive(Debug)]
@@ -30,13 +30,13 @@ impl Search {
     }
 
     /// There is a reason to search, but no hurry.
-    pub(super) fn take_time(&mut self, random: &mut Random, now: Instant) {
+    pub(super) fn take_time(&mut self, random: &mut SplitMix64, now: Instant) {
         self.pause = PROMOTION_PAUSE_MAX;
         self.next = self.next.max(now + random.jitter(self.pause));
     }
 
     /// No neighbour was found. Several rejections at the same time count as one.
-    pub(super) fn slow_down(&mut self, has_few: bool, random: &mut Random, now: Instant) {
+    pub(super) fn slow_down(&mut self, has_few: bool, random: &mut SplitMix64, now: Instant) {
         if self.next <= now {
             self.next = now + random.jitter(self.pause);
             let longest = if has_few { PROMOTION_PAUSE_FEW } else { PROMOTION_PAUSE_MAX };
@@ -63,7 +63,7 @@ pub(super) enum Mix {
 }
 
 impl Mixing {
-    pub(super) fn new(random: &mut Random, now: Instant) -> Self {
+    pub(super) fn new(random: &mut SplitMix64, now: Instant) -> Self {
         let interval = MIX_INTERVAL_MIN;
         Self { next: now + random.jitter(interval), interval, is_recalling: false }
     }
@@ -72,7 +72,7 @@ impl Mixing {
         self.next
     }
 
-    pub(super) fn due(&mut self, random: &mut Random, now: Instant) -> Option<Mix> {
+    pub(super) fn due(&mut self, random: &mut SplitMix64, now: Instant) -> Option<Mix> {
         if self.next > now {
             return None;
         }
@@ -85,35 +85,12 @@ impl Mixing {
     }
 
     /// A candidate is available. Returns whether it should be asked now.
-    pub(super) fn take(&mut self, random: &mut Random, now: Instant) -> bool {
+    pub(super) fn take(&mut self, random: &mut SplitMix64, now: Instant) -> bool {
         let is_time = std::mem::take(&mut self.is_recalling);
         if is_time {
             self.interval = (self.interval * MIX_INTERVAL_FACTOR).min(MIX_INTERVAL);
             self.next = now + random.jitter(self.interval);
         }
         is_time
-    }
-}
-
-/// Rate limit for announcing joins: a burst, and then one per interval.
-#[derive(Debug)]
-pub(super) struct Announcements {
-    /// When a full burst is available again.
-    full_at: Instant,
-}
-
-impl Announcements {
-    pub(super) fn new(now: Instant) -> Self {
-        Self { full_at: now }
-    }
-
-    /// Takes one announcement from the limit. Returns whether it may be sent.
-    pub(super) fn take(&mut self, now: Instant) -> bool {
-        let full_at = self.full_at.max(now) + JOIN_INTERVAL;
-        let may = full_at <= now + JOIN_INTERVAL * JOINS_AT_ONCE;
-        if may {
-            self.full_at = full_at;
-        }
-        may
     }
 }

@@ -1,10 +1,9 @@
 //! The passive view: known members that are not neighbours, and candidates to replace them.
 
 use crate::limits::{DISPLACEMENT_DRAWS, PASSIVE_MAX, PER_SOURCE_MAX};
-use crate::random::Random;
 use std::cmp::Reverse;
 use std::time::Instant;
-use wire::NodeId;
+use wire::{NodeId, SplitMix64};
 
 /// A known member.
 #[derive(Debug, Clone, Copy)]
@@ -76,7 +75,7 @@ impl Passive {
 
     /// Adds a member from another source. If the view is full, the member may replace another such entry, with equal
     /// probability for all.
-    pub(super) fn insert_known(&mut self, node: NodeId, random: &mut Random) {
+    pub(super) fn insert_known(&mut self, node: NodeId, random: &mut SplitMix64) {
         if self.position(&node).is_some() {
             return;
         }
@@ -94,7 +93,7 @@ impl Passive {
     /// Adds a member that we have met or that a neighbour reported. A source with too many entries replaces one of its
     /// own. Otherwise, a full view drops a member that was `given` to the other side in the exchange, or else a
     /// low-ranking one.
-    pub(super) fn insert(&mut self, entry: Entry, given: &[NodeId], random: &mut Random) {
+    pub(super) fn insert(&mut self, entry: Entry, given: &[NodeId], random: &mut SplitMix64) {
         if let Some(at) = self.position(&entry.node) {
             let held = &mut self.entries[at];
             held.age = held.age.max(entry.age);
@@ -116,13 +115,13 @@ impl Passive {
         }
     }
 
-    fn one_where(&self, is_meant: impl Fn(&Entry) -> bool, random: &mut Random) -> Option<usize> {
+    fn one_where(&self, is_meant: impl Fn(&Entry) -> bool, random: &mut SplitMix64) -> Option<usize> {
         let meant: Vec<usize> = (0..self.len()).filter(|at| is_meant(&self.entries[*at])).collect();
         random.one_of(&meant)
     }
 
     /// The lowest-ranking of some random entries. Members that we met long ago are rarely dropped.
-    fn least_worthy(&self, random: &mut Random) -> Option<usize> {
+    fn least_worthy(&self, random: &mut SplitMix64) -> Option<usize> {
         let drawn = random.some_of((0..self.len()).collect(), DISPLACEMENT_DRAWS);
         drawn.into_iter().min_by_key(|at| self.entries[*at].worth())
     }
@@ -131,7 +130,7 @@ impl Passive {
     pub(super) fn candidate(
         &self,
         excluded: impl Fn(&NodeId) -> bool,
-        random: &mut Random,
+        random: &mut SplitMix64,
     ) -> Option<NodeId> {
         let free = self.entries.iter().filter(|entry| !excluded(&entry.node)).collect();
         random.some_of(free, 2).into_iter().max_by_key(|entry| entry.worth()).map(|entry| entry.node)

@@ -6,14 +6,14 @@ use super::HyParView;
 use super::attempts::Purpose;
 use super::passive::Entry;
 use crate::limits::{
-    SAMPLE_ACTIVE, SAMPLE_PASSIVE, SHUFFLE_INTERVAL, SHUFFLE_INTERVAL_MIN, TRAILS_MAX, WALK_TTL,
-    WALK_TTL_PASSIVE,
+    JOIN_INTERVAL, JOINS_AT_ONCE, SAMPLE_ACTIVE, SAMPLE_PASSIVE, SHUFFLE_INTERVAL, SHUFFLE_INTERVAL_MIN,
+    TRAILS_MAX, WALK_TTL, WALK_TTL_PASSIVE,
 };
-use crate::random::Random;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
-use wire::NodeId;
+use wire::limiter::Rate;
 use wire::view::{SAMPLE_MAX, Sampled, ViewMessage};
+use wire::{NodeId, SplitMix64};
 
 /// The state of sample exchanges.
 #[derive(Debug)]
@@ -35,18 +35,18 @@ struct Trail {
 }
 
 impl Shuffles {
-    pub(super) fn new(random: &mut Random, now: Instant) -> Self {
+    pub(super) fn new(random: &mut SplitMix64, now: Instant) -> Self {
         let interval = SHUFFLE_INTERVAL_MIN;
         Self { next: now + random.jitter(interval), interval, given: None, trails: VecDeque::new() }
     }
 
     /// The views have changed considerably, so exchange samples soon.
-    pub(super) fn hasten(&mut self, random: &mut Random, now: Instant) {
+    pub(super) fn hasten(&mut self, random: &mut SplitMix64, now: Instant) {
         self.interval = SHUFFLE_INTERVAL_MIN;
         self.next = self.next.min(now + random.jitter(self.interval));
     }
 
-    fn wait(&mut self, random: &mut Random, now: Instant) {
+    fn wait(&mut self, random: &mut SplitMix64, now: Instant) {
         self.next = now + random.jitter(self.interval);
         self.interval = (self.interval * 2).min(SHUFFLE_INTERVAL);
     }
@@ -69,7 +69,7 @@ impl Shuffles {
 impl HyParView {
     /// Announces a new node to all neighbours.
     pub(super) fn forward_join(&mut self, node: NodeId, now: Instant) {
-        if !self.announcements.take(now) {
+        if !self.announcements.take(Rate::every(JOIN_INTERVAL, JOINS_AT_ONCE), 1, now) {
             return;
         }
         let others: Vec<NodeId> = self.active.nodes().filter(|other| *other != node).collect();

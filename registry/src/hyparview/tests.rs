@@ -392,7 +392,7 @@ fn an_answer_to_a_shuffle_goes_back_the_way_it_came() {
 fn no_message_makes_more_than_a_few_others_or_state_grow() {
     let now = beginning();
     let mut views = with_neighbours(5, 1, now);
-    let mut random = Random::new(3);
+    let mut random = SplitMix64::new(3);
     let mut any = |count: usize| node(random.below(count) as u16);
     for round in 0..20_000 {
         let (from, about) = (any(40), any(3000));

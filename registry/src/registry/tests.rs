@@ -3,33 +3,18 @@ use super::*;
 use crate::Difference;
 use crate::limits::{DIGESTS_ANSWERS_MAX, NEWER_RECORDS_MAX};
 use ed25519_dalek::SigningKey;
+use wire::SplitMix64;
 use wire::control::{DIGESTS_MAX, HAVE_ENTRIES_MAX, Message, RangeDigest, WANT_KEYS_MAX};
 use wire::datagram::{OVERHEAD, SLOW_LENGTH_MAX};
 use wire::record::Body;
 
 const NEWEST: Revision = Revision::CURRENT;
 
-/// SplitMix64, the only source of randomness in these tests.
-struct Rng(u64);
-
-impl Rng {
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) as usize % bound
-    }
-
-    fn shuffle<T>(&mut self, items: &mut [T]) {
-        (1..items.len()).rev().for_each(|i| items.swap(i, self.below(i + 1)));
-    }
-
-    fn some_of(&mut self, pool: &[Record]) -> Vec<Record> {
-        let mut some: Vec<Record> = pool.iter().filter(|_| self.below(3) != 0).cloned().collect();
-        self.shuffle(&mut some);
-        some
-    }
+/// About two thirds of the records, in random order.
+fn some_of(rng: &mut SplitMix64, pool: &[Record]) -> Vec<Record> {
+    let mut some: Vec<Record> = pool.iter().filter(|_| rng.below(3) != 0).cloned().collect();
+    rng.shuffle(&mut some);
+    some
 }
 
 fn record(kind: Kind, owner: u8, name: &str, sequence: u64, payload: &[u8]) -> Record {
@@ -48,7 +33,7 @@ fn record(kind: Kind, owner: u8, name: &str, sequence: u64, payload: &[u8]) -> R
 }
 
 /// Records of a few owners with many names and versions. If `twice`, some sequences are used twice.
-fn pool(rng: &mut Rng, twice: bool) -> Vec<Record> {
+fn pool(rng: &mut SplitMix64, twice: bool) -> Vec<Record> {
     let mut pool = Vec::new();
     for owner in 1..=4 {
         for kind in [Kind::Member, Kind::Revocation] {
@@ -194,13 +179,13 @@ fn the_highest_version_of_a_key_stays() {
 #[test]
 fn any_order_of_arrival_gives_the_same_set_and_digest() {
     for seed in 0..200 {
-        let mut rng = Rng(seed);
+        let mut rng = SplitMix64::new(seed);
         let mut records = pool(&mut rng, true);
         for quota in [quota, tight] {
             let expected = expected(quota, &records);
             for _ in 0..4 {
                 rng.shuffle(&mut records);
-                let again = rng.some_of(&records);
+                let again = some_of(&mut rng, &records);
                 let registry = filled(quota, records.iter().cloned().chain(again));
                 assert_eq!(set(&registry), expected, "seed {seed}");
                 let digest = expected.iter().fold(0, |digest, record| digest ^ record.version_hash());
@@ -213,11 +198,11 @@ fn any_order_of_arrival_gives_the_same_set_and_digest() {
 #[test]
 fn two_registries_converge_by_exchanging_summaries() {
     for seed in 0..200 {
-        let mut rng = Rng(seed);
+        let mut rng = SplitMix64::new(seed);
         let records = pool(&mut rng, false);
         for quota in [quota, tight] {
-            let mine = rng.some_of(&records);
-            let theirs = rng.some_of(&records);
+            let mine = some_of(&mut rng, &records);
+            let theirs = some_of(&mut rng, &records);
             let all = expected(quota, &[mine.clone(), theirs.clone()].concat());
             let (rounds, both) = rounds(filled(quota, mine), filled(quota, theirs));
             assert!(rounds <= 4, "seed {seed}");
@@ -230,8 +215,8 @@ fn two_registries_converge_by_exchanging_summaries() {
 fn large_registries_converge_whatever_each_has_missed() {
     let records = crowd(3000);
     for seed in 0..3 {
-        let mut rng = Rng(seed);
-        let (mine, theirs) = (rng.some_of(&records), rng.some_of(&records));
+        let mut rng = SplitMix64::new(seed);
+        let (mine, theirs) = (some_of(&mut rng, &records), some_of(&mut rng, &records));
         let all = expected(many, &[mine.clone(), theirs.clone()].concat());
         let (rounds, both) = rounds(filled(many, mine), filled(many, theirs));
         assert_eq!(set(&both), all, "seed {seed}");

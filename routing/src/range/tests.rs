@@ -1,7 +1,6 @@
 //! These tests check the rules over many seeds instead of comparing with one expected choice.
 
 use super::*;
-use crate::testing::Random;
 use std::collections::BTreeSet;
 
 fn nets(texts: &[&str]) -> Vec<IpNet> {
@@ -62,12 +61,12 @@ fn popular_ranges_are_the_last_resort() {
 
 #[test]
 fn no_choice_overlaps_a_route_or_100_64() {
-    let mut random = Random::new(21);
+    let mut random = SplitMix64::new(21);
     let carrier = net("100.64.0.0/10");
     for seed in 0..300 {
         let routes: Vec<IpNet> = (0..random.below(300))
             .map(|_| {
-                let block = [[10, 0], [172, 16], [192, 168]][random.below(3) as usize];
+                let block = [[10, 0], [172, 16], [192, 168]][random.below(3)];
                 let address =
                     Ipv4Addr::new(block[0], block[1] + random.below(16) as u8, random.below(256) as u8, 7);
                 Ipv4Net::new(address, 9 + random.below(24) as u8).unwrap().into()

@@ -112,7 +112,7 @@ fn begin(way: DhtWay, joiner: &mut Joiner, udp: &Udp) -> Running {
         Some(fresh) => (FRESH, fresh.port()),
         None => (SocketId::MAIN, udp.port()),
     };
-    let public = way.local.iter().filter(|ip| !overlay::is_private(**ip));
+    let public = way.local.iter().filter(|ip| !wire::address::is_private(**ip));
     let local = public.filter_map(|ip| Candidate::new((*ip, port).into())).collect();
     joiner.handle_rendezvous(RendezvousParams { socket, local, unix_s: clock::unix_s() }, clock::now());
     Running { dht: Dht::start(way.settings), fresh }

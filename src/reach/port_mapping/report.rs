@@ -91,15 +91,10 @@ impl fmt::Display for Report {
     }
 }
 
-/// Whether an address is public (RFC 6890). The blocks for documentation count as public, because test networks use
-/// them.
+/// Whether a router's external address is a public IPv4 address.
 pub(super) fn is_public(ip: IpAddr) -> bool {
-    let IpAddr::V4(ip) = ip.to_canonical() else { return false };
-    let [a, b, ..] = ip.octets();
-    let shared = a == 100 && b & 0xc0 == 64;
-    // 0/8 is "this network", 192.0.0/24 is for protocols, 198.18/15 for benchmarks, 240/4 reserved.
-    let special = a == 0 || ip.octets().starts_with(&[192, 0, 0]) || (a == 198 && b & 0xfe == 18) || a >= 240;
-    !(ip.is_private() || ip.is_loopback() || ip.is_link_local() || ip.is_multicast() || shared || special)
+    let ip = ip.to_canonical();
+    ip.is_ipv4() && wire::address::is_internet(ip)
 }
 
 /// Whether an address can be an external address at all.

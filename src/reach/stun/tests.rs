@@ -28,7 +28,7 @@ fn padded(datagram: &[u8]) -> Vec<u8> {
 
 fn asked(datagram: &[u8], from: &str) -> Option<Vec<u8>> {
     let now = Instant::now();
-    answer(datagram, from.parse().unwrap(), &mut Budget::new(now), now)
+    answer(datagram, from.parse().unwrap(), &mut budget(), now)
 }
 
 #[test]
@@ -150,12 +150,12 @@ fn whatever_else_is_silence() {
 #[test]
 fn a_spent_budget_is_silence() {
     let now = Instant::now();
-    let mut budget = Budget::new(now);
+    let mut budget = budget();
     let from = "192.0.2.1:9".parse().unwrap();
     let answers = (0..100).filter(|_| answer(&request([0; 12]), from, &mut budget, now).is_some()).count();
-    assert_eq!(answers, usize::from(crate::reach::limits::STUN_ANSWERS_PER_PREFIX));
+    assert_eq!(answers, RESPONSE_LIMITS.per_block as usize);
     // Requests without a response do not use the budget.
-    let mut budget = Budget::new(now);
+    let mut budget = super::budget();
     for _ in 0..1000 {
         assert_eq!(answer(&header(4), from, &mut budget, now), None);
     }

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::reach::stun::{Budget, answer};
+use crate::reach::stun::{answer, budget};
 
 const SERVER: &str = "stun.example.org:3478";
 
@@ -41,7 +41,7 @@ fn question(output: Output) -> (SocketAddr, Vec<u8>) {
 }
 
 fn answered(question: &[u8], seen: SocketAddr, now: Instant) -> Vec<u8> {
-    answer(question, seen, &mut Budget::new(now), now).unwrap()
+    answer(question, seen, &mut budget(), now).unwrap()
 }
 
 #[test]

@@ -33,16 +33,10 @@ fn ipv6(source: &str, destination: &str, next_header: u8, payload: &[u8]) -> Vec
     [&bytes, payload].concat()
 }
 
-/// A reproducible sequence of numbers (xorshift64).
 fn random_bytes(length: usize, seed: u64) -> Vec<u8> {
-    let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    let mut next = || {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        (state >> 32) as u8
-    };
-    (0..length).map(|_| next()).collect()
+    let mut bytes = vec![0; length];
+    crate::SplitMix64::new(seed).fill(&mut bytes);
+    bytes
 }
 
 /// Whether the one's complement sum of bytes that include their checksum is all ones, added byte by byte.

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use anyhow::{Result, ensure};
 use hickory_proto::op::{Message, MessageType, OpCode, ResponseCode};
 use hickory_proto::rr::{RData, Record};
-use sdk::{Permit, Quota};
+use sdk::Quota;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::task::spawn_local;
@@ -44,7 +44,7 @@ impl Resolver {
         spawn_local(self.clone().serve_datagrams(Rc::new(UdpSocket::from_std(udp)?)));
         let quota = Rc::new(quota());
         spawn_local(sdk::accept(tcp, async move |stream: TcpStream| {
-            if let Some(_permit) = stream.peer_addr().ok().and_then(|client| quota(client.ip())) {
+            if let Some(_permit) = stream.peer_addr().ok().and_then(|client| quota.acquire(client.ip())) {
                 let _ended = timeout(DNS_CONNECTION_TIMEOUT, self.serve_stream(stream)).await;
             }
         }));
@@ -55,7 +55,7 @@ impl Resolver {
         let (quota, mut buffer) = (quota(), [0; DNS_DATAGRAM_MAX]);
         loop {
             let Ok((length, client)) = socket.recv_from(&mut buffer).await else { continue };
-            let Some(permit) = quota(client.ip()) else { continue };
+            let Some(permit) = quota.acquire(client.ip()) else { continue };
             let (resolver, socket, query) = (self.clone(), socket.clone(), buffer[..length].to_vec());
             spawn_local(async move {
                 if let Ok(reply) = resolver.answer(&query, false).await {
@@ -112,9 +112,8 @@ impl Resolver {
 }
 
 /// Counts a query for its client and in total, because one member can have many wires.
-fn quota() -> impl Fn(IpAddr) -> Option<(Permit, Permit)> {
-    let (each, all) = (Quota::new(QUERIES_MAX), Quota::new(ALL_QUERIES_MAX));
-    move |client| each.acquire(client).zip(all.acquire(()))
+fn quota() -> Quota<IpAddr> {
+    Quota::with_total(QUERIES_MAX, ALL_QUERIES_MAX)
 }
 
 fn is_private(name: &hickory_proto::rr::Name) -> bool {
@@ -122,7 +121,7 @@ fn is_private(name: &hickory_proto::rr::Name) -> bool {
     [".internal.", ".local.", ".home.arpa."].iter().any(|suffix| text.ends_with(suffix))
         || name
             .parse_arpa_name()
-            .is_ok_and(|reverse| crate::exit::private().any(|prefix| prefix.contains(&reverse)))
+            .is_ok_and(|reverse| sdk::NOT_INTERNET.iter().any(|prefix| prefix.contains(&reverse)))
 }
 
 async fn forward(query: &[u8], is_tcp: bool) -> Option<Vec<u8>> {

@@ -20,14 +20,6 @@ use crate::namespace::{Namespace, Undo};
 /// The daemon's packet mark. Where Hopmesh has turned forwarding on, only packets with this mark are forwarded.
 const MARK: u32 = 0x484d;
 
-/// The prefixes that do not belong to the internet (RFC 6890). For IPv6, that is everything outside 2000::/3.
-pub(crate) fn private() -> impl Iterator<Item = IpNet> {
-    "0.0.0.0/8 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 169.254.0.0/16 172.16.0.0/12 192.0.0.0/24 192.168.0.0/16 \
-     224.0.0.0/3 ::/3 4000::/2 8000::/1"
-        .split(' ')
-        .flat_map(str::parse)
-}
-
 /// Halves of the address space, which take precedence over a client's default route whatever their metric.
 pub(crate) fn routes() -> impl Iterator<Item = IpNet> {
     ["0.0.0.0/1", "128.0.0.0/1", "::/1", "8000::/1"].into_iter().flat_map(str::parse)
@@ -155,7 +147,7 @@ fn local_prefixes(host: &Namespace) -> Result<Vec<IpNet>> {
 }
 
 fn router_rules(mut closed: Vec<IpNet>) -> String {
-    closed.extend(private());
+    closed.extend(sdk::NOT_INTERNET);
     let rule = |prefix: IpNet| {
         let family = if prefix.addr().is_ipv4() { "ip" } else { "ip6" };
         format!("{family} daddr {prefix} reject with icmpx admin-prohibited\n")

@@ -58,9 +58,7 @@ impl Rank {
 /// Whether `address` can be a host on the internet.
 #[must_use]
 pub fn is_public(address: SocketAddrV4) -> bool {
-    let ip = address.ip();
-    let shared = matches!(ip.octets(), [100, 64..128, ..]);
-    is_unicast(address) && !(shared || ip.is_private() || ip.is_loopback() || ip.is_link_local())
+    address.port() != 0 && wire::address::is_internet((*address.ip()).into())
 }
 
 /// Whether `node` may make us send to `address`. A node on the internet must not direct us into a local network.

@@ -3,10 +3,10 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::io;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::rc::Rc;
 
-use sdk::Quota;
+use sdk::{BlockSize, Quota};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -18,20 +18,21 @@ use crate::token::Token;
 use crate::tunnel::Tunnel;
 use crate::{Certificate, Secret};
 
+/// The addresses that one customer of a provider may have.
+const CUSTOMER: BlockSize = BlockSize::new(32, 48);
+
 /// The public side of all shares at one domain.
 pub struct Gateway {
     /// The hash has a random key, so the time of a lookup reveals nothing about a token.
     tunnels: RefCell<HashMap<Token, Tunnel>>,
-    connections: Quota<()>,
-    connections_by_prefix: Quota<IpAddr>,
+    connections: Quota<IpAddr>,
 }
 
 impl Default for Gateway {
     fn default() -> Self {
         Self {
             tunnels: RefCell::default(),
-            connections: Quota::new(CONNECTIONS_MAX),
-            connections_by_prefix: Quota::new(PREFIX_CONNECTIONS_MAX),
+            connections: Quota::with_total(PREFIX_CONNECTIONS_MAX, CONNECTIONS_MAX),
         }
     }
 }
@@ -69,8 +70,8 @@ impl Gateway {
         certificate: Rc<Certificate>,
     ) -> io::Result<()> {
         let address = stream.peer_addr()?.ip().to_canonical();
-        let permits = self.connections.acquire(()).zip(self.connections_by_prefix.acquire(prefix(address)));
-        let _permits = permits.ok_or(io::ErrorKind::QuotaExceeded)?;
+        let _permit =
+            self.connections.acquire(CUSTOMER.block_of(address)).ok_or(io::ErrorKind::QuotaExceeded)?;
         let socket = SockRef::from(&stream);
         socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(SILENCE_TIMEOUT / 2))?;
         socket.set_tcp_user_timeout(Some(SILENCE_TIMEOUT))?;
@@ -81,13 +82,5 @@ impl Gateway {
 
     pub(crate) fn tunnel(&self, share: Token) -> Option<Tunnel> {
         self.tunnels.borrow().get(&share).cloned()
-    }
-}
-
-/// The addresses that one customer of a provider may have.
-fn prefix(address: IpAddr) -> IpAddr {
-    match address {
-        IpAddr::V4(_) => address,
-        IpAddr::V6(address) => (address & Ipv6Addr::new(!0, !0, !0, 0, 0, 0, 0, 0)).into(),
     }
 }

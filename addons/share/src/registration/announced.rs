@@ -9,7 +9,6 @@ use sdk::Records;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::address::is_public;
 use crate::agent::Agent;
 use crate::gateway::GATEWAY_RECORD;
 use crate::limits::{REGISTER_INTERVAL, ROLE_TTL};
@@ -32,7 +31,7 @@ pub(super) async fn follow(agent: &Agent, announced: &watch::Sender<Announced>) 
                 roles.insert(id.clone(), (is_admin, Instant::now()));
             }
             let is_admin = roles.get(&id).is_some_and(|&(is_admin, _)| is_admin);
-            if is_admin || is_public(address.ip()) {
+            if is_admin || sdk::is_internet(address.ip()) {
                 *gateways.entry(address).or_default() |= is_admin;
             }
         }

@@ -7,12 +7,11 @@ use std::rc::Rc;
 use anyhow::{Context, Result};
 use data_encoding::HEXLOWER;
 use rustix::process::{Resource, getrlimit};
-use sdk::{Node, Permit, Quota};
+use sdk::{BlockSize, Node, Permit, Quota};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
 use super::{Shared, Shares, now_unix};
-use crate::address::prefix;
 use crate::limits::{FILE_DIVISORS, FILES_MAX, VISITORS_MAX, VISITS_MAX};
 use crate::link::derive;
 use crate::store::{VisitEntry, Way};
@@ -127,7 +126,7 @@ impl Shares {
 fn shorten(visits: &mut Vec<VisitEntry>) {
     let mut by_source = BTreeMap::<_, Vec<_>>::new();
     for (index, entry) in visits.iter().enumerate().filter(|(_, entry)| entry.connections == 0) {
-        by_source.entry(prefix(entry.address)).or_default().push(index);
+        by_source.entry(BlockSize::SUBSCRIBER.block_of(entry.address)).or_default().push(index);
     }
     if let Some(indices) =
         by_source.values().max_by_key(|indices| (indices.len(), std::cmp::Reverse(indices[0])))
@@ -156,7 +155,7 @@ impl Visit {
         Some([
             total.acquire(())?,
             by_share.acquire(id.clone())?,
-            by_source.acquire((id, prefix(self.address)))?,
+            by_source.acquire((id, BlockSize::SUBSCRIBER.block_of(self.address)))?,
         ])
     }
 

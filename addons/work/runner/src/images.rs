@@ -104,16 +104,10 @@ async fn is_public(host: &str) -> Result<bool> {
     tokio::task::spawn_blocking(move || nsm_helper::inside(&machine, resolve)).await?
 }
 
+/// Whether an address is on the internet, directly or through the well-known prefix of NAT64 (RFC 6052).
 fn is_global(address: IpAddr) -> bool {
-    match address.to_canonical() {
-        IpAddr::V4(v4) => {
-            let is_reserved =
-                matches!(v4.octets(), [0 | 224.., ..] | [100, 64..128, ..] | [198, 18 | 19, ..]);
-            !(is_reserved || v4.is_loopback() || v4.is_private() || v4.is_link_local())
-        }
-        // Global unicast, and the prefix of NAT64.
-        IpAddr::V6(v6) => matches!(v6.segments(), [0x2000..0x4000, ..] | [0x64, 0xff9b, 0, ..]),
-    }
+    let is_nat64 = matches!(address, IpAddr::V6(v6) if matches!(v6.segments(), [0x64, 0xff9b, 0, ..]));
+    is_nat64 || sdk::is_internet(address.to_canonical())
 }
 
 /// The kernel reaches an address of its own from that same address. No packet is sent.

@@ -1,9 +1,9 @@
 //! A model of common NATs, based on the behaviour of Linux. A flow consists of an inner socket, an outer port and a
 //! remote endpoint; packets from the remote endpoint of a flow reach its socket.
 
-use crate::punch::Shuffle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use wire::SplitMix64;
 use wire::{Dependence, NatProfile, Ports};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,7 +66,7 @@ pub(crate) struct Nat {
     sent_to: BTreeSet<(u16, IpAddr)>,
     by_address: BTreeMap<(u16, IpAddr), u16>,
     pub(crate) counter: u16,
-    shuffle: Shuffle,
+    shuffle: SplitMix64,
 }
 
 impl Nat {
@@ -79,7 +79,7 @@ impl Nat {
             sent_to: BTreeSet::new(),
             by_address: BTreeMap::new(),
             counter: 20_000,
-            shuffle: Shuffle::new(seed),
+            shuffle: SplitMix64::new(seed),
         }
     }
 
@@ -159,6 +159,6 @@ impl Nat {
     }
 
     fn between(&mut self, first: u16, last: u16) -> u16 {
-        first + u16::try_from(self.shuffle.below(u32::from(last - first) + 1)).unwrap()
+        first + u16::try_from(self.shuffle.below(usize::from(last - first) + 1)).unwrap()
     }
 }

@@ -3,7 +3,7 @@
 
 use super::nat::{Kind, Nat};
 use crate::punch::{
-    EscalationLevel, Punch, PunchOutput, PunchParams, PunchResult, Shuffle, Side, Strategy, strategy_on,
+    EscalationLevel, Punch, PunchOutput, PunchParams, PunchResult, Side, Strategy, strategy_on,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -153,7 +153,7 @@ impl World {
     }
 
     fn play(&mut self, nodes: &mut [Node; 2], begin: Instant) {
-        let mut shuffle = Shuffle::new(self.seed + 77);
+        let mut shuffle = wire::SplitMix64::new(self.seed + 77);
         let mut air: BTreeMap<(Instant, u64), Packet> = BTreeMap::new();
         let (mut now, mut number) = (begin, 0);
         loop {
@@ -163,7 +163,7 @@ impl World {
                 for (socket, target, ttl) in packets {
                     let packet = self.send(side, socket, target, false, ttl);
                     number += 1;
-                    if shuffle.below(100) >= self.loses_percent {
+                    if shuffle.below(100) >= self.loses_percent as usize {
                         air.insert((now + DELAY, number), packet);
                     }
                 }
@@ -176,7 +176,7 @@ impl World {
                 let packet = entry.remove();
                 if let Some(answer) = self.arrive(nodes, packet, now) {
                     number += 1;
-                    if shuffle.below(100) >= self.loses_percent {
+                    if shuffle.below(100) >= self.loses_percent as usize {
                         air.insert((now + DELAY, number), answer);
                     }
                 }

@@ -3,9 +3,13 @@
 use crate::limits::{ANSWERED_AT_ONCE, ANSWERED_PER_SECOND, FULL_MESH_MAX};
 use crate::peer::Connection;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use wire::control::ShardReport;
+use wire::limiter::{Rate, TokenBucket, Window};
 use wire::{NodeId, Revision};
+
+const ANSWER_RATE: Rate =
+    Rate::per_second(ANSWERED_PER_SECOND, ANSWERED_PER_SECOND * ANSWERED_AT_ONCE.as_secs());
 
 /// One peer.
 pub(super) struct DirectoryPeer {
@@ -15,10 +19,10 @@ pub(super) struct DirectoryPeer {
     pub(super) reported: Option<(u64, ShardReport)>,
     /// When we last sent it a summary.
     pub(super) last_summary: Option<Instant>,
-    /// Start of the current second, and the number of records sent since then in reply to its lookups.
-    answers: (Option<Instant>, u32),
-    /// When the bytes that we sent in reply to its requests are paid off, at a rate of [`ANSWERED_PER_SECOND`].
-    answered: Option<Instant>,
+    /// Records that we sent in reply to its lookups in the current second.
+    answers: Window,
+    /// Bytes that we may send in reply to its requests.
+    answered: TokenBucket,
 }
 
 impl DirectoryPeer {
@@ -28,8 +32,8 @@ impl DirectoryPeer {
             connection: Connection::default(),
             reported: None,
             last_summary: None,
-            answers: (None, 0),
-            answered: None,
+            answers: Window::default(),
+            answered: TokenBucket::default(),
         }
     }
 
@@ -44,25 +48,18 @@ impl DirectoryPeer {
 
     /// Whether the peer's budget allows us to reply to its requests now.
     pub(super) fn may_ask(&self, now: Instant) -> bool {
-        self.answered.is_none_or(|paid| paid <= now + ANSWERED_AT_ONCE)
+        self.answered.has(ANSWER_RATE, 0, now)
     }
 
     /// Charges the peer for bytes that we sent in reply to its requests.
     pub(super) fn note_answered(&mut self, bytes: u64, now: Instant) {
-        let paid = self.answered.map_or(now, |paid| paid.max(now));
-        self.answered = Some(paid + Duration::from_micros(bytes * 1_000_000 / ANSWERED_PER_SECOND));
+        self.answered.charge(ANSWER_RATE, bytes, now);
     }
 
     /// Charges the peer for records that we send in reply to its lookups. Returns false, without charging, if they
     /// would exceed `per_second`.
     pub(super) fn charge_lookup_reply(&mut self, records: u32, per_second: u32, now: Instant) -> bool {
-        let (since, count) = &mut self.answers;
-        if since.is_none_or(|since| now >= since + Duration::from_secs(1)) {
-            (*since, *count) = (Some(now), 0);
-        }
-        let may = *count + records <= per_second;
-        *count += if may { records } else { 0 };
-        may
+        self.answers.take(records, per_second, now)
     }
 }
 

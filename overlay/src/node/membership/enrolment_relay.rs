@@ -20,11 +20,12 @@ use crate::limits::{
 use crate::node::changes::announced_candidates;
 use nat::Remote;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::time::{Duration, Instant};
+use wire::address::is_private;
 use wire::control::Message;
 use wire::enrolment::{CONTACT_CANDIDATES_MAX, CONTACTS_MAX, Contact};
 use wire::invite::ADDRESSES_MAX;
+use wire::limiter::Window;
 use wire::{Candidate, InviteId, NodeId};
 
 /// Addresses of an invite that are reserved for relaying members, if there are any.
@@ -81,8 +82,8 @@ pub(super) struct EnrolmentRelay {
     announced: BTreeMap<(NodeId, InviteId), InviteAnnouncement>,
     relayed: Vec<RelayedInvite>,
     joiners: Vec<PutThrough>,
-    second: Option<Instant>,
-    in_second: u32,
+    /// Datagrams of joiners that were relayed in the current second.
+    window: Window,
 }
 
 impl EnrolmentRelay {
@@ -255,17 +256,6 @@ pub(super) fn can_be_dialled(node: &NodeId, context: &Context<'_>) -> bool {
 
 /// Sorts public addresses before private ones.
 pub(super) fn public_first(mut candidates: Vec<Candidate>) -> Vec<Candidate> {
-    candidates.sort_by_key(|candidate| !is_public(candidate));
+    candidates.sort_by_key(|candidate| is_private(candidate.socket_address().ip()));
     candidates
-}
-
-fn is_public(candidate: &Candidate) -> bool {
-    match candidate.socket_address().ip() {
-        IpAddr::V4(ip) => {
-            // Providers use 100.64.0.0/10 behind their NATs (RFC 6598).
-            let is_shared = ip.octets()[0] == 100 && ip.octets()[1] & 0xc0 == 64;
-            !(ip.is_private() || ip.is_loopback() || ip.is_link_local() || is_shared)
-        }
-        IpAddr::V6(ip) => !(ip.is_unique_local() || ip.is_loopback()),
-    }
 }

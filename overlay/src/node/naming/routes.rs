@@ -175,7 +175,7 @@ impl Naming {
         saved: Option<Vec<IpNet>>,
         members: &Members,
     ) -> Vec<IpNet> {
-        let approved = members.routers().into_keys().filter(|it| !consent::is_private(it));
+        let approved = members.routers().into_keys().filter(|it| !wire::address::is_private_range(it));
         let used = approved.chain(members.own().claims().network_prefixes());
         self.subnets.consent.inherit(saved.unwrap_or_else(|| used.collect()));
         self.outdate_routes();

@@ -22,7 +22,6 @@ mod dht;
 mod earlier;
 mod entrance;
 mod pace;
-mod rate_limiter;
 mod rendezvous;
 
 pub use dht::{DhtEvent, DhtRequest, DhtState};
@@ -31,14 +30,14 @@ use super::{Context, Peering};
 use crate::address_record_limiter::AddressRecordLimiter;
 use crate::drops::DropReason;
 use crate::limits::{
-    ADDRESS_ONLY_PEER_LIFE, ADDRESS_ONLY_PEERS_MAX, ADDRESS_RECORD_ORDER_TIME, ADDRESS_RECORD_URGENT_PAUSE,
-    ADDRESS_RECORD_URGENT_RETRY, ADDRESS_RECORD_URGENT_TIME, BEACON_INTERVAL, BEACON_INTERVAL_CONTENT,
+    ADDRESS_ONLY_PEER_LIFE, ADDRESS_ONLY_PEERS_MAX, ADDRESS_RECORD_LIMITS, ADDRESS_RECORD_ORDER_TIME,
+    ADDRESS_RECORD_URGENT_PAUSE, ADDRESS_RECORD_URGENT_RETRY, ADDRESS_RECORD_URGENT_TIME, BEACON_INTERVAL,
+    BEACON_INTERVAL_CONTENT,
 };
 use crate::node::Output;
 use crate::peer::{ConnectState, Peer};
 use crate::secrets::Secrets;
 use nat::{Remote, Source};
-use rate_limiter::RateLimiter;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -46,6 +45,7 @@ use std::time::{Duration, Instant};
 use wire::address_record::{ADDRESS_RECORD_CANDIDATES_MAX, AddressRecord, AddressRecordBody, SealKey};
 use wire::credential::CLOCK_SKEW_S;
 use wire::datagram::{AddressRecordMessage, AddressRecordStage, write_address_record};
+use wire::limiter::PrefixLimiter;
 use wire::{Candidate, NodeId};
 
 /// Delays between the first beacons after a start or a change of addresses: interfaces are not ready at once.
@@ -95,7 +95,7 @@ pub(super) struct Discovery {
     last_received: BTreeMap<NodeId, LastReceived>,
     /// Peers that are known only from an address record, and their deadline to prove membership.
     unknown_nodes: BTreeMap<NodeId, Instant>,
-    rate_limiter: RateLimiter,
+    rate_limiter: PrefixLimiter,
     beacons: Beacons,
     asks: asks::Asks,
     dht: dht::Policy,
@@ -114,14 +114,15 @@ struct Beacons {
 }
 
 impl Discovery {
-    pub(super) fn new(secrets: &Secrets, now: Instant) -> Self {
+    pub(super) fn new(secrets: &Secrets) -> Self {
+        let table_key = wire::secret::derive(secrets.current().bytes(), b"address record limiter");
         Self {
             carriers: Carriers::default(),
             lan_keys: secrets.all().map(SealKey::lan).collect(),
             limiter: Arc::new(AddressRecordLimiter::new(secrets)),
             last_received: BTreeMap::new(),
             unknown_nodes: BTreeMap::new(),
-            rate_limiter: RateLimiter::new(now),
+            rate_limiter: PrefixLimiter::new(ADDRESS_RECORD_LIMITS, table_key),
             beacons: Beacons::default(),
             asks: asks::Asks::default(),
             dht: dht::Policy::default(),

@@ -14,8 +14,14 @@ use nat::{DialBack, Observations, Observer, Remote, Side, SocketId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
+use wire::address::{BlockSize, is_private};
 use wire::control::Message;
 use wire::{Candidate, Dependence, NatProfile, NodeId, Ports, Revision};
+
+/// Hosts in the same block are probably on the same network segment.
+const SEGMENT: BlockSize = BlockSize::new(24, 64);
+/// Addresses in the same block may belong to the same operator.
+const OPERATOR: BlockSize = BlockSize::new(16, 32);
 
 /// Observations of our own reachability.
 #[derive(Debug, Default)]
@@ -262,7 +268,10 @@ impl Peering {
 
     /// Whether a node is on our side of the NAT. It can reach us, but that says nothing about nodes outside.
     fn is_neighbour(&self, ip: IpAddr) -> bool {
-        self.reachability.local.iter().any(|own| subnet_of(own.socket_address().ip()) == subnet_of(ip))
+        self.reachability
+            .local
+            .iter()
+            .any(|own| SEGMENT.block_of(own.socket_address().ip()) == SEGMENT.block_of(ip))
     }
 
     /// Forgets the reports of a node that we no longer have a direct path to.
@@ -326,8 +335,8 @@ impl Peering {
 
     fn judge_anchor(&mut self, now: Instant) {
         self.reachability.dialled.retain(|_, (_, at)| now < *at + ANCHOR_LIFE);
-        let networks: BTreeSet<u32> =
-            self.reachability.dialled.values().map(|(ip, _)| network_of(*ip)).collect();
+        let networks: BTreeSet<IpAddr> =
+            self.reachability.dialled.values().map(|(ip, _)| OPERATOR.block_of(*ip)).collect();
         let is_anchor = networks.len() >= 2;
         if is_anchor != self.reachability.is_anchor {
             self.reachability.is_anchor = is_anchor;
@@ -363,31 +372,4 @@ impl Peering {
 /// of ours, and no path may use it.
 pub(super) fn is_for_tests(remote: Remote) -> bool {
     matches!(remote, Remote::Udp { socket, .. } if socket != SocketId::MAIN && socket.0 < PUNCH_FIRST)
-}
-
-/// Whether an address is valid only in the local network.
-#[must_use]
-pub fn is_private(ip: IpAddr) -> bool {
-    match ip {
-        IpAddr::V4(ip) => ip.is_private() || ip.is_loopback() || ip.is_link_local(),
-        IpAddr::V6(ip) => ip.is_unique_local() || ip.is_loopback(),
-    }
-}
-
-/// The first 24 bits of an IPv4 address, or 64 bits of an IPv6 address. Hosts with the same value are probably on the
-/// same network segment.
-fn subnet_of(ip: IpAddr) -> IpAddr {
-    match ip {
-        IpAddr::V4(ip) => IpAddr::V4((u32::from(ip) >> 8 << 8).into()),
-        IpAddr::V6(ip) => IpAddr::V6((u128::from(ip) >> 64 << 64).into()),
-    }
-}
-
-/// The first 16 bits of an IPv4 address, or 32 bits of an IPv6 address. Addresses with the same value may belong to the
-/// same operator.
-fn network_of(ip: IpAddr) -> u32 {
-    match ip {
-        IpAddr::V4(ip) => u32::from(ip) >> 16,
-        IpAddr::V6(ip) => (u128::from(ip) >> 96) as u32,
-    }
 }

@@ -9,9 +9,9 @@ use crate::drops::DropReason;
 use crate::forwarding::{Budget, Forward, Relayed};
 use crate::limits::{BUDGET_INTERVAL, LABELS_MAX, RELAY_IDLE_TIME, TRANSITS_PER_NEIGHBOUR_MAX};
 use crate::node::budgets::Budgets;
-use nat::is_private;
 use std::sync::Arc;
 use std::time::Instant;
+use wire::address::is_private;
 use wire::control::{CircuitEnd, Message, OBSERVED_MAX};
 use wire::{Candidate, NodeId, Revision};
 

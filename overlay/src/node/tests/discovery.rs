@@ -2,7 +2,7 @@
 
 use super::lab::{Flight, GROUP, Lab, Store, enter_dht, entered, ping_answer, tell};
 use crate::limits::{
-    ADDRESS_ONLY_PEER_LIFE, ADDRESS_ONLY_PEERS_MAX, ADDRESS_RECORD_URGENT_TIME, ADDRESS_RECORDS_PER_PREFIX,
+    ADDRESS_ONLY_PEER_LIFE, ADDRESS_ONLY_PEERS_MAX, ADDRESS_RECORD_LIMITS, ADDRESS_RECORD_URGENT_TIME,
     BEACON_INTERVAL, BEACON_INTERVAL_CONTENT, DHT_LOOKUPS_MAX,
 };
 use crate::{AddressRecordSource, Carriers, DhtEvent, DhtRequest, DropReason, Identity};
@@ -166,7 +166,10 @@ fn a_flood_of_a_members_beacons_is_bounded() {
     for _ in 0..1000 {
         hear(&mut lab, 0, &bytes, "192.0.2.99:41819");
     }
-    assert_eq!(lab.drops(0, DropReason::AddressRecordFlood), 1000 - u64::from(ADDRESS_RECORDS_PER_PREFIX));
+    assert_eq!(
+        lab.drops(0, DropReason::AddressRecordFlood),
+        1000 - u64::from(ADDRESS_RECORD_LIMITS.per_block)
+    );
     lab.run(ADDRESS_RECORD_URGENT_TIME);
     assert!(initiations_to(&lab, "192.0.2.55:7000".parse().unwrap()) <= 16);
 }
@@ -291,8 +294,11 @@ fn asks_are_answered_within_an_allowance_and_not_to_the_revoked() {
     for _ in 0..1000 {
         lab.arrive(&copy);
     }
-    assert_eq!(count(&lab, AddressRecordStage::Answer), ADDRESS_RECORDS_PER_PREFIX as usize);
-    assert_eq!(lab.drops(1, DropReason::AddressRecordFlood), 1000 - u64::from(ADDRESS_RECORDS_PER_PREFIX));
+    assert_eq!(count(&lab, AddressRecordStage::Answer), ADDRESS_RECORD_LIMITS.per_block as usize);
+    assert_eq!(
+        lab.drops(1, DropReason::AddressRecordFlood),
+        1000 - u64::from(ADDRESS_RECORD_LIMITS.per_block)
+    );
 
     let mut lab = Lab::with(&["b", "c"]);
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();

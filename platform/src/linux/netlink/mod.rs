@@ -31,7 +31,7 @@ pub use changes::Changes;
 use configure::is_ipv6_off;
 pub use configure::{Applied, Held};
 use links::{has_neighbours, name_of};
-use overlay::is_private;
+use wire::address::is_private;
 
 use crate::linux::mark::addresses_to_internet;
 use crate::underlay::LocalAddress;

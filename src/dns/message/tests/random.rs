@@ -2,6 +2,7 @@
 
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::RecordType;
+use wire::SplitMix64;
 
 use super::{authority, question};
 use crate::dns::message::{Transport, respond};
@@ -9,28 +10,16 @@ use crate::dns::message::{Transport, respond};
 /// Number of messages.
 const ROUNDS: u32 = 100_000;
 
-/// Xorshift (Marsaglia 2003): good enough to damage bytes.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        (self.0 % bound as u64) as usize
-    }
-
-    fn damage(&mut self, bytes: &mut Vec<u8>) {
-        for _ in 0..=self.below(4) {
-            let at = self.below(bytes.len().max(1));
-            let byte = u8::try_from(self.below(256)).unwrap();
-            match self.below(4) {
-                0 => bytes.truncate(at),
-                1 => bytes.insert(at.min(bytes.len()), byte),
-                _ if bytes.is_empty() => {}
-                2 => bytes[at] = byte,
-                _ => bytes[at] ^= 1 << self.below(8),
-            }
+fn damage(random: &mut SplitMix64, bytes: &mut Vec<u8>) {
+    for _ in 0..=random.below(4) {
+        let at = random.below(bytes.len().max(1));
+        let byte = u8::try_from(random.below(256)).unwrap();
+        match random.below(4) {
+            0 => bytes.truncate(at),
+            1 => bytes.insert(at.min(bytes.len()), byte),
+            _ if bytes.is_empty() => {}
+            2 => bytes[at] = byte,
+            _ => bytes[at] ^= 1 << random.below(8),
         }
     }
 }
@@ -38,7 +27,7 @@ impl Random {
 #[test]
 fn any_bytes_get_an_answer_that_can_be_read_or_none() {
     let authority = authority();
-    let mut random = Random(0x5eed);
+    let mut random = SplitMix64::new(0x5eed);
     let names = ["laptop", "web", "_http._tcp", "wordy", "v1-4.web", "_services._dns-sd._udp"];
     let kinds =
         [RecordType::A, RecordType::SRV, RecordType::PTR, RecordType::TXT, RecordType::ANY, RecordType::SOA];
@@ -48,7 +37,7 @@ fn any_bytes_get_an_answer_that_can_be_read_or_none() {
         let name = format!("{}.home.internal", names[random.below(names.len())]);
         let payload_max = [None, Some(600), Some(4096)][random.below(3)];
         let mut bytes = question(&name, kinds[random.below(kinds.len())], payload_max).to_vec().unwrap();
-        random.damage(&mut bytes);
+        damage(&mut random, &mut bytes);
         for (transport, limit) in [(Transport::Udp, 1232), (Transport::Tcp, 65_535)] {
             let Some(outcome) = respond(&bytes, transport, &authority, &mut answers) else { continue };
             assert!(answers.len() <= limit, "round {round}: {bytes:?}");

@@ -10,6 +10,7 @@ use fuzz_bodies::corpus::corpus;
 use fuzz_bodies::{Body, TARGETS, body};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use wire::SplitMix64;
 
 fn fuzz() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
@@ -85,11 +86,8 @@ fn the_corpus_and_all_its_damaged_variants_keep_the_promises() {
 
 #[test]
 fn arbitrary_packet_batches_keep_the_invariants() {
-    let mut state = 7u64;
-    let mut rng = |sides: u64| {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (state >> 33) % sides
-    };
+    let mut random = SplitMix64::new(7);
+    let mut rng = |sides: usize| random.below(sides);
     let batches: Vec<Vec<u8>> =
         corpus().into_iter().filter(|(target, ..)| *target == "merge").map(|(.., bytes)| bytes).collect();
     let mut joined = 0;
@@ -98,7 +96,7 @@ fn arbitrary_packet_batches_keep_the_invariants() {
         for _ in 0..1 + rng(40) {
             if bytes.is_empty() || rng(6) == 0 {
                 // The first packet of a train: flags, length and data.
-                let segment_batch = &batches[rng(batches.len() as u64) as usize];
+                let segment_batch = &batches[rng(batches.len())];
                 bytes.extend(
                     &segment_batch
                         [..3 + usize::from(u16::from_le_bytes([segment_batch[1], segment_batch[2]]))],
@@ -121,13 +119,8 @@ fn arbitrary_packet_batches_keep_the_invariants() {
 #[test]
 fn datagrams_and_packets_of_every_length_keep_the_promises() {
     for first in [0x45, 0x60, 0xa1, 0xa2, 0xa3, 0xa4, 0xa5, 0xa6, 0xa7, 0xa8] {
-        let mut state = 1u32;
-        let mut bytes: Vec<u8> = std::iter::repeat_with(|| {
-            state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-            (state >> 24) as u8
-        })
-        .take(65_507)
-        .collect();
+        let mut bytes = vec![0; 65_507];
+        SplitMix64::new(1).fill(&mut bytes);
         bytes[..4].copy_from_slice(&[first, 1, 0, 0]);
         for length in 0..=bytes.len() {
             body("datagram")(&bytes[..length]);

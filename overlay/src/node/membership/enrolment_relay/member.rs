@@ -154,18 +154,14 @@ impl EnrolmentRelay {
         number: u64,
         now: Instant,
     ) -> Option<u64> {
-        let Self { joiners, second, in_second, .. } = self;
-        if second.is_none_or(|second| now >= second + Duration::from_secs(1)) {
-            (*second, *in_second) = (Some(now), 0);
-        }
-        if *in_second >= PUT_THROUGH_PER_SECOND {
+        let Self { joiners, window, .. } = self;
+        if !window.take(1, PUT_THROUGH_PER_SECOND, now) {
             return None;
         }
         let same = |j: &&mut PutThrough| {
             (j.invite, j.conversation, j.remote) == (message.invite, message.conversation, remote)
         };
         if let Some(known) = joiners.iter_mut().find(same) {
-            *in_second += 1;
             known.unanswered = known.unanswered.saturating_add(1);
             return Some(known.number);
         }
@@ -178,7 +174,6 @@ impl EnrolmentRelay {
         if joiners.len() >= JOINERS_MAX {
             joiners.remove(0);
         }
-        *in_second += 1;
         let (invite, conversation) = (message.invite, message.conversation);
         joiners.push(PutThrough { number, invite, conversation, remote, since: now, unanswered: 1 });
         Some(number)

@@ -11,19 +11,12 @@
 //! an invited one, so all this depends only on the machine and on how it joined.
 
 use super::host::overlap;
-use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use ipnet::IpNet;
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use wire::Claims;
+use wire::address::{PRIVATE, is_private_range};
 
-/// The private address space: RFC 1918, RFC 6598 and RFC 4193.
-const PRIVATE: [IpNet; 5] = [
-    IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(10, 0, 0, 0), 8)),
-    IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(100, 64, 0, 0), 10)),
-    IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(172, 16, 0, 0), 12)),
-    IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(192, 168, 0, 0), 16)),
-    IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::new(0xfc00, 0, 0, 0, 0, 0, 0, 0), 7)),
-];
 /// A local network with a shorter prefix, for IPv4 and IPv6, is wide. Hotels and VPNs claim 10.0.0.0/8 and use little of
 /// it.
 const NARROW_LENGTH_MIN: [u8; 2] = [16, 48];
@@ -72,7 +65,7 @@ impl Consent {
             let is_far = |server: &&IpAddr| !used().any(|prefix| prefix.contains(*server));
             let has_far_server =
                 |range: &IpNet| networks.name_servers.iter().filter(is_far).any(|it| range.contains(it));
-            let whole = unnamed.iter().filter(|range| !is_private(range) || has_far_server(range));
+            let whole = unnamed.iter().filter(|range| !is_private_range(range) || has_far_server(range));
             whole.chain(used()).copied().collect()
         } else {
             networks.local.iter().copied().filter(is_narrow).collect()
@@ -97,7 +90,7 @@ impl Consent {
         self.unnamed.iter().filter(|_| !self.is_public).find_map(|range| {
             let conflict = match self.networks.attached.iter().find(|other| overlap(range, other).is_some()) {
                 Some(other) => format!("overlaps with {other}, to which this machine is connected"),
-                None if is_private(range) => return None,
+                None if is_private_range(range) => return None,
                 None => "contains public addresses".to_owned(),
             };
             Some(format!(
@@ -136,10 +129,6 @@ impl Consent {
         };
         lists.into_iter().flatten()
     }
-}
-
-pub(super) fn is_private(prefix: &IpNet) -> bool {
-    PRIVATE.iter().any(|private| private.contains(prefix))
 }
 
 fn is_narrow(prefix: &IpNet) -> bool {

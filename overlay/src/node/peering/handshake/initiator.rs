@@ -4,14 +4,15 @@ use crate::drops::DropReason;
 use crate::limits::{
     COOKIE_LIFE, COOKIES_PER_ATTEMPT_MAX, DIRECT_INITIATION_AFTER, EARLIER_IN_USE_AFTER, EARLIER_TRIED,
 };
+use crate::node::ClockReading;
 use crate::node::peering::{Context, Peering, PeeringOutput};
-use crate::node::{ClockReading, is_private};
 use crate::noise::SessionNoise;
 use crate::peer::{ConnectState, Peer, Psks, SentInitiation};
 use crate::session::{Role, Session};
 use nat::Remote;
 use std::sync::Arc;
 use std::time::Instant;
+use wire::address::is_private;
 use wire::datagram::{CookieReply, Response, write_initiation};
 use wire::handshake::{HandshakeRefusal, InitiationPayload, ResponsePayload, Suite};
 use wire::mac::{MAC_LENGTH, MacKeys};

@@ -1,12 +1,13 @@
 //! Measures our NAT before a hard punch: how it maps different destinations, and which ports it assigns to fresh sockets.
 
-use super::{is_private, network_of};
+use super::OPERATOR;
 use crate::limits::{OTHER_PORT_PAUSE, SAMPLE_TIME, SAMPLES_MAX};
 use crate::node::Output;
 use crate::node::peering::{Context, Peering};
 use nat::{Observer, Remote, SocketId};
 use std::net::SocketAddr;
 use std::time::Instant;
+use wire::address::is_private;
 use wire::control::Message;
 use wire::{Candidate, Dependence, NodeId};
 
@@ -32,7 +33,9 @@ impl Peering {
                 continue;
             };
             let is_new = |(_, other): &(NodeId, Remote)| {
-                other.address().is_some_and(|other| network_of(other.ip()) != network_of(address.ip()))
+                other
+                    .address()
+                    .is_some_and(|other| OPERATOR.block_of(other.ip()) != OPERATOR.block_of(address.ip()))
             };
             if address.is_ipv4() && !is_private(address.ip()) && observers.iter().all(is_new) {
                 observers.push((node, remote));
