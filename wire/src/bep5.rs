@@ -6,6 +6,7 @@
 //! several nodes agree.
 
 use crate::Candidate;
+use crate::bencode::Value;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// Length of a transaction id in bytes. Our pings use random ids, so an off-path attacker cannot forge a response.
@@ -14,10 +15,8 @@ pub const TRANSACTION_LENGTH: usize = 4;
 pub const NODE_ID_LENGTH: usize = 20;
 /// Maximum length of a response in bytes; real responses have about 70.
 pub const ANSWER_LENGTH_MAX: usize = 512;
-/// Maximum nesting depth in a response. Real responses have two levels.
-const DEPTH_MAX: usize = 4;
-/// Maximum length of an integer in characters: a sign and the digits of 64 bits.
-const INTEGER_LENGTH_MAX: usize = 20;
+/// Maximum number of nested lists and dictionaries in a response. Real responses have two.
+const DEPTH_MAX: usize = 5;
 
 /// Encodes a ping. It is marked read-only (BEP 43), so that the receiver does not add our data socket to its routing
 /// table.
@@ -41,28 +40,18 @@ impl PingAnswer {
     /// arbitrary input.
     #[must_use]
     pub fn parse(bytes: &[u8]) -> Option<Self> {
-        if bytes.len() > ANSWER_LENGTH_MAX {
+        let message = Value(bytes);
+        if bytes.len() > ANSWER_LENGTH_MAX
+            || !message.is_canonical(DEPTH_MAX)
+            || message.field("y")?.bytes()? != b"r"
+        {
             return None;
         }
-        let mut reader = Reader(bytes);
-        let (mut transaction, mut observed, mut is_answer, mut has_id) = (None, None, false, false);
-        reader.dictionary(|key, value| {
-            match key {
-                b"ip" => observed = Some(compact_address(value.whole_string()?)?),
-                b"r" => value.dictionary(|key, value| {
-                    if key == b"id" {
-                        has_id = value.whole_string()?.len() == NODE_ID_LENGTH;
-                    }
-                    Some(())
-                })?,
-                b"t" => transaction = Some(value.whole_string()?.try_into().ok()?),
-                b"y" => is_answer = value.whole_string()? == b"r",
-                _ => {}
-            }
-            Some(())
-        })?;
-        let complete = reader.0.is_empty() && is_answer && has_id;
-        complete.then_some(Self { transaction: transaction?, observed: observed? })
+        let _responder: [u8; NODE_ID_LENGTH] = message.field("r")?.field("id")?.array()?;
+        Some(Self {
+            transaction: message.field("t")?.array()?,
+            observed: compact_address(message.field("ip")?.bytes()?)?,
+        })
     }
 }
 
@@ -76,95 +65,6 @@ fn compact_address(bytes: &[u8]) -> Option<Candidate> {
         _ => return None,
     };
     Candidate::new(address)
-}
-
-/// The unread rest of a bencoded value (BEP 3).
-struct Reader<'a>(&'a [u8]);
-
-impl<'a> Reader<'a> {
-    /// Calls `each` for every key with its value. Keys must be in ascending order, which also makes them unique.
-    fn dictionary(&mut self, mut each: impl FnMut(&'a [u8], &mut Reader<'a>) -> Option<()>) -> Option<()> {
-        self.take(b'd')?;
-        let mut last = None;
-        while self.0.first() != Some(&b'e') {
-            let key = self.string()?;
-            if last.is_some_and(|last| last >= key) {
-                return None;
-            }
-            last = Some(key);
-            let before = self.0;
-            self.skip(DEPTH_MAX)?;
-            each(key, &mut Reader(&before[..before.len() - self.0.len()]))?;
-        }
-        self.take(b'e')
-    }
-
-    /// Reads a string that must fill the rest of the input.
-    fn whole_string(&mut self) -> Option<&'a [u8]> {
-        let string = self.string()?;
-        self.0.is_empty().then_some(string)
-    }
-
-    fn string(&mut self) -> Option<&'a [u8]> {
-        let digits = self.0.iter().take_while(|byte| byte.is_ascii_digit()).count();
-        let (length, rest) = self.0.split_at(digits);
-        // ANSWER_LENGTH_MAX has three digits, so no valid length has more.
-        let canonical = (1..=3).contains(&digits) && (digits == 1 || length[0] != b'0');
-        if !canonical || rest.first() != Some(&b':') {
-            return None;
-        }
-        let length = length.iter().fold(0, |sum, digit| 10 * sum + usize::from(digit - b'0'));
-        let (string, rest) = rest[1..].split_at_checked(length)?;
-        self.0 = rest;
-        Some(string)
-    }
-
-    fn integer(&mut self) -> Option<()> {
-        self.take(b'i')?;
-        let length = self.0.iter().position(|&byte| byte == b'e')?;
-        let (text, rest) = self.0.split_at(length);
-        let digits = text.strip_prefix(b"-").unwrap_or(text);
-        let canonical = match digits {
-            [b'0'] => text.len() == 1,
-            [b'1'..=b'9', ..] => digits.iter().all(u8::is_ascii_digit),
-            _ => false,
-        };
-        self.0 = rest;
-        (canonical && length <= INTEGER_LENGTH_MAX).then_some(())?;
-        self.take(b'e')
-    }
-
-    fn skip(&mut self, depth: usize) -> Option<()> {
-        let within = || depth.checked_sub(1);
-        match self.0.first()? {
-            b'0'..=b'9' => self.string().map(|_| ()),
-            b'i' => self.integer(),
-            b'l' => {
-                let within = within()?;
-                self.take(b'l')?;
-                while self.0.first() != Some(&b'e') {
-                    self.skip(within)?;
-                }
-                self.take(b'e')
-            }
-            b'd' => {
-                let within = within()?;
-                self.take(b'd')?;
-                while self.0.first() != Some(&b'e') {
-                    self.string()?;
-                    self.skip(within)?;
-                }
-                self.take(b'e')
-            }
-            _ => None,
-        }
-    }
-
-    fn take(&mut self, byte: u8) -> Option<()> {
-        let (&first, rest) = self.0.split_first()?;
-        self.0 = rest;
-        (first == byte).then_some(())
-    }
 }
 
 #[cfg(test)]

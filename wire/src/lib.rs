@@ -11,6 +11,7 @@
 
 pub mod address;
 pub mod address_record;
+pub mod bencode;
 pub mod bep5;
 pub mod cbor;
 pub mod checksum;

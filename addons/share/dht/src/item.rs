@@ -1,9 +1,9 @@
 //! Signed, mutable items (BEP 44).
 
 use ed25519_dalek::{Signature, Signer, SigningKey, VerifyingKey};
+use wire::bencode::Writer;
 
 use crate::Id;
-use crate::bencode::Writer;
 
 /// A value that only the owner of a key can store or replace.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! The queries that we send and the responses to them (BEP 5, 42, 43 and 44).
 
 use std::net::SocketAddrV4;
+use wire::bencode::{Value, Writer};
 
-use crate::bencode::{Value, Writer};
 use crate::id::may_refer;
 use crate::limits::{CANDIDATES_MAX, DATAGRAM_BYTES_MAX, PEERS_MAX, TOKEN_BYTES_MAX};
 use crate::{Id, Item};

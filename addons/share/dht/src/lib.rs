@@ -3,7 +3,6 @@
 //! The client is read-only (BEP 43): it answers no query and stores nothing for others. It sends nothing until an
 //! operation starts. `README.md` describes the formats and their limits.
 
-mod bencode;
 mod client;
 mod entry;
 mod fetch;

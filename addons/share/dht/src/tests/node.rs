@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use rand_chacha::ChaCha12Rng;
 use rand_chacha::rand_core::Rng;
+use wire::bencode::{Value, Writer};
 
-use crate::bencode::{Value, Writer};
 use crate::{Id, Item, krpc};
 
 type Contact = (Id, SocketAddrV4);
