@@ -2,7 +2,6 @@
 
 use crate::limits::HEALTH_PATH_LENGTH_MAX;
 use crate::target::Target;
-use minicbor::{Decode, Encode};
 use std::fmt;
 use std::str::FromStr;
 use wire::service::Protocol;
@@ -93,21 +92,7 @@ impl fmt::Display for HealthCheck {
     }
 }
 
-impl<C> Encode<C> for HealthCheck {
-    fn encode<W: minicbor::encode::Write>(
-        &self,
-        e: &mut minicbor::Encoder<W>,
-        _: &mut C,
-    ) -> Result<(), minicbor::encode::Error<W::Error>> {
-        e.str(&self.to_string())?.ok()
-    }
-}
-
-impl<'b, C> Decode<'b, C> for HealthCheck {
-    fn decode(d: &mut minicbor::Decoder<'b>, _: &mut C) -> Result<Self, minicbor::decode::Error> {
-        d.str()?.parse().map_err(|_| minicbor::decode::Error::message("not a health check"))
-    }
-}
+wire::cbor_as_text!(HealthCheck, ToString::to_string, "not a health check");
 
 #[cfg(test)]
 mod tests {

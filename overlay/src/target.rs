@@ -1,7 +1,6 @@
 //! The host and port to which a publisher proxies connections for a service. The Node only stores it and never sends it
 //! to other nodes; the daemon does the proxying.
 
-use minicbor::{Decode, Encode};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::num::NonZeroU16;
@@ -124,21 +123,7 @@ impl fmt::Display for Target {
     }
 }
 
-impl<C> Encode<C> for Target {
-    fn encode<W: minicbor::encode::Write>(
-        &self,
-        e: &mut minicbor::Encoder<W>,
-        _: &mut C,
-    ) -> Result<(), minicbor::encode::Error<W::Error>> {
-        e.str(&self.to_string())?.ok()
-    }
-}
-
-impl<'b, C> Decode<'b, C> for Target {
-    fn decode(d: &mut minicbor::Decoder<'b>, _: &mut C) -> Result<Self, minicbor::decode::Error> {
-        d.str()?.parse().map_err(|_| minicbor::decode::Error::message("not a target"))
-    }
-}
+wire::cbor_as_text!(Target, ToString::to_string, "not a target");
 
 #[cfg(test)]
 mod tests {

@@ -20,6 +20,28 @@ pub enum CborError {
     NotCanonical,
 }
 
+/// Encodes a type as the text that `$text` returns, and decodes it with its `FromStr`. `$error` describes any other text.
+#[macro_export]
+macro_rules! cbor_as_text {
+    ($type:ty, $text:expr, $error:literal) => {
+        impl<C> ::minicbor::Encode<C> for $type {
+            fn encode<W: ::minicbor::encode::Write>(
+                &self,
+                e: &mut ::minicbor::Encoder<W>,
+                _: &mut C,
+            ) -> Result<(), ::minicbor::encode::Error<W::Error>> {
+                e.str(&$text(self))?.ok()
+            }
+        }
+
+        impl<'b, C> ::minicbor::Decode<'b, C> for $type {
+            fn decode(d: &mut ::minicbor::Decoder<'b>, _: &mut C) -> Result<Self, ::minicbor::decode::Error> {
+                d.str()?.parse().map_err(|_| ::minicbor::decode::Error::message($error))
+            }
+        }
+    };
+}
+
 /// Encodes a value. Writing to memory cannot fail.
 #[must_use]
 pub fn encode<T: Encode<()>>(value: &T) -> Vec<u8> {

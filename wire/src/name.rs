@@ -91,21 +91,7 @@ impl fmt::Debug for Name {
     }
 }
 
-impl<C> minicbor::Encode<C> for Name {
-    fn encode<W: minicbor::encode::Write>(
-        &self,
-        e: &mut minicbor::Encoder<W>,
-        _: &mut C,
-    ) -> Result<(), minicbor::encode::Error<W::Error>> {
-        e.str(&self.0)?.ok()
-    }
-}
-
-impl<'b, C> minicbor::Decode<'b, C> for Name {
-    fn decode(d: &mut minicbor::Decoder<'b>, _: &mut C) -> Result<Self, minicbor::decode::Error> {
-        d.str()?.parse().map_err(|_| minicbor::decode::Error::message("not a DNS label"))
-    }
-}
+crate::cbor_as_text!(Name, Name::as_str, "not a DNS label");
 
 #[cfg(test)]
 mod tests {

@@ -88,23 +88,7 @@ impl fmt::Debug for AppRecordName {
     }
 }
 
-impl<C> minicbor::Encode<C> for AppRecordName {
-    fn encode<W: minicbor::encode::Write>(
-        &self,
-        e: &mut minicbor::Encoder<W>,
-        _: &mut C,
-    ) -> Result<(), minicbor::encode::Error<W::Error>> {
-        e.str(&self.0)?.ok()
-    }
-}
-
-impl<'b, C> minicbor::Decode<'b, C> for AppRecordName {
-    fn decode(d: &mut minicbor::Decoder<'b>, _: &mut C) -> Result<Self, minicbor::decode::Error> {
-        d.str()?
-            .parse()
-            .map_err(|_| minicbor::decode::Error::message("not the name of an application record"))
-    }
-}
+crate::cbor_as_text!(AppRecordName, AppRecordName::as_str, "not the name of an application record");
 
 /// The key of an application record.
 #[must_use]
