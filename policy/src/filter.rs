@@ -13,6 +13,7 @@
 mod flow;
 mod flow_table;
 mod inbound;
+mod tracker;
 mod verdicts;
 
 pub use flow_table::FlowTable;
@@ -22,7 +23,7 @@ use crate::{Party, Table, Traffic};
 use flow::{Flow, Role};
 use std::net::IpAddr;
 use std::sync::Arc;
-use verdicts::Verdicts;
+use tracker::Tracker;
 use wire::packet::Packet;
 use wire::packet::protocol::{TCP, UDP};
 
@@ -31,11 +32,7 @@ pub struct Filter {
     table: Arc<Table>,
     /// The internet behind this node, or behind the exit that it uses.
     internet: Option<usize>,
-    flows: Arc<FlowTable>,
-    /// Inbound flows that are accepted.
-    accepted: Verdicts,
-    /// Outbound flows that need no further note in `flows`.
-    noted: Verdicts,
+    tracker: Tracker,
 }
 
 impl Filter {
@@ -43,35 +40,31 @@ impl Filter {
     /// random numbers.
     #[must_use]
     pub fn new(table: Arc<Table>, internet: Option<usize>, flows: Arc<FlowTable>, keys: [u64; 6]) -> Self {
-        Self { table, internet, flows, accepted: Verdicts::new(keys), noted: Verdicts::new(keys) }
+        Self { table, internet, tracker: Tracker::new(flows, keys) }
     }
 
     /// Whether a packet may be delivered. The caller has verified its source; `is_senders` tells whether another
     /// address belongs to the same sender.
     #[inline]
     pub fn accepts(&self, packet: &Packet, bytes: &[u8], is_senders: impl Fn(IpAddr) -> bool) -> bool {
-        self.accepted.contains(packet, bytes) || self.judge(packet, bytes, is_senders)
+        self.tracker.accepted.contains(packet, bytes) || self.judge(packet, bytes, is_senders)
     }
 
     /// Notes a packet that this side sends, so that replies to it are accepted.
     #[inline]
     pub fn note_sent(&self, packet: &Packet, bytes: &[u8]) {
-        if !self.noted.contains(packet, bytes) {
-            self.note_flow(packet, bytes);
-        }
+        self.tracker.note_sent(packet, bytes, |flow| self.allows(flow));
     }
 
     /// Lets idle flows expire. Call it every [`crate::limits::FLOW_AGE_INTERVAL`].
     pub fn age_flows(&self) {
-        self.flows.age();
-        self.accepted.clear();
-        self.noted.clear();
+        self.tracker.age();
     }
 
     #[cold]
     fn judge(&self, packet: &Packet, bytes: &[u8], is_senders: impl Fn(IpAddr) -> bool) -> bool {
         if self.is_open(packet.destination) {
-            self.accepted.insert(packet, bytes);
+            self.tracker.accepted.insert(packet, bytes);
             return true;
         }
         let Some((flow, role)) = Flow::of(packet, bytes) else { return false };
@@ -92,41 +85,30 @@ impl Filter {
             Role::Error(quoted) => {
                 quoted.source == flow.destination
                     && is_senders(quoted.destination)
-                    && (self.flows.was_sent(&quoted)
+                    && (self.tracker.flows.was_sent(&quoted)
                         || self.allows(&quoted)
                         || self.allows(&quoted.reversed()))
             }
         };
         if is_accepted {
-            self.accepted.insert(packet, bytes);
+            self.tracker.accepted.insert(packet, bytes);
             if flow.protocol == TCP && role == Role::Request && flow.reversed().may_be_from_client() {
-                self.flows.note_accepted(&flow);
+                self.tracker.flows.note_accepted(&flow);
             }
         }
         is_accepted
     }
 
-    #[cold]
-    fn note_flow(&self, packet: &Packet, bytes: &[u8]) {
-        match Flow::of(packet, bytes) {
-            Some((flow, Role::Request)) => self.flows.note_sent(&flow),
-            // Our replies to allowed requests must not keep a flow open after its rule is gone.
-            Some((flow, Role::Either)) if !self.allows(&flow.reversed()) => self.flows.note_sent(&flow),
-            _ => {}
-        }
-        self.noted.insert(packet, bytes);
-    }
-
     /// Without the check of the rules, two forbidden machines could talk by sending to each other at the same time.
     fn is_requested(&self, request: &Flow) -> bool {
-        self.flows.was_sent(request) && (self.allows(request) || self.may_be_service(request))
+        self.tracker.flows.was_sent(request) && (self.allows(request) || self.may_be_service(request))
     }
 
     /// A recorded connection needs no check of the rules: the server's node decides, and no SYN can pose as a reply.
     fn is_our_connection(&self, request: &Flow) -> bool {
-        self.flows.was_sent(request)
+        self.tracker.flows.was_sent(request)
             || (request.may_be_from_client()
-                && !self.flows.was_accepted(&request.reversed())
+                && !self.tracker.flows.was_accepted(&request.reversed())
                 && (self.allows(request) || self.may_be_service(request)))
     }
 

@@ -2,7 +2,7 @@
 //! that an admin signs.
 
 use super::flow::{Flow, Role};
-use super::{FlowTable, Verdicts};
+use super::{FlowTable, Tracker};
 use crate::Ports;
 use crate::limits::EPHEMERAL_PORT_MIN;
 use std::sync::Arc;
@@ -13,18 +13,14 @@ use wire::packet::protocol::TCP;
 /// reads no clock and allocates nothing.
 pub struct InboundFilter {
     open: Ports,
-    flows: Arc<FlowTable>,
-    /// Inbound flows that are accepted.
-    accepted: Verdicts,
-    /// Outbound flows that need no further note in `flows`.
-    noted: Verdicts,
+    tracker: Tracker,
 }
 
 impl InboundFilter {
     /// Successive filters share `flows`. `keys` must be secret random numbers.
     #[must_use]
     pub fn new(open: Ports, flows: Arc<FlowTable>, keys: [u64; 6]) -> Self {
-        Self { open, flows, accepted: Verdicts::new(keys), noted: Verdicts::new(keys) }
+        Self { open, tracker: Tracker::new(flows, keys) }
     }
 
     /// The traffic that other machines may start.
@@ -36,29 +32,25 @@ impl InboundFilter {
     /// The flows, for the next filter.
     #[must_use]
     pub fn flows(&self) -> Arc<FlowTable> {
-        self.flows.clone()
+        self.tracker.flows.clone()
     }
 
     /// Whether a packet to this machine may be delivered.
     #[inline]
     #[must_use]
     pub fn accepts(&self, packet: &Packet, bytes: &[u8]) -> bool {
-        self.accepted.contains(packet, bytes) || self.judge(packet, bytes)
+        self.tracker.accepted.contains(packet, bytes) || self.judge(packet, bytes)
     }
 
     /// Notes a packet that this machine sends, so that replies to it are accepted.
     #[inline]
     pub fn note_sent(&self, packet: &Packet, bytes: &[u8]) {
-        if !self.noted.contains(packet, bytes) {
-            self.note_flow(packet, bytes);
-        }
+        self.tracker.note_sent(packet, bytes, |flow| self.is_open(flow));
     }
 
     /// Lets idle flows expire. Call it every [`crate::limits::FLOW_AGE_INTERVAL`].
     pub fn age_flows(&self) {
-        self.flows.age();
-        self.accepted.clear();
-        self.noted.clear();
+        self.tracker.age();
     }
 
     #[cold]
@@ -66,8 +58,8 @@ impl InboundFilter {
         let Some((flow, role)) = Flow::of(packet, bytes) else { return false };
         let is_accepted = match role {
             Role::Request => self.is_open(&flow),
-            Role::Reply => self.flows.was_sent(&flow.reversed()),
-            Role::Either => self.is_open(&flow) || self.flows.was_sent(&flow.reversed()),
+            Role::Reply => self.tracker.flows.was_sent(&flow.reversed()),
+            Role::Either => self.is_open(&flow) || self.tracker.flows.was_sent(&flow.reversed()),
             Role::Segment => self.is_open(&flow) || self.is_ours(&flow.reversed()),
             // A reset reaches no program, and a later fragment is discarded unless the first one is accepted too.
             Role::Reset | Role::LaterFragment => true,
@@ -77,23 +69,12 @@ impl InboundFilter {
             }
         };
         if is_accepted {
-            self.accepted.insert(packet, bytes);
+            self.tracker.accepted.insert(packet, bytes);
             if flow.protocol == TCP && role == Role::Request {
-                self.flows.note_accepted(&flow);
+                self.tracker.flows.note_accepted(&flow);
             }
         }
         is_accepted
-    }
-
-    #[cold]
-    fn note_flow(&self, packet: &Packet, bytes: &[u8]) {
-        match Flow::of(packet, bytes) {
-            Some((flow, Role::Request)) => self.flows.note_sent(&flow),
-            // Our replies must not keep a flow open after its port is closed.
-            Some((flow, Role::Either)) if !self.is_open(&flow.reversed()) => self.flows.note_sent(&flow),
-            _ => {}
-        }
-        self.noted.insert(packet, bytes);
     }
 
     fn is_open(&self, flow: &Flow) -> bool {
@@ -103,7 +84,8 @@ impl InboundFilter {
     /// Whether this machine has started a flow. TCP connections outlive the daemon, so a client's port suffices for them.
     fn is_ours(&self, request: &Flow) -> bool {
         let is_from_client = request.protocol == TCP && request.source_port >= EPHEMERAL_PORT_MIN;
-        self.flows.was_sent(request) || (is_from_client && !self.flows.was_accepted(&request.reversed()))
+        self.tracker.flows.was_sent(request)
+            || (is_from_client && !self.tracker.flows.was_accepted(&request.reversed()))
     }
 }
 

@@ -67,7 +67,7 @@ impl Receiver {
 
     fn change(&mut self, rules: &[(&str, &str)]) {
         let table = compile(&deny_except(rules), self.filter.table.inventory());
-        self.filter = Filter::new(Arc::new(table), None, self.filter.flows.clone(), keys());
+        self.filter = Filter::new(Arc::new(table), None, self.filter.tracker.flows.clone(), keys());
     }
 
     fn accepts(&self, bytes: &[u8]) -> bool {
