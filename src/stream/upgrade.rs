@@ -1,26 +1,30 @@
 //! The HTTP upgrade from TCP to WebSocket (RFC 6455 section 4).
 //!
-//! This does not use a web server, so that an unauthenticated client can occupy only the memory for one small
-//! request. The functions that decide ([`judge`], [`is_our_answer`]) are separate from those that do I/O.
+//! tungstenite parses and validates the heads. This module reads them, so that an unauthenticated client can occupy only
+//! the memory for one small request, and gets an HTTP error as soon as it sends anything else. The functions that decide
+//! ([`judge`], [`is_our_answer`]) are separate from those that do I/O.
 
 use std::io;
 use std::net::SocketAddr;
 
-use data_encoding::BASE64;
-use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio_tungstenite::tungstenite::Error;
+use tokio_tungstenite::tungstenite::error::ProtocolError::{WrongHttpMethod, WrongHttpVersion};
+use tokio_tungstenite::tungstenite::handshake::client::{Response, generate_key};
+use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
+use tokio_tungstenite::tungstenite::handshake::machine::TryParse;
+use tokio_tungstenite::tungstenite::handshake::server::{Request, create_response};
+use tokio_tungstenite::tungstenite::http::header::{
+    CONNECTION, HeaderMap, HeaderName, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL,
+    UPGRADE,
+};
 
 use super::limits::{HEAD_LENGTH_MAX, HEADERS_MAX};
-use platform::entropy;
 
 /// The path of the WebSocket's URL.
 pub const PATH: &str = "/hopmesh";
 /// The subprotocol, which distinguishes Hopmesh from other WebSockets.
 const PROTOCOL: &str = "hopmesh";
-/// Hashed together with the key, this proves that the server understands WebSockets (RFC 6455 section 1.3).
-const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
-/// Length of the key in bytes, before Base64 encoding.
-const KEY_LENGTH: usize = 16;
 
 /// The reason why an upgrade has failed.
 #[derive(Debug)]
@@ -70,9 +74,7 @@ pub(super) async fn ask<S>(stream: &mut S, remote: SocketAddr) -> Result<Vec<u8>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let mut key = [0; KEY_LENGTH];
-    entropy::fill(&mut key);
-    let key = BASE64.encode(&key);
+    let key = generate_key();
     stream.write_all(request(remote, &key).as_bytes()).await?;
     match read_head(stream, b"HTTP/1.1 101").await? {
         Some((head, rest)) if is_our_answer(&head, &key) => Ok(rest),
@@ -135,63 +137,43 @@ fn response(verdict: &Verdict) -> String {
 
 /// Decides how to answer a complete request head.
 fn judge(head: &[u8]) -> Verdict {
-    let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
-    let mut request = httparse::Request::new(&mut headers);
-    if !matches!(request.parse(head), Ok(httparse::Status::Complete(_))) || request.path != Some(PATH) {
+    if head.split(|byte| *byte == b' ').nth(1) != Some(PATH.as_bytes()) {
         return Verdict::NotFound;
     }
-    let headers = Headers(request.headers);
-    let is_upgrade = request.method == Some("GET")
-        && request.version == Some(1)
-        && headers.list("Upgrade", "websocket")
-        && headers.list("Connection", "upgrade")
-        && headers.only("Sec-WebSocket-Version") == Some("13")
-        && headers.list("Sec-WebSocket-Protocol", PROTOCOL);
-    let key = headers
-        .only("Sec-WebSocket-Key")
-        .filter(|key| BASE64.decode(key.as_bytes()).is_ok_and(|key| key.len() == KEY_LENGTH));
-    match key {
-        Some(key) if is_upgrade => Verdict::Switch(proof(key)),
+    let request = match Request::try_parse(head) {
+        Ok(Some((_, request))) if request.headers().len() <= HEADERS_MAX => request,
+        Err(Error::Protocol(WrongHttpMethod | WrongHttpVersion)) => return Verdict::UpgradeRequired,
+        Ok(_) | Err(_) => return Verdict::NotFound,
+    };
+    let headers = request.headers();
+    let is_upgrade = create_response(&request).is_ok() && lists(headers, SEC_WEBSOCKET_PROTOCOL, PROTOCOL);
+    match only(headers, SEC_WEBSOCKET_KEY) {
+        Some(key) if is_upgrade => Verdict::Switch(derive_accept_key(key.as_bytes())),
         Some(_) | None => Verdict::UpgradeRequired,
     }
 }
 
 /// Whether a response accepts the upgrade that was requested with this key.
 fn is_our_answer(head: &[u8], key: &str) -> bool {
-    let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
-    let mut response = httparse::Response::new(&mut headers);
-    let complete = matches!(response.parse(head), Ok(httparse::Status::Complete(_)));
-    let headers = Headers(response.headers);
-    complete
-        && response.code == Some(101)
-        && headers.list("Upgrade", "websocket")
-        && headers.list("Connection", "upgrade")
-        && headers.only("Sec-WebSocket-Accept") == Some(proof(key).as_str())
-        && headers.only("Sec-WebSocket-Protocol") == Some(PROTOCOL)
+    let Ok(Some((_, response))) = Response::try_parse(head) else { return false };
+    let headers = response.headers();
+    response.status() == 101
+        && lists(headers, UPGRADE, "websocket")
+        && lists(headers, CONNECTION, "upgrade")
+        && only(headers, SEC_WEBSOCKET_ACCEPT) == Some(&derive_accept_key(key.as_bytes()))
+        && only(headers, SEC_WEBSOCKET_PROTOCOL) == Some(PROTOCOL)
 }
 
-fn proof(key: &str) -> String {
-    BASE64.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, format!("{key}{GUID}").as_bytes()).as_ref())
+/// The value of a header, if it occurs exactly once.
+fn only(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
+    let mut values = headers.get_all(name).iter();
+    values.next().filter(|_| values.next().is_none())?.to_str().ok()
 }
 
-struct Headers<'a>(&'a [httparse::Header<'a>]);
-
-impl<'a> Headers<'a> {
-    fn values(&self, name: &str) -> impl Iterator<Item = &'a str> {
-        let named = self.0.iter().filter(move |header| header.name.eq_ignore_ascii_case(name));
-        named.filter_map(|header| str::from_utf8(header.value).ok().map(str::trim))
-    }
-
-    /// The value of a header, if it occurs exactly once.
-    fn only(&self, name: &str) -> Option<&'a str> {
-        let mut values = self.values(name);
-        values.next().filter(|_| values.next().is_none())
-    }
-
-    /// Whether a header's comma-separated list, which may span several lines, contains `word`.
-    fn list(&self, name: &str, word: &str) -> bool {
-        self.values(name).flat_map(|value| value.split(',')).any(|one| one.trim().eq_ignore_ascii_case(word))
-    }
+/// Whether a header's comma-separated list, which may span several lines, contains `word`.
+fn lists(headers: &HeaderMap, name: HeaderName, word: &str) -> bool {
+    let lines = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
+    lines.flat_map(|line| line.split(',')).any(|one| one.trim().eq_ignore_ascii_case(word))
 }
 
 #[cfg(test)]

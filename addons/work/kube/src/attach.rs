@@ -1,8 +1,7 @@
 //! `kubectl logs` and `kubectl exec`.
 
 use futures_util::{Sink, SinkExt, StreamExt, stream};
-use hyper::StatusCode;
-use hyper::header::{CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
+use hyper::header::{HeaderValue, SEC_WEBSOCKET_PROTOCOL};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
@@ -10,7 +9,7 @@ use tokio::io::ReadHalf;
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
-use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
+use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use work_model::{Attach, Cluster, FRAME_MAX, Frame, Replica, Stream};
@@ -53,7 +52,12 @@ pub(crate) async fn exec(cluster: &impl Cluster, replica: &Replica, request: &Re
             "exec needs a WebSocket with {PROTOCOL}: use kubectl 1.30 or later"
         )));
     };
-    let (container, command) = (request.parameter("container"), request.parameters("command").collect());
+    let head = hyper::Request::from_parts(request.head.clone(), ());
+    let mut response =
+        create_response_with_body(&head, || http::empty().into_body()).map_err(Status::invalid)?;
+    response.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(PROTOCOL));
+    let container = request.parameter("container");
+    let command = request.parameters("command").collect();
     let process =
         cluster.attach(replica, Attach::Exec { container, command, terminal: request.flag("tty") }).await;
     let (permit, has_input) = (request.permit.clone(), request.flag("stdin"));
@@ -71,17 +75,6 @@ pub(crate) async fn exec(cluster: &impl Cluster, replica: &Replica, request: &Re
             finish(socket, &status).await;
         }
     });
-    let (mut response, accept) =
-        (http::empty(), derive_accept_key(request.header(SEC_WEBSOCKET_KEY).as_bytes()));
-    *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-    for (name, value) in [
-        (CONNECTION, "Upgrade"),
-        (UPGRADE, "websocket"),
-        (SEC_WEBSOCKET_PROTOCOL, PROTOCOL),
-        (SEC_WEBSOCKET_ACCEPT, &accept),
-    ] {
-        response.headers_mut().insert(name, value.parse().map_err(Status::invalid)?);
-    }
     Ok(response)
 }
 

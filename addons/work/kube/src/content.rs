@@ -3,13 +3,13 @@
 use std::str::FromStr;
 
 use data_encoding::BASE64;
+use json_patch::merge;
 use serde_json::{Value, json};
 use work_model::{Content, Labels, Port, Template, Workload};
 
 use crate::container::Pod;
 use crate::json::Json;
 use crate::limits::GRACE_DEFAULT_S;
-use crate::patch::merge;
 use crate::resource::{Id, Resource};
 use crate::schema::{self, Warnings};
 use crate::status::{Result, Status};

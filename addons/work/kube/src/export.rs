@@ -1,13 +1,13 @@
 //! Converts a manifest to a Kubernetes object without a status: the reverse of [`content`].
 
 use data_encoding::BASE64;
+use json_patch::merge;
 use serde_json::{Value, json};
 use work_model::{Container, Content, Import, Key, Kind, Manifest, Port, Workload};
 
 use crate::content::{self, ETCD_MEMBERS, EXCLUSIVE, GRACE, TOPIC};
 use crate::json::Json;
 use crate::limits::GRACE_DEFAULT_S;
-use crate::patch::merge;
 use crate::resource::{Id, Resource};
 use crate::schema::{self, Warnings};
 

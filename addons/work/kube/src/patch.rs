@@ -1,5 +1,6 @@
 //! The four kinds of patches: JSON patch (RFC 6902), merge patch (RFC 7386), strategic merge, and server-side apply.
 
+use json_patch::merge;
 use serde_json::{Map, Value, json};
 
 use crate::json::{Json, depth};
@@ -19,9 +20,13 @@ pub(crate) fn patch(mut object: Value, patch: &Value, media_type: &str) -> Resul
         }
         "application/json-patch+json" if patch.is_array() => {
             for operation in patch.items() {
-                // Each `copy` can double the object.
+                // Each `copy` can double the object, so the limits apply after every operation.
                 operate(&mut object, operation)
-                    .filter(|()| depth(&object) <= DEPTH_MAX && object.to_string().len() <= BODY_MAX)
+                    .filter(|()| {
+                        object.is_object()
+                            && depth(&object) <= DEPTH_MAX
+                            && object.to_string().len() <= BODY_MAX
+                    })
                     .ok_or_else(|| Status::invalid(format!("the operation {operation} has failed")))?;
             }
         }
@@ -31,51 +36,9 @@ pub(crate) fn patch(mut object: Value, patch: &Value, media_type: &str) -> Resul
 }
 
 fn operate(object: &mut Value, operation: &Value) -> Option<()> {
-    let (path, from, value) =
-        (operation["path"].as_str()?, operation["from"].as_str(), operation.get("value"));
-    let added = match operation["op"].text() {
-        "test" => return (object.pointer(path)? == value?).then_some(()),
-        "remove" => return remove(object, path).map(drop),
-        "replace" => remove(object, path).and(value)?.clone(),
-        "add" => value?.clone(),
-        "copy" => object.pointer(from?)?.clone(),
-        "move" => remove(object, from?)?,
-        _ => return None,
-    };
-    match parent(object, path)? {
-        (Value::Array(items), last) if last == "-" => items.push(added),
-        (Value::Array(items), last) => {
-            items.insert(last.parse().ok().filter(|index| *index <= items.len())?, added)
-        }
-        (parent, last) => drop(parent.as_object_mut()?.insert(last, added)),
-    }
-    Some(())
-}
-
-fn remove(object: &mut Value, path: &str) -> Option<Value> {
-    match parent(object, path)? {
-        (Value::Array(items), last) => {
-            Some(items.remove(last.parse().ok().filter(|index| *index < items.len())?))
-        }
-        (parent, last) => parent.as_object_mut()?.remove(&last),
-    }
-}
-
-fn parent<'a>(object: &'a mut Value, path: &str) -> Option<(&'a mut Value, String)> {
-    let (parent, last) = path.rsplit_once('/')?;
-    Some((object.pointer_mut(parent)?, last.replace("~1", "/").replace("~0", "~")))
-}
-
-pub(crate) fn merge(object: &mut Value, patch: &Value) {
-    if !patch.is_object() {
-        return object.clone_from(patch);
-    }
-    let mut fields = object.as_object_mut().map(std::mem::take).unwrap_or_default();
-    for (name, value) in patch.fields() {
-        merge(fields.entry(name).or_insert(Value::Null), value);
-    }
-    fields.retain(|_, value| !value.is_null());
-    *object = fields.into();
+    let operation = serde_json::from_value(operation.clone()).ok()?;
+    // This variant does not undo a failed operation. The caller drops the object then.
+    json_patch::patch_unsafe(object, &[operation]).ok()
 }
 
 /// `field` is the name under which `object` is stored.

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use json_patch::merge;
 use serde_json::{Value, json};
 use work_model::{Content, Key, Kind, Labels, Machine, Object, Phase, Replica, State};
 
 use crate::content::HOSTNAME_LABEL;
 use crate::export;
 use crate::json::{Json, timestamp};
-use crate::patch::merge;
 use crate::resource::{DEFAULT_NAMESPACE, Id, Resource};
 use crate::status::{Result, Status};
 

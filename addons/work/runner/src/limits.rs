@@ -15,7 +15,7 @@ pub(crate) const REQUESTS_MAX: usize = 2 * (PODS_MAX + STREAMS_MAX);
 /// Unanswered calls. The system bus allows 128.
 pub(crate) const CALLS_MAX: usize = 32;
 /// Bytes of a reply of podman. The progress of a pull is the longest.
-pub(crate) const REPLY_MAX: u64 = 4 << 20;
+pub(crate) const REPLY_MAX: usize = 4 << 20;
 
 /// The files of all pods may take one part in this many of the offered memory.
 pub(crate) const FILES_SHARE: u64 = 4;

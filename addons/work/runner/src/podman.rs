@@ -17,7 +17,7 @@ use work_model::Frame;
 
 use crate::limits::{CALL, EXIT_CODE_S, OOM_SCORE, PROGRESS, STOP_S, TASKS_MAX};
 use crate::name::{PODS, PRIVATE};
-use crate::rest::{call, open};
+use crate::rest::{attach, call};
 use crate::stream::Client;
 use crate::supervisor::{Runtime, State, Task, wait};
 use crate::{images, network, offer};
@@ -86,9 +86,9 @@ impl Runtime for Podman {
         let body = json!({"Cmd": command, "Tty": terminal, "AttachStdin": true, "AttachStdout": true, "AttachStderr": true});
         let created = call("POST", &format!("containers/{}/exec", task.id()), body).await?.context(GONE)?;
         let path = format!("exec/{}", created["Id"].as_str().context(GONE)?);
-        let (status, mut output, input) =
-            timeout(CALL, open("POST", &format!("{path}/start"), json!({"Tty": terminal}))).await??;
-        ensure!(status < 400, "podman cannot run {command:?}; is it in the image?");
+        let attached = timeout(CALL, attach(&format!("{path}/start"), json!({"Tty": terminal}))).await??;
+        let (mut output, input) =
+            attached.with_context(|| format!("podman cannot run {command:?}; is it in the image?"))?;
         let current = async || Ok(state(&call("GET", &format!("{path}/json"), Null).await?.context(GONE)?));
         let resize = async |columns, rows| {
             drop(call("POST", &format!("{path}/resize?w={columns}&h={rows}"), Null).await)

@@ -1,10 +1,19 @@
-//! Requests to podman's socket. With HTTP/1.0, a reply simply ends with its connection.
+//! Requests to podman's socket. Each has its own connection, so that dropping a request cancels it.
 
-use anyhow::{Context, Result, bail};
+use std::io::Cursor;
+
+use anyhow::{Context, Result, anyhow, bail};
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
+use hyper::client::conn::http1;
+use hyper::header::{CONNECTION, HOST, UPGRADE};
+use hyper::http::request::Builder;
+use hyper::{Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
 use serde_json::Value;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncRead, AsyncReadExt, BufReader};
 use tokio::net::UnixStream;
-use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::unix::OwnedWriteHalf;
 use tokio::time::timeout;
 
 use crate::limits::{CALL, REPLY_MAX};
@@ -19,9 +28,54 @@ pub(crate) async fn call(method: &str, path: &str, body: Value) -> Result<Option
 
 /// The same without a deadline. Of several values, it returns the last.
 pub(crate) async fn call_slow(method: &str, path: &str, body: Value) -> Result<Option<Value>> {
-    let (status, reader, _writer) = open(method, path, body).await?;
-    let mut json = vec![];
-    reader.take(REPLY_MAX).read_to_end(&mut json).await?;
+    read_reply(send(connect().await?, request(method, path), body).await?).await
+}
+
+/// Posts a request that turns its connection into the output and the input of a process. Dropping the input closes it.
+/// Returns `None` if podman refuses.
+pub(crate) async fn attach(
+    path: &str,
+    body: Value,
+) -> Result<Option<(impl AsyncRead + use<>, OwnedWriteHalf)>> {
+    upgrade(connect().await?, path, body).await
+}
+
+async fn connect() -> Result<UnixStream> {
+    UnixStream::connect(SOCKET).await.context(SILENT)
+}
+
+fn request(method: &str, path: &str) -> Builder {
+    Request::builder().method(method).uri(format!("/v4.0.0/libpod/{path}")).header(HOST, "podman")
+}
+
+async fn send(stream: UnixStream, request: Builder, body: Value) -> Result<Response<Incoming>> {
+    let body = if body.is_null() { String::new() } else { body.to_string() };
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+    // The task ends when the response is dropped or upgraded.
+    tokio::spawn(connection.with_upgrades());
+    sender.send_request(request.body(body)?).await.context(SILENT)
+}
+
+async fn upgrade(
+    stream: UnixStream,
+    path: &str,
+    body: Value,
+) -> Result<Option<(impl AsyncRead + use<>, OwnedWriteHalf)>> {
+    let request = request("POST", path).header(CONNECTION, "Upgrade").header(UPGRADE, "tcp");
+    let response = send(stream, request, body).await?;
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        return Ok(None);
+    }
+    let upgraded = hyper::upgrade::on(response).await?;
+    let parts = upgraded.downcast::<TokioIo<UnixStream>>().expect("`send` has passed this type to hyper");
+    let (output, input) = parts.io.into_inner().into_split();
+    Ok(Some((Cursor::new(parts.read_buf).chain(BufReader::new(output)), input)))
+}
+
+async fn read_reply(response: Response<Incoming>) -> Result<Option<Value>> {
+    let status = response.status().as_u16();
+    let body = Limited::new(response.into_body(), REPLY_MAX).collect().await;
+    let json = body.map_err(|error| anyhow!("cannot read podman's reply: {error}"))?.to_bytes();
     let reply: Value = serde_json::Deserializer::from_slice(&json)
         .into_iter()
         .map_while(Result::ok)
@@ -36,19 +90,42 @@ pub(crate) async fn call_slow(method: &str, path: &str, body: Value) -> Result<O
     }
 }
 
-/// The status, and the connection after the head of the reply.
-pub(crate) async fn open(
-    method: &str,
-    path: &str,
-    body: Value,
-) -> Result<(u16, BufReader<OwnedReadHalf>, OwnedWriteHalf)> {
-    let (reader, mut writer) = UnixStream::connect(SOCKET).await.context(SILENT)?.into_split();
-    let body = if body.is_null() { String::new() } else { body.to_string() };
-    let request =
-        format!("{method} /v4.0.0/libpod/{path} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-    writer.write_all(request.as_bytes()).await?;
-    let (mut reader, mut head) = (BufReader::new(reader).take(REPLY_MAX), String::new());
-    while reader.read_line(&mut head).await? > "\r\n".len() {}
-    let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).context(SILENT)?;
-    Ok((status, reader.into_inner(), writer))
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::AsyncWriteExt;
+
+    /// A connection to a server that answers with `reply`, and then repeats its input until that ends.
+    fn podman(reply: &'static str) -> UnixStream {
+        let (ours, mut theirs) = UnixStream::pair().unwrap();
+        tokio::spawn(async move {
+            let mut head = vec![];
+            while !head.ends_with(b"\r\n\r\n") {
+                head.push(theirs.read_u8().await.unwrap());
+            }
+            theirs.write_all(reply.as_bytes()).await.unwrap();
+            let (mut input, mut output) = theirs.split();
+            tokio::io::copy(&mut input, &mut output).await
+        });
+        ours
+    }
+
+    #[tokio::test]
+    async fn returns_the_last_value_of_a_chunked_reply() {
+        let stream =
+            podman("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n1\n\r\n2\r\n2\n\r\n0\r\n\r\n");
+        let response = send(stream, request("GET", "info"), Value::Null).await.unwrap();
+        assert_eq!(read_reply(response).await.unwrap(), Some(2.into()));
+    }
+
+    #[tokio::test]
+    async fn attaching_keeps_early_output_and_closes_only_the_input() {
+        let stream = podman("HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\nearly ");
+        let (mut output, mut input) = upgrade(stream, "exec/1/start", Value::Null).await.unwrap().unwrap();
+        input.write_all(b"late").await.unwrap();
+        drop(input);
+        let mut text = String::new();
+        output.read_to_string(&mut text).await.unwrap();
+        assert_eq!(text, "early late");
+    }
 }

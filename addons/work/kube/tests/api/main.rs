@@ -163,6 +163,7 @@ async fn patches_follow_their_directives() {
             (0..64).map(|number| json!({"op": "copy", "from": "", "path": format!("/{number}")})).collect();
         for refused in [
             bomb,
+            json!([{"op": "replace", "path": "", "value": 1}]),
             json!([{"op": "remove", "path": at("args/3")}]),
             json!([{"op": "test", "path": "/kind", "value": 1}]),
         ] {
