@@ -4,9 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use overlay::fastpath::GUEST_MTU;
-use overlay::{
-    GuestRequest, GuestView, HostedGuest, HostedGuests, PortMappingView, RouteState, RouteView,
-};
+use overlay::{GuestRequest, GuestView, HostedGuest, HostedGuests, PortMappingView, RouteState, RouteView};
 use tonic::{Request, Response, Status};
 use wire::Name;
 

@@ -14,7 +14,7 @@ mod record;
 
 pub(super) use record::{Choice, exists as may_be_chosen};
 
-use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use ipnet::IpNet;
 use platform::host::{Host, HostState, KillSwitch};
 use platform::underlay::Reached;
 
@@ -25,15 +25,6 @@ use record::{Record, Saved};
 /// The problem of a kill switch whose saved choice cannot be read.
 const CHOICE_LOST: &str = "The kill switch blocks all traffic outside the mesh, because exit.state is damaged or cannot \
     be read: run `hopmesh exit use NODE`, or `hopmesh exit use none`.";
-/// Private and link-local ranges (RFC 1918, RFC 3927, RFC 4193). A route outside them may lead to the internet, even
-/// if a router calls it local.
-const LAN_V4: [Ipv4Net; 4] = [
-    Ipv4Net::new_assert(std::net::Ipv4Addr::new(10, 0, 0, 0), 8),
-    Ipv4Net::new_assert(std::net::Ipv4Addr::new(172, 16, 0, 0), 12),
-    Ipv4Net::new_assert(std::net::Ipv4Addr::new(192, 168, 0, 0), 16),
-    Ipv4Net::new_assert(std::net::Ipv4Addr::new(169, 254, 0, 0), 16),
-];
-const LAN_V6: Ipv6Net = Ipv6Net::new_assert(std::net::Ipv6Addr::new(0xfc00, 0, 0, 0, 0, 0, 0, 0), 7);
 
 /// The user's choice of an exit, and the local networks that may bypass it.
 pub(super) struct Exit {
@@ -152,13 +143,9 @@ impl Exit {
     }
 }
 
-/// The prefixes that belong to local networks.
+/// The prefixes that belong to local networks. Any other route may lead to the internet, even if a router calls it local.
 fn lan(prefixes: &[IpNet]) -> Vec<IpNet> {
-    let is_local = |prefix: &&IpNet| match prefix {
-        IpNet::V4(prefix) => LAN_V4.iter().any(|local| local.contains(prefix)),
-        IpNet::V6(prefix) => LAN_V6.contains(prefix),
-    };
-    prefixes.iter().filter(is_local).copied().collect()
+    prefixes.iter().copied().filter(wire::address::is_lan_range).collect()
 }
 
 #[cfg(test)]
