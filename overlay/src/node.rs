@@ -13,7 +13,7 @@
 //! Five components own its state. They are state machines of their own, which can be tested alone: events go in, and they
 //! return what the Node must do. They never call each other, and other components can only read their state.
 //!
-//! * `peering`: sessions, and paths to other nodes.
+//! * `peering`: sessions, and paths to other nodes. It borrows `transport`, the tables of peers and circuits.
 //! * `directory`: records, and how they spread.
 //! * `membership`: credentials, invites, revocations and network secrets.
 //! * `naming`: names, services, guests, and routes to subnets and exits.
@@ -82,7 +82,7 @@ pub use naming::{
 pub use open::AdmissionView;
 pub use output::{Event, Output, WaitReason};
 pub use peering::{AddressRecordSource, Carriers, DhtEvent, DhtRequest, DhtState, DialStreams, HopParams};
-pub(crate) use peering::{KeepReason, Punching};
+pub(crate) use peering::{CircuitSearch, KeepReason, Punching};
 pub use policy_reports::MachinePolicy;
 pub use problem::rough_time;
 pub use reservations::WorkloadHead;
@@ -105,7 +105,7 @@ use files::StateFiles;
 use membership::Membership;
 use naming::Naming;
 use nat::{Remote, Source};
-use peering::Peering;
+use peering::{Peering, Transport};
 use registry::Zone;
 use snapshot::TableState;
 use std::collections::VecDeque;
@@ -168,6 +168,7 @@ pub struct Node {
     outputs: VecDeque<Output>,
     files: StateFiles,
     tables: TableState,
+    transport: Transport,
     peering: Peering,
     directory: Directory,
     membership: Membership,
@@ -200,6 +201,7 @@ impl Node {
             outputs: VecDeque::new(),
             files: StateFiles::default(),
             tables: TableState::default(),
+            transport: Transport::default(),
             peering,
             directory,
             access: Access::new(open::required_policy(&params.network), params.revisions.highest(), now),
@@ -254,9 +256,9 @@ impl Node {
                 }
             }
             SlowInput::Answer(bytes) => {
-                self.with_peering(|peering, _| peering.transmit(remote, bytes), now);
+                self.with_peering(|_, context| context.transport.transmit(remote, bytes), now);
             }
-            SlowInput::HopBudgetExhausted => self.peering.refill_hop_budgets(now),
+            SlowInput::HopBudgetExhausted => self.peering.relay.refill_budgets(now),
             SlowInput::ExitBudgetExhausted { peer } => self.refill_exit_budget(peer, now),
             SlowInput::Rejected { session, packet, reason } => {
                 self.drops.count(reason);
@@ -279,20 +281,23 @@ impl Node {
     /// Traffic that this node has sent on its own account, by kind.
     #[must_use]
     pub fn sent(&self) -> &TrafficStats {
-        self.peering.sent()
+        self.transport.sent()
     }
 
     /// Applies changed settings: the age at which sessions are rekeyed, the limits for relaying, and those for exit
     /// traffic.
     pub fn handle_settings(&mut self, rekey_after: Duration, hop: HopParams, exit: ExitParams, now: Instant) {
-        self.with_peering(|peering, _| peering.handle_settings(rekey_after, hop, now), now);
+        self.peering.sessions.set_rekey_after(rekey_after);
+        if self.peering.relay.set_params(hop) {
+            self.peering.link_states.handle_change(&mut self.transport.peers, now);
+        }
         self.naming.handle_exit_params(exit);
     }
 
     /// Number of handshakes that led to a session, including rekeys.
     #[must_use]
     pub fn handshakes(&self) -> Handshakes {
-        self.peering.handshake_counts()
+        self.peering.sessions.handshake_counts()
     }
 
     /// Returns the next action. Call it after each input, or batch of inputs, until it returns [`Output::Wait`].

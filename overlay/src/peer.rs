@@ -5,7 +5,7 @@ use crate::limits::{
     OTHER_SESSIONS_MAX, REJECT_AFTER, REKEY_AFTER, RESPONDER_REKEY_DELAY, STAGED_LIFE, STAGED_PACKETS_MAX,
     USED_LIFE,
 };
-use crate::node::{ClockReading, KeepReason, Punching};
+use crate::node::{CircuitSearch, ClockReading, KeepReason, Punching};
 use crate::noise::{Handshake, NoiseError};
 use crate::peers::PeerSchedule;
 use crate::runs::Runs;
@@ -311,11 +311,7 @@ pub(crate) struct Peer {
     pub(crate) paths: Paths,
     pub(crate) path_mtu: PathMtu,
     pub(crate) punching: Punching,
-    /// Earliest time of the next request for a circuit.
-    pub(crate) next_circuit: Instant,
-    /// Number of consecutive failed requests for a circuit, and the first hops that were tried.
-    pub(crate) circuit_failures: u32,
-    pub(crate) tried_hops: Vec<NodeId>,
+    pub(crate) circuit_search: CircuitSearch,
     pub(crate) staged: VecDeque<Staged>,
     pub(crate) shared: Arc<PeerShared>,
     pub(crate) last_handshake: Option<Instant>,
@@ -327,8 +323,7 @@ pub(crate) struct Peer {
     pub(crate) clock: Option<ClockReading>,
     /// Epoch of its latest handshake; `None` after we have sent it the network secret.
     pub(crate) epoch: Option<u32>,
-    /// The latest circuit that we requested to it.
-    pub(crate) opening: Option<u64>,
+
     pub(crate) secrecy: Secrecy,
     pub(crate) keep_reason: KeepReason,
     pub(crate) plan: PeerSchedule,
@@ -358,9 +353,7 @@ impl Peer {
             paths: Paths::new(token_seed),
             path_mtu: PathMtu::new(mtu_max, token_seed.rotate_left(32)),
             punching: Punching::default(),
-            next_circuit: now,
-            circuit_failures: 0,
-            tried_hops: vec![],
+            circuit_search: CircuitSearch::new(now),
             staged: VecDeque::new(),
             shared: Arc::default(),
             last_handshake: None,
@@ -368,7 +361,7 @@ impl Peer {
             revisions: None,
             clock: None,
             epoch: None,
-            opening: None,
+
             secrecy: Secrecy::default(),
             keep_reason: KeepReason::default(),
             plan: PeerSchedule::default(),
@@ -443,6 +436,12 @@ impl Peer {
         if let ConnectState::Handshaking { attempts, .. } = &mut self.connect_state {
             *attempts = 0;
         }
+    }
+
+    /// Looks for a new path at once, because the one in use is gone.
+    pub(crate) fn reconnect(&mut self, now: Instant) {
+        self.circuit_search.retry_by(now);
+        self.reset_backoff(now);
     }
 
     /// Notes that an initiation is sent. The wait for the next one doubles, unless packets are staged.

@@ -4,14 +4,16 @@
 //! Mutable access marks a peer as modified, so no change can be missed. In the same way, the sets of connected and
 //! missing peers are kept up to date without iterating over all peers, most of which are idle.
 
-use crate::limits::ANCHORS_KEPT;
+use crate::limits::{ANCHORS_KEPT, GREETED_LIFE};
 use crate::node::WaitReason;
 use crate::peer::{Connection, Peer};
+use crate::state::{Contact, encode_contacts};
 use nat::{Remote, Topology};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::time::{Duration, Instant};
 use wire::NodeId;
+use zeroize::Zeroizing;
 
 /// When a peer needs attention next.
 #[derive(Debug, Default)]
@@ -125,6 +127,74 @@ impl Peers {
     pub(crate) fn straight_remote(&self, node: &NodeId) -> Option<Remote> {
         let peer = self.get(node).filter(|peer| peer.is_connected())?;
         peer.paths.primary().filter(Remote::is_direct)
+    }
+
+    /// Starts handshakes with all peers without a session at once, instead of after a long backoff.
+    pub(crate) fn retry_all(&mut self, now: Instant) {
+        let lost = self.values_mut().filter(|peer| !peer.is_connected());
+        lost.for_each(|peer| peer.reset_backoff(now));
+    }
+
+    /// Forgets the clocks of all peers, and starts handshakes, in which both sides report theirs.
+    pub(crate) fn compare_clocks_again(&mut self, now: Instant) {
+        for peer in self.values_mut() {
+            peer.clock = None;
+            peer.reset_backoff(now);
+        }
+    }
+
+    /// Starts a handshake with a peer, and keeps the session for a while.
+    pub(crate) fn need_session(&mut self, node: &NodeId, now: Instant) {
+        if let Some(peer) = self.get_mut(node) {
+            peer.use_it(now);
+            peer.retry_now(now);
+        }
+    }
+
+    /// Like [`Self::need_session`], unless the peer is connected.
+    pub(crate) fn need_connection(&mut self, node: &NodeId, now: Instant) {
+        if let Some(peer) = self.get_mut(node).filter(|peer| !peer.is_connected()) {
+            peer.use_it(now);
+            peer.retry_now(now);
+        }
+    }
+
+    /// Connects for a short time to a node that may become a neighbour.
+    pub(crate) fn need_neighbour(&mut self, node: &NodeId, now: Instant) {
+        if let Some(peer) = self.get_mut(node).filter(|peer| !peer.is_wanted(now)) {
+            peer.keep_reason.note(GREETED_LIFE, now);
+            peer.retry_now(now);
+        }
+    }
+
+    /// The state file with the addresses at which we reached our peers.
+    pub(crate) fn encoded_contacts(&self) -> Zeroizing<Vec<u8>> {
+        let contact = |peer: &Peer| Contact {
+            node: peer.node,
+            noise_key: peer.noise_key,
+            candidates: peer.paths.candidates.remembered().to_vec(),
+        };
+        let contacts = self.values().map(contact).filter(|contact| !contact.candidates.is_empty());
+        encode_contacts(&contacts.collect())
+    }
+
+    /// Starts new handshakes with all wanted peers.
+    pub(crate) fn renew_sessions(&mut self, now: Instant) {
+        self.retry_all(now);
+        for peer in self.values_mut().filter(|peer| peer.is_connected() && peer.is_wanted(now)) {
+            peer.start_handshake(now);
+        }
+    }
+
+    /// Probes all paths again, because the addresses of this machine may have changed.
+    pub(crate) fn handle_local_change(&mut self, now: Instant) {
+        for peer in self.values_mut() {
+            peer.paths.handle_local_change(now);
+            peer.path_mtu.handle_local_change(now);
+            if !peer.is_connected() {
+                peer.retry_now(now);
+            }
+        }
     }
 
     /// The unmodified peers in a set, and all modified ones, without duplicates.

@@ -152,7 +152,7 @@ impl Node {
             return;
         }
         self.with_peering(
-            |peering, context| peering.handle_member(node, noise_key, candidates, context, now),
+            |peering, context| peering.roster.handle_member(node, noise_key, candidates, context, now),
             now,
         );
         self.report_listing(node, now);
@@ -160,7 +160,7 @@ impl Node {
 
     fn announced_candidates(&self, node: NodeId) -> Vec<Candidate> {
         let network = self.membership.members().id();
-        announced_candidates(&node, self.peering.peers(), self.directory.registry(), &network)
+        announced_candidates(&node, &self.transport.peers, self.directory.registry(), &network)
     }
 
     /// Deletes the epochs that a node has signed as an admin.
@@ -191,11 +191,11 @@ impl Node {
         // and records would differ forever.
         self.directory.forget(&Key { kind: Kind::LinkState, owner: node, name: String::new() });
         self.directory.forget(&key_of_report(node));
-        self.peering.forget_links_of(node);
+        self.peering.link_states.forget(node);
         self.forget_offers(node, now);
         self.forget_epochs(node, now);
-        if self.peering.peers().contains_key(&node) {
-            self.with_peering(|peering, _| peering.forget_peer(&node, now), now);
+        if self.transport.peers.contains_key(&node) {
+            self.with_peering(|peering, context| peering.forget_peer(&node, context.transport, now), now);
             let name = self.name_of(&node);
             self.outputs.push_back(Output::Event(Event::Revoked(node, name)));
             self.publish_tables();

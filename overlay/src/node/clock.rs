@@ -79,7 +79,7 @@ impl Node {
             // The clock was set, or the machine has slept. Our readings of other clocks are then as outdated as their
             // readings of ours.
             self.clock.correction_s = 0;
-            self.with_peering(|peering, _| peering.compare_clocks_again(now), now);
+            self.transport.peers.compare_clocks_again(now);
             self.naming.renew_services(now);
         }
     }
@@ -96,7 +96,7 @@ impl Node {
 
     /// Votes again if a handshake has shown that a peer disagrees with the network time.
     pub(super) fn handle_clock_reading(&mut self, node: &NodeId, now: Instant) {
-        let ahead_s = self.peering.peers().get(node).and_then(|peer| self.clock_ahead_s(peer, now));
+        let ahead_s = self.transport.peers.get(node).and_then(|peer| self.clock_ahead_s(peer, now));
         if ahead_s.is_some_and(|ahead_s| !agree(ahead_s, self.clock.correction_s)) {
             self.review_clock(now);
         }
@@ -128,8 +128,8 @@ impl Node {
             (is_recent && ahead_s.unsigned_abs() <= CLOCK_ERROR_S_MAX).then_some((claims, ahead_s))
         };
         let (public, invited): (Vec<_>, Vec<_>) = self
-            .peering
-            .peers()
+            .transport
+            .peers
             .values()
             .filter_map(reading)
             .partition(|(claims, _)| claims.roles.is_public());

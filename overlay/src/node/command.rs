@@ -190,7 +190,7 @@ impl Node {
         self.write_file(StateFile::Leases, now);
         // Write everything that is pending: no write is due later than this.
         self.write_files(now + PERSIST_RETRY, now);
-        let nodes: Vec<NodeId> = self.peering.peers().keys().copied().collect();
+        let nodes: Vec<NodeId> = self.transport.peers.keys().copied().collect();
         for node in nodes {
             self.send(&node, &Message::Close, now);
         }

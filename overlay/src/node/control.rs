@@ -84,9 +84,9 @@ impl Node {
         if !self.directory.may_ask(&node, now) {
             return self.drops.count(DropReason::Control);
         }
-        let before = self.peering.sent().bytes();
+        let before = self.transport.sent().bytes();
         self.take_message(node, message, remote, now);
-        let caused = self.peering.sent().bytes() - before;
+        let caused = self.transport.sent().bytes() - before;
         if caused > 0 {
             self.directory.handle_answered(&node, caused, now);
         }
@@ -170,7 +170,7 @@ impl Node {
         );
         if is_on_path {
             self.with_peering(
-                |peering, context| peering.handle_answer_on_path(node, token, remote, context, now),
+                |peering, context| peering.handle_answer_on_path(node, token, remote, context.transport, now),
                 now,
             );
         }

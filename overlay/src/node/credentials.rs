@@ -30,10 +30,10 @@ impl Node {
             identity: &self.identity,
             registry: self.directory.registry(),
             naming: &self.naming,
-            peers: self.peering.peers(),
-            topology: self.peering.topology(),
-            candidates: self.peering.candidates(),
-            limiter: self.peering.handshake_limiter(),
+            peers: &self.transport.peers,
+            topology: self.peering.link_states.topology(),
+            candidates: &self.peering.reachability().advertised,
+            limiter: self.peering.responder.limiter(),
             unix_s: self.clock.unix_s(now),
             system_s: self.clock.system_s(now),
             random: &mut self.random,
@@ -51,13 +51,13 @@ impl Node {
         match output {
             MembershipOutput::Send { to, message } => self.send(&to, &message, now),
             MembershipOutput::SendSecret { to, message } => {
-                self.with_peering(|peering, _| peering.send_secret(&to, &message), now);
+                self.with_peering(|_, context| context.transport.send_secret(&to, &message), now);
             }
             MembershipOutput::Transmit { remote, bytes } => {
-                self.with_peering(|peering, _| peering.transmit(remote, bytes), now);
+                self.with_peering(|_, context| context.transport.transmit(remote, bytes), now);
             }
             MembershipOutput::NeedSession(node) => {
-                self.with_peering(|peering, _| peering.need_session(&node, now), now);
+                self.transport.peers.need_session(&node, now);
             }
             MembershipOutput::Publish { content, key, with_root } => {
                 let root = self.membership.members().network.root.clone().filter(|_| with_root);
@@ -115,7 +115,7 @@ impl Node {
         now: Instant,
     ) {
         let is_dialled = self.with_peering(
-            |peering, context| peering.handle_admitted(node, noise_key, candidate, context, now),
+            |peering, context| peering.roster.handle_admitted(node, noise_key, candidate, context, now),
             now,
         );
         self.assign_pools(now);
@@ -128,10 +128,10 @@ impl Node {
     /// Drops our peers after we were revoked, or connects again after we were reinstated.
     fn handle_revocation_change(&mut self, now: Instant) {
         if self.membership.is_revoked() {
-            let peers = self.peering.peers().keys().copied();
+            let peers = self.transport.peers.keys().copied();
             let lost: Vec<NodeId> = peers.filter(|node| !self.membership.may_be_peer(node)).collect();
             for node in lost {
-                self.with_peering(|peering, _| peering.forget_peer(&node, now), now);
+                self.with_peering(|peering, context| peering.forget_peer(&node, context.transport, now), now);
             }
             self.outputs.push_back(Output::Event(Event::SelfRevoked));
         } else {
@@ -161,7 +161,7 @@ impl Node {
             now,
         );
         match outcome {
-            Some(()) => self.peering.keep_stream(remote, now + ENROLMENT_LIFE),
+            Some(()) => self.peering.streams.keep(remote, now + ENROLMENT_LIFE),
             None => self.drops.count(DropReason::Enrolment),
         }
     }

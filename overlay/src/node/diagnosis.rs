@@ -194,7 +194,7 @@ impl Node {
         let named = |node: NodeId| (node, self.name_of(&node));
         match primary.or(peer.paths.circuit()) {
             Some(Remote::Circuit(label)) => PathView::Via {
-                hops: self.peering.hops_of(label).into_iter().map(named).collect(),
+                hops: self.transport.circuits.hops_of(label).into_iter().map(named).collect(),
                 is_established: primary.is_some(),
             },
             Some(remote @ (Remote::Udp { .. } | Remote::Stream(_))) => PathView::Direct { remote },
@@ -205,11 +205,11 @@ impl Node {
     /// Returns the current state of our NAT, addresses and connectivity.
     #[must_use]
     pub fn netcheck(&self, now: Instant) -> Netcheck {
-        let remotes = || self.peering.peers().values().filter_map(|peer| udp_address(&self.path_of(peer)));
+        let remotes = || self.transport.peers.values().filter_map(|peer| udp_address(&self.path_of(peer)));
         let works = |is_so: bool| if is_so { Reach::Works } else { Reach::Unknown };
         let by_stream = self
-            .peering
-            .peers()
+            .transport
+            .peers
             .values()
             .any(|peer| peer.is_connected() && matches!(peer.paths.primary(), Some(Remote::Stream(_))));
         let udp = match (remotes().next().is_some(), by_stream) {
@@ -228,18 +228,18 @@ impl Node {
             reflexive: self.peering.reachability().seen.reflexive(now),
             tcp: works(by_stream),
             anchors: self
-                .peering
-                .peers()
-                .anchors(self.peering.topology())
+                .transport
+                .peers
+                .anchors(self.peering.link_states.topology())
                 .into_iter()
                 .filter_map(|node| self.anchor_view(node))
                 .collect(),
             is_anchor: self.peering.reachability().is_anchor,
-            keepalive: self.peering.keepalive_interval(),
-            candidates: self.peering.candidates().to_vec(),
+            keepalive: self.peering.roster.idle_interval(),
+            candidates: self.peering.reachability().advertised.to_vec(),
             udp,
             ipv6: Ipv6View {
-                has_address: self.peering.candidates().iter().any(is_global_ipv6),
+                has_address: self.peering.reachability().advertised.iter().any(is_global_ipv6),
                 reach: works(remotes().filter_map(Candidate::new).any(|remote| is_global_ipv6(&remote))),
             },
             ..Netcheck::default()
@@ -247,8 +247,8 @@ impl Node {
     }
 
     fn anchor_view(&self, node: NodeId) -> Option<AnchorView> {
-        let remote = self.peering.peers().straight_remote(&node)?;
-        let round_trip = self.peering.peer(&node)?.paths.round_trip();
+        let remote = self.transport.peers.straight_remote(&node)?;
+        let round_trip = self.transport.peers.get(&node)?.paths.round_trip();
         Some(AnchorView { node, name: self.name_of(&node), remote, round_trip })
     }
 
@@ -256,11 +256,11 @@ impl Node {
     #[must_use]
     pub fn why(&self, node: &NodeId, now: Instant) -> Option<Why> {
         let view = self.view(now).peers.into_iter().find(|peer| peer.node == *node)?;
-        let peer = self.peering.peer(node);
+        let peer = self.transport.peers.get(node);
         let targets = peer.map(|peer| peer.paths.candidates.targets()).unwrap_or_default();
         let netcheck = self.netcheck(now);
         let theirs = Side {
-            profile: self.peering.topology().state(node).map(|state| state.profile),
+            profile: self.peering.link_states.topology().state(node).map(|state| state.profile),
             has_ipv6: targets.iter().any(is_global_ipv6),
             ..Side::default()
         };
@@ -278,6 +278,7 @@ impl Node {
             has_anchor: netcheck.is_anchor || !netcheck.anchors.is_empty(),
             has_web_port: self
                 .peering
+                .link_states
                 .topology()
                 .states()
                 .any(|(_, state)| state.stream_port == Some(STREAM_PORT)),

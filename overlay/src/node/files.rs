@@ -64,7 +64,7 @@ impl Node {
     pub(super) fn write_file(&mut self, file: StateFile, now: Instant) {
         match file {
             StateFile::Records => _ = self.persist(file, self.directory.encoded_records()),
-            StateFile::Contacts => _ = self.persist(file, self.peering.encoded_contacts()),
+            StateFile::Contacts => _ = self.persist(file, self.transport.peers.encoded_contacts()),
             StateFile::Network => _ = self.persist(file, self.membership.encoded_network()),
             StateFile::Invites => _ = self.persist(file, self.membership.encoded_invites()),
             StateFile::Services => _ = self.persist(file, self.naming.encode_services()),

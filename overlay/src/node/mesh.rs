@@ -48,7 +48,7 @@ impl Node {
             profile: state.profile,
             links: BTreeMap::new(),
         };
-        let others = self.peering.topology().states().filter(|(node, _)| **node != own.node);
+        let others = self.peering.link_states.topology().states().filter(|(node, _)| **node != own.node);
         let mut nodes: Vec<MeshNode> = others.map(advertised).collect();
         // Prefer anchors, because they connect the others.
         nodes.sort_by_cached_key(|node| (!node.is_anchor, node.name.clone(), node.node));
@@ -66,7 +66,7 @@ impl Node {
         MeshNode {
             node,
             name: self.name_of(&node),
-            is_hop: self.peering.is_hop(),
+            is_hop: self.peering.relay.is_enabled(),
             is_anchor: self.peering.reachability().is_anchor,
             profile: self.peering.reachability().profile,
             links: BTreeMap::new(),
@@ -79,7 +79,7 @@ impl Node {
         let shown: BTreeSet<NodeId> = nodes.iter().map(|node| node.node).collect();
         let mut links = self.links_of_others(&shown);
         // For our own links only our own measurements count.
-        for (other, ms) in self.peering.peers().links().into_iter().filter(|(other, _)| shown.contains(other))
+        for (other, ms) in self.transport.peers.links().into_iter().filter(|(other, _)| shown.contains(other))
         {
             links.insert((own.min(other), own.max(other)), Duration::from_millis(ms.into()));
         }
@@ -99,7 +99,9 @@ impl Node {
         let by_prefix: BTreeMap<u64, NodeId> =
             shown.iter().filter(|node| **node != own).map(|node| (prefix_of(node), *node)).collect();
         let mut links = BTreeMap::new();
-        for (node, state) in self.peering.topology().states().filter(|(node, _)| shown.contains(*node)) {
+        for (node, state) in
+            self.peering.link_states.topology().states().filter(|(node, _)| shown.contains(*node))
+        {
             let advertised = state.links.iter().filter_map(|link| Some((*by_prefix.get(&link.node)?, link)));
             for (other, link) in advertised.filter(|(other, _)| other != node && !self.denies(other, node)) {
                 let round_trip = Duration::from_millis(link.round_trip_ms.into());
@@ -115,7 +117,8 @@ impl Node {
             state.links.len() < LINKS_ADVERTISED_MAX
                 && state.links.iter().all(|link| link.node != prefix_of(other))
         };
-        self.peering.is_full_mesh() && self.peering.topology().state(node).is_some_and(denies)
+        self.peering.connections.is_full_mesh(&self.transport.peers)
+            && self.peering.link_states.topology().state(node).is_some_and(denies)
     }
 }
 

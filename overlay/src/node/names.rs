@@ -7,6 +7,7 @@ use super::naming::{Facts, Naming, NamingContext, NamingOutput};
 use super::peering::Peering;
 use super::timers::Timer;
 use super::{Node, Output};
+use crate::peers::Peers;
 use crate::random::Random;
 use registry::Ownership;
 use std::time::Instant;
@@ -17,14 +18,19 @@ pub(super) const TIMERS: &[Timer] =
     &[Timer { next: |node, _| node.naming.deadline(), run: Node::run_naming }];
 
 impl<'a> NamingContext<'a> {
-    pub(super) fn new(membership: &'a Membership, directory: &'a Directory, peering: &'a Peering) -> Self {
+    pub(super) fn new(
+        membership: &'a Membership,
+        directory: &'a Directory,
+        peering: &'a Peering,
+        peers: &'a Peers,
+    ) -> Self {
         Self {
             members: membership.members(),
             is_revoked: membership.is_revoked(),
             invites: membership.invites(),
             registry: directory.registry(),
-            peers: peering.peers(),
-            topology: peering.topology(),
+            peers,
+            topology: peering.link_states.topology(),
             is_ipv4_only: peering.reachability().is_ipv4_only,
         }
     }
@@ -33,7 +39,7 @@ impl<'a> NamingContext<'a> {
 impl Node {
     /// Naming's view of the other components.
     pub(super) fn naming_context(&self) -> NamingContext<'_> {
-        NamingContext::new(&self.membership, &self.directory, &self.peering)
+        NamingContext::new(&self.membership, &self.directory, &self.peering, &self.transport.peers)
     }
 
     /// Calls naming, and carries out its outputs at once.
@@ -42,7 +48,8 @@ impl Node {
         call: impl FnOnce(&mut Naming, NamingContext<'_>) -> T,
         now: Instant,
     ) -> T {
-        let around = NamingContext::new(&self.membership, &self.directory, &self.peering);
+        let around =
+            NamingContext::new(&self.membership, &self.directory, &self.peering, &self.transport.peers);
         let result = call(&mut self.naming, around);
         self.route_naming(now);
         result
@@ -60,7 +67,8 @@ impl Node {
             was_asked: &|name| self.directory.was_asked(name, now),
             has_agreement: &|| self.directory.has_agreement(),
         };
-        let around = NamingContext::new(&self.membership, &self.directory, &self.peering);
+        let around =
+            NamingContext::new(&self.membership, &self.directory, &self.peering, &self.transport.peers);
         let result = call(&mut self.naming, around, facts, &mut self.random);
         self.route_naming(now);
         result
@@ -133,7 +141,7 @@ impl Node {
     /// Handles a worker's notice: a budget of the peer at this position is used up, or the packet could not be sent for
     /// another reason.
     pub(super) fn refill_exit_budget(&mut self, position: usize, now: Instant) {
-        if let Some(node) = self.peering.peers().at(position) {
+        if let Some(node) = self.transport.peers.at(position) {
             self.naming.handle_used_up(node, now);
         }
     }

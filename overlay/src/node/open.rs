@@ -141,7 +141,9 @@ impl Node {
     pub(super) fn review_lease(&mut self, now: Instant) {
         if self.membership.is_public() {
             let publisher = self.published_services().next().map(|_| Listing::Publisher);
-            let listing = publisher.or(self.peering.can_be_uplink().then_some(Listing::Uplink));
+            let can_be_uplink =
+                self.peering.relay.is_enabled() && self.peering.reachability().may_be_dialled();
+            let listing = publisher.or(can_be_uplink.then_some(Listing::Uplink));
             self.with_membership(|membership, context| membership.review_lease(listing, context, now), now);
         }
     }
@@ -149,13 +151,15 @@ impl Node {
     /// Publishes the records that we may not have been allowed to, and shows the new credential to our peers.
     pub(super) fn handle_new_lease(&mut self, now: Instant) {
         self.naming.renew_services(now);
-        self.with_peering(|peering, _| peering.handle_new_lease(now), now);
+        // Only handshakes carry an unlisted member's credential to its peers.
+        self.transport.peers.renew_sessions(now);
+        self.peering.link_states.handle_change(&mut self.transport.peers, now);
     }
 
     /// Tells the directory whether a peer or this node is listed.
     pub(super) fn report_listing(&mut self, node: NodeId, now: Instant) {
         if self.directory.handle_listing(node, self.membership.members().is_listed(&node), now) {
-            self.peering.connections_changed(now);
+            self.peering.connections.handle_change(now);
         }
     }
 
@@ -163,7 +167,7 @@ impl Node {
     fn end_listings(&mut self, now: Instant) {
         for node in self.membership.end_leases(self.unix_s(now)) {
             self.directory.forget_listing(node);
-            self.peering.forget_links_of(node);
+            self.peering.link_states.forget(node);
             self.forget_offers(node, now);
             self.report_listing(node, now);
             self.files.write_by(StateFile::Records, now);
@@ -172,7 +176,7 @@ impl Node {
 
     /// Forgets unlisted peers that have had no session twice in a row, or whose lease has ended.
     fn forget_absent(&mut self, now: Instant) {
-        let (members, peers, unix_s) = (self.membership.members(), self.peering.peers(), self.unix_s(now));
+        let (members, peers, unix_s) = (self.membership.members(), &self.transport.peers, self.unix_s(now));
         let (before, mut gone) = (std::mem::take(&mut self.sweep.absent), vec![]);
         // A contact whose credential we do not know yet may be our only way into the network. But if stored contacts
         // leave no room for a newcomer, we would stay alone forever.
@@ -189,7 +193,7 @@ impl Node {
             }
         }
         for node in gone {
-            self.with_peering(|peering, _| peering.forget_peer(&node, now), now);
+            self.with_peering(|peering, context| peering.forget_peer(&node, context.transport, now), now);
         }
         self.with_membership(|membership, context| membership.forget_unlisted(context), now);
     }

@@ -120,7 +120,7 @@ impl Node {
             if let Some(files) = self.policy().files.as_ref().filter(|_| self.membership.members().is_open())
             {
                 self.membership.handle_settings(crate::open::Settings::read(files));
-                self.peering.connections_changed(now);
+                self.peering.connections.handle_change(now);
             }
         }
         // The revocation of an admin can lower the number without changing the rules.
@@ -128,7 +128,7 @@ impl Node {
             self.store_policy_number(now);
         }
         if self.access.handle_timeout(now) {
-            self.peering.peers().values().for_each(|peer| peer.shared.rejections.store(0, Relaxed));
+            self.transport.peers.values().for_each(|peer| peer.shared.rejections.store(0, Relaxed));
         }
     }
 
@@ -164,7 +164,7 @@ impl Node {
                 .handle_inventory(Placement { inventory, own, exit, routers, has_etcd }, &mut self.random);
             self.reserve_names();
         }
-        let peers = self.peering.peers();
+        let peers = &self.transport.peers;
         self.access.handle_sessions(|| {
             tables.sessions.iter().flatten().filter_map(|it| peers.at(it.peer)).collect()
         });

@@ -31,7 +31,7 @@ impl Node {
     }
 
     fn machine_policy(&self, claims: &Claims) -> MachinePolicy {
-        let revisions = self.peering.peers().get(&claims.node).and_then(|peer| peer.revisions);
+        let revisions = self.transport.peers.get(&claims.node).and_then(|peer| peer.revisions);
         let in_handshake = revisions.map(|revisions| revisions.highest());
         // After a downgrade, the last report stays behind.
         let is_old = in_handshake.is_some_and(|revision| revision < Kind::PolicyReport.revision());

@@ -73,7 +73,7 @@ impl Node {
             .membership
             .has_duplicate(now)
             .then(|| format!("Another machine uses the same keys as this one: {TO_DO}"));
-        let twice = self.peering.peers().values().filter(|peer| peer.runs.has_duplicate(now));
+        let twice = self.transport.peers.values().filter(|peer| peer.runs.has_duplicate(now));
         let twice = twice.map(|peer| {
             format!("Two machines run as {} with the same keys: {TO_DO}", self.name_of(&peer.node))
         });
@@ -83,7 +83,7 @@ impl Node {
     /// Peers that refuse a session with us.
     fn refusals(&self, now: Instant) -> Vec<String> {
         let (mut revoked, mut outdated) = (vec![], vec![]);
-        for peer in self.peering.peers().values() {
+        for peer in self.transport.peers.values() {
             match peer.refusal {
                 Some(HandshakeRefusal::Revoked) => revoked.push(self.name_of(&peer.node)),
                 Some(HandshakeRefusal::Expired | HandshakeRefusal::NotYetValid) => outdated.push(peer),
@@ -128,7 +128,7 @@ impl Node {
     fn revisions_apart(&self) -> Vec<String> {
         let mut apart: BTreeMap<Revisions, Vec<Name>> = BTreeMap::new();
         for peer in
-            self.peering.peers().values().filter(|peer| peer.refusal == Some(HandshakeRefusal::Revision))
+            self.transport.peers.values().filter(|peer| peer.refusal == Some(HandshakeRefusal::Revision))
         {
             if let Some(theirs) = peer.revisions {
                 apart.entry(theirs).or_default().push(self.name_of(&peer.node));
@@ -143,7 +143,7 @@ impl Node {
 
     /// The reason, and the solution.
     fn words_apart(&self, names: &[Name], theirs: Revisions) -> (String, String) {
-        let (all, ours) = (listed(names), self.peering.revisions());
+        let (all, ours) = (listed(names), self.peering.initiator.revisions());
         let supports = if names.len() == 1 { "supports" } else { "support" };
         let noun = if theirs.lowest() == theirs.highest() { "revision" } else { "revisions" };
         let is_ours_old = ours.is_outdated_by(theirs);

@@ -56,7 +56,7 @@ impl Node {
 
     /// Reports connections that may have changed to the directory.
     pub(super) fn report_connections(&mut self) {
-        for (node, connection) in self.peering.take_connections() {
+        for (node, connection) in self.transport.peers.take_connections() {
             self.directory.handle_connection(&node, connection);
         }
     }
@@ -78,13 +78,13 @@ impl Node {
                 }
             }
             DirectoryOutput::NeedSession(node) => {
-                self.with_peering(|peering, _| peering.need_connection(&node, now), now);
+                self.transport.peers.need_connection(&node, now);
             }
             DirectoryOutput::NeedNeighbour(node) => {
-                self.with_peering(|peering, _| peering.need_neighbour(&node, now), now);
+                self.transport.peers.need_neighbour(&node, now);
             }
             DirectoryOutput::ConnectionsChanged => {
-                self.with_peering(|peering, _| peering.connections_changed(now), now);
+                self.peering.connections.handle_change(now);
             }
             DirectoryOutput::KnownShardChanged => self.naming.outdate_zone(),
             DirectoryOutput::NamesLearnt => self.naming.handle_known_names(now),

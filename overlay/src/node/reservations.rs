@@ -51,7 +51,8 @@ impl Node {
         let in_rules = document.services().cloned().collect();
         let workloads = workload_names(&self.workloads.heads, table, &in_rules);
         let lacks_policy = **document == Document::default();
-        let around = NamingContext::new(&self.membership, &self.directory, &self.peering);
+        let around =
+            NamingContext::new(&self.membership, &self.directory, &self.peering, &self.transport.peers);
         self.naming.handle_reservations(Reservations { in_rules, lacks_policy, workloads }, around);
     }
 }

@@ -80,7 +80,7 @@ impl Node {
     /// contains them. A node that knows no other member is settled, too.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        let is_only_member = self.peering.peers().values().next().is_none();
+        let is_only_member = self.transport.peers.values().next().is_none();
         is_only_member || (self.naming.is_settled() && !self.policy().is_outdated)
     }
 }

@@ -1,6 +1,6 @@
 //! Connects peering with the other components: gives it what it reads, and carries out its outputs.
 
-use super::peering::{Context, Peering, PeeringOutput};
+use super::peering::{Context, Peering, PeeringOutput, Prober, handle_cookie_reply};
 use super::timers::Timer;
 use super::{Event, Node, Output};
 use crate::drops::DropReason;
@@ -27,21 +27,33 @@ impl Node {
         now: Instant,
     ) -> T {
         let mut context = Context {
+            own: self.identity.node(),
             identity: &self.identity,
             membership: &self.membership,
+            members: self.membership.members(),
             directory: &self.directory,
             naming: &self.naming,
             unix_s: self.clock.unix_s(now),
             system_s: self.clock.system_s(now),
             random: &mut self.random,
+            transport: &mut self.transport,
         };
         let result = input(&mut self.peering, &mut context);
         // An output can lead to another input. Its outputs come before the remaining ones.
-        let outputs: Vec<_> = std::iter::from_fn(|| self.peering.poll_output()).collect();
+        let outputs: Vec<_> = std::iter::from_fn(|| self.transport.poll_output()).collect();
         for output in outputs {
             self.route_peering(output, now);
         }
         result
+    }
+
+    /// Passes an input to the prober of peering, and its changes to the other components.
+    pub(super) fn with_prober(&mut self, input: impl FnOnce(&mut Prober, &mut Context<'_>), now: Instant) {
+        let input = |peering: &mut Peering, context: &mut Context<'_>| {
+            input(&mut peering.prober, context);
+            peering.route_changes(context, now);
+        };
+        self.with_peering(input, now);
     }
 
     fn route_peering(&mut self, output: PeeringOutput, now: Instant) {
@@ -136,23 +148,36 @@ impl Node {
 
     /// Sends a message to a peer, if there is a session.
     pub(super) fn send(&mut self, to: &NodeId, message: &Message, now: Instant) {
-        self.with_peering(|peering, _| peering.send(to, message, None), now);
+        self.with_peering(|_, context| context.transport.send(to, message, None), now);
     }
 
     /// Handles a datagram outside sessions that a worker has admitted.
     pub(super) fn consume_datagram(&mut self, bytes: &[u8], remote: Remote, now: Instant) {
         match Datagram::parse(bytes) {
             Some(Datagram::Initiation(initiation)) => self.with_peering(
-                |peering, context| peering.handle_initiation(&initiation, remote, context, now),
+                |peering, context| {
+                    let Peering { responder, roster, sessions, .. } = peering;
+                    responder.handle_initiation(&initiation, remote, roster, sessions, context, now);
+                },
                 now,
             ),
             Some(Datagram::Response(response)) => self.consume_response(&response, remote, now),
             Some(Datagram::CookieReply(reply)) => {
-                self.with_peering(|peering, _| peering.handle_cookie_reply(&reply, remote, now), now);
+                self.with_peering(
+                    |peering, context| {
+                        handle_cookie_reply(&reply, remote, &peering.sessions, context.transport, now)
+                    },
+                    now,
+                );
             }
             Some(Datagram::Enrolment(message)) => self.consume_enrolment(&message, remote, now),
             Some(Datagram::AddressRecord(message)) => self.with_peering(
-                |peering, context| peering.handle_address_record(&message, remote, context, now),
+                |peering, context| {
+                    let reachability = peering.prober.reachability();
+                    let opened =
+                        peering.discovery.handle_address_record(&message, remote, reachability, context, now);
+                    peering.route_record(opened, context, now);
+                },
                 now,
             ),
             Some(
@@ -187,11 +212,14 @@ impl Node {
 
     /// Handles a node's link state.
     pub(super) fn take_link_state(&mut self, node: NodeId, state: LinkState, now: Instant) {
-        self.with_peering(|peering, _| peering.handle_link_state(node, state, now), now);
+        self.with_peering(
+            |peering, context| peering.link_states.handle_state(node, state, context, now),
+            now,
+        );
     }
 
     /// Ends all sessions with a peer. If one is still wanted, starts a new handshake.
     pub(super) fn disconnect(&mut self, node: NodeId, now: Instant) {
-        self.with_peering(|peering, _| peering.disconnect(node, now), now);
+        self.with_peering(|peering, context| peering.disconnect(node, context.transport, now), now);
     }
 }

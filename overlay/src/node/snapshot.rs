@@ -51,7 +51,8 @@ impl Node {
             self.naming.outdate_zone();
             self.access.outdate_inventory();
         }
-        let mut tables = self.peering.tables(self.tables.routes.clone(), &self.membership);
+        let mut tables =
+            self.peering.tables(self.tables.routes.clone(), &self.membership, &mut self.transport);
         self.add_filters(&mut tables);
         tables.inbound_filter = self.inbound_filter();
         self.tables.routes_are_old = false;
@@ -68,7 +69,8 @@ impl Node {
     /// Builds the workers' routes, and reports the changes that concern the host.
     fn build_routes(&mut self) -> Routes {
         let mut routes = self.member_routes();
-        let around = NamingContext::new(&self.membership, &self.directory, &self.peering);
+        let around =
+            NamingContext::new(&self.membership, &self.directory, &self.peering, &self.transport.peers);
         let RouteChanges { events, host } = self.naming.refresh_routes(&mut routes, around);
         self.outputs.extend(events.into_iter().map(Output::Event));
         self.outputs.extend(host.map(Output::Routes));
@@ -92,14 +94,14 @@ impl Node {
         for guest in self.guests() {
             // The IPv4 addresses of guests are in prefixes that belong to their hosts.
             let v6 = guest.addresses.into_iter().filter(IpAddr::is_ipv6).map(IpNet::from);
-            if let Some(peer) = self.peering.peer(&guest.host) {
+            if let Some(peer) = self.transport.peers.get(&guest.host) {
                 for address in v6.filter(is_usable) {
                     routes.table.insert(address, peer.position);
                 }
             }
         }
         for (prefix, owner) in self.membership.members().owners().filter(|(prefix, _)| is_usable(prefix)) {
-            if let Some(peer) = self.peering.peer(&owner) {
+            if let Some(peer) = self.transport.peers.get(&owner) {
                 routes.table.insert(prefix, peer.position);
             }
         }

@@ -1,7 +1,7 @@
 //! The public functions for everything below the mesh: addresses of this machine, packets without a session, TCP streams,
 //! and the ways to find peers.
 
-use super::peering::{AddressRecordSource, Carriers, DhtEvent};
+use super::peering::{AddressRecordSource, Carriers, DhtEvent, Received, path_mtu};
 use super::{CommandError, Node, Selected};
 use crate::drops::DropReason;
 use crate::state::Contact;
@@ -21,28 +21,28 @@ impl Node {
 
     /// Handles a report of our address from a STUN server or a DHT node.
     pub fn handle_observation(&mut self, server: SocketAddr, observed: SocketAddr, now: Instant) {
-        self.with_peering(|peering, context| peering.handle_observation(server, observed, context, now), now);
+        self.with_prober(|prober, context| prober.handle_server_report(server, observed, context, now), now);
     }
 
     /// Sets the external addresses that a router forwards to us.
     pub fn handle_port_mapping(&mut self, external: Vec<Candidate>, now: Instant) {
-        self.with_peering(|peering, context| peering.handle_port_mapping(external, context, now), now);
+        self.with_prober(|prober, context| prober.handle_port_mapping(external, context, now), now);
     }
 
     /// Sets whether IPv6 is switched off on this host. Other nodes then do not use our IPv6 mesh address.
     pub fn handle_ipv4_only(&mut self, is_ipv4_only: bool, now: Instant) {
-        self.with_peering(|peering, _| peering.handle_ipv4_only(is_ipv4_only, now), now);
+        self.with_prober(|prober, _| prober.handle_ipv4_only(is_ipv4_only), now);
     }
 
     /// Sets the TCP port on which this host accepts datagrams in WebSockets.
     pub fn handle_stream_port(&mut self, port: Option<u16>, now: Instant) {
-        self.with_peering(|peering, _| peering.handle_stream_port(port, now), now);
+        self.with_prober(|prober, _| prober.handle_stream_port(port), now);
     }
 
     /// Replaces all sessions and renews the services of this node after the machine was suspended. The time of `now` stood
     /// still meanwhile, but for other nodes our sessions and leases have expired.
     pub fn handle_resume(&mut self, now: Instant) {
-        let connected: Vec<NodeId> = self.peering.peers().connected().map(|peer| peer.node).collect();
+        let connected: Vec<NodeId> = self.transport.peers.connected().map(|peer| peer.node).collect();
         connected.into_iter().for_each(|node| self.disconnect(node, now));
         self.naming.renew_services(now);
     }
@@ -53,34 +53,40 @@ impl Node {
     /// Handles a packet that a worker could not send: the peer at this position of the tables had no session, or its
     /// budget was used up.
     pub fn handle_packet(&mut self, position: usize, packet: Vec<u8>, now: Instant) {
-        self.with_peering(|peering, _| peering.handle_packet(position, packet, now), now);
+        self.with_peering(
+            |peering, context| peering.staging.handle_packet(position, packet, context.transport, now),
+            now,
+        );
     }
 
     /// A stream was opened, and `remote` is its other end. If we opened it, starts handshakes with the peers that may
     /// be there.
     pub fn handle_stream_opened(&mut self, number: u32, remote: SocketAddr, dialled: bool, now: Instant) {
-        self.with_peering(|peering, _| peering.handle_stream_opened(number, remote, dialled, now), now);
+        self.peering.streams.handle_opened(number, remote, dialled, &mut self.transport.peers, now);
     }
 
     /// A stream was closed.
     pub fn handle_stream_closed(&mut self, number: u32, now: Instant) {
-        self.with_peering(|peering, _| peering.handle_stream_closed(number, now), now);
+        self.with_peering(
+            |peering, context| peering.handle_stream_closed(number, context.transport, now),
+            now,
+        );
     }
 
     /// The host cannot send this probe unfragmented ([`super::Output::TransmitWhole`]).
     pub fn handle_refused(&mut self, node: NodeId, token: u64, now: Instant) {
-        self.with_peering(|peering, _| peering.handle_refused(node, token, now), now);
+        self.with_peering(|_, context| path_mtu::handle_refused(node, token, context.transport, now), now);
     }
 
     /// The host had to fragment packets to this remote although it should not have.
     pub fn handle_too_long(&mut self, remote: Remote, now: Instant) {
-        self.with_peering(|peering, _| peering.handle_too_long(remote, now), now);
+        self.with_peering(|_, context| path_mtu::handle_too_long(remote, context.transport, now), now);
     }
 
     /// Number of circuits through us.
     #[must_use]
     pub fn relayed_circuits(&self) -> usize {
-        self.peering.relayed_circuits()
+        self.transport.circuits.relayed_count()
     }
 
     /// Sends an overlay ping. [`super::Output::PingDone`] reports the result under the returned ticket, after `timeout` at
@@ -102,7 +108,7 @@ impl Node {
             return Err(CommandError::Oneself(selected.name));
         }
         let ticket = self
-            .with_peering(|peering, context| peering.ping(selected.node, timeout, context, now), now)
+            .with_peering(|peering, context| peering.pings.start(selected.node, timeout, context, now), now)
             .ok_or(CommandError::TooManyPings)?;
         Ok((ticket, selected))
     }
@@ -112,17 +118,25 @@ impl Node {
 impl Node {
     /// Adds a peer whose keys are known without a record, such as a stored contact. Ignores revoked nodes.
     pub fn learn_contact(&mut self, contact: &Contact, source: Source, now: Instant) {
-        self.with_peering(|peering, context| peering.handle_contact(contact, source, context, now), now);
+        self.with_peering(
+            |peering, context| peering.roster.handle_contact(contact, source, context, now),
+            now,
+        );
     }
 
     /// Sets the carriers for address records. Without any, this node sends no records but still answers asks.
     pub fn handle_carriers(&mut self, carriers: Carriers, now: Instant) {
-        self.with_peering(|peering, context| peering.handle_carriers(carriers, context, now), now);
+        self.with_peering(
+            |peering, context| {
+                peering.discovery.handle_carriers(carriers, peering.prober.reachability(), context, now)
+            },
+            now,
+        );
     }
 
     /// Adds addresses where members may be. We ask them until we have a session with any member.
     pub fn handle_seed(&mut self, addresses: &[SocketAddr], now: Instant) {
-        self.with_peering(|peering, _| peering.handle_seed(addresses, now), now);
+        self.peering.discovery.handle_seed(addresses, now);
     }
 
     /// Handles a datagram sent to the LAN's group. Its source address is unverified.
@@ -130,7 +144,10 @@ impl Node {
         match Datagram::parse(bytes) {
             Some(Datagram::AddressRecord(message)) if message.stage == AddressRecordStage::Beacon => {
                 self.with_peering(
-                    |peering, context| peering.handle_beacon(&message, from, context, now),
+                    |peering, context| {
+                        let opened = peering.discovery.handle_beacon(&message, from, context, now);
+                        peering.route_record(opened, context, now);
+                    },
                     now,
                 );
             }
@@ -155,21 +172,28 @@ impl Node {
         from: Option<SocketAddr>,
         now: Instant,
     ) {
-        self.with_peering(
-            |peering, context| peering.apply_address_record(address_record, source, from, context, now),
-            now,
-        );
+        let received = Received::new(address_record, source, from);
+        self.with_peering(|peering, context| peering.route_record(Ok(received), context, now), now);
     }
 
     /// Handles an event from the DHT.
     pub fn handle_dht(&mut self, event: DhtEvent, now: Instant) {
         self.membership.handle_dht(&event, now);
-        self.with_peering(|peering, context| peering.handle_dht(event, context, now), now);
+        self.with_peering(
+            |peering, context| {
+                if let Some(opened) =
+                    peering.discovery.handle_dht(event, peering.prober.reachability(), context, now)
+                {
+                    peering.route_record(opened, context, now);
+                }
+            },
+            now,
+        );
     }
 
     /// When we last published our address record.
     #[must_use]
     pub fn last_published(&self) -> Option<Instant> {
-        self.peering.last_published()
+        self.peering.discovery.last_published()
     }
 }

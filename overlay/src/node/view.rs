@@ -122,7 +122,7 @@ impl Node {
                 self.membership.members().network.secrets.current(),
             ),
             is_revoked: self.membership.is_revoked(),
-            candidates: self.peering.candidates().to_vec(),
+            candidates: self.peering.reachability().advertised.to_vec(),
             held: self.held(),
             problems: self.problems(&peers, now),
             peers,
@@ -144,7 +144,7 @@ impl Node {
     }
 
     fn peer_view(&self, claims: &Claims, now: Instant) -> PeerView {
-        let peer = self.peering.peer(&claims.node);
+        let peer = self.transport.peers.get(&claims.node);
         let (rx_bytes, tx_bytes) = peer.map_or((0, 0), |peer| peer.shared.bytes());
         let (rx_packets, tx_packets) = peer.map_or((0, 0), |peer| peer.shared.packets());
         let connected = peer.filter(|peer| peer.is_connected());

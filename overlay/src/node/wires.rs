@@ -1,6 +1,7 @@
 //! The public functions for virtual wires. Paths and permissions change only with an [`super::Output::Publish`].
 
 use super::Node;
+use super::peering::vwire;
 use crate::wires::{WireEnd, WirePath};
 use policy::files;
 use std::time::Instant;
@@ -11,20 +12,24 @@ impl Node {
     /// peer. Returns false if its address is in use with that peer.
     pub fn open_wire(&mut self, end: &WireEnd, port: u32, now: Instant) -> bool {
         self.tables.outdate();
-        self.with_peering(|peering, _| peering.open_wire(end, port, now), now)
+        if self.peering.vwires.ends_with(&end.peer).is_none() {
+            self.peering.connections.handle_change(now);
+        }
+        self.transport.peers.need_connection(&end.peer, now);
+        self.peering.vwires.open(end, port)
     }
 
     /// Closes an end.
     pub fn close_wire(&mut self, end: &WireEnd) {
         self.tables.outdate();
-        self.peering.close_wire(end);
+        self.peering.vwires.close(end);
     }
 
     /// The path of wires to a node. `None` unless both nodes are members.
     #[must_use]
     pub fn wire_path(&self, peer: &NodeId) -> Option<WirePath> {
         let claims = self.membership.members().credentials(peer).filter(|_| !self.membership.is_revoked())?;
-        self.peering.wire_path(peer, claims.name.clone())
+        vwire::path(peer, claims.name.clone(), self.identity.node(), &self.transport)
     }
 
     /// Whether the access policy allows a wire. `None` while the policy, the peer's credential or an answer of a Rego

@@ -14,7 +14,7 @@ enum Slot {
 
 /// The table of all receiver indices.
 #[derive(Default)]
-pub(in crate::node) struct Indices {
+pub(super) struct Indices {
     slots: Vec<Slot>,
     free: Vec<usize>,
 }
@@ -42,7 +42,7 @@ impl Indices {
     }
 
     /// Frees an index of a session or an initiation. Outdated indices have no effect.
-    pub(in crate::node) fn free(&mut self, index: u32) {
+    pub(super) fn free(&mut self, index: u32) {
         let position = position_of(index);
         let holds = match self.slots.get(position) {
             Some(Slot::SentInitiation { index: held, .. }) => *held == index,
@@ -56,7 +56,7 @@ impl Indices {
     }
 
     /// The peer to which the initiation with this index was sent.
-    pub(in crate::node) fn attempt(&self, index: u32) -> Option<NodeId> {
+    pub(super) fn attempt(&self, index: u32) -> Option<NodeId> {
         match self.slots.get(position_of(index))? {
             Slot::SentInitiation { index: held, peer } if *held == index => Some(*peer),
             Slot::SentInitiation { .. } | Slot::Free | Slot::Session(_) => None,
@@ -64,7 +64,7 @@ impl Indices {
     }
 
     /// The session with this index.
-    pub(in crate::node) fn session(&self, index: u32) -> Option<&Arc<Session>> {
+    pub(super) fn session(&self, index: u32) -> Option<&Arc<Session>> {
         match self.slots.get(position_of(index))? {
             Slot::Session(session) if session.local_index == index => Some(session),
             Slot::Session(_) | Slot::Free | Slot::SentInitiation { .. } => None,
@@ -72,7 +72,7 @@ impl Indices {
     }
 
     /// All sessions by position, for the workers' tables.
-    pub(in crate::node) fn sessions(&self) -> Vec<Option<Arc<Session>>> {
+    pub(super) fn sessions(&self) -> Vec<Option<Arc<Session>>> {
         let session = |slot: &Slot| match slot {
             Slot::Session(session) => Some(session.clone()),
             Slot::Free | Slot::SentInitiation { .. } => None,
@@ -86,8 +86,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_freed_index_means_nothing_and_its_place_is_used_again() {
-        let (mut indices, mut random, peer) = (Indices::default(), Random::new([1; 32]), NodeId([2; 32]));
+    fn a_freed_index_is_invalid_and_its_slot_is_reused() {
+        let mut indices = Indices::default();
+        let mut random = Random::new([1; 32]);
+        let peer = NodeId([2; 32]);
         let first = indices.reserve(peer, &mut random).unwrap();
         assert_eq!(indices.attempt(first), Some(peer));
         indices.free(first);

@@ -2,14 +2,16 @@
 //!
 //! The interval is measured on a spare socket, with a neighbour that dials back (`nat::Lifetime`).
 
-use super::{Context, Peering};
+use super::Context;
+use super::reachability::Reachability;
 use crate::node::Output;
-use nat::{Lifetime, LifetimeOutput, Remote, SocketId};
+use crate::peers::Peers;
+use nat::{Lifetime, LifetimeOutput, Remote, SocketId, Topology};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
-use wire::NodeId;
 use wire::control::Message;
 use wire::record::LinkState;
+use wire::{Candidate, NodeId};
 
 /// The spare socket for the measurement.
 const SOCKET: SocketId = SocketId(60);
@@ -23,110 +25,105 @@ pub(super) struct Keepalive {
     token: u64,
     /// The spare socket's port as the neighbour sees it.
     port: Option<u16>,
-    /// The interval that the paths use now.
-    reported: Option<Duration>,
+
     next: Instant,
 }
 
 impl Keepalive {
     pub(super) fn new(now: Instant) -> Self {
-        Self { lifetime: Lifetime::new(now), helper: None, token: 0, port: None, reported: None, next: now }
+        Self { lifetime: Lifetime::new(now), helper: None, token: 0, port: None, next: now }
     }
 
-    /// The measured interval; `None` until we know that we are behind a NAT.
-    pub(super) fn interval(&self) -> Option<Duration> {
-        self.reported
-    }
-}
-
-impl Peering {
-    pub(super) fn run_keepalive(&mut self, context: &mut Context<'_>, now: Instant) {
-        if !self.reachability.profile.translates {
-            return;
+    /// Advances the measurement. Returns the interval for idle paths; `None` unless we are behind a NAT.
+    pub(super) fn handle_timeout(
+        &mut self,
+        reachability: &Reachability,
+        topology: &Topology,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) -> Option<Duration> {
+        if !reachability.profile.translates {
+            return None;
         }
         loop {
-            match self.keepalive.lifetime.poll_output(now) {
+            match self.lifetime.poll_output(now) {
                 LifetimeOutput::OpenSocket => {
-                    self.keepalive.helper = self.find_helper();
-                    self.keepalive.port = None;
-                    self.emit(Output::OpenSockets { first: SOCKET, count: 1 });
+                    self.helper = find_helper(reachability, topology, &context.transport.peers);
+                    self.port = None;
+                    context.transport.emit(Output::OpenSockets { first: SOCKET, count: 1 });
                 }
                 LifetimeOutput::Prime => {
-                    self.keepalive.token = context.random.u64();
-                    if let Some((node, address)) = self.keepalive.helper {
-                        let ping = context.directory.ping_to(&node, self.keepalive.token);
-                        self.send(&node, &ping, Some(Remote::Udp { socket: SOCKET, address }));
+                    self.token = context.random.u64();
+                    if let Some((node, address)) = self.helper {
+                        let ping = context.directory.ping_to(&node, self.token);
+                        context.transport.send(&node, &ping, Some(Remote::Udp { socket: SOCKET, address }));
                     }
                 }
                 LifetimeOutput::AskDialBack => {
-                    if let (Some((node, _)), Some(port)) = (self.keepalive.helper, self.keepalive.port) {
-                        let ask = Message::DialBack { token: self.keepalive.token, port, is_same_port: true };
-                        self.send(&node, &ask, None);
+                    if let (Some((node, _)), Some(port)) = (self.helper, self.port) {
+                        let ask = Message::DialBack { token: self.token, port, is_same_port: true };
+                        context.transport.send(&node, &ask, None);
                     }
                 }
                 LifetimeOutput::CloseSocket => {
-                    self.emit(Output::CloseSockets { first: SOCKET, count: 1 });
+                    context.transport.emit(Output::CloseSockets { first: SOCKET, count: 1 });
                 }
                 LifetimeOutput::Wait(at) => {
-                    self.keepalive.next = at;
-                    break;
+                    self.next = at;
+                    return Some(self.lifetime.interval());
                 }
             }
         }
-        let interval = self.keepalive.lifetime.interval();
-        if self.keepalive.reported != Some(interval) {
-            self.keepalive.reported = Some(interval);
-            for peer in self.peers.values_mut() {
-                peer.paths.handle_idle_interval(interval);
-            }
-        }
-    }
-
-    /// Finds a neighbour outside our NAT that accepts datagrams from unknown addresses. A neighbour behind its own NAT
-    /// would not receive pings from the spare socket, and a failed measurement is only repeated after a while.
-    fn find_helper(&self) -> Option<(NodeId, SocketAddr)> {
-        let may_be_dialled =
-            |node: &NodeId| self.links.topology.state(node).is_some_and(LinkState::may_be_dialled);
-        self.peers.links().into_iter().filter(|(node, _)| may_be_dialled(node)).find_map(|(node, _)| {
-            let address = self.peers.straight_remote(&node)?.address()?;
-            let is_outside = self.reachability.observed_by.get(&node).is_some_and(|seen| {
-                !self.reachability.local.iter().any(|local| local.socket_address().ip() == seen.ip())
-            });
-            (address.is_ipv4() && is_outside).then_some((node, address))
-        })
     }
 
     /// Handles a pong. Returns whether it answers a ping from the spare socket.
-    pub(super) fn take_primed(
+    pub(super) fn handle_pong(
         &mut self,
         token: u64,
         remote: Remote,
-        observed: Option<wire::Candidate>,
+        observed: Option<Candidate>,
         now: Instant,
     ) -> bool {
-        let is_ours = matches!(remote, Remote::Udp { socket: SOCKET, .. }) && token == self.keepalive.token;
+        let is_ours = matches!(remote, Remote::Udp { socket: SOCKET, .. }) && token == self.token;
         if is_ours {
-            self.keepalive.port = observed.map(|observed| observed.socket_address().port());
-            self.keepalive.lifetime.handle_primed(now);
-            self.keepalive.next = now;
+            self.port = observed.map(|observed| observed.socket_address().port());
+            self.lifetime.handle_primed(now);
+            self.next = now;
         }
         is_ours
     }
 
     /// Handles a ping. If it is the dial-back to the spare socket, the NAT mapping is still alive.
-    pub(super) fn note_alive(&mut self, token: u64, remote: Remote, now: Instant) {
-        if matches!(remote, Remote::Udp { socket: SOCKET, .. }) && token == self.keepalive.token {
-            self.keepalive.lifetime.handle_dial_back(true, now);
-            self.keepalive.next = now;
+    pub(super) fn handle_ping(&mut self, token: u64, remote: Remote, now: Instant) {
+        if matches!(remote, Remote::Udp { socket: SOCKET, .. }) && token == self.token {
+            self.lifetime.handle_dial_back(true, now);
+            self.next = now;
         }
     }
 
     /// Starts the measurement again after a change of network.
-    pub(super) fn restart_keepalive(&mut self, now: Instant) {
-        self.keepalive.lifetime.handle_local_change(now);
+    pub(super) fn restart(&mut self, now: Instant) {
+        self.lifetime.handle_local_change(now);
     }
 
-    pub(super) fn keepalive_deadline(&self) -> Option<Instant> {
-        self.reachability.profile.translates.then_some(self.keepalive.next)
+    pub(super) fn deadline(&self, reachability: &Reachability) -> Option<Instant> {
+        reachability.profile.translates.then_some(self.next)
     }
+}
+
+/// Finds a neighbour outside our NAT that accepts datagrams from unknown addresses. A neighbour behind its own NAT
+/// would not receive pings from the spare socket, and a failed measurement is only repeated after a while.
+fn find_helper(
+    reachability: &Reachability,
+    topology: &Topology,
+    peers: &Peers,
+) -> Option<(NodeId, SocketAddr)> {
+    let may_be_dialled = |node: &NodeId| topology.state(node).is_some_and(LinkState::may_be_dialled);
+    peers.links().into_iter().filter(|(node, _)| may_be_dialled(node)).find_map(|(node, _)| {
+        let address = peers.straight_remote(&node)?.address()?;
+        let is_outside = reachability.observed_by.get(&node).is_some_and(|seen| {
+            !reachability.local.iter().any(|local| local.socket_address().ip() == seen.ip())
+        });
+        (address.is_ipv4() && is_outside).then_some((node, address))
+    })
 }

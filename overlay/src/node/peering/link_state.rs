@@ -1,12 +1,14 @@
 //! Link state: advertises our links, takes in other nodes' links, and computes routes over all of them.
 
-use super::{Context, Peering, PeeringOutput};
+use super::connections::ConnectionManager;
+use super::reachability::Reachability;
+use super::{Context, PeeringOutput};
 use crate::limits::{
     CIRCUIT_RETRY, FULL_MESH_MAX, LINK_DETAILS_PAUSE, LINK_STATE_DELAY, LINK_STATE_INTERVAL,
     LINK_STATE_INTERVAL_ALONE, LINK_STATE_PAUSE, LINK_STATE_PAUSE_MAX, LINK_STATE_REST, LINKS_ADVERTISED_MAX,
     ROUTES_LIFE,
 };
-use crate::peer::Peer;
+use crate::peers::Peers;
 use nat::{Route, Topology, prefix_of};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -14,15 +16,21 @@ use wire::record::{Content, Key, Link, LinkState};
 use wire::{Kind, NodeId};
 
 /// The links of all nodes, and when to advertise ours.
-pub(super) struct LinkStates {
-    pub(super) topology: Topology,
+pub(crate) struct LinkStates {
+    topology: Topology,
     /// `None` after a change of links.
-    pub(super) routes: Option<Routes>,
+    routes: Option<Routes>,
     /// When to advertise our links again.
-    pub(super) next: Instant,
+    next: Instant,
     last: Instant,
     /// Pause after the last record. It grows while our links keep changing.
     pause: Duration,
+}
+
+/// Computed routes, and when they were computed.
+struct Routes {
+    routes: BTreeMap<NodeId, Route>,
+    found: Instant,
 }
 
 impl LinkStates {
@@ -35,127 +43,163 @@ impl LinkStates {
             pause: LINK_STATE_PAUSE,
         }
     }
-}
 
-/// Computed routes, and when they were computed.
-pub(super) struct Routes {
-    routes: BTreeMap<NodeId, Route>,
-    found: Instant,
-}
+    /// The links that all nodes advertise.
+    pub(crate) fn topology(&self) -> &Topology {
+        &self.topology
+    }
 
-impl Peering {
+    /// Forgets the links of a node that is no longer a member.
+    pub(crate) fn forget(&mut self, node: NodeId) {
+        self.topology.handle_state(node, None);
+    }
+
     /// Handles a node's link state.
-    pub(in crate::node) fn handle_link_state(&mut self, node: NodeId, state: LinkState, now: Instant) {
-        let lacks_a_way = |peer: &&Peer| peer.circuit_failures == 0;
-        let lost: Vec<NodeId> = self.peers.missing().filter(lacks_a_way).map(|peer| peer.node).collect();
-        for lost in lost {
+    pub(crate) fn handle_state(
+        &mut self,
+        node: NodeId,
+        state: LinkState,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
+        for lost in awaiting_route(&context.transport.peers) {
             let leads_there = lost == node || state.links.iter().any(|link| link.node == prefix_of(&lost));
-            let Some(peer) = self.peers.get_mut(&lost) else { continue };
+            let Some(peer) = context.transport.peers.get_mut(&lost) else { continue };
             // There may be a route now, over the advertised links or through this node.
             let at = if leads_there { now } else { now + CIRCUIT_RETRY };
-            peer.next_circuit = peer.next_circuit.min(at);
+            peer.circuit_search.retry_by(at);
             if leads_there {
-                self.links.routes = None;
+                self.routes = None;
             }
         }
-        if let Some(peer) = self.peers.get_mut(&node) {
+        if let Some(peer) = context.transport.peers.get_mut(&node) {
             // The node is up, and may be in a different place.
-            peer.circuit_failures = 0;
-            peer.tried_hops.clear();
+            peer.circuit_search.forget_failures();
             if !peer.is_connected() && !state.may_translate() {
                 // The node is not behind a NAT, so we can dial it directly.
                 peer.retry_now(now);
             }
         }
-        if node != self.own {
-            let was_ipv4_only = self.links.topology.state(&node).is_some_and(|known| known.is_ipv4_only);
+        if node != context.own {
+            let was_ipv4_only = self.topology.state(&node).is_some_and(|known| known.is_ipv4_only);
             if state.is_ipv4_only != was_ipv4_only {
-                self.push(PeeringOutput::Ipv6Changed);
+                context.transport.push(PeeringOutput::Ipv6Changed);
             }
-            self.links.topology.handle_state(node, Some(state));
+            self.topology.handle_state(node, Some(state));
         }
     }
 
     /// The best route to a peer over hops.
-    pub(super) fn route_to(&mut self, node: &NodeId, now: Instant) -> Option<Route> {
-        let mut own = self.peers.links();
-        if let Some(peer) = self.peers.get(node).filter(|peer| !peer.tried_hops.is_empty()) {
-            own.retain(|(hop, _)| !peer.tried_hops.contains(hop));
-            return self.links.topology.route_around(&own, node, now);
+    pub(super) fn route_to(&mut self, node: &NodeId, peers: &Peers, now: Instant) -> Option<Route> {
+        let mut own = peers.links();
+        if let Some(peer) = peers.get(node).filter(|peer| !peer.circuit_search.tried_hops().is_empty()) {
+            own.retain(|(hop, _)| !peer.circuit_search.tried_hops().contains(hop));
+            return self.topology.route_around(&own, node, now);
         }
         if own.iter().any(|(link, _)| link == node) {
-            return self.links.topology.route_around(&own, node, now);
+            return self.topology.route_around(&own, node, now);
         }
         let is_old = |routes: &Routes| now >= routes.found + ROUTES_LIFE;
-        if self.links.routes.as_ref().is_none_or(is_old) {
-            let routes = self.links.topology.routes(&own, now);
-            self.links.routes = Some(Routes { routes, found: now });
+        if self.routes.as_ref().is_none_or(is_old) {
+            let routes = self.topology.routes(&own, now);
+            self.routes = Some(Routes { routes, found: now });
         }
-        self.links.routes.as_ref()?.routes.get(node).cloned()
+        self.routes.as_ref()?.routes.get(node).cloned()
+    }
+
+    /// Avoids these hops for a while, because a circuit over them has failed.
+    pub(super) fn handle_failure(&mut self, hops: &[NodeId], now: Instant) {
+        self.topology.handle_failure(hops, now);
+        self.routes = None;
     }
 
     /// Schedules a new link state record, because our links may have changed.
-    pub(super) fn links_changed(&mut self, now: Instant) {
-        self.links.routes = None;
-        let lacks_a_way = |peer: &&Peer| peer.circuit_failures == 0;
-        let lost: Vec<NodeId> = self.peers.missing().filter(lacks_a_way).map(|peer| peer.node).collect();
-        for lost in lost {
-            if let Some(peer) = self.peers.get_mut(&lost) {
-                peer.next_circuit = peer.next_circuit.min(now + CIRCUIT_RETRY);
+    pub(crate) fn handle_change(&mut self, peers: &mut Peers, now: Instant) {
+        self.routes = None;
+        for lost in awaiting_route(peers) {
+            if let Some(peer) = peers.get_mut(&lost) {
+                peer.circuit_search.retry_by(now + CIRCUIT_RETRY);
             }
         }
         let at = now + LINK_STATE_DELAY;
-        self.links.next = self.links.next.min(at.max(self.links.last + self.links.pause));
+        self.next = self.next.min(at.max(self.last + self.pause));
     }
 
-    pub(super) fn run_link_state_timer(&mut self, context: &Context<'_>, now: Instant) {
-        if now >= self.links.next {
-            let is_alone = self.peers.is_alone();
-            self.links.next = now + if is_alone { LINK_STATE_INTERVAL_ALONE } else { LINK_STATE_INTERVAL };
-            self.advertise_links(context, now);
+    /// When to advertise our links again.
+    pub(super) fn deadline(&self) -> Instant {
+        self.next
+    }
+
+    pub(super) fn handle_timeout(
+        &mut self,
+        is_hop: bool,
+        connections: &ConnectionManager,
+        reachability: &Reachability,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
+        if now >= self.next {
+            let is_alone = context.transport.peers.is_alone();
+            self.next = now + if is_alone { LINK_STATE_INTERVAL_ALONE } else { LINK_STATE_INTERVAL };
+            self.advertise_links(is_hop, connections, reachability, context, now);
         }
     }
 
-    fn advertise_links(&mut self, context: &Context<'_>, now: Instant) {
-        if context.membership.is_revoked() || !context.members().is_listed(&self.own) {
+    fn advertise_links(
+        &mut self,
+        is_hop: bool,
+        connections: &ConnectionManager,
+        reachability: &Reachability,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
+        if context.membership.is_revoked() || !context.members.is_listed(&context.own) {
             return;
         }
-        let key = Key { kind: Kind::LinkState, owner: self.own, name: String::new() };
+        let key = Key { kind: Kind::LinkState, owner: context.own, name: String::new() };
         let advertised = context
             .directory
             .registry()
             .get(&key)
-            .and_then(|record| record.content(&context.members().id()).ok());
+            .and_then(|record| record.content(&context.members.id()).ok());
         let advertised = match &advertised {
             Some(Content::LinkState { state, .. }) => Some(state),
             _ => None,
         };
-        let state = self.own_link_state(advertised, context);
+        let state = self.own_link_state(is_hop, advertised, connections, reachability, context);
         // Every node receives every record, so the pause grows with their number.
-        let factor = self.peers.len().div_ceil(FULL_MESH_MAX).max(1) as u32;
-        let is_recent = now < self.links.last + LINK_DETAILS_PAUSE * factor;
+        let factor = context.transport.peers.len().div_ceil(FULL_MESH_MAX).max(1) as u32;
+        let is_recent = now < self.last + LINK_DETAILS_PAUSE * factor;
         let is_unchanged = |advertised: &LinkState| {
             if differs_only_in_time(advertised, &state) {
                 is_recent || is_equivalent(advertised, &state)
             } else {
-                is_recent && !self.is_full_mesh() && leads_there_still(advertised, &state)
+                is_recent
+                    && !connections.is_full_mesh(&context.transport.peers)
+                    && leads_there_still(advertised, &state)
             }
         };
         if advertised.is_some_and(is_unchanged) {
             return;
         }
-        let is_restless = now < self.links.last + LINK_STATE_REST;
-        self.links.pause =
-            if is_restless { (self.links.pause * 2).min(LINK_STATE_PAUSE_MAX) } else { LINK_STATE_PAUSE };
-        self.links.last = now;
-        self.push(PeeringOutput::LinkState(state));
+        let is_restless = now < self.last + LINK_STATE_REST;
+        self.pause = if is_restless { (self.pause * 2).min(LINK_STATE_PAUSE_MAX) } else { LINK_STATE_PAUSE };
+        self.last = now;
+        context.transport.push(PeeringOutput::LinkState(state));
     }
 
-    fn own_link_state(&self, advertised: Option<&LinkState>, context: &Context<'_>) -> LinkState {
-        let mut links = self.peers.links();
-        links.retain(|(node, _)| self.is_lasting(node, context));
+    fn own_link_state(
+        &self,
+        is_hop: bool,
+        advertised: Option<&LinkState>,
+        connections: &ConnectionManager,
+        reachability: &Reachability,
+        context: &Context<'_>,
+    ) -> LinkState {
+        let mut links = context.transport.peers.links();
+        links.retain(|(node, _)| connections.is_lasting(node, context));
         // Anchors first, because they lead to the other nodes.
-        let is_anchor = |node: &NodeId| self.links.topology.state(node).is_some_and(|state| state.is_anchor);
+        let is_anchor = |node: &NodeId| self.topology.state(node).is_some_and(|state| state.is_anchor);
         let is_advertised = |node: &NodeId| {
             advertised
                 .is_some_and(|advertised| advertised.links.iter().any(|link| link.node == prefix_of(node)))
@@ -168,14 +212,19 @@ impl Peering {
         let mut links: Vec<Link> = links.iter().take(LINKS_ADVERTISED_MAX).map(link).collect();
         links.sort_unstable();
         LinkState {
-            is_hop: self.hop.params.enabled,
-            is_anchor: self.reachability.is_anchor,
-            profile: self.reachability.profile,
-            stream_port: self.reachability.stream_port,
+            is_hop,
+            is_anchor: reachability.is_anchor,
+            profile: reachability.profile,
+            stream_port: reachability.stream_port,
             links,
-            is_ipv4_only: self.reachability.is_ipv4_only,
+            is_ipv4_only: reachability.is_ipv4_only,
         }
     }
+}
+
+/// The missing peers for which no circuit has failed yet.
+fn awaiting_route(peers: &Peers) -> Vec<NodeId> {
+    peers.missing().filter(|peer| !peer.circuit_search.has_failed()).map(|peer| peer.node).collect()
 }
 
 /// Whether at most the round trips differ.

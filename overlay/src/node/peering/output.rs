@@ -8,7 +8,7 @@ use wire::record::LinkState;
 use wire::{Chain, NodeId};
 
 /// One action. Actions must be carried out in order, before the next input.
-pub(in crate::node) enum PeeringOutput {
+pub(crate) enum PeeringOutput {
     /// Pass this action to the environment of the Node.
     External(Output),
     /// Count a dropped datagram, message or packet.

@@ -4,7 +4,8 @@
 //! rejects packets that are too long. The interface's MTU grows at once, but shrinks only after all paths have been
 //! narrower for a while, because programs read it and cope badly with frequent changes.
 
-use super::{Peering, PeeringOutput};
+use super::PeeringOutput;
+use super::transport::Transport;
 use crate::limits::INTERFACE_MTU_KEPT;
 use crate::node::Output;
 use crate::peer::Peer;
@@ -17,6 +18,7 @@ use wire::datagram::{LABEL_LENGTH, OVERHEAD};
 
 /// IPv4 and UDP headers around a datagram, in bytes.
 const IPV4_UDP: usize = 28;
+
 const IPV6_UDP: usize = 48;
 
 /// State of the interface's MTU.
@@ -34,10 +36,6 @@ impl InterfaceMtu {
         Self { max, current, longest: current, shrinks: None }
     }
 
-    pub(super) fn max(&self) -> u16 {
-        self.max
-    }
-
     /// Sets the longest packet that any connected peer can receive; `None` if no peer is connected.
     pub(super) fn handle_longest(&mut self, longest: Option<u16>) {
         self.longest = longest.unwrap_or(MTU_ASSUMED).min(self.max);
@@ -47,95 +45,93 @@ impl InterfaceMtu {
         self.shrinks
     }
 
-    /// The new MTU, if it has changed.
-    fn poll(&mut self, now: Instant) -> Option<u16> {
+    /// Changes the interface's MTU if that is due.
+    pub(super) fn handle_timeout(&mut self, transport: &mut Transport, now: Instant) {
         if self.longest >= self.current {
             self.shrinks = None;
         } else if now < *self.shrinks.get_or_insert(now + INTERFACE_MTU_KEPT) {
-            return None;
+            return;
         }
         self.shrinks = None;
-        let before = std::mem::replace(&mut self.current, self.longest);
-        (before != self.current).then_some(self.current)
+        if std::mem::replace(&mut self.current, self.longest) != self.longest {
+            transport.emit(Output::InterfaceMtu(self.current));
+        }
     }
 }
 
-impl Peering {
-    /// Sends a probe of the path MTU to a peer, if one is due.
-    pub(super) fn run_path_mtu(&mut self, node: NodeId, now: Instant) {
-        let Some(look) = self.peers.get(&node).map(|peer| self.look_of(peer)) else { return };
-        let probe = self.change_mtu(&node, |path_mtu| path_mtu.poll(&look, now)).flatten();
-        if let (Some(probe), Some(path)) = (probe, look.path)
-            && let Some(bytes) = self.seal_control(&node, &Message::measure(probe.token, probe.length.into()))
-            && let Some((remote, bytes)) = self.addressed("measure", path.remote, bytes)
-        {
-            self.emit(Output::TransmitWhole { remote, bytes, node, token: probe.token });
+/// Sends a probe of the path MTU to a peer, if one is due.
+pub(super) fn probe_if_due(node: NodeId, transport: &mut Transport, now: Instant) {
+    let Some(look) = transport.peers.get(&node).map(|peer| look_of(peer, transport)) else { return };
+    let probe = change_mtu(&node, |path_mtu| path_mtu.poll(&look, now), transport).flatten();
+    if let (Some(probe), Some(path)) = (probe, look.path)
+        && let Some(bytes) =
+            transport.seal_control(&node, &Message::measure(probe.token, probe.length.into()))
+        && let Some((remote, bytes)) = transport.addressed("measure", path.remote, bytes)
+    {
+        transport.emit(Output::TransmitWhole { remote, bytes, node, token: probe.token });
+    }
+}
+
+/// Changes the state of a peer's measurement, and marks the tables as outdated if its MTU has changed.
+fn change_mtu<R>(
+    node: &NodeId,
+    change: impl FnOnce(&mut PathMtu) -> R,
+    transport: &mut Transport,
+) -> Option<R> {
+    let path_mtu = &mut transport.peers.get_mut(node)?.path_mtu;
+    let before = path_mtu.mtu();
+    let result = change(path_mtu);
+    if path_mtu.mtu() != before {
+        transport.push(PeeringOutput::TablesChanged);
+    }
+    Some(result)
+}
+
+fn look_of(peer: &Peer, transport: &Transport) -> Look {
+    let path = peer.sessions.current().and_then(|_| peer.paths.primary());
+    Look {
+        path: path.and_then(|remote| Some(Measured { remote, overhead: overhead_of(remote, transport)? })),
+        traffic: peer.shared.traffic(),
+        round_trip: peer.paths.round_trip(),
+        is_overdue: peer.paths.is_overdue(),
+    }
+}
+
+/// Bytes of headers around a packet on this path; `None` for TCP, where the length does not matter.
+fn overhead_of(remote: Remote, transport: &Transport) -> Option<u16> {
+    let around = |address: SocketAddr| if address.is_ipv4() { IPV4_UDP } else { IPV6_UDP };
+    let overhead = match remote {
+        Remote::Udp { address, .. } => OVERHEAD + around(address),
+        Remote::Stream(_) => return None,
+        // The address families of the further hops are unknown. The difference is small, and the measurement
+        // accounts for it.
+        Remote::Circuit(label) => {
+            let (hop, _) = transport.first_hop(label)?;
+            OVERHEAD + LABEL_LENGTH + hop.address().map_or(IPV4_UDP, around)
         }
-    }
+    };
+    u16::try_from(overhead).ok()
+}
 
-    /// Changes the state of a peer's measurement, and marks the tables as outdated if its MTU has changed.
-    fn change_mtu<R>(&mut self, node: &NodeId, change: impl FnOnce(&mut PathMtu) -> R) -> Option<R> {
-        let path_mtu = &mut self.peers.get_mut(node)?.path_mtu;
-        let before = path_mtu.mtu();
-        let result = change(path_mtu);
-        if path_mtu.mtu() != before {
-            self.push(PeeringOutput::TablesChanged);
-        }
-        Some(result)
-    }
+/// Handles a peer's answer to a probe.
+pub(super) fn handle_measured(node: NodeId, token: u64, transport: &mut Transport, now: Instant) {
+    change_mtu(&node, |path_mtu| path_mtu.handle_answer(token, now), transport);
+}
 
-    fn look_of(&self, peer: &Peer) -> Look {
-        let path = peer.sessions.current().and_then(|_| peer.paths.primary());
-        Look {
-            path: path.and_then(|remote| Some(Measured { remote, overhead: self.overhead_of(remote)? })),
-            traffic: peer.shared.traffic(),
-            round_trip: peer.paths.round_trip(),
-            is_overdue: peer.paths.is_overdue(),
-        }
-    }
+/// The host cannot send this probe unfragmented ([`Output::TransmitWhole`]).
+pub(crate) fn handle_refused(node: NodeId, token: u64, transport: &mut Transport, now: Instant) {
+    change_mtu(&node, |path_mtu| path_mtu.handle_refused(token, now), transport);
+}
 
-    /// Bytes of headers around a packet on this path; `None` for TCP, where the length does not matter.
-    fn overhead_of(&self, remote: Remote) -> Option<u16> {
-        let around = |address: SocketAddr| if address.is_ipv4() { IPV4_UDP } else { IPV6_UDP };
-        let overhead = match remote {
-            Remote::Udp { address, .. } => OVERHEAD + around(address),
-            Remote::Stream(_) => return None,
-            // The address families of the further hops are unknown. The difference is small, and the measurement
-            // accounts for it.
-            Remote::Circuit(label) => {
-                let (hop, _) = self.first_hop(label)?;
-                OVERHEAD + LABEL_LENGTH + hop.address().map_or(IPV4_UDP, around)
-            }
-        };
-        u16::try_from(overhead).ok()
-    }
-
-    /// Handles a peer's answer to a probe.
-    pub(super) fn handle_measured(&mut self, node: NodeId, token: u64, now: Instant) {
-        self.change_mtu(&node, |path_mtu| path_mtu.handle_answer(token, now));
-    }
-
-    /// The host cannot send this probe unfragmented ([`Output::TransmitWhole`]).
-    pub(in crate::node) fn handle_refused(&mut self, node: NodeId, token: u64, now: Instant) {
-        self.change_mtu(&node, |path_mtu| path_mtu.handle_refused(token, now));
-    }
-
-    /// The host had to fragment packets to this remote although it should not have.
-    pub(in crate::node) fn handle_too_long(&mut self, remote: Remote, now: Instant) {
-        let goes_by = |peer: &Peer| match peer.paths.primary() {
-            Some(Remote::Circuit(label)) => self.first_hop(label).is_some_and(|(hop, _)| hop == remote),
-            primary => primary == Some(remote),
-        };
-        let nodes: Vec<NodeId> =
-            self.peers.connected().filter(|peer| goes_by(peer)).map(|peer| peer.node).collect();
-        for node in nodes {
-            self.change_mtu(&node, |path_mtu| path_mtu.handle_too_long(now));
-        }
-    }
-
-    pub(super) fn run_interface_mtu(&mut self, now: Instant) {
-        if let Some(mtu) = self.mtu.poll(now) {
-            self.emit(Output::InterfaceMtu(mtu));
-        }
+/// The host had to fragment packets to this remote although it should not have.
+pub(crate) fn handle_too_long(remote: Remote, transport: &mut Transport, now: Instant) {
+    let goes_by = |peer: &Peer| match peer.paths.primary() {
+        Some(Remote::Circuit(label)) => transport.first_hop(label).is_some_and(|(hop, _)| hop == remote),
+        primary => primary == Some(remote),
+    };
+    let nodes: Vec<NodeId> =
+        transport.peers.connected().filter(|peer| goes_by(peer)).map(|peer| peer.node).collect();
+    for node in nodes {
+        change_mtu(&node, |path_mtu| path_mtu.handle_too_long(now), transport);
     }
 }

@@ -1,6 +1,7 @@
 //! Overlay pings that the user has requested.
 
-use super::{Context, Peering};
+use super::Context;
+use super::transport::Transport;
 use crate::limits::PINGS_MAX;
 use crate::node::Output;
 use crate::peer::Peer;
@@ -10,7 +11,7 @@ use wire::NodeId;
 
 /// The pings that have no result yet.
 #[derive(Default)]
-pub(super) struct Pings {
+pub(crate) struct Pings {
     pending: Vec<PendingPing>,
     /// Ticket of the latest ping.
     latest: u64,
@@ -26,59 +27,65 @@ struct PendingPing {
 }
 
 impl Pings {
-    pub(super) fn deadline(&self) -> Option<Instant> {
-        self.pending.iter().map(|ping| ping.until).min()
-    }
-}
-
-impl Peering {
     /// Sends an overlay ping to a node. [`Output::PingDone`] reports the result under the returned ticket, after
     /// `timeout` at the latest. `None` if too many pings are under way.
-    pub(in crate::node) fn ping(
+    pub(crate) fn start(
         &mut self,
         node: NodeId,
         timeout: Duration,
         context: &mut Context<'_>,
         now: Instant,
     ) -> Option<u64> {
-        if self.pings.pending.len() >= PINGS_MAX {
+        if self.pending.len() >= PINGS_MAX {
             return None;
         }
-        self.pings.latest += 1;
-        let ticket = self.pings.latest;
-        let (token, until) = (context.random.u64(), now + timeout);
-        self.pings.pending.push(PendingPing { ticket, token, peer: node, sent: None, until });
-        self.need_connection(&node, now);
+        self.latest += 1;
+        let ticket = self.latest;
+        let token = context.random.u64();
+        let until = now + timeout;
+        self.pending.push(PendingPing { ticket, token, peer: node, sent: None, until });
+        context.transport.peers.need_connection(&node, now);
         Some(ticket)
     }
 
-    pub(super) fn run_ping_timers(&mut self, context: &Context<'_>, now: Instant) {
+    pub(super) fn handle_timeout(&mut self, context: &mut Context<'_>, now: Instant) {
         let mut due = vec![];
-        for ping in &mut self.pings.pending {
-            let connected = self.peers.get(&ping.peer).is_some_and(Peer::is_connected);
+        for ping in &mut self.pending {
+            let connected = context.transport.peers.get(&ping.peer).is_some_and(Peer::is_connected);
             if ping.sent.is_none() && connected {
                 ping.sent = Some(now);
                 due.push((ping.peer, ping.token));
             }
         }
         for (node, token) in due {
-            self.send(&node, &context.directory.ping_to(&node, token), None);
+            context.transport.send(&node, &context.directory.ping_to(&node, token), None);
         }
-        while let Some(at) = self.pings.pending.iter().position(|ping| now >= ping.until) {
-            let ticket = self.pings.pending.swap_remove(at).ticket;
-            self.emit(Output::PingDone { ticket, outcome: None });
+        while let Some(at) = self.pending.iter().position(|ping| now >= ping.until) {
+            let ticket = self.pending.swap_remove(at).ticket;
+            context.transport.emit(Output::PingDone { ticket, outcome: None });
         }
     }
 
     /// Handles a pong. Returns whether it answers one of these pings.
-    pub(super) fn take_pinged(&mut self, node: NodeId, token: u64, remote: Remote, now: Instant) -> bool {
-        let pending = &mut self.pings.pending;
+    pub(super) fn handle_pong(
+        &mut self,
+        node: NodeId,
+        token: u64,
+        remote: Remote,
+        transport: &mut Transport,
+        now: Instant,
+    ) -> bool {
+        let pending = &mut self.pending;
         let Some(at) = pending.iter().position(|ping| ping.peer == node && ping.token == token) else {
             return false;
         };
         let ping = pending.swap_remove(at);
         let outcome = ping.sent.map(|sent| (now.saturating_duration_since(sent), remote));
-        self.emit(Output::PingDone { ticket: ping.ticket, outcome });
+        transport.emit(Output::PingDone { ticket: ping.ticket, outcome });
         true
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.pending.iter().map(|ping| ping.until).min()
     }
 }

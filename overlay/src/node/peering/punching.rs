@@ -14,17 +14,24 @@
 mod attempt;
 mod sockets;
 
-pub(super) use sockets::{PUNCH_FIRST, PunchSockets};
+pub(super) use attempt::{handle_ping, handle_pong};
+pub(super) use sockets::PUNCH_FIRST;
 
-use super::{Context, Peering};
+use super::Context;
+use super::reachability::Reachability;
+use super::reachability::prober::Prober;
+use super::transport::Transport;
 use crate::drops::DropReason;
-use crate::limits::{CALL_LEAD, CALL_PAUSE, CALL_TIME, RELAYED_BEFORE_HARD};
+use crate::limits::{CALL_LEAD, CALL_PAUSE, CALL_TIME, RELAYED_BEFORE_HARD, SAMPLE_TIME};
 use crate::node::changes::announced_candidates;
-use nat::{Escalation, EscalationLevel, Punch, Side, SocketId, Strategy};
+use crate::peers::Peers;
+use attempt::Plan;
+use nat::{Escalation, EscalationLevel, Punch, Side, SocketId, Strategy, Topology};
+use sockets::PunchSockets;
 use std::time::{Duration, Instant};
-use wire::NodeId;
 use wire::control::Message;
 use wire::record::CANDIDATES_MAX;
+use wire::{Dependence, NodeId};
 
 /// State of the search for a direct path to one peer.
 #[derive(Default)]
@@ -34,10 +41,10 @@ pub(crate) struct Punching {
     relayed_since: Option<(Instant, u64)>,
     /// Bytes of packets exchanged with the peer, at the last check.
     traffic: u64,
-    next_call: Option<Instant>,
+    next_request: Option<Instant>,
     /// When to evaluate the NATs of both sides again. This costs more than everything else that we do for a relayed
     /// peer.
-    next_look: Option<Instant>,
+    next_evaluation: Option<Instant>,
     /// The socket of a successful attempt, which is in use.
     held: Option<SocketId>,
 }
@@ -47,7 +54,7 @@ enum PunchingState {
     #[default]
     Idle,
     /// We have sent a request.
-    Called { nonce: u64, since: Instant, level: EscalationLevel, is_hard: bool },
+    Requested { nonce: u64, since: Instant, level: EscalationLevel, is_hard: bool },
     /// We are measuring our NAT with fresh sockets, and answer the peer's request afterwards.
     Answering { nonce: u64, level: EscalationLevel, theirs: Box<Side>, until: Instant, is_hard: bool },
     /// Both sides send probes.
@@ -66,7 +73,7 @@ struct Running {
 }
 
 /// The content of a peer's punch request, or of its answer to ours.
-pub(super) struct Called {
+pub(super) struct PunchRequest {
     pub(super) nonce: u64,
     pub(super) is_answer: bool,
     pub(super) level: u8,
@@ -78,7 +85,7 @@ impl Punching {
     pub(super) fn deadline(&self, now: Instant) -> Option<Instant> {
         match &self.state {
             PunchingState::Running(running) => Some(running.next),
-            PunchingState::Called { since, .. } => Some(*since + CALL_TIME),
+            PunchingState::Requested { since, .. } => Some(*since + CALL_TIME),
             PunchingState::Answering { until, .. } => Some(*until),
             PunchingState::Idle => {
                 let (since, _) = self.relayed_since?;
@@ -88,7 +95,7 @@ impl Punching {
                     // No attempt is possible until one side reports a change.
                     return Some(now + CALL_PAUSE);
                 };
-                let at = at.max(hard).max(self.next_call.unwrap_or(hard));
+                let at = at.max(hard).max(self.next_request.unwrap_or(hard));
                 // An attempt may be due and still have to wait for another attempt or for traffic, so check again
                 // later.
                 Some(at.max(now + if is_hard { CALL_PAUSE } else { CALL_PAUSE / 10 }))
@@ -96,31 +103,56 @@ impl Punching {
         }
     }
 
+    /// The first socket of the attempt in progress, and the successful socket.
+    fn sockets(&self) -> impl Iterator<Item = SocketId> {
+        let running = match &self.state {
+            PunchingState::Running(running) => Some(running.first_socket),
+            PunchingState::Idle | PunchingState::Requested { .. } | PunchingState::Answering { .. } => None,
+        };
+        running.into_iter().chain(self.held)
+    }
+
     /// Whether a hard attempt is in progress or about to start.
     fn is_hard(&self) -> bool {
         match &self.state {
             PunchingState::Running(running) => running.strategy.is_hard(),
-            PunchingState::Called { is_hard, .. } | PunchingState::Answering { is_hard, .. } => *is_hard,
+            PunchingState::Requested { is_hard, .. } | PunchingState::Answering { is_hard, .. } => *is_hard,
             PunchingState::Idle => false,
         }
     }
 }
 
-impl Peering {
+/// Exchanges punch requests with peers, and runs the attempts.
+#[derive(Default)]
+pub(super) struct Puncher {
+    sockets: PunchSockets,
+}
+
+impl Puncher {
     /// Advances the search for a direct path to a peer.
-    pub(super) fn run_punching(&mut self, node: NodeId, context: &mut Context<'_>, now: Instant) {
-        self.run_punch(node, context, now);
-        let Some(peer) = self.peers.get_mut(&node) else { return };
+    pub(super) fn advance(
+        &mut self,
+        node: NodeId,
+        prober: &mut Prober,
+        topology: &Topology,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
+        attempt::advance(node, &mut self.sockets, context, now);
+        let Some(peer) = context.transport.peers.get_mut(&node) else { return };
         let primary = peer.paths.primary();
         let is_relayed = peer.is_connected() && primary.is_some_and(|remote| !remote.is_direct());
         if !is_relayed {
             peer.punching.relayed_since = None;
-            peer.punching.next_look = None;
-            if matches!(peer.punching.state, PunchingState::Called { .. } | PunchingState::Answering { .. }) {
+            peer.punching.next_evaluation = None;
+            if matches!(
+                peer.punching.state,
+                PunchingState::Requested { .. } | PunchingState::Answering { .. }
+            ) {
                 // There is a direct path now, or no session to send requests through.
                 peer.punching.state = PunchingState::Idle;
             }
-            return self.release_held_socket(node, primary, now);
+            return self.sockets.release_held(node, primary, context.transport, now);
         }
         let (rx, tx) = peer.shared.bytes();
         let traffic = rx.wrapping_add(tx);
@@ -129,134 +161,54 @@ impl Peering {
             peer.punching.escalation.handle_use();
         }
         match &peer.punching.state {
-            PunchingState::Called { since, .. } if now >= *since + CALL_TIME => {
+            PunchingState::Requested { since, .. } if now >= *since + CALL_TIME => {
                 peer.punching.state = PunchingState::Idle;
-                peer.punching.next_call = Some(now + CALL_PAUSE);
+                peer.punching.next_request = Some(now + CALL_PAUSE);
             }
-            PunchingState::Answering { until, .. } if now >= *until => self.answer_call(node, context, now),
-            PunchingState::Idle if peer.punching.next_look.is_none_or(|at| now >= at) => {
-                peer.punching.next_look = Some(now + CALL_PAUSE / 10);
-                self.call(node, context, now);
+            PunchingState::Answering { until, .. } if now >= *until => {
+                self.answer(node, prober.reachability(), context, now)
+            }
+            PunchingState::Idle if peer.punching.next_evaluation.is_none_or(|at| now >= at) => {
+                peer.punching.next_evaluation = Some(now + CALL_PAUSE / 10);
+                request_if_due(node, prober, topology, context, now);
             }
             PunchingState::Idle => {}
-            PunchingState::Called { .. } | PunchingState::Answering { .. } | PunchingState::Running(_) => {}
+            PunchingState::Requested { .. } | PunchingState::Answering { .. } | PunchingState::Running(_) => {
+            }
         }
-    }
-
-    /// Sends a punch request if an attempt is due.
-    fn call(&mut self, node: NodeId, context: &mut Context<'_>, now: Instant) {
-        let ours = self.own_side(context, now);
-        let theirs = self.side_of(&node, context);
-        let Some(peer) = self.peers.get_mut(&node) else { return };
-        let punching = &mut peer.punching;
-        punching.escalation.handle_sides(&ours, &theirs, now);
-        let due = punching.escalation.next_try().is_some_and(|at| now >= at);
-        if !due || punching.next_call.is_some_and(|at| now < at) {
-            return;
-        }
-        let Some(step) = punching.escalation.step() else { return };
-        if step.strategy.is_hard() && !self.may_punch_hard(&node, now) {
-            return;
-        }
-        if self.needs_sample(step.strategy) && self.sample(context, now) {
-            // The request follows when the fresh sockets have their answers.
-            return;
-        }
-        let nonce = context.random.u64();
-        if let Some(peer) = self.peers.get_mut(&node) {
-            let is_hard = step.strategy.is_hard();
-            peer.punching.state = PunchingState::Called { nonce, since: now, level: step.level, is_hard };
-        }
-        self.send_call(node, nonce, false, step.level, context, now);
-    }
-
-    fn send_call(
-        &mut self,
-        node: NodeId,
-        nonce: u64,
-        is_answer: bool,
-        level: EscalationLevel,
-        context: &Context<'_>,
-        now: Instant,
-    ) {
-        let Side { profile, candidates, public, predicted } = self.own_side(context, now);
-        let level = level.number();
-        let call = Message::PunchRequest {
-            nonce,
-            is_answer,
-            level,
-            profile,
-            candidates,
-            public,
-            last_port: predicted,
-        };
-        self.send(&node, &call, None);
-    }
-
-    /// The peer's side as its records describe it, before it has sent a request.
-    fn side_of(&self, node: &NodeId, context: &Context<'_>) -> Side {
-        let (registry, network) = (context.directory.registry(), context.members().id());
-        let candidates = announced_candidates(node, &self.peers, registry, &network);
-        let profile = self.links.topology.state(node).map(|state| state.profile).unwrap_or_default();
-        Side { profile, candidates, public: None, predicted: None }
-    }
-
-    /// Whether the strategy depends on measurements with fresh sockets or with other ports of members.
-    fn needs_sample(&self, strategy: Strategy) -> bool {
-        let profile = self.reachability.profile;
-        let moves = match profile.mapping {
-            wire::Dependence::EndpointIndependent => false,
-            wire::Dependence::Unknown => profile.translates,
-            wire::Dependence::AddressDependent | wire::Dependence::AddressAndPortDependent => true,
-        };
-        moves && !matches!(strategy, Strategy::Hopeless(_))
-    }
-
-    fn may_punch_hard(&self, node: &NodeId, now: Instant) -> bool {
-        let is_used = self.peers.get(node).is_some_and(|peer| {
-            let (rx, tx) = peer.shared.bytes();
-            peer.punching.relayed_since.is_some_and(|(since, bytes)| {
-                now >= since + RELAYED_BEFORE_HARD && rx.wrapping_add(tx) != bytes
-            })
-        });
-        is_used && !self.is_punching_hard(node)
-    }
-
-    /// Whether a hard attempt with another peer is in progress, no matter which side requested it. Each one opens
-    /// hundreds of sockets, so a node makes only one at a time.
-    fn is_punching_hard(&self, except: &NodeId) -> bool {
-        self.peers.values().any(|peer| peer.node != *except && peer.punching.is_hard())
     }
 
     /// Handles a peer's punch request, or its answer to ours.
-    pub(super) fn handle_punch_request(
+    pub(super) fn handle_request(
         &mut self,
         node: NodeId,
-        called: Called,
+        request: PunchRequest,
+        prober: &mut Prober,
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        let Some(level) = EscalationLevel::from_number(called.level)
-            .filter(|_| called.side.candidates.len() <= CANDIDATES_MAX)
+        let Some(level) = EscalationLevel::from_number(request.level)
+            .filter(|_| request.side.candidates.len() <= CANDIDATES_MAX)
         else {
-            return self.count_drop(DropReason::Control);
+            return context.transport.count_drop(DropReason::Control);
         };
-        let we_go_first = self.own < node;
-        let ours = self.own_side(context, now);
-        let is_busy = self.is_punching_hard(&node);
-        let mut theirs = called.side;
+        let we_go_first = context.own < node;
+        let ours = prober.reachability().own_side(context, now);
+        let is_busy = is_punching_hard(&node, &context.transport.peers);
+        let mut theirs = request.side;
         theirs.candidates.retain(|candidate| !context.is_inside(candidate.socket_address()));
-        let Some(peer) = self.peers.get_mut(&node) else { return };
+        let Some(peer) = context.transport.peers.get_mut(&node) else { return };
         let punching = &mut peer.punching;
-        match (&punching.state, called.is_answer) {
-            (PunchingState::Called { nonce, level, .. }, true) if *nonce == called.nonce => {
+        match (&punching.state, request.is_answer) {
+            (PunchingState::Requested { nonce, level, .. }, true) if *nonce == request.nonce => {
                 let level = *level;
                 punching.escalation.handle_sides(&ours, &theirs, now);
-                self.begin_punch(node, level, theirs, now + CALL_LEAD, context, now);
+                let plan = Plan { level, ours, theirs, start: now + CALL_LEAD };
+                attempt::begin(node, plan, &mut self.sockets, context, now);
             }
             // Both sides have sent a request. The one from the node with the lower id counts.
-            (PunchingState::Called { .. }, false) if we_go_first => {}
-            (PunchingState::Idle | PunchingState::Called { .. }, false) => {
+            (PunchingState::Requested { .. }, false) if we_go_first => {}
+            (PunchingState::Idle | PunchingState::Requested { .. }, false) => {
                 punching.escalation.handle_sides(&ours, &theirs, now);
                 let Some(strategy) = punching.escalation.answer(level, now) else { return };
                 let is_hard = strategy.is_hard();
@@ -264,15 +216,16 @@ impl Peering {
                     // The peer will send another request later.
                     return;
                 }
-                let (nonce, theirs) = (called.nonce, Box::new(theirs));
+                let nonce = request.nonce;
+                let theirs = Box::new(theirs);
                 punching.state = PunchingState::Answering { nonce, level, theirs, until: now, is_hard };
-                if self.needs_sample(strategy) && self.sample(context, now) {
-                    self.answer_later(node, now);
+                if needs_sample(strategy, prober.reachability()) && prober.sample(context, now) {
+                    answer_later(node, &mut context.transport.peers, now);
                 }
             }
             (
                 PunchingState::Idle
-                | PunchingState::Called { .. }
+                | PunchingState::Requested { .. }
                 | PunchingState::Answering { .. }
                 | PunchingState::Running(_),
                 _,
@@ -280,33 +233,122 @@ impl Peering {
         }
     }
 
-    fn answer_later(&mut self, node: NodeId, now: Instant) {
-        let at = now + crate::limits::SAMPLE_TIME / 2;
-        if let Some(peer) = self.peers.get_mut(&node)
-            && let PunchingState::Answering { until, .. } = &mut peer.punching.state
-        {
-            *until = at;
-        }
-    }
-
-    fn answer_call(&mut self, node: NodeId, context: &mut Context<'_>, now: Instant) {
-        let Some(peer) = self.peers.get_mut(&node) else { return };
+    fn answer(&mut self, node: NodeId, reachability: &Reachability, context: &mut Context<'_>, now: Instant) {
+        let Some(peer) = context.transport.peers.get_mut(&node) else { return };
         let PunchingState::Answering { nonce, level, theirs, .. } = std::mem::take(&mut peer.punching.state)
         else {
             return;
         };
         // The answer arrives after half a round trip. Both sides start then.
         let half = peer.paths.round_trip().unwrap_or(Duration::ZERO) / 2;
-        self.send_call(node, nonce, true, level, context, now);
-        self.begin_punch(node, level, *theirs, now + half + CALL_LEAD, context, now);
+        let ours = reachability.own_side(context, now);
+        context.transport.send(&node, &request_message(nonce, true, level, ours.clone()), None);
+        let plan = Plan { level, ours, theirs: *theirs, start: now + half + CALL_LEAD };
+        attempt::begin(node, plan, &mut self.sockets, context, now);
     }
 
-    /// Starts the search again for all peers after a change of network or addresses.
-    pub(super) fn restart_punching(&mut self, now: Instant) {
-        for peer in self.peers.values_mut() {
-            peer.punching.escalation.handle_local_change(now);
-            peer.punching.next_call = None;
-            peer.punching.next_look = None;
-        }
+    /// Closes sockets that finished attempts have left open.
+    pub(super) fn handle_timeout(&mut self, transport: &mut Transport, now: Instant) {
+        self.sockets.close_due(transport, now);
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.sockets.deadline()
+    }
+}
+
+/// Sends a punch request if an attempt is due.
+fn request_if_due(
+    node: NodeId,
+    prober: &mut Prober,
+    topology: &Topology,
+    context: &mut Context<'_>,
+    now: Instant,
+) {
+    let ours = prober.reachability().own_side(context, now);
+    let theirs = side_of(&node, topology, context);
+    let Some(peer) = context.transport.peers.get_mut(&node) else { return };
+    let punching = &mut peer.punching;
+    punching.escalation.handle_sides(&ours, &theirs, now);
+    let due = punching.escalation.next_try().is_some_and(|at| now >= at);
+    if !due || punching.next_request.is_some_and(|at| now < at) {
+        return;
+    }
+    let Some(step) = punching.escalation.step() else { return };
+    if step.strategy.is_hard() && !may_punch_hard(&node, &context.transport.peers, now) {
+        return;
+    }
+    if needs_sample(step.strategy, prober.reachability()) && prober.sample(context, now) {
+        // The request follows when the fresh sockets have their answers.
+        return;
+    }
+    let nonce = context.random.u64();
+    if let Some(peer) = context.transport.peers.get_mut(&node) {
+        let is_hard = step.strategy.is_hard();
+        peer.punching.state = PunchingState::Requested { nonce, since: now, level: step.level, is_hard };
+    }
+    context.transport.send(
+        &node,
+        &request_message(nonce, false, step.level, prober.reachability().own_side(context, now)),
+        None,
+    );
+}
+
+fn request_message(nonce: u64, is_answer: bool, level: EscalationLevel, ours: Side) -> Message {
+    let Side { profile, candidates, public, predicted: last_port } = ours;
+    Message::PunchRequest { nonce, is_answer, level: level.number(), profile, candidates, public, last_port }
+}
+
+/// The peer's side as its records describe it, before it has sent a request.
+fn side_of(node: &NodeId, topology: &Topology, context: &Context<'_>) -> Side {
+    let registry = context.directory.registry();
+    let network = context.members.id();
+    let candidates = announced_candidates(node, &context.transport.peers, registry, &network);
+    let profile = topology.state(node).map(|state| state.profile).unwrap_or_default();
+    Side { profile, candidates, public: None, predicted: None }
+}
+
+/// Whether the strategy depends on measurements with fresh sockets or with other ports of members.
+fn needs_sample(strategy: Strategy, reachability: &Reachability) -> bool {
+    let profile = reachability.profile;
+    let moves = match profile.mapping {
+        Dependence::EndpointIndependent => false,
+        Dependence::Unknown => profile.translates,
+        Dependence::AddressDependent | Dependence::AddressAndPortDependent => true,
+    };
+    moves && !matches!(strategy, Strategy::Hopeless(_))
+}
+
+fn may_punch_hard(node: &NodeId, peers: &Peers, now: Instant) -> bool {
+    let is_used = peers.get(node).is_some_and(|peer| {
+        let (rx, tx) = peer.shared.bytes();
+        peer.punching
+            .relayed_since
+            .is_some_and(|(since, bytes)| now >= since + RELAYED_BEFORE_HARD && rx.wrapping_add(tx) != bytes)
+    });
+    is_used && !is_punching_hard(node, peers)
+}
+
+/// Whether a hard attempt with another peer is in progress, no matter which side requested it. Each one opens
+/// hundreds of sockets, so a node makes only one at a time.
+fn is_punching_hard(except: &NodeId, peers: &Peers) -> bool {
+    peers.values().any(|peer| peer.node != *except && peer.punching.is_hard())
+}
+
+fn answer_later(node: NodeId, peers: &mut Peers, now: Instant) {
+    let at = now + SAMPLE_TIME / 2;
+    if let Some(peer) = peers.get_mut(&node)
+        && let PunchingState::Answering { until, .. } = &mut peer.punching.state
+    {
+        *until = at;
+    }
+}
+
+/// Starts the search again for all peers after a change of network or addresses.
+pub(super) fn restart(peers: &mut Peers, now: Instant) {
+    for peer in peers.values_mut() {
+        peer.punching.escalation.handle_local_change(now);
+        peer.punching.next_request = None;
+        peer.punching.next_evaluation = None;
     }
 }

@@ -13,76 +13,70 @@
 //! responder uses it only if it knows the one that the initiation names, and the initiator recognizes from the response
 //! which secret was used. So no session is lost through a restart, packet loss or simultaneous handshakes.
 
-use super::{Context, Peering};
+use super::Context;
+use super::transport::Transport;
 use crate::drops::DropReason;
 use crate::noise::Handshake;
-use crate::peer::Peer;
-use std::time::Instant;
+use crate::peer::{ConnectState, Peer};
+use std::time::{Duration, Instant};
 use wire::control::Message;
 use wire::handshake::InitiationPayload;
-use wire::{NetworkSecret, NodeId, Revision};
+use wire::{NetworkSecret, NodeId};
 
-impl Peering {
-    /// Whether we are the side that starts exchanges with a peer, in a session of this revision.
-    pub(super) fn leads(&self, node: &NodeId, revision: Revision) -> bool {
-        revision >= Revision::THIRD && self.own < *node
+/// Sends our encapsulation key to a peer if it is due.
+pub(super) fn exchange_if_due(node: NodeId, rekey_after: Duration, context: &mut Context<'_>, now: Instant) {
+    let next = context.transport.peers.get(&node).and_then(|peer| next_exchange(peer, rekey_after, now));
+    if next.is_none_or(|at| now < at) {
+        return;
     }
+    let Some(peer) = context.transport.peers.get_mut(&node) else { return };
+    let key = peer.secrecy.ask(context.random, now).into();
+    context.transport.send(&node, &Message::EncapsulationKey { key }, None);
+}
 
-    /// Sends our encapsulation key to a peer if it is due.
-    pub(super) fn run_secrecy(&mut self, node: NodeId, context: &mut Context<'_>, now: Instant) {
-        let next =
-            self.peers.get(&node).and_then(|peer| peer.next_exchange(self.handshakes.rekey_after, now));
-        if next.is_none_or(|at| now < at) {
-            return;
-        }
-        let Some(peer) = self.peers.get_mut(&node) else { return };
-        let key = peer.secrecy.ask(context.random, now).into();
-        self.send(&node, &Message::EncapsulationKey { key }, None);
+pub(super) fn handle_encapsulation_key(node: NodeId, key: &[u8], context: &mut Context<'_>) {
+    let asks = node < context.own;
+    let peer = context.transport.peers.get_mut(&node).filter(|_| asks);
+    let Some((secret, ciphertext)) = peer.and_then(|peer| peer.secrecy.answer(key, context.random)) else {
+        return context.transport.count_drop(DropReason::Control);
+    };
+    context.transport.send(&node, &Message::Ciphertext { secret, ciphertext: ciphertext.into() }, None);
+}
+
+/// Both sides now have a secret, so start a handshake that uses it.
+pub(super) fn handle_ciphertext(
+    node: NodeId,
+    secret: u32,
+    ciphertext: &[u8],
+    transport: &mut Transport,
+    now: Instant,
+) {
+    let Some(peer) = transport.peers.get_mut(&node) else { return };
+    if !peer.secrecy.take_answer(secret, ciphertext) {
+        return transport.count_drop(DropReason::Control);
     }
-
-    pub(super) fn handle_encapsulation_key(&mut self, node: NodeId, key: &[u8], context: &mut Context<'_>) {
-        let asks = node < self.own;
-        let peer = self.peers.get_mut(&node).filter(|_| asks);
-        let Some((secret, ciphertext)) = peer.and_then(|peer| peer.secrecy.answer(key, context.random))
-        else {
-            return self.count_drop(DropReason::Control);
-        };
-        self.send(&node, &Message::Ciphertext { secret, ciphertext: ciphertext.into() }, None);
-    }
-
-    /// Both sides now have a secret, so start a handshake that uses it.
-    pub(super) fn handle_ciphertext(&mut self, node: NodeId, secret: u32, ciphertext: &[u8], now: Instant) {
-        let Some(peer) = self.peers.get_mut(&node) else { return };
-        if !peer.secrecy.take_answer(secret, ciphertext) {
-            return self.count_drop(DropReason::Control);
-        }
-        if peer.is_wanted(now) {
-            peer.start_handshake(now);
-        }
-    }
-
-    /// Mixes the secret that an initiation names into the response, if we have it. Returns whether we do.
-    pub(super) fn choose_psk(
-        &mut self,
-        node: &NodeId,
-        asked: &InitiationPayload,
-        secret: &NetworkSecret,
-        handshake: &mut Handshake,
-    ) -> bool {
-        let peer = self.peers.get_mut(node);
-        let named = peer.zip(asked.secret).and_then(|(peer, id)| peer.secrecy.named(id));
-        if let Some(shared) = named {
-            handshake.set_psk(&secret.hybrid_psk(shared));
-        }
-        named.is_some()
+    if peer.is_wanted(now) {
+        peer.start_handshake(now);
     }
 }
 
-impl Peer {
-    /// When to send our encapsulation key to the peer; `None` if no exchange is due.
-    pub(super) fn next_exchange(&self, rekey_after: std::time::Duration, now: Instant) -> Option<Instant> {
-        let begin = self.sessions.exchange(rekey_after)?;
-        let is_calm = self.connect_state == crate::peer::ConnectState::Established && self.is_connected();
-        (is_calm && self.is_wanted(now)).then(|| self.secrecy.next_ask(begin)).flatten()
+/// Mixes the secret that an initiation names into the response, if we have it. Returns whether we do.
+pub(super) fn choose_psk(
+    peer: &mut Peer,
+    asked: &InitiationPayload,
+    secret: &NetworkSecret,
+    handshake: &mut Handshake,
+) -> bool {
+    let named = asked.secret.and_then(|id| peer.secrecy.named(id));
+    if let Some(shared) = named {
+        handshake.set_psk(&secret.hybrid_psk(shared));
     }
+    named.is_some()
+}
+
+/// When to send our encapsulation key to a peer; `None` if no exchange is due.
+pub(super) fn next_exchange(peer: &Peer, rekey_after: Duration, now: Instant) -> Option<Instant> {
+    let begin = peer.sessions.exchange(rekey_after)?;
+    let is_calm = peer.connect_state == ConnectState::Established && peer.is_connected();
+    (is_calm && peer.is_wanted(now)).then(|| peer.secrecy.next_ask(begin)).flatten()
 }

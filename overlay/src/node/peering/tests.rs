@@ -18,7 +18,9 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Gives a machine a packet for another one, which a worker could not send.
 fn stage(world: &mut World, at: usize, other: usize) {
     let position = world.peer(at, other).position;
-    world.enter(at, |peering, _, now| peering.handle_packet(position, b"packet".to_vec(), now));
+    world.enter(at, |peering, context, now| {
+        peering.staging.handle_packet(position, b"packet".to_vec(), context.transport, now)
+    });
 }
 
 fn is_released(output: &PeeringOutput) -> bool {
@@ -90,11 +92,11 @@ fn a_revoked_node_learns_why_it_gets_no_session() {
     let mut world = World::new(2);
     let [admin, node] = [0, 1].map(|at| world.machines[at].id);
     world.machines[0].membership.handle_revocation(node, admin, true);
-    world.enter(0, |peering, _, now| peering.forget_peer(&node, now));
+    world.enter(0, |peering, context, now| peering.forget_peer(&node, context.transport, now));
     world.run(SECOND);
     let is_advertised = |output: &PeeringOutput| matches!(output, PeeringOutput::RefusedBy(by, HandshakeRefusal::Revoked) if *by == admin);
     assert!(world.had(1, is_advertised));
-    assert!(!world.peer(1, 0).is_connected() && world.machines[0].peering.peers().is_empty());
+    assert!(!world.peer(1, 0).is_connected() && world.machines[0].transport.peers.is_empty());
 }
 
 #[test]
@@ -120,9 +122,9 @@ fn a_hop_connects_machines_that_do_not_reach_each_other() {
     let hop = world.machines[1].id;
     for (at, other) in [(0, 2), (2, 0)] {
         let Some(Remote::Circuit(label)) = world.peer(at, other).paths.primary() else { panic!("{at}") };
-        assert_eq!(world.machines[at].peering.hops_of(label), [hop]);
+        assert_eq!(world.machines[at].transport.circuits.hops_of(label), [hop]);
     }
-    assert!(world.machines[1].peering.relayed_circuits() > 0);
+    assert!(world.machines[1].transport.circuits.relayed_count() > 0);
     // The hop disappears.
     world.apart = vec![[0, 1], [1, 2], [0, 2]];
     world.run(120 * SECOND);
@@ -134,7 +136,9 @@ fn a_machine_that_two_networks_can_dial_is_an_anchor() {
     let mut world = World::new(3);
     world.run(10 * SECOND);
     let node = world.machines[0].id;
-    assert!(world.machines[1].peering.topology().state(&node).is_some_and(|state| state.is_anchor));
+    assert!(
+        world.machines[1].peering.link_states.topology().state(&node).is_some_and(|state| state.is_anchor)
+    );
 }
 
 #[test]
@@ -142,7 +146,7 @@ fn a_ping_reports_its_round_trip_or_that_there_was_no_answer() {
     let mut world = World::new(2);
     let other = world.machines[1].id;
     let ping = |world: &mut World| {
-        let ticket = world.enter(0, |peering, context, now| peering.ping(other, SECOND, context, now));
+        let ticket = world.enter(0, |peering, context, now| peering.pings.start(other, SECOND, context, now));
         world.run(2 * SECOND);
         let done = |output| {
             let PeeringOutput::External(Output::PingDone { ticket, outcome }) = output else { return None };

@@ -86,7 +86,8 @@ fn a_new_member_is_not_directed_to_addresses_behind_nats() {
     let mut lab = settled(&["b", "c"]);
     let [b, c] = [1, 2].map(|at| lab.id(at));
     lab.command(0, |node, now| {
-        let mut state = node.peering.topology().state(&b).expect("b has told of its links").clone();
+        let mut state =
+            node.peering.link_states.topology().state(&b).expect("b has told of its links").clone();
         (state.is_anchor, state.profile.translates) = (false, true);
         node.take_link_state(b, state, now);
     });

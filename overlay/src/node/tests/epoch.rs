@@ -547,7 +547,7 @@ fn a_returning_node_finds_an_anchor_in_the_dht() {
     lab.carry(2, 72);
     lab.run(10 * SECOND);
     for (is_anchor, rounds) in [(false, 40), (true, 200)] {
-        lab.command(0, |node, _| node.peering.set_anchor(is_anchor));
+        lab.command(0, |node, _| node.peering.prober.set_anchor(is_anchor));
         lab.restart(2);
         enter_dht(&mut lab);
         let mut store = Store::default();
@@ -555,7 +555,7 @@ fn a_returning_node_finds_an_anchor_in_the_dht() {
             if lab.connected(2, 0) {
                 break;
             }
-            lab.command(0, |node, _| node.peering.set_anchor(is_anchor));
+            lab.command(0, |node, _| node.peering.prober.set_anchor(is_anchor));
             store.run(&mut lab, 8);
         }
         assert_eq!(lab.connected(2, 0), is_anchor);

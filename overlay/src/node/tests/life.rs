@@ -197,8 +197,8 @@ fn a_machine_seen_as_it_is_has_no_nat_by_whichever_of_its_sockets() {
     let own = lab.machines[0].remote.candidate();
     let remote = Remote::Udp { socket: SocketId(0xff00), address: "198.51.100.7:7000".parse().unwrap() };
     lab.command(0, |node, now| {
-        node.with_peering(
-            |peering, context| peering.take_observation(NodeId([7; 32]), remote, own, context, now),
+        node.with_prober(
+            |prober, context| prober.handle_member_report(NodeId([7; 32]), remote, own, context, now),
             now,
         )
     });

@@ -220,5 +220,7 @@ fn a_former_member_leaves_no_links_behind() {
     lab.run(SECOND);
     // Otherwise a node's records would depend on whether the revocation or the links arrived first.
     assert!((0..2).all(|at| !lab.command(at, tells)));
-    assert!((0..2).all(|at| lab.command(at, |node, _| node.peering.topology().state(&c).is_none())));
+    assert!(
+        (0..2).all(|at| lab.command(at, |node, _| node.peering.link_states.topology().state(&c).is_none()))
+    );
 }

@@ -306,7 +306,7 @@ fn an_address_in_another_mesh_is_not_advertised_even_if_others_report_it() {
         node.handle_host_networks(networks, None);
         node.handle_port_mapping(vec![inside, outside], now);
     });
-    let advertised = lab.machines[1].node.peering.candidates();
+    let advertised = &lab.machines[1].node.peering.reachability().advertised;
     assert!(advertised.contains(&outside) && !advertised.contains(&inside));
 }
 

@@ -105,7 +105,7 @@ fn both_that_begin_at_once_agree_on_one_secret() {
         // New keys at the same time, under the secret that is there.
         for (at, other) in [(1, 2), (2, 1)] {
             let other = lab.id(other);
-            lab.command(at, |node, now| node.peering.peer_mut(&other).unwrap().start_handshake(now));
+            lab.command(at, |node, now| node.transport.peers.get_mut(&other).unwrap().start_handshake(now));
         }
         lab.run(SECOND);
         assert!(is_secret(&lab, 1, 2), "round {round}, crossing");

@@ -19,7 +19,9 @@ fn an_unauthenticated_stream_is_closed_and_a_peers_stream_lasts_as_long_as_the_p
     let b = lab.id(1);
     open(&mut lab, 0, 1);
     open(&mut lab, 0, 2);
-    lab.command(0, |node, _| node.peering.peer_mut(&b).unwrap().paths.handle_stream(Remote::Stream(2)));
+    lab.command(0, |node, _| {
+        node.transport.peers.get_mut(&b).unwrap().paths.handle_stream(Remote::Stream(2))
+    });
     lab.run(STREAM_PROOF_TIME - SECOND);
     assert_eq!(lab.machines[0].closed_streams, []);
     lab.run(2 * SECOND);

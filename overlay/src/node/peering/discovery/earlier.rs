@@ -4,38 +4,32 @@
 //! nodes can read these records too, but learn only that there is an anchor, and its addresses. Other nodes must never
 //! publish under an earlier secret.
 
-use super::{Context, Peering};
 use crate::limits::{DHT_EARLIER_PUT_PAUSE, DHT_PUT_AGAIN};
+use crate::secrets::Secrets;
 use std::time::Instant;
-use wire::rendezvous;
+use wire::NetworkSecret;
 
 /// The next earlier secret to use.
 #[derive(Default)]
-pub(super) struct Turn {
+pub(super) struct EarlierSecrets {
     /// When to publish; `None` means now.
     next: Option<Instant>,
     /// Position of the secret among the earlier ones.
     place: usize,
 }
 
-impl Peering {
-    pub(super) fn run_earlier(&mut self, context: &mut Context<'_>, now: Instant) {
-        if self.earlier_deadline(context, now).is_none_or(|at| now < at) {
-            return;
-        }
-        let count = context.secrets().all().count() - 1;
-        let turn = &mut self.discovery.earlier;
-        let place = turn.place % count;
+impl EarlierSecrets {
+    /// The secret under which to publish now, if it is time.
+    pub(super) fn take_due<'a>(&mut self, secrets: &'a Secrets, now: Instant) -> Option<&'a NetworkSecret> {
+        self.deadline(secrets, now).filter(|at| now >= *at)?;
+        let count = secrets.all().count() - 1;
         let pause = DHT_PUT_AGAIN / u32::try_from(count).unwrap_or(u32::MAX);
-        *turn = Turn { next: Some(now + pause.max(DHT_EARLIER_PUT_PAUSE)), place: place + 1 };
-        let Some(secret) = context.secrets().all().nth(place + 1) else { return };
-        let unix_s = context.unix_s;
-        self.put_address_record(secret, rendezvous::day(unix_s), unix_s, context, now);
+        self.next = Some(now + pause.max(DHT_EARLIER_PUT_PAUSE));
+        self.place = self.place % count + 1;
+        secrets.all().nth(self.place)
     }
 
-    pub(super) fn earlier_deadline(&self, context: &Context<'_>, now: Instant) -> Option<Instant> {
-        let is_found = self.reachability.is_anchor && !self.discovery.dht.candidates().is_empty();
-        let has_earlier = context.secrets().all().nth(1).is_some();
-        (is_found && has_earlier).then(|| self.discovery.earlier.next.unwrap_or(now))
+    pub(super) fn deadline(&self, secrets: &Secrets, now: Instant) -> Option<Instant> {
+        secrets.all().nth(1).map(|_| self.next.unwrap_or(now))
     }
 }

@@ -12,7 +12,7 @@
 //! and the addresses that the invite contains anyway. Each record is used only once, so a replay has no effect.
 
 use super::dht::DhtRequest;
-use super::{Context, Peering};
+use super::own_address_record;
 use crate::drops::DropReason;
 use crate::limits::{
     CLOCK_SKEW_S, NEW_INVITE_POLL_INTERVAL, NEW_INVITE_TIME, OLD_INVITE_POLL_INTERVAL, OPENER_ADDRESSES_MAX,
@@ -20,10 +20,13 @@ use crate::limits::{
     RENDEZVOUS_PUT_PAUSE,
 };
 use crate::node::Output;
+use crate::node::peering::Context;
+use crate::node::peering::reachability::Reachability;
+use crate::node::peering::transport::Transport;
 use nat::Remote;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use wire::address_record::{AddressRecord, NONCE_LENGTH};
 use wire::rendezvous::Slot;
 use wire::{Candidate, InviteId};
@@ -42,7 +45,7 @@ struct Rendezvous {
     since: Instant,
     /// When to look again. Values from the last look-up may still arrive.
     next: Instant,
-    word: Option<RendezvousRecord>,
+    record: Option<RendezvousRecord>,
     /// Grows with each record that we publish.
     sequence: u64,
     openers_left: u32,
@@ -62,14 +65,171 @@ struct RendezvousRecord {
     published: Option<(Vec<Candidate>, Instant)>,
 }
 
-impl Rendezvous {
-    fn is_awaited(&self, now: Instant) -> bool {
-        self.word.as_ref().is_some_and(|word| now < word.until)
+impl RendezvousPoints {
+    /// Looks for records at once after a change of network, because a joiner may be waiting.
+    pub(super) fn restart(&mut self, now: Instant) {
+        for rendezvous in self.0.values_mut() {
+            rendezvous.next = rendezvous.next.min(now);
+        }
     }
 
-    fn look_interval(&self, now: Instant) -> std::time::Duration {
-        let is_young = now < self.since + NEW_INVITE_TIME;
-        if is_young || self.is_awaited(now) { NEW_INVITE_POLL_INTERVAL } else { OLD_INVITE_POLL_INTERVAL }
+    /// Notes on how many DHT nodes an answer was stored. If there are none, we publish it again.
+    pub(super) fn handle_put(&mut self, seed: &[u8; 32], nodes: u32) {
+        let rendezvous = self.0.values_mut().find(|rendezvous| rendezvous.to_joiner.seed() == seed);
+        let published = rendezvous.and_then(|rendezvous| rendezvous.record.as_mut()?.published.as_mut());
+        if let (0, Some((published, _))) = (nodes, published) {
+            published.clear();
+        }
+    }
+
+    /// Handles a value from one of our slots. Returns false if it is from another one.
+    pub(super) fn handle_value(
+        &mut self,
+        seed: &[u8; 32],
+        bytes: &[u8],
+        context: &mut Context<'_>,
+        now: Instant,
+    ) -> bool {
+        let Some(rendezvous) = self.0.values_mut().find(|point| point.to_issuer.seed() == seed) else {
+            return false;
+        };
+        let address_record =
+            AddressRecord::open(rendezvous.to_issuer.seal_key(), &context.members.id(), bytes);
+        let (Ok(address_record), Some(nonce)) = (address_record, bytes.first_chunk::<NONCE_LENGTH>()) else {
+            context.transport.count_drop(DropReason::AddressRecord);
+            return true;
+        };
+        let body = address_record.body();
+        let is_new = rendezvous.record.as_ref().is_none_or(|record| record.unix_s < body.unix_s);
+        // Records stay in the DHT for hours. Ignore old ones.
+        if !is_new || body.unix_s.abs_diff(context.unix_s) > CLOCK_SKEW_S {
+            return true;
+        }
+        let members = context.members;
+        let outside =
+            body.candidates.iter().filter(|candidate| !members.is_inside(candidate.socket_address().ip()));
+        let addresses: Vec<SocketAddr> =
+            outside.map(Candidate::socket_address).take(OPENER_ADDRESSES_MAX).collect();
+        // If the joiner has not moved, do not start again with openers of a low TTL.
+        let openers = rendezvous.record.as_ref().filter(|last| last.addresses == addresses);
+        rendezvous.record = Some(RendezvousRecord {
+            unix_s: body.unix_s,
+            nonce: *nonce,
+            openers: openers.map_or(0, |last| last.openers),
+            addresses,
+            next_opener: now,
+            until: now + OPENERS_TIME,
+            published: None,
+        });
+        true
+    }
+
+    /// Polls the slots of all open invites, and answers joiners with our `own` addresses.
+    pub(super) fn handle_timeout(
+        &mut self,
+        own: &[Candidate],
+        reachability: &Reachability,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
+        self.update_invites(context, now);
+        for rendezvous in self.0.values_mut() {
+            rendezvous.poll(context, now);
+            // First open our NAT, then publish the address to which the joiner will send.
+            rendezvous.send_openers(context.transport, now);
+            rendezvous.answer(own, reachability, context, now);
+        }
+    }
+
+    fn update_invites(&mut self, context: &Context<'_>, now: Instant) {
+        let mut open = context.membership.open_invites(context.system_s);
+        open.truncate(RENDEZVOUS_POINTS_MAX);
+        let rendezvous_points = &mut self.0;
+        rendezvous_points.retain(|invite, _| open.iter().any(|(id, _)| id == invite));
+        for (id, _) in open {
+            let issued = context.membership.invites().iter().find(|issued| issued.id == id);
+            let Some(issued) = issued.filter(|_| !rendezvous_points.contains_key(&id)) else { continue };
+            let rendezvous = Rendezvous {
+                to_issuer: Slot::to_issuer(&issued.secret),
+                to_joiner: Slot::to_joiner(&issued.secret),
+                since: now,
+                next: now + NEW_INVITE_POLL_INTERVAL,
+                record: None,
+                sequence: 0,
+                openers_left: OPENERS_PER_INVITE_MAX,
+            };
+            rendezvous_points.insert(id, rendezvous);
+        }
+    }
+
+    pub(super) fn deadline(&self, own: &[Candidate], now: Instant) -> Option<Instant> {
+        let of = |rendezvous: &Rendezvous| {
+            let record = rendezvous.record.as_ref().filter(|_| rendezvous.is_awaited(now));
+            let answer = record.and_then(|record| record.answer_due(own, now));
+            let opener = record.and_then(RendezvousRecord::opener_due);
+            [Some(rendezvous.next), answer, opener].into_iter().flatten().min()
+        };
+        self.0.values().filter_map(of).min()
+    }
+}
+
+impl Rendezvous {
+    fn is_awaited(&self, now: Instant) -> bool {
+        self.record.as_ref().is_some_and(|record| now < record.until)
+    }
+
+    fn poll_interval(&self, now: Instant) -> Duration {
+        let is_new = now < self.since + NEW_INVITE_TIME;
+        if is_new || self.is_awaited(now) { NEW_INVITE_POLL_INTERVAL } else { OLD_INVITE_POLL_INTERVAL }
+    }
+
+    fn poll(&mut self, context: &mut Context<'_>, now: Instant) {
+        if now >= self.next {
+            self.next = now + context.random.jitter(self.poll_interval(now));
+            let seed = *self.to_issuer.seed();
+            context.transport.emit(Output::Dht(DhtRequest::Get { seed }));
+        }
+    }
+
+    fn send_openers(&mut self, transport: &mut Transport, now: Instant) {
+        let Some(record) = self.record.as_mut() else { return };
+        if record.opener_due().is_none_or(|at| now < at) {
+            return;
+        }
+        record.next_opener = now + OPENER_INTERVAL;
+        let ttl = OPENER_TTLS.get(record.openers).copied();
+        record.openers += 1;
+        let sent = record.addresses.iter().take(self.openers_left as usize);
+        let addresses: Vec<SocketAddr> = sent.copied().collect();
+        self.openers_left -= addresses.len() as u32;
+        for address in addresses {
+            transport.transmit_as("opener", Remote::udp(address), OPENER.to_vec(), ttl);
+        }
+    }
+
+    fn answer(
+        &mut self,
+        own: &[Candidate],
+        reachability: &Reachability,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
+        let unix_s = context.unix_s;
+        let due = self.record.as_ref().and_then(|record| record.answer_due(own, now));
+        if !self.is_awaited(now) || due.is_none_or(|at| now < at) {
+            return;
+        }
+        let address_record = own_address_record(false, reachability, context, now);
+        let nonce = context.random.bytes();
+
+        let Some(record) = self.record.as_mut() else { return };
+        self.sequence = unix_s.max(self.sequence + 1);
+        record.published = Some((own.to_vec(), now));
+        let key = self.to_joiner.seal_key().answer_to(&record.nonce);
+        let seed = *self.to_joiner.seed();
+        let request =
+            DhtRequest::Put { seed, value: address_record.seal(&key, nonce), sequence: self.sequence };
+        context.transport.emit(Output::Dht(request));
     }
 }
 
@@ -85,170 +245,5 @@ impl RendezvousRecord {
 
     fn opener_due(&self) -> Option<Instant> {
         (self.next_opener < self.until).then_some(self.next_opener)
-    }
-}
-
-impl RendezvousPoints {
-    /// Looks for records at once after a change of network, because a joiner may be waiting.
-    pub(super) fn restart(&mut self, now: Instant) {
-        for rendezvous in self.0.values_mut() {
-            rendezvous.next = rendezvous.next.min(now);
-        }
-    }
-
-    /// Notes on how many DHT nodes an answer was stored. If there are none, we publish it again.
-    pub(super) fn handle_put(&mut self, seed: &[u8; 32], nodes: u32) {
-        let rendezvous = self.0.values_mut().find(|rendezvous| rendezvous.to_joiner.seed() == seed);
-        let published = rendezvous.and_then(|rendezvous| rendezvous.word.as_mut()?.published.as_mut());
-        if let (0, Some((published, _))) = (nodes, published) {
-            published.clear();
-        }
-    }
-
-    fn of(&self, seed: &[u8; 32]) -> Option<InviteId> {
-        self.0.iter().find(|(_, rendezvous)| rendezvous.to_issuer.seed() == seed).map(|(invite, _)| *invite)
-    }
-}
-
-impl Peering {
-    /// Handles a value from one of our slots. Returns false if it is from another one.
-    pub(super) fn take_rendezvous_record(
-        &mut self,
-        seed: &[u8; 32],
-        bytes: &[u8],
-        context: &Context<'_>,
-        now: Instant,
-    ) -> bool {
-        let Some(invite) = self.discovery.rendezvous_points.of(seed) else { return false };
-        let own_s = context.unix_s;
-        let Some(rendezvous) = self.discovery.rendezvous_points.0.get_mut(&invite) else {
-            return false;
-        };
-        let address_record =
-            AddressRecord::open(rendezvous.to_issuer.seal_key(), &context.members().id(), bytes);
-        let (Ok(address_record), Some(nonce)) = (address_record, bytes.first_chunk::<NONCE_LENGTH>()) else {
-            self.count_drop(DropReason::AddressRecord);
-            return true;
-        };
-        let body = address_record.body();
-        let is_new = rendezvous.word.as_ref().is_none_or(|word| word.unix_s < body.unix_s);
-        // Records stay in the DHT for hours. Ignore old ones.
-        if !is_new || body.unix_s.abs_diff(own_s) > CLOCK_SKEW_S {
-            return true;
-        }
-        let members = context.members();
-        let outside =
-            body.candidates.iter().filter(|candidate| !members.is_inside(candidate.socket_address().ip()));
-        let addresses: Vec<SocketAddr> =
-            outside.map(Candidate::socket_address).take(OPENER_ADDRESSES_MAX).collect();
-        // If the joiner has not moved, do not start again with openers of a low TTL.
-        let openers = rendezvous.word.as_ref().filter(|last| last.addresses == addresses);
-        rendezvous.word = Some(RendezvousRecord {
-            unix_s: body.unix_s,
-            nonce: *nonce,
-            openers: openers.map_or(0, |last| last.openers),
-            addresses,
-            next_opener: now,
-            until: now + OPENERS_TIME,
-            published: None,
-        });
-        true
-    }
-
-    pub(super) fn run_rendezvous(&mut self, context: &mut Context<'_>, now: Instant) {
-        self.note_rendezvous_points(context, now);
-        let own = self.discovery.dht.candidates().to_vec();
-        let invites: Vec<InviteId> = self.discovery.rendezvous_points.0.keys().copied().collect();
-        for invite in invites {
-            self.query_rendezvous(&invite, context, now);
-            // First open our NAT, then publish the address to which the joiner will send.
-            self.send_openers(&invite, now);
-            self.answer_rendezvous(&invite, &own, context, now);
-        }
-    }
-
-    fn note_rendezvous_points(&mut self, context: &Context<'_>, now: Instant) {
-        let mut open = context.membership.open_invites(context.system_s);
-        open.truncate(RENDEZVOUS_POINTS_MAX);
-        let rendezvous_points = &mut self.discovery.rendezvous_points.0;
-        rendezvous_points.retain(|invite, _| open.iter().any(|(id, _)| id == invite));
-        for (id, _) in open {
-            let issued = context.membership.invites().iter().find(|issued| issued.id == id);
-            let Some(issued) = issued.filter(|_| !rendezvous_points.contains_key(&id)) else { continue };
-            let rendezvous = Rendezvous {
-                to_issuer: Slot::to_issuer(&issued.secret),
-                to_joiner: Slot::to_joiner(&issued.secret),
-                since: now,
-                next: now + NEW_INVITE_POLL_INTERVAL,
-                word: None,
-                sequence: 0,
-                openers_left: OPENERS_PER_INVITE_MAX,
-            };
-            rendezvous_points.insert(id, rendezvous);
-        }
-    }
-
-    fn query_rendezvous(&mut self, invite: &InviteId, context: &mut Context<'_>, now: Instant) {
-        let Some(rendezvous) = self.discovery.rendezvous_points.0.get_mut(invite) else { return };
-        if now >= rendezvous.next {
-            rendezvous.next = now + context.random.jitter(rendezvous.look_interval(now));
-            let seed = *rendezvous.to_issuer.seed();
-            self.emit(Output::Dht(DhtRequest::Get { seed }));
-        }
-    }
-
-    fn send_openers(&mut self, invite: &InviteId, now: Instant) {
-        let Some(rendezvous) = self.discovery.rendezvous_points.0.get_mut(invite) else { return };
-        let Some(word) = rendezvous.word.as_mut() else { return };
-        if word.opener_due().is_none_or(|at| now < at) {
-            return;
-        }
-        word.next_opener = now + OPENER_INTERVAL;
-        let ttl = OPENER_TTLS.get(word.openers).copied();
-        word.openers += 1;
-        let sent = word.addresses.iter().take(rendezvous.openers_left as usize);
-        let addresses: Vec<SocketAddr> = sent.copied().collect();
-        rendezvous.openers_left -= addresses.len() as u32;
-        for address in addresses {
-            self.transmit_as("opener", Remote::udp(address), OPENER.to_vec(), ttl);
-        }
-    }
-
-    fn answer_rendezvous(
-        &mut self,
-        invite: &InviteId,
-        own: &[Candidate],
-        context: &mut Context<'_>,
-        now: Instant,
-    ) {
-        let unix_s = context.unix_s;
-        let due = self.discovery.rendezvous_points.0.get(invite).filter(|rendezvous| {
-            let due = rendezvous.word.as_ref().and_then(|word| word.answer_due(own, now));
-            rendezvous.is_awaited(now) && due.is_some_and(|at| now >= at)
-        });
-        if due.is_none() {
-            return;
-        }
-        let (address_record, nonce) = (self.own_address_record(false, context, now), context.random.bytes());
-        let Some(rendezvous) = self.discovery.rendezvous_points.0.get_mut(invite) else { return };
-        let Some(word) = rendezvous.word.as_mut() else { return };
-        rendezvous.sequence = unix_s.max(rendezvous.sequence + 1);
-        word.published = Some((own.to_vec(), now));
-        let key = rendezvous.to_joiner.seal_key().answer_to(&word.nonce);
-        let seed = *rendezvous.to_joiner.seed();
-        let request =
-            DhtRequest::Put { seed, value: address_record.seal(&key, nonce), sequence: rendezvous.sequence };
-        self.emit(Output::Dht(request));
-    }
-
-    pub(super) fn rendezvous_deadline(&self, now: Instant) -> Option<Instant> {
-        let own = self.discovery.dht.candidates();
-        let of = |rendezvous: &Rendezvous| {
-            let word = rendezvous.word.as_ref().filter(|_| rendezvous.is_awaited(now));
-            let answer = word.and_then(|word| word.answer_due(own, now));
-            let opener = word.and_then(RendezvousRecord::opener_due);
-            [Some(rendezvous.next), answer, opener].into_iter().flatten().min()
-        };
-        self.discovery.rendezvous_points.0.values().filter_map(of).min()
     }
 }

@@ -1,63 +1,138 @@
 //! The side that answers a handshake: consumes initiations and creates responses.
 
+use super::note_incompatible;
 use crate::drops::DropReason;
-use crate::node::ClockReading;
-use crate::node::peering::{Context, Peering, PeeringOutput};
+use crate::handshake_limiter::HandshakeLimiter;
+use crate::limits::UNLISTED_PEERS_MAX;
+use crate::mac1_keys::Mac1Keys;
+use crate::node::peering::roster::Roster;
+use crate::node::peering::session::SessionTable;
+use crate::node::peering::transport::Transport;
+use crate::node::peering::{Context, PeeringOutput, secrecy};
+use crate::node::{ClockReading, Params};
 use crate::noise::{Handshake, SessionNoise};
+use crate::random::Random;
 use crate::runs::Run;
 use crate::session::{Role, Session};
 use nat::Remote;
 use std::sync::Arc;
 use std::time::Instant;
 use wire::control::Message;
-use wire::datagram::{INITIATION_LENGTH, Initiation, write_response};
+use wire::datagram::{INITIATION_LENGTH, Initiation, UNPROVED_REPLY_LENGTH_MAX, write_response};
 use wire::handshake::{HandshakeRefusal, InitiationPayload, ResponsePayload, Suite};
-use wire::mac::MacKeys;
-use wire::{Chain, NetworkSecret, NodeId};
+use wire::mac::{MAC_LENGTH, MacKeys};
+use wire::{Chain, Claims, NetworkSecret, NodeId, Revision, Revisions};
 
-impl Peering {
+/// Length of a response without the responder's credential: header, ephemeral key, tag, MACs, and the other payload
+/// fields with an IPv6 address and one-byte revisions.
+const RESPONSE_OVERHEAD: usize = 12 + 32 + 16 + 2 * MAC_LENGTH + 37 + 3;
+
+const _: () = assert!(Revision::CURRENT.number() < 24, "CBOR needs more bytes for them then");
+
+/// The terms that we accept, and the protection against floods of initiations.
+pub(crate) struct Responder {
+    limiter: Arc<HandshakeLimiter>,
+    mac1_keys: Arc<Mac1Keys>,
+    /// Ciphers that are fast on this machine, best first.
+    suites: Vec<Suite>,
+    revisions: Revisions,
+}
+
+/// An initiation, the network secret that it uses, and its source.
+struct Incoming<'a> {
+    initiation: &'a Initiation<'a>,
+    secret: &'a NetworkSecret,
+    remote: Remote,
+}
+
+impl Responder {
+    pub(crate) fn new(params: &Params, random: &mut Random, now: Instant) -> Self {
+        Self {
+            limiter: Arc::new(HandshakeLimiter::new(random, now)),
+            mac1_keys: Arc::new(Mac1Keys::new(&params.network.secrets, &params.identity.noise_key())),
+            suites: params.suites.clone(),
+            revisions: params.revisions,
+        }
+    }
+
+    /// Protects against floods of handshakes and enrolments.
+    pub(crate) fn limiter(&self) -> &Arc<HandshakeLimiter> {
+        &self.limiter
+    }
+
+    pub(crate) fn mac1_keys(&self) -> &Arc<Mac1Keys> {
+        &self.mac1_keys
+    }
+
+    /// Whether our response exceeds half the length of an initiation. The initiator must then prove its address first.
+    pub(crate) fn response_is_long(own: &Chain) -> bool {
+        own.encode_without_root().len() + RESPONSE_OVERHEAD > UNPROVED_REPLY_LENGTH_MAX
+    }
+
+    /// Derives the keys again from the network's secrets.
+    pub(crate) fn handle_secrets(&mut self, context: &Context<'_>) {
+        self.mac1_keys = Arc::new(Mac1Keys::new(context.secrets(), &context.identity.noise_key()));
+    }
+
+    /// Lets workers pass on more initiations: under previous secrets each time the Node runs, and under the budgets of
+    /// the handshake limiter each second.
+    pub(crate) fn handle_timeout(&mut self, context: &mut Context<'_>, now: Instant) {
+        self.mac1_keys.make_room();
+        if self.limiter.is_due(now) && Arc::make_mut(&mut self.limiter).renew(context.random, now) {
+            context.transport.push(PeeringOutput::TablesChanged);
+        }
+    }
+
     /// Handles an initiation that a worker has admitted ([`crate::handshake_limiter`]).
-    pub(in crate::node) fn handle_initiation(
+    pub(crate) fn handle_initiation(
         &mut self,
         initiation: &Initiation<'_>,
         remote: Remote,
+        roster: &mut Roster,
+        sessions: &mut SessionTable,
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        let Some(place) =
-            self.handshakes.mac1_keys.place(initiation.macs.mark, |keys| initiation.macs.passes(keys))
+        let Some(place) = self.mac1_keys.place(initiation.macs.mark, |keys| initiation.macs.passes(keys))
         else {
-            return self.count_drop(DropReason::BadMac1);
+            return context.transport.count_drop(DropReason::BadMac1);
         };
         // The secrets are in the same order as their keys.
         let Some(secret) = context.secrets().all().nth(place).cloned() else {
             return;
         };
-        let outcome = self.answer_initiation(initiation, &secret, remote, context, now);
+        let outcome = self.answer_initiation(
+            Incoming { initiation, secret: &secret, remote },
+            roster,
+            sessions,
+            context,
+            now,
+        );
         if outcome != Err(DropReason::NoCircuit) {
             // If a copy arrives over another path, we can still answer that one.
-            self.handshakes.limiter.note_processed(&initiation.macs.mac1);
+            self.limiter.note_processed(&initiation.macs.mac1);
         }
         if let Err(reason) = outcome {
-            self.count_drop(reason);
+            context.transport.count_drop(reason);
         }
     }
 
     fn answer_initiation(
         &mut self,
-        initiation: &Initiation<'_>,
-        secret: &NetworkSecret,
-        remote: Remote,
+        incoming: Incoming<'_>,
+        roster: &mut Roster,
+        sessions: &mut SessionTable,
         context: &mut Context<'_>,
         now: Instant,
     ) -> Result<(), DropReason> {
-        let (mut handshake, payload, chain) = self.read_initiation(initiation, secret, context)?;
+        let Incoming { initiation, secret, remote } = incoming;
+        let (mut handshake, payload, chain) = read_initiation(initiation, secret, context)?;
         let node = chain.claims().node;
-        if !self.is_end_of(&node, remote) {
+        if !context.transport.circuits.is_end_of(&node, remote) {
             return Err(DropReason::NoCircuit);
         }
         let keys = MacKeys::of_receiver(secret, &chain.claims().noise_key);
-        let latest = self.peers.get(&node).map_or(0, |peer| peer.highest_timestamp);
+        let latest = context.transport.peers.get(&node).map_or(0, |peer| peer.highest_timestamp);
         let is_stale = payload.timestamp <= latest;
         if is_stale && (payload.timestamp == latest || payload.run.is_none()) {
             // This is a copy from another path, or its sender's revision does not know the refusal `Stale`.
@@ -65,102 +140,139 @@ impl Peering {
         }
         let agreed =
             if is_stale { Err(HandshakeRefusal::Stale) } else { self.agree(&payload, &chain, context) };
-        let revision =
-            match agreed.and_then(|revision| self.judge_run(&node, &payload, now).map(|()| revision)) {
-                Ok(revision) => revision,
-                Err(refusal) => {
-                    let latest = is_stale.then_some(latest);
-                    let (unix_s, revisions) = (context.system_s, self.handshakes.revisions);
-                    let answer = ResponsePayload::Refused { refusal, unix_s, revisions, latest };
-                    let bytes = write_answer(&mut handshake, &answer, 0, initiation.sender, &keys)?;
-                    self.transmit(remote, bytes);
-                    return Err(match refusal {
-                        HandshakeRefusal::Revision => DropReason::Revision,
-                        HandshakeRefusal::Stale | HandshakeRefusal::Duplicate => DropReason::Handshake,
-                        HandshakeRefusal::Revoked
-                        | HandshakeRefusal::Expired
-                        | HandshakeRefusal::NotYetValid => DropReason::Revoked,
-                    });
-                }
-            };
-        if !self.has_room_for(chain.claims(), context) {
+        let agreed = agreed.and_then(|revision| {
+            judge_run(&node, &payload, sessions, context.transport, now).map(|()| revision)
+        });
+        let revision = match agreed {
+            Ok(revision) => revision,
+            Err(refusal) => {
+                let latest = is_stale.then_some(latest);
+                let unix_s = context.system_s;
+                let revisions = self.revisions;
+                let answer = ResponsePayload::Refused { refusal, unix_s, revisions, latest };
+                let bytes = write_answer(&mut handshake, &answer, 0, initiation.sender, &keys)?;
+                context.transport.transmit(remote, bytes);
+                return Err(drop_reason(refusal));
+            }
+        };
+        if !has_room_for(chain.claims(), context) {
             return Err(DropReason::HandshakeFlood);
         }
         let noise_key = chain.claims().noise_key;
-        self.push(PeeringOutput::Credential(Box::new(chain)));
-        let peer = self.ensure_peer(node, noise_key, context, now).ok_or(DropReason::HandshakeFlood)?;
+        context.transport.push(PeeringOutput::Credential(Box::new(chain)));
+        let peer = roster.ensure_peer(node, noise_key, context, now).ok_or(DropReason::HandshakeFlood)?;
         peer.highest_timestamp = payload.timestamp;
         peer.clock = Some(ClockReading { unix_s: payload.unix_s, at: now });
         peer.epoch = Some(secret.epoch());
         peer.revisions = Some(payload.revisions);
         let position = peer.position;
-        let is_post_quantum = self.choose_psk(&node, &payload, secret, &mut handshake);
-        let local_index = self.indices.reserve(node, context.random).ok_or(DropReason::HandshakeFlood)?;
-        let suite = choose_suite(&self.handshakes.suites, &payload.suites);
+        let is_post_quantum = secrecy::choose_psk(peer, &payload, secret, &mut handshake);
+        let local_index = sessions.reserve(node, context.random).ok_or(DropReason::HandshakeFlood)?;
+        let suite = choose_suite(&self.suites, &payload.suites);
         let answer = ResponsePayload::Accepted {
             suite,
             observed: remote.candidate(),
-            chain: context.members().own().encode_without_root().into(),
+            chain: context.members.own().encode_without_root().into(),
             unix_s: context.system_s,
-            revisions: self.handshakes.revisions,
+            revisions: self.revisions,
         };
         let answered = write_answer(&mut handshake, &answer, local_index, initiation.sender, &keys);
         let (Ok(bytes), Ok(raw)) = (answered, handshake.finish()) else {
-            self.indices.free(local_index);
+            sessions.free(local_index);
             return Err(DropReason::Handshake);
         };
         let session =
             Arc::new(Session::new(&raw, Role::Responder, suite, local_index, initiation.sender, position));
-        self.install(node, session, revision, is_post_quantum, now);
+        sessions.install(node, session, revision, is_post_quantum, context, now);
         // Workers must know the session before the initiator can use it.
-        self.push(PeeringOutput::PublishTables);
-        self.transmit(remote, bytes);
+        context.transport.push(PeeringOutput::PublishTables);
+        context.transport.transmit(remote, bytes);
         Ok(())
     }
 
-    /// Checks that the initiation comes from the machine that we know as this peer. While that machine has a session,
-    /// we refuse any other machine with the same keys and notify both.
-    fn judge_run(
+    /// The revision for a session that a peer has requested, or the reason to refuse it.
+    fn agree(
         &mut self,
-        node: &NodeId,
         asked: &InitiationPayload,
-        now: Instant,
-    ) -> Result<(), HandshakeRefusal> {
-        let (Some(run), Some(peer)) = (asked.run, self.peers.get_mut(node)) else { return Ok(()) };
-        let has_session = peer.is_connected() && !peer.paths.is_overdue();
-        match peer.runs.take(run, has_session, now) {
-            Run::Same => return Ok(()),
-            Run::New => {
-                // The machine has restarted and lost its sessions. If it has not, there are two machines with the same
-                // keys, and the other one must not receive some of the packets.
-                peer.sessions.take_all().iter().for_each(|held| self.indices.free(held.session.local_index));
-                self.push(PeeringOutput::TablesChanged);
-                return Ok(());
-            }
-            Run::Duplicate => {}
-        }
-        peer.highest_timestamp = asked.timestamp;
-        self.send(node, &Message::Duplicate, None);
-        Err(HandshakeRefusal::Duplicate)
-    }
-
-    fn read_initiation(
-        &self,
-        initiation: &Initiation<'_>,
-        secret: &NetworkSecret,
+        shown: &Chain,
         context: &mut Context<'_>,
-    ) -> Result<(Handshake, InitiationPayload, Chain), DropReason> {
-        let (psk, network) = (secret.psk(), context.members().id());
-        let noise = SessionNoise { secret: &context.identity.noise, network: &network, psk: &psk };
-        let mut handshake = noise.responder(context.random);
-        let payload = handshake.read(initiation.noise).map_err(|_| DropReason::Handshake)?;
-        let payload = InitiationPayload::decode(&payload).map_err(|_| DropReason::Handshake)?;
-        let chain = Chain::verify(&payload.chain, &network).map_err(|_| DropReason::Credential)?;
-        let proved = handshake.remote() == Some(chain.claims().noise_key);
-        if !proved || chain.claims().node == self.own {
-            return Err(DropReason::Credential);
+    ) -> Result<Revision, HandshakeRefusal> {
+        if let Some(refusal) = context.membership.refusal(shown, context.unix_s, context.system_s) {
+            return Err(refusal);
         }
-        Ok((handshake, payload, chain))
+        if let Some(revision) = self.revisions.common(asked.revisions) {
+            return Ok(revision);
+        }
+        let node = shown.claims().node;
+        if let Some(peer) = context.transport.peers.get_mut(&node) {
+            // Otherwise a replayed initiation would report an outdated revision of the peer.
+            peer.highest_timestamp = asked.timestamp;
+        }
+        note_incompatible(node, asked.revisions, &mut context.transport.peers);
+        Err(HandshakeRefusal::Revision)
+    }
+}
+
+/// Checks that the initiation comes from the machine that we know as this peer. While that machine has a session,
+/// we refuse any other machine with the same keys and notify both.
+fn judge_run(
+    node: &NodeId,
+    asked: &InitiationPayload,
+    sessions: &mut SessionTable,
+    transport: &mut Transport,
+    now: Instant,
+) -> Result<(), HandshakeRefusal> {
+    let (Some(run), Some(peer)) = (asked.run, transport.peers.get_mut(node)) else { return Ok(()) };
+    let has_session = peer.is_connected() && !peer.paths.is_overdue();
+    match peer.runs.take(run, has_session, now) {
+        Run::Same => return Ok(()),
+        Run::New => {
+            // The machine has restarted and lost its sessions. If it has not, there are two machines with the same
+            // keys, and the other one must not receive some of the packets.
+            sessions.close_all(peer);
+            transport.push(PeeringOutput::TablesChanged);
+            return Ok(());
+        }
+        Run::Duplicate => {}
+    }
+    peer.highest_timestamp = asked.timestamp;
+    transport.send(node, &Message::Duplicate, None);
+    Err(HandshakeRefusal::Duplicate)
+}
+
+fn read_initiation(
+    initiation: &Initiation<'_>,
+    secret: &NetworkSecret,
+    context: &mut Context<'_>,
+) -> Result<(Handshake, InitiationPayload, Chain), DropReason> {
+    let psk = secret.psk();
+    let network = context.members.id();
+    let noise = SessionNoise { secret: &context.identity.noise, network: &network, psk: &psk };
+    let mut handshake = noise.responder(context.random);
+    let payload = handshake.read(initiation.noise).map_err(|_| DropReason::Handshake)?;
+    let payload = InitiationPayload::decode(&payload).map_err(|_| DropReason::Handshake)?;
+    let chain = Chain::verify(&payload.chain, &network).map_err(|_| DropReason::Credential)?;
+    let proved = handshake.remote() == Some(chain.claims().noise_key);
+    if !proved || chain.claims().node == context.own {
+        return Err(DropReason::Credential);
+    }
+    Ok((handshake, payload, chain))
+}
+
+/// Whether we accept a session with this member. Unlisted members must never crowd out listed ones.
+fn has_room_for(claims: &Claims, context: &Context<'_>) -> bool {
+    !claims.roles.is_public()
+        || context.transport.peers.contains_key(&claims.node)
+        || context.directory.unlisted_count() < UNLISTED_PEERS_MAX
+}
+
+fn drop_reason(refusal: HandshakeRefusal) -> DropReason {
+    match refusal {
+        HandshakeRefusal::Revision => DropReason::Revision,
+        HandshakeRefusal::Stale | HandshakeRefusal::Duplicate => DropReason::Handshake,
+        HandshakeRefusal::Revoked | HandshakeRefusal::Expired | HandshakeRefusal::NotYetValid => {
+            DropReason::Revoked
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Machines that consist of peering only, and the network between them. The outputs are carried out as by a Node whose
 //! records reach all others at once.
 
-use super::super::{Context, Peering, PeeringOutput};
+use super::super::{Context, Peering, PeeringOutput, Transport, handle_cookie_reply};
 use crate::fastpath::{self, Inbound, SlowInput};
 use crate::identity::Identity;
 use crate::members::found;
@@ -33,6 +33,7 @@ const ADDRESSES: [[u8; 4]; 3] = [[198, 51, 100, 1], [203, 0, 113, 1], [192, 0, 2
 pub(super) struct Machine {
     pub(super) id: NodeId,
     pub(super) peering: Peering,
+    pub(super) transport: Transport,
     /// Outputs that are not carried out here, since the last look.
     pub(super) outputs: Vec<PeeringOutput>,
     pub(super) membership: Membership,
@@ -80,11 +81,13 @@ impl Machine {
         let params = params_of(&identity, network, &BTreeMap::new(), UNIX_S);
         let mut peering = Peering::new(&params, &mut random, now);
         let membership = Membership::new(network.clone(), vec![], now);
+        let mut transport = Transport::default();
         let zone = Zone::empty(network.name.clone(), identity.node());
         Self {
             id: identity.node(),
-            tables: peering.tables(Default::default(), &membership),
+            tables: peering.tables(Default::default(), &membership, &mut transport),
             peering,
+            transport,
             outputs: vec![],
             membership,
             directory: Directory::new(&identity, Revision::CURRENT, 100, vec![], &mut random, now),
@@ -131,7 +134,7 @@ impl World {
         self.machines[at].membership.handle_credential(chain);
         let candidates = [Candidate::new((ip, PORT).into()).unwrap()];
         self.enter(at, |peering, context, now| {
-            peering.handle_member(node, noise_key, &candidates, context, now);
+            peering.roster.handle_member(node, noise_key, &candidates, context, now);
         });
     }
 
@@ -143,17 +146,21 @@ impl World {
     ) -> T {
         let machine = &mut self.machines[at];
         let mut context = Context {
+            own: machine.id,
             identity: &machine.identity,
+            members: machine.membership.members(),
             membership: &machine.membership,
             directory: &machine.directory,
             naming: &machine.naming,
             unix_s: UNIX_S,
             system_s: UNIX_S,
             random: &mut machine.random,
+            transport: &mut machine.transport,
         };
         let result = input(&mut machine.peering, &mut context, self.now);
-        let outputs: Vec<_> = std::iter::from_fn(|| machine.peering.poll_output()).collect();
-        machine.tables = machine.peering.tables(Default::default(), &machine.membership);
+        let outputs: Vec<_> = std::iter::from_fn(|| machine.transport.poll_output()).collect();
+        machine.tables =
+            machine.peering.tables(Default::default(), &machine.membership, &mut machine.transport);
         for output in outputs {
             self.carry_out(at, output);
         }
@@ -170,7 +177,9 @@ impl World {
                 let node = self.machines[at].id;
                 for other in 0..self.machines.len() {
                     let state = state.clone();
-                    self.enter(other, |peering, _, now| peering.handle_link_state(node, state, now));
+                    self.enter(other, |peering, context, now| {
+                        peering.link_states.handle_state(node, state, context, now)
+                    });
                 }
             }
             PeeringOutput::TablesChanged | PeeringOutput::RoutesChanged | PeeringOutput::PublishTables => {}
@@ -231,9 +240,11 @@ impl World {
             SlowInput::Notice { session } => {
                 self.enter(at, |peering, context, now| peering.session_used(session, remote, context, now));
             }
-            SlowInput::Answer(bytes) => self.enter(at, |peering, _, _| peering.transmit(remote, bytes)),
+            SlowInput::Answer(bytes) => {
+                self.enter(at, |_, context, _| context.transport.transmit(remote, bytes))
+            }
             SlowInput::Rejected { .. } | SlowInput::HopBudgetExhausted => {
-                self.enter(at, |peering, _, now| peering.refill_hop_budgets(now))
+                self.enter(at, |peering, _, now| peering.relay.refill_budgets(now))
             }
             SlowInput::ExitBudgetExhausted { .. } => panic!("nobody is an exit"),
         }
@@ -243,7 +254,8 @@ impl World {
     pub(super) fn handle_datagram(&mut self, at: usize, bytes: &[u8], remote: Remote) {
         match Datagram::parse(bytes) {
             Some(Datagram::Initiation(initiation)) => self.enter(at, |peering, context, now| {
-                peering.handle_initiation(&initiation, remote, context, now);
+                let Peering { responder, roster, sessions, .. } = peering;
+                responder.handle_initiation(&initiation, remote, roster, sessions, context, now);
             }),
             Some(Datagram::Response(response)) => {
                 let answered = self.enter(at, |peering, context, now| {
@@ -254,7 +266,9 @@ impl World {
                 }
             }
             Some(Datagram::CookieReply(reply)) => {
-                self.enter(at, |peering, _, now| peering.handle_cookie_reply(&reply, remote, now));
+                self.enter(at, |peering, context, now| {
+                    handle_cookie_reply(&reply, remote, &peering.sessions, context.transport, now)
+                });
             }
             _ => panic!("nobody sends that"),
         }
@@ -266,7 +280,7 @@ impl World {
                 peering.handle_ping(node, token, remote, context, now);
             } else if let Message::Pong { token, observed, .. } = message {
                 if peering.handle_pong(node, token, remote, observed, context, now) {
-                    peering.handle_answer_on_path(node, token, remote, context, now);
+                    peering.handle_answer_on_path(node, token, remote, context.transport, now);
                 }
             } else {
                 peering.handle_message(node, message, remote, context, now);
@@ -308,7 +322,7 @@ impl World {
 
     /// How machine `at` sees machine `other`.
     pub(super) fn peer(&self, at: usize, other: usize) -> &Peer {
-        self.machines[at].peering.peer(&self.machines[other].id).unwrap()
+        self.machines[at].transport.peers.get(&self.machines[other].id).unwrap()
     }
 
     /// Whether a machine had such an output since the last look. Forgets all outputs.

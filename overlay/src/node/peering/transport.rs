@@ -1,37 +1,78 @@
 //! Sends datagrams and control messages, directly or over a circuit.
+//!
+//! This is the only state that all components of peering share: sending needs the session and path of a peer, the first
+//! hop of a circuit, and the queue of outputs.
 
-use super::Peering;
+use super::PeeringOutput;
+use super::circuit::table::CircuitTable;
 use crate::drops::DropReason;
 use crate::node::Output;
+use crate::peer::Peer;
+use crate::peers::Peers;
 use crate::sent::{TrafficStats, kind_of, kind_of_datagram};
 use crate::session::PlaintextKind;
 use nat::Remote;
+use std::collections::VecDeque;
 use wire::control::Message;
 use wire::datagram::{HEADER_LENGTH, LABEL_LENGTH, TAG_LENGTH, write_label};
-use wire::{NodeId, cbor};
+use wire::icmp::Unreachable;
+use wire::{NodeId, Revision, cbor};
 
-impl Peering {
+/// The tables that sending needs, and the queue of outputs.
+#[derive(Default)]
+pub(crate) struct Transport {
+    /// All peers.
+    pub(in crate::node) peers: Peers,
+    /// All circuits. Only the module `circuit` can add or remove them.
+    pub(in crate::node) circuits: CircuitTable,
+    sent: TrafficStats,
+    outputs: VecDeque<PeeringOutput>,
+}
+
+impl Transport {
+    /// Returns the next action. Call it after each input, until there is none.
+    pub(crate) fn poll_output(&mut self) -> Option<PeeringOutput> {
+        self.outputs.pop_front()
+    }
+
+    pub(super) fn push(&mut self, output: PeeringOutput) {
+        self.outputs.push_back(output);
+    }
+
+    pub(super) fn emit(&mut self, output: Output) {
+        self.push(PeeringOutput::External(output));
+    }
+
+    pub(super) fn count_drop(&mut self, reason: DropReason) {
+        self.push(PeeringOutput::Dropped(reason));
+    }
+
+    pub(super) fn refuse_packet(&mut self, packet: Vec<u8>, reason: Unreachable, drop: DropReason) {
+        self.count_drop(drop);
+        self.emit(Output::Unreachable { packet, reason });
+    }
+
     /// Traffic that this node has sent on its own account, by kind.
-    pub(in crate::node) fn sent(&self) -> &TrafficStats {
+    pub(crate) fn sent(&self) -> &TrafficStats {
         &self.sent
     }
 
     /// Encrypts a message and sends it to a peer, over its primary path unless `to` is given.
-    pub(in crate::node) fn send(&mut self, node: &NodeId, message: &Message, to: Option<Remote>) {
+    pub(crate) fn send(&mut self, node: &NodeId, message: &Message, to: Option<Remote>) {
         if let Some(remote) = to.or_else(|| self.peers.get(node)?.paths.primary()) {
             self.send_with_ttl(node, message, remote, None);
         }
     }
 
     /// Sends a message with the network secret to a peer. If the message is lost, the peer requests the secret.
-    pub(in crate::node) fn send_secret(&mut self, node: &NodeId, message: &Message) {
+    pub(crate) fn send_secret(&mut self, node: &NodeId, message: &Message) {
         if let Some(peer) = self.peers.get_mut(node) {
             peer.epoch = None;
         }
         self.send(node, message, None);
     }
 
-    /// Like [`Peering::send`], with an optional IP TTL.
+    /// Like [`Self::send`], with an optional IP TTL.
     pub(super) fn send_with_ttl(
         &mut self,
         node: &NodeId,
@@ -52,11 +93,11 @@ impl Peering {
     }
 
     /// Sends a datagram that is not a control message. On a circuit it goes to the first hop, with the label in front.
-    pub(in crate::node) fn transmit(&mut self, remote: Remote, bytes: Vec<u8>) {
+    pub(crate) fn transmit(&mut self, remote: Remote, bytes: Vec<u8>) {
         self.transmit_as(kind_of_datagram(&bytes), remote, bytes, None);
     }
 
-    /// Like [`Peering::transmit`], with the name of the datagram's kind and an optional IP TTL.
+    /// Like [`Self::transmit`], with the name of the datagram's kind and an optional IP TTL.
     pub(super) fn transmit_as(
         &mut self,
         kind: &'static str,
@@ -89,5 +130,16 @@ impl Peering {
         let mut header = [0; LABEL_LENGTH];
         write_label(&mut header, forward);
         Some((hop, [&header, &bytes[..]].concat()))
+    }
+
+    /// The address of a circuit's first hop, and the hop's label for the circuit.
+    pub(super) fn first_hop(&self, label: u64) -> Option<(Remote, u64)> {
+        let (hop, forward) = self.circuits.first_hop(label)?;
+        Some((self.peers.straight_remote(&hop)?, forward))
+    }
+
+    /// The revision of the session with a peer; the first one if there is no session.
+    pub(super) fn revision_with(&self, node: &NodeId) -> Revision {
+        self.peers.get(node).and_then(Peer::revision).unwrap_or(Revision::FIRST)
     }
 }

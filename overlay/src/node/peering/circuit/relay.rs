@@ -1,0 +1,302 @@
+//! Circuits through this node: relays datagrams for other members, within their budgets.
+//!
+//! A circuit has two labels here, one for each direction, and each refers to the other. A neighbour's budget covers
+//! everything that it sends through us ([`crate::node::budgets`]).
+
+use super::CircuitRequest;
+use super::table::Circuit;
+use crate::forwarding::{Budget, Forward, Relayed};
+use crate::limits::{BUDGET_INTERVAL, LABELS_MAX, RELAY_IDLE_TIME, TRANSITS_PER_NEIGHBOUR_MAX};
+use crate::node::budgets::Budgets;
+use crate::node::peering::reachability::Reachability;
+use crate::node::peering::transport::Transport;
+use crate::node::peering::{Context, PeeringOutput};
+use crate::peers::Peers;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Instant;
+use wire::address::is_private;
+use wire::control::{CircuitEnd, Message};
+use wire::{Candidate, NodeId, Revision};
+
+/// One direction of a circuit through us.
+pub(super) struct RelayedCircuit {
+    /// The neighbour that sends with this label.
+    pub(super) from: NodeId,
+    /// The neighbour that we forward to.
+    pub(super) next: NodeId,
+    /// The label under which `next` knows the circuit; `None` until we have received it.
+    pub(super) forward: Option<u64>,
+    /// The label of the other direction.
+    twin: u64,
+    /// Position of `next` among the peers.
+    position: usize,
+    /// Whether `from` is the end of the circuit. We are then the hop that sees its address.
+    is_from_end: bool,
+    /// The remaining budget of `from`.
+    budget: Arc<Budget>,
+    carried: Arc<Relayed>,
+    seen_bytes: u64,
+    last_used: Instant,
+}
+
+impl RelayedCircuit {
+    /// The instructions for workers; `None` until the circuit is open.
+    pub(super) fn forward(&self) -> Option<Forward> {
+        Some(Forward {
+            peer: self.position,
+            label: self.forward?,
+            budget: self.budget.clone(),
+            carried: self.carried.clone(),
+        })
+    }
+}
+
+/// Limits on relaying for other nodes.
+#[derive(Debug, Clone, Copy)]
+pub struct HopParams {
+    /// Whether this node relays at all.
+    pub enabled: bool,
+    /// Bytes a second for all nodes together; `None` is unlimited.
+    pub rate_max: Option<u64>,
+}
+
+impl Default for HopParams {
+    fn default() -> Self {
+        Self { enabled: true, rate_max: None }
+    }
+}
+
+/// Our state as a hop.
+pub(crate) struct Relay {
+    params: HopParams,
+    /// Budgets of all neighbours that send through us.
+    budgets: Budgets,
+    next_refill: Option<Instant>,
+    next_idle_check: Instant,
+}
+
+impl Relay {
+    pub(crate) fn new(params: HopParams, now: Instant) -> Self {
+        Self { params, budgets: Budgets::new(params.rate_max), next_refill: None, next_idle_check: now }
+    }
+
+    /// Whether this node relays for others.
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.params.enabled
+    }
+
+    /// Sets new limits. Returns whether our link state has changed. Existing circuits stay open.
+    pub(crate) fn set_params(&mut self, params: HopParams) -> bool {
+        self.budgets.set_rate(params.rate_max);
+        std::mem::replace(&mut self.params, params).enabled != params.enabled
+    }
+
+    /// Extends a neighbour's circuit to the next node, if we are allowed to and can reach it.
+    pub(super) fn extend(
+        &mut self,
+        from: NodeId,
+        next: NodeId,
+        request: &CircuitRequest,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) -> Result<(), CircuitEnd> {
+        // The route begins with `next`.
+        let others = request.route.get(1..).unwrap_or_default();
+        let is_full = context.transport.circuits.relayed().filter(|relayed| relayed.from == from).count()
+            >= TRANSITS_PER_NEIGHBOUR_MAX;
+        if !self.params.enabled || is_full {
+            return Err(CircuitEnd::Refused);
+        }
+        if context.transport.peers.straight_remote(&next).is_none() {
+            return Err(CircuitEnd::Unreachable);
+        }
+        let first = context.random.u64();
+        let second = context.random.u64();
+        let position = |node: &NodeId| context.transport.peers.get(node).map(|peer| peer.position);
+        let (Some(position_back), Some(position_on)) = (position(&from), position(&next)) else {
+            return Err(CircuitEnd::Unreachable);
+        };
+        let mut direction = |from, next, position, is_from_end| RelayedCircuit {
+            from,
+            next,
+            forward: None,
+            twin: 0,
+            position,
+            is_from_end,
+            budget: self.budgets.of(from),
+            carried: Arc::default(),
+            seen_bytes: 0,
+            last_used: now,
+        };
+        let onward = direction(from, next, position_on, request.passed.is_empty());
+        let back = direction(next, from, position_back, others.is_empty());
+        let there = context.transport.circuits.entries.insert(Circuit::Relayed(onward), first, LABELS_MAX);
+        let there = there.ok_or(CircuitEnd::Refused)?;
+        let twin = Circuit::Relayed(RelayedCircuit { forward: Some(request.label), twin: there, ..back });
+        let Some(here) = context.transport.circuits.entries.insert(twin, second, LABELS_MAX) else {
+            context.transport.circuits.entries.remove(there);
+            return Err(CircuitEnd::Refused);
+        };
+        if let Some(Circuit::Relayed(relayed)) = context.transport.circuits.entries.get_mut(there) {
+            relayed.twin = here;
+        }
+        context.transport.push(PeeringOutput::TablesChanged);
+        let passed = request.passed.iter().copied().chain([context.own]).collect();
+        let route = others.to_vec();
+        let origin = request.origin;
+        context.transport.send(&next, &Message::CircuitOpen { label: here, route, origin, passed }, None);
+        Ok(())
+    }
+
+    /// A worker relays again after a pause, or has found a budget exhausted.
+    pub(crate) fn refill_budgets(&mut self, now: Instant) {
+        if self.next_refill.is_none() {
+            self.budgets.refill(Budget::refill);
+            self.budgets.wake();
+            self.next_refill = Some(now + BUDGET_INTERVAL);
+        }
+    }
+
+    pub(crate) fn handle_timeout(&mut self, transport: &mut Transport, now: Instant) {
+        if self.next_refill.is_some_and(|at| now >= at) {
+            self.budgets.refill(Budget::refill);
+            // Idle budgets are full, so the next datagrams can pass without a refill.
+            self.next_refill = (!self.budgets.is_quiet()).then_some(now + BUDGET_INTERVAL);
+        }
+        if now < self.next_idle_check {
+            return;
+        }
+        self.next_idle_check = now + RELAY_IDLE_TIME / 4;
+        self.close_idle(transport, now);
+    }
+
+    fn close_idle(&mut self, transport: &mut Transport, now: Instant) {
+        let labels: Vec<u64> = transport.circuits.entries.iter().map(|(label, _)| label).collect();
+        let mut idle = vec![];
+        for label in labels {
+            let Some(Circuit::Relayed(relayed)) = transport.circuits.entries.get_mut(label) else {
+                continue;
+            };
+            let bytes = relayed.carried.bytes();
+            if bytes != relayed.seen_bytes {
+                relayed.seen_bytes = bytes;
+                relayed.last_used = now;
+            }
+            let twin = relayed.twin;
+            let last_used = relayed.last_used;
+            let other = match transport.circuits.entries.get(twin) {
+                Some(Circuit::Relayed(other)) => other.last_used,
+                Some(Circuit::End(_)) | None => last_used,
+            };
+            if now >= last_used.max(other) + RELAY_IDLE_TIME {
+                idle.push(label);
+            }
+        }
+        for label in idle {
+            if let Some(Circuit::Relayed(relayed)) = transport.circuits.entries.remove(label) {
+                let back = match transport.circuits.entries.get(relayed.twin) {
+                    Some(Circuit::Relayed(twin)) => twin.forward,
+                    Some(Circuit::End(_)) | None => None,
+                };
+                if let Some(label) = back {
+                    let reason = CircuitEnd::Done;
+                    transport.send(&relayed.from, &Message::CircuitClosed { label, reason }, None);
+                }
+                close_twin(&relayed, CircuitEnd::Done, transport);
+            }
+        }
+        let used: BTreeSet<NodeId> = transport.circuits.relayed().map(|relayed| relayed.from).collect();
+        self.budgets.retain(|neighbour| used.contains(neighbour));
+    }
+
+    pub(crate) fn deadline(&self, transport: &Transport) -> Option<Instant> {
+        let look = transport.circuits.relayed().next().is_some().then_some(self.next_idle_check);
+        look.into_iter().chain(self.next_refill).min()
+    }
+}
+
+/// The next node has sent its label for the circuit, so send ours to the previous node.
+pub(super) fn handle_opened(
+    here: u64,
+    forward: u64,
+    reachability: &Reachability,
+    transport: &mut Transport,
+    now: Instant,
+) {
+    let Some(Circuit::Relayed(RelayedCircuit { next: before, forward: Some(back), twin, .. })) =
+        transport.circuits.entries.get(here)
+    else {
+        return;
+    };
+    let before = *before;
+    let back = *back;
+    let there = *twin;
+    if let Some(Circuit::Relayed(relayed)) = transport.circuits.entries.get_mut(there) {
+        relayed.forward = Some(forward);
+    }
+    // The workers must know the label before a datagram can arrive with it.
+    transport.push(PeeringOutput::PublishTables);
+    transport.send(&before, &Message::CircuitOpened { label: back, forward: there }, None);
+    report_observed(|label, _| [here, there].contains(&label), reachability, transport, now);
+}
+
+/// Reports the new address of a neighbour on all circuits that it has opened through us.
+pub(crate) fn handle_moved(
+    node: NodeId,
+    reachability: &Reachability,
+    transport: &mut Transport,
+    now: Instant,
+) {
+    report_observed(|_, relayed| relayed.from == node, reachability, transport, now);
+}
+
+/// Tells the far ends of circuits through us at which address we see the near ends. The far end then does not have
+/// to trust the near end's own claim.
+fn report_observed(
+    is_wanted: impl Fn(u64, &RelayedCircuit) -> bool,
+    reachability: &Reachability,
+    transport: &mut Transport,
+    now: Instant,
+) {
+    let observed = |(label, circuit): (u64, &Circuit)| match circuit {
+        Circuit::Relayed(relayed) if relayed.is_from_end && is_wanted(label, relayed) => Some((
+            relayed.next,
+            relayed.forward?,
+            addresses_of(&relayed.from, reachability, &transport.peers, now)?,
+        )),
+        Circuit::Relayed(_) | Circuit::End(_) => None,
+    };
+    let all: Vec<_> = transport.circuits.entries.iter().filter_map(observed).collect();
+    for (next, label, addresses) in all {
+        send_observed(&next, label, addresses, transport);
+    }
+}
+
+/// The addresses at which we see a neighbour. If its address is private, it is behind the same NAT as we are, so
+/// others see it at our public address.
+fn addresses_of(
+    neighbour: &NodeId,
+    reachability: &Reachability,
+    peers: &Peers,
+    now: Instant,
+) -> Option<Vec<Candidate>> {
+    let seen = peers.straight_remote(neighbour)?.candidate()?;
+    let own = reachability.public(now).filter(|_| is_private(seen.socket_address().ip()));
+    Some([seen].into_iter().chain(own).collect())
+}
+
+pub(super) fn send_observed(next: &NodeId, label: u64, addresses: Vec<Candidate>, transport: &mut Transport) {
+    if transport.revision_with(next) >= Revision::THIRD {
+        transport.send(next, &Message::Observed { label, addresses }, None);
+    }
+}
+
+/// One direction of a circuit was closed, so close the other one.
+pub(super) fn close_twin(relayed: &RelayedCircuit, reason: CircuitEnd, transport: &mut Transport) {
+    transport.circuits.entries.remove(relayed.twin);
+    transport.push(PeeringOutput::TablesChanged);
+    if let Some(label) = relayed.forward {
+        transport.send(&relayed.next, &Message::CircuitClosed { label, reason }, None);
+    }
+}

@@ -1,0 +1,77 @@
+//! Beacons: our address record, sent to the multicast group of the local networks.
+
+use super::own_address_record;
+use crate::limits::{BEACON_INTERVAL, BEACON_INTERVAL_CONTENT};
+use crate::node::Output;
+use crate::node::peering::Context;
+use crate::node::peering::reachability::Reachability;
+use crate::peers::Peers;
+use crate::secrets::Secrets;
+use std::time::{Duration, Instant};
+use wire::address_record::SealKey;
+use wire::datagram::{AddressRecordMessage, AddressRecordStage, write_address_record};
+
+/// Delays between the first beacons after a start or a change of addresses: interfaces are not ready at once.
+const BEACON_BURST: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(6)];
+
+/// The keys and the schedule of beacons.
+pub(super) struct Beacons {
+    /// In the order of the network secrets that they are derived from.
+    keys: Vec<SealKey>,
+    /// Beacons since the start or the last change of addresses.
+    count: usize,
+    /// The next beacon: at the first time while a peer is missing, otherwise at the second.
+    next: Option<(Instant, Instant)>,
+}
+
+impl Beacons {
+    pub(super) fn new(secrets: &Secrets) -> Self {
+        Self { keys: secrets.all().map(SealKey::lan).collect(), count: 0, next: None }
+    }
+
+    pub(super) fn handle_secrets(&mut self, secrets: &Secrets) {
+        self.keys = secrets.all().map(SealKey::lan).collect();
+    }
+
+    pub(super) fn restart(&mut self, is_enabled: bool, now: Instant) {
+        self.count = 0;
+        self.next = is_enabled.then_some((now, now));
+    }
+
+    /// The key that opens a beacon.
+    pub(super) fn key_of(&self, message: &AddressRecordMessage<'_>) -> Option<&SealKey> {
+        self.keys.iter().find(|key| key.mark() == message.mark && key.opens(message.sealed))
+    }
+
+    pub(super) fn handle_timeout(
+        &mut self,
+        reachability: &Reachability,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
+        if self.deadline(&context.transport.peers).is_none_or(|at| now < at) {
+            return;
+        }
+        let address_record = own_address_record(true, reachability, context, now);
+        // Without an address we cannot be dialled. When we get one, beacons start again.
+        if !address_record.body().candidates.is_empty() {
+            let key = SealKey::lan(context.secrets().current());
+            let sealed = address_record.seal(&key, context.random.bytes());
+            context.transport.emit(Output::Beacon(write_address_record(
+                AddressRecordStage::Beacon,
+                key.mark(),
+                &sealed,
+            )));
+        }
+
+        let burst = BEACON_BURST.get(self.count).copied();
+        self.count += 1;
+        let [soon, late] =
+            [BEACON_INTERVAL, BEACON_INTERVAL_CONTENT].map(|interval| burst.unwrap_or(interval));
+        self.next = Some((now + context.random.jitter(soon), now + context.random.jitter(late)));
+    }
+
+    pub(super) fn deadline(&self, peers: &Peers) -> Option<Instant> {
+        self.next.map(|(soon, late)| if peers.missing().next().is_some() { soon } else { late })
+    }
+}

@@ -1,0 +1,202 @@
+//! Turns received address records into peers, addresses to try, and handshakes.
+
+use super::{AddressRecordSource, Received};
+use crate::drops::DropReason;
+use crate::limits::{
+    ADDRESS_ONLY_PEER_LIFE, ADDRESS_ONLY_PEERS_MAX, ADDRESS_RECORD_ORDER_TIME, ADDRESS_RECORD_URGENT_PAUSE,
+    ADDRESS_RECORD_URGENT_RETRY, ADDRESS_RECORD_URGENT_TIME, CLOCK_SKEW_S,
+};
+use crate::members::Members;
+use crate::node::peering::Context;
+use crate::node::peering::connections::ConnectionManager;
+use crate::node::peering::roster::Roster;
+use crate::peer::{ConnectState, Peer};
+use crate::peers::Peers;
+use nat::{Remote, Source};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Instant;
+use wire::address_record::AddressRecordBody;
+use wire::{Candidate, NodeId};
+
+/// Number of addresses to probe for a LAN neighbour that is reached over hops.
+const LAN_WAYS_MAX: usize = 2;
+
+/// Facts from the address records of one node.
+#[derive(Debug, Clone, Copy)]
+struct LastReceived {
+    /// Time of the latest record, by the clock of the node that made it.
+    unix_s: u64,
+    /// When we first received a record with that time.
+    at: Instant,
+    /// Since when we send initiations to this node at short intervals.
+    urgent_since: Option<Instant>,
+    /// TCP port where the node accepts streams.
+    stream: Option<u16>,
+}
+
+/// The nodes whose address records we have received.
+#[derive(Default)]
+pub(crate) struct DiscoveredPeers {
+    last_received: BTreeMap<NodeId, LastReceived>,
+    /// Peers that are known only from an address record, and their deadline to prove membership.
+    unknown_nodes: BTreeMap<NodeId, Instant>,
+}
+
+impl DiscoveredPeers {
+    /// Handles an address record. If its node is not connected, we try its addresses.
+    pub(crate) fn handle_record(
+        &mut self,
+        received: &Received,
+        roster: &mut Roster,
+        connections: &ConnectionManager,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
+        let Received { ref body, source, from } = *received;
+        if context.membership.is_revoked() || body.node == context.own {
+            return;
+        }
+        let chain = context.members.chain(&body.node);
+        if chain.is_some_and(|chain| context.members.is_revoked(chain)) {
+            return context.transport.count_drop(DropReason::Revoked);
+        }
+        let known = context.transport.peers.get(&body.node).map(|peer| peer.noise_key);
+        let noise_key = chain.map(|chain| chain.claims().noise_key).or(known);
+        let last_received = self.last_received.get(&body.node).copied();
+        let latest_s = last_received.map_or(0, |last_received| last_received.unix_s);
+        // A record from a fast clock must not block later ones.
+        let is_binding = |last: &LastReceived| {
+            now < last.at + ADDRESS_RECORD_ORDER_TIME
+                && last.unix_s <= context.unix_s.saturating_add(CLOCK_SKEW_S)
+        };
+        let is_old = last_received.filter(is_binding).is_some_and(|last| body.unix_s < last.unix_s);
+        if is_old || noise_key.is_some_and(|key| key != body.noise_key) {
+            return context.transport.count_drop(DropReason::AddressRecord);
+        }
+        if known.is_none() && !self.add_peer(body, noise_key.is_some(), roster, context, now) {
+            return context.transport.count_drop(DropReason::AddressRecord);
+        }
+        let candidates = advertised_candidates(body, source, from, context);
+        let below_min_connections = connections.below_min_connections(&context.transport.peers);
+        let Some(peer) = context.transport.peers.get_mut(&body.node) else { return };
+        let before = peer.paths.targets();
+        let kind = if source == AddressRecordSource::Lan { Source::Lan } else { Source::AddressRecord };
+        peer.paths.handle_candidates(kind, &candidates);
+        let urgent_since = last_received.and_then(|last_received| last_received.urgent_since);
+        let at = last_received.filter(|last| last.unix_s == body.unix_s).map_or(now, |last| last.at);
+        let mut last_received = LastReceived { unix_s: body.unix_s, at, urgent_since, stream: body.stream };
+        if peer.is_connected() {
+            try_lan(peer, source, &candidates);
+        } else {
+            let pause = if peer.paths.targets() == before {
+                ADDRESS_RECORD_URGENT_PAUSE
+            } else {
+                ADDRESS_RECORD_URGENT_RETRY * 2
+            };
+            if last_received.urgent_since.is_none_or(|since| now >= since + pause) {
+                last_received.urgent_since = Some(now);
+                if body.unix_s > latest_s {
+                    peer.paths.handle_sign_of_life(now);
+                }
+                if below_min_connections {
+                    peer.use_it(now);
+                }
+                peer.reset_backoff(now);
+            }
+        }
+        self.last_received.insert(body.node, last_received);
+    }
+
+    /// Adds a peer that is known only from an address record. Returns whether the peer exists now.
+    fn add_peer(
+        &mut self,
+        body: &AddressRecordBody,
+        is_member: bool,
+        roster: &mut Roster,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) -> bool {
+        if !is_member && self.unknown_nodes.len() >= ADDRESS_ONLY_PEERS_MAX {
+            return false;
+        }
+        let is_taken = roster.ensure_peer(body.node, body.noise_key, context, now).is_some();
+        if is_taken && !is_member {
+            self.unknown_nodes.insert(body.node, now + ADDRESS_ONLY_PEER_LIFE);
+        }
+        is_taken
+    }
+
+    /// The port for streams in the node's latest address record.
+    pub(crate) fn stream_port(&self, node: &NodeId) -> Option<u16> {
+        self.last_received.get(node)?.stream
+    }
+
+    /// Whether a peer is known only from an address record.
+    pub(super) fn is_unknown(&self, node: &NodeId) -> bool {
+        self.unknown_nodes.contains_key(node)
+    }
+
+    /// Returns the peers that have not proved their membership in time. The caller must remove them.
+    pub(crate) fn take_expired(&mut self, members: &Members, now: Instant) -> Vec<NodeId> {
+        self.unknown_nodes.retain(|node, _| members.chain(node).is_none());
+        self.unknown_nodes.extract_if(.., |_, until| now >= *until).map(|(node, _)| node).collect()
+    }
+
+    /// Sends initiations at short intervals to nodes with a recent address record: two NATs open for each other only if
+    /// both ends send at the same time.
+    pub(crate) fn handle_timeout(&mut self, peers: &mut Peers, now: Instant) {
+        self.last_received.retain(|node, _| peers.contains_key(node));
+        for (node, last_received) in &self.last_received {
+            let is_urgent =
+                last_received.urgent_since.is_some_and(|since| now < since + ADDRESS_RECORD_URGENT_TIME);
+            let is_apart = peers.get(node).is_some_and(Peer::is_missing);
+            let Some(peer) = (is_urgent && is_apart).then(|| peers.get_mut(node)).flatten() else {
+                continue;
+            };
+            let soon = peer.last_initiation.map_or(now, |sent| now.max(sent + ADDRESS_RECORD_URGENT_RETRY));
+            if let ConnectState::Handshaking { next, .. } = &mut peer.connect_state {
+                *next = soon.min(*next);
+            }
+        }
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.unknown_nodes.values().min().copied()
+    }
+}
+
+/// The addresses of a record that may be dialled, together with the one that it came from.
+fn advertised_candidates(
+    body: &AddressRecordBody,
+    source: AddressRecordSource,
+    from: Option<SocketAddr>,
+    context: &Context<'_>,
+) -> Vec<Candidate> {
+    let from = match (source, from, body.candidates.first()) {
+        // Beacons are sent from the group's port. The node's own port is that of the first candidate, a local
+        // address.
+        (AddressRecordSource::Lan, Some(from), Some(own)) => {
+            Candidate::new(SocketAddr::new(from.ip(), own.socket_address().port()))
+        }
+        (AddressRecordSource::Lan, ..) => None,
+        (AddressRecordSource::Seed | AddressRecordSource::Dht, from, _) => from.and_then(Candidate::new),
+    };
+    let mut candidates: Vec<Candidate> = vec![];
+    for candidate in from.iter().chain(&body.candidates) {
+        if !candidates.contains(candidate) && !context.is_inside(candidate.socket_address()) {
+            candidates.push(*candidate);
+        }
+    }
+    candidates
+}
+
+/// Probes the addresses in a neighbour's beacon, if the neighbour is reached over hops.
+fn try_lan(peer: &mut Peer, source: AddressRecordSource, candidates: &[Candidate]) {
+    let is_relayed = peer.paths.primary().is_some_and(|remote| !remote.is_direct());
+    if source == AddressRecordSource::Lan && is_relayed {
+        for candidate in candidates.iter().take(LAN_WAYS_MAX) {
+            peer.paths.handle_reached(Remote::udp(candidate.socket_address()));
+        }
+    }
+}

@@ -1,0 +1,497 @@
+//! Routes inputs and results between the components of peering. The decisions are theirs.
+
+use super::circuit::{self, CircuitRequest, relay, search};
+use super::discovery::Opened;
+use super::handshake::initiator::{self, Answered};
+use super::punching::{self, PunchRequest};
+use super::reachability::{Reachability, is_for_tests};
+use super::session::{self, SessionUse};
+use super::steps::{self, Step};
+use super::{
+    Circuits, ConnectionManager, Context, DiscoveredPeers, Discovery, Initiator, InterfaceMtu, Keepalive,
+    LinkStates, Peering, PeeringOutput, Pings, Prober, Puncher, Relay, Responder, Roster, SessionTable,
+    Staging, Steps, Streams, Transport, Vwires, connections, path_mtu, secrecy, tables,
+};
+use crate::drops::DropReason;
+use crate::node::membership::Membership;
+use crate::node::timers::due;
+use crate::node::{Output, Params, WaitReason};
+
+use crate::random::Random;
+use crate::tables::{Routes, Tables};
+use nat::{LOOK_EARLY, Remote, Side};
+use std::sync::Arc;
+use std::time::Instant;
+use wire::control::Message;
+use wire::datagram::Response;
+use wire::{Candidate, NodeId};
+
+impl Peering {
+    pub(crate) fn new(params: &Params, random: &mut Random, now: Instant) -> Self {
+        Self {
+            roster: Roster::new(params.mtu_max),
+            responder: Responder::new(params, random, now),
+            initiator: Initiator::new(params, random, now),
+            sessions: SessionTable::new(params.rekey_after),
+            staging: Staging::default(),
+            relay: Relay::new(params.hop, now),
+            link_states: LinkStates::new(now),
+            streams: Streams::new(params.streams, now),
+            discovery: Discovery::new(&params.network.secrets),
+            connections: ConnectionManager::new(now),
+            vwires: Vwires::default(),
+            pings: Pings::default(),
+            circuits: Circuits::default(),
+            prober: Prober::new(params.test_port),
+            keepalive: Keepalive::new(now),
+            puncher: Puncher::default(),
+            mtu: InterfaceMtu::new(params.mtu_max),
+            discovered: DiscoveredPeers::default(),
+            steps: Steps::default(),
+        }
+    }
+
+    /// How other nodes can reach us.
+    pub(crate) fn reachability(&self) -> &Reachability {
+        self.prober.reachability()
+    }
+
+    /// The current tables, with these routes and without the access policy.
+    pub(crate) fn tables(
+        &mut self,
+        routes: Arc<Routes>,
+        membership: &Membership,
+        transport: &mut Transport,
+    ) -> Tables {
+        let own = membership.members().own();
+        let peers = tables::peer_rows(&self.vwires, transport);
+        let connected = peers.iter().flatten().filter(|row| row.session.is_some() && row.remote.is_some());
+        self.mtu.handle_longest(connected.map(|row| row.mtu.length).max());
+        Tables {
+            routes,
+            local_filter: None,
+            inbound_filter: None,
+            wires: self.vwires.routes(own.claims().node, &transport.peers),
+            peers,
+            sessions: self.sessions.indices().sessions(),
+            labels: transport.circuits.labels(),
+            mac1_keys: self.responder.mac1_keys().clone(),
+            handshake_limiter: self.responder.limiter().clone(),
+            response_is_long: Responder::response_is_long(own),
+            address_records: self.discovery.limiter().clone(),
+            invites: Arc::new(membership.invite_keys().collect()),
+        }
+    }
+
+    /// Derives all keys again from the network's secrets.
+    pub(crate) fn handle_secrets(&mut self, context: &mut Context<'_>) {
+        self.responder.handle_secrets(context);
+        self.discovery.handle_secrets(context);
+        context.transport.push(PeeringOutput::TablesChanged);
+    }
+
+    /// Updates the addresses of this machine's interfaces. Call it whenever they may have changed.
+    pub(crate) fn handle_candidates(
+        &mut self,
+        candidates: Vec<Candidate>,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
+        if self.prober.set_local(candidates) {
+            punching::restart(&mut context.transport.peers, now);
+            self.keepalive.restart(now);
+            self.discovery.restart(self.prober.reachability(), context, now);
+        }
+        self.prober.update(context, now);
+        self.route_changes(context, now);
+        context.transport.push(PeeringOutput::AddressesChanged);
+        context.transport.peers.handle_local_change(now);
+    }
+
+    /// Passes the prober's changes to the components that advertise them. Call it after each input of the prober.
+    pub(crate) fn route_changes(&mut self, context: &mut Context<'_>, now: Instant) {
+        let changes = self.prober.take_changes();
+        if changes.link_state {
+            self.link_states.handle_change(&mut context.transport.peers, now);
+        }
+        if changes.address_record {
+            self.discovery.handle_addresses(self.prober.reachability(), context, now);
+        }
+    }
+
+    /// Passes an address record that discovery has opened to the discovered peers.
+    pub(crate) fn route_record(&mut self, opened: Opened, context: &mut Context<'_>, now: Instant) {
+        match opened {
+            Ok(record) => {
+                self.discovered.handle_record(&record, &mut self.roster, &self.connections, context, now)
+            }
+            Err(reason) => context.transport.count_drop(reason),
+        }
+    }
+
+    /// Handles a DHT node's answer, which contains our public address.
+    pub(crate) fn handle_server_answer(
+        &mut self,
+        bytes: &[u8],
+        remote: Remote,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
+        let Some((server, observed)) = self.discovery.handle_server_answer(bytes, remote) else {
+            return context.transport.count_drop(DropReason::Unknown);
+        };
+        self.prober.handle_server_report(server, observed, context, now);
+        self.route_changes(context, now);
+        self.discovery.handle_addresses(self.prober.reachability(), context, now);
+    }
+
+    /// Handles a response. If it answers one of our initiations, carry out the outputs, and then pass the result to
+    /// [`Peering::finish_handshake`].
+    pub(crate) fn handle_response(
+        &mut self,
+        response: &Response<'_>,
+        remote: Remote,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) -> Option<Answered> {
+        let answered = initiator::read_response(response, remote, &mut self.sessions, context.transport);
+        let answered = answered.map_err(|reason| context.transport.count_drop(reason)).ok()?;
+        let (node, remote, observed) = answered.report();
+        self.prober.handle_member_report(node, remote, observed, context, now);
+        self.route_changes(context, now);
+        Some(answered)
+    }
+
+    /// Installs the session of an initiation that a peer has answered, unless one of us refuses it.
+    pub(crate) fn finish_handshake(&mut self, answered: Answered, context: &mut Context<'_>, now: Instant) {
+        if let Some((node, remote)) = self.initiator.finish(answered, &mut self.sessions, context, now) {
+            self.established(node, remote, context.transport, now);
+        }
+    }
+
+    /// Handles an authenticated datagram of a session. Returns the peer that the session belongs to.
+    pub(crate) fn session_used(
+        &mut self,
+        index: u32,
+        remote: Remote,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) -> Option<NodeId> {
+        match self.sessions.handle_datagram(index, remote, context, now)? {
+            SessionUse::First(node) => {
+                self.established(node, remote, context.transport, now);
+                Some(node)
+            }
+            SessionUse::Again(node) => Some(node),
+        }
+    }
+
+    fn established(&mut self, node: NodeId, remote: Remote, transport: &mut Transport, now: Instant) {
+        let Some(peer) = transport.peers.get_mut(&node) else { return };
+        let (path, is_new) = session::establish(peer, remote, now);
+        if let Some(observed) = self.circuits.take_stranger(remote) {
+            peer.paths.handle_observed(&observed);
+        }
+        if path.is_some() {
+            relay::handle_moved(node, self.prober.reachability(), transport, now);
+            self.link_states.handle_change(&mut transport.peers, now);
+        }
+        transport.push(PeeringOutput::Established { node, path, is_new });
+        self.staging.release(node, transport);
+        transport.push(PeeringOutput::Ready(node));
+    }
+
+    /// Ends all sessions with a peer. If one is still wanted, starts a new handshake.
+    pub(crate) fn disconnect(&mut self, node: NodeId, transport: &mut Transport, now: Instant) {
+        let Some(peer) = transport.peers.get_mut(&node) else { return };
+        self.sessions.close_all(peer);
+        peer.paths.handle_close();
+        peer.start_handshake(now);
+        transport.push(PeeringOutput::TablesChanged);
+        self.link_changed(node, transport, now);
+        transport.push(PeeringOutput::Disconnected(node));
+    }
+
+    /// Drops all state of a node that is no longer a peer.
+    pub(crate) fn forget_peer(&mut self, node: &NodeId, transport: &mut Transport, now: Instant) {
+        let Some(mut peer) = transport.peers.remove(node) else { return };
+        self.sessions.forget(&mut peer);
+        self.staging.forget(peer, transport);
+        transport.push(PeeringOutput::RoutesChanged);
+        circuit::close_all_to(node, transport, now);
+        self.link_changed(*node, transport, now);
+        transport.push(PeeringOutput::Removed(*node));
+    }
+
+    /// A stream was closed.
+    pub(crate) fn handle_stream_closed(&mut self, number: u32, transport: &mut Transport, now: Instant) {
+        for node in self.streams.handle_closed(number, &mut transport.peers) {
+            transport.push(PeeringOutput::TablesChanged);
+            if let Some(peer) = transport.peers.get_mut(&node) {
+                peer.reconnect(now);
+            }
+            self.link_changed(node, transport, now);
+        }
+    }
+
+    /// We may have gained or lost the direct path to a node.
+    fn link_changed(&mut self, node: NodeId, transport: &mut Transport, now: Instant) {
+        if transport.peers.straight_remote(&node).is_none() {
+            self.prober.forget_observer(&node);
+            circuit::close_all_via(node, transport, now);
+        }
+        self.link_states.handle_change(&mut transport.peers, now);
+    }
+
+    fn path_moved(&mut self, node: NodeId, remote: Remote, transport: &mut Transport, now: Instant) {
+        transport.push(PeeringOutput::Moved(node, remote));
+        self.link_changed(node, transport, now);
+        relay::handle_moved(node, self.prober.reachability(), transport, now);
+        self.staging.release(node, transport);
+    }
+
+    /// Handles a ping: answers it, unless its answer would come from a port that is only for measurements.
+    pub(crate) fn handle_ping(
+        &mut self,
+        node: NodeId,
+        token: u64,
+        remote: Remote,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
+        if !is_for_tests(remote) {
+            let pong = context.directory.pong_to(&node, token, remote.candidate());
+            context.transport.send(&node, &pong, Some(remote));
+            punching::handle_ping(node, remote, &mut context.transport.peers, now);
+            self.prober.handle_ping(node, token, remote, context, now);
+            self.route_changes(context, now);
+        }
+        self.keepalive.handle_ping(token, remote, now);
+    }
+
+    /// Handles a pong. Returns false if it belongs to a measurement of our NAT or to hole punching. Otherwise, carry out
+    /// the outputs, and then call [`Peering::handle_answer_on_path`].
+    pub(crate) fn handle_pong(
+        &mut self,
+        node: NodeId,
+        token: u64,
+        remote: Remote,
+        observed: Option<Candidate>,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) -> bool {
+        let is_measured = self.prober.handle_pong(node, token, remote, observed, context, now)
+            || punching::handle_pong(node, token, remote, &mut context.transport.peers, now)
+            || self.keepalive.handle_pong(token, remote, observed, now);
+        if !is_measured {
+            self.prober.handle_member_report(node, remote, observed, context, now);
+        }
+        self.route_changes(context, now);
+        !is_measured
+    }
+
+    /// Handles a pong that answers a ping of the user or a probe of a path.
+    pub(crate) fn handle_answer_on_path(
+        &mut self,
+        node: NodeId,
+        token: u64,
+        remote: Remote,
+        transport: &mut Transport,
+        now: Instant,
+    ) {
+        if self.pings.handle_pong(node, token, remote, transport, now) {
+            return;
+        }
+        let Some(peer) = transport.peers.get_mut(&node) else { return };
+        if peer.paths.handle_pong(token, remote, now).is_some_and(|pong| pong.promoted) {
+            self.path_moved(node, remote, transport, now);
+        }
+    }
+
+    /// Handles any other message about sessions or paths.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the Node lists all messages")]
+    pub(crate) fn handle_message(
+        &mut self,
+        node: NodeId,
+        message: Message,
+        remote: Remote,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
+        let transport = &mut *context.transport;
+        match message {
+            Message::Rest { is_agreed } => {
+                if connections::handle_rest(node, is_agreed, transport, now) {
+                    circuit::close_all_to(&node, transport, now);
+                    self.disconnect(node, transport, now);
+                }
+            }
+            Message::CircuitOpen { label, route, origin, passed } => {
+                let request = CircuitRequest { label, route, origin, passed };
+                let is_open = self.connections.is_open_network();
+                self.circuits.handle_open(node, &request, is_open, &mut self.relay, context, now);
+            }
+            Message::CircuitOpened { label, forward } => {
+                self.circuits.handle_opened(node, label, forward, self.prober.reachability(), transport, now);
+            }
+            Message::CircuitClosed { label, reason } => {
+                circuit::handle_closed(node, label, reason, &mut self.link_states, transport, now);
+            }
+            Message::Observed { label, addresses } => {
+                self.circuits.handle_observed(node, label, addresses, transport)
+            }
+            Message::PunchRequest { nonce, is_answer, level, profile, candidates, public, last_port } => {
+                let side = Side { profile, candidates, public, predicted: last_port };
+                let request = PunchRequest { nonce, is_answer, level, side };
+                self.puncher.handle_request(node, request, &mut self.prober, context, now);
+            }
+            Message::DialBack { token, port, is_same_port } => {
+                self.prober.handle_dial_back(node, token, port, is_same_port, remote, context);
+            }
+            Message::OtherPort { port } => self.prober.handle_other_port(node, port, remote),
+            Message::Measure { token, .. } => {
+                transport.send(&node, &Message::Measured { token }, Some(remote))
+            }
+            Message::Measured { token } => path_mtu::handle_measured(node, token, transport, now),
+            Message::EncapsulationKey { key } => secrecy::handle_encapsulation_key(node, &key, context),
+            Message::Ciphertext { secret, ciphertext } => {
+                secrecy::handle_ciphertext(node, secret, &ciphertext, transport, now);
+            }
+
+            _ => transport.count_drop(DropReason::Control),
+        }
+    }
+
+    /// The next deadline and its reason.
+    pub(crate) fn deadline(
+        &mut self,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) -> Option<(Instant, WaitReason)> {
+        self.report_added_peers(now);
+        let deadlines = [
+            due(self.responder.limiter().deadline(), WaitReason::Handshake),
+            due(self.discovered.deadline(), WaitReason::Discovery),
+            due(self.discovery.deadline(self.prober.reachability(), context, now), WaitReason::Discovery),
+            due(self.prober.deadline(), WaitReason::Reach),
+            due(self.keepalive.deadline(self.prober.reachability()), WaitReason::Reach),
+            due(self.streams.deadline(context), WaitReason::Stream),
+            due(self.circuits.deadline(), WaitReason::Circuit),
+            due(self.relay.deadline(context.transport), WaitReason::Circuit),
+            due(self.pings.deadline(), WaitReason::Ping),
+            due(self.connections.deadline(), WaitReason::ConnectionManager),
+            steps::next_of_peers(&self.sessions, self.link_states.topology(), context.transport, now),
+            due(self.puncher.deadline(), WaitReason::Punch),
+            due(self.mtu.deadline(), WaitReason::Mtu),
+            due(Some(self.link_states.deadline()), WaitReason::LinkState),
+        ];
+        deadlines.into_iter().flatten().min_by_key(|(at, _)| *at)
+    }
+
+    fn report_added_peers(&mut self, now: Instant) {
+        if self.roster.take_added() {
+            self.connections.handle_change(now);
+        }
+    }
+
+    /// Does the next step of the work that is due. Returns whether there is another one: carry out the outputs, then call
+    /// this again.
+    pub(crate) fn handle_timeout(&mut self, context: &mut Context<'_>, now: Instant) -> bool {
+        self.report_added_peers(now);
+        let Some(step) = self.steps.take_next() else { return false };
+        let reachability = self.prober.reachability();
+        let topology = self.link_states.topology();
+        match step {
+            Step::Limiter => self.responder.handle_timeout(context, now),
+            Step::Discovery => {
+                for node in self.discovered.take_expired(context.members, now) {
+                    self.forget_peer(&node, context.transport, now);
+                }
+                self.discovered.handle_timeout(&mut context.transport.peers, now);
+                self.discovery.handle_timeout(&self.discovered, self.prober.reachability(), context, now);
+            }
+            Step::Reachability => {
+                self.prober.handle_timeout(topology, context, now);
+                self.route_changes(context, now);
+            }
+            Step::Keepalive => {
+                if let Some(interval) = self.keepalive.handle_timeout(reachability, topology, context, now) {
+                    self.roster.set_idle_interval(interval, &mut context.transport.peers);
+                }
+            }
+            Step::Streams => self.run_streams(context, now),
+            Step::Circuits => {
+                self.circuits.handle_timeout(&mut self.link_states, context.transport, now);
+                self.relay.handle_timeout(context.transport, now);
+            }
+            Step::Pings => self.pings.handle_timeout(context, now),
+            Step::Connections => {
+                self.connections.handle_timeout(&self.vwires, reachability, topology, context, now)
+            }
+            Step::Peers => {
+                let due = context.transport.peers.take_due(LOOK_EARLY, now);
+                self.steps.do_next(due.into_iter().map(Step::Sessions));
+            }
+            Step::Sessions(node) => {
+                self.sessions.handle_timeout(node, context.transport, now);
+                self.staging.handle_timeout(node, context.transport, now);
+                secrecy::exchange_if_due(node, self.sessions.rekey_after(), context, now);
+                self.steps.do_next([Step::Paths(node), Step::Connect(node)]);
+            }
+            Step::Paths(node) => self.run_paths(node, context, now),
+            Step::Connect(node) => {
+                path_mtu::probe_if_due(node, context.transport, now);
+                self.initiator.handle_timeout(node, &mut self.sessions, &mut self.link_states, context, now);
+                self.ensure_circuit(node, context, now);
+                self.puncher.advance(node, &mut self.prober, self.link_states.topology(), context, now);
+            }
+            Step::PunchSockets => self.puncher.handle_timeout(context.transport, now),
+            Step::InterfaceMtu => self.mtu.handle_timeout(context.transport, now),
+            Step::LinkState => {
+                let is_hop = self.relay.is_enabled();
+                self.link_states.handle_timeout(is_hop, &self.connections, reachability, context, now);
+            }
+        }
+        !self.steps.is_done()
+    }
+
+    fn run_streams(&mut self, context: &mut Context<'_>, now: Instant) {
+        for number in self.streams.take_unused(&context.transport.peers, now) {
+            context.transport.emit(Output::CloseStream(number));
+            self.handle_stream_closed(number, context.transport, now);
+        }
+        let advertised = |node: &NodeId| self.link_states.topology().state(node)?.stream_port;
+        let port_of = |node: &NodeId| advertised(node).or_else(|| self.discovered.stream_port(node));
+        self.streams.handle_timeout(port_of, context, now);
+    }
+
+    /// Carries out the next action for the paths to a peer.
+    fn run_paths(&mut self, node: NodeId, context: &mut Context<'_>, now: Instant) {
+        let Some(peer) = context.transport.peers.get_mut(&node) else { return };
+        match peer.paths.poll_output(peer.shared.traffic(), now) {
+            nat::Output::Probe(token, remote) => {
+                context.transport.send(&node, &context.directory.ping_to(&node, token), Some(remote));
+            }
+            nat::Output::Promoted(remote) => self.path_moved(node, remote, context.transport, now),
+            nat::Output::Suspect => {
+                search::probe_first_hop(node, context.transport, now);
+                self.ensure_circuit(node, context, now);
+                context.transport.push(PeeringOutput::Suspect(node));
+            }
+            nat::Output::Lost => {
+                peer.start_handshake(now);
+                context.transport.push(PeeringOutput::TablesChanged);
+                self.link_changed(node, context.transport, now);
+                context.transport.push(PeeringOutput::Lost(node));
+            }
+            nat::Output::Wait(..) => return,
+        }
+        self.steps.do_next([Step::Paths(node)]);
+    }
+
+    fn ensure_circuit(&mut self, node: NodeId, context: &mut Context<'_>, now: Instant) {
+        if let Some(route) = search::route_if_due(node, &mut self.link_states, context.transport, now) {
+            self.circuits.open(node, route, context, now);
+        }
+    }
+}

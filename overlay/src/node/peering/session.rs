@@ -1,0 +1,185 @@
+//! Sessions with peers: when they are installed, used, replaced and closed.
+
+use super::indices::Indices;
+use super::reachability::is_for_tests;
+use super::transport::Transport;
+use super::{Context, PeeringOutput, secrecy};
+use crate::drops::DropReason;
+use crate::limits::GREETED_LIFE;
+use crate::node::WaitReason;
+use crate::peer::{ConnectState, Held, Peer, Terms};
+use crate::random::Random;
+use crate::sent::Handshakes;
+use crate::session::{Role, Session};
+use nat::Remote;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+use wire::{NodeId, Revision};
+
+/// The receiver indices of all sessions, and the age at which sessions are replaced.
+pub(crate) struct SessionTable {
+    indices: Indices,
+    rekey_after: Duration,
+    counts: Handshakes,
+}
+
+/// The result of an authenticated datagram.
+pub(super) enum SessionUse {
+    /// The peer has used a session for the first time, so we can encrypt with it.
+    First(NodeId),
+    /// The session was in use already.
+    Again(NodeId),
+}
+
+impl SessionTable {
+    pub(super) fn new(rekey_after: Duration) -> Self {
+        Self { indices: Indices::default(), rekey_after, counts: Handshakes::default() }
+    }
+
+    pub(super) fn rekey_after(&self) -> Duration {
+        self.rekey_after
+    }
+
+    pub(crate) fn set_rekey_after(&mut self, rekey_after: Duration) {
+        self.rekey_after = rekey_after;
+    }
+
+    /// Number of handshakes that led to a session.
+    pub(crate) fn handshake_counts(&self) -> Handshakes {
+        self.counts
+    }
+
+    pub(super) fn indices(&self) -> &Indices {
+        &self.indices
+    }
+
+    /// Reserves an index for a handshake with a peer; `None` if the table is full.
+    pub(super) fn reserve(&mut self, node: NodeId, random: &mut Random) -> Option<u32> {
+        self.indices.reserve(node, random)
+    }
+
+    /// Frees the index of a handshake that has not led to a session.
+    pub(super) fn free(&mut self, index: u32) {
+        self.indices.free(index);
+    }
+
+    /// Installs a session and frees the indices of the sessions that it displaces.
+    pub(super) fn install(
+        &mut self,
+        node: NodeId,
+        session: Arc<Session>,
+        revision: Revision,
+        is_post_quantum: bool,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
+        let leads = revision >= Revision::THIRD && context.own < node;
+        let terms = Terms { revision, is_post_quantum, leads };
+        self.indices.install(session.clone());
+        let Some(peer) = context.transport.peers.get_mut(&node) else { return };
+        let held = Held::new(session.clone(), terms, peer.shared.traffic(), now);
+        let gone = match session.role {
+            Role::Initiator => {
+                self.counts.initiated += 1;
+                peer.sessions.install_current(held)
+            }
+            Role::Responder => {
+                self.counts.answered += 1;
+                peer.sessions.install_next(held)
+            }
+        };
+        gone.iter().for_each(|held| self.indices.free(held.session.local_index));
+        context.transport.push(PeeringOutput::TablesChanged);
+    }
+
+    /// Handles an authenticated datagram of a session. `None` if it is dropped.
+    pub(super) fn handle_datagram(
+        &mut self,
+        index: u32,
+        remote: Remote,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) -> Option<SessionUse> {
+        let session = self.indices.session(index).cloned();
+        let node = session.as_ref().and_then(|session| context.transport.peers.at(session.peer));
+        let (Some(session), Some(node)) = (session, node) else {
+            context.transport.count_drop(DropReason::NoSession);
+            return None;
+        };
+        if !context.transport.circuits.is_end_of(&node, remote) {
+            // Another member has made this circuit, so it does not lead to this peer.
+            context.transport.count_drop(DropReason::NoCircuit);
+            return None;
+        }
+        session.confirm();
+        let peer = context.transport.peers.get_mut(&node)?;
+        peer.shared.roaming_reported.store(false, Relaxed);
+        if peer.sessions.confirm(index, context.own < node) {
+            peer.attempts.drain(..).for_each(|attempt| self.indices.free(attempt.local_index));
+            return Some(SessionUse::First(node));
+        }
+        if !is_for_tests(remote) {
+            peer.paths.handle_datagram(remote, now);
+        }
+        Some(SessionUse::Again(node))
+    }
+
+    /// Ends the expired sessions with a peer, and starts a rekey if it is due.
+    pub(super) fn handle_timeout(&mut self, node: NodeId, transport: &mut Transport, now: Instant) {
+        let Some(peer) = transport.peers.get_mut(&node) else { return };
+        peer.sessions.note_traffic(peer.shared.traffic(), now);
+        let expired = peer.sessions.take_ended(now);
+        let is_due = peer.sessions.rekey(self.rekey_after).is_none_or(|at| now >= at);
+        if is_due && peer.is_wanted(now) {
+            peer.start_handshake(now);
+        }
+
+        if !expired.is_empty() {
+            transport.push(PeeringOutput::TablesChanged);
+        }
+        for held in expired {
+            self.indices.free(held.session.local_index);
+        }
+    }
+
+    /// Ends all sessions with a peer.
+    pub(super) fn close_all(&mut self, peer: &mut Peer) {
+        peer.sessions.take_all().iter().for_each(|held| self.indices.free(held.session.local_index));
+    }
+
+    /// Frees all indices of a removed peer.
+    pub(super) fn forget(&mut self, peer: &mut Peer) {
+        self.close_all(peer);
+        peer.attempts.iter().for_each(|attempt| self.indices.free(attempt.local_index));
+    }
+
+    /// When to send the next initiation or encapsulation key to a peer.
+    pub(super) fn next_handshake(&self, peer: &Peer, now: Instant) -> Option<(Instant, WaitReason)> {
+        match peer.connect_state {
+            ConnectState::Handshaking { next, .. } => Some((next, WaitReason::Handshake)),
+            ConnectState::Established if peer.is_wanted(now) => {
+                let exchange = secrecy::next_exchange(peer, self.rekey_after, now);
+                let next = peer.sessions.rekey(self.rekey_after).into_iter().chain(exchange).min();
+                next.map(|at| (at, WaitReason::Session))
+            }
+            ConnectState::Established | ConnectState::Idle => None,
+        }
+    }
+}
+
+/// Notes that we can encrypt with a new session. The address of the handshake becomes a path. Returns that path, unless
+/// the session replaces another one on it, and whether the peer was not connected before.
+pub(super) fn establish(peer: &mut Peer, remote: Remote, now: Instant) -> (Option<Remote>, bool) {
+    let was_connected = peer.is_connected() && peer.last_handshake.is_some();
+    let is_rekey = was_connected && peer.paths.primary() == Some(remote);
+    peer.connect_state = ConnectState::Established;
+    peer.secrecy.renew();
+    // One of the two ends has asked for the session, so keep it for a while.
+    peer.keep_reason.note(GREETED_LIFE, now);
+    peer.last_handshake = Some(now);
+    peer.last_initiation = None;
+    peer.refusal = None;
+    peer.paths.handle_handshake(remote, now);
+    ((!is_rekey).then_some(remote), !was_connected)
+}
