@@ -20,6 +20,9 @@ use platform::clock;
 
 /// Number of characters of a version's id that people see.
 const SHORT_ID_LENGTH: usize = 10;
+/// The error of `edit` on other machines, before the user spends time in the editor.
+const NOT_ADMIN: &str =
+    "only an admin may do this: run the command on a machine whose `hopmesh status` shows the role admin";
 
 /// Show, test and change the rules for which machines may reach what
 #[derive(Debug, Args)]
@@ -146,7 +149,7 @@ fn edit(document: &str, yes: bool, context: &mut Context<'_>) -> Result<(), Fail
         .ask(ANSWER_TIMEOUT, async |client| client.diagnosis().status(request).await)?
         .node;
     if own.is_some_and(|own| !own.roles.iter().any(|role| role == "admin")) {
-        return Err(Failure::Failed(overlay::CommandError::NotAdmin.to_string()));
+        return Err(Failure::Failed(NOT_ADMIN.to_owned()));
     }
     let base = get(String::new(), context)?.documents.remove(document).unwrap_or_default();
     let draft = Draft::create(document, &base)?;

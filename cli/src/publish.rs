@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use overlay::{HealthCheck, Target};
+use wire::service::{HealthCheck, Target};
 
 use super::client::{ANSWER_TIMEOUT, Daemon};
 use super::context::Context;

@@ -13,7 +13,6 @@ mod forwarding;
 mod guest;
 mod halves;
 mod handshake_limiter;
-mod health_check;
 mod identity;
 mod joiner;
 pub mod limits;
@@ -34,13 +33,11 @@ mod service;
 pub mod session;
 pub mod state;
 mod tables;
-mod target;
 mod wires;
 
 pub use app_record::{AppRecord, AppRecords, OwnAppRecord};
 pub use drops::{DropReason, Drops};
 pub use guest::{Guest, GuestRequest, GuestView, HostedGuest, HostedGuests};
-pub use health_check::{HealthCheck, HealthCheckError, HttpPath};
 pub use identity::Identity;
 pub use joiner::{JoinError, JoinOutput, Joiner, RendezvousParams};
 pub use members::{found, found_open};
@@ -52,7 +49,7 @@ pub use node::{
     MeshNode, MeshView, NameStatus, Netcheck, Node, Observed, Output, Params, PathView, PeerView, PolicyView,
     PortMappingView, PublishError, Reach, RegoRequest, RouteRefusal, RouteState, RouteView, RouterView,
     Selected, Side, Situation, View, WaitReason, WhoIs, Why, WhyAttempt, WorkloadHead, add_service, advise,
-    nat_words, reason, rough_time,
+    nat_words, reason,
 };
 pub use peer::PeerState;
 pub use registry::claim::OwnershipBasis;
@@ -65,6 +62,8 @@ pub use secrets::Secrets;
 pub use sent::{Counter, Handshakes, TrafficStats};
 pub use service::PublishedService;
 pub use tables::{ByFamily, PeerRow, PeerShared, Port, Routes, Tables};
-pub use target::{Host, Target, TargetError, machine_address};
 pub use wire::service::Sharing;
+pub use wire::service::{
+    HealthCheck, HealthCheckError, Host, HttpPath, Target, TargetError, machine_address,
+};
 pub use wires::{WireEnd, WirePath};

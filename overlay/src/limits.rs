@@ -5,6 +5,7 @@ mod open;
 
 pub use clock::*;
 pub use open::*;
+pub use wire::record::LINKS_ADVERTISED_MAX;
 
 use std::time::Duration;
 use wire::address::BlockSize;
@@ -444,10 +445,6 @@ pub const LINK_STATE_REST: Duration = Duration::from_secs(8);
 /// of the advertised ones still exist.
 /// The pause is multiplied by the number of peers divided by [`FULL_MESH_MAX`].
 pub const LINK_DETAILS_PAUSE: Duration = Duration::from_secs(1800);
-/// Links that a node advertises, although a record has room for [`wire::record::LINKS_MAX`]: enough that some of them
-/// last. Links to anchors come first, then links that are already advertised, so that the record rarely changes in a
-/// network where every node has hundreds of links.
-pub const LINKS_ADVERTISED_MAX: usize = 16;
 /// Nodes in the view of the mesh: more cannot be displayed usefully, and the reply stays below a megabyte.
 pub const MESH_SHOWN_MAX: usize = 256;
 /// Interval at which round-trip times are checked for changes.
@@ -543,5 +540,3 @@ pub const JOINER_PUT_AGAIN: Duration = Duration::from_secs(20);
 pub const RENDEZVOUS_RECORDS_MAX: usize = 3;
 /// A joiner that has published a rendezvous record gives up after this long.
 pub const RENDEZVOUS_PATIENCE: Duration = Duration::from_secs(120);
-/// Longest path of a health check, in bytes: longer than any in practice, and the request still fits into one small segment.
-pub const HEALTH_PATH_LENGTH_MAX: usize = 255;

@@ -84,7 +84,6 @@ pub use output::{Event, Output, WaitReason};
 pub use peering::{AddressRecordSource, Carriers, DhtEvent, DhtRequest, DhtState, DialStreams, HopParams};
 pub(crate) use peering::{CircuitSearch, KeepReason, Punching};
 pub use policy_reports::MachinePolicy;
-pub use problem::rough_time;
 pub use reservations::WorkloadHead;
 pub use view::{HeldView, PeerView, View};
 pub use whois::WhoIs;

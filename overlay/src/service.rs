@@ -1,7 +1,6 @@
 //! Services that a node publishes, as the user or the configuration defines them.
 
-use crate::health_check::HealthCheck;
-use crate::target::Target;
+use crate::{HealthCheck, Target};
 use minicbor::{Decode, Encode};
 use std::collections::BTreeMap;
 use wire::Name;

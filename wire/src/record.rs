@@ -18,7 +18,9 @@ pub use app::{
     APP_LEASE_TTL_S_MAX, APP_RECORD_LENGTH_MAX, APP_RECORD_MEMORY_S, AppRecordName, AppRecordNameError,
     key_of_app_record,
 };
-pub use content::{CANDIDATES_MAX, Content, LINKS_MAX, Link, LinkState, revocation_of_admin_message};
+pub use content::{
+    CANDIDATES_MAX, Content, LINKS_ADVERTISED_MAX, LINKS_MAX, Link, LinkState, revocation_of_admin_message,
+};
 pub use epoch::{EPOCH_NODES_MAX, Epoch};
 pub use guest::{GRANT_DELAY_S, GUESTS_MAX, key_of_guest};
 pub use kind::{

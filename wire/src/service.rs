@@ -1,4 +1,11 @@
-//! Properties of services: versions, transport protocols, and permissions to publish under a name.
+//! Properties of services: versions, transport protocols, permissions to publish under a name, health checks and
+//! proxy targets.
+
+mod health_check;
+mod target;
+
+pub use health_check::{HealthCheck, HealthCheckError, HttpPath};
+pub use target::{Host, Target, TargetError, machine_address};
 
 use crate::NodeId;
 use minicbor::{Decode, Encode};

@@ -3,8 +3,8 @@
 use std::fs;
 use std::time::UNIX_EPOCH;
 
-use overlay::rough_time;
 use wire::credential::CLOCK_SKEW_S;
+use wire::rough_time;
 
 use super::{Inputs, Outcome};
 use platform::{clock, inspect};

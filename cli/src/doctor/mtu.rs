@@ -1,6 +1,6 @@
 //! Checks the MTU of our interface and of the underlay.
 
-use overlay::MTU_MIN;
+use config::MTU_MIN;
 use wire::datagram::OVERHEAD;
 
 use super::{Inputs, Outcome};

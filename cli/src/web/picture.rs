@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use api::{ListServicesReply, MeshNode, MeshReply, Named, PathKind, Peer, PeerState, StatusReply, WhyReply};
-use overlay::HOPS_MAX;
-use overlay::limits::LINKS_ADVERTISED_MAX;
 use serde::Serialize;
+use wire::control::ROUTE_MAX;
+use wire::record::LINKS_ADVERTISED_MAX;
 
 use crate::observe::path;
 
@@ -213,7 +213,7 @@ impl<'a> Links<'a> {
                 if link.id == to.id {
                     return Some(hops);
                 }
-                let hop = self.nodes.get(link.id.as_str()).filter(|hop| hop.is_hop && hops.len() < HOPS_MAX);
+                let hop = self.nodes.get(link.id.as_str()).filter(|hop| hop.is_hop && hops.len() < ROUTE_MAX);
                 if let Some(hop) = hop.filter(|hop| seen.insert(&hop.id)) {
                     let hops = hops.iter().copied().chain([hop.name.as_str()]).collect();
                     next.push_back((hop, hops));

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 use wire::credential::CLOCK_SKEW_S;
 use wire::handshake::HandshakeRefusal;
-use wire::{Name, NodeId, Revision, Revisions};
+use wire::{Name, NodeId, Revision, Revisions, rough_time};
 
 /// Most names that one sentence lists.
 const LISTED_MAX: usize = 3;
@@ -205,16 +205,6 @@ fn is_apart(ahead_s: i64) -> bool {
 /// `2 hours ahead of`.
 fn apart(ahead_s: i64) -> String {
     format!("{} {}", rough_time(ahead_s.unsigned_abs()), if ahead_s > 0 { "ahead of" } else { "behind" })
-}
-
-/// A duration in the largest unit that gives at least two, rounded: `2 hours`, `59 minutes`, `50 years`.
-#[must_use]
-pub fn rough_time(s: u64) -> String {
-    const UNITS: [(u64, &str); 4] =
-        [(365 * 86_400, "years"), (86_400, "days"), (3600, "hours"), (60, "minutes")];
-    let count = |unit_s: u64| (s + unit_s / 60) / unit_s;
-    let found = UNITS.iter().find(|(unit_s, _)| count(*unit_s) >= 2);
-    found.map_or_else(|| format!("{s} seconds"), |(unit_s, unit)| format!("{} {unit}", count(*unit_s)))
 }
 
 /// `name web belongs` and `it`, or the plural.

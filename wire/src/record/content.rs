@@ -148,6 +148,10 @@ pub enum Content {
 
 /// Maximum number of links in a link state.
 pub const LINKS_MAX: usize = 64;
+/// Links that a node advertises, although a record has room for [`LINKS_MAX`]: enough that some of them
+/// last. Links to anchors come first, then links that are already advertised, so that the record rarely changes in a
+/// network where every node has hundreds of links.
+pub const LINKS_ADVERTISED_MAX: usize = 16;
 
 /// A node that the owner reaches without a hop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]

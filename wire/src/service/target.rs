@@ -123,7 +123,7 @@ impl fmt::Display for Target {
     }
 }
 
-wire::cbor_as_text!(Target, ToString::to_string, "not a target");
+crate::cbor_as_text!(Target, ToString::to_string, "not a target");
 
 #[cfg(test)]
 mod tests {
@@ -141,8 +141,8 @@ mod tests {
         ] {
             let target: Target = text.parse().unwrap();
             assert_eq!(target.to_string(), again);
-            let bytes = wire::cbor::encode(&target);
-            assert_eq!(wire::cbor::decode::<Target>(&bytes), Ok(target));
+            let bytes = crate::cbor::encode(&target);
+            assert_eq!(crate::cbor::decode::<Target>(&bytes), Ok(target));
         }
     }
 

@@ -1,10 +1,11 @@
 //! Health checks of published services. The Node only stores them; the daemon runs them.
 
-use crate::limits::HEALTH_PATH_LENGTH_MAX;
-use crate::target::Target;
+use super::{Protocol, Target};
 use std::fmt;
 use std::str::FromStr;
-use wire::service::Protocol;
+
+/// Longest path of a health check, in bytes: longer than any in practice, and the request still fits into one small segment.
+const HEALTH_PATH_LENGTH_MAX: usize = 255;
 
 /// A health check. Its text form is `none`, `tcp`, or `http:` and a path.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -92,7 +93,7 @@ impl fmt::Display for HealthCheck {
     }
 }
 
-wire::cbor_as_text!(HealthCheck, ToString::to_string, "not a health check");
+crate::cbor_as_text!(HealthCheck, ToString::to_string, "not a health check");
 
 #[cfg(test)]
 mod tests {
@@ -103,8 +104,8 @@ mod tests {
         for text in ["none", "tcp", "http:/", "http:/healthz?deep=1", &format!("http:/{}", "a".repeat(254))] {
             let check: HealthCheck = text.parse().unwrap();
             assert_eq!(check.to_string(), text);
-            let bytes = wire::cbor::encode(&check);
-            assert_eq!(wire::cbor::decode::<HealthCheck>(&bytes), Ok(check));
+            let bytes = crate::cbor::encode(&check);
+            assert_eq!(crate::cbor::decode::<HealthCheck>(&bytes), Ok(check));
         }
     }
 
