@@ -2,9 +2,7 @@
 //!
 //! The report is plain text, not an archive, so that users can read it before they send it.
 
-use std::fs::OpenOptions;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -17,10 +15,8 @@ use super::text::clean;
 use crate::doctor::command::{inputs, lines};
 use crate::doctor::{self, Inputs, Reached};
 use crate::redact::Redactor;
-use platform::subprocess;
+use platform::private;
 
-/// Number of lines to include from the journal.
-const JOURNAL_LINES: &str = "500";
 /// Maximum size of an included configuration, in bytes. Ours are far smaller.
 const CONFIG_SIZE_MAX: usize = 1 << 20;
 /// Maximum length of a section, in characters. The end is kept, because it is the most relevant part.
@@ -51,16 +47,15 @@ impl BugReport {
         let around = inputs(context, settings)?;
         let text = report(sections(&around, &configuration), &redactor(&around));
         // Create the file last, so that an interrupted command leaves nothing behind.
-        let mut file =
-            OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path).map_err(|error| {
-                let is_there = error.kind() == io::ErrorKind::AlreadyExists;
-                let advice = if is_there {
-                    "it already exists: choose another file with --output".to_owned()
-                } else {
-                    error.to_string()
-                };
-                Failure::Failed(format!("cannot write {}: {advice}", path.display()))
-            })?;
+        let mut file = private::create_file(&path).map_err(|error| {
+            let is_there = error.kind() == io::ErrorKind::AlreadyExists;
+            let advice = if is_there {
+                "it already exists: choose another file with --output".to_owned()
+            } else {
+                error.to_string()
+            };
+            Failure::Failed(format!("cannot write {}: {advice}", path.display()))
+        })?;
         file.write_all(text.as_bytes())
             .and_then(|()| file.sync_all())
             .map_err(|error| Failure::Failed(format!("cannot write {}: {error}", path.display())))?;
@@ -118,41 +113,8 @@ fn sections(around: &Inputs, configuration: &Result<Configuration, String>) -> V
             sections.push(("status and peers", format!("the daemon does not answer: {why}")))
         }
     }
-    let unit = platform::systemd::unit(&around.network);
-    sections.extend([
-        ("configuration", written(configuration)),
-        ("system", system()),
-        (
-            "unit",
-            output_of(
-                "systemctl",
-                &["show", "--property=ActiveState,SubState,Result,NRestarts,ExecStart", &unit],
-            ),
-        ),
-        ("addresses", output_of("ip", &["address"])),
-        (
-            "routes",
-            output_of("ip", &["route", "show", "table", "all"])
-                + &output_of("ip", &["-6", "route", "show", "table", "all"]),
-        ),
-        ("rules", output_of("ip", &["rule"]) + &output_of("ip", &["-6", "rule"])),
-        ("firewall", output_of("nft", &["list", "ruleset"])),
-        (
-            "journal",
-            output_of(
-                "journalctl",
-                &[
-                    "--unit",
-                    &unit,
-                    "--lines",
-                    JOURNAL_LINES,
-                    "--no-pager",
-                    "--output=short-iso",
-                    "--no-hostname",
-                ],
-            ),
-        ),
-    ]);
+    sections.push(("configuration", written(configuration)));
+    sections.extend(platform::doctor::describe_system(&around.network));
     sections
 }
 
@@ -168,17 +130,6 @@ fn written(configuration: &Result<Configuration, String>) -> String {
         // The host names to mask come from the parsed configuration, so this text could not be masked.
         Err(_) => "left out, because it is invalid or not readable".to_owned(),
     }
-}
-
-fn system() -> String {
-    let os = std::fs::read_to_string("/etc/os-release").unwrap_or_default();
-    let name = os.lines().find(|line| line.starts_with("PRETTY_NAME=")).unwrap_or("no /etc/os-release");
-    format!("{}{name}", output_of("uname", &["--kernel-name", "--kernel-release", "--machine"]))
-}
-
-/// The output of a program, or its error.
-fn output_of(program: &str, arguments: &[&str]) -> String {
-    subprocess::run(program, arguments).unwrap_or_else(|why| format!("{why}\n"))
 }
 
 #[cfg(test)]

@@ -10,7 +10,6 @@ use tonic::{Code, Response, Status, Streaming};
 
 use super::context::Context;
 use super::failure::Failure;
-use hopmesh::control::not_permitted;
 
 /// Timeout for a response. The daemon responds immediately to all requests except pings and `down`, which waits until
 /// the changes to the host are undone.
@@ -19,6 +18,11 @@ pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for each of several repeated requests. It is shorter, so that a live view soon shows that its data is
 /// outdated.
 const REPEATED_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The error message for a user who is neither root nor a member of the operators' group.
+pub(super) fn not_permitted(network: &str) -> String {
+    format!("this user may not control network {network}: run as root or join the group hopmesh")
+}
 
 /// A connection to the daemon.
 pub(super) struct Daemon {

@@ -6,9 +6,9 @@ use serde_json::json;
 use super::client::{ANSWER_TIMEOUT, Daemon};
 use super::context::Context;
 use super::failure::Failure;
+use super::hopmeshd;
 use super::text::Table;
 use super::value;
-use hopmesh::driver;
 
 /// Stands for no exit. A node with this name can be selected by its address or ID.
 const NONE: &str = "none";
@@ -112,9 +112,9 @@ fn use_none(context: &mut Context<'_>) -> Result<(), Failure> {
             let request = api::SelectExitRequest::default();
             daemon.ask(ANSWER_TIMEOUT, async |client| client.exits().select(request).await)?;
         }
-        None => {
-            driver::open_exit(&context.paths.state_dir)?;
-        }
+        None if context.paths.state_dir.exists() => hopmeshd::run(context, &["open-exit"])?,
+        // Without state, no exit was selected.
+        None => {}
     }
     if context.json() {
         return context.print_json(&json!({ "node": null }));

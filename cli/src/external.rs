@@ -3,16 +3,13 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::os::unix::fs::PermissionsExt;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+
+use platform::program::{LIBEXEC, is_executable, replace_process};
 
 use super::Global;
 use super::failure::Failure;
 
-/// Packages install programs here that should not be on the PATH.
-const LIBEXEC: &str = "/usr/libexec/hopmesh";
 /// The prefix of these programs' names.
 const PREFIX: &str = "hopmesh-";
 
@@ -28,31 +25,28 @@ pub(super) fn folders() -> Vec<PathBuf> {
 pub(super) fn find(name: &str, folders: &[PathBuf]) -> Option<PathBuf> {
     // A name with a slash could refer to a file outside these directories.
     let file = (!name.contains('/')).then(|| format!("{PREFIX}{name}"))?;
-    folders.iter().map(|folder| folder.join(&file)).find(|path| is_program(path))
+    folders.iter().map(|folder| folder.join(&file)).find(|path| is_executable(path))
 }
 
 /// The names of all commands that installed programs provide.
 pub(super) fn installed(folders: &[PathBuf]) -> BTreeSet<String> {
     let entries = folders.iter().filter_map(|folder| folder.read_dir().ok()).flatten().flatten();
     let name = |path: PathBuf| path.file_name()?.to_str()?.strip_prefix(PREFIX).map(str::to_owned);
-    entries.map(|entry| entry.path()).filter(|path| is_program(path)).filter_map(name).collect()
+    entries.map(|entry| entry.path()).filter(|path| is_executable(path)).filter_map(name).collect()
 }
 
 /// Replaces this process with `program`. Passes the global options first, then the program's own arguments unchanged.
 /// Returns only if the program cannot be run.
 pub(super) fn run(program: &Path, global: &Global, arguments: &[OsString]) -> Failure {
-    let error = Command::new(program).args(global.arguments()).args(arguments).exec();
+    let error = replace_process(program, &[&global.arguments(), arguments].concat());
     Failure::Failed(format!("{} cannot be run: {error}", program.display()))
-}
-
-fn is_program(path: &Path) -> bool {
-    path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::fs::{self, Permissions};
+    use std::os::unix::fs::PermissionsExt;
 
     #[test]
     fn programs_of_the_right_name_are_commands() {

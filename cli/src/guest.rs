@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use boringtun::x25519::{PublicKey, StaticSecret};
 use clap::{Args, Subcommand};
+use sdk::qr;
 use serde_json::json;
 use zeroize::Zeroizing;
 
@@ -14,7 +15,7 @@ use super::client::{ANSWER_TIMEOUT, Daemon};
 use super::context::Context;
 use super::failure::Failure;
 use super::text::{self, Table};
-use super::{qr, value};
+use super::value;
 pub(super) use configuration::Configuration;
 use platform::entropy;
 

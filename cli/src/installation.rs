@@ -1,4 +1,4 @@
-//! `service install` and `service uninstall`: run nodes as systemd services if no package has installed the binary.
+//! `service install` and `service uninstall`: run nodes as systemd services if no package has installed Hopmesh.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -8,9 +8,10 @@ use serde_json::json;
 
 use super::context::Context;
 use super::failure::Failure;
+use super::hopmeshd;
 use platform::systemd::{self, InstallError};
 
-/// Install or remove the systemd service for this binary; packages already include it
+/// Install or remove the systemd service for this binary and the hopmeshd beside it; packages already include it
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hopmesh service install\n  hopmesh service uninstall\n\n\
     This does not start a node: run `hopmesh up` or `hopmesh join`. Keys and state in /var/lib/hopmesh are never removed.")]
@@ -38,7 +39,7 @@ impl Service {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let (word, paths) = match &self.action {
             Action::Install(place) => ("installed", install(&place.root)?),
-            Action::Uninstall(place) => ("removed", systemd::uninstall(&place.root)?),
+            Action::Uninstall(place) => ("removed", systemd::uninstall(&place.root).map_err(failure)?),
         };
         if context.json() {
             return context.print_json(&json!({ word: paths }));
@@ -49,15 +50,14 @@ impl Service {
 
 fn install(root: &Path) -> Result<Vec<PathBuf>, Failure> {
     let binary = env::current_exe()?;
-    // In an image, the image's builder is responsible for the permissions of the binary.
+    // In an image, the image's builder is responsible for the binaries and their permissions.
     if root == Path::new("/") {
-        systemd::check_binary(&binary)?;
+        let daemon = hopmeshd::find().map_err(Failure::Failed)?;
+        systemd::check_binary(&binary).and_then(|()| systemd::check_binary(&daemon)).map_err(failure)?;
     }
-    Ok(systemd::install(root, &binary)?)
+    systemd::install(root, &binary).map_err(failure)
 }
 
-impl From<InstallError> for Failure {
-    fn from(error: InstallError) -> Self {
-        Self::Failed(error.to_string())
-    }
+fn failure(error: InstallError) -> Failure {
+    Failure::Failed(error.to_string())
 }

@@ -1,29 +1,24 @@
-//! The command line: parses arguments, calls or runs the daemon, and prints text or JSON.
+//! The command `hopmesh`: parses arguments, calls the daemon's API, and prints text or JSON.
 //!
 //! There is one file per group of commands, with the arguments first and the output below. [`run`] parses the
-//! arguments. Most commands call the daemon through `client`; `lifecycle` runs it. All output passes through `Context`,
-//! which removes control characters. The exit status is 0 for success, 1 for a failure and 2 for invalid usage.
+//! arguments. Most commands call the daemon through `client`. This program never runs a node or reads its state: it
+//! leaves that to `hopmeshd`. The crate [`cmdline`] has the options, the output and the errors of both programs.
 
 mod access;
 mod bug_report;
 mod client;
-mod close_exit;
 mod completions;
-mod configuration;
-mod context;
-mod dht_node;
 mod diagnosis;
 mod doctor;
 mod exit;
 mod external;
-mod failure;
 mod guest;
 mod handover;
+mod hopmeshd;
 mod identity;
 mod installation;
 mod lifecycle;
 mod live;
-mod log;
 mod membership;
 mod metrics;
 mod network;
@@ -31,16 +26,13 @@ mod observe;
 mod ping;
 mod policy;
 mod publish;
-mod qr;
 mod record;
 mod recovery;
 mod redact;
 mod reload;
-mod restore_host;
 mod rotation;
 mod route;
 mod service;
-mod set_resolver;
 mod shares;
 mod swarm;
 #[cfg(test)]
@@ -52,14 +44,12 @@ mod web;
 
 use std::ffi::OsString;
 use std::io::Write;
-use std::path::PathBuf;
 
 use clap::builder::Resettable;
 use clap::error::ErrorKind;
-use clap::{Args, CommandFactory, Parser, Subcommand};
-
-use context::Context;
-use failure::Failure;
+use clap::{CommandFactory, Parser, Subcommand};
+use cmdline::arguments::Standalone;
+use cmdline::{Context, Failure, Global, configuration, context, failure};
 
 /// A peer-to-peer mesh VPN without a central server.
 #[derive(Debug, Parser)]
@@ -71,23 +61,6 @@ struct Cli {
     global: Global,
     #[command(subcommand)]
     command: Command,
-}
-
-/// Options of every command.
-#[derive(Debug, Clone, Default, Args)]
-struct Global {
-    /// Name of the network (default: home)
-    #[arg(long, global = true, help_heading = "Global options", value_name = "NAME", value_parser = value::label)]
-    network: Option<String>,
-    /// Directory for keys, state and the control socket (default: /var/lib/hopmesh/NAME)
-    #[arg(long, global = true, help_heading = "Global options", value_name = "DIR")]
-    state_dir: Option<PathBuf>,
-    /// Configuration file of the daemon (default: /etc/hopmesh/NAME.toml, if it exists)
-    #[arg(long, global = true, help_heading = "Global options", value_name = "FILE")]
-    config: Option<PathBuf>,
-    /// Print JSON for programs
-    #[arg(long, global = true, help_heading = "Global options")]
-    json: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -129,15 +102,8 @@ enum Command {
     Web(web::Web),
     Metrics(metrics::Metrics),
     Reload(reload::Reload),
-    #[command(hide = true)]
-    RestoreHost(restore_host::RestoreHost),
-    #[command(hide = true)]
-    CloseExit(close_exit::CloseExit),
-    #[command(hide = true)]
-    SetResolver(set_resolver::SetResolver),
-    #[command(hide = true)]
-    EvalRego(policy::EvalRego),
-    DhtNode(dht_node::DhtNode),
+    #[command(flatten)]
+    Standalone(Standalone),
     Service(installation::Service),
     Version(completions::Version),
     Completions(completions::Completions),
@@ -147,20 +113,9 @@ enum Command {
     External(Vec<OsString>),
 }
 
-impl Global {
-    /// These options as arguments for another program.
-    fn arguments(&self) -> Vec<OsString> {
-        let network = self.network.as_ref().map(|name| ["--network".into(), name.into()]);
-        let state_dir = self.state_dir.as_ref().map(|path| ["--state-dir".into(), path.into()]);
-        let config = self.config.as_ref().map(|path| ["--config".into(), path.into()]);
-        let json = self.json.then(|| "--json".into());
-        [network, state_dir, config].into_iter().flatten().flatten().chain(json).collect()
-    }
-}
-
 /// Runs the command in `arguments`, which start with the program's name, and returns the exit status.
 ///
-/// `up` and `join` return when the node stops, or as soon as a systemd service runs it.
+/// Commands of `hopmeshd` and of add-ons replace this process. `up` and `join` do so unless a service runs the node.
 pub fn run(arguments: impl IntoIterator<Item = OsString>, out: &mut dyn Write, err: &mut dyn Write) -> u8 {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     let asked_json = arguments.iter().any(|argument| argument == "--json");
@@ -168,7 +123,9 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, out: &mut dyn Write, e
         Ok(Cli { global, command: Command::External(words) }) => {
             Err(run_external(&global, &words, &arguments))
         }
-        Ok(Cli { global, command }) => dispatch(command, &mut Context::new(global, out), err),
+        Ok(Cli { global, command }) => {
+            dispatch(command, arguments.get(1..).unwrap_or_default(), &mut Context::new(global, out), err)
+        }
         Err(error) if is_help(&error) => Err(help(&arguments, error)),
         Err(error) => Err(Failure::from(error)),
     };
@@ -211,11 +168,17 @@ fn help(arguments: &[OsString], without: clap::Error) -> Failure {
     command.after_help(more).try_get_matches_from(arguments).err().unwrap_or(without).into()
 }
 
-fn dispatch(command: Command, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
+/// Runs a built-in command. `words` are all arguments after the name of the program.
+fn dispatch(
+    command: Command,
+    words: &[OsString],
+    context: &mut Context<'_>,
+    err: &mut dyn Write,
+) -> Result<(), Failure> {
     match command {
-        Command::Up(command) => command.run(context, err),
+        Command::Up(command) => command.run(words, context),
         Command::Invite(command) => command.run(context),
-        Command::Join(command) => command.run(context, err),
+        Command::Join(command) => command.run(words, context),
         Command::Down(command) => command.run(context),
         Command::Leave(command) => command.run(context),
         Command::Status(command) => command.run(context),
@@ -250,11 +213,7 @@ fn dispatch(command: Command, context: &mut Context<'_>, err: &mut dyn Write) ->
         Command::Web(command) => command.run(context),
         Command::Metrics(command) => command.run(context),
         Command::Reload(command) => command.run(context),
-        Command::RestoreHost(command) => command.run(context),
-        Command::CloseExit(command) => command.run(context),
-        Command::SetResolver(command) => command.run(),
-        Command::EvalRego(_) => Ok(hopmesh::rego::serve()?),
-        Command::DhtNode(command) => command.run(context),
+        Command::Standalone(_) => Err(hopmeshd::replace_process(words)),
         Command::Service(command) => command.run(context),
         Command::Version(command) => command.run(context),
         Command::Completions(command) => command.run(context, &mut Cli::command()),

@@ -1,10 +1,9 @@
 //! Live output: repeats the status until the user or a service manager sends a signal.
 
-use std::io;
 use std::time::Duration;
 
 use api::StatusReply;
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use platform::terminal::Interruption;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::client::Daemon;
@@ -25,30 +24,6 @@ pub(super) enum Screen {
     Pipe,
 }
 
-/// Receives SIGINT, SIGTERM and SIGHUP. While it exists, these signals do not end the process.
-pub(super) struct Interruption([Signal; 3]);
-
-impl Interruption {
-    /// Starts receiving signals. Must be called within a tokio runtime.
-    pub(super) fn listen() -> Result<Self, Failure> {
-        let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
-        let [interrupt, terminate, hangup] = kinds.map(signal);
-        let cannot = |error: io::Error| Failure::Failed(format!("cannot listen for signals: {error}"));
-        let signals = (|| Ok([interrupt?, terminate?, hangup?]))();
-        signals.map(Self).map_err(cannot)
-    }
-
-    /// Waits for any of the signals.
-    pub(super) async fn come(&mut self) {
-        let [interrupt, terminate, hangup] = &mut self.0;
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-            _ = hangup.recv() => {}
-        }
-    }
-}
-
 /// Prints the status, and again after each change, until a signal arrives. The daemon may restart in the meantime.
 pub(super) fn watch_status(
     context: &mut Context<'_>,
@@ -57,17 +32,17 @@ pub(super) fn watch_status(
 ) -> Result<(), Failure> {
     let (runtime, mut line) = Daemon::reach(context)?.stay(context);
     runtime.block_on(async {
-        let mut interruption = Interruption::listen()?;
+        let mut interruption = Interruption::listen().map_err(anyhow::Error::from)?;
         let mut ticks = interval(every);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut shown = None;
         loop {
             tokio::select! {
-                () = interruption.come() => return Ok(()),
+                () = interruption.wait() => return Ok(()),
                 _ = ticks.tick() => {}
             }
             let answer = tokio::select! {
-                () = interruption.come() => return Ok(()),
+                () = interruption.wait() => return Ok(()),
                 answer = line.ask(|client| async move { client.diagnosis().status(api::StatusRequest::default()).await }) => answer,
             };
             let block = Block::of(context, answer)?;

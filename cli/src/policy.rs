@@ -97,13 +97,6 @@ enum Action {
     },
 }
 
-/// Evaluate Rego documents for the daemon
-#[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  hopmesh eval-rego\n\nThe daemon starts this command and writes to its standard input."
-)]
-pub(super) struct EvalRego {}
-
 impl Policy {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
         match self.action {

@@ -2,7 +2,6 @@
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Read};
-use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
 
 use api::{Record, RecordChangeKind, WatchRecordsReply};
@@ -121,7 +120,7 @@ impl Records {
 impl Put {
     fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
         let mut daemon = Daemon::reach(context)?;
-        let value = self.value.map_or_else(read_value, |value| Ok(value.into_vec()))?;
+        let value = self.value.map_or_else(read_value, |value| Ok(value.into_encoded_bytes()))?;
         let request = api::PutRecordRequest { name: self.name.clone(), value, ttl_s: self.ttl };
         daemon.ask(ANSWER_TIMEOUT, async |client| client.records().put(request).await)?;
         done(context, &self.name, "is put")

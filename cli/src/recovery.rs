@@ -1,22 +1,16 @@
 //! `recovery create` and `recovery use`: back up the network's root key on paper, and restore it.
 
-use std::io::{self, BufRead, IsTerminal, Read, Write};
-use std::time::Duration;
+use std::io::Write;
 
 use clap::{Args, Subcommand};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use cmdline::input::ask_line;
+use sdk::qr;
 use wire::RecoveryKey;
-use zeroize::Zeroizing;
 
 use super::client::{ANSWER_TIMEOUT, Daemon};
 use super::context::Context;
 use super::failure::Failure;
-use super::{qr, value};
-
-/// Maximum size of the input, in bytes. Recovery keys are shorter, even with spaces.
-const LINE_LENGTH_MAX: u64 = 4096;
-/// Lines that are pasted together arrive within this time.
-const PASTE_PAUSE: Duration = Duration::from_millis(100);
+use super::value;
 
 /// Back up the network's root key on paper, or restore it
 #[derive(Debug, Args)]
@@ -117,32 +111,4 @@ fn recover(context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure
     context.print_line(format!("{} now holds the network's root key and is an admin.", reply.node))?;
     let revoke = context.command_line("revoke NODE");
     context.print_line(format!("If the machine that held it before is lost or stolen, remove it: `{revoke}`"))
-}
-
-/// Reads the next line of standard input; the result is empty at the end of the input. On a terminal, prints the prompt
-/// first and accepts several pasted lines.
-pub(super) fn ask_line(prompt: &str, err: &mut dyn Write) -> Result<Zeroizing<String>, Failure> {
-    let input = io::stdin().lock();
-    let is_terminal = input.is_terminal();
-    if is_terminal {
-        write!(err, "{prompt}: ").and_then(|()| err.flush())?;
-    }
-    let mut input = input.take(LINE_LENGTH_MAX);
-    let mut text = Zeroizing::new(String::new());
-    loop {
-        let read = input.read_line(&mut text);
-        let length = read.map_err(|error| Failure::Failed(format!("cannot read standard input: {error}")))?;
-        // A terminal returns one line at a time, even if several were pasted together.
-        if length == 0 || !is_terminal || !has_more() {
-            return Ok(text);
-        }
-    }
-}
-
-/// Whether more input arrives sooner than a person could type it.
-fn has_more() -> bool {
-    let input = io::stdin();
-    let mut waiting = [PollFd::new(&input, PollFlags::IN)];
-    let pause = Timespec { tv_sec: 0, tv_nsec: PASTE_PAUSE.subsec_nanos().into() };
-    poll(&mut waiting, Some(&pause)).is_ok_and(|ready| ready > 0)
 }

@@ -4,12 +4,12 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use cmdline::input::ask_line;
 use serde_json::json;
 
 use super::client::{ANSWER_TIMEOUT, Daemon};
 use super::context::Context;
 use super::failure::Failure;
-use super::recovery::ask_line;
 use platform::clock;
 
 /// The daemon waits for the admin's node for up to 20 s.

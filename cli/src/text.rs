@@ -2,43 +2,7 @@
 
 use std::time::Duration;
 
-/// Removes control characters and characters that change the writing direction. Names and messages come from other
-/// nodes and must not control the terminal.
-pub(super) fn clean(text: &str) -> String {
-    let turns = |c| matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    text.chars().filter(|&c| !c.is_control() && !turns(c)).collect()
-}
-
-/// A table. Each column is as wide as its widest cell.
-#[derive(Debug)]
-pub(super) struct Table<const COLUMNS: usize> {
-    rows: Vec<[String; COLUMNS]>,
-}
-
-impl<const COLUMNS: usize> Table<COLUMNS> {
-    pub(super) fn new() -> Self {
-        Self { rows: Vec::new() }
-    }
-
-    /// A table with a row of headings.
-    pub(super) fn with_headings(headings: [&str; COLUMNS]) -> Self {
-        Self { rows: vec![headings.map(str::to_owned)] }
-    }
-
-    pub(super) fn row(&mut self, cells: [String; COLUMNS]) {
-        self.rows.push(cells.map(|cell| clean(&cell)));
-    }
-
-    pub(super) fn lines(&self) -> Vec<String> {
-        let width = |column: usize| self.rows.iter().map(|row| row[column].chars().count()).max();
-        let widths: Vec<usize> = (0..COLUMNS).map(|column| width(column).unwrap_or(0)).collect();
-        let line = |row: &[String; COLUMNS]| {
-            let cells = row.iter().zip(&widths).map(|(cell, &width)| format!("{cell:width$}"));
-            cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
-        };
-        self.rows.iter().map(line).collect()
-    }
-}
+pub(super) use sdk::{Table, clean};
 
 /// Wraps `text` to lines of at most `width` characters. Text between backquotes is meant for copying, so it is never
 /// split. A word that is longer than `width` gets its own line.
@@ -125,22 +89,6 @@ pub(super) fn duration(duration: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn control_and_direction_characters_are_taken_out() {
-        assert_eq!(clean("a\x1b[31m\r\nb\t\u{7f}\u{9b}c"), "a[31mbc");
-        assert_eq!(clean("abc\u{202e}txt.exe\u{2066}"), "abctxt.exe");
-        assert_eq!(clean("ünï 東京 ▀▄█"), "ünï 東京 ▀▄█");
-    }
-
-    #[test]
-    fn columns_are_as_wide_as_their_widest_cell() {
-        let mut table = Table::with_headings(["NAME", "PATH"]);
-        table.row(["a\x1b".to_owned(), "direct".to_owned()]);
-        table.row(["laptop".to_owned(), String::new()]);
-        assert_eq!(table.lines(), ["NAME    PATH", "a       direct", "laptop"]);
-        assert_eq!(Table::<2>::new().lines(), Vec::<String>::new());
-    }
 
     #[test]
     fn lines_break_between_words_and_never_within_a_command() {

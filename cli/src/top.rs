@@ -24,8 +24,8 @@ use self::model::{KeyAction, Model};
 use super::client::{Daemon, Line};
 use super::context::Context;
 use super::failure::Failure;
-use super::live::Interruption;
 use platform::clock;
+use platform::terminal::Interruption;
 
 /// Time between two requests, in milliseconds. Rates over shorter times change too much to be readable.
 const INTERVAL_MS: u64 = 1000;
@@ -55,7 +55,7 @@ impl Top {
 
 fn watch(runtime: &Runtime, line: Line, every: Duration) -> Result<(), Failure> {
     runtime.block_on(async {
-        let mut interruption = Interruption::listen()?;
+        let mut interruption = Interruption::listen().map_err(anyhow::Error::from)?;
         let mut keys = EventStream::new();
         let (sender, mut answers) = mpsc::channel(1);
         tokio::spawn(ask(line, every, sender));
@@ -64,7 +64,7 @@ fn watch(runtime: &Runtime, line: Line, every: Duration) -> Result<(), Failure> 
         loop {
             terminal.draw(&model)?;
             tokio::select! {
-                () = interruption.come() => return Ok(()),
+                () = interruption.wait() => return Ok(()),
                 event = keys.next() => match event {
                     Some(Ok(Event::Key(key))) => {
                         if model.handle_key(key) == KeyAction::Quit {

@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+pub(super) use cmdline::arguments::label;
 use ipnet::IpNet;
 use wire::record::AppRecordName;
 
@@ -13,11 +14,6 @@ const EXPIRES_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 const TTL: RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(3600);
 /// Maximum length of a text that identifies a node, in bytes: that of a DNS name.
 const NODE_TEXT_MAX: usize = 255;
-
-/// A single DNS label, converted to lower case.
-pub(super) fn label(text: &str) -> Result<String, String> {
-    text.parse::<wire::Name>().map(|name| name.to_string()).map_err(|error| error.to_string())
-}
 
 /// A tag, also in the form that rules use.
 pub(super) fn tag(text: &str) -> Result<String, String> {

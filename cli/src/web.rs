@@ -28,7 +28,7 @@ use self::serve::{Shared, serve};
 use super::client::Daemon;
 use super::context::Context;
 use super::failure::Failure;
-use super::live::Interruption;
+use platform::terminal::Interruption;
 
 /// Show and manage the network in a browser on this machine: map, peers, services, invites, policy
 #[derive(Debug, Args)]
@@ -45,7 +45,7 @@ impl Web {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let (runtime, line) = Daemon::reach(context)?.stay(context);
         runtime.block_on(async {
-            let mut interruption = Interruption::listen()?;
+            let mut interruption = Interruption::listen().map_err(anyhow::Error::from)?;
             let asked = SocketAddr::from((Ipv4Addr::LOCALHOST, self.port.unwrap_or(0)));
             let cannot = |error: io::Error| {
                 Failure::Failed(format!("cannot listen on {asked}: {error}; choose another port with --port"))
@@ -59,7 +59,7 @@ impl Web {
                 context
                     .print_line("This URL works once, in a browser on this machine. Press Ctrl-C to stop.")?;
             }
-            serve(listener, Shared::new(auth, line), interruption.come()).await;
+            serve(listener, Shared::new(auth, line), interruption.wait()).await;
             Ok(())
         })
     }

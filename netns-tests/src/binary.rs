@@ -22,6 +22,13 @@ pub fn hopmesh() -> PathBuf {
     })
 }
 
+/// The binary under test, and the `hopmeshd` beside it. The oldest supported version has none.
+pub(crate) fn programs() -> Vec<PathBuf> {
+    let command = hopmesh();
+    let daemon = Some(command.with_file_name("hopmeshd")).filter(|daemon| daemon.is_file());
+    [command].into_iter().chain(daemon).collect()
+}
+
 /// The `hopmesh` of the oldest supported version, with its add-ons in the same folder: `$HOPMESH_OLDEST_BIN`, or the
 /// one that `cargo xtask test` has built from the git history.
 ///

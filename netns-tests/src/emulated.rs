@@ -13,8 +13,9 @@ use std::time::Duration;
 use rustix::process::Signal;
 use serde_json::Value;
 
+use crate::binary::programs;
 use crate::debian::{once, run};
-use crate::{Done, Machine, Process, Up, hopmesh, wait_for};
+use crate::{Done, Machine, Process, Up, wait_for};
 
 /// Timeout for a boot or a command.
 pub const EMULATED_DEADLINE: Duration = Duration::from_secs(300);
@@ -57,7 +58,7 @@ pub struct Emulated {
 }
 
 impl Emulated {
-    /// Prepares a computer with BusyBox, `hopmesh` and `wg`, and an empty disk at `/disk`.
+    /// Prepares a computer with BusyBox, `hopmesh`, `hopmeshd` and `wg`, and an empty disk at `/disk`.
     ///
     /// # Panics
     /// If QEMU or the kernel cannot be downloaded.
@@ -69,7 +70,7 @@ impl Emulated {
         });
         let tree = tree.unwrap_or_else(|why| panic!("{why}"));
         let mut prepare = Command::new("sh");
-        prepare.args(["-ec", PREPARE]).arg(&tree).arg(hopmesh()).arg("wg").current_dir(machine.folder());
+        prepare.args(["-ec", PREPARE]).arg(&tree).args(programs()).arg("wg").current_dir(machine.folder());
         run(&mut prepare).expect("cannot prepare the guest's files");
         let address = machine.underlay4().expect("the machine has IPv4");
         machine.ip("address flush dev eth0\ntuntap add tap0 mode tap\nlink add br0 up type bridge");

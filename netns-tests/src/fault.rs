@@ -1,11 +1,10 @@
 //! Prefixes for commands, which run them under adverse conditions; see [`Machine::launch`].
 
-use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::{DEADLINE, Done, Machine, hopmesh};
+use crate::binary::programs;
+use crate::{DEADLINE, Done, Machine};
 
 /// Runs a command as Debian's user `nobody`, without any privilege.
 #[must_use]
@@ -30,19 +29,18 @@ impl Machine {
         self.start(&[&as_nobody()[..], &command, args].concat()).done(DEADLINE)
     }
 
-    /// A copy of the binary that all users may execute.
+    /// A copy of the binary that all users may execute, with the daemon beside it.
     ///
     /// # Panics
     /// If it cannot be copied.
     #[must_use]
     pub fn public_binary(&self) -> PathBuf {
-        let path = self.folder().join("hopmesh");
-        // A separate process copies the file. If this process had it open for writing, a child that another test starts
-        // at that moment would inherit the descriptor, and the kernel refuses to execute files that are open for
+        // A separate process copies the files. If this process had one open for writing, a child that another test
+        // starts at that moment would inherit the descriptor, and the kernel refuses to execute files that are open for
         // writing.
-        let copied = Command::new("cp").arg(hopmesh()).arg(&path).status().expect("every machine has cp");
-        assert!(copied.success(), "the lab's folder has room for the binary");
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("the copy is ours");
-        path
+        let mut install = Command::new("install");
+        let copied = install.args(programs()).arg(self.folder()).status().expect("every machine has install");
+        assert!(copied.success(), "the lab's folder has room for the binaries");
+        self.folder().join("hopmesh")
     }
 }

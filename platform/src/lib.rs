@@ -3,6 +3,7 @@
 pub mod device;
 pub mod host;
 mod linux;
+pub mod outcome;
 pub mod underlay;
 
 pub use linux::netlink::open_underlay;

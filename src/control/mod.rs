@@ -20,9 +20,3 @@ pub use server::{GrpcFuture, serve};
 
 /// Members of this group may control daemons without being root.
 pub const GROUP: &str = "hopmesh";
-
-/// The error message for a user who is neither root nor a member of [`GROUP`].
-#[must_use]
-pub fn not_permitted(network: &str) -> String {
-    format!("this user may not control network {network}: run as root or join the group {GROUP}")
-}

@@ -11,7 +11,6 @@ use anyhow::{Context, Result, bail};
 use config::HostPort;
 use mainline::async_dht::AsyncDht;
 use mainline::{RequestFilter, RequestSpecific, ServerSettings};
-use tokio::signal::unix::{SignalKind, signal};
 use wire::address::BlockSize;
 use wire::limiter::{PrefixLimiter, PrefixLimits};
 
@@ -23,7 +22,7 @@ use platform::{clock, entropy};
 const REQUEST_LIMITS: PrefixLimits =
     PrefixLimits { block: BlockSize::HOST, per_block: 200, total: u32::MAX, counters: 4096 };
 
-/// Serves until SIGINT or SIGTERM. Calls `on_ready` once with the address that it listens on.
+/// Serves until `shutdown` completes. Calls `on_ready` once with the address that it listens on.
 ///
 /// # Errors
 /// The port is in use, or a name in `bootstrap` cannot be resolved.
@@ -31,16 +30,12 @@ pub async fn serve(
     listen: SocketAddrV4,
     bootstrap: &[HostPort],
     on_ready: impl FnOnce(SocketAddrV4),
+    shutdown: impl Future<Output = ()>,
 ) -> Result<()> {
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
     let resolved = resolve(bootstrap).await?;
     let node = start(listen, resolved).await.with_context(|| format!("cannot serve the DHT at {listen}"))?;
     on_ready(node.info().await.local_addr());
-    tokio::select! {
-        _ = interrupt.recv() => {}
-        _ = terminate.recv() => {}
-    }
+    shutdown.await;
     Ok(())
 }
 

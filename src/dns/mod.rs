@@ -54,7 +54,6 @@
 //! ```
 
 mod authority;
-mod client;
 mod counters;
 mod domain;
 mod forward;
@@ -83,7 +82,6 @@ use platform::dns::{DnsBindError, bind, bind_privileged};
 use platform::host::PortRedirect;
 use server::{Listening, Shared, Sockets};
 
-pub use client::ask;
 pub use counters::Counted;
 pub use domain::{Domain, DomainError, loopback_address};
 pub use forward::Forwarding;

@@ -1,6 +1,6 @@
 //! Evaluates the Rego documents of the access policy, in a child process that has limits on time and memory.
 //!
-//! The child is this program again (`hopmesh eval-rego`). It reads one `Batch` as JSON, and writes one line for each
+//! The child is this program again (`hopmeshd eval-rego`). It reads one `Batch` as JSON, and writes one line for each
 //! input. A document **must never** stop the node: if the child dies, the input that it was working on is denied.
 
 #[cfg(feature = "rego")]

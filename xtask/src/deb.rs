@@ -10,11 +10,13 @@ mod stage;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::process::{Failure, build_programs, output, run, target_directory, unusable};
+use crate::process::{Failure, NODE_CRATES, build_programs, output, run, target_directory, unusable};
 use add_on::{ADD_ONS, AddOn};
 
-/// The name of the node's package, crate and program.
+/// The name of the node's package and command.
 const NODE: &str = "hopmesh";
+/// The programs in the node's package.
+const NODE_PROGRAMS: &[&str] = &[NODE, "hopmeshd"];
 
 /// The inputs and outputs of a build.
 struct Build {
@@ -26,7 +28,7 @@ struct Build {
     checkout: PathBuf,
     /// The folder with the content of the package.
     tree: PathBuf,
-    /// The `hopmesh` binary. The programs of add-ons are in the same folder.
+    /// The `hopmesh` binary. The daemon and the programs of add-ons are in the same folder.
     binary: PathBuf,
     /// The version of the workspace.
     version: &'static str,
@@ -77,7 +79,7 @@ pub(crate) fn build(arguments: &[String]) -> Result<(), Failure> {
     for (name, add_on) in packages {
         let binary = match binary {
             Some(file) => file.into(),
-            None => build_programs(add_on.map_or(&[NODE], |add_on| add_on.crates), profile)?.join(NODE),
+            None => build_programs(add_on.map_or(NODE_CRATES, |add_on| add_on.crates), profile)?.join(NODE),
         };
         let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let (tree, time) = (folder.join(name), Time::of_last_commit(&checkout)?);
@@ -100,9 +102,8 @@ impl Build {
 
     /// The binaries of the package, with their target paths.
     fn programs(&self) -> Vec<(PathBuf, String)> {
-        let Some(add_on) = self.add_on else { return vec![(self.binary.clone(), format!("usr/bin/{NODE}"))] };
-        add_on
-            .programs
+        self.add_on
+            .map_or(NODE_PROGRAMS, |add_on| add_on.programs)
             .iter()
             .map(|name| (self.binary.with_file_name(name), format!("usr/bin/{name}")))
             .collect()

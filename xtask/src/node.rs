@@ -11,7 +11,7 @@ use crate::setup::packages;
 /// The prefix of every invite.
 const INVITE_PREFIX: &str = "hopmesh1";
 
-/// Builds the binary and replaces this process with it, so that signals and the exit code are passed through.
+/// Builds both programs and replaces this process with `hopmesh`, so that signals and the exit code are passed through.
 ///
 /// # Errors
 /// If the binary cannot be built or started.

@@ -115,12 +115,15 @@ pub(crate) fn output(command: &mut Command) -> Option<String> {
     done.status.success().then(|| String::from_utf8_lossy(&done.stdout).into_owned())
 }
 
-/// Builds the `hopmesh` binary with a cargo profile and returns its path.
+/// The crates of `hopmesh` and `hopmeshd`.
+pub(crate) const NODE_CRATES: &[&str] = &["hopmesh-cli", "hopmesh-daemon"];
+
+/// Builds `hopmesh` and `hopmeshd` with a cargo profile, and returns the path of `hopmesh`.
 ///
 /// # Errors
 /// If the build fails.
 pub(crate) fn build_hopmesh(profile: &str) -> Result<PathBuf, Failure> {
-    Ok(build_programs(&["hopmesh"], profile)?.join("hopmesh"))
+    Ok(build_programs(NODE_CRATES, profile)?.join("hopmesh"))
 }
 
 /// Builds the binaries of crates with a cargo profile and returns their folder.

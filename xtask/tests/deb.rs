@@ -20,8 +20,8 @@ fn build() -> Vec<PathBuf> {
     let xtask = Path::new(env!("CARGO_BIN_EXE_xtask"));
     let hopmesh = xtask.with_file_name("hopmesh");
     let has_dpkg = Command::new("dpkg-deb").arg("--version").output().is_ok_and(|done| done.status.success());
-    if !has_dpkg || !hopmesh.is_file() {
-        not_run("dpkg-deb is not installed, or hopmesh was not built");
+    if !has_dpkg || !hopmesh.is_file() || !hopmesh.with_file_name("hopmeshd").is_file() {
+        not_run("dpkg-deb is not installed, or hopmesh and hopmeshd were not built");
         return vec![];
     }
     // nextest runs each test in its own process. The first one builds the packages, and lists them after the run's ID.
@@ -65,6 +65,7 @@ fn the_package_has_what_a_machine_needs() {
     let contents = dpkg_deb(&["--contents"], &package);
     for (mode, path) in [
         ("-rwxr-xr-x", "./usr/bin/hopmesh"),
+        ("-rwxr-xr-x", "./usr/bin/hopmeshd"),
         ("-rw-r--r--", "./usr/lib/systemd/system/hopmesh@.service"),
         ("-rw-r--r--", "./usr/lib/systemd/system/hopmesh-killswitch@.service"),
         ("-rw-r--r--", "./usr/lib/systemd/system/hopmesh-resolver.socket"),
@@ -77,6 +78,7 @@ fn the_package_has_what_a_machine_needs() {
         ("-rw-r--r--", "./usr/share/fish/vendor_completions.d/hopmesh.fish"),
         ("-rw-r--r--", "./usr/share/man/man1/hopmesh.1.gz"),
         ("-rw-r--r--", "./usr/share/man/man1/hopmesh-join.1.gz"),
+        ("-rw-r--r--", "./usr/share/man/man8/hopmeshd.8.gz"),
         ("-rw-r--r--", "./usr/share/doc/hopmesh/examples/example.toml"),
         ("-rw-r--r--", "./usr/share/doc/hopmesh/copyright"),
         ("-rw-r--r--", "./usr/share/doc/hopmesh/changelog.gz"),
@@ -210,8 +212,9 @@ fn each_shell_takes_its_completions() {
 #[test]
 fn every_manual_page_is_set_without_a_warning() {
     let Some(package) = package() else { return };
-    let pages = package.with_file_name("hopmesh").join("usr/share/man/man1");
-    let pages = fs::read_dir(pages).expect("the package has manual pages");
+    let manual = package.with_file_name("hopmesh").join("usr/share/man");
+    let read = |section| fs::read_dir(manual.join(section)).expect("the package has manual pages");
+    let pages = read("man1").chain(read("man8"));
     let arguments = ["--warnings=w", "--local-file", "--troff-device=utf8", "--ditroff"];
     for page in pages.map(|entry| entry.expect("readable").path()) {
         let Some((succeeded, said)) = where_it_is("man", &arguments, &page) else { return };

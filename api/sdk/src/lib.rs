@@ -11,6 +11,8 @@ mod node;
 mod options;
 mod peers;
 mod process;
+pub mod qr;
+mod text;
 
 pub use listen::{accept, bind, listen_on_mesh};
 pub use node::{Node, Records};
@@ -21,6 +23,7 @@ pub use platform::durable;
 pub use platform::notify::Notifier;
 pub use platform::paths::{DEFAULT_NETWORK, Paths};
 pub use platform::socket::{Socket, SocketError};
-pub use process::{LocalExecutor, print_line, printable, random, run, serve, unix_time};
+pub use process::{LocalExecutor, print_line, random, run, serve, unix_time};
+pub use text::{Table, clean, printable};
 pub use wire::address::{BlockSize, NOT_INTERNET, is_internet, is_private};
 pub use wire::limiter::{Permit, Quota, Rate, TokenBucket};

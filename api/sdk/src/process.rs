@@ -49,7 +49,8 @@ pub async fn serve(service: impl Future<Output = Result<()>>) -> Result<()> {
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
         tracing::warn!(%error, "cannot raise the limit of open files; set LimitNOFILE for many clients");
     }
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
     tokio::select! {
         result = service => result,
         _ = terminate.recv() => Ok(()),
@@ -76,17 +77,6 @@ pub fn print_line(line: impl AsRef<[u8]>) -> Result<()> {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
         result => Ok(result?),
     }
-}
-
-/// Makes text from another machine safe for one line of a terminal or log.
-///
-/// Control characters, and those that change the direction of the text around them, become spaces.
-#[must_use]
-pub fn printable(text: &str) -> String {
-    text.replace(
-        |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'),
-        " ",
-    )
 }
 
 /// Secret random bytes.

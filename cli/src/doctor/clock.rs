@@ -7,6 +7,7 @@ use wire::credential::CLOCK_SKEW_S;
 use wire::rough_time;
 
 use super::{Inputs, Outcome};
+use platform::doctor::advice;
 use platform::{clock, inspect};
 
 /// Clocks that differ by at most this many seconds count as equal. This covers the error of a time service and a slow
@@ -59,7 +60,7 @@ fn judge(facts: &Facts) -> Outcome {
                 "the clock is {} before the time when Hopmesh was installed or last wrote a file",
                 rough_time(written_s - now_s)
             ),
-            SET,
+            advice::SET_CLOCK,
         );
     }
     let by_peers = judge_peers(peers);
@@ -67,7 +68,7 @@ fn judge(facts: &Facts) -> Outcome {
         Some(true) => Outcome::ok(format!("synchronized by a time service; {}", agreement(peers))),
         Some(false) => Outcome::warning(
             "the clock is not synchronized; invites and links expire at the wrong time if it drifts",
-            "turn on a time service: `timedatectl set-ntp true` (systemd-timesyncd), or install chrony",
+            advice::SYNCHRONISE_CLOCK,
         ),
         None => Outcome::skipped(format!(
             "the kernel does not report whether the clock is synchronized; {}",
@@ -77,9 +78,6 @@ fn judge(facts: &Facts) -> Outcome {
     let found = by_peers.into_iter().chain([by_kernel]).collect();
     Outcome::worst(found, || Outcome::ok(agreement(peers)))
 }
-
-/// How to correct the clock.
-const SET: &str = "set it with `timedatectl set-ntp true`, or with `date --set` if there is no network yet";
 
 /// A difference alone does not show which clock is wrong. Ours is, if most of the peers that reported their time
 /// disagree with it and agree with each other.
@@ -95,7 +93,7 @@ fn judge_peers(peers: &[(String, i64)]) -> Option<Outcome> {
             rough_time(ahead_s.unsigned_abs()),
             peers.len()
         );
-        return Some(Outcome::failed(words, SET));
+        return Some(Outcome::failed(words, advice::SET_CLOCK));
     }
     let each = apart.iter().take(NAMED_MAX).map(|(name, ahead_s)| {
         let side = if *ahead_s > 0 { "ahead of" } else { "behind" };

@@ -1,6 +1,9 @@
 //! Checks that the daemon is running, and repeats the problems that it reports.
 
+use platform::doctor::advice;
+
 use super::{Inputs, Outcome, Reached};
+use crate::client::not_permitted;
 
 /// Maximum number of the daemon's problems to repeat. `status` shows all of them.
 const PROBLEMS_MAX: usize = 3;
@@ -17,10 +20,10 @@ fn judge(reached: &Reached, network: &str, program: &str) -> Outcome {
                 "start it with `{program} up`; on a machine that is not a member yet, use `{program} join`"
             ),
         ),
-        Reached::NotPermitted => Outcome::skipped(hopmesh::control::not_permitted(network)),
+        Reached::NotPermitted => Outcome::skipped(not_permitted(network)),
         Reached::Silent(why) => Outcome::failed(
             format!("the daemon of network {network} does not answer: {why}"),
-            format!("check its log with `journalctl --unit {}`", platform::systemd::unit(network)),
+            format!("check its log with `{}`", advice::show_log(network)),
         ),
         Reached::Up(answers) if answers.status.problems.is_empty() => {
             Outcome::ok(format!("running, version {}", answers.status.version))

@@ -1,16 +1,18 @@
 //! Checks that this machine resolves its own mesh name. If it does not, finds the part that fails.
 
+mod client;
+
 use std::collections::BTreeSet;
-use std::fs;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
 use config::DnsHost;
+use platform::doctor::{self, advice};
+use platform::outcome::Trouble;
 
 use super::{Inputs, Outcome};
-use hopmesh::dns;
 
 /// Maximum time for the host's resolver.
 const HOST_TIME_MAX: Duration = Duration::from_secs(6);
@@ -25,8 +27,8 @@ struct Facts {
     server: Result<BTreeSet<IpAddr>, String>,
     /// Whether the configuration leaves the host's resolver unchanged; `None` if the configuration is not readable.
     is_host_off: Option<bool>,
-    /// The `hosts` line of nsswitch.conf; `None` if the file or the line does not exist.
-    nsswitch: Option<String>,
+    /// The reason why the host's resolver asks no DNS server at all.
+    obstacle: Option<Trouble>,
     /// The result that programs get from the host's resolver, or its error.
     host: Result<BTreeSet<IpAddr>, String>,
     /// The daemon's description of the host's resolver.
@@ -47,22 +49,17 @@ pub(super) fn check(around: &Inputs) -> Outcome {
         own: node.addresses.iter().filter_map(|address| address.parse().ok()).collect(),
         server: ask_server(&dns.listen, &name),
         is_host_off: around.settings.as_ref().ok().map(|settings| settings.dns.host == DnsHost::Off),
-        nsswitch: fs::read_to_string("/etc/nsswitch.conf").ok().and_then(|text| hosts_line(&text)),
+        obstacle: doctor::dns_obstacle(),
         host: ask_host(&name),
         described: dns.host_resolver.clone(),
         name,
     })
 }
 
-fn hosts_line(text: &str) -> Option<String> {
-    let line = text.lines().find_map(|line| line.trim().strip_prefix("hosts:"))?;
-    Some(line.split('#').next().unwrap_or_default().trim().to_owned())
-}
-
 fn ask_server(listen: &[String], name: &str) -> Result<BTreeSet<IpAddr>, String> {
     let address: SocketAddr =
         listen.iter().find_map(|text| text.parse().ok()).ok_or("it is not listening".to_owned())?;
-    dns::ask(address, name).map_err(|error| format!("{address}: {error}"))
+    client::ask(address, name).map_err(|error| format!("{address}: {error}"))
 }
 
 /// Resolves the name with the C library, like any program. It runs in its own thread because the C library has no
@@ -80,7 +77,7 @@ fn ask_host(name: &str) -> Result<BTreeSet<IpAddr>, String> {
 }
 
 fn judge(facts: &Facts) -> Outcome {
-    let Facts { name, own, server, is_host_off, nsswitch, host, described } = facts;
+    let Facts { name, own, server, is_host_off, obstacle, host, described } = facts;
     match server {
         Err(why) => {
             return Outcome::failed(
@@ -100,8 +97,6 @@ fn judge(facts: &Facts) -> Outcome {
         }
         Ok(_) => {}
     }
-    let ways = nsswitch.as_deref().map(|line| line.split_whitespace().collect::<Vec<_>>());
-    let asks_dns = ways.is_none_or(|ways| ways.iter().any(|way| matches!(*way, "dns" | "resolve")));
     match host {
         // The C library omits an address family if this machine has no other address of that family.
         Ok(found) if !found.is_empty() && found.is_subset(own) => {
@@ -114,15 +109,14 @@ fn judge(facts: &Facts) -> Outcome {
             format!("programs get {} for {name}, but the node has {}", listed(found), listed(own)),
             "remove that name from /etc/hosts, or from the other DNS server that has it",
         ),
-        Err(why) if !asks_dns => Outcome::failed(
-            format!("programs cannot resolve {name} ({why}): /etc/nsswitch.conf does not use DNS for hosts"),
-            "add `dns` (or `resolve`, with systemd-resolved) to its `hosts:` line",
-        ),
+        Err(why) if let Some(Trouble { reason, to_do }) = obstacle => {
+            Outcome::failed(format!("programs cannot resolve {name} ({why}): {reason}"), to_do)
+        }
         Err(why) => Outcome::failed(
             format!(
                 "programs cannot resolve {name} ({why}), although the daemon's DNS server can; {described}"
             ),
-            "install systemd-resolved, or see docs/guide/service.md for other resolvers that the daemon can configure",
+            advice::INSTALL_RESOLVER,
         ),
     }
 }
@@ -148,7 +142,7 @@ mod tests {
             name: "a.home.internal".to_owned(),
             server: Ok(own.clone()),
             is_host_off: Some(false),
-            nsswitch: Some("files resolve [!UNAVAIL=return] dns".to_owned()),
+            obstacle: None,
             host: Ok(own.clone()),
             described: "names under home.internal are resolved by systemd-resolved".to_owned(),
             own,
@@ -158,15 +152,13 @@ mod tests {
     #[test]
     fn the_broken_link_is_named() {
         let unknown = || Err("Name or service not known".to_owned());
+        let no_dns = Trouble { reason: "nsswitch.conf has no DNS".to_owned(), to_do: String::new() };
         assert_eq!(judge(&healthy()).word(), "ok");
         assert_eq!(judge(&Facts { host: Ok(set(&["10.77.0.1"])), ..healthy() }).word(), "ok");
         for (facts, word) in [
             (Facts { server: Err("10.77.0.1:53: no answer".to_owned()), ..healthy() }, "no answer"),
             (Facts { server: Ok(set(&[])), ..healthy() }, "returns nothing"),
-            (
-                Facts { host: unknown(), nsswitch: Some("files myhostname".to_owned()), ..healthy() },
-                "nsswitch",
-            ),
+            (Facts { host: unknown(), obstacle: Some(no_dns), ..healthy() }, "nsswitch"),
             (Facts { host: unknown(), ..healthy() }, "systemd-resolved"),
             (Facts { host: Ok(set(&["192.0.2.1"])), ..healthy() }, "192.0.2.1"),
         ] {
@@ -174,12 +166,5 @@ mod tests {
             assert!(outcome.word() == "failed" && outcome.reason().contains(word), "{word}: {outcome:?}");
         }
         assert_eq!(judge(&Facts { host: unknown(), is_host_off: Some(true), ..healthy() }).word(), "skipped");
-    }
-
-    #[test]
-    fn the_line_of_nsswitch_is_read() {
-        let text = "passwd: files\n hosts:  files dns # as usual\n";
-        assert_eq!(hosts_line(text).as_deref(), Some("files dns"));
-        assert_eq!(hosts_line("passwd: files\n"), None);
     }
 }

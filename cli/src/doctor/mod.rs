@@ -1,30 +1,34 @@
 //! Diagnoses problems of this machine that affect a node, each with a solution.
 //!
-//! There is one file per check. `check` collects facts from the machine, and `judge`, a pure function that is tested
-//! with real examples, evaluates them. **Invariant:** checks change nothing and send nothing to other machines. A check
+//! There is one file per check, here or, if it depends on the operating system, in [`platform::doctor`]. `check` collects
+//! facts, and `judge`, a pure function that is tested with real examples, evaluates them.
+//!
+//! **Invariant:** checks change nothing and send nothing to other machines. A check
 //! that cannot see its facts is reported as skipped, never as passed.
 
-mod capability;
 mod clock;
 pub(crate) mod command;
 mod daemon;
 mod dht;
 mod dns;
-mod firewall;
+mod host;
 mod mtu;
-mod outcome;
 mod port;
-mod route;
 mod state;
-mod tun;
 mod version;
 
-#[cfg(test)]
-pub(crate) use outcome::Trouble;
-pub(crate) use outcome::{Finding, Outcome};
-
 use config::Settings;
+use platform::outcome::Outcome;
 use sdk::Paths;
+
+/// A check with its result.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Finding {
+    /// The name of the check.
+    pub(crate) check: &'static str,
+    /// The result.
+    pub(crate) outcome: Outcome,
+}
 
 /// The input of all checks. Answers of the daemon are missing if it was not reached or did not respond.
 #[derive(Debug)]
@@ -83,13 +87,13 @@ type Check = (&'static str, fn(&Inputs) -> Outcome);
 /// All checks. Each comes after those that it depends on.
 const CHECKS: [Check; 12] = [
     ("daemon", daemon::check),
-    ("TUN", tun::check),
-    ("capabilities", capability::check),
+    ("TUN", host::tun),
+    ("capabilities", host::capabilities),
     ("clock", clock::check),
     ("state", state::check),
     ("port", port::check),
-    ("firewall", firewall::check),
-    ("routes", route::check),
+    ("firewall", host::firewall),
+    ("routes", host::routes),
     ("MTU", mtu::check),
     ("names", dns::check),
     ("DHT", dht::check),

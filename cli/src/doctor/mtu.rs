@@ -4,7 +4,8 @@ use config::MTU_MIN;
 use wire::datagram::OVERHEAD;
 
 use super::{Inputs, Outcome};
-use platform::{inspect, subprocess};
+use platform::doctor::{self, advice};
+use platform::inspect;
 
 /// The minimum MTU for mesh packets on every path, in bytes.
 const LEAST: u32 = MTU_MIN as u32;
@@ -38,16 +39,8 @@ pub(super) fn check(around: &Inputs) -> Outcome {
         interface: name,
         wanted: mtu,
         widest: found.max(),
-        underlay: underlay().and_then(|name| Some((name.clone(), inspect::interface_mtu(&name)?))),
-    })
-}
-
-/// The interface of the default route, if there is one.
-pub(super) fn underlay() -> Option<String> {
-    ["-4", "-6"].into_iter().find_map(|family| {
-        let text = subprocess::run("ip", &["-j", family, "route", "show", "default"]).ok()?;
-        let routes: serde_json::Value = serde_json::from_str(&text).ok()?;
-        Some(routes.get(0)?.get("dev")?.as_str()?.to_owned())
+        underlay: doctor::default_interface()
+            .and_then(|name| Some((name.clone(), inspect::interface_mtu(&name)?))),
     })
 }
 
@@ -61,7 +54,10 @@ fn judge(facts: &Facts) -> Outcome {
         )),
         Some(actual) if actual != wanted => found.push(Outcome::failed(
             format!("{interface} has an MTU of {actual}, but the daemon set {wanted}"),
-            format!("run `ip link set {interface} mtu {wanted}`, and stop other programs from changing it"),
+            format!(
+                "run `{}`, and stop other programs from changing it",
+                advice::set_mtu(interface, *wanted)
+            ),
         )),
         Some(_) => {}
     }

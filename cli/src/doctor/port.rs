@@ -1,6 +1,7 @@
 //! Checks which process uses our UDP port.
 
 use super::{Inputs, Outcome, Reached};
+use platform::doctor::advice;
 use platform::inspect;
 
 /// Facts about the port.
@@ -76,7 +77,10 @@ fn judge(facts: &Facts) -> Outcome {
             let by = if others.is_empty() { "another user's program".to_owned() } else { others.join(", ") };
             Outcome::failed(
                 format!("UDP port {port} is used by {by}, so the daemon cannot use it"),
-                format!("stop that program (`ss -lnup sport = :{port}`), or set another `[listen] port`"),
+                format!(
+                    "stop that program (`{}`), or set another `[listen] port`",
+                    advice::list_port_users(*port)
+                ),
             )
         }
     }

@@ -1,15 +1,12 @@
 //! Compares the versions of the command, the daemon and the unit, and looks for peers with a later version.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use wire::Revision;
 
 use super::{Inputs, Outcome};
-use platform::systemd::{self, Systemd};
-use platform::{inspect, subprocess};
+use platform::{doctor, program};
 
-/// The kernel appends this to the path of an executable that was deleted.
-const DELETED: &str = " (deleted)";
 /// Maximum number of peers to name. Further ones are only counted.
 const NAMED_MAX: usize = 3;
 
@@ -19,8 +16,8 @@ struct Facts {
     ours: &'static str,
     /// The version of the daemon.
     daemon: Option<String>,
-    /// The executable of the running daemon.
-    running: Option<PathBuf>,
+    /// Whether the executable of the running daemon was replaced.
+    is_replaced: bool,
     /// The executable that the unit starts.
     unit: Option<PathBuf>,
     /// The executable of this command.
@@ -32,32 +29,18 @@ struct Facts {
 pub(super) fn check(around: &Inputs) -> Outcome {
     let status = around.answers().ok().map(|answers| &answers.status);
     let revision_of = |peer: &api::Peer| Some((peer.name.clone(), peer.revision_highest?));
-    let systemd = Systemd::at(Path::new("/"));
-    let unit = (systemd.has_booted() && systemd.has_unit()).then(|| unit_binary(&around.network)).flatten();
     judge(&Facts {
         ours: env!("CARGO_PKG_VERSION"),
         daemon: status.map(|status| status.version.clone()),
         peers: status.into_iter().flat_map(|status| status.peers.iter().filter_map(revision_of)).collect(),
-        running: around.daemon.and_then(|(pid, _)| inspect::executable(pid)),
-        unit,
+        is_replaced: around.daemon.is_some_and(|(pid, _)| doctor::is_replaced(pid)),
+        unit: doctor::service_program(&around.network),
         called: std::env::current_exe().ok(),
     })
 }
 
-/// The executable that the unit starts.
-fn unit_binary(network: &str) -> Option<PathBuf> {
-    let unit = systemd::unit(network);
-    started(&subprocess::run("systemctl", &["show", "--property=ExecStart", &unit]).ok()?)
-}
-
-/// Parses a line like `ExecStart={ path=/usr/bin/hopmesh ; argv[]=… }`.
-fn started(text: &str) -> Option<PathBuf> {
-    let (path, _) = text.split_once("path=")?.1.split_once(" ;")?;
-    Some(path.into())
-}
-
 fn judge(facts: &Facts) -> Outcome {
-    let Facts { ours, daemon, running, unit, called, peers } = facts;
+    let Facts { ours, daemon, is_replaced, unit, called, peers } = facts;
     let mut found = Vec::new();
     if let Some(daemon) = daemon.as_ref().filter(|daemon| daemon != ours) {
         found.push(Outcome::warning(
@@ -65,14 +48,16 @@ fn judge(facts: &Facts) -> Outcome {
             "restart the daemon, so that both have the same version",
         ));
     }
-    if running.as_ref().is_some_and(|path| path.to_string_lossy().ends_with(DELETED)) {
+    if *is_replaced {
         found.push(Outcome::warning(
             "the daemon's program was replaced after it started",
             "restart the daemon, so that it runs the new one",
         ));
     }
+    // Units of earlier versions start the command, which becomes the daemon beside it.
     if let (Some(unit), Some(called)) = (unit, called)
         && unit != called
+        && *unit != program::daemon_beside(called)
     {
         found.push(Outcome::warning(
             format!("the unit starts {}, but this command is {}", unit.display(), called.display()),
@@ -114,20 +99,21 @@ mod tests {
 
     #[test]
     fn skew_between_command_daemon_and_unit_is_told() {
-        let facts = |daemon: &str, running: &str, unit: &str| Facts {
+        let facts = |daemon: &str, is_replaced, unit: &str| Facts {
             ours: "0.2.0",
             daemon: Some(daemon.to_owned()),
-            running: Some(running.into()),
+            is_replaced,
             unit: Some(unit.into()),
             called: Some("/usr/bin/hopmesh".into()),
             peers: vec![],
         };
-        let bin = "/usr/bin/hopmesh";
-        assert_eq!(judge(&facts("0.2.0", bin, bin)).word(), "ok");
+        let bin = "/usr/bin/hopmeshd";
+        assert_eq!(judge(&facts("0.2.0", false, "/usr/bin/hopmesh")).word(), "ok", "an earlier unit");
+        assert_eq!(judge(&facts("0.2.0", false, bin)).word(), "ok");
         assert_eq!(judge(&Facts { ours: "0.2.0", ..Facts::default() }).word(), "ok");
-        assert!(judge(&facts("0.1.0", bin, bin)).reason().contains("0.1.0"));
-        assert!(judge(&facts("0.2.0", "/usr/bin/hopmesh (deleted)", bin)).reason().contains("replaced"));
-        assert!(judge(&facts("0.2.0", bin, "/usr/local/bin/hopmesh")).reason().contains("/usr/local/bin"));
+        assert!(judge(&facts("0.1.0", false, bin)).reason().contains("0.1.0"));
+        assert!(judge(&facts("0.2.0", true, bin)).reason().contains("replaced"));
+        assert!(judge(&facts("0.2.0", false, "/usr/local/bin/hopmeshd")).reason().contains("/usr/local/bin"));
     }
 
     #[test]
@@ -144,12 +130,5 @@ mod tests {
         assert!(late.word() == "warning" && late.reason().contains(&words), "{late:?}");
         let many: Vec<(&str, u32)> = ["b", "c", "d", "e", "f"].map(|name| (name, 900)).to_vec();
         assert!(beside(&many).reason().contains("older than b, c, d and 2 more"));
-    }
-
-    #[test]
-    fn the_units_program_is_read() {
-        let said = "ExecStart={ path=/usr/bin/hopmesh ; argv[]=/usr/bin/hopmesh up ; ignore_errors=no }\n";
-        assert_eq!(started(said), Some("/usr/bin/hopmesh".into()));
-        assert_eq!(started("ExecStart=\n"), None);
     }
 }

@@ -3,11 +3,12 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
+use platform::outcome::{Outcome, Trouble};
 use serde_json::{Value, json};
 
 use super::{FakeDaemon, hopmesh, status};
+use crate::doctor::Finding;
 use crate::doctor::command::{findings_json, lines};
-use crate::doctor::{Finding, Outcome, Trouble};
 
 /// All checks in order, without problems.
 fn healthy() -> Vec<Finding> {

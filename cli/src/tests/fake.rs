@@ -1,6 +1,7 @@
 //! A daemon for tests: a real control socket that answers each method with a closure.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::fs;
 use std::future::{Ready, ready};
 use std::path::Path;
@@ -9,17 +10,22 @@ use std::thread::JoinHandle;
 
 use futures_util::stream::{Iter, iter};
 use hyper::Request;
+use hyper::body::Incoming;
+use hyper::server::conn::http2;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
-use sdk::Socket;
+use tokio::net::UnixListener;
 use tokio::sync::oneshot;
 use tonic::body::Body;
+use tonic::codegen::BoxFuture;
 use tonic::server::{Grpc, ServerStreamingService, UnaryService};
 use tonic::{Response, Status};
 use tonic_prost::ProstCodec;
 
 use super::{Done, hopmesh};
-use hopmesh::control::{Access, Caller, GrpcFuture, serve};
 
+type GrpcFuture = BoxFuture<hyper::Response<Body>, Infallible>;
 type Method = Arc<dyn Fn(Request<Body>) -> GrpcFuture + Send + Sync>;
 
 /// A control socket with the methods that a test defines. All others are unimplemented.
@@ -41,12 +47,12 @@ impl FakeDaemon {
         let methods: Arc<Mutex<BTreeMap<String, Method>>> = Arc::default();
         let answer = {
             let methods = methods.clone();
-            move |_: &Caller, request: Request<Body>| {
+            move |request: Request<Incoming>| {
                 let method = methods.lock().unwrap().get(request.uri().path()).cloned();
                 let unexpected = || Status::unimplemented("the test does not expect this call").into_http();
                 method.map_or_else(
                     || -> GrpcFuture { Box::pin(ready(Ok(unexpected()))) },
-                    |method| method(request),
+                    |method| method(request.map(Body::new)),
                 )
             }
         };
@@ -55,12 +61,18 @@ impl FakeDaemon {
         let thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(async {
-                let socket = Socket::bind(&path).unwrap();
+                let listener = UnixListener::bind(&path).unwrap();
                 bound.send(()).unwrap();
-                let stopped = async {
-                    let _dropped = stopped.await;
-                };
-                serve(socket, |_| Access::Operator, answer, stopped).await;
+                tokio::spawn(async move {
+                    while let Ok((stream, _)) = listener.accept().await {
+                        let server = http2::Builder::new(TokioExecutor::new());
+                        tokio::spawn(
+                            server.serve_connection(TokioIo::new(stream), service_fn(answer.clone())),
+                        );
+                    }
+                });
+                let _dropped = stopped.await;
+                fs::remove_file(&path).ok();
             });
         });
         is_bound.recv().unwrap();

@@ -1,15 +1,9 @@
 //! Tests of the JSON output of every command, field by field, because programs depend on it.
 
-use std::net::SocketAddr;
-
 use serde_json::json;
 use tonic::Status;
 
-use super::super::Global;
-use super::super::context::Context;
-use super::super::lifecycle::announce;
 use super::{FakeDaemon, status};
-use hopmesh::driver::Ready;
 
 #[test]
 fn status_and_peers() {
@@ -222,44 +216,6 @@ pub(super) fn pong() -> api::PingReply {
             ..api::Path::default()
         }),
     }
-}
-
-pub(super) fn ready() -> Ready {
-    let listen = ["0.0.0.0:41641", "[::]:41641"].map(|address| address.parse::<SocketAddr>().unwrap());
-    Ready {
-        network_name: "home".to_owned(),
-        network_id: "0011".to_owned(),
-        ipv4_range: "10.7.0.0/16".to_owned(),
-        ipv6_prefix: "fd12::/48".to_owned(),
-        node_name: "a".to_owned(),
-        node_id: "a0".to_owned(),
-        addresses: vec!["10.7.0.1".parse().unwrap(), "fd12::1".parse().unwrap()],
-        roles: vec!["admin".to_owned()],
-        interface: "hm-home".to_owned(),
-        mtu: 1420,
-        listen: listen.to_vec(),
-        invite: Some("hopmesh1abc".to_owned()),
-    }
-}
-
-#[test]
-fn up() {
-    let print = |ready: &Ready| {
-        let mut out = Vec::new();
-        let global = Global { json: true, ..Global::default() };
-        announce(&mut Context::new(global, &mut out), ready).unwrap();
-        assert_eq!(out.iter().filter(|&&byte| byte == b'\n').count(), 1, "one line");
-        serde_json::from_slice::<serde_json::Value>(&out).unwrap()
-    };
-    let golden = json!({
-        "network": { "name": "home", "id": "0011", "ipv4_range": "10.7.0.0/16", "ipv6_prefix": "fd12::/48" },
-        "node": { "name": "a", "id": "a0", "addresses": ["10.7.0.1", "fd12::1"], "roles": ["admin"] },
-        "interface": { "name": "hm-home", "mtu": 1420 },
-        "listen": ["0.0.0.0:41641", "[::]:41641"],
-        "invite": "hopmesh1abc",
-    });
-    assert_eq!(print(&ready()), golden);
-    assert_eq!(print(&Ready { invite: None, ..ready() })["invite"], json!(null));
 }
 
 #[test]

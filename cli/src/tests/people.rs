@@ -2,13 +2,9 @@
 
 use tonic::Status;
 
-use super::super::Global;
-use super::super::context::Context;
-use super::super::lifecycle::{announce, show};
 use super::super::observe::status_lines;
-use super::golden::{admin, pong, ready, silent};
+use super::golden::{admin, pong, silent};
 use super::{FakeDaemon, hopmesh, status};
-use hopmesh::driver::{Progress, Ready};
 
 #[test]
 fn status_says_first_what_is_wrong() {
@@ -222,33 +218,6 @@ fn an_admins_commands_answer_in_one_line() {
         let done = daemon.run(arguments);
         assert_eq!((done.code, done.out.as_str(), done.err.as_str()), (0, said, ""), "{arguments:?}");
     }
-}
-
-#[test]
-fn up_prints_the_identity_and_the_invite_as_text_and_qr_code() {
-    let print = |ready: &Ready| {
-        let mut out = Vec::new();
-        announce(&mut Context::new(Global::default(), &mut out), ready).unwrap();
-        String::from_utf8(out).unwrap()
-    };
-    let said = print(&ready());
-    for line in ["network    home  id 0011", "addresses  10.7.0.1  fd12::1", "hopmesh1abc"] {
-        assert!(said.lines().any(|said| said == line), "no {line:?} in\n{said}");
-    }
-    assert!(said.contains('█'), "{said}");
-    let said = print(&Ready { invite: None, ..ready() });
-    assert!(!said.contains('█') && !said.contains("join"), "{said}");
-}
-
-#[test]
-fn steps_on_the_way_are_lines_for_people_only() {
-    let mut err = Vec::new();
-    let step = Progress::Asking { remote: "203.0.113.5:41820".parse().unwrap() };
-    show(&step, true, &mut err);
-    assert_eq!(err, b"");
-    show(&step, false, &mut err);
-    show(&Progress::Creating { network: "a\x1bb".to_owned() }, false, &mut err);
-    assert_eq!(String::from_utf8(err).unwrap(), "contacting 203.0.113.5:41820 …\ncreating the network ab\n");
 }
 
 #[test]

@@ -225,26 +225,6 @@ fn no_daemon_is_a_clear_failure_of_every_command_that_needs_one() {
     }
 }
 
-#[test]
-fn a_configuration_that_is_missing_or_wrong_is_a_failure() {
-    let directory = tempfile::tempdir().unwrap();
-    let path = directory.path().join("c.toml");
-    let state_dir = directory.path().join("state");
-    let up =
-        || hopmesh(&["--config", path.to_str().unwrap(), "--state-dir", state_dir.to_str().unwrap(), "up"]);
-    let done = up();
-    assert_eq!(done.code, 1);
-    assert!(done.err.starts_with(&format!("hopmesh: cannot read configuration {}", path.display())));
-    std::fs::write(&path, "[listen]\nprot = 5\n").unwrap();
-    let done = up();
-    assert_eq!(done.code, 1);
-    assert!(
-        done.err.starts_with(&format!("hopmesh: in configuration {}: line 2", path.display())),
-        "{done:?}"
-    );
-    assert!(!state_dir.exists(), "nothing was touched");
-}
-
 /// Arguments of `invite` with every option, and the resulting requests without options, with every option, and with
 /// `--replace`.
 fn invites() -> ([&'static str; 11], [api::InviteRequest; 3]) {

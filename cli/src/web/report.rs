@@ -1,10 +1,10 @@
 //! Describes the result of an action for the page: `lines` to read, and possibly a `secret` to copy with its `qr` code.
 
+use sdk::qr;
 use serde_json::{Value, json};
 
 use crate::guest::Configuration;
 use crate::policy::effect_lines;
-use crate::qr;
 
 /// A result of one sentence. Adds the full stop.
 pub(super) fn sentence(text: &str) -> Value {

@@ -1,6 +1,8 @@
 //! Runs other programs on the machine, with limits on their time and their output.
 
+use std::ffi::{OsStr, OsString};
 use std::io::{self, Read};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::thread;
@@ -26,6 +28,14 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// # Errors
 /// A sentence for the user.
 pub fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
+    run_within(program, arguments, TIME_MAX)
+}
+
+/// Like [`run`], for a path and arguments that need not be UTF-8.
+///
+/// # Errors
+/// A sentence for the user.
+pub fn run_path(program: &Path, arguments: &[OsString]) -> Result<String, String> {
     run_within(program, arguments, TIME_MAX)
 }
 
@@ -65,8 +75,13 @@ fn not_run(program: &str, error: &io::Error) -> String {
     }
 }
 
-fn run_within(program: &str, arguments: &[&str], time_max: Duration) -> Result<String, String> {
-    let mut command = Command::new(program);
+fn run_within(
+    program: impl AsRef<OsStr>,
+    arguments: &[impl AsRef<OsStr>],
+    time_max: Duration,
+) -> Result<String, String> {
+    let mut command = Command::new(&program);
+    let program = &program.as_ref().to_string_lossy();
     command.args(arguments).env("PATH", PATH).env("LC_ALL", "C");
     let spawned = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let mut child = spawned.map_err(|error| not_run(program, &error))?;

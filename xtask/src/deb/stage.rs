@@ -39,6 +39,8 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("fish", "usr/share/fish/vendor_completions.d/hopmesh.fish"),
 ];
 const MANUAL: &str = "usr/share/man/man1";
+/// The daemon's manual page is written by hand, so that the daemon needs no code to generate it.
+const DAEMON_MANUAL: &str = "usr/share/man/man8/hopmeshd.8";
 
 /// Creates the complete tree, replacing an existing one.
 pub(super) fn all(build: &Build) -> Result<(), Failure> {
@@ -68,6 +70,8 @@ fn node_files(build: &Build) -> Result<(), Failure> {
         let script = script.ok_or_else(|| Failure::Failed(format!("no completions for {shell}")))?;
         put(build, to, script.as_bytes())?;
     }
+    copy(build, "packaging/hopmeshd.8", DAEMON_MANUAL)?;
+    compress(&build.tree.join(DAEMON_MANUAL))?;
     manual(build)
 }
 

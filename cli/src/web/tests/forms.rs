@@ -1,13 +1,14 @@
 //! Tests of the section "Administration" in a real browser, with the keyboard only.
 
 use boringtun::x25519::{PublicKey, StaticSecret};
+use sdk::qr;
 use serde_json::json;
 use tonic::Status;
 
 use super::action::{only, recording};
 use super::chromium::{Key, Page};
 use super::{daemon, house};
-use crate::{qr, value};
+use crate::value;
 
 const SECRET: &str = "document.querySelector('dialog textarea').value";
 /// Reads the modules of the QR code from the drawn shape.

@@ -1,7 +1,7 @@
 //! The privileged helper: changes the host's resolver for a node that runs as a service without root privileges.
 //!
 //! ```text
-//! node, user `hopmesh` ── request ──▶ /run/hopmesh-resolver.socket ── systemd starts ──▶ `hopmesh set-resolver`, root
+//! node, user `hopmesh` ── request ──▶ /run/hopmesh-resolver.socket ── systemd starts ──▶ `hopmeshd set-resolver`, root
 //!                      ◀── answer ──                                                      changes the host, and ends
 //! ```
 //!

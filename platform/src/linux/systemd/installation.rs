@@ -1,4 +1,4 @@
-//! `hopmesh service install` and `uninstall`: install the files of the package for a binary that was built from source.
+//! `hopmesh service install` and `uninstall`: install the files of the package for binaries that were built from source.
 //!
 //! The first line of each file marks it as ours. Must never: replace or remove a file without this mark.
 
@@ -10,13 +10,15 @@ use std::path::{Path, PathBuf};
 use crate::durable;
 
 use super::{Systemd, SystemdError, UNIT, UNIT_FOLDERS};
+use crate::linux::program::daemon_beside;
 
 /// Ends the first line of each installed file.
 const MARK: &str = "Installed by `hopmesh service install`; `hopmesh service uninstall` removes it.";
 /// Unit directories of packages. We never change files there.
 const PACKAGED: [&str; 2] = [UNIT_FOLDERS[2], UNIT_FOLDERS[3]];
-/// The binary in the packaged unit. [`install`] replaces it with the path of the actual binary.
-const PACKAGED_BINARY: &str = "/usr/bin/hopmesh";
+/// The programs in the packaged units, as the first word of a setting. [`install`] replaces their paths.
+const PACKAGED_COMMAND: &str = "=/usr/bin/hopmesh ";
+const PACKAGED_DAEMON: &str = "=/usr/bin/hopmeshd ";
 /// Permission bits that let other users write.
 const WRITABLE_BY_OTHERS: u32 = 0o022;
 /// Permission bit that lets all users enter a directory or execute a file.
@@ -83,8 +85,8 @@ pub enum InstallError {
     NotInstalled,
     /// The unit could not run the binary, or users other than root could replace it.
     #[error(
-        "{} {what}: copy the binary with `sudo install {} /usr/local/bin/hopmesh`, then run `sudo /usr/local/bin/hopmesh service install`",
-        place.display(), binary.display()
+        "{} {what}: copy both programs with `sudo install {} {} /usr/local/bin/`, then run `sudo /usr/local/bin/hopmesh service install`",
+        place.display(), binary.with_file_name("hopmesh").display(), daemon_beside(binary).display()
     )]
     Binary {
         /// The binary.
@@ -107,8 +109,8 @@ pub enum InstallError {
     Systemd(#[from] SystemdError),
 }
 
-/// Installs the service for `binary`, or updates an earlier installation. Returns the paths of the installed files.
-/// Starts nothing.
+/// Installs the service for the command at `binary` and the daemon beside it, or updates an earlier installation.
+/// Returns the paths of the installed files. Starts nothing.
 ///
 /// # Errors
 /// [`InstallError`]. Files that we did not install are never changed.
@@ -206,7 +208,8 @@ fn is_ours(path: &Path) -> Result<bool, InstallError> {
 }
 
 fn text(file: &File, binary: &Path) -> String {
-    let text = file.text.replace(PACKAGED_BINARY, &quoted(binary));
+    let text = file.text.replace(PACKAGED_COMMAND, &format!("={} ", quoted(binary)));
+    let text = text.replace(PACKAGED_DAEMON, &format!("={} ", quoted(&daemon_beside(binary))));
     format!("{} {MARK}\n{text}", file.comment)
 }
 

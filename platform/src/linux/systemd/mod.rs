@@ -4,6 +4,7 @@
 //! asked for it.
 
 mod installation;
+pub mod journal;
 #[cfg(test)]
 mod tests;
 
@@ -28,6 +29,8 @@ const BOOTED: &str = "run/systemd/system";
 const WORDS_LENGTH_MAX: usize = 200;
 /// The directories that contain the systemd programs.
 const PROGRAM_FOLDERS: [&str; 2] = ["usr/bin", "bin"];
+/// systemd sets this variable for commands that run after a service (systemd.exec(5)).
+pub(super) const AFTER_SERVICE: &str = "SERVICE_RESULT";
 
 /// systemd on one machine.
 #[derive(Debug, Clone)]
@@ -156,6 +159,18 @@ impl Systemd {
         let stderr = first_words(&String::from_utf8_lossy(&output.stderr), WORDS_LENGTH_MAX);
         Err(SystemdError::Refused { command: format!("{program} {}", arguments.join(" ")), stderr })
     }
+}
+
+/// Whether systemd runs this process because a service has stopped.
+#[must_use]
+pub fn is_after_service() -> bool {
+    std::env::var_os(AFTER_SERVICE).is_some()
+}
+
+/// The `StateDirectory=` of the unit that runs this process (systemd.exec(5)).
+#[must_use]
+pub fn state_directory() -> Option<PathBuf> {
+    std::env::var_os("STATE_DIRECTORY").map(PathBuf::from)
 }
 
 /// The unit name of a network. A network name is a DNS label, so it needs no escaping.

@@ -114,7 +114,8 @@ fn uninstalling_removes_only_the_installed_files() {
     assert_eq!(installed.len(), 7);
     assert!(systemd.has_unit());
     let unit_text = fs::read_to_string(&installed[0]).unwrap();
-    assert!(unit_text.contains("ExecStart=/usr/local/bin/hopmesh --network %i up --foreground\n"));
+    assert!(unit_text.contains("ExecStart=/usr/local/bin/hopmeshd --network %i up\n"));
+    assert!(unit_text.contains("ExecReload=/usr/local/bin/hopmesh --network %i reload\n"));
     assert!(!unit_text.contains("/usr/bin/hopmesh"), "{unit_text}");
     for path in &installed {
         assert_eq!(fs::metadata(path).unwrap().permissions().mode() & 0o777, 0o644);
@@ -195,7 +196,7 @@ fn an_odd_path_is_quoted_in_the_unit() {
     let machine = Machine::new();
     let installed = install(machine.root(), Path::new("/opt/my 100%/hopmesh")).unwrap();
     let text = fs::read_to_string(&installed[0]).unwrap();
-    assert!(text.contains("ExecStart=\"/opt/my 100%%/hopmesh\" --network %i up"), "{text}");
+    assert!(text.contains("ExecStart=\"/opt/my 100%%/hopmeshd\" --network %i up"), "{text}");
 }
 
 /// Requires a rating of at most 2.0 from `systemd-analyze security`, if that is installed.

@@ -1,17 +1,10 @@
-//! The result of a check.
+//! The result of a check of `hopmesh doctor`.
 
-/// A check with its result.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Finding {
-    /// The name of the check.
-    pub(crate) check: &'static str,
-    /// The result.
-    pub(crate) outcome: Outcome,
-}
+use serde::{Deserialize, Serialize};
 
 /// The result of a check, from best to worst.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Outcome {
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Outcome {
     /// No problem was found. Contains a summary.
     Ok(String),
     /// The check could not run, for this reason.
@@ -23,33 +16,37 @@ pub(crate) enum Outcome {
 }
 
 /// A problem with its solution.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Trouble {
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trouble {
     /// Description of the problem.
-    pub(crate) reason: String,
+    pub reason: String,
     /// How to solve it.
-    pub(crate) to_do: String,
+    pub to_do: String,
 }
 
 impl Outcome {
-    pub(super) fn ok(seen: impl Into<String>) -> Self {
+    /// No problem was found; `seen` summarises the facts.
+    pub fn ok(seen: impl Into<String>) -> Self {
         Self::Ok(seen.into())
     }
 
-    pub(super) fn skipped(why: impl Into<String>) -> Self {
+    /// The check could not run.
+    pub fn skipped(why: impl Into<String>) -> Self {
         Self::Skipped(why.into())
     }
 
-    pub(super) fn warning(reason: impl Into<String>, to_do: impl Into<String>) -> Self {
+    /// A problem that impairs the node.
+    pub fn warning(reason: impl Into<String>, to_do: impl Into<String>) -> Self {
         Self::Warning(Trouble { reason: reason.into(), to_do: to_do.into() })
     }
 
-    pub(super) fn failed(reason: impl Into<String>, to_do: impl Into<String>) -> Self {
+    /// A problem that stops the node.
+    pub fn failed(reason: impl Into<String>, to_do: impl Into<String>) -> Self {
         Self::Failed(Trouble { reason: reason.into(), to_do: to_do.into() })
     }
 
     /// Combines all outcomes of the worst kind in `found`. Returns `otherwise` if `found` is empty.
-    pub(super) fn worst(found: Vec<Self>, otherwise: impl FnOnce() -> Self) -> Self {
+    pub fn worst(found: Vec<Self>, otherwise: impl FnOnce() -> Self) -> Self {
         let rank = found.iter().map(Self::rank).max();
         let worst = found.into_iter().filter(|outcome| Some(outcome.rank()) == rank);
         worst.reduce(Self::and).unwrap_or_else(otherwise)
@@ -79,7 +76,7 @@ impl Outcome {
 
     /// The severity: a higher rank is worse.
     #[must_use]
-    pub(crate) fn rank(&self) -> u8 {
+    pub fn rank(&self) -> u8 {
         match self {
             Self::Ok(_) => 0,
             Self::Skipped(_) => 1,
@@ -90,7 +87,7 @@ impl Outcome {
 
     /// The name of this outcome in text and JSON output.
     #[must_use]
-    pub(crate) fn word(&self) -> &'static str {
+    pub fn word(&self) -> &'static str {
         match self {
             Self::Ok(_) => "ok",
             Self::Skipped(_) => "skipped",
@@ -101,7 +98,7 @@ impl Outcome {
 
     /// The summary, or the description of the problem.
     #[must_use]
-    pub(crate) fn reason(&self) -> &str {
+    pub fn reason(&self) -> &str {
         match self {
             Self::Ok(text) | Self::Skipped(text) => text,
             Self::Warning(trouble) | Self::Failed(trouble) => &trouble.reason,
@@ -110,7 +107,7 @@ impl Outcome {
 
     /// The solution; `None` if no problem was found.
     #[must_use]
-    pub(crate) fn to_do(&self) -> Option<&str> {
+    pub fn to_do(&self) -> Option<&str> {
         match self {
             Self::Ok(_) | Self::Skipped(_) => None,
             Self::Warning(trouble) | Self::Failed(trouble) => Some(&trouble.to_do),

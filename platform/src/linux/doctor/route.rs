@@ -6,8 +6,8 @@ use ipnet::IpNet;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::{Inputs, Outcome};
-use platform::subprocess;
+use crate::linux::subprocess;
+use crate::outcome::Outcome;
 
 /// Maximum number of prefixes that are tried, because each one runs a program.
 const PROBES_MAX: usize = 16;
@@ -31,16 +31,11 @@ struct Rule {
     table: Option<String>,
 }
 
-pub(super) fn check(around: &Inputs) -> Outcome {
-    let answers = match around.answers() {
-        Ok(answers) => answers,
-        Err(outcome) => return outcome,
-    };
-    let network = answers.status.network.clone().unwrap_or_default();
-    let ours: Vec<IpNet> =
-        [network.ipv4_range, network.ipv6_prefix].iter().filter_map(|text| text.parse().ok()).collect();
-    let interface = answers.status.interface.clone().unwrap_or_default().name;
-    let (mut routes, mut rules) = (Vec::new(), Vec::new());
+/// Checks that the network's ranges (`ours`) are routed to `interface`, and that no other route or rule conflicts.
+#[must_use]
+pub fn check_routes(ours: &[IpNet], interface: &str) -> Outcome {
+    let mut routes = Vec::new();
+    let mut rules = Vec::new();
     for family in ["-4", "-6"] {
         let read = |words: &[&str]| subprocess::run("ip", &[&["-j", family], words].concat());
         let part = read(&["route", "show", "table", "all"]).and_then(|text| parse(&text));
@@ -52,11 +47,21 @@ pub(super) fn check(around: &Inputs) -> Outcome {
             Err(why) => return Outcome::skipped(format!("cannot read the routes: {why}")),
         }
     }
-    let tables = judge(&routes, &rules, &ours, &interface);
+    let tables = judge(&routes, &rules, ours, interface);
     if matches!(tables, Outcome::Failed { .. }) {
         return tables;
     }
-    probes(&routes, &interface).find_map(|address| diverted(address, &interface)).unwrap_or(tables)
+    probes(&routes, interface).find_map(|address| diverted(address, interface)).unwrap_or(tables)
+}
+
+/// The interface of the default route, if there is one.
+#[must_use]
+pub fn default_interface() -> Option<String> {
+    ["-4", "-6"].into_iter().find_map(|family| {
+        let text = subprocess::run("ip", &["-j", family, "route", "show", "default"]).ok()?;
+        let routes: serde_json::Value = serde_json::from_str(&text).ok()?;
+        Some(routes.get(0)?.get("dev")?.as_str()?.to_owned())
+    })
 }
 
 /// One address from each prefix that is routed to the mesh, unless a longer prefix of our table contains it.

@@ -2,33 +2,40 @@
 
 use std::io::{self, Write};
 
-use sdk::{DEFAULT_NETWORK, Paths};
+use sdk::{DEFAULT_NETWORK, Paths, clean};
 use serde::Serialize;
 
-use super::Global;
-use super::failure::Failure;
-use super::text;
+use crate::{Failure, Global};
 
 /// The context of one command.
-pub(super) struct Context<'w> {
-    pub(super) global: Global,
-    pub(super) paths: Paths,
+pub struct Context<'w> {
+    /// The global options.
+    pub global: Global,
+    /// The paths of the selected network.
+    pub paths: Paths,
     out: &'w mut dyn Write,
 }
 
 impl<'w> Context<'w> {
-    pub(super) fn new(global: Global, out: &'w mut dyn Write) -> Self {
+    /// A context that prints to `out`.
+    pub fn new(global: Global, out: &'w mut dyn Write) -> Self {
         let paths = Paths::new(global.network.as_deref(), global.state_dir.as_deref());
         Self { global, paths, out }
     }
 
+    /// Selects a network, as `--network` does.
+    pub fn select_network(&mut self, network: &str) {
+        self.paths = Paths::new(Some(network), self.global.state_dir.as_deref());
+        self.global.network = Some(network.to_owned());
+    }
+
     /// The name of the selected network.
-    pub(super) fn network(&self) -> &str {
+    pub fn network(&self) -> &str {
         self.global.network.as_deref().unwrap_or(DEFAULT_NETWORK)
     }
 
     /// The `hopmesh` command with the options that select the same network.
-    pub(super) fn program(&self) -> String {
+    pub fn program(&self) -> String {
         let mut line = "hopmesh".to_owned();
         if let Some(network) = &self.global.network {
             line += &format!(" --network {network}");
@@ -40,43 +47,40 @@ impl<'w> Context<'w> {
     }
 
     /// A command line for the same network.
-    pub(super) fn command_line(&self, command: &str) -> String {
+    pub fn command_line(&self, command: &str) -> String {
         format!("{} {command}", self.program())
     }
 
     /// Whether the output is JSON instead of text.
-    pub(super) fn json(&self) -> bool {
+    pub fn json(&self) -> bool {
         self.global.json
     }
 
     /// Prints one line of text. Removes control characters, because the text may contain data from the network.
-    pub(super) fn print_line(&mut self, line: impl AsRef<str>) -> Result<(), Failure> {
-        let line = text::clean(line.as_ref());
+    pub fn print_line(&mut self, line: impl AsRef<str>) -> Result<(), Failure> {
+        let line = clean(line.as_ref());
         Ok(writeln!(self.out, "{}", line.trim_end()).and_then(|()| self.out.flush())?)
     }
 
     /// Prints several lines like [`Context::print_line`].
-    pub(super) fn print_lines(
-        &mut self,
-        lines: impl IntoIterator<Item = impl AsRef<str>>,
-    ) -> Result<(), Failure> {
+    pub fn print_lines(&mut self, lines: impl IntoIterator<Item = impl AsRef<str>>) -> Result<(), Failure> {
         lines.into_iter().try_for_each(|line| self.print_line(line))
     }
 
     /// Writes bytes for another program, without any change.
-    pub(super) fn write_raw(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+    pub fn write_raw(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         Ok(self.out.write_all(bytes).and_then(|()| self.out.flush())?)
     }
 
     /// Prints a JSON object on one line. JSON already escapes control characters.
-    pub(super) fn print_json(&mut self, value: &impl Serialize) -> Result<(), Failure> {
+    pub fn print_json(&mut self, value: &impl Serialize) -> Result<(), Failure> {
         let mut line = serde_json::to_vec(value).map_err(io::Error::from)?;
         line.push(b'\n');
         self.write_raw(&line)
     }
 
     /// Prints the fields of a reply like [`Context::print_json`], after `"ok": true`.
-    pub(super) fn print_json_ok(&mut self, reply: &impl Serialize) -> Result<(), Failure> {
+    pub fn print_json_ok(&mut self, reply: &impl Serialize) -> Result<(), Failure> {
         #[derive(Serialize)]
         struct Success<T> {
             ok: bool,

@@ -4,10 +4,12 @@ use std::io;
 
 use rustix::io::Errno;
 
-use super::{Inputs, Outcome};
-use platform::inspect;
+use crate::linux::inspect;
+use crate::outcome::Outcome;
 
-pub(super) fn check(_: &Inputs) -> Outcome {
+/// Checks that this process can open the TUN device.
+#[must_use]
+pub fn check_tun() -> Outcome {
     judge(inspect::tun_obstacle().as_ref())
 }
 

@@ -3,8 +3,8 @@
 use std::io::{self, Write};
 
 use clap::error::ErrorKind;
-
-use super::{log, text};
+use platform::systemd::{SystemdError, journal};
+use sdk::clean;
 
 /// Exit status of a command that failed.
 const FAILED: u8 = 1;
@@ -13,13 +13,15 @@ const USAGE: u8 = 2;
 
 /// Why a command ended.
 #[derive(Debug)]
-pub(super) enum Failure {
+pub enum Failure {
     /// The command line is invalid, for this reason.
     Usage(String),
     /// The command failed, for this reason.
     Failed(String),
     /// The command failed, and its output already shows that.
     AlreadyReported,
+    /// Another program has printed its error, and ended with this exit status.
+    Exited(u8),
     /// The output cannot be written.
     Output(io::Error),
     /// The parser printed help, the version, or a usage error.
@@ -28,9 +30,10 @@ pub(super) enum Failure {
 
 impl Failure {
     /// Prints the message and returns the exit status.
-    pub(super) fn report(self, json: bool, out: &mut dyn Write, err: &mut dyn Write) -> u8 {
+    pub fn report(self, json: bool, out: &mut dyn Write, err: &mut dyn Write) -> u8 {
         match self {
             Self::AlreadyReported => FAILED,
+            Self::Exited(status) => status,
             Self::Failed(message) => complain(&message, "", FAILED, json, out, err),
             Self::Usage(message) => complain(&message, "", USAGE, json, out, err),
             // In `status | head -1`, the reader closes the pipe because it has all it needs.
@@ -46,8 +49,8 @@ impl Failure {
 /// Prints `hopmesh: MESSAGE` to standard error, and an object to standard output if JSON was requested. Write errors
 /// are ignored, because there is no other place to report them.
 fn complain(message: &str, more: &str, code: u8, json: bool, out: &mut dyn Write, err: &mut dyn Write) -> u8 {
-    let message = text::clean(message);
-    let _lost = write!(err, "{}hopmesh: {message}\n{more}", log::failure_prefix());
+    let message = clean(message);
+    let _lost = write!(err, "{}hopmesh: {message}\n{more}", journal::error_prefix());
     if json {
         let _lost = writeln!(out, "{}", serde_json::json!({ "error": message }));
     }
@@ -90,6 +93,12 @@ impl From<anyhow::Error> for Failure {
     }
 }
 
+impl From<SystemdError> for Failure {
+    fn from(error: SystemdError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
 /// An error from the daemon. Only requests that are invalid in any state count as invalid usage.
 impl From<tonic::Status> for Failure {
     fn from(status: tonic::Status) -> Self {
@@ -113,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn each_end_has_its_code_and_its_words() {
+    fn each_failure_has_its_exit_status_and_message() {
         let failed = || Failure::Failed("the\x1b[2J disk is full".to_owned());
         let words = "hopmesh: the[2J disk is full\n".to_owned();
         assert_eq!(report(failed(), false), (1, String::new(), words.clone()));
@@ -130,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_daemons_no_is_usage_only_when_it_never_could_be_yes() {
+    fn only_invalid_arguments_are_usage_errors() {
         for (code, exit) in [
             (tonic::Code::InvalidArgument, 2),
             (tonic::Code::NotFound, 1),

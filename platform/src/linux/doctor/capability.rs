@@ -1,18 +1,17 @@
 //! Checks the capabilities of the daemon.
 
-use super::{Inputs, Outcome};
-use platform::inspect;
+use crate::linux::inspect;
+use crate::outcome::Outcome;
 
 /// Required to configure addresses, routes and the interface. The numbers are those of capabilities(7).
 const NET_ADMIN: u32 = 12;
 /// Required to listen on ports below 1024, such as 443 for streams.
 const NET_BIND_SERVICE: u32 = 10;
 
-pub(super) fn check(around: &Inputs) -> Outcome {
-    match around.daemon {
-        Some((pid, _)) => judge(inspect::capabilities(pid)),
-        None => around.answers().err().unwrap_or_else(|| judge(None)),
-    }
+/// Checks the capabilities of the daemon's process. `pid` is `None` if this user cannot see it.
+#[must_use]
+pub fn check_capabilities(pid: Option<u32>) -> Outcome {
+    judge(pid.and_then(inspect::capabilities))
 }
 
 fn judge(effective: Option<u64>) -> Outcome {

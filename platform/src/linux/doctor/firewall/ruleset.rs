@@ -90,7 +90,7 @@ impl Ruleset {
 
     /// Whether this machine forwards traffic for `network`, according to our own rules.
     pub(super) fn forwards(&self, network: &str) -> bool {
-        let table = format!("inet {}", platform::forwarding::table_name(network));
+        let table = format!("inet {}", crate::linux::forwarding::table_name(network));
         self.chains.iter().any(|chain| chain.table == table && chain.hook.as_deref() == Some("forward"))
     }
 

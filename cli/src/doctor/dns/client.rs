@@ -17,7 +17,7 @@ const ANSWER_LENGTH_MAX: usize = 4096;
 ///
 /// # Errors
 /// An I/O error, no response within 2 s, or a response that cannot be parsed.
-pub fn ask(address: SocketAddr, name: &str) -> io::Result<BTreeSet<IpAddr>> {
+pub(super) fn ask(address: SocketAddr, name: &str) -> io::Result<BTreeSet<IpAddr>> {
     let mut found = BTreeSet::new();
     for kind in [RecordType::A, RecordType::AAAA] {
         found.extend(ask_for(address, name, kind)?);

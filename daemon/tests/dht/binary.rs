@@ -1,4 +1,4 @@
-//! Tests the command `hopmesh dht-node`.
+//! Tests the command `hopmeshd dht-node`.
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, Command, Stdio};
@@ -7,7 +7,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::network::{client, get, ping, put};
 
-/// A running `hopmesh dht-node` on a free loopback port.
+/// A running `hopmeshd dht-node` on a free loopback port.
 struct DhtNode {
     process: Child,
     address: String,
@@ -15,7 +15,7 @@ struct DhtNode {
 
 impl DhtNode {
     fn start(arguments: &[&str]) -> Self {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_hopmesh"));
+        let mut command = Command::new(env!("CARGO_BIN_EXE_hopmeshd"));
         command.args(["dht-node", "--listen", "127.0.0.1:0"]).args(arguments).stdout(Stdio::piped());
         let mut process = command.spawn().unwrap();
         let mut line = String::new();
@@ -60,7 +60,7 @@ async fn one_node_makes_a_dht_and_a_second_keeps_it_alive() {
 #[test]
 fn a_taken_port_is_a_failure_with_a_sentence() {
     let first = DhtNode::start(&[]);
-    let mut command = Command::new(env!("CARGO_BIN_EXE_hopmesh"));
+    let mut command = Command::new(env!("CARGO_BIN_EXE_hopmeshd"));
     command.args(["dht-node", "--listen", &first.address]).stderr(Stdio::piped());
     let mut process = command.spawn().unwrap();
     let mut said = String::new();

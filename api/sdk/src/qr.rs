@@ -6,12 +6,14 @@ use qrcode::{EcLevel, QrCode};
 /// The lines of the QR code, for light text on a dark terminal. Empty if `text` is too long.
 ///
 /// Invites are not case-sensitive, and capital letters make the code a third smaller.
-pub(super) fn lines(text: &str) -> Vec<String> {
+#[must_use]
+pub fn lines(text: &str) -> Vec<String> {
     exact_lines(&text.to_ascii_uppercase())
 }
 
 /// Like [`lines`], for case-sensitive text.
-pub(super) fn exact_lines(text: &str) -> Vec<String> {
+#[must_use]
+pub fn exact_lines(text: &str) -> Vec<String> {
     let Ok(code) = QrCode::with_error_correction_level(text, EcLevel::L) else {
         return Vec::new();
     };
@@ -20,7 +22,8 @@ pub(super) fn exact_lines(text: &str) -> Vec<String> {
 }
 
 /// The rows of the QR code and its quiet zone, with `#` for each dark module. Empty if `text` is too long.
-pub(super) fn modules(text: &str) -> Vec<String> {
+#[must_use]
+pub fn modules(text: &str) -> Vec<String> {
     let Ok(code) = QrCode::with_error_correction_level(text, EcLevel::L) else {
         return Vec::new();
     };

@@ -5,9 +5,10 @@ use std::io::{self, IsTerminal};
 use std::sync::OnceLock;
 use std::{env, fmt};
 
+use cmdline::Failure;
 use config::LogLevel;
-use rustix::fs::fstat;
-use tracing::{Event, Level, Subscriber};
+use platform::systemd::journal;
+use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::{Format, Full, Writer};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
@@ -16,14 +17,10 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Registry, reload};
 
-use super::failure::Failure;
-
 /// Overrides the configured level. The value is a level, or a list such as `target=level`.
 const VARIABLE: &str = "HOPMESH_LOG";
 /// The filter of the running log.
 static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
-/// systemd sets this variable to the device and inode of the journal, as `DEVICE:INODE`.
-const JOURNAL: &str = "JOURNAL_STREAM";
 
 /// Starts logging. Further calls in the same process have no effect.
 pub(super) fn start(level: LogLevel) -> Result<(), Failure> {
@@ -31,7 +28,7 @@ pub(super) fn start(level: LogLevel) -> Result<(), Failure> {
     let registry = tracing_subscriber::registry().with(filter);
     // If standard error is closed, the layer would report the write error there and panic.
     let lines = tracing_subscriber::fmt::layer().log_internal_errors(false).with_writer(io::stderr);
-    let started = if is_journal() {
+    let started = if journal::is_stderr() {
         registry.with(lines.event_format(Journal::new())).try_init()
     } else {
         registry.with(lines.with_ansi(io::stderr().is_terminal())).try_init()
@@ -60,25 +57,6 @@ fn filter(wanted: Option<&str>, level: LogLevel) -> Result<Targets, Failure> {
     })
 }
 
-/// The prefix of the final error message.
-pub(super) fn failure_prefix() -> &'static str {
-    if is_journal() { prefix(Level::ERROR) } else { "" }
-}
-
-/// Whether standard error is the journal. The variable alone does not prove it, because child processes with other
-/// outputs inherit it.
-fn is_journal() -> bool {
-    let Ok(file) = fstat(io::stderr()) else { return false };
-    names(env::var(JOURNAL).ok().as_deref(), file.st_dev, file.st_ino)
-}
-
-fn names(journal: Option<&str>, device: u64, inode: u64) -> bool {
-    let Some((named_device, named_inode)) = journal.and_then(|journal| journal.split_once(':')) else {
-        return false;
-    };
-    (named_device.parse(), named_inode.parse()) == (Ok(device), Ok(inode))
-}
-
 /// Formats log lines for the journal.
 struct Journal(Format<Full, ()>);
 
@@ -99,24 +77,16 @@ where
         mut writer: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        writer.write_str(prefix(*event.metadata().level()))?;
+        writer.write_str(journal::prefix(*event.metadata().level()))?;
         self.0.format_event(context, writer, event)
-    }
-}
-
-/// The level as a journal prefix. The journal has no trace level.
-fn prefix(level: Level) -> &'static str {
-    match level {
-        Level::ERROR => "<3>",
-        Level::WARN => "<4>",
-        Level::INFO => "<6>",
-        Level::DEBUG | Level::TRACE => "<7>",
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::{Arc, Mutex};
+
+    use tracing::Level;
 
     use super::*;
 
@@ -135,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn the_variable_wins_and_must_make_sense() {
+    fn a_valid_variable_overrides_the_configured_level() {
         let shown = |wanted| filter(wanted, LogLevel::Warn).map(|filter| filter.to_string()).ok();
         assert_eq!(shown(None).as_deref(), Some("boringtun=off,mainline=off,warn"));
         assert_eq!(shown(Some("")).as_deref(), Some("boringtun=off,mainline=off,warn"));
@@ -145,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn the_journal_is_told_levels_and_no_time() {
+    fn journal_lines_have_a_level_prefix_and_no_time() {
         let log = Log::default();
         let writer = log.clone();
         let subscriber = tracing_subscriber::fmt()
@@ -161,13 +131,5 @@ mod tests {
         });
         let said = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
         assert_eq!(said, "<3>t: no disk\n<4>t: no IPv6\n<6>t: connected peer=\"b\"\n<7>t: packet\n");
-    }
-
-    #[test]
-    fn the_journal_is_known_by_its_numbers() {
-        assert!(names(Some("9:1234"), 9, 1234));
-        for other in [None, Some(""), Some("9"), Some("9:1235"), Some("8:1234"), Some("9:1234:5")] {
-            assert!(!names(other, 9, 1234), "{other:?}");
-        }
     }
 }

@@ -11,8 +11,9 @@ mod ruleset;
 use packet::{Carried, Direction, Family, Packet};
 use ruleset::{Fate, Ruleset};
 
-use super::{Inputs, Outcome, mtu, port};
-use platform::{inspect, subprocess};
+use super::default_interface;
+use crate::linux::{inspect, subprocess};
+use crate::outcome::Outcome;
 
 /// Facts about the firewall.
 #[derive(Debug)]
@@ -25,24 +26,19 @@ struct Facts {
     legacy: Vec<String>,
 }
 
-pub(super) fn check(around: &Inputs) -> Outcome {
-    let status = match around.answers() {
-        Ok(answers) => &answers.status,
-        Err(outcome) => return outcome,
-    };
-    let Some(port) = port::listened(status) else {
-        return Outcome::skipped("the daemon does not report its port");
-    };
+/// Checks the rules for the node of `network`, which uses the UDP `port` and the mesh `interface`.
+#[must_use]
+pub fn check_firewall(network: &str, port: u16, interface: &str) -> Outcome {
     let ruleset = subprocess::run("nft", &["--json", "list", "ruleset"]);
     let ruleset = match ruleset.and_then(|text| Ruleset::parse(&text)) {
         Ok(ruleset) => ruleset,
         Err(why) => return Outcome::skipped(format!("cannot read the rules: {why}")),
     };
     let facts = Facts {
-        network: status.network.clone().unwrap_or_default().name,
+        network: network.to_owned(),
         port,
-        interface: status.interface.clone().unwrap_or_default().name,
-        underlay: mtu::underlay(),
+        interface: interface.to_owned(),
+        underlay: default_interface(),
         legacy: inspect::legacy_firewall_tables().unwrap_or_default(),
     };
     judge(&facts, &ruleset)

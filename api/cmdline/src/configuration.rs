@@ -1,0 +1,59 @@
+//! Reads the configuration of the selected network.
+
+use std::path::PathBuf;
+use std::{fs, io};
+
+use config::Settings;
+
+use crate::Context;
+
+/// A configuration as text and as parsed settings.
+#[derive(Debug, Default)]
+pub struct Configuration {
+    /// Empty if there is no file.
+    pub text: String,
+    /// The parsed text.
+    pub settings: Settings,
+}
+
+/// The file from the command line, which must exist, or else the network's own file.
+#[derive(Debug)]
+pub struct ConfigFile {
+    /// Its path.
+    pub path: PathBuf,
+    is_required: bool,
+}
+
+/// Reads the configuration of the selected network.
+///
+/// # Errors
+/// A message for the user.
+pub fn read(context: &Context<'_>) -> Result<Configuration, String> {
+    ConfigFile::of(context).read()
+}
+
+impl ConfigFile {
+    /// The file of the selected network.
+    #[must_use]
+    pub fn of(context: &Context<'_>) -> Self {
+        let named = context.global.config.as_ref();
+        Self { path: named.unwrap_or(&context.paths.config).clone(), is_required: named.is_some() }
+    }
+
+    /// Reads the file. Returns the defaults if the network's own file does not exist.
+    ///
+    /// # Errors
+    /// A message for the user.
+    pub fn read(&self) -> Result<Configuration, String> {
+        let path = self.path.display();
+        let text = match fs::read_to_string(&self.path) {
+            Ok(text) => text,
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !self.is_required => {
+                return Ok(Configuration::default());
+            }
+            Err(error) => return Err(format!("cannot read configuration {path}: {error}")),
+        };
+        let settings = config::parse(&text).map_err(|error| format!("in configuration {path}: {error}"))?;
+        Ok(Configuration { text, settings })
+    }
+}

@@ -1,0 +1,165 @@
+//! `check-state`: checks the state directory for `hopmesh doctor`: owner, mode, free space, damaged files and leftovers.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use hopmesh::store::{self, Damage, Found};
+use platform::doctor::advice::CHECK_DISK;
+use platform::inspect;
+use platform::outcome::Outcome;
+use platform::private::Ownership;
+use platform::process::effective_uid;
+
+/// Minimum free space, in bytes. The largest state files need a few MB.
+const FREE_SPACE_LEAST: u64 = 64 << 20;
+
+/// Facts about the state directory.
+#[derive(Debug)]
+struct Facts {
+    path: String,
+    mode: u32,
+    owner: u32,
+    /// The user ID that should own the directory.
+    user: u32,
+    free: Option<u64>,
+    files: Vec<(String, Found)>,
+}
+
+/// Checks the directory at `path`. `user` is the user ID of the daemon, if it is running.
+pub(super) fn check(path: &Path, user: Option<u32>) -> Outcome {
+    let metadata = match fs::metadata(path) {
+        Ok(metadata) => metadata,
+        Err(error) => return absent(&path.display().to_string(), &error),
+    };
+    let Ownership { owner, mode } = Ownership::of(&metadata);
+    // While the daemon is not running, the correct owner is unknown: a service takes over the directory when it starts.
+    let user = user.unwrap_or(owner);
+    let path_text = path.display().to_string();
+    if !metadata.is_dir() {
+        return Outcome::failed(
+            format!("{path_text} is not a directory"),
+            "move it away, and hopmesh creates a directory",
+        );
+    }
+    match store::survey(path) {
+        Ok(files) => {
+            judge(&Facts { path: path_text, mode, owner, user, free: inspect::free_space(path).ok(), files })
+        }
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied && effective_uid() != 0 => {
+            let facts = Facts { path: path_text, mode, owner, user, free: None, files: vec![] };
+            let outcome = judge(&facts);
+            if outcome.rank() > 1 {
+                return outcome;
+            }
+            Outcome::skipped("its owner and mode are correct; only root and the daemon can check its content")
+        }
+        Err(error) => Outcome::failed(format!("{path_text} cannot be read: {error}"), CHECK_DISK),
+    }
+}
+
+fn absent(path: &str, error: &io::Error) -> Outcome {
+    if error.kind() == io::ErrorKind::NotFound {
+        return Outcome::skipped(format!("there is no {path}: this machine is not a member of that network"));
+    }
+    if error.kind() == io::ErrorKind::PermissionDenied {
+        return Outcome::skipped(format!("this user cannot access {path}"));
+    }
+    Outcome::failed(format!("cannot access {path}: {error}"), CHECK_DISK)
+}
+
+fn judge(facts: &Facts) -> Outcome {
+    let Facts { path, mode, owner, user, free, files } = facts;
+    let mut found = Vec::new();
+    if mode & 0o077 != 0 {
+        found.push(Outcome::failed(
+            format!("{path} has mode {mode:04o}, so other users can access the keys in it"),
+            format!("run `chmod 700 {path}`; until then, the daemon does not start"),
+        ));
+    }
+    if owner != user {
+        found.push(Outcome::failed(
+            format!("{path} belongs to user {owner}, but the daemon runs as user {user}"),
+            format!("stop the daemon, run `chown -R {user} {path}`, and start it again"),
+        ));
+    }
+    if let Some(free) = free.filter(|free| *free < FREE_SPACE_LEAST) {
+        found.push(Outcome::warning(
+            format!("only {} MB are free on the disk of {path}", free / 1_000_000),
+            "free some space; otherwise, a restart loses new changes",
+        ));
+    }
+    found.extend(files.iter().filter_map(|(name, file)| judge_file(path, name, file)));
+    Outcome::worst(found, || {
+        Outcome::ok(format!("{path} is private, and its {} files are intact", files.len()))
+    })
+}
+
+fn judge_file(path: &str, name: &str, file: &Found) -> Option<Outcome> {
+    match file {
+        Found::Whole => None,
+        Found::Damaged(Damage::Later) => Some(Outcome::failed(
+            format!("{path}/{name} was written by a later version of Hopmesh"),
+            "install that version again; this one cannot use the file",
+        )),
+        Found::Damaged(damage) => Some(Outcome::failed(
+            format!("{path}/{name} is damaged: {damage}"),
+            "restart the daemon: it sets the file aside, or reports that you need a backup",
+        )),
+        Found::Exposed(mode) => Some(Outcome::failed(
+            format!("{path}/{name} has mode {mode:04o}, so other users can read it"),
+            format!("run `chmod 600 {path}/{name}`"),
+        )),
+        Found::SetAside => Some(Outcome::warning(
+            format!("{path}/{name} was damaged and set aside"),
+            "check the disk's health (`smartctl -a`), and remove the file when you no longer need it",
+        )),
+        Found::Leftover => Some(Outcome::warning(
+            format!("{path}/{name} is left over from an interrupted write"),
+            "restart the daemon, which removes it",
+        )),
+        Found::Unreadable(error) => {
+            Some(Outcome::failed(format!("{path}/{name} cannot be read: {error}"), CHECK_DISK))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn facts(mode: u32, files: &[(&str, Found)]) -> Facts {
+        let files = files.iter().map(|(name, found)| ((*name).to_owned(), found.clone())).collect();
+        Facts {
+            path: "/var/lib/hopmesh/home".to_owned(),
+            mode,
+            owner: 0,
+            user: 0,
+            free: Some(1 << 40),
+            files,
+        }
+    }
+
+    #[test]
+    fn each_fault_is_named() {
+        let whole = ("identity.state", Found::Whole);
+        assert_eq!(judge(&facts(0o700, std::slice::from_ref(&whole))).word(), "ok");
+        let open = judge(&facts(0o755, std::slice::from_ref(&whole)));
+        assert!(open.word() == "failed" && open.reason().contains("0755"), "{open:?}");
+        let theirs = judge(&Facts { user: 998, ..facts(0o700, std::slice::from_ref(&whole)) });
+        assert!(theirs.word() == "failed" && theirs.reason().contains("998"), "{theirs:?}");
+        let full = judge(&Facts { free: Some(3_000_000), ..facts(0o700, &[]) });
+        assert!(full.word() == "warning" && full.reason().contains("3 MB"), "{full:?}");
+        for (found, word) in [
+            (Found::Damaged(Damage::Truncated), "failed"),
+            (Found::Damaged(Damage::Later), "failed"),
+            (Found::Exposed(0o644), "failed"),
+            (Found::Unreadable("input/output error".to_owned()), "failed"),
+            (Found::SetAside, "warning"),
+            (Found::Leftover, "warning"),
+        ] {
+            let outcome = judge(&facts(0o700, &[whole.clone(), ("records.state", found)]));
+            assert_eq!((outcome.word(), outcome.reason().contains("records")), (word, true), "{outcome:?}");
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! `up` and `join`: run the node in this process, or prepare its start as a service.
+
+use std::io::Write;
+use std::path::Path;
+use std::rc::Rc;
+
+use clap::Subcommand;
+use cmdline::arguments::{JoinArguments, UpArguments};
+use cmdline::configuration::ConfigFile;
+use cmdline::ready::{self, Prepared};
+use cmdline::{Context, Failure};
+use daemon::{Launch, LaunchParams, Progress, Ready, Source};
+use hopmesh::driver::{self, FIRST_INVITE_LIFE};
+use hopmesh::store::StateDirectory;
+use platform::private::Ownership;
+use platform::process;
+use platform::systemd::Systemd;
+use wire::Invite;
+
+use super::log;
+
+/// The commands that start a node. They accept `--foreground` because `hopmesh` passes it on; it has no effect here.
+#[derive(Debug, Subcommand)]
+pub(super) enum Start {
+    /// Run this machine's node, and create a network if this machine is in none
+    #[command(mut_arg("foreground", |flag| flag.hide(true)))]
+    Up(UpArguments),
+    /// Join a network with an invite, and run this machine's node
+    #[command(mut_arg("foreground", |flag| flag.hide(true)))]
+    Join(JoinArguments),
+}
+
+impl Start {
+    /// Runs the node until a signal or a command stops it.
+    pub(super) fn run(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
+        let launch = self.launch(err)?;
+        let params = self.params(launch, context)?;
+        let json = context.json();
+        Ok(daemon::run(params, &mut |step| show(step, json, err), |ready| {
+            // The node keeps running even if its output is closed.
+            let _lost = ready::announce(context, &report(ready.clone()));
+        })?)
+    }
+
+    /// Enrols this machine if it is not a member yet, so that the service can run the node.
+    pub(super) fn prepare(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
+        let launch = self.launch(err)?;
+        if process::effective_uid() != 0 {
+            return Err(Failure::Failed("only root can start services: run it with sudo".to_owned()));
+        }
+        let network = network_of(context, &launch)?;
+        context.select_network(&network);
+        let is_new = !driver::is_member(&context.paths.state_dir);
+        let first_invite_s = (is_new && matches!(launch, Launch::Up)).then_some(FIRST_INVITE_LIFE.as_secs());
+        if is_new {
+            // If this machine was a member before, the directory still belongs to the service's user.
+            StateDirectory::take_over(&context.paths.state_dir).map_err(anyhow::Error::from)?;
+            daemon::prepare(self.params(launch, context)?, &mut |step| show(step, context.json(), err))?;
+        } else if let Launch::Join { .. } = launch {
+            return Err(Failure::Failed(format!(
+                "this machine is already a member of a network named {network}: start its node with `{}`, or leave the network with `{}` first",
+                context.command_line("up"),
+                context.command_line("leave")
+            )));
+        } else if !Systemd::at(Path::new("/")).is_active(&network) {
+            make_way(&context.paths.state_dir)?;
+        }
+        context.print_json(&Prepared { network, first_invite_s })
+    }
+
+    /// Reads the invite if one is needed.
+    fn launch(&self, err: &mut dyn Write) -> Result<Launch, Failure> {
+        Ok(match self {
+            Self::Up(up) if up.open => Launch::Open,
+            Self::Up(_) => Launch::Up,
+            Self::Join(join) => Launch::Join { invite: join.read_invite(err)? },
+        })
+    }
+
+    /// Reads the configuration, and starts logging at its level.
+    fn params(self, launch: Launch, context: &Context<'_>) -> Result<LaunchParams, Failure> {
+        let (Self::Up(UpArguments { start, .. }) | Self::Join(JoinArguments { start, .. })) = self;
+        let file = ConfigFile::of(context);
+        let settings = file.read().map_err(Failure::Failed)?.settings;
+        log::start(settings.log.level)?;
+        Ok(LaunchParams {
+            network: context.global.network.clone(),
+            state_dir: context.global.state_dir.clone(),
+            node_name: start.node_name.or_else(|| settings.node.name.clone()),
+            settings,
+            launch,
+            source: source(file),
+        })
+    }
+}
+
+/// A source from which the running node reloads its configuration.
+fn source(mut file: ConfigFile) -> Source {
+    // The node may run in another working directory.
+    if let Ok(absolute) = std::path::absolute(&file.path) {
+        file.path = absolute;
+    }
+    let read = move || file.read().map(|configuration| configuration.settings);
+    Source { read: Rc::new(read), set_log_level: log::set_level }
+}
+
+/// The name of the selected network. Without `--network`, the invite determines it.
+fn network_of(context: &Context<'_>, launch: &Launch) -> Result<String, Failure> {
+    match (launch, &context.global.network) {
+        (Launch::Join { invite }, None) => {
+            let invite: Invite = invite.parse().map_err(|error| Failure::Failed(format!("{error}")))?;
+            Ok(invite.network_name.to_string())
+        }
+        (Launch::Up | Launch::Open | Launch::Join { .. }, _) => Ok(context.network().to_owned()),
+    }
+}
+
+/// Fails if root runs this node in the foreground. If such a node was killed, undoes its changes to the host, because
+/// the service has no permission to do so.
+fn make_way(state_dir: &Path) -> Result<(), Failure> {
+    if state_dir.metadata().is_ok_and(|metadata| Ownership::of(&metadata).owner == 0) {
+        driver::restore_host(state_dir, true)?;
+    }
+    Ok(())
+}
+
+/// Prints one line per step. With `--json` there is no progress output.
+fn show(step: &Progress, json: bool, err: &mut dyn Write) {
+    if !json {
+        // The node starts even if its output is closed.
+        let _lost = writeln!(err, "{}", sdk::clean(&step.to_string()));
+    }
+}
+
+fn report(ready: Ready) -> ready::Ready {
+    ready::Ready {
+        network_name: ready.network_name,
+        network_id: ready.network_id,
+        ipv4_range: ready.ipv4_range,
+        ipv6_prefix: ready.ipv6_prefix,
+        node_name: ready.node_name,
+        node_id: ready.node_id,
+        addresses: ready.addresses,
+        roles: ready.roles,
+        interface: ready.interface,
+        mtu: ready.mtu,
+        listen: ready.listen,
+        invite: ready.invite,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cmdline::Global;
+
+    use super::*;
+
+    /// A valid invite.
+    const INVITE: &str = include_str!("../../../tests/fuzz/corpus/invite/member");
+
+    #[test]
+    fn the_invite_names_the_network_unless_the_command_line_does() {
+        let named = |network: Option<&str>, launch: &Launch| {
+            let mut out = Vec::new();
+            let global = Global { network: network.map(str::to_owned), ..Global::default() };
+            network_of(&Context::new(global, &mut out), launch).ok()
+        };
+        assert_eq!(named(None, &Launch::Up).as_deref(), Some("home"));
+        assert_eq!(named(Some("lab"), &Launch::Up).as_deref(), Some("lab"));
+        let join = Launch::Join { invite: INVITE.trim().to_owned() };
+        let invited = INVITE.trim().parse::<Invite>().unwrap().network_name.to_string();
+        assert_eq!(named(None, &join), Some(invited));
+        assert_eq!(named(Some("lab"), &join).as_deref(), Some("lab"));
+        assert_eq!(named(None, &Launch::Join { invite: "hopmesh1x".to_owned() }), None);
+    }
+
+    #[test]
+    fn progress_is_printed_as_clean_lines_unless_json_is_requested() {
+        let mut err = Vec::new();
+        let step = Progress::Asking { remote: "203.0.113.5:41820".parse().unwrap() };
+        show(&step, true, &mut err);
+        assert_eq!(err, b"");
+        show(&step, false, &mut err);
+        show(&Progress::Creating { network: "a\x1bb".to_owned() }, false, &mut err);
+        assert_eq!(
+            String::from_utf8(err).unwrap(),
+            "contacting 203.0.113.5:41820 …\ncreating the network ab\n"
+        );
+    }
+}
