@@ -18,6 +18,7 @@ use hopmesh::reach::port_mapping::{
 };
 use netns_tests::{Process, wait_until};
 use platform::netlink::Netlink;
+use platform::underlay::Underlay;
 
 use house::{ADDRESS, ALL_PROTOCOLS, ALLOW, DENY, GATEWAY, HOME, House, OUTSIDE, PATIENCE, PORT, SHORT_S};
 
