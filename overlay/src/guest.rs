@@ -42,7 +42,7 @@ impl Guest {
     }
 }
 
-/// A guest that needs a tunnel.
+/// A guest of this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostedGuest {
     /// Its name.
@@ -53,6 +53,8 @@ pub struct HostedGuest {
     pub v4: Option<Ipv4Addr>,
     /// Its IPv6 mesh address.
     pub v6: Ipv6Addr,
+    /// Whether it ends with this node. Such a guest is a virtual wire, and has a device instead of a tunnel.
+    pub is_transient: bool,
 }
 
 /// A guest of any member, as it is displayed.

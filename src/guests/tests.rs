@@ -148,6 +148,7 @@ impl Drop for Host {
 
 fn hosted(clients: &[&Client]) -> HostedGuests {
     let hosted = |client: &&Client| HostedGuest {
+        is_transient: false,
         name: "phone".parse().unwrap(),
         key: client.key(),
         v4: None,

@@ -118,13 +118,14 @@ impl Naming {
             return HostedGuests::new();
         }
         let claims = around.own();
-        let hosted = |guest: &Guest| HostedGuest {
+        let hosted = |position: &u32, guest: &Guest| HostedGuest {
             name: guest.name.clone(),
             key: guest.key,
             v4: guest.address().filter(|address| is_given(claims, address)),
             v6: guest_ipv6_address(&claims.network, claims.ipv6(), &guest.key),
+            is_transient: self.hosting.transient.contains(position),
         };
-        self.hosting.own.iter().map(|(position, guest)| (*position, hosted(guest))).collect()
+        self.hosting.own.iter().map(|(position, guest)| (*position, hosted(position, guest))).collect()
     }
 
     /// Whether one of our guests is a member of a workload's etcd.
