@@ -11,8 +11,8 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use overlay::{DialStreams, Node, Params, RegoRequest};
 use platform::notify::Notifier;
+use platform::signal::{SignalRequest, Signals};
 use policy::RegoResults;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc as channel, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Interval;
@@ -99,10 +99,7 @@ struct Parts<'a> {
 
 /// Signals, messages of other threads, notices of the kernel, and intervals.
 struct Inputs {
-    interrupt: Signal,
-    terminate: Signal,
-    restart: Signal,
-    hangup: Signal,
+    signals: Signals,
     from_worker: channel::Receiver<ToNode>,
     jobs: channel::Receiver<Job>,
     lookups: channel::Receiver<LookupRequest>,
@@ -126,10 +123,7 @@ impl Inputs {
         notifier: &Notifier,
     ) -> Result<Self> {
         Ok(Self {
-            interrupt: signal(SignalKind::interrupt())?,
-            terminate: signal(SignalKind::terminate())?,
-            restart: signal(SignalKind::user_defined1())?,
-            hangup: signal(SignalKind::hangup())?,
+            signals: Signals::listen()?,
             from_worker,
             jobs,
             lookups,
@@ -341,20 +335,8 @@ impl Driver {
 
     /// The main loop: handles one event at a time until the node is ready, or later until it shuts down.
     async fn run(&mut self, inputs: &mut Inputs) {
-        let Inputs {
-            interrupt,
-            terminate,
-            restart,
-            hangup,
-            from_worker,
-            jobs,
-            lookups,
-            changes,
-            timer,
-            wall_clock,
-            heartbeat,
-            rego,
-        } = inputs;
+        let Inputs { signals, from_worker, jobs, lookups, changes, timer, wall_clock, heartbeat, rego } =
+            inputs;
         while self.lifecycle.must_continue(&self.node) {
             let deadlines =
                 [Some(self.lifecycle.deadline()), self.pending.guests_deadline(), self.wires.deadline()];
@@ -391,10 +373,11 @@ impl Driver {
                 _ = wall_clock.tick() => self.handle_wall_clock().await,
                 () = beat(heartbeat) => self.notify_supervisor(Notifier::tick),
                 () = timer.sleep_until(deadline) => self.drain_outputs(),
-                _ = interrupt.recv() => self.end(Shutdown::Down, None),
-                _ = terminate.recv() => self.end(Shutdown::Down, None),
-                _ = restart.recv() => self.end(Shutdown::Restart, None),
-                _ = hangup.recv() => self.reload.request(None),
+                request = signals.next() => match request {
+                    SignalRequest::Stop => self.end(Shutdown::Down, None),
+                    SignalRequest::Restart => self.end(Shutdown::Restart, None),
+                    SignalRequest::Reload => self.reload.request(None),
+                },
             }
             self.apply_changes().await;
             if let Some(request) = self.node.poll_rego() {

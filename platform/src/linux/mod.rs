@@ -34,6 +34,7 @@ pub mod program;
 pub mod proxy;
 mod reconciler;
 pub mod resolver;
+pub mod signal;
 pub mod socket;
 pub mod spare;
 pub mod stream;
