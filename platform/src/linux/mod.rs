@@ -1,7 +1,4 @@
-//! All access to the operating system: TUN, UDP, streams, netlink, clock, entropy, processes and locks.
-//!
-//! Only this module may assume Linux. It is a thin, tested layer over system calls. It never makes decisions or
-//! parses messages of the mesh, and its errors say what to do.
+//! The platform on Linux. `lib.rs` groups these modules by their purpose.
 
 pub mod accounts;
 pub mod child;
@@ -23,7 +20,7 @@ pub mod loopback;
 pub mod mark;
 pub mod multicast;
 pub mod netlink;
-pub mod nftables;
+mod nftables;
 pub mod notify;
 pub mod paths;
 pub mod poll;
@@ -45,6 +42,6 @@ pub mod timer;
 pub mod tun;
 pub mod udp;
 pub mod vwire;
-pub mod watch;
+mod watch;
 
 pub use reconciler::system_host;

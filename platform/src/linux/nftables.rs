@@ -14,7 +14,7 @@ const GROUP: u32 = 1 << 6;
 ///
 /// # Errors
 /// A sentence for the user.
-pub async fn apply(rules: &str) -> Result<(), String> {
+pub(super) async fn apply(rules: &str) -> Result<(), String> {
     subprocess::feed("nft", &["-f", "-"], rules).await
 }
 
@@ -23,7 +23,7 @@ pub async fn apply(rules: &str) -> Result<(), String> {
 ///
 /// # Errors
 /// A sentence for the user.
-pub async fn put_back(table: &str, rules: &str) -> Result<bool, String> {
+pub(super) async fn put_back(table: &str, rules: &str) -> Result<bool, String> {
     let is_there = subprocess::feed("nft", &["list", "table", "inet", table], "").await.is_ok();
     if is_there { Ok(false) } else { apply(rules).await.map(|()| true) }
 }
@@ -31,12 +31,12 @@ pub async fn put_back(table: &str, rules: &str) -> Result<bool, String> {
 /// Notifications that the rules of any program have changed. There are none if the kernel has no nftables, or if we
 /// lack permission.
 #[derive(Debug)]
-pub struct Notices(Option<Changes>);
+pub(super) struct Notices(Option<Changes>);
 
 impl Notices {
     /// Subscribes to changes.
     #[must_use]
-    pub fn open() -> Self {
+    pub(super) fn open() -> Self {
         Self(Changes::open(Some(netlink::NETFILTER), GROUP).ok())
     }
 
@@ -44,7 +44,7 @@ impl Notices {
     ///
     /// # Errors
     /// See [`Changes::next`].
-    pub async fn next(&mut self) -> io::Result<()> {
+    pub(super) async fn next(&mut self) -> io::Result<()> {
         match &mut self.0 {
             Some(changes) => changes.next().await,
             None => std::future::pending().await,
@@ -54,6 +54,6 @@ impl Notices {
 
 /// Rules that remove an `inet` table, whether it exists or not.
 #[must_use]
-pub fn removal(table: &str) -> String {
+pub(super) fn removal(table: &str) -> String {
     format!("table inet {table}\ndelete table inet {table}\n")
 }

@@ -16,7 +16,7 @@ const SETTLE: Duration = Duration::from_millis(100);
 
 /// Watches one file.
 #[derive(Debug)]
-pub struct FileWatch {
+pub(super) struct FileWatch {
     inotify: AsyncFd<OwnedFd>,
     path: PathBuf,
     /// The end of the waiting time after a change.
@@ -28,7 +28,7 @@ impl FileWatch {
     ///
     /// # Errors
     /// Any error of the kernel, for example if the file's directory does not exist.
-    pub fn new(path: &Path) -> io::Result<Self> {
+    pub(super) fn new(path: &Path) -> io::Result<Self> {
         let inotify = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;
         let directory = path.parent().unwrap_or(Path::new("/"));
         let changes =
@@ -55,7 +55,7 @@ impl FileWatch {
     ///
     /// # Errors
     /// When the runtime is shutting down.
-    pub async fn next(&mut self) -> io::Result<()> {
+    pub(super) async fn next(&mut self) -> io::Result<()> {
         let mut readable = self.inotify.readable().await?;
         let settled = *self.settled.get_or_insert_with(|| Instant::now() + SETTLE);
         tokio::time::sleep_until(settled).await;
