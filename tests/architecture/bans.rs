@@ -118,7 +118,7 @@ fn begins_module(lines: &[&str]) -> bool {
     item.is_some_and(|line| line.starts_with("mod "))
 }
 
-fn is_test(path: &Path) -> bool {
+pub(crate) fn is_test(path: &Path) -> bool {
     // The simulator and the bodies of the fuzz targets are in the folder `tests`, but obey the bans.
     let path = path.strip_prefix("tests").unwrap_or(path);
     path.components()

@@ -1,11 +1,12 @@
 //! Checks rules that no change may break silently: dependencies between crates, dependencies below the sans-IO line,
-//! retries of tests, and clippy's bans. Each rule is a function that returns the violations, so that
-//! other tests can break the rule and check that it is noticed.
+//! the platform boundary, retries of tests, and clippy's bans. Each rule is a function that returns the violations,
+//! so that other tests can break the rule and check that it is noticed.
 
 #![cfg(test)]
 
 mod arrows;
 mod bans;
+mod boundary;
 mod claims;
 mod graph;
 mod links;
